@@ -26,16 +26,38 @@ pub struct Query {
     /// Replaces `prefix` with base64, for bytes that are not UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub prefix_b64: Option<String>,
-    /// Inclusive lower bound of the keys. Cannot be combined with `cursor`.
+    /// Inclusive lower bound of the keys, in both directions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start: Option<String>,
     /// Replaces `start` with base64, for bytes that are not UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start_b64: Option<String>,
+    /// Exclusive upper bound of the keys, in both directions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub end: Option<String>,
+    /// Replaces `end` with base64, for bytes that are not UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub end_b64: Option<String>,
+    /// List in descending order.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reverse: Option<bool>,
+    /// Return the keys that have this after the prefix as folders in `prefixes`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub delimiter: Option<String>,
+    /// Replaces `delimiter` with base64, for bytes that are not UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub delimiter_b64: Option<String>,
+    /// Return `count` instead of `items`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub count: Option<bool>,
+    /// A JSON Pointer to an indexed field that orders the keys. Keys without it are omitted. Excludes `delimiter`.
+    #[schema(pattern = "^(/([^~/]|~[01])*)*$")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub order_by: Option<String>,
     /// The `next` field of the previous page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cursor: Option<String>,
-    /// Maximum number of items.
+    /// Maximum number of items and folders.
     #[schema(minimum = 1, maximum = 1000)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<u32>,

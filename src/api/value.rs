@@ -64,10 +64,20 @@ pub struct Siblings {
 }
 
 /// One page of a listing.
-#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct Page {
-    /// The keys in byte order.
+    /// The keys in the order of the listing. Absent only with `count=true`.
+    #[schema(required = false)]
     pub items: Vec<Item>,
+    /// With `delimiter`: the folders that are UTF-8, in the order of the listing. Each ends with the delimiter.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub prefixes: Option<Vec<String>>,
+    /// The other folders, as base64.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub prefixes_b64: Option<Vec<String>>,
+    /// With `count=true`: the number of keys and folders of this page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub count: Option<u64>,
     /// Cursor for the next page. Absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
@@ -75,6 +85,30 @@ pub struct Page {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(pattern = "^(index|scan)$")]
     pub plan: Option<Cow<'static, str>>,
+}
+
+/// A [`Page`] with `count=true`, which has no `items`. OpenAPI describes both with one schema.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Count {
+    /// The number of keys and folders of this page.
+    pub count: u64,
+    /// Cursor for the next page. Absent on the last page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
+    /// As in a [`Page`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub plan: Option<Cow<'static, str>>,
+}
+
+/// The line of a folder in an NDJSON listing.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Folder {
+    /// The common prefix of its keys, if it is UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub prefix: Option<String>,
+    /// Replaces `prefix` with base64, for bytes that are not UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub prefix_b64: Option<String>,
 }
 
 /// A listed key. `size`, `content_type` and `modified` describe its newest value.

@@ -149,7 +149,7 @@ impl Query {
 
     /// Parses the response to [`Query::request`].
     pub(super) fn page(&self, response: &Response) -> Result<QueryPage, RequestError> {
-        let Page { items, next, plan } = response.parse()?;
+        let Page { items, next, plan, .. } = response.parse()?;
         Ok(QueryPage {
             items: items.into_iter().map(Found::parse).collect::<Option<_>>().ok_or(InvalidResponse::Field("key"))?,
             next: next.map(|cursor| self.clone().resume(&cursor)),

@@ -85,13 +85,7 @@ pub(super) fn command(key: Key, operation: Operation) -> ClientRequest {
 
 /// Returns a listing, which includes the expired keys that are still stored.
 pub(super) fn list(prefix: &str) -> ClientRequest {
-    let query = KeyQuery {
-        tenant: Default::default(),
-        prefix: prefix.to_owned().into(),
-        from: Bytes::new(),
-        limit: KEYS,
-        filter: None,
-    };
+    let query = KeyQuery { prefix: prefix.to_owned().into(), from: Bytes::new(), limit: KEYS, ..KeyQuery::default() };
     ClientRequest::List(ListCommand { query, options: Options::default() })
 }
 

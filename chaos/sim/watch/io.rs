@@ -16,11 +16,10 @@ pub(super) async fn read_store(io: &impl WatchIo, prefix: Bytes) -> Option<BTree
     let mut store = BTreeMap::new();
     let mut next = Some(Bytes::new());
     while let Some(from) = next {
-        let query =
-            KeyQuery { tenant: Default::default(), prefix: prefix.clone(), from, limit: MAX_PAGE_KEYS, filter: None };
+        let query = KeyQuery { prefix: prefix.clone(), from, limit: MAX_PAGE_KEYS, ..KeyQuery::default() };
         let listed = io.execute(WatchRequest::List(ListCommand { query, options })).await;
         let Outcome::Listed(page) = listed else { return None };
-        next = page.reach.through().map(|last| [last.as_bytes(), &[0]].concat().into());
+        next = page.reach.through().map(|last| [last, &[0]].concat().into());
         for key in page.keys {
             let command = Command { key: key.clone(), operation: Operation::Get, options };
             let Outcome::Read(read) = io.execute(WatchRequest::Read(command)).await else { return None };

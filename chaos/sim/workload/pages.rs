@@ -55,11 +55,11 @@ impl Pages {
         let is_search = self.random.chance(SHARE_OF_SEARCHES);
         let value = self.values.get(self.random.below(RECENT_VALUES as u64) as usize).filter(|_| is_search);
         let query = KeyQuery {
-            tenant: Default::default(),
             filter: value.map(|value| Arc::new(Filter { value: Some(value.clone()), conditions: Vec::new() })),
             prefix: text(["", "", "key-", "key-1", "none"][self.random.below(5) as usize]),
             from: text(["", "", "key-1", "key-2", "key-5", "zz"][self.random.below(6) as usize]),
             limit: [1, 2, 3, 5, 100][self.random.below(5) as usize],
+            ..KeyQuery::default()
         };
         self.open.insert(request, PageRequest { client, zone, query: query.clone(), options, begun });
         ListCommand { query, options }

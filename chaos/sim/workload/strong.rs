@@ -135,11 +135,10 @@ impl StrongClients {
             }
             Some(job) => {
                 let query = KeyQuery {
-                    tenant: Default::default(),
                     prefix: STRONG_PREFIX.into(),
                     from: bytes::Bytes::new(),
                     limit: 1_000,
-                    filter: None,
+                    ..KeyQuery::default()
                 };
                 (job, ClientRequest::List(ListCommand { query, options: Options::default() }))
             }

@@ -293,7 +293,7 @@ async fn delete_unused(store: &impl ObjectStore, id: UploadId, usage: &Usage) ->
         page.keys.retain(|key| Entry::parse(key).is_some_and(|(_, entry)| !usage.keeps(entry)));
         objects::delete_all(store, &page.keys).await?;
         deleted += page.keys.len() as u64;
-        after = page.reach.through().cloned();
+        after = page.reach.through().map(<[u8]>::to_vec);
         if after.is_none() {
             return Ok(deleted);
         }
@@ -301,9 +301,9 @@ async fn delete_unused(store: &impl ObjectStore, id: UploadId, usage: &Usage) ->
 }
 
 /// Returns the last possible key of the part that `key` is a chunk of, or else `key`.
-fn last_of_part(key: &Key) -> Key {
-    match Entry::parse(key) {
-        Some((id, Entry::Chunk { part, .. })) => Entry::Chunk { part, index: u32::MAX }.key(id),
-        _ => key.clone(),
+fn last_of_part(key: &[u8]) -> Vec<u8> {
+    match Key::from_stored(key).ok().as_ref().and_then(Entry::parse) {
+        Some((id, Entry::Chunk { part, .. })) => Entry::Chunk { part, index: u32::MAX }.key(id).as_bytes().to_vec(),
+        _ => key.to_vec(),
     }
 }

@@ -6,7 +6,7 @@ use crate::replication::{
 };
 use bytes::Bytes;
 use dunlin_model::base::limits::MAX_UPLOAD_PARTS;
-use dunlin_model::base::{Key, Now};
+use dunlin_model::base::{Key, Now, successor};
 use dunlin_model::causal::{DotSet, Filled, UploadId, Version};
 use dunlin_store::{KeyPage, KeyQuery};
 use futures_util::future::try_join_all;
@@ -190,11 +190,11 @@ pub(super) async fn read(
 pub(super) async fn list(
     store: &impl ObjectStore,
     prefix: Vec<u8>,
-    after: Option<Key>,
+    after: Option<Vec<u8>>,
     limit: usize,
 ) -> Result<KeyPage, UploadError> {
-    let from = after.map(|key| [key.as_bytes(), &[0]].concat()).unwrap_or_default();
-    let query = KeyQuery { tenant: Default::default(), prefix: prefix.into(), from: from.into(), limit, filter: None };
+    let from = after.as_deref().map(successor).unwrap_or_default();
+    let query = KeyQuery { prefix: prefix.into(), from, limit, ..KeyQuery::default() };
     match store.list(ListCommand { query, options: options(Quorum::Majority) }).await {
         Outcome::Listed(page) => Ok(page),
         Outcome::Failed(failure) => Err(failure.into()),

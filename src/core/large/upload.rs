@@ -103,7 +103,7 @@ impl<S: ObjectStore> Upload<S> {
                 let reads: Vec<_> = keys.iter().map(|key| self.part(key.clone())).collect();
                 parts.extend(try_join_all(reads).await?.into_iter().flatten());
             }
-            after = page.reach.through().cloned();
+            after = page.reach.through().map(<[u8]>::to_vec);
             if after.is_none() {
                 return Ok(parts);
             }

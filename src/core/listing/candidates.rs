@@ -2,13 +2,15 @@
 //! and the writes of the listing's transaction (candidate rule).
 
 use super::io::{ListingError, ListingIo};
-use super::range::{KeyRange, ends_before};
+use super::states::{READ_CONCURRENCY, read_views};
 use crate::replication::{
-    InteractiveOperation, InteractiveRequest, ListCommand, Outcome, Quorum, Sloppiness, StrongCommand, StrongOperation,
-    StrongOutcome, TransactionId,
+    InteractiveOperation, InteractiveRequest, KeyView, ListCommand, Options, Outcome, Quorum, Sloppiness,
+    StrongCommand, StrongOperation, StrongOutcome, TransactionId,
 };
-use dunlin_model::base::{Key, KeyPrefix};
-use dunlin_store::KeyPage;
+use bytes::Bytes;
+use dunlin_model::base::{Key, KeyPrefix, Span};
+use dunlin_model::filter::order_term;
+use dunlin_store::{Candidate, KeyPage, KeyQuery};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Which strong keys a listing must include.
@@ -55,7 +57,7 @@ enum Unstored {
     #[default]
     NotFetched,
     NotNeeded,
-    Keys(BTreeSet<Key>),
+    Keys(Vec<Candidate>),
 }
 
 impl Candidates {
@@ -63,53 +65,57 @@ impl Candidates {
         &self.own_writes
     }
 
-    /// Executes `command`, which requests the first stored keys of `range`, and adds the other candidates.
+    /// Executes `command`, which requests stored keys within the listing's remaining `range`, and adds the other candidates.
     pub(super) async fn next(
         &mut self,
         io: &impl ListingIo,
         mode: &ListingMode,
-        range: &KeyRange,
+        range: &KeyQuery,
         mut command: ListCommand,
     ) -> Result<KeyPage, ListingError> {
         if matches!(self.unstored, Unstored::NotFetched) {
             let mut strong = io.strong_prefixes();
-            strong.retain(|prefix| range.overlaps(prefix));
+            strong.retain(|prefix| overlaps(range, prefix));
             // Fetching the unstored keys visits every partition, so avoid it while pages end before the strong keys.
-            let starts_before = !strong.is_empty() && strong.iter().all(|prefix| range.starts_before(prefix));
+            let starts_before = !strong.is_empty() && strong.iter().all(|prefix| starts_before(range, prefix));
             if starts_before && *mode == ListingMode::Committed {
                 let page = stored_keys(io, command.clone()).await?;
-                if strong.iter().all(|prefix| ends_before(&page, prefix)) {
+                if strong.iter().all(|prefix| ends_before(range, &page, prefix)) {
                     return Ok(page);
                 }
             }
-            self.unstored = self.fetch(io, mode, range, &strong, command.options.timeout_ms).await?;
+            self.unstored = self.fetch(io, mode, range, &strong, command.options).await?;
         }
         let Unstored::Keys(unstored) = &self.unstored else { return stored_keys(io, command).await };
         // A majority need not include a replica of an eventual write with a local quorum.
         let mut local = None;
-        if command.options.r == Quorum::LocalMajority && !range.is_within(&io.strong_prefixes()) {
+        if command.options.r == Quorum::LocalMajority && !is_within(range, &io.strong_prefixes()) {
             local = Some(stored_keys(io, command.clone()).await?);
         }
         // A write that has left its register is only known to be on a majority (pending-write rule).
         command.options.r = command.options.r.at_least_majority(io.replicas());
         command.options.sloppiness = Sloppiness::Strict;
-        let limit = command.query.limit;
+        let query = command.query.clone();
         let mut page = stored_keys(io, command).await?;
+        let mut candidates: Vec<Candidate> = page.candidates().chain(unstored.iter().cloned()).collect();
         if let Some(local) = local {
-            page = range.combine(local, page, limit);
+            candidates.extend(local.candidates());
+            page = KeyPage { reach: page.reach.earlier(local.reach, query.direction), ..local };
         }
-        Ok(range.merge(page, unstored, limit))
+        let KeyPage { keys, terms, reach, .. } = KeyPage::select(&query, candidates, page.reach);
+        Ok(KeyPage { keys, terms, reach, ..page })
     }
 
     async fn fetch(
         &mut self,
         io: &impl ListingIo,
         mode: &ListingMode,
-        range: &KeyRange,
+        range: &KeyQuery,
         strong: &[KeyPrefix],
-        timeout_ms: u64,
+        options: Options,
     ) -> Result<Unstored, ListingError> {
-        if let Some(command) = mode.command(InteractiveOperation::ListWrites(range.prefix().clone()), timeout_ms) {
+        let timeout_ms = options.timeout_ms;
+        if let Some(command) = mode.command(InteractiveOperation::ListWrites(range.prefix.clone()), timeout_ms) {
             match io.execute_strong(command).await {
                 Outcome::Strong(StrongOutcome::Writes(writes)) => self.own_writes = writes.into_iter().collect(),
                 other => return Err(ListingError::of(other)),
@@ -120,14 +126,84 @@ impl Candidates {
         }
         let timeout_ms = io.await_switch(strong, timeout_ms).await.map_err(ListingError::Failed)?;
         let mut keys: BTreeSet<Key> = self.own_writes.keys().cloned().collect();
-        keys.extend(io.unstored_keys(range.prefix(), timeout_ms).await.map_err(ListingError::of)?);
-        Ok(Unstored::Keys(keys))
+        keys.extend(io.unstored_keys(&range.prefix, timeout_ms).await.map_err(ListingError::of)?);
+        Ok(Unstored::Keys(self.locate(io, range, keys.into_iter().collect(), options).await?))
     }
+
+    /// Returns the positions of `keys`. In the order of a field they depend on the values, so the keys are read.
+    async fn locate(
+        &self,
+        io: &impl ListingIo,
+        range: &KeyQuery,
+        keys: Vec<Key>,
+        options: Options,
+    ) -> Result<Vec<Candidate>, ListingError> {
+        let Some(order) = &range.order else {
+            return Ok(keys.into_iter().map(|key| Candidate { term: Bytes::new(), key }).collect());
+        };
+        let mut candidates = Vec::new();
+        for keys in keys.chunks(READ_CONCURRENCY) {
+            let views = read_views(io, keys, &BTreeSet::new(), &self.own_writes, options).await?;
+            let field = order.field.clone();
+            // A strong key has at most one value.
+            let locate = move |(key, view): (Key, KeyView)| {
+                Some(Candidate { term: order_term(&field, view.values.first()?.content.inline_value()?)?, key })
+            };
+            candidates.extend(io.compute(|_| views.into_iter().filter_map(locate).collect::<Vec<_>>()).await?);
+        }
+        Ok(candidates)
+    }
+}
+
+/// Returns whether keys with `prefix` may be in `range`.
+fn overlaps(range: &KeyQuery, prefix: &KeyPrefix) -> bool {
+    !range.keys().intersection(Span::of_prefix(prefix.as_bytes())).is_empty()
+}
+
+/// Returns whether all keys of `range` have one of `prefixes`.
+fn is_within(range: &KeyQuery, prefixes: &[KeyPrefix]) -> bool {
+    prefixes.iter().any(|prefix| range.prefix.starts_with(prefix.as_bytes()))
+}
+
+/// Returns whether `range` starts before all keys with `prefix`. In the order of a field, they can be anywhere.
+fn starts_before(range: &KeyQuery, prefix: &KeyPrefix) -> bool {
+    let direction = range.direction;
+    let entry = Span::of_prefix(prefix.as_bytes()).entry(direction);
+    range.order.is_none() && direction.compare(range.keys().entry(direction), entry).is_lt()
+}
+
+/// Returns whether a page of `range`, which must be in key order, ends before all keys with `prefix`.
+fn ends_before(range: &KeyQuery, page: &KeyPage, prefix: &KeyPrefix) -> bool {
+    let entry = Span::of_prefix(prefix.as_bytes()).entry(range.direction);
+    page.reach.through().is_some_and(|last| range.direction.has_passed(&entry, last))
 }
 
 async fn stored_keys(io: &impl ListingIo, command: ListCommand) -> Result<KeyPage, ListingError> {
     match io.list(command).await {
         Outcome::Listed(page) => Ok(page),
         other => Err(ListingError::of(other)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_prefixes_in_the_remaining_range_overlap() {
+        let overlaps = |prefix: &'static str, from: &'static str| {
+            overlaps(
+                &KeyQuery { prefix: prefix.into(), from: from.into(), ..KeyQuery::default() },
+                &KeyPrefix::new("st/"),
+            )
+        };
+        for (prefix, from) in
+            [("", ""), ("", "a"), ("", "st/z"), ("s", ""), ("st/", ""), ("st/a", ""), ("st/a", "st/ab")]
+        {
+            assert!(overlaps(prefix, from), "{prefix:?} from {from:?}");
+        }
+        for (prefix, from) in [("", "st0"), ("a", ""), ("s", "su"), ("t", ""), ("sta", "")] {
+            assert!(!overlaps(prefix, from), "{prefix:?} from {from:?}");
+        }
     }
 }

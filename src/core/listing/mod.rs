@@ -3,23 +3,23 @@
 //! | File | Responsibility |
 //! |---|---|
 //! | `io` | The requests that a driver performs |
-//! | `range` | The keys that remain, and every decision that depends on their order |
 //! | `candidates` | Collects the keys that may have a value |
 //! | `states` | Reads the candidates |
 //! | `item` | Turns the state of a key into an item |
-//! | `pages` | Runs these stages, applies the filter, and decides where a page ends |
+//! | `draft` | Puts the items in order, and decides where a page ends |
+//! | `pages` | Runs these stages, and applies the filter |
 
 mod candidates;
+mod draft;
 mod io;
 mod item;
 mod pages;
-mod range;
 mod states;
 #[cfg(test)]
 mod tests;
 
 pub use candidates::ListingMode;
+pub use draft::ListPage;
 pub use io::{ListingError, ListingIo};
 pub use item::{ItemFormat, ListItem, ListedValues};
-pub use pages::{ListPage, Pager};
-pub use range::{KeyRange, successor};
+pub use pages::Pager;

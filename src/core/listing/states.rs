@@ -7,6 +7,9 @@ use dunlin_model::causal::{Filled, entry_hash};
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// Concurrent reads per listing. Bounds the memory for values in flight and leaves capacity for single-key requests.
+pub(super) const READ_CONCURRENCY: usize = 32;
+
 /// Reads `keys` concurrently, and returns their views in the same order. `agreed` has the entry hashes that a quorum
 /// has reported.
 pub(super) async fn read_views(

@@ -6,13 +6,13 @@ use crate::replication::{
     StrongCommand, StrongOperation, StrongOutcome, TransactionId,
 };
 use bytes::Bytes;
-use dunlin_model::base::{HybridTime, Key, KeyPrefix, NodeId, WallTime};
+use dunlin_model::base::{Direction, HybridTime, Key, KeyPrefix, NodeId, Random, WallTime};
 use dunlin_model::causal::{Actor, Dot, DotSet, Filled, TokenSecret, Version, entry_hash};
-use dunlin_model::filter::Filter;
+use dunlin_model::filter::{Filter, order_term};
 use dunlin_model::policy::Namespace;
-use dunlin_store::{KeyPage, PageEnd};
+use dunlin_store::{Candidate, FieldOrder, KeyPage, KeyQuery, PageEnd};
 use futures_util::FutureExt;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Mutex;
 
 type States = BTreeMap<Key, Filled>;
@@ -29,6 +29,7 @@ struct FakeNode {
     unexpired: States,
     /// The request that fails.
     failing: &'static str,
+    is_due: bool,
     requests: Mutex<Vec<String>>,
 }
 
@@ -82,11 +83,16 @@ impl FakeNode {
 impl ListingIo for FakeNode {
     async fn list(&self, ListCommand { query, options }: ListCommand) -> Outcome {
         let quorum = self.states_at(options.r);
-        let all: BTreeSet<Key> = quorum.keys().chain(self.nearest.keys()).cloned().collect();
-        let keys: Vec<Key> = all.into_iter().filter(|key| key.as_bytes() >= query.start()).take(query.limit).collect();
-        let reach = keys.get(query.limit - 1).cloned().map_or(PageEnd::End, PageEnd::Through);
+        let mut candidates = Vec::new();
+        for (key, state) in quorum.iter().chain(&self.nearest) {
+            for version in &state.versions {
+                let term = query.order.as_ref().and_then(|order| order_term(&order.field, &version.content.value));
+                candidates.push(Candidate { term: term.unwrap_or_default(), key: key.clone() });
+            }
+        }
+        self.requests.lock().unwrap().push("list".into());
         let entry_hashes = quorum.iter().map(|(key, state)| entry_hash(key, &state.versions)).collect();
-        Outcome::Listed(KeyPage { keys, reach, entry_hashes })
+        Outcome::Listed(KeyPage { entry_hashes, ..KeyPage::select(&query, candidates, PageEnd::End) })
     }
 
     async fn execute(&self, Command { key, options, .. }: Command) -> Outcome {
@@ -140,23 +146,26 @@ impl ListingIo for FakeNode {
     }
 
     fn is_page_due(&self) -> bool {
-        false
+        self.is_due
     }
 }
 
 fn pager(mode: ListingMode, r: Quorum, value: Option<&'static str>) -> Pager {
     let filter = value.map(|value| Filter { value: Some(value.into()), conditions: Vec::new() }.into());
     let format = ItemFormat::Values(TokenSecret::new([1; 32]));
-    Pager::new(KeyRange::new("".into(), "".into()), filter, format, mode, Options { r, ..Options::default() })
+    Pager::new(KeyQuery { filter, ..KeyQuery::default() }, format, mode, Options { r, ..Options::default() })
 }
 
 fn committed() -> Pager {
     pager(ListingMode::Committed, Quorum::Majority, None)
 }
 
+fn transaction() -> ListingMode {
+    ListingMode::Transaction { id: TransactionId { node: NodeId(1), process: 1, number: 1 }, user: String::new() }
+}
+
 fn in_transaction() -> Pager {
-    let id = TransactionId { node: NodeId(1), process: 1, number: 1 };
-    pager(ListingMode::Transaction { id, user: String::new() }, Quorum::Majority, None)
+    pager(transaction(), Quorum::Majority, None)
 }
 
 #[test]
@@ -232,4 +241,136 @@ fn retry_of_a_failed_page_skips_no_key() {
         node.failing = "";
         assert_eq!(node.page(&mut pager, 2).unwrap(), ["s1=1", "s2=2"]);
     }
+}
+
+fn ordered() -> Option<FieldOrder> {
+    Some(FieldOrder { field: String::new().try_into().unwrap(), resume: Bytes::new() })
+}
+
+fn folders() -> KeyQuery {
+    KeyQuery { delimiter: "/".into(), ..KeyQuery::default() }
+}
+
+fn random_name(random: &mut Random, length: u64) -> String {
+    (0..length).map(|_| *random.pick(&['/', 'a', 's', 'z']).unwrap()).collect()
+}
+
+/// Versions with the counter 9 have expired.
+fn random_states(random: &mut Random, prefix: &str, count: u64) -> States {
+    let mut all = States::new();
+    for _ in 0..count {
+        let length = 1 + random.below(3);
+        let mut one = states(&[(&(prefix.to_owned() + &random_name(random, length)), 1 + random.below(4))]);
+        if random.chance(0.2) {
+            let version = &mut one.values_mut().next().unwrap().versions[0];
+            version.dot.counter = 9;
+            std::sync::Arc::make_mut(&mut version.content).expires_at = Some(WallTime(0));
+        }
+        all.extend(one);
+    }
+    all
+}
+
+/// Returns the keys and folders of a whole listing of `visible`.
+fn expected(visible: &States, query: &KeyQuery) -> Vec<String> {
+    let mut rows = Vec::new();
+    for (key, state) in visible {
+        let (mut name, number) = (key.to_string(), state.versions[0].dot.counter);
+        let is_in_range = name.as_bytes().starts_with(&query.prefix)
+            && query.from <= name
+            && (query.end.is_empty() || query.end > name);
+        if !is_in_range || number == 9 || (query.filter.is_some() && number != 1) {
+            continue;
+        }
+        if let Some(offset) = name[query.prefix.len()..].find('/').filter(|_| !query.delimiter.is_empty()) {
+            name.truncate(query.prefix.len() + offset + 1);
+        }
+        rows.push((query.order.as_ref().map(|_| number), name));
+    }
+    rows.sort();
+    rows.dedup();
+    if query.direction == Direction::Descending {
+        rows.reverse();
+    }
+    rows.into_iter().map(|(_, name)| name).collect()
+}
+
+#[test]
+fn pages_and_counts_equal_a_sorted_map_despite_stale_expired_and_unstored_keys() {
+    for seed in 0..400 {
+        let random = &mut Random::from_seed(seed);
+        let mut node = FakeNode {
+            majority: random_states(random, "", 30),
+            nearest: random_states(random, "", 30),
+            pending: random_states(random, "s", 4),
+            own_writes: random_states(random, "s", 4 * (seed % 2)),
+            is_due: random.chance(0.3),
+            ..FakeNode::default()
+        };
+        node.unexpired =
+            [&node.majority, &node.pending, &node.own_writes].into_iter().flat_map(States::clone).collect();
+        let mode = if node.own_writes.is_empty() { ListingMode::Committed } else { transaction() };
+        let kinds = [KeyQuery::default(), folders(), KeyQuery { order: ordered(), ..KeyQuery::default() }];
+        let mut query = random.pick(&kinds).unwrap().clone();
+        for (bound, length) in [(&mut query.prefix, 1), (&mut query.from, 2), (&mut query.end, 3)] {
+            if random.chance(0.3) {
+                *bound = random_name(random, length).into();
+            }
+        }
+        query.direction = *random.pick(&[Direction::Ascending, Direction::Descending]).unwrap();
+        query.filter = random.chance(0.3).then(|| Filter { value: Some("1".into()), conditions: Vec::new() }.into());
+        let expected = expected(&node.unexpired, &query);
+        let mut listed = Vec::new();
+        loop {
+            let limit = 1 + random.below(8) as usize;
+            let pager = || Pager::new(query.clone(), ItemFormat::Summary, mode.clone(), Options::default());
+            if !node.is_due && listed.is_empty() {
+                assert_eq!(pager().count(&node, usize::MAX).now_or_never().unwrap(), Ok((expected.len(), None)));
+            }
+            let page = pager().next_page(&node, limit).now_or_never().unwrap().unwrap();
+            let mut names: Vec<String> = page.items.iter().map(|item| item.key.to_string()).collect();
+            for folder in &page.folders {
+                let index = names.partition_point(|name| query.direction.compare(name.as_bytes(), folder).is_lt());
+                names.insert(index, folder.escape_ascii().to_string());
+            }
+            assert!(
+                names.len() == limit || (names.len() < limit && (node.is_due || page.next.is_none())),
+                "seed {seed}"
+            );
+            listed.extend(names);
+            let Some(next) = page.next else { break };
+            query.resume_at(next);
+        }
+        assert_eq!(listed, expected, "seed {seed}");
+    }
+}
+
+#[test]
+fn key_whose_field_changes_after_it_is_listed_moves_within_the_page() {
+    let majority = states(&[("s1", 2), ("s2", 3), ("s3", 4)]);
+    let node = FakeNode { majority, pending: states(&[("s2", 1)]), ..FakeNode::default() };
+    let query = KeyQuery { order: ordered(), ..KeyQuery::default() };
+    let mut pager = Pager::new(query, committed().format().clone(), ListingMode::BestEffort, Options::default());
+    assert_eq!(node.page(&mut pager, 2).unwrap(), ["s2=1", "s1=2"]);
+}
+
+#[test]
+fn folders_need_few_rounds_although_one_starts_with_many_deleted_keys() {
+    let mut node = FakeNode::default();
+    for number in 0..200 {
+        node.majority.extend(states(&[(&format!("f{}/z{number}", number % 50), 1)]));
+        node.nearest.extend(states(&[(&format!("f7/{number}"), 1)]));
+    }
+    let mut pager = Pager::new(folders(), ItemFormat::Summary, ListingMode::BestEffort, Options::default());
+    assert_eq!(pager.count(&node, 100).now_or_never().unwrap(), Ok((50, None)));
+    assert_eq!(node.requests.lock().unwrap().iter().filter(|request| *request == "list").count(), 4);
+}
+
+#[test]
+fn transaction_lists_a_folder_whose_witness_has_just_expired() {
+    let majority = states(&[("s/1", 1), ("s/2", 2), ("sa/1", 3), ("sb", 4)]);
+    let node = FakeNode { majority, unexpired: states(&[("s/2", 2), ("sa/1", 3), ("sb", 4)]), ..FakeNode::default() };
+    let mut pager = Pager::new(folders(), ItemFormat::Summary, transaction(), Options::default());
+    assert_eq!(pager.count(&node, 9).now_or_never().unwrap(), Ok((3, None)));
+    assert!(node.has_received("validate s/2"));
 }

@@ -1,10 +1,10 @@
 //! Selects the replicas for a key listing and merges their pages.
 
 use super::Failure;
-use dunlin_model::base::{Key, NodeId, majority};
+use dunlin_model::base::{NodeId, majority};
 use dunlin_model::ring::{Layout, PartitionId};
-use dunlin_store::{KeyPage, PageEnd};
-use std::collections::{BTreeMap, BTreeSet};
+use dunlin_store::{KeyPage, KeyQuery, PageEnd};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Maximum number of keys in one page. Bounds the memory and the number of reads per listing.
@@ -169,24 +169,16 @@ impl ListingTally {
         Failure::ReadTimeout { required, responses }
     }
 
-    /// Merges the responses into one sorted page of at most `limit` keys, ending where the shortest response ends. A
+    /// Merges the responses into the first page of `query`, ending where the shortest response ends. A
     /// listed key has a version on some replica, but only a read can show that it still exists. The page
     /// keeps the entry hashes that a quorum has reported.
-    pub fn merged(self, limit: usize) -> KeyPage {
-        let end = self.pages.iter().filter_map(|page| page.reach.through()).min().cloned();
-        let within = |key: &Key| end.as_ref().is_none_or(|end| key <= end);
-        let keys: BTreeSet<&Key> = self.pages.iter().flat_map(|page| &page.keys).filter(|key| within(key)).collect();
-        let cut = keys.len() > limit;
-        let keys: Vec<Key> = keys.into_iter().take(limit).cloned().collect();
-        let reach = match (cut, end) {
-            (true, _) => keys.last().cloned().map_or(PageEnd::End, PageEnd::Through),
-            (false, Some(end)) => PageEnd::Through(end),
-            (false, None) => PageEnd::End,
-        };
+    pub fn merged(self, query: &KeyQuery) -> KeyPage {
+        let reach = self.pages.iter().fold(PageEnd::End, |end, page| end.earlier(page.reach.clone(), query.direction));
+        let page = KeyPage::select(query, self.pages.iter().flat_map(KeyPage::candidates).collect(), reach);
         let mut entry_hashes: Vec<u64> = self.pages.iter().flat_map(|page| &page.entry_hashes).copied().collect();
         entry_hashes.sort_unstable();
         let agreed = entry_hashes.chunk_by(u64::eq).filter(|equal| equal.len() >= self.required);
-        KeyPage { keys, reach, entry_hashes: agreed.filter_map(|equal| equal.first().copied()).collect() }
+        KeyPage { entry_hashes: agreed.filter_map(|equal| equal.first().copied()).collect(), ..page }
     }
 
     /// Ignores partitions that do not exist or of which `node` is not a primary.
@@ -219,7 +211,7 @@ fn count(row: &[ReplicaStatus], status: ReplicaStatus) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunlin_model::base::ClusterId;
+    use dunlin_model::base::{ClusterId, Key};
     use dunlin_model::ring::{LayoutNode, Partitioning};
 
     fn layout(nodes: u64) -> Arc<Layout> {
@@ -229,8 +221,8 @@ mod tests {
 
     fn page(keys: &[&str], through: Option<&str>) -> KeyPage {
         let key = |text: &str| Key::new(text).unwrap();
-        let reach = through.map_or(PageEnd::End, |through| PageEnd::Through(key(through)));
-        KeyPage { keys: keys.iter().map(|text| key(text)).collect(), reach, entry_hashes: Vec::new() }
+        let reach = through.map_or(PageEnd::End, |through| PageEnd::at(through.as_bytes()));
+        KeyPage { keys: keys.iter().map(|text| key(text)).collect(), reach, ..KeyPage::default() }
     }
 
     #[test]
@@ -239,7 +231,7 @@ mod tests {
         for (node, entry_hashes) in [(1, vec![9, 7, 1]), (2, vec![2, 7]), (3, vec![7, 9])] {
             tally.add_response(NodeId(node), &[], KeyPage { entry_hashes, ..page(&[], None) });
         }
-        assert_eq!(tally.merged(9).entry_hashes, [7, 9]);
+        assert_eq!(tally.merged(&KeyQuery::default()).entry_hashes, [7, 9]);
     }
 
     #[test]
@@ -325,8 +317,9 @@ mod tests {
 
     #[test]
     fn merged_page_ends_where_the_shortest_response_ends() {
-        let merged =
-            |pages: Vec<KeyPage>, limit| ListingTally { pages, ..ListingTally::new(layout(1), 1) }.merged(limit);
+        let merged = |pages: Vec<KeyPage>, limit| {
+            ListingTally { pages, ..ListingTally::new(layout(1), 1) }.merged(&KeyQuery { limit, ..KeyQuery::default() })
+        };
         let (one, two) = (page(&["a", "c", "e"], Some("e")), page(&["b", "c", "x", "z"], None));
         assert_eq!(merged(vec![one.clone(), two.clone()], 9), page(&["a", "b", "c", "e"], Some("e")));
         assert_eq!(merged(vec![one, two.clone()], 2), page(&["a", "b"], Some("b")));

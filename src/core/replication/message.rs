@@ -4,11 +4,13 @@ use super::{
     AntiEntropyMessage, Command, LayoutMessage, Outcome, PolicyMessage, RunReport, StrongMessage, TimeMessage,
     WatchMessage,
 };
-use dunlin_model::base::{ClusterVersion, Key, KeyPrefix, NodeId};
+use bytes::Bytes;
+use dunlin_model::base::{ClusterVersion, Direction, Key, KeyPrefix, NodeId, Tenant};
 use dunlin_model::causal::{Actor, DotSet, Filled, Outline};
+use dunlin_model::filter::Filter;
 use dunlin_model::register::Stamp;
 use dunlin_model::ring::PartitionId;
-use dunlin_store::{KeyPage, KeyQuery};
+use dunlin_store::{KeyPage, KeyQuery, PageEnd};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -108,11 +110,17 @@ impl Message {
     /// Appends the message to `buffer` in the wire encoding of `version`, which is MessagePack.
     ///
     /// A message is a map from the name of its variant to its fields. From cluster version 2, the four messages of quorum
-    /// reads and writes are a one-byte tag followed by the fields.
+    /// reads and writes are a one-byte tag followed by the fields. Version 3 appends fields to those of listings.
     pub fn encode(&self, version: ClusterVersion, buffer: &mut Vec<u8>) -> Result<(), rmp_serde::encode::Error> {
         fn tagged(buffer: &mut Vec<u8>, tag: u8, fields: impl Serialize) -> Result<(), rmp_serde::encode::Error> {
             buffer.push(tag);
             rmp_serde::encode::write(buffer, &fields)
+        }
+        if version < ClusterVersion::V3
+            && let Message::List(message) = self
+            && let Some(message) = message.as_v2()
+        {
+            return rmp_serde::encode::write(buffer, &BTreeMap::from([("List", message)]));
         }
         match (version >= ClusterVersion::V2, self) {
             (true, Message::Read(request)) => tagged(buffer, READ, request),
@@ -412,4 +420,34 @@ pub enum ListMessage {
         /// of them.
         refused: Vec<PartitionId>,
     },
+}
+
+/// A [`ListMessage`] with only the fields of cluster versions 1 and 2.
+#[derive(Serialize)]
+enum ListMessageV2<'a> {
+    Request(u64, (&'a Bytes, &'a Bytes, usize, Option<&'a Filter>, Tenant), &'a [PartitionId], u64),
+    Response(u64, Option<(&'a [Key], &'a PageEnd, &'a [u64])>, &'a [PartitionId]),
+}
+
+impl ListMessage {
+    /// Omits the fields of cluster version 3. The coordinator applies the upper bound and the delimiter itself.
+    ///
+    /// Returns `None` if that would change the order. Such a listing starts only under version 3, so all nodes can decode it,
+    /// even if the sender has not switched yet.
+    fn as_v2(&self) -> Option<ListMessageV2<'_>> {
+        match self {
+            ListMessage::Request { query, .. } if query.direction == Direction::Descending || query.order.is_some() => {
+                None
+            }
+            ListMessage::Request { request, query, partitions, layout } => {
+                let query = (&query.prefix, &query.from, query.limit, query.filter.as_deref(), query.tenant);
+                Some(ListMessageV2::Request(*request, query, partitions, *layout))
+            }
+            ListMessage::Response { page: Some(page), .. } if !page.terms.is_empty() => None,
+            ListMessage::Response { request, page, refused } => {
+                let page = page.as_ref().map(|page| (page.keys.as_slice(), &page.reach, page.entry_hashes.as_slice()));
+                Some(ListMessageV2::Response(*request, page, refused))
+            }
+        }
+    }
 }

@@ -121,10 +121,10 @@ pub(super) async fn all_pairs(mut listing: Listing) -> Result<Response, Problem>
         members.collect::<String>().into_bytes()
     };
     let start = [b"{".to_vec(), members(first.items)].concat();
-    let pages = stream::try_unfold(first.continue_after.map(|_| listing), |listing| async move {
+    let pages = stream::try_unfold(first.next.map(|_| listing), |listing| async move {
         let Some(mut listing) = listing else { return Ok(None) };
         let page = listing.next_page_with_retries(PAGE_KEYS).await?;
-        Ok::<_, ServiceError>(Some((page.items, page.continue_after.map(|_| listing))))
+        Ok::<_, ServiceError>(Some((page.items, page.next.map(|_| listing))))
     });
     Ok(streamed(start, pages.map(move |items| items.map(&mut members).map_err(io::Error::other)), "}"))
 }

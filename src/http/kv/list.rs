@@ -14,8 +14,9 @@ use crate::state::HttpState;
 use axum::body::Body;
 use bytes::Bytes;
 use dunlin_api::header::NEXT;
-use dunlin_api::{Item, Page, Query};
-use dunlin_runtime::service::{ListItem, ListPage, Listing, ServiceError};
+use dunlin_api::{Count, Folder, Page, Query, text_or_base64};
+use dunlin_model::base::{ClusterVersion, Direction};
+use dunlin_runtime::service::{ListPage, Listing, ServiceError};
 use futures_util::{Stream, stream};
 use hyper::{Method, StatusCode};
 use serde_json::json;
@@ -33,7 +34,7 @@ const CHUNK_ITEMS: usize = 256;
 /// NDJSON is not declared as a second content type. Client generators would then combine both types into one without
 /// `items`, or would name NDJSON in `Accept` and fail to parse it.
 const PAGE_DESCRIPTION: &str = "One page. With `Accept: application/x-ndjson`, the body instead has one `Item` per line, \
-                                and streams all items unless `limit` is set.";
+                                or an object with `prefix` for a folder, and streams all items unless `limit` is set.";
 
 /// List keys in byte order
 ///
@@ -69,50 +70,86 @@ async fn respond(request: ApiRequest, query: ListQuery) -> Result<Response, Prob
     let ApiRequest { state, caller, head, .. } = request;
     let accept = Accept::parse(&head.headers);
     let is_ndjson = accept.prefers(NDJSON, "application/json") || !accept.allows("application/json");
-    let ListQuery { mut request, limit, field_paths } = query;
+    let ListQuery { mut request, limit, is_count, field_paths } = query;
     request.options = headers::in_transaction(request.options, &head.headers)?;
-    let prefix = request.prefix.clone();
+    let mut listing = state.service.list(&caller, request.clone())?;
     let is_query = request.filter.is_some() || head.method == Method::POST;
-    let mut listing = state.service.list(&caller, request)?;
-    let first = match listing.next_page(limit.unwrap_or(if is_ndjson { CHUNK_ITEMS } else { DEFAULT_LIMIT })).await {
-        Err(ServiceError::InvalidPattern(error)) => {
-            return Err(invalid_at(field_paths.get(error.condition).map_or("where", String::as_str), error));
-        }
-        page => page?,
-    };
     let plan = is_query.then(|| listing.plan().name());
+    let version = ClusterVersion(state.service.core().status().cluster_version);
+    let cursor = |next: Option<&[u8]>| next.map(|next| encode_cursor(next, &request, version));
+    let problem = |error| match error {
+        ServiceError::InvalidPattern(error) => {
+            invalid_at(field_paths.get(error.condition).map_or("where", String::as_str), error)
+        }
+        error => Problem::from(error),
+    };
+    let mut response = if is_count {
+        let (count, next) = listing.count(limit.unwrap_or(usize::MAX)).await.map_err(problem)?;
+        let count = Count { count: count as u64, next: cursor(next.as_deref()), plan: plan.map(Into::into) };
+        response::json(StatusCode::OK, &count)
+    } else if is_ndjson {
+        let first = listing.next_page(limit.unwrap_or(CHUNK_ITEMS)).await.map_err(problem)?;
+        let next = cursor(first.next.as_deref());
+        if next.is_some() && limit.is_none() && head.method != Method::HEAD {
+            let chunks = chunks(Arc::clone(&state), listing, first, request.direction);
+            response::with_body(StatusCode::OK, NDJSON, Body::from_stream(chunks))
+        } else {
+            let mut response = response::with_body(StatusCode::OK, NDJSON, lines(first, request.direction, &state));
+            if let Some(next) = next {
+                response::set(&mut response, NEXT, next);
+            }
+            response
+        }
+    } else {
+        let page = listing.next_page(limit.unwrap_or(DEFAULT_LIMIT)).await.map_err(problem)?;
+        let mut page =
+            Page { next: cursor(page.next.as_deref()), plan: plan.map(Into::into), ..json_page(page, &state) };
+        if !request.delimiter.is_empty() {
+            page.prefixes.get_or_insert_default();
+        }
+        response::json(StatusCode::OK, &page)
+    };
     if let Some(plan) = plan {
         state.service.metrics().count_query(plan);
     }
-    let next = first.continue_after.as_ref().map(|last| encode_cursor(last, &prefix));
-    let mut response = if !is_ndjson {
-        response::json(StatusCode::OK, &Page { items: items(first.items, &state), next, plan: plan.map(Into::into) })
-    } else if next.is_some() && limit.is_none() && head.method != Method::HEAD {
-        response::with_body(StatusCode::OK, NDJSON, Body::from_stream(chunks(state, listing, first)))
-    } else {
-        let mut response = response::with_body(StatusCode::OK, NDJSON, lines(first.items, &state));
-        if let Some(next) = next {
-            response::set(&mut response, NEXT, next);
-        }
-        response
-    };
     response::set_untrusted(&mut response);
     response::set_revalidate(&mut response);
     Ok(response)
 }
 
-fn items(items: Vec<ListItem>, state: &HttpState) -> Vec<Item> {
+/// Converts the items and the folders.
+fn json_page(page: ListPage, state: &HttpState) -> Page {
     let status = state.service.core().status();
-    items.into_iter().map(|item| item_of(item, &status.actors)).collect()
+    let items = page.items.into_iter().map(|item| item_of(item, &status.actors)).collect();
+    let mut json = Page { items, ..Page::default() };
+    for folder in page.folders {
+        match text_or_base64(&folder) {
+            (Some(text), _) => json.prefixes.get_or_insert_default().push(text),
+            (None, base64) => json.prefixes_b64.get_or_insert_default().extend(base64),
+        }
+    }
+    json
 }
 
-fn lines(page: Vec<ListItem>, state: &HttpState) -> Bytes {
+/// Returns one line for each item and folder, in the order of the listing.
+fn lines(page: ListPage, direction: Direction, state: &HttpState) -> Bytes {
+    let status = state.service.core().status();
     let mut lines = Vec::new();
-    for item in items(page, state) {
-        lines.extend(response::to_json(&item));
+    let mut items = page.items.into_iter().peekable();
+    let mut folders = page.folders.into_iter().peekable();
+    loop {
+        let is_next =
+            |folder: &Bytes| items.peek().is_none_or(|item| direction.compare(&**folder, item.key.as_bytes()).is_lt());
+        if let Some(folder) = folders.next_if(is_next) {
+            let (prefix, prefix_b64) = text_or_base64(&folder);
+            lines.extend(response::to_json(&Folder { prefix, prefix_b64 }));
+        } else if let Some(item) = items.next() {
+            lines.extend(response::to_json(&item_of(item, &status.actors)));
+        } else {
+            return lines.into();
+        }
         lines.push(b'\n');
     }
-    lines.into()
 }
 
 /// The next step of a streamed listing.
@@ -125,8 +162,13 @@ enum Step {
 
 /// Returns the pages as chunks of NDJSON. A page is built only when the connection can take it, so a stalled client
 /// holds one chunk and no listing permit.
-fn chunks(state: Arc<HttpState>, listing: Listing, first: ListPage) -> impl Stream<Item = Result<Bytes, ServiceError>> {
-    stream::unfold((state, listing, Step::Send(first)), |(state, mut listing, step)| async move {
+fn chunks(
+    state: Arc<HttpState>,
+    listing: Listing,
+    first: ListPage,
+    direction: Direction,
+) -> impl Stream<Item = Result<Bytes, ServiceError>> {
+    stream::unfold((state, listing, Step::Send(first)), move |(state, mut listing, step)| async move {
         let page = match step {
             Step::Send(page) => Ok(page),
             Step::Fetch => listing.next_page_with_retries(CHUNK_ITEMS).await,
@@ -138,8 +180,8 @@ fn chunks(state: Arc<HttpState>, listing: Listing, first: ListPage) -> impl Stre
             Step::End => return None,
         };
         let (chunk, next) = match page {
-            Ok(ListPage { items, continue_after: Some(_) }) => (lines(items, &state), Step::Fetch),
-            Ok(ListPage { items, continue_after: None }) => (lines(items, &state), Step::End),
+            Ok(page) if page.next.is_some() => (lines(page, direction, &state), Step::Fetch),
+            Ok(page) => (lines(page, direction, &state), Step::End),
             // Aborting resets the connection, so the client detects the truncation even if this line is lost.
             Err(error) => {
                 (format!("{}\n", json!({"problem": Problem::from(error.clone()).details})).into(), Step::Abort(error))

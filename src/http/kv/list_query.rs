@@ -6,20 +6,26 @@ use crate::protocol::conditions::{Conditions, invalid_at};
 use crate::protocol::problem::Problem;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use bytes::Bytes;
 use dunlin_api::Code;
 use dunlin_core::replication::MAX_PAGE_KEYS;
-use dunlin_model::base::Key;
 use dunlin_model::base::limits::MAX_KEY_BYTES;
-use dunlin_model::filter::{Filter, JsonText};
-use dunlin_runtime::service::{ListDetail, ListRequest, RequestOptions, successor};
+use dunlin_model::base::varint::{put_varint, take_bytes, take_varint};
+use dunlin_model::base::{ClusterVersion, Direction, successor};
+use dunlin_model::filter::{Filter, JsonText, Pointer};
+use dunlin_runtime::service::{ListDetail, ListRequest, RequestOptions};
 use serde_json::Value;
 use std::sync::Arc;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-const CURSOR_FORMAT: u8 = 1;
+/// The format of a cursor that has the last key of an ascending listing. Nodes of every cluster version read it.
+const KEY_CURSOR: u8 = 1;
+
+/// The format of a cursor that has `start` and `end`, each preceded by its length, and the bound of the next page.
+const RANGE_CURSOR: u8 = 2;
 
 /// The fields of the body of `POST /query`.
-const JSON_FIELDS: [&str; 13] = [
+const JSON_FIELDS: [&str; 20] = [
     "where",
     "value",
     "value_b64",
@@ -27,6 +33,13 @@ const JSON_FIELDS: [&str; 13] = [
     "prefix_b64",
     "start",
     "start_b64",
+    "end",
+    "end_b64",
+    "reverse",
+    "delimiter",
+    "delimiter_b64",
+    "count",
+    "order_by",
     "cursor",
     "limit",
     "values",
@@ -40,6 +53,7 @@ const JSON_FIELDS: [&str; 13] = [
 pub(super) struct ListQuery {
     pub(super) request: ListRequest,
     pub(super) limit: Option<usize>,
+    pub(super) is_count: bool,
     /// The place in the request of each condition of the filter.
     pub(super) field_paths: Vec<String>,
 }
@@ -50,7 +64,7 @@ impl ListQuery {
         let mut parsed = ListQuery::default();
         let mut cursor = Vec::new();
         LIST.visit_query(query, |name, bytes| parsed.set(name, bytes, &mut cursor))?;
-        parsed.resume(&cursor)
+        parsed.finish(&cursor)
     }
 
     /// Parses the body of `POST /query`. Its fields override the `options` of the query string.
@@ -76,40 +90,61 @@ impl ListQuery {
             let bytes = parameter_bytes(&name, value)?;
             parsed.set(name.trim_end_matches("_b64"), bytes, &mut cursor)?;
         }
-        parsed.resume(&cursor)
+        parsed.finish(&cursor)
     }
 
     fn set(&mut self, name: &str, bytes: Vec<u8>, cursor: &mut Vec<u8>) -> Result<(), Problem> {
         let request = &mut self.request;
         match (name, std::str::from_utf8(&bytes).unwrap_or_default()) {
-            ("prefix" | "start", _) if bytes.len() > MAX_KEY_BYTES => {
+            ("prefix" | "start" | "end" | "delimiter", _) if bytes.len() > MAX_KEY_BYTES => {
                 return Err(Problem::invalid_parameter(name, "exceeds the maximum key length", &["0..1024 bytes"]));
             }
             ("prefix", _) => request.prefix = bytes.into(),
             ("start", _) => request.start = bytes.into(),
+            ("end", _) => request.end = bytes.into(),
+            ("delimiter", _) => request.delimiter = bytes.into(),
+            ("reverse", "true") => request.direction = Direction::Descending,
+            ("reverse", "false") => request.direction = Direction::Ascending,
+            ("count", text @ ("true" | "false")) => self.is_count = text == "true",
+            ("order_by", text) => {
+                request.order_by = Some(Pointer::try_from(text.to_owned()).map_err(|error| invalid_at(name, error))?);
+            }
             ("cursor", _) => *cursor = bytes,
             ("limit", text) => self.limit = Some(parse_limit(text)?),
             ("value", _) => Arc::make_mut(request.filter.get_or_insert_default()).value = Some(bytes.into()),
             ("values", "true") => request.detail = ListDetail::Values,
             ("values", "false") => request.detail = ListDetail::Summary,
-            ("values", _) => return Err(invalid_value(name, &["true", "false"])),
+            ("values" | "reverse" | "count", _) => return Err(invalid_value(name, &["true", "false"])),
             (_, text) => set_option(&mut request.options, name, text)?,
         }
         Ok(())
     }
 
-    /// Applies the cursor. An empty one is ignored, so that a client's paging loop needs no special case for the first page.
-    fn resume(mut self, cursor: &[u8]) -> Result<ListQuery, Problem> {
+    /// Checks the combination of the parameters, and applies the cursor. An empty one is ignored, so that a client's paging
+    /// loop needs no special case for the first page.
+    fn finish(mut self, cursor: &[u8]) -> Result<ListQuery, Problem> {
+        let request = &mut self.request;
+        if request.order_by.is_some() && !request.delimiter.is_empty() {
+            return Err(invalid_at("delimiter", "cannot be combined with order_by"));
+        }
+        if self.is_count {
+            request.detail = ListDetail::Summary;
+        }
         if cursor.is_empty() {
             return Ok(self);
         }
-        if !self.request.start.is_empty() {
-            return Err(Problem::invalid_parameter("cursor", "cannot be combined with start", &["start", "cursor"]));
+        let invalid = |reason| Problem::invalid_parameter("cursor", reason, &["the `next` of the previous page"]);
+        let [start, end, resume] = decode_cursor(cursor, request)
+            .ok_or_else(|| invalid("is not valid for this prefix, direction, delimiter and order"))?;
+        for (given, original) in [(&mut request.start, start), (&mut request.end, end)] {
+            if !given.is_empty() && *given != original {
+                return Err(invalid(
+                    "cannot be combined with this start or end; omit them, because the cursor has them",
+                ));
+            }
+            *given = original;
         }
-        let last = decode_cursor(cursor, &self.request.prefix).ok_or_else(|| {
-            Problem::invalid_parameter("cursor", "is not valid for this prefix", &["the `next` of the previous page"])
-        })?;
-        self.request.start = successor(&last);
+        request.resume = resume;
         Ok(self)
     }
 }
@@ -121,14 +156,17 @@ fn malformed(reason: impl std::fmt::Display) -> Problem {
 /// Checks the name and type of a field of a query, and returns the bytes that the query string would have for it.
 fn parameter_bytes(name: &str, value: Value) -> Result<Vec<u8>, Problem> {
     match (name, value) {
-        ("prefix" | "start" | "value" | "cursor" | "r" | "timeout", Value::String(text)) => Ok(text.into_bytes()),
-        ("prefix_b64" | "start_b64" | "value_b64", Value::String(text)) => {
+        (
+            "prefix" | "start" | "end" | "delimiter" | "order_by" | "value" | "cursor" | "r" | "timeout",
+            Value::String(text),
+        ) => Ok(text.into_bytes()),
+        ("prefix_b64" | "start_b64" | "end_b64" | "delimiter_b64" | "value_b64", Value::String(text)) => {
             STANDARD.decode(text).map_err(|error| invalid_at(name, format!("invalid base64: {error}")))
         }
         ("limit" | "r" | "timeout", Value::Number(number)) => Ok(number.to_string().into_bytes()),
-        ("values" | "sloppy", Value::Bool(flag)) => Ok(flag.to_string().into_bytes()),
+        ("values" | "sloppy" | "reverse" | "count", Value::Bool(flag)) => Ok(flag.to_string().into_bytes()),
         ("limit", _) => Err(invalid_at(name, "must be a number")),
-        ("values" | "sloppy", _) => Err(invalid_at(name, "must be true or false")),
+        ("values" | "sloppy" | "reverse" | "count", _) => Err(invalid_at(name, "must be true or false")),
         _ if JSON_FIELDS.contains(&name) => Err(invalid_at(name, "must be a string")),
         _ => Err(Problem::new(
             Code::ParameterUnknown,
@@ -139,24 +177,63 @@ fn parameter_bytes(name: &str, value: Value) -> Result<Vec<u8>, Problem> {
     }
 }
 
-/// Returns a cursor that resumes a listing of `prefix` after the key `last`.
+/// Returns a cursor that resumes the listing of `request` at the bound `next`, and that all nodes of `version` can read if
+/// they can serve the request.
 ///
-/// The cursor is base64url of the format byte, a checksum and the key. It is not signed, because forging one is equivalent to
-/// choosing `start`. The checksum detects truncation and a changed prefix.
-pub(super) fn encode_cursor(last: &Key, prefix: &[u8]) -> String {
-    URL_SAFE_NO_PAD.encode([&[CURSOR_FORMAT][..], &checksum(last.as_bytes(), prefix), last.as_bytes()].concat())
+/// The cursor is base64url of the format byte, a checksum and the fields. It is not signed, because forging one is equivalent to
+/// choosing the bounds. The checksum detects truncation, and the use in another kind of listing.
+pub(super) fn encode_cursor(next: &[u8], request: &ListRequest, version: ClusterVersion) -> String {
+    let has_bounds = !request.end.is_empty() || (!request.start.is_empty() && version >= ClusterVersion::V3);
+    let (format, fields) = match next.strip_suffix(&[0]) {
+        Some(last) if is_plain(request) && !has_bounds => (KEY_CURSOR, last.to_vec()),
+        _ => {
+            let mut fields = Vec::new();
+            for bound in [&request.start, &request.end] {
+                put_varint(&mut fields, bound.len() as u64);
+                fields.extend_from_slice(bound);
+            }
+            fields.extend_from_slice(next);
+            (RANGE_CURSOR, fields)
+        }
+    };
+    URL_SAFE_NO_PAD.encode([&[format][..], &checksum(format, &fields, request), &fields].concat())
 }
 
-fn decode_cursor(text: &[u8], prefix: &[u8]) -> Option<Key> {
+/// Returns `start`, `end` and the bound of the next page.
+fn decode_cursor(text: &[u8], request: &ListRequest) -> Option<[Bytes; 3]> {
     let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
-    let (format, rest) = bytes.split_first()?;
-    let (expected, last) = rest.split_first_chunk::<8>()?;
-    let is_valid = *format == CURSOR_FORMAT && *expected == checksum(last, prefix);
-    if is_valid { Key::new(last).ok() } else { None }
+    let (&format, rest) = bytes.split_first()?;
+    let (expected, mut fields) = rest.split_first_chunk::<8>()?;
+    if *expected != checksum(format, fields, request) {
+        return None;
+    }
+    match format {
+        KEY_CURSOR if is_plain(request) => Some([Bytes::new(), Bytes::new(), successor(fields)]),
+        RANGE_CURSOR => Some([take_bound(&mut fields)?, take_bound(&mut fields)?, Bytes::copy_from_slice(fields)]),
+        _ => None,
+    }
 }
 
-fn checksum(last: &[u8], prefix: &[u8]) -> [u8; 8] {
-    xxh3_64_with_seed(last, xxh3_64(prefix)).to_le_bytes()
+fn take_bound(fields: &mut &[u8]) -> Option<Bytes> {
+    let length = usize::try_from(take_varint(fields)?).ok()?;
+    take_bytes(fields, length).map(Bytes::copy_from_slice)
+}
+
+/// Returns whether the listing is in ascending key order, and has no folders.
+fn is_plain(request: &ListRequest) -> bool {
+    request.direction == Direction::Ascending && request.delimiter.is_empty() && request.order_by.is_none()
+}
+
+fn checksum(format: u8, fields: &[u8], request: &ListRequest) -> [u8; 8] {
+    let mut seed = xxh3_64(&request.prefix);
+    if format != KEY_CURSOR {
+        seed = xxh3_64_with_seed(&[request.direction as u8], seed);
+        seed = xxh3_64_with_seed(&request.delimiter, seed);
+        if let Some(field) = &request.order_by {
+            seed = xxh3_64_with_seed(field.as_str().as_bytes(), seed);
+        }
+    }
+    xxh3_64_with_seed(fields, seed).to_le_bytes()
 }
 
 fn parse_limit(text: &str) -> Result<usize, Problem> {
@@ -197,9 +274,31 @@ mod tests {
     }
 
     #[test]
+    fn cursor_keeps_its_bounds_and_is_refused_by_another_kind_of_listing() {
+        let kinds = ["", r#""reverse":true,"#, r#""delimiter":"/","#, r#""order_by":"","#, r#""order_by":"/a","#];
+        let parse = |kind: &str, bounds: &str, cursor: &str| {
+            let body = format!(r#"{{{kind}{bounds}"cursor":"{cursor}"}}"#);
+            ListQuery::from_json(body.as_bytes(), RequestOptions::default()).map(|query| query.request).ok()
+        };
+        for kind in kinds {
+            for bounds in ["", r#""start":"a","#, r#""start":"a","end_b64":"/w==","#] {
+                let first = parse(kind, bounds, "").unwrap();
+                let cursor = encode_cursor(b"b\0", &first, ClusterVersion::V3);
+                let second = Some(ListRequest { resume: "b\0".into(), ..first });
+                assert_eq!(parse(kind, bounds, &cursor), second);
+                assert_eq!(parse(kind, "", &cursor), second);
+                assert_eq!(parse(kind, r#""end":"c","#, &cursor), None);
+                assert!(kinds.iter().all(|other| *other == kind || parse(other, bounds, &cursor).is_none()));
+            }
+        }
+    }
+
+    #[test]
     fn cursor_resumes_after_its_key_and_only_with_its_prefix() {
-        let cursor = encode_cursor(&Key::new("ab").unwrap(), b"a");
-        assert_eq!(&parse(&format!("prefix=a&cursor={cursor}")).unwrap().request.start[..], b"ab\0");
+        let checksum = xxh3_64_with_seed(b"ab", xxh3_64(b"a")).to_le_bytes();
+        let cursor = URL_SAFE_NO_PAD.encode([&[1][..], &checksum, b"ab"].concat());
+        assert_eq!(encode_cursor(b"ab\0", &parse("prefix=a&start=aa").unwrap().request, ClusterVersion::V2), cursor);
+        assert_eq!(&parse(&format!("prefix=a&cursor={cursor}")).unwrap().request.resume[..], b"ab\0");
         assert!(parse(&format!("prefix=b&cursor={cursor}")).is_err());
         assert!(parse(&format!("prefix=a&cursor={}", &cursor[1..])).is_err());
     }

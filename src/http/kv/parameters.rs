@@ -83,8 +83,11 @@ pub(super) const POST: Endpoint = Endpoint {
     ],
     ..Endpoint::new("post", Role::Write)
 };
-pub(super) const LIST: Endpoint =
-    per_key("list", Role::Read, &[PREFIX, START, LIMIT, CURSOR, VALUES, VALUE, R, SLOPPY, TIMEOUT, TRANSACTION]);
+pub(super) const LIST: Endpoint = per_key(
+    "list",
+    Role::Read,
+    &[PREFIX, START, END, REVERSE, DELIMITER, COUNT, LIMIT, CURSOR, VALUES, VALUE, R, SLOPPY, TIMEOUT, TRANSACTION],
+);
 pub(super) const QUERY: Endpoint = per_key("query", Role::Read, &[R, SLOPPY, TIMEOUT, TRANSACTION]);
 pub(super) const BATCH: Endpoint = per_key("batch", Role::Read, &[R, W, SLOPPY, TIMEOUT, TRANSACTION]);
 pub(super) const TXN: Endpoint = per_key("txn", Role::Read, &[TIMEOUT, EXPLAIN]);
@@ -141,19 +144,31 @@ const WAIT: Parameter = query(
 );
 const PREFIX: Parameter =
     query("prefix", Kind::Text, Value("greet"), "List only keys with this prefix: up to 1024 bytes, form-encoded");
-const START: Parameter = query(
-    "start",
+const START: Parameter =
+    query("start", Kind::Text, Value("greeting"), "Inclusive lower bound of the keys, in both directions");
+const END: Parameter = query("end", Kind::Text, Value("h"), "Exclusive upper bound of the keys, in both directions");
+const REVERSE: Parameter = query("reverse", Kind::Boolean, Value("true"), "List in descending order");
+const DELIMITER: Parameter = query(
+    "delimiter",
     Kind::Text,
-    Value("greeting"),
-    "Inclusive lower bound of the keys. Cannot be combined with `cursor`.",
+    Value("/"),
+    "Return the keys that have this after the prefix as folders in `prefixes`",
+);
+const COUNT: Parameter = query(
+    "count",
+    Kind::Boolean,
+    Value("false"),
+    "Return `count` instead of `items`. Without `limit`, the page ends only at the timeout.",
 );
 const CURSOR: Parameter = query(
     "cursor",
     Kind::Text,
     FromResponse { operation_id: "list_keys", status: 200, expression: "$response.body#/next" },
-    "The `next` field of the previous page. The prefix must be the same.",
+    "The `next` field of the previous page. `prefix`, `reverse` and `delimiter` must be the same. `start` and `end` \
+     must be the same or absent.",
 );
-const LIMIT: Parameter = query("limit", Kind::Integer(1, MAX_PAGE_KEYS), Value("10"), "Maximum number of items.");
+const LIMIT: Parameter =
+    query("limit", Kind::Integer(1, MAX_PAGE_KEYS), Value("10"), "Maximum number of items and folders.");
 const VALUE: Parameter =
     query("value", Kind::Text, Value("hello"), "List only keys with exactly this value, form-encoded");
 const VALUES: Parameter = query("values", Kind::Boolean, Value("true"), "Include values and context tokens");

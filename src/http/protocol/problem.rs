@@ -186,6 +186,9 @@ ServiceError::ValueTooLarge { limit } => Problem::new(Code::ValueTooLarge, detai
                 );
                 details.coordinator = Some(name);
             }),
+            ServiceError::IndexRequired { .. } => {
+                Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some("order_by".into()))
+            }
             ServiceError::InvalidPattern(_) => Problem::new(Code::ParameterInvalid, detail),
             ServiceError::TooManyListings | ServiceError::FilterTimeout => Problem::new(Code::Overloaded, detail).retryable(),
             ServiceError::ShuttingDown => Problem::new(Code::NotReady, detail),

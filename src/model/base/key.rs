@@ -11,7 +11,7 @@
 //!
 //! A client's key may carry a [`PartitionKey`], which is part of its identity and of all its encodings.
 
-use super::limits::{MAX_KEY_BYTES, MAX_STORED_KEY_BYTES};
+use super::limits::{MAX_ENTRY_KEY_BYTES, MAX_KEY_BYTES, MAX_STORED_KEY_BYTES};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::cmp::Ordering;
 use std::fmt;
@@ -152,6 +152,17 @@ impl Key {
         match partition_key {
             Some(partition_key) => Ok(key.with_partition_key(partition_key)),
             None => Ok(key),
+        }
+    }
+
+    /// Like [`Key::from_parts`], for an entry of a key file or an index.
+    pub fn of_entry(bytes: &[u8], partition_key: Option<PartitionKey>) -> Result<Self, KeyError> {
+        if !(MAX_STORED_KEY_BYTES + 1..=MAX_ENTRY_KEY_BYTES).contains(&bytes.len()) {
+            return Key::from_parts(bytes, partition_key);
+        }
+        match partition_key {
+            Some(partition_key) => Ok(Self(Repr::Partitioned(partition_key, bytes.into()))),
+            None => Ok(Self(Repr::Long(bytes.into()))),
         }
     }
 

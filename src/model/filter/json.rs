@@ -8,6 +8,15 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 /// Maximum number of nested levels of arrays and objects in an operand.
 pub const MAX_OPERAND_DEPTH: usize = 16;
 
+/// The lowest first byte of a sort key. The types sort in the order of the following constants.
+pub(super) const FIRST_TYPE: u8 = NULL;
+const NULL: u8 = 2;
+const BOOL: u8 = 3;
+const NUMBER: u8 = 4;
+const STRING: u8 = 5;
+const ARRAY: u8 = 6;
+const OBJECT: u8 = 7;
+
 /// A JSON value in a canonical form. Strings and member names are WTF-8.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Json {
@@ -62,8 +71,21 @@ impl Json {
         }
     }
 
-    /// Returns a hash that is the same for equal values. Index files store it, so a change needs a new `TERM_VERSION`.
-    pub(super) fn digest(&self) -> u64 {
+    /// Returns bytes that are the same for equal values, and that sort like numbers and strings do. Index files store
+    /// them, so a change needs a new `TERM_VERSION`.
+    pub(super) fn sort_key(&self) -> Vec<u8> {
+        match self {
+            Json::Null | Json::TooDeep => vec![NULL],
+            Json::Bool(flag) => vec![BOOL, u8::from(*flag)],
+            Json::Number(number) => number.sort_key(),
+            Json::String(text) => string_sort_key(text),
+            Json::Array(_) => [&[ARRAY][..], &self.digest().to_le_bytes()].concat(),
+            Json::Object(_) => [&[OBJECT][..], &self.digest().to_le_bytes()].concat(),
+        }
+    }
+
+    /// Returns a hash that is the same for equal values.
+    fn digest(&self) -> u64 {
         match self {
             Json::Null | Json::TooDeep => 0,
             Json::Bool(flag) => 1 + u64::from(*flag),
@@ -82,6 +104,10 @@ impl Json {
     }
 }
 
+pub(super) fn string_sort_key(text: &[u8]) -> Vec<u8> {
+    [&[STRING], text].concat()
+}
+
 impl Decimal {
     /// Parses a valid JSON number.
     fn parse(text: &str) -> Decimal {
@@ -96,6 +122,24 @@ impl Decimal {
         let exponent = exponent.parse().unwrap_or(if exponent.starts_with('-') { i64::MIN } else { i64::MAX });
         let exponent = exponent.saturating_add(digits.len() as i64 - fraction.len() as i64);
         Decimal { sign, exponent, digits: digits.trim_end_matches('0').into() }
+    }
+
+    /// Returns the type, the sign, the exponent and the digits. A small exponent takes one byte.
+    fn sort_key(&self) -> Vec<u8> {
+        let mut magnitude = vec![(self.exponent.clamp(-127, 127) + 128) as u8];
+        if self.exponent.unsigned_abs() >= 127 {
+            magnitude.extend(self.exponent.to_be_bytes());
+        }
+        magnitude.extend(self.digits.bytes());
+        let mut key = vec![NUMBER, (self.sign + 2) as u8];
+        if self.sign < 0 {
+            key.extend(magnitude.iter().map(|byte| !byte));
+            // Further digits make a negative number smaller.
+            key.push(u8::MAX);
+        } else {
+            key.extend(magnitude);
+        }
+        key
     }
 
     pub(super) fn compare(&self, other: &Decimal) -> Ordering {

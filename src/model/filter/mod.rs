@@ -1,9 +1,10 @@
 //! Conditions on values, which select the keys of a listing. See docs/internals/find.md.
 //!
 //! A [`Filter`] is plain data that nodes send to each other. A [`Matcher`] is its compiled form. An index stores one
-//! [`Term`] per value, so that an equality condition can be answered without reading other values.
+//! term per value, in the order of the values, so that a comparison can be answered without reading other values.
 
 mod condition;
+mod index;
 mod json;
 mod json_text;
 mod matcher;
@@ -14,8 +15,9 @@ mod term;
 mod tests;
 
 pub use condition::{Filter, MAX_CONDITIONS, OperandError, Operator, ValueCondition};
+pub use index::{IndexDefinition, Lookup, scope_of, split_entry};
 pub use json::MAX_OPERAND_DEPTH;
 pub use json_text::{JsonText, without_byte_order_mark};
 pub use matcher::{Matcher, PatternError, PatternErrorKind};
 pub use pointer::{MAX_POINTER_BYTES, MAX_POINTER_DEPTH, Pointer, PointerError};
-pub use term::{IndexDefinition, TERM_BYTES, Term};
+pub use term::{entries_at, order_term, positions_of_tie, tie_of};

@@ -90,24 +90,62 @@ fn equal_values_have_the_term_that_the_filter_looks_up() {
     ] {
         let filter = filter(field, "eq", operand);
         let (index, term) = IndexDefinition::choose(&indexes, b"p/1", &filter).unwrap();
-        assert_eq!(index.term_of(value.as_bytes()), Some(term), "{value}");
+        assert_eq!(index.term_of(value.as_bytes()).map(Lookup::Term), Some(term), "{value}");
         assert_eq!(IndexDefinition::choose(&indexes, b"p", &filter), None, "some listed keys are not indexed");
         assert_eq!(rmp_serde::from_slice::<Filter>(&rmp_serde::to_vec(&filter).unwrap()).unwrap(), filter);
         assert!(matches(filter, value.as_bytes()), "{value}");
     }
-    assert_eq!(IndexDefinition::choose(&indexes, b"p/", &filter(Some("/a"), "ge", json!(1))), None);
+    assert_eq!(IndexDefinition::choose(&indexes, b"p/", &filter(Some("/a"), "ne", json!(1))), None);
     assert_eq!(IndexDefinition::choose(&indexes, b"p/", &filter(Some(""), "eq", json!(1))), None);
 }
 
-/// Evaluates a condition, and checks that an index finds exactly the equal values.
+/// Evaluates a condition, and checks that an index finds exactly the matching values, or else their tie.
 fn holds(document: &str, field: &str, operator: &str, operand: &str) -> bool {
     let filter = filter(Some(field), operator, operand.parse::<JsonText>().unwrap());
     let is_match = matches(filter.clone(), document.as_bytes());
     let indexes = [IndexDefinition::new(KeyPrefix::default(), pointer(field))];
-    if let Some((index, term)) = IndexDefinition::choose(&indexes, b"", &filter) {
-        assert_eq!(index.term_of(document.as_bytes()) == Some(term), is_match, "{document} {operand}");
+    if let Some((index, lookup)) = IndexDefinition::choose(&indexes, b"", &filter) {
+        let term = index.term_of(document.as_bytes()).unwrap_or_default();
+        match lookup {
+            Lookup::Term(expected) => assert_eq!(term == expected, is_match, "{document} {operand}"),
+            Lookup::Range(span) => {
+                let is_found = span.contains(&[&term, &b"key"[..]].concat());
+                let is_long = operand.len() > 128;
+                assert!(is_found == is_match || (is_found && is_long), "{document} {operator} {operand}");
+            }
+        }
     }
     is_match
+}
+
+#[test]
+fn positions_sort_like_their_values() {
+    let mut ascending: Vec<String> =
+        "null false true -1e127 -1e126 -1e125 -1.55 -1.5 -1e-127 -1e-128 -1e-129 0 1e-129 1e-128 \
+        1e-127 1.5 1.55 1e125 1e126 1e127 1e255"
+            .split(' ')
+            .map(str::to_owned)
+            .collect();
+    for length in [0, 126, 127, 128, 9_000] {
+        for end in ["", r"\u0000", r"\u0000\u0000", r"\u0001", r"\n"] {
+            ascending.push(format!(r#""{}{end}""#, "a".repeat(length)));
+        }
+    }
+    ascending.extend([r#""\u00e9""#, r#""\ud83d""#, r#""\ud83d\ude00""#, "[]", "{}"].map(str::to_owned));
+    let position = |value: &str, key: u8| {
+        [&*order_term(&pointer("/0"), format!("[{value}]").as_bytes()).unwrap(), &[key]].concat()
+    };
+    assert!(ascending.is_sorted_by(|low, high| position(low, u8::MAX) < position(high, 0)));
+    let comparable = || ascending[3..ascending.len() - 2].iter().filter(|value| value.len() < 1_000);
+    for value in comparable() {
+        for operand in comparable() {
+            for operator in ["eq", "lt", "le", "gt", "ge", "starts_with"] {
+                if operator != "starts_with" || operand.starts_with('"') {
+                    holds(&format!("[{value}]"), "/0", operator, operand);
+                }
+            }
+        }
+    }
 }
 
 #[test]

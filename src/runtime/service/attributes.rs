@@ -241,7 +241,7 @@ pub fn stored_header<'a>(content: &'a Content, name: &str) -> Option<&'a str> {
 }
 
 /// Returns whether the cluster version has reached `version` (version rule).
-fn has_version(core: &CoreHandle, version: ClusterVersion) -> bool {
+pub(super) fn has_version(core: &CoreHandle, version: ClusterVersion) -> bool {
     ClusterVersion(core.status().cluster_version) >= version
 }
 

@@ -77,6 +77,12 @@ pub enum ServiceError {
     /// A regular expression of a listing's filter does not compile.
     #[error(transparent)]
     InvalidPattern(#[from] PatternError),
+    /// A query is ordered by a field that has no index for its whole prefix.
+    #[error("order_by needs an index on the field that covers the whole prefix; create it with `{command}`")]
+    IndexRequired {
+        /// The command that adds the index.
+        command: String,
+    },
     /// The limit on concurrent listings is reached.
     #[error("too many listings are in progress on this node")]
     TooManyListings,

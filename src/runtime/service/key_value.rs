@@ -18,7 +18,7 @@ use crate::telemetry::metrics::Metrics;
 use crate::usage::{Quotas, UsageExchange};
 use bytes::Bytes;
 use dunlin_api::{Consistency, Role};
-use dunlin_core::listing::{ItemFormat, KeyRange, ListingMode, Pager};
+use dunlin_core::listing::{ItemFormat, ListingMode, Pager};
 use dunlin_core::replication::{
     self, Command, Condition, Explanation, Failure, KeyView, NewContent, NewExpiry, Options, Outcome, Quorum,
     ReadResult,
@@ -276,8 +276,8 @@ impl KeyValueService {
             ListDetail::Summary => ItemFormat::Summary,
             ListDetail::Values => ItemFormat::Values(secrets.signing()),
         };
-        let pager = Pager::new(KeyRange::new(request.prefix, request.start), request.filter, format, mode, options);
-        Ok(Listing::new(pager, options.timeout_ms, core.clone(), clock.clone(), Arc::clone(authenticator), permits))
+        let pager = Pager::new(request.into_query(), format, mode, options);
+        Listing::new(pager, options.timeout_ms, core.clone(), clock.clone(), Arc::clone(authenticator), permits)
     }
 
     /// Executes independent operations; the batch is not atomic. Operations on the same key run in order, and different keys

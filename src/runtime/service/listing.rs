@@ -1,5 +1,6 @@
 //! Drives the listings of [`dunlin_core::listing`], and limits their concurrency and their time.
 
+use super::attributes::has_version;
 use super::consistency::expiry_time;
 use super::core_handle::CoreHandle;
 use super::error::{ServiceError, failed};
@@ -10,10 +11,11 @@ use bytes::Bytes;
 use dunlin_api::Consistency;
 use dunlin_core::listing::{ListItem, ListPage, ListingError, ListingIo, Pager};
 use dunlin_core::replication::{Command, Failure, KeyView, ListCommand, Options, Outcome, StrongCommand};
-use dunlin_model::base::{Key, KeyPrefix};
+use dunlin_model::base::{ClusterVersion, Direction, Key, KeyPrefix};
 use dunlin_model::causal::Filled;
-use dunlin_model::filter::{Filter, IndexDefinition};
-use dunlin_store::indexes_of;
+use dunlin_model::filter::{Filter, Pointer};
+use dunlin_model::policy::Namespaces;
+use dunlin_store::{KeyQuery, indexes_of};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
@@ -50,7 +52,7 @@ struct ListingNode {
 /// How the replicas find the keys that match a filter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Plan {
-    /// They look up one condition in an index, and scan only data that is not indexed yet.
+    /// They read one index, and scan only data that is not indexed yet.
     Index,
     /// They read all values in the range.
     Scan,
@@ -89,6 +91,7 @@ impl Plan {
 }
 
 impl Listing {
+    /// Fails if the order of the listing needs a higher cluster version or an index.
     pub(super) fn new(
         pager: Pager,
         timeout_ms: u64,
@@ -96,37 +99,28 @@ impl Listing {
         clock: ClusterClock,
         authenticator: Arc<Authenticator>,
         permits: ListingPermits,
-    ) -> Listing {
+    ) -> Result<Listing, ServiceError> {
         let node = ListingNode { core, clock, authenticator, permits };
-        Listing { pager, node, timeout: Duration::from_millis(timeout_ms) }
+        node.check_order(pager.query())?;
+        Ok(Listing { pager, node, timeout: Duration::from_millis(timeout_ms) })
     }
 
-    /// Returns the plan for the listing's filter under the current namespaces.
+    /// Returns the plan for the listing's filter and order under the current namespaces.
     pub fn plan(&self) -> Plan {
-        let Some(filter) = self.pager.filter() else { return Plan::Scan };
-        let indexes = indexes_of(&self.node.authenticator.rules().namespaces);
-        let lookup = IndexDefinition::choose(&indexes, self.pager.range().prefix(), filter);
-        if lookup.is_some() { Plan::Index } else { Plan::Scan }
+        self.node.plan(self.pager.query())
     }
 
     /// Returns up to `limit` more items, as [`Pager::next_page`] does. Also fails if the node is busy with other listings
     /// until the timeout.
     pub async fn next_page(&mut self, limit: usize) -> Result<ListPage, ServiceError> {
-        let permit = tokio::time::timeout(self.timeout, self.node.permits.pages.acquire(1)).await;
-        let io = PageIo {
-            node: &self.node,
-            permit: Arc::new(permit.map_err(|_| ServiceError::TooManyListings)?),
-            started: Instant::now(),
-            timeout: self.timeout,
-            has_pattern: self.pager.filter().is_some_and(Filter::has_pattern),
-        };
-        self.pager.next_page(&io, limit).await.map_err(|error| match error {
-            ListingError::Failed(failure) => failed(failure, &self.node.core, None),
-            ListingError::InvalidPattern(error) => ServiceError::InvalidPattern(error),
-            ListingError::FilterTimeout => ServiceError::FilterTimeout,
-            ListingError::ShuttingDown => ServiceError::ShuttingDown,
-            ListingError::UnexpectedOutcome => ServiceError::UnexpectedOutcome { in_doubt: false },
-        })
+        let io = self.node.begin_page(self.pager.query(), self.timeout).await?;
+        self.pager.next_page(&io, limit).await.map_err(|error| self.node.error_of(error))
+    }
+
+    /// Like [`Self::next_page`], for [`Pager::count`].
+    pub async fn count(&mut self, limit: usize) -> Result<(usize, Option<Bytes>), ServiceError> {
+        let io = self.node.begin_page(self.pager.query(), self.timeout).await?;
+        self.pager.count(&io, limit).await.map_err(|error| self.node.error_of(error))
     }
 
     /// Like [`Self::next_page`], for a response that has already started and therefore cannot ask its client to retry.
@@ -150,7 +144,72 @@ impl Listing {
     }
 }
 
+/// Returns the command that adds an index on `field` to the namespace of `prefix`, or to a new namespace. It repeats the
+/// existing indexes, because it replaces them.
+fn index_command(namespaces: &Namespaces, prefix: &[u8], field: &Pointer) -> String {
+    let enclosing = namespaces.iter().filter(|(name, _)| prefix.starts_with(name.as_bytes()));
+    let (name, existing) = match enclosing.max_by_key(|(name, _)| name.as_bytes().len()) {
+        Some((name, namespace)) => (name.as_bytes(), namespace.indexes.as_deref()),
+        None => (prefix, None),
+    };
+    let mut command = format!("dunlin namespace set {}", shell_word(&String::from_utf8_lossy(name)));
+    for field in existing.into_iter().flatten().map(String::as_str).chain([field.as_str()]) {
+        command += &format!(" --index {}", shell_word(field));
+    }
+    command
+}
+
+fn shell_word(text: &str) -> String {
+    let is_plain = !text.is_empty() && text.chars().all(|c| c.is_alphanumeric() || "/_-.:".contains(c));
+    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
+
 impl ListingNode {
+    fn check_order(&self, query: &KeyQuery) -> Result<(), ServiceError> {
+        let parameter = match (&query.order, query.direction) {
+            (Some(_), _) => "order_by",
+            (None, Direction::Descending) => "reverse",
+            (None, Direction::Ascending) => return Ok(()),
+        };
+        let version = ClusterVersion::V3;
+        if !has_version(&self.core, version) {
+            return Err(ServiceError::UpgradeRequired { parameter: parameter.into(), feature: "this order", version });
+        }
+        if let Some(order) = &query.order
+            && self.plan(query) == Plan::Scan
+        {
+            let command = index_command(&self.authenticator.rules().namespaces, &query.prefix, &order.field);
+            return Err(ServiceError::IndexRequired { command });
+        }
+        Ok(())
+    }
+
+    fn plan(&self, query: &KeyQuery) -> Plan {
+        let indexes = indexes_of(&self.authenticator.rules().namespaces);
+        if query.lookup(&indexes).is_some() { Plan::Index } else { Plan::Scan }
+    }
+
+    async fn begin_page(&self, query: &KeyQuery, timeout: Duration) -> Result<PageIo<'_>, ServiceError> {
+        let permit = tokio::time::timeout(timeout, self.permits.pages.acquire(1)).await;
+        Ok(PageIo {
+            node: self,
+            permit: Arc::new(permit.map_err(|_| ServiceError::TooManyListings)?),
+            started: Instant::now(),
+            timeout,
+            has_pattern: query.filter.as_deref().is_some_and(Filter::has_pattern),
+        })
+    }
+
+    fn error_of(&self, error: ListingError) -> ServiceError {
+        match error {
+            ListingError::Failed(failure) => failed(failure, &self.core, None),
+            ListingError::InvalidPattern(error) => ServiceError::InvalidPattern(error),
+            ListingError::FilterTimeout => ServiceError::FilterTimeout,
+            ListingError::ShuttingDown => ServiceError::ShuttingDown,
+            ListingError::UnexpectedOutcome => ServiceError::UnexpectedOutcome { in_doubt: false },
+        }
+    }
+
     fn view_of(&self, key: &Key, state: Filled) -> KeyView {
         let namespace = self.authenticator.rules().namespaces.longest_match(key.as_bytes()).cloned();
         let now = expiry_time(self.core.consistency().of(key.as_bytes()), self.clock.now());

@@ -32,7 +32,7 @@ pub use attributes::{
 };
 pub use consistency::ConsistencyMap;
 pub use core_handle::{ClientRequest, CoreHandle, CoreRequest, REQUEST_QUEUE_CAPACITY};
-pub use dunlin_core::listing::{ListItem, ListPage, ListedValues, successor};
+pub use dunlin_core::listing::{ListItem, ListPage, ListedValues};
 pub use dunlin_core::replication::{KeyView, Sibling};
 pub use error::ServiceError;
 pub use key_value::{KeyValueService, PreparedPut, ServiceConfig};

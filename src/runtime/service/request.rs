@@ -5,9 +5,10 @@ use super::attributes::ValueAttributes;
 use super::preconditions::Preconditions;
 use bytes::Bytes;
 use dunlin_core::replication::{Explain, Options, Quorum, Sloppiness, TransactionId};
-use dunlin_model::base::Key;
-use dunlin_model::filter::Filter;
+use dunlin_model::base::{Direction, Key};
+use dunlin_model::filter::{Filter, Pointer};
 use dunlin_model::policy::{Conflicts, Namespace, Namespaces};
+use dunlin_store::{FieldOrder, KeyQuery};
 use std::sync::Arc;
 
 /// Per-request overrides. An unset field takes the value of the key's namespace, or else the node's default.
@@ -85,13 +86,23 @@ pub enum Update {
     Touch(Option<u64>),
 }
 
-/// A listing of keys in byte order.
+/// A listing of keys.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ListRequest {
     /// Only keys with this prefix are listed.
     pub prefix: Bytes,
     /// Inclusive lower bound of the keys.
     pub start: Bytes,
+    /// Exclusive upper bound of the keys, or empty if there is none.
+    pub end: Bytes,
+    /// The direction of the listing.
+    pub direction: Direction,
+    /// Unless it is empty, the keys that have it after the prefix are listed as folders.
+    pub delimiter: Bytes,
+    /// The indexed field that orders the keys. They are in byte order without it.
+    pub order_by: Option<Pointer>,
+    /// The [`next`](super::ListPage::next) of the previous page, or empty for the first page.
+    pub resume: Bytes,
     /// Overrides of the defaults of the node and of the prefix's namespace.
     pub options: RequestOptions,
     /// Whether values are returned.
@@ -134,6 +145,16 @@ impl RequestOptions {
 }
 
 impl ListRequest {
+    /// Returns the query for the keys that remain.
+    pub(super) fn into_query(self) -> KeyQuery {
+        let ListRequest { prefix, start, end, direction, delimiter, order_by, resume, filter, .. } = self;
+        let order = order_by.map(|field| FieldOrder { field, resume: Bytes::new() });
+        let mut query =
+            KeyQuery { prefix, from: start, end, direction, delimiter, order, filter, ..KeyQuery::default() };
+        query.resume_at(resume);
+        query
+    }
+
     /// Returns the node's `defaults`, or those of the prefix's namespace where they are stricter. Namespaces with longer
     /// prefixes do not count, because one with `r=all` would stop every listing that includes it while a node is down.
     pub(super) fn defaults(&self, mut defaults: Options, namespaces: &Namespaces, replicas: usize) -> Options {

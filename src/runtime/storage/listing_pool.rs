@@ -3,15 +3,15 @@
 //! Each page is built from a snapshot that the flusher takes between two batches, so it includes every acknowledged
 //! append.
 //!
-//! A tenant's scans of values have one thread of their own, and so do its filters with regular expressions. However many
-//! there are, they neither delay listings and index lookups nor take more than those two cores.
+//! A tenant's scans of values have one thread of their own, and so do its filters with regular expressions and its reads of
+//! index ranges. However many there are, they neither delay listings and lookups of a term nor take more than those cores.
 
 use super::backend::NodeDisk;
 use super::flusher::FlushRequest;
 use crate::fairness::lock;
 use dunlin_core::usage::UsageCache;
 use dunlin_model::base::Tenant;
-use dunlin_model::filter::IndexDefinition;
+use dunlin_model::filter::{IndexDefinition, Lookup};
 use dunlin_model::policy::Namespaces;
 use dunlin_model::ring::PartitionId;
 use dunlin_store::{KeyFinder, KeyPage, KeyQuery, KeySnapshot, ListError, Log, Search, indexes_of};
@@ -60,6 +60,8 @@ struct Request {
 pub(crate) struct ListingPool {
     finder: Arc<NodeFinder>,
     listings: Arc<Queue>,
+    /// Reads of a range of an index, which cannot always end within a time slice.
+    ranges: Arc<Queue>,
     scans: Arc<Queue>,
     pattern_scans: Arc<Queue>,
     responses: UnboundedReceiver<CompletedPage>,
@@ -127,7 +129,7 @@ impl Queue {
 
 impl Drop for ListingPool {
     fn drop(&mut self) {
-        for queue in [&self.listings, &self.scans, &self.pattern_scans] {
+        for queue in [&self.listings, &self.ranges, &self.scans, &self.pattern_scans] {
             lock(&queue.state).is_closed = true;
             queue.changed.notify_all();
         }
@@ -177,6 +179,7 @@ impl ListingPool {
         Ok(ListingPool {
             finder: Arc::clone(finder),
             listings: start_queue("listings", THREADS)?,
+            ranges: start_queue("ranges", 1)?,
             scans: start_queue("scans", 1)?,
             pattern_scans: start_queue("patterns", 1)?,
             responses,
@@ -186,11 +189,17 @@ impl ListingPool {
     /// Starts building a page. [`Self::recv`] returns the result.
     pub(crate) fn begin(&self, id: u64, query: KeyQuery, mut partitions: Vec<PartitionId>) {
         partitions.sort_unstable();
-        let indexes = if query.filter.is_some() { self.finder.definitions() } else { Vec::new() };
-        let queue = match &query.filter {
-            Some(filter) if filter.has_pattern() => &self.pattern_scans,
-            Some(filter) if IndexDefinition::choose(&indexes, &query.prefix, filter).is_none() => &self.scans,
-            _ => &self.listings,
+        let indexes = if query.examines_values() { self.finder.definitions() } else { Vec::new() };
+        let queue = if query.filter.as_ref().is_some_and(|filter| filter.has_pattern()) {
+            &self.pattern_scans
+        } else if !query.examines_values() {
+            &self.listings
+        } else {
+            match query.lookup(&indexes) {
+                Some((_, Lookup::Term(_))) => &self.listings,
+                Some((_, Lookup::Range(_))) => &self.ranges,
+                None => &self.scans,
+            }
         };
         queue.push(Request { queued_at: Instant::now(), id, query, partitions, indexes });
     }

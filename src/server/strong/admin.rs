@@ -285,7 +285,7 @@ async fn find_key(
         let page = listing.next_page(limit).await?;
         let found = page.items.iter().find(|item| matches(item)).map(|item| KeyPrefix::new(item.key.as_bytes()));
         limit = limit.saturating_sub(page.items.len());
-        if found.is_some() || limit == 0 || page.continue_after.is_none() {
+        if found.is_some() || limit == 0 || page.next.is_none() {
             return Ok(found);
         }
     }

@@ -4,7 +4,7 @@ use super::entry::EntryMeta;
 use super::{EntryKind, KeyEntry};
 use crate::Sequence;
 use dunlin_model::base::PartitionKey;
-use dunlin_model::base::limits::MAX_STORED_KEY_BYTES;
+use dunlin_model::base::limits::MAX_ENTRY_KEY_BYTES;
 use dunlin_model::base::varint::{put_varint, take_bytes, take_varint};
 use dunlin_model::ring::PartitionId;
 
@@ -107,7 +107,7 @@ impl Block {
             return Ok(None);
         }
         let (shared, suffix, meta, segment) = take_entry(&mut rest, lowest).ok_or(MalformedBlock)?;
-        let fits = shared <= self.key.len() && (1..=MAX_STORED_KEY_BYTES).contains(&(shared + suffix.len()));
+        let fits = shared <= self.key.len() && (1..=MAX_ENTRY_KEY_BYTES).contains(&(shared + suffix.len()));
         if !fits {
             return Err(MalformedBlock);
         }
@@ -130,7 +130,7 @@ pub(super) fn shared_bytes(a: &[u8], b: &[u8]) -> usize {
 }
 
 fn take_entry<'a>(rest: &mut &'a [u8], lowest: Sequence) -> Option<(usize, &'a [u8], EntryMeta, Option<u32>)> {
-    let shared = usize::try_from(take_varint(rest)?).ok().filter(|shared| *shared <= MAX_STORED_KEY_BYTES)?;
+    let shared = usize::try_from(take_varint(rest)?).ok().filter(|shared| *shared <= MAX_ENTRY_KEY_BYTES)?;
     let suffix_bytes = usize::try_from(take_varint(rest)?).ok()?;
     let suffix = take_bytes(rest, suffix_bytes)?;
     let kind_byte = *take_bytes(rest, 1)?.first()?;
@@ -191,7 +191,7 @@ mod tests {
         ) {
             let mut block = Block::new(bytes);
             while let Ok(Some(_)) = block.next(Sequence(lowest)) {
-                prop_assert!((1..=MAX_STORED_KEY_BYTES).contains(&block.key().len()));
+                prop_assert!((1..=MAX_ENTRY_KEY_BYTES).contains(&block.key().len()));
             }
             let (before, after) = (block.next(Sequence(lowest)), block.next(Sequence(lowest)));
             prop_assert_eq!(before, after);

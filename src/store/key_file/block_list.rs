@@ -65,7 +65,7 @@ impl BlockList {
         self.blocks.partition_point(|block| self.separator(block) < key).saturating_sub(1)
     }
 
-    fn separator(&self, block: &BlockLocation) -> &[u8] {
+    pub(super) fn separator(&self, block: &BlockLocation) -> &[u8] {
         let range = block.separator_at..block.separator_at + usize::from(block.separator_bytes);
         self.separators.get(range).expect("every block's separator is in the arena")
     }

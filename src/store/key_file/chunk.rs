@@ -3,6 +3,7 @@
 use super::KeyEntry;
 use super::block::{Block, BlockBuilder, first_key};
 use crate::Sequence;
+use dunlin_model::base::{Direction, Span};
 
 /// Target block size. Kept small because a key listing scans half a block of every chunk on average.
 const BLOCK_BYTES: usize = 1 << 10;
@@ -14,6 +15,8 @@ pub(super) struct Chunk {
     segment: u32,
     lowest: Sequence,
     blocks: Box<[Box<[u8]>]>,
+    /// The first entry of the lowest key, and that of the highest key.
+    edges: Option<(KeyEntry, KeyEntry)>,
 }
 
 impl Chunk {
@@ -31,7 +34,27 @@ impl Chunk {
                 block.clear();
             }
         }
-        Chunk { segment, lowest, blocks: blocks.into() }
+        let highest = sorted.chunk_by(|one, other| one.key.as_bytes() == other.key.as_bytes()).next_back();
+        let edges = sorted.first().zip(highest.and_then(<[_]>::first)).map(|(&low, &high)| (low.clone(), high.clone()));
+        Chunk { segment, lowest, blocks: blocks.into(), edges }
+    }
+
+    /// Returns the first entry of the first key in `direction`.
+    pub(super) fn edge(&self, direction: Direction) -> Option<&KeyEntry> {
+        let (low, high) = self.edges.as_ref()?;
+        Some(if direction == Direction::Ascending { low } else { high })
+    }
+
+    /// Returns whether the chunk may have a key in `span`.
+    pub(super) fn overlaps(&self, span: &Span) -> bool {
+        self.edges
+            .as_ref()
+            .is_some_and(|(low, high)| low.key.as_bytes() < &*span.end && high.key.as_bytes() >= &*span.start)
+    }
+
+    /// Returns the first key of block `number`.
+    pub(super) fn separator(&self, number: usize) -> Option<&[u8]> {
+        self.blocks.get(number).map(|block| first_key(block))
     }
 
     pub(super) fn segment(&self) -> u32 {

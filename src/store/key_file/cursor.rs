@@ -6,6 +6,7 @@ use super::entry::EntryMeta;
 use super::reader::Parts;
 use super::{EntryKind, KeyEntry, KeyFileError};
 use crate::{Disk, Sequence};
+use dunlin_model::base::Direction;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -74,6 +75,24 @@ impl<D: Disk> KeyCursor<D> {
         if self.key() < start {
             self.start = start.to_vec();
             self.peeked = None;
+        }
+    }
+
+    /// Returns the highest separator of a block that sorts before `key`.
+    pub(super) fn separator_before(&self, key: &[u8]) -> Option<&[u8]> {
+        let number = self.blocks.first_for(key);
+        let separator = match &self.blocks {
+            Blocks::File(file) => file.separator(number),
+            Blocks::Chunk(chunk) => chunk.separator(number),
+        };
+        separator.filter(|separator| *separator < key)
+    }
+
+    /// Returns the first entry of the source's first key in `direction`, if it is known without reading a block.
+    pub(super) fn edge(&self, direction: Direction) -> Option<&KeyEntry> {
+        match &self.blocks {
+            Blocks::File(_) => None,
+            Blocks::Chunk(chunk) => chunk.edge(direction),
         }
     }
 

@@ -65,7 +65,7 @@ impl KeyEntry {
     /// Joins the parts of an entry that a block has returned.
     pub(super) fn new(key: &[u8], meta: EntryMeta) -> KeyEntry {
         let EntryMeta { partition_key, partition, sequence, offset, length, entry_hash, content_bytes, kind } = meta;
-        let key = Key::from_parts(key, partition_key).expect("blocks validate key lengths");
+        let key = Key::of_entry(key, partition_key).expect("blocks validate key lengths");
         KeyEntry { partition, key, sequence, offset, length, entry_hash, content_bytes, kind }
     }
 

@@ -6,7 +6,7 @@ use crate::format::bytes::{u32_at, u64_at};
 use crate::format::names::{index_file_name, key_file_name, merged_file_name};
 use crate::format::sealed::KeyFileStamp;
 use crate::{FileName, Sequence};
-use dunlin_model::filter::TERM_BYTES;
+use dunlin_model::filter::split_entry;
 
 /// Size of the header that precedes the first block.
 pub(super) const HEADER_BYTES: usize = 32;
@@ -47,7 +47,7 @@ impl FileKind {
     pub(super) fn filtered(self, key: &[u8]) -> &[u8] {
         match self {
             FileKind::Keys | FileKind::Merged { .. } => key,
-            FileKind::Index => key.get(..TERM_BYTES).unwrap_or(key),
+            FileKind::Index => split_entry(key).0,
         }
     }
 }

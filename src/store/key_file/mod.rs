@@ -31,8 +31,8 @@ pub(crate) use entry::{EntryKind, KeyEntry};
 pub(crate) use error::KeyFileError;
 pub(crate) use merge::Merge;
 
-pub(crate) use newest::NewestCursor;
 pub use newest::NewestEntry;
+pub(crate) use newest::{NewestCursor, Traversal};
 pub(crate) use reader::{Descriptor, KeyFile};
 pub(crate) use run::KeyRun;
 

@@ -2,8 +2,8 @@
 
 use super::{EntryKind, KeyCursor, KeyEntry, KeyFileError};
 use crate::{Disk, RecordLocation, Sequence};
-use dunlin_model::base::Key;
-use dunlin_model::filter::Term;
+use bytes::Bytes;
+use dunlin_model::base::{Direction, Key, Span, successor};
 use dunlin_model::ring::PartitionId;
 
 /// Number of older entries of one key to skip linearly before seeking through the block index.
@@ -27,13 +27,25 @@ pub struct NewestEntry {
     pub content_bytes: u64,
 }
 
-/// Yields each key once, in ascending order. A key with a partition key hides the same bytes without one.
+/// The entries that a reader needs from each of its sources.
+#[derive(Debug, Clone)]
+pub(crate) struct Traversal {
+    /// The start that all entries have, which is removed from their keys. In an index it is a term or a scope.
+    prefix: Bytes,
+    /// Includes the prefix.
+    span: Span,
+    direction: Direction,
+}
+
+/// Yields each key of a traversal once. A key with a partition key hides the same bytes without one.
 pub(crate) struct NewestCursor<D: Disk> {
     cursor: KeyCursor<D>,
-    /// The last key returned. Empty before the first.
+    /// While descending, its span ends before the keys that have been read.
+    traversal: Traversal,
+    /// The last key read. Empty before the first.
     last: Vec<u8>,
-    /// In an index: the cursor ends after the entries of this term, and removes it from their keys.
-    term: Option<Term>,
+    /// While descending: the remaining keys of one block, which can only be decoded in ascending order.
+    buffered: Vec<NewestEntry>,
 }
 
 impl NewestEntry {
@@ -51,32 +63,96 @@ impl NewestEntry {
         }
     }
 
-    /// Converts an entry of an index. Returns `None` if it has another term.
-    pub(crate) fn of_term(entry: &KeyEntry, segment: u32, term: Term) -> Option<Self> {
-        let key =
-            Key::from_parts(entry.key.as_bytes().strip_prefix(term.as_bytes())?, entry.key.partition_key()).ok()?;
-        Some(NewestEntry { key, ..NewestEntry::of(entry, segment) })
+    /// Removes the first `bytes` of the key of an index entry.
+    pub(crate) fn without_prefix(&self, bytes: usize) -> Self {
+        let key = Key::of_entry(self.key.as_bytes().get(bytes..).unwrap_or_default(), self.key.partition_key());
+        NewestEntry { key: key.expect("an index entry ends with a key"), ..*self }
+    }
+}
+
+impl Traversal {
+    /// Selects the entries that consist of `prefix` and a byte string in `span`.
+    pub(crate) fn new(prefix: &[u8], span: &Span, direction: Direction) -> Self {
+        let span = Span { start: [prefix, &span.start].concat().into(), end: [prefix, &span.end].concat().into() };
+        Traversal { prefix: Bytes::copy_from_slice(prefix), span, direction }
+    }
+
+    /// Returns the span of the entries, including the prefix.
+    pub(crate) fn span(&self) -> &Span {
+        &self.span
+    }
+
+    pub(crate) fn direction(&self) -> Direction {
+        self.direction
+    }
+
+    /// Converts an entry of `segment`. Returns `None` if it is not part of the traversal.
+    pub(crate) fn select(&self, entry: &KeyEntry, segment: u32) -> Option<NewestEntry> {
+        if !self.span.contains(entry.key.as_bytes()) {
+            return None;
+        }
+        let entry = NewestEntry::of(entry, segment);
+        Some(if self.prefix.is_empty() { entry } else { entry.without_prefix(self.prefix.len()) })
     }
 }
 
 impl<D: Disk> NewestCursor<D> {
-    /// Wraps `cursor`, continuing from its current position.
-    pub(crate) fn new(cursor: KeyCursor<D>) -> Self {
-        NewestCursor { cursor, last: Vec::new(), term: None }
+    /// Wraps `cursor`, which must be positioned at the start of the traversal's span, and returns it with an entry of its
+    /// first key. Returns `None` if there is no key.
+    ///
+    /// A chunk may provide that entry without decoding a block. [`Self::next`] then returns the same key again.
+    pub(crate) fn open(
+        cursor: KeyCursor<D>,
+        traversal: &Traversal,
+    ) -> Result<Option<(NewestEntry, Self)>, KeyFileError> {
+        let mut first = cursor.edge(traversal.direction).and_then(|edge| traversal.select(edge, cursor.segment()));
+        let mut cursor = NewestCursor { cursor, traversal: traversal.clone(), last: Vec::new(), buffered: Vec::new() };
+        if first.is_none() {
+            first = cursor.next()?;
+        }
+        Ok(first.map(|first| (first, cursor)))
     }
 
-    /// Wraps a cursor of an index, which must be positioned within the entries of `term`.
-    pub(crate) fn of_term(cursor: KeyCursor<D>, term: Term) -> Self {
-        NewestCursor { cursor, last: Vec::new(), term: Some(term) }
-    }
-
-    /// Skips the keys below `key`.
-    pub(crate) fn skip_to(&mut self, key: &Key) {
-        self.cursor.skip_to(&[self.term.as_ref().map_or(&[][..], Term::as_bytes), key.as_bytes()].concat());
+    /// Skips the keys that a reader at `bound` has passed.
+    pub(crate) fn skip_to(&mut self, bound: &[u8]) {
+        let prefixed = [&self.traversal.prefix, bound].concat();
+        if self.traversal.direction == Direction::Ascending {
+            return self.cursor.skip_to(&prefixed);
+        }
+        self.buffered.truncate(self.buffered.partition_point(|entry| entry.key.as_bytes() < bound));
+        if prefixed < self.traversal.span.end {
+            self.traversal.span.end = prefixed.into();
+        }
     }
 
     /// Returns the next key, or `None` at the end.
     pub(crate) fn next(&mut self) -> Result<Option<NewestEntry>, KeyFileError> {
+        if self.traversal.direction == Direction::Ascending {
+            return self.next_ascending();
+        }
+        while self.buffered.is_empty() && !self.traversal.span.is_empty() {
+            self.buffer_last_block()?;
+        }
+        Ok(self.buffered.pop())
+    }
+
+    /// Moves the keys after the last separator from the span into the buffer. A key that equals the separator remains,
+    /// because its newest entry may be in an earlier block.
+    fn buffer_last_block(&mut self) -> Result<(), KeyFileError> {
+        let Span { start, end } = &self.traversal.span;
+        // If `end` is the successor of a separator, no key is between the two.
+        let separator = self.cursor.separator_before(end.strip_suffix(&[0]).unwrap_or(end));
+        let start = separator.map(successor).unwrap_or_default().max(start.clone());
+        self.cursor.seek(&start);
+        self.last.clear();
+        while let Some(entry) = self.next_ascending()? {
+            self.buffered.push(entry);
+        }
+        self.traversal.span.end = start;
+        Ok(())
+    }
+
+    fn next_ascending(&mut self) -> Result<Option<NewestEntry>, KeyFileError> {
         let Some(mut newest) = self.next_key()? else { return Ok(None) };
         self.last.clear();
         self.last.extend_from_slice(self.cursor.key());
@@ -99,8 +175,10 @@ impl<D: Disk> NewestCursor<D> {
         loop {
             let Some(meta) = self.cursor.peek()? else { return Ok(None) };
             if self.cursor.key() != self.last {
-                let term = self.term.as_ref().map_or(&[][..], Term::as_bytes);
-                let Some(key) = self.cursor.key().strip_prefix(term) else { return Ok(None) };
+                if self.cursor.key() >= &*self.traversal.span.end {
+                    return Ok(None);
+                }
+                let key = self.cursor.key().get(self.traversal.prefix.len()..).unwrap_or_default();
                 let newest = NewestEntry::of(&KeyEntry::new(key, meta), self.cursor.segment());
                 self.cursor.consume();
                 return Ok(Some(newest));
@@ -108,9 +186,7 @@ impl<D: Disk> NewestCursor<D> {
             self.cursor.consume();
             skipped += 1;
             if skipped == MAX_LINEAR_SKIPS {
-                let mut behind = self.last.clone();
-                behind.push(0);
-                self.cursor.seek(&behind);
+                self.cursor.seek(&successor(&self.last));
             }
         }
     }

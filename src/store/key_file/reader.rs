@@ -15,7 +15,6 @@ use crate::format::names::key_file_name;
 use crate::{Disk, DiskError, Sequence};
 use dunlin_model::base::varint::{take_bytes, take_varint};
 use dunlin_model::base::{Key, Random};
-use dunlin_model::filter::Term;
 use std::sync::Arc;
 
 /// Read size for data that is only checksummed.
@@ -150,8 +149,8 @@ impl<D: Disk> KeyFile<D> {
     }
 
     /// Like [`KeyFile::may_contain`], for a term of an index file.
-    pub(crate) fn may_contain_term(&self, term: Term) -> bool {
-        self.parts.filter_allows(key_hash(&self.parts.bytes.segment_key, term.as_bytes())).unwrap_or(true)
+    pub(crate) fn may_contain_term(&self, term: &[u8]) -> bool {
+        self.parts.filter_allows(key_hash(&self.parts.bytes.segment_key, term)).unwrap_or(true)
     }
 
     /// Returns all entries of `key`, newest first.
@@ -216,6 +215,11 @@ impl<D: Disk> Parts<D> {
     /// Returns the first block that may hold `key` or a higher key.
     pub(super) fn first_block_for(&self, key: &[u8]) -> usize {
         self.blocks.first_for(key)
+    }
+
+    /// Returns the separator of block `number`.
+    pub(super) fn separator(&self, number: usize) -> Option<&[u8]> {
+        Some(self.blocks.separator(&self.blocks.get(number)?))
     }
 
     /// Reads and verifies block `number`. Returns `None` past the end.

@@ -6,6 +6,7 @@ use super::layout::FileKind;
 use super::{KeyCursor, KeyEntry, Merge};
 use crate::Disk;
 use crate::cipher::SegmentKey;
+use dunlin_model::base::Span;
 use std::sync::{Arc, OnceLock};
 
 /// Number of buffered entries that are packed into one chunk. A listing searches every chunk, of which a
@@ -117,9 +118,19 @@ impl KeyRun {
 
     /// Like [`KeyRun::cursors_from`], but without the [latest entries](Self::open).
     pub(crate) fn closed_from<D: Disk>(&self, start: &[u8]) -> impl Iterator<Item = KeyCursor<D>> {
+        self.sorted_chunks().map(move |chunk| KeyCursor::new(Blocks::Chunk(Arc::clone(chunk)), start))
+    }
+
+    /// Like [`KeyRun::closed_from`] at the start of `span`, but omits the chunks that are outside it.
+    pub(crate) fn closed_within<D: Disk>(&self, span: &Span) -> impl Iterator<Item = KeyCursor<D>> {
+        let chunks = self.sorted_chunks().filter(|chunk| chunk.overlaps(span));
+        chunks.map(|chunk| KeyCursor::new(Blocks::Chunk(Arc::clone(chunk)), &span.start))
+    }
+
+    fn sorted_chunks(&self) -> impl Iterator<Item = &Arc<Chunk>> {
         let sort = |batch: &Batch| Arc::new(Chunk::of(self.segment, &batch.entries));
         let batches = self.batches.iter().map(move |batch| batch.sorted.get_or_init(|| sort(batch)));
-        self.closed.iter().chain(batches).map(move |chunk| KeyCursor::new(Blocks::Chunk(Arc::clone(chunk)), start))
+        self.closed.iter().chain(batches)
     }
 
     /// Returns the entries after the last batch, unsorted. This is cheaper than a cursor if the caller needs only a few.

@@ -2,24 +2,20 @@
 
 use super::indexes::Indexes;
 use super::memory_index::IndexSource;
-use super::page::Merge;
-use super::{IndexStatus, KeyLister, KeyPage, KeyQuery, KeySnapshot, ListError};
-use crate::key_file::{KeyFileError, NewestCursor, NewestEntry};
-use crate::merged::{KEYS_FAMILY, MergeError, MergeInput, MergeOptions, MergedFiles, Merger, Sources};
-use crate::{Body, Disk, Reader, Record};
+use super::ordered::OrderedPage;
+use super::page::Selection;
+use super::search::{SearchError, Searcher};
+use super::{IndexStatus, KeyLister, KeyPage, KeySnapshot, ListError, Search};
+use crate::key_file::NewestEntry;
+use crate::merged::{KEYS_FAMILY, MergeError, MergeInput, MergeOptions, MergedFiles, Merger};
+use crate::{Disk, Reader};
 use bytes::Bytes;
-use dunlin_model::base::Tenant;
-use dunlin_model::base::limits::MAX_KEY_BYTES;
+use dunlin_model::base::{Direction, Span};
 use dunlin_model::causal::Version;
-use dunlin_model::filter::{IndexDefinition, Matcher, Pointer, Term};
+use dunlin_model::filter::{IndexDefinition, Lookup, Matcher, Pointer};
 use dunlin_model::policy::Namespaces;
-use dunlin_model::ring::PartitionId;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
-
-/// An index also has entries for records that were overwritten since. A lookup with more candidates than this removes
-/// those, which costs a seek in the key files. Fewer are cheaper to leave to the coordinator's reads.
-const MAX_UNCHECKED_CANDIDATES: usize = 32;
 
 /// Lists and filters keys from any thread, and maintains the indexes. Use one per store.
 pub struct KeyFinder<D: Disk> {
@@ -28,19 +24,6 @@ pub struct KeyFinder<D: Disk> {
     lister: KeyLister<D>,
     indexes: Indexes<D>,
     merger: Mutex<Merger<D>>,
-}
-
-/// A request for one page.
-#[derive(Clone, Copy)]
-pub struct Search<'a> {
-    /// The range and the filter.
-    pub query: &'a KeyQuery,
-    /// Selects the partitions.
-    pub wanted: &'a dyn Fn(PartitionId) -> bool,
-    /// The indexes that may be used.
-    pub indexes: &'a [IndexDefinition],
-    /// Called after each key of a filtered page, and during slow matches. The page ends when it returns `true`.
-    pub is_due: &'a dyn Fn() -> bool,
 }
 
 /// Returns the indexes that `namespaces` define. Invalid pointers, which the HTTP API refuses, are skipped.
@@ -64,25 +47,10 @@ impl<D: Disk> KeyFinder<D> {
     /// Returns a page with every key in its range whose newest record has a version that matches the filter. Expiry is
     /// ignored. The page may also have keys whose record is unreadable, or that matched before they were overwritten.
     pub fn page(&self, snapshot: &KeySnapshot, search: Search<'_>) -> Result<KeyPage, ListError> {
-        let Search { query, wanted, indexes, .. } = search;
-        let Some(filter) = &query.filter else { return self.lister.page(snapshot, query, wanted) };
-        let matcher = Matcher::new(Arc::clone(filter))?;
-        if let Some((definition, term)) = IndexDefinition::choose(indexes, &query.prefix, filter) {
-            let merged = self.merged_files();
-            let sealed = &snapshot.sealed;
-            let page = merged.read(definition.id(), sealed, |terms| {
-                merged.read(KEYS_FAMILY, sealed, |keys| {
-                    self.look_up(snapshot, search, &matcher, (definition, term), [terms, keys])
-                })
-            });
-            match page {
-                Ok(page) => return Ok(page),
-                // If the error was in a key file instead, the scan reports it.
-                Err(error) => self.indexes.discard_corrupt(definition.id(), &error),
-            }
+        if !search.query.examines_values() {
+            return self.lister.page(snapshot, search.query, search.wanted);
         }
-        let scan = |candidates| self.filtered(snapshot, search, &matcher, candidates, None);
-        self.lister.read(snapshot, query, scan).map_err(|error| self.lister.failed(error))
+        self.select(snapshot, search).map(Selection::into_page)
     }
 
     /// Does one step of bringing the indexes in line with `definitions` and the segments of `snapshot`. Writes at most
@@ -145,16 +113,11 @@ impl<D: Disk> KeyFinder<D> {
         limit: usize,
         visit: impl FnMut(&NewestEntry),
     ) -> Result<Vec<u8>, ListError> {
-        // A bound between the keys of clients can be one byte longer than a key. Internal keys are longer still.
-        let keyspace = range.start.get(..=MAX_KEY_BYTES).filter(|_| range.end.len() > MAX_KEY_BYTES + 1);
-        let prefix = Bytes::copy_from_slice(keyspace.unwrap_or_default());
-        let from = Bytes::copy_from_slice(range.start);
-        let query = KeyQuery { prefix, from, limit, filter: None, tenant: Tenant::SYSTEM };
-        let examined = self.lister.read(snapshot, &query, |mut merge| {
+        let keys = Span { start: Bytes::copy_from_slice(range.start), end: Bytes::copy_from_slice(range.end) };
+        let examined = self.lister.read(snapshot, |sources| {
+            let mut merge = self.lister.merge(snapshot, sources, &keys, Direction::Ascending)?;
             let mut entries = Vec::new();
-            while let Some(entry) = merge.next_key(&query.prefix)?
-                && entry.key.as_bytes() < range.end
-            {
+            while let Some(entry) = merge.next_key()? {
                 if entries.len() == limit {
                     return Ok((entries, entry.key.as_bytes().to_vec()));
                 }
@@ -172,56 +135,42 @@ impl<D: Disk> KeyFinder<D> {
         self.reader.read_untracked(entry.location).map(|record| record.body.versions().to_vec()).unwrap_or_default()
     }
 
+    fn select(&self, snapshot: &KeySnapshot, search: Search<'_>) -> Result<Selection, ListError> {
+        let matcher = Matcher::new(search.query.filter.clone().unwrap_or_default())?;
+        let mut lookup = search.query.lookup(search.indexes);
+        loop {
+            let attempt = self.lister.read(snapshot, |key_files| {
+                let searcher = Searcher { search, matcher: &matcher, source: self.source(snapshot), key_files };
+                match (&lookup, &search.query.order) {
+                    (Some((definition, lookup)), _) => self.look_up(&searcher, definition, lookup),
+                    (None, Some(order)) => OrderedPage::new(&searcher, &order.field).scan(),
+                    (None, None) => Ok(searcher.scan()?),
+                }
+            });
+            match (attempt, lookup.take()) {
+                (Ok(page), _) => return Ok(page),
+                // The next attempt is a scan. If the error was in a key file instead, the scan reports it.
+                (Err(SearchError::File(error)), Some((index, _))) => self.indexes.discard_corrupt(index.id(), &error),
+                (Err(SearchError::File(error)), None) => return Err(self.lister.failed(error)),
+                (Err(SearchError::Other(error)), _) => return Err(error),
+            }
+        }
+    }
+
     fn look_up(
         &self,
-        snapshot: &KeySnapshot,
-        search: Search<'_>,
-        matcher: &Matcher,
-        lookup @ (_, term): (&IndexDefinition, Term),
-        [terms, keys]: [&Sources<D>; 2],
-    ) -> Result<KeyPage, KeyFileError> {
-        let source = self.source(snapshot);
-        let mut candidates = Merge::new();
-        for cursor in terms.merged_from(&[term.as_bytes(), search.query.start()].concat()) {
-            candidates.add_cursor(NewestCursor::of_term(cursor, term))?;
-        }
-        for segment in snapshot.with_unsealed(&terms.unmerged) {
-            self.indexes.add_candidates(&mut candidates, &source, segment, search.query, lookup)?;
-        }
-        let are_many = candidates.has_more_than(MAX_UNCHECKED_CANDIDATES, &search.query.prefix)?;
-        let all_keys = if are_many { Some(self.lister.merge(snapshot, keys, search.query)?) } else { None };
-        self.filtered(snapshot, search, matcher, candidates, all_keys)
-    }
-
-    /// Builds a page of the `candidates` that match and are not superseded in `all_keys`.
-    fn filtered(
-        &self,
-        snapshot: &KeySnapshot,
-        search: Search<'_>,
-        matcher: &Matcher,
-        mut candidates: Merge<D>,
-        mut all_keys: Option<Merge<D>>,
-    ) -> Result<KeyPage, KeyFileError> {
-        let selected = |entry: &NewestEntry| {
-            Ok((search.wanted)(entry.partition)
-                && snapshot.keeps(entry)
-                && !all_keys.as_mut().map_or(Ok(false), |all_keys| all_keys.supersedes(entry))?
-                && self.may_match(matcher, entry, search.is_due))
-        };
-        candidates.page(search.query, selected, search.is_due)
-    }
-
-    /// An unreadable record may match. The coordinator's read then gets the key from other replicas, and reports the
-    /// corruption if the record is still current. The coordinator also decides about a value that takes too long.
-    fn may_match(&self, matcher: &Matcher, entry: &NewestEntry, is_due: &dyn Fn() -> bool) -> bool {
-        match self.reader.read_untracked(entry.location) {
-            Ok(Record { body: Body::Object { object, .. }, .. }) => object
-                .versions
-                .iter()
-                .filter_map(|version| version.content.inline_value())
-                .any(|value| matcher.matches(value, is_due) != Some(false)),
-            _ => true,
-        }
+        searcher: &Searcher<'_, D>,
+        definition: &IndexDefinition,
+        lookup: &Lookup,
+    ) -> Result<Selection, SearchError> {
+        self.merged_files().read(definition.id(), &searcher.source.snapshot.sealed, |files| {
+            let index = self.indexes.reader(&searcher.source, files, definition)?;
+            match (lookup, &searcher.search.query.order) {
+                (Lookup::Term(term), _) => Ok(searcher.look_up_term(&index, term)?),
+                (Lookup::Range(terms), None) => Ok(searcher.look_up_range(&index, terms)?),
+                (Lookup::Range(terms), Some(order)) => OrderedPage::new(searcher, &order.field).look_up(&index, terms),
+            }
+        })
     }
 
     fn source<'a>(&'a self, snapshot: &'a KeySnapshot) -> IndexSource<'a, D> {

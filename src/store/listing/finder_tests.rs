@@ -56,8 +56,7 @@ impl Store {
     fn page(&self, number: u64, from: &[u8], limit: usize) -> KeyPage {
         let condition = ValueCondition { field: Some(field()), operator: Operator::Eq, operand: number.into() };
         let filter = Some(Arc::new(Filter { value: None, conditions: vec![condition] }));
-        let query =
-            KeyQuery { tenant: Default::default(), prefix: "k".into(), from: from.to_vec().into(), limit, filter };
+        let query = KeyQuery { prefix: "k".into(), from: from.to_vec().into(), limit, filter, ..KeyQuery::default() };
         let search = Search { query: &query, wanted: &|_| true, indexes: &self.indexes, is_due: &|| false };
         self.finder.page(&self.fixture.store.log.key_snapshot(), search).unwrap()
     }
@@ -68,7 +67,7 @@ impl Store {
             let page = self.page(number, &from, limit);
             found.extend(names(&page));
             let PageEnd::Through(last) = page.reach else { return found };
-            from = [last.as_bytes(), &[0]].concat();
+            from = [&*last, &[0]].concat();
         }
     }
 
@@ -159,10 +158,7 @@ fn lookup_reads_only_its_matches_and_skips_overwritten_values() {
     let before = store.fixture.disk.bytes_read();
     assert_eq!(store.candidates(7, 100), ["k3007", "k6007", "k7"]);
     assert!(store.fixture.disk.bytes_read() - before < 50_000, "a scan reads a megabyte");
-    assert_eq!(
-        store.page(u64::MAX, b"", 100),
-        KeyPage { keys: Vec::new(), reach: PageEnd::End, entry_hashes: Vec::new() }
-    );
+    assert_eq!(store.page(u64::MAX, b"", 100), KeyPage { keys: Vec::new(), reach: PageEnd::End, ..KeyPage::default() });
 }
 
 #[test]

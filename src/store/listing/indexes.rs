@@ -1,15 +1,16 @@
 //! The indexes of all segments, and their upkeep in the background.
 
 use super::memory_index::{IndexError, IndexSource, MemoryIndex};
-use super::page::Merge;
+use super::merge::Merge;
 use super::snapshot::Segment;
-use super::{KeyQuery, KeySnapshot};
+use super::{KeyQuery, KeySnapshot, ListError};
 use crate::disk::files::remove_if_exists;
 use crate::format::names::{index_file_name, is_index_file};
 use crate::format::sealed::SealedSegment;
-use crate::key_file::{KeyFile, KeyFileError, NewestCursor, NewestEntry, write_key_file};
+use crate::key_file::{KeyFile, KeyFileError, NewestEntry, Traversal, write_key_file};
+use crate::merged::Sources;
 use crate::{Disk, DiskError, FileName};
-use dunlin_model::filter::{IndexDefinition, Term};
+use dunlin_model::filter::IndexDefinition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -50,6 +51,50 @@ struct State<D: Disk> {
     cleaned_for: Option<BTreeSet<FileName>>,
 }
 
+/// The parts of one index that cover a snapshot.
+pub(super) struct IndexReader<'a, D: Disk> {
+    merged: &'a Sources<D>,
+    files: Vec<KeyFile<D>>,
+    in_memory: BTreeMap<u32, Arc<MemoryIndex>>,
+    unindexed: Vec<Segment<'a>>,
+}
+
+impl<D: Disk> IndexReader<'_, D> {
+    /// Returns the segments that have no index yet.
+    pub(super) fn unindexed(&self) -> &[Segment<'_>] {
+        &self.unindexed
+    }
+
+    /// Returns the keys in the range of `query` that have `term`.
+    pub(super) fn keys_of_term(&self, term: &[u8], query: &KeyQuery) -> Result<Merge<D>, KeyFileError> {
+        self.merge(&Traversal::new(term, &query.keys(), query.direction), |file| file.may_contain_term(term))
+    }
+
+    pub(super) fn entries(&self, traversal: &Traversal) -> Result<Merge<D>, KeyFileError> {
+        self.merge(traversal, |_| true)
+    }
+
+    /// Records that a lookup has read an entry whose record is overwritten.
+    pub(super) fn count_overwritten(&self, entry: &NewestEntry) {
+        if let Some(index) = self.in_memory.get(&entry.location.segment) {
+            index.count_overwritten();
+        }
+    }
+
+    fn merge(&self, traversal: &Traversal, is_needed: impl Fn(&KeyFile<D>) -> bool) -> Result<Merge<D>, KeyFileError> {
+        let mut merge = Merge::new(traversal.direction());
+        let start = &traversal.span().start;
+        let files = self.files.iter().filter(|file| is_needed(file)).map(|file| file.iter_from(start));
+        for cursor in self.merged.merged_from(start).chain(files) {
+            merge.add_cursor(cursor, traversal)?;
+        }
+        for index in self.in_memory.values() {
+            merge.add_run(index.run(), traversal)?;
+        }
+        Ok(merge)
+    }
+}
+
 fn name_of(sealed: &SealedSegment, definition: &IndexDefinition) -> FileName {
     index_file_name(sealed.segment, sealed.stamp(definition.id()))
 }
@@ -61,29 +106,31 @@ impl<D: Disk> Indexes<D> {
         Indexes { disk, state: Mutex::new(state) }
     }
 
-    /// Adds the keys of one segment that have `term` and are in the range of `query`. If the segment has no index yet,
-    /// adds all its keys in that range.
-    pub(super) fn add_candidates(
+    /// Collects the indexes of the segments that `merged` lacks. Fails if one has been purged of entries that are still
+    /// current in the snapshot.
+    pub(super) fn reader<'a>(
         &self,
-        merge: &mut Merge<D>,
-        source: &IndexSource<'_, D>,
-        segment: Segment<'_>,
-        query: &KeyQuery,
-        (definition, term): (&IndexDefinition, Term),
-    ) -> Result<(), KeyFileError> {
-        let start = [term.as_bytes(), query.start()].concat();
-        if let Some(file) = self.file((segment.number(), definition.id())) {
-            if file.may_contain_term(term) {
-                merge.add_cursor(NewestCursor::of_term(file.iter_from(&start), term))?;
+        source: &IndexSource<'a, D>,
+        merged: &'a Sources<D>,
+        definition: &IndexDefinition,
+    ) -> Result<IndexReader<'a, D>, ListError> {
+        let mut reader = IndexReader { merged, files: Vec::new(), in_memory: BTreeMap::new(), unindexed: Vec::new() };
+        for segment in source.snapshot.with_unsealed(&merged.unmerged) {
+            if let Some(file) = self.file((segment.number(), definition.id())) {
+                if matches!(segment, Segment::Unsealed(_)) {
+                    return Err(ListError::Stale);
+                }
+                reader.files.push(file);
+            } else if let Some(index) = self.current_in_memory(source, segment, definition) {
+                if index.purged_entries() > segment.entries() {
+                    return Err(ListError::Stale);
+                }
+                reader.in_memory.insert(segment.number(), index);
+            } else {
+                reader.unindexed.push(segment);
             }
-            return Ok(());
         }
-        let Some(index) = self.current_in_memory(source, segment, definition) else {
-            return source.lister.add_keys(merge, source.snapshot, segment, query);
-        };
-        let open = index.run().open().iter().filter_map(|entry| NewestEntry::of_term(entry, segment.number(), term));
-        merge.add_entries(open.filter(|entry| query.covers(&entry.key)));
-        index.run().closed_from(&start).try_for_each(|cursor| merge.add_cursor(NewestCursor::of_term(cursor, term)))
+        Ok(reader)
     }
 
     /// Returns an index file, if it has been built.
@@ -126,7 +173,7 @@ impl<D: Disk> Indexes<D> {
                 let id = (segment.number(), definition.id());
                 let updated = match segment {
                     _ if self.lock().postponed.contains_key(&id) => Ok(()),
-                    Segment::Unsealed(_) => self.catch_up(source, segment, definition).map(drop),
+                    Segment::Unsealed(_) => self.update_in_memory(source, segment, definition),
                     Segment::Sealed(sealed) => self.write_file(source, sealed, definition, reserve_bytes, &mut status),
                 };
                 if let Err(error) = updated {
@@ -201,6 +248,7 @@ impl<D: Disk> Indexes<D> {
             return Err(IndexError::NoSpace);
         }
         let index = self.catch_up(source, Segment::Sealed(sealed), definition)?;
+        let index = index.purged(source, Segment::Sealed(sealed), definition)?;
         write_key_file(&*self.disk, &index.run().clone().into_index(sealed.stamp(definition.id())))?;
         status.written_files += 1;
         Ok(self.open_file(source.snapshot, sealed, definition)?)
@@ -243,12 +291,31 @@ impl<D: Disk> Indexes<D> {
             return Ok(known);
         }
         let index = Arc::new(known.extended(source, segment, definition)?);
-        let mut state = self.lock();
-        let is_newest = state.in_memory.get(&id).is_none_or(|other| other.entries() < index.entries());
-        if is_newest && !state.files.contains_key(&id) {
-            state.in_memory.insert(id, Arc::clone(&index));
-        }
+        self.publish(id, Arc::clone(&index));
         Ok(index)
+    }
+
+    fn update_in_memory(
+        &self,
+        source: &IndexSource<'_, D>,
+        segment: Segment<'_>,
+        definition: &IndexDefinition,
+    ) -> Result<(), IndexError> {
+        let index = self.catch_up(source, segment, definition)?;
+        if index.is_purge_due() {
+            self.publish((segment.number(), definition.id()), Arc::new(index.purged(source, segment, definition)?));
+        }
+        Ok(())
+    }
+
+    /// Replaces an in-memory index, unless another thread has made more progress.
+    fn publish(&self, id: IndexId, index: Arc<MemoryIndex>) {
+        let progress = |index: &MemoryIndex| (index.purged_entries(), index.entries());
+        let mut state = self.lock();
+        let is_newest = state.in_memory.get(&id).is_none_or(|other| progress(other) < progress(&index));
+        if is_newest && !state.files.contains_key(&id) {
+            state.in_memory.insert(id, index);
+        }
     }
 
     /// Discards the indexes of compacted segments and of removed definitions, and counts down the postponed ones.

@@ -1,12 +1,14 @@
 //! Builds pages of keys, caching open key files between requests.
 
-use super::page::Merge;
+use super::merge::Merge;
+use super::page::Selection;
 use super::snapshot::Segment;
 use super::{KeyPage, KeyQuery, KeySnapshot};
 use crate::format::sealed::SealedSegment;
-use crate::key_file::{Descriptor, KeyFile, KeyFileError, NewestCursor, NewestEntry};
+use crate::key_file::{Descriptor, KeyFile, KeyFileError, NewestEntry, Traversal};
 use crate::merged::{KEYS_FAMILY, MergedFiles, Sources};
 use crate::{Disk, DiskErrorKind};
+use dunlin_model::base::{Direction, Span};
 use dunlin_model::filter::PatternError;
 use dunlin_model::ring::PartitionId;
 use std::collections::BTreeMap;
@@ -34,8 +36,8 @@ struct Open<D: Disk> {
 /// An error from listing keys. It must never be treated as an empty page.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ListError {
-    /// Compaction has deleted a segment of the snapshot. Retry with a new snapshot.
-    #[error("the key snapshot refers to a segment that compaction has deleted")]
+    /// Compaction has deleted a segment of the snapshot, or an index no longer covers it. Retry with a new snapshot.
+    #[error("the key snapshot refers to data that has been deleted")]
     Stale,
     /// A key file is corrupt or unreadable. A scrub or the next recovery rebuilds it.
     #[error("{0}")]
@@ -43,6 +45,9 @@ pub enum ListError {
     /// The query's filter does not compile.
     #[error(transparent)]
     Filter(#[from] PatternError),
+    /// A page in the order of a field would have to read too many records.
+    #[error("too many values must be sorted, because their index is not built yet or they share a long prefix")]
+    TooManyToSort,
 }
 
 impl<D: Disk> KeyLister<D> {
@@ -57,61 +62,65 @@ impl<D: Disk> KeyLister<D> {
     }
 
     /// Returns the keys in `snapshot` that are in the range of `query` and belong to a `wanted` partition. The
-    /// query's filter is ignored; [`KeyFinder`](super::KeyFinder) applies it.
+    /// query's filter and order are ignored; [`KeyFinder`](super::KeyFinder) applies them.
     pub fn page(
         &self,
         snapshot: &KeySnapshot,
         query: &KeyQuery,
         wanted: &dyn Fn(PartitionId) -> bool,
     ) -> Result<KeyPage, ListError> {
-        let selected = |entry: &NewestEntry| Ok(wanted(entry.partition) && snapshot.keeps(entry));
-        let page = self.read(snapshot, query, |mut merge| merge.page(query, selected, || false));
-        page.map_err(|error| self.failed(error))
+        let select =
+            |entry: &NewestEntry| Ok((wanted(entry.partition) && snapshot.keeps(entry)).then(|| entry.clone()));
+        let page = self.read(snapshot, |sources| {
+            let mut page = Selection::default();
+            self.merge(snapshot, sources, &query.keys(), query.direction)?.fill(&mut page, query, select, |_| false)?;
+            Ok(page)
+        });
+        page.map(Selection::into_page).map_err(|error| self.failed(error))
     }
 
-    /// Passes the keys of all segments in the range of `query` to `read`. Starts over if a merged file fails.
-    pub(super) fn read<T>(
+    /// Passes the files with the keys of all sealed segments to `read`. Starts over if a merged file fails.
+    pub(super) fn read<T, E>(
         &self,
         snapshot: &KeySnapshot,
-        query: &KeyQuery,
-        read: impl Fn(Merge<D>) -> Result<T, KeyFileError>,
-    ) -> Result<T, KeyFileError> {
+        read: impl Fn(&Sources<D>) -> Result<T, E>,
+    ) -> Result<T, E> {
         self.evict_unused(snapshot);
-        self.merged.read(KEYS_FAMILY, &snapshot.sealed, |sources| read(self.merge(snapshot, sources, query)?))
+        self.merged.read(KEYS_FAMILY, &snapshot.sealed, read)
     }
 
-    /// Returns the keys of `sources` and of the unsealed segments in the range of `query`.
+    /// Returns the `keys` of `sources` and of the unsealed segments.
     pub(super) fn merge(
         &self,
         snapshot: &KeySnapshot,
         sources: &Sources<D>,
-        query: &KeyQuery,
+        keys: &Span,
+        direction: Direction,
     ) -> Result<Merge<D>, KeyFileError> {
-        let mut merge = Merge::new();
-        sources.merged_from(query.start()).try_for_each(|cursor| merge.add_cursor(NewestCursor::new(cursor)))?;
+        let traversal = Traversal::new(&[], keys, direction);
+        let mut merge = Merge::new(direction);
+        for cursor in sources.merged_from(&keys.start) {
+            merge.add_cursor(cursor, &traversal)?;
+        }
         for segment in snapshot.with_unsealed(&sources.unmerged) {
-            self.add_keys(&mut merge, snapshot, segment, query)?;
+            self.add_keys(&mut merge, snapshot, segment, &traversal)?;
         }
         Ok(merge)
     }
 
-    /// Adds the keys of one segment in the range of `query`.
+    /// Adds the keys of one segment.
     pub(super) fn add_keys(
         &self,
         merge: &mut Merge<D>,
         snapshot: &KeySnapshot,
         segment: Segment<'_>,
-        query: &KeyQuery,
+        traversal: &Traversal,
     ) -> Result<(), KeyFileError> {
         match segment {
             Segment::Sealed(sealed) => {
-                merge.add_cursor(NewestCursor::new(self.key_file(snapshot, sealed)?.iter_from(query.start())))
+                merge.add_cursor(self.key_file(snapshot, sealed)?.iter_from(&traversal.span().start), traversal)
             }
-            Segment::Unsealed(run) => {
-                let open = run.open().iter().filter(|entry| query.covers(&entry.key));
-                merge.add_entries(open.map(|entry| NewestEntry::of(entry, run.segment())));
-                run.closed_from(query.start()).try_for_each(|cursor| merge.add_cursor(NewestCursor::new(cursor)))
-            }
+            Segment::Unsealed(run) => merge.add_run(run, traversal),
         }
     }
 

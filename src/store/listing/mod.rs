@@ -8,7 +8,7 @@
 //! Within the range it covers, a page holds each key exactly once whose newest record in the snapshot has a live
 //! version, unless the key's partition was dropped after that record.
 //!
-//! [`KeyFinder`] also applies the query's filter, with a scan or an index (docs/internals/find.md).
+//! [`KeyFinder`] also applies the query's filter and order, with a scan or an index (docs/internals/find.md).
 //!
 //! # Cost
 //!
@@ -25,13 +25,21 @@ mod finder_tests;
 mod indexes;
 mod lister;
 mod memory_index;
+mod merge;
+mod ordered;
 mod page;
+mod query;
+#[cfg(test)]
+mod range_tests;
+mod search;
 mod snapshot;
 #[cfg(test)]
 mod tests;
 
-pub use finder::{KeyFinder, Search, indexes_of};
+pub use finder::{KeyFinder, indexes_of};
 pub use indexes::IndexStatus;
 pub use lister::{KeyLister, ListError, MAX_OPEN_KEY_FILES};
-pub use page::{KeyPage, KeyQuery, PageEnd};
+pub use page::{Candidate, KeyPage, PageEnd};
+pub use query::{FieldOrder, KeyQuery};
+pub use search::Search;
 pub use snapshot::KeySnapshot;

@@ -79,6 +79,14 @@ impl Segment<'_> {
         }
     }
 
+    /// Returns the number of packed chunks in memory.
+    pub(super) fn chunks(self) -> usize {
+        match self {
+            Segment::Sealed(_) => 0,
+            Segment::Unsealed(run) => run.chunks(),
+        }
+    }
+
     /// Returns the number of records that have a key.
     pub(super) fn entries(self) -> u64 {
         match self {

@@ -67,11 +67,10 @@ fn hint(key: &str, counter: u64) -> Record {
 
 fn query(prefix: &str, from: &[u8], limit: usize) -> KeyQuery {
     KeyQuery {
-        tenant: Default::default(),
         prefix: Bytes::copy_from_slice(prefix.as_bytes()),
         from: Bytes::copy_from_slice(from),
         limit,
-        filter: None,
+        ..KeyQuery::default()
     }
 }
 
@@ -160,7 +159,7 @@ impl Fixture {
             found.extend(names(&page));
             match page.reach {
                 PageEnd::End => return found,
-                PageEnd::Through(key) => from = [key.as_bytes(), &[0]].concat(),
+                PageEnd::Through(key) => from = [&*key, &[0]].concat(),
             }
         }
     }
@@ -248,7 +247,7 @@ fn page_reports_its_end_and_filters_partitions() {
     ["a1", "a2", "b1", "b2", "c1"].iter().for_each(|key| fixture.put(key));
     let snapshot = fixture.store.log.key_snapshot();
     let page = fixture.page(&snapshot, &query("", b"", 2));
-    assert_eq!((names(&page), page.reach), (vec!["a1".into(), "a2".into()], PageEnd::Through(Key::new("a2").unwrap())));
+    assert_eq!((names(&page), page.reach), (vec!["a1".into(), "a2".into()], PageEnd::at(b"a2")));
     let page = fixture.page(&snapshot, &query("b", b"", 2));
     assert_eq!(
         (names(&page), page.reach),
@@ -312,7 +311,7 @@ fn work_per_page_is_bounded_when_skipping_tombstones() {
     fixture.put("z");
     let page = fixture.page(&fixture.store.log.key_snapshot(), &query("", b"", 9));
     assert!(page.keys.is_empty());
-    assert_eq!(page.reach, PageEnd::Through(Key::new("k016383").unwrap()));
+    assert_eq!(page.reach, PageEnd::at(b"k016383"));
     assert_eq!(fixture.list("", "", 9), ["z"]);
 }
 

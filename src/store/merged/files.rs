@@ -133,12 +133,12 @@ impl<D: Disk> MergedFiles<D> {
     }
 
     /// Calls `read`, and calls it again with other sources if a merged file is corrupt or has just been replaced.
-    pub(crate) fn read<T>(
+    pub(crate) fn read<T, E>(
         &self,
         family: u64,
         sealed: &Arc<[SealedSegment]>,
-        read: impl Fn(&Sources<D>) -> Result<T, KeyFileError>,
-    ) -> Result<T, KeyFileError> {
+        read: impl Fn(&Sources<D>) -> Result<T, E>,
+    ) -> Result<T, E> {
         let mut retries = 0;
         loop {
             let sources = self.sources(family, sealed);

@@ -25,15 +25,21 @@ fn write_all(node: &Node, shift: usize, w: &str) {
     assert!(response["results"].as_array().unwrap().iter().all(|result| result["status"].as_u64() < Some(300)));
 }
 
-/// Checks that a scan and an index lookup both find exactly the keys of group 7, in pages of four.
+/// Checks that a scan and each kind of index lookup find exactly the keys of group 7, in pages of four.
 fn check(node: &Node, shift: usize) {
     let expected: Vec<String> =
         (0..KEYS).filter(|number| (number + shift) % 50 == 7).map(|number| format!("k/{number:03}")).collect();
-    let scan = json!({"field": "/group", "ge": 7, "lt": 8});
-    for (condition, plan) in [(json!({"field": "/group", "eq": 7.0}), "index"), (scan, "scan")] {
+    let range = json!([{"field": "/group", "ge": 7, "lt": 8}]);
+    for (mut query, plan) in [
+        (json!({"prefix": "k/", "where": [{"field": "/group", "eq": 7.0}]}), "index"),
+        (json!({"prefix": "k/", "where": range}), "index"),
+        (json!({"prefix": "k/", "where": range, "order_by": "/group"}), "index"),
+        (json!({"prefix": "k", "where": range}), "scan"),
+    ] {
+        query["limit"] = json!(4);
         let (mut found, mut cursor) = (Vec::new(), json!(""));
         while !cursor.is_null() {
-            let query = json!({"prefix": "k/", "where": [condition], "limit": 4, "cursor": cursor});
+            query["cursor"] = cursor;
             let page = ok(&node.send(post("/query", &query)));
             assert_eq!(page["plan"], plan);
             found.extend(keys(&page));

@@ -125,9 +125,9 @@ impl FakeCore {
         let in_range = |key: &&Key| key.as_bytes().starts_with(prefix) && key.as_bytes() >= from.as_ref();
         let keys: Vec<Key> = self.objects.keys().filter(in_range).take(*limit).cloned().collect();
         let reach = match keys.last() {
-            Some(last) if keys.len() == *limit => PageEnd::Through(last.clone()),
+            Some(last) if keys.len() == *limit => PageEnd::at(last.as_bytes()),
             _ => PageEnd::End,
         };
-        KeyPage { keys, reach, entry_hashes: self.entry_hashes.clone() }
+        KeyPage { keys, reach, entry_hashes: self.entry_hashes.clone(), ..KeyPage::default() }
     }
 }

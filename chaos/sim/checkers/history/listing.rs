@@ -31,7 +31,7 @@ pub fn check_listing(oracle: &Oracle, keys: &[Key], listed: &ObservedPage<'_>) -
     let mut violations = Vec::new();
     let in_query = |key: &Key| key.as_bytes().starts_with(&query.prefix) && key.as_bytes() >= query.from.as_ref();
     let reached = |key: &Key| match &page.reach {
-        PageEnd::Through(last) => key <= last,
+        PageEnd::Through(last) => key.as_bytes() <= &**last,
         PageEnd::End => true,
     };
     let wrong = page.keys.iter().any(|key| !in_query(key) || !reached(key)) || !page.keys.is_sorted_by(|a, b| a < b);
@@ -77,9 +77,8 @@ mod tests {
     }
 
     fn check(oracle: &Oracle, begun: u64, names: &[&'static str], reach: PageEnd) -> usize {
-        let query =
-            KeyQuery { tenant: Default::default(), prefix: "k".into(), from: "k1".into(), limit: 2, filter: None };
-        let page = KeyPage { keys: names.iter().map(|name| key(name)).collect(), reach, entry_hashes: Vec::new() };
+        let query = KeyQuery { prefix: "k".into(), from: "k1".into(), limit: 2, ..KeyQuery::default() };
+        let page = KeyPage { keys: names.iter().map(|name| key(name)).collect(), reach, ..KeyPage::default() };
         let listed = ObservedPage {
             zone: None,
             query: &query,
@@ -97,7 +96,7 @@ mod tests {
         let put = acknowledged(&mut oracle, 0, WriteKind::Put, Seen::Exactly(set(&[])));
         assert_eq!(check(&oracle, 9, &["k1"], PageEnd::End), 0);
         assert_eq!(check(&oracle, 9, &[], PageEnd::End), 1);
-        assert_eq!(check(&oracle, 9, &[], PageEnd::Through(key("k0"))), 0, "the page ends before the key");
+        assert_eq!(check(&oracle, 9, &[], PageEnd::at(b"k0")), 0, "the page ends before the key");
         assert_eq!(check(&oracle, 0, &[], PageEnd::End), 0, "the put was not acknowledged yet");
         acknowledged(&mut oracle, 20, WriteKind::Delete, Seen::Exactly(set(&[put])));
         assert_eq!(check(&oracle, 30, &[], PageEnd::End), 0);
@@ -111,7 +110,7 @@ mod tests {
         let violations = |filter_write| {
             let filter = Filter { value: Some(value_of(filter_write, 0)), conditions: Vec::new() };
             let query = KeyQuery { limit: 1, filter: Some(filter.into()), ..KeyQuery::default() };
-            let page = KeyPage { keys: Vec::new(), reach: PageEnd::End, entry_hashes: Vec::new() };
+            let page = KeyPage { keys: Vec::new(), reach: PageEnd::End, ..KeyPage::default() };
             let listed =
                 ObservedPage { zone: None, query: &query, page: &page, reads: 2, begun: Time(9), ended: Time(10) };
             check_listing(&oracle, &[key("k1")], &listed).len()
@@ -126,6 +125,6 @@ mod tests {
         assert_eq!(check(&oracle, 9, &["k1", "k2"], PageEnd::End), 1);
         assert_eq!(check(&oracle, 9, &["k1", "kx"], PageEnd::End), 1);
         assert_eq!(check(&oracle, 9, &["k1", "k1"], PageEnd::End), 1);
-        assert_eq!(check(&oracle, 9, &["k1"], PageEnd::Through(key("k0"))), 1);
+        assert_eq!(check(&oracle, 9, &["k1"], PageEnd::at(b"k0")), 1);
     }
 }

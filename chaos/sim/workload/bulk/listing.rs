@@ -4,7 +4,7 @@ use super::io::NodeIo;
 use super::observation::{Guarantee, JobError, Observation, Values, covers};
 use crate::checkers::{Property, Violation};
 use crate::config::STRONG_PREFIX;
-use dunlin_core::listing::{ItemFormat, KeyRange, ListItem, ListingError, ListingMode, Pager};
+use dunlin_core::listing::{ItemFormat, ListItem, ListingError, ListingMode, Pager};
 use dunlin_core::replication::{InteractiveOperation, KeyOperation, NewContent, Options, OtherWriters, TransactionId};
 use dunlin_model::base::Key;
 use dunlin_model::causal::TokenSecret;
@@ -30,9 +30,8 @@ pub(crate) async fn list_all(
     options: Options,
 ) -> Result<Values, JobError> {
     let cluster = node.cluster();
-    let range = KeyRange::new(query.prefix.clone(), query.from.clone());
     let format = ItemFormat::Values(TokenSecret::new([0; 32]));
-    let mut pager = Pager::new(range, query.filter.clone(), format, mode, options);
+    let mut pager = Pager::new(query.clone(), format, mode, options);
     let mut values = Values::new();
     let mut retries = 0;
     loop {
@@ -43,7 +42,7 @@ pub(crate) async fn list_all(
                 for item in page.items {
                     add_item(&mut values, query, item)?;
                 }
-                if page.continue_after.is_none() {
+                if page.next.is_none() {
                     return Ok(values);
                 }
             }

@@ -67,7 +67,7 @@ impl Observation {
         let Guarantee::Listing { reads, zone, .. } = self.guarantee else { return Vec::new() };
         let begun = self.begun;
         let listed = self.values.keys().filter(|key| keys.contains(key)).cloned().collect();
-        let page = &KeyPage { keys: listed, reach: PageEnd::End, entry_hashes: Vec::new() };
+        let page = &KeyPage { keys: listed, reach: PageEnd::End, ..KeyPage::default() };
         let query = &KeyQuery { limit: usize::MAX, ..self.query.clone() };
         let mut violations = Vec::new();
         // A query for the value of a strong or chunked key omits all eventual keys.

@@ -200,13 +200,13 @@ async fn find_leak(store: &SimStore, keys: &[Key]) -> Option<Option<String>> {
     let prefix = Bytes::from(Keyspace::Uploads.prefix(&[]));
     let mut from = Bytes::new();
     loop {
-        let query = KeyQuery { tenant: Default::default(), prefix: prefix.clone(), from, limit: 100, filter: None };
+        let query = KeyQuery { prefix: prefix.clone(), from, limit: 100, ..KeyQuery::default() };
         let options = Options { r: Quorum::All, ..Options::default() };
         let Outcome::Listed(page) = store.list(ListCommand { query, options }).await else { return None };
         if let Some(leak) = page.keys.iter().find(|key| !needed.contains(*key)) {
             return Some(Some(format!("no value needs {:?}", Entry::parse(leak))));
         }
         let Some(last) = page.reach.through() else { return Some(None) };
-        from = [last.as_bytes(), &[0]].concat().into();
+        from = [last, &[0]].concat().into();
     }
 }

@@ -278,7 +278,7 @@ impl Listings {
             return self.request_missing(cx, id);
         }
         if let Some(Listing { request, query, tally, .. }) = self.close(id) {
-            cx.effects.push(Effect::Respond { request, outcome: Outcome::Listed(tally.merged(query.limit)) });
+            cx.effects.push(Effect::Respond { request, outcome: Outcome::Listed(tally.merged(&query)) });
         }
     }
 

@@ -43,13 +43,7 @@ fn feed(part: &mut Node, input: Input) -> Vec<Effect> {
 }
 
 fn list_request(partitions: &[u32]) -> Input {
-    let query = KeyQuery {
-        tenant: Default::default(),
-        prefix: Default::default(),
-        from: Default::default(),
-        limit: 10,
-        filter: None,
-    };
+    let query = KeyQuery { prefix: Default::default(), from: Default::default(), limit: 10, ..KeyQuery::default() };
     let partitions = partitions.iter().copied().map(PartitionId).collect();
     Input::Message {
         from: NodeId(2),

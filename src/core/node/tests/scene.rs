@@ -878,9 +878,9 @@ fn page_of(log: &[Record], query: &KeyQuery, partitions: &[PartitionId]) -> KeyP
         .filter(|(key, (partition, live))| *live && partitions.contains(partition) && is_requested(key));
     let mut keys: Vec<Key> = live.map(|(key, _)| key.clone()).collect();
     if keys.len() < query.limit {
-        return KeyPage { keys, reach: PageEnd::End, entry_hashes: Vec::new() };
+        return KeyPage { keys, reach: PageEnd::End, ..KeyPage::default() };
     }
     keys.truncate(query.limit);
-    let reach = keys.last().cloned().map_or(PageEnd::End, PageEnd::Through);
-    KeyPage { keys, reach, entry_hashes: Vec::new() }
+    let reach = keys.last().map_or(PageEnd::End, |last| PageEnd::at(last.as_bytes()));
+    KeyPage { keys, reach, ..KeyPage::default() }
 }

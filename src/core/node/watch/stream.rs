@@ -1,13 +1,12 @@
 //! One watch: turns changed and existing keys into events.
 
 use super::cursor::WatchCursor;
-use crate::listing::successor;
 use crate::replication::{
     Changes, ChangesCommand, ChangesExtent, Command, Failure, ListCommand, MAX_PAGE_KEYS, Operation, Options, Outcome,
     Positions, ReadRepair, Sloppiness, StrongCommand, StrongOperation, StrongOutcome, Wait, WatchedKeys,
 };
 use bytes::Bytes;
-use dunlin_model::base::Key;
+use dunlin_model::base::{Key, successor};
 use dunlin_model::causal::Filled;
 use dunlin_store::KeyQuery;
 use futures_util::future::join_all;
@@ -169,13 +168,7 @@ impl Watch {
             let unstored = unstored_keys(io, self.prefix.clone()).await?;
             batch.keys.extend(unstored.into_iter().map(|key| (key, Reason::Listed)));
         }
-        let query = KeyQuery {
-            tenant: Default::default(),
-            prefix: self.prefix.clone(),
-            from,
-            limit: MAX_PAGE_KEYS,
-            filter: None,
-        };
+        let query = KeyQuery { prefix: self.prefix.clone(), from, limit: MAX_PAGE_KEYS, ..KeyQuery::default() };
         let page = match io.execute(WatchRequest::List(ListCommand { query, options: options() })).await {
             Outcome::Listed(page) => page,
             other => return Err(failure_of(other)),

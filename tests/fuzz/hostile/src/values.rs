@@ -7,7 +7,7 @@ use crate::support::pieces::{joined, pieces};
 use dunlin_core::large::{ChunkRanges, Entry, UploadOwner, UploadSettings};
 use dunlin_model::base::{KeyPrefix, Keyspace};
 use dunlin_model::causal::{ChunkList, UploadId};
-use dunlin_model::filter::{Filter, IndexDefinition, Matcher, Operator, Pointer, ValueCondition};
+use dunlin_model::filter::{Filter, IndexDefinition, Lookup, Matcher, Operator, Pointer, ValueCondition};
 use serde_json::Value;
 
 /// Maximum number of chunks taken from one list. A short list can describe billions.
@@ -79,7 +79,7 @@ fn check_field(pointer: &Pointer, operand: &Value, document: &[u8]) {
         let indexes = [IndexDefinition::new(KeyPrefix::default(), pointer.clone())];
         let chosen = IndexDefinition::choose(&indexes, b"", &filter(Some(pointer), Operator::Eq, operand));
         assert!(
-            chosen.is_none_or(|(index, term)| index.term_of(document) == Some(term)),
+            chosen.is_none_or(|(index, lookup)| index.term_of(document).map(Lookup::Term) == Some(lookup)),
             "an index would miss the value"
         );
     }

@@ -141,8 +141,8 @@ fn page_may_be_empty_without_being_the_last() {
     let prepare = |core: &mut FakeCore| {
         store(core, b"z", &[b"v"]);
         let keys = vec![Key::new("gone").unwrap()];
-        let reach = PageEnd::Through(Key::new("m").unwrap());
-        core.forced_listings.push_back(Outcome::Listed(KeyPage { keys, reach, entry_hashes: Vec::new() }));
+        let reach = PageEnd::at(b"m");
+        core.forced_listings.push_back(Outcome::Listed(KeyPage { keys, reach, ..KeyPage::default() }));
         core.forced_listings.push_back(Outcome::Failed(Failure::Overloaded));
     };
     with_keys(prepare, async |api| {

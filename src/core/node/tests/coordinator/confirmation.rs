@@ -49,7 +49,7 @@ fn await_confirmation(scene: &mut Scene, node: NodeId, down: &[NodeId]) {
 
 fn read_and_list(scene: &mut Scene, at: NodeId, r: Quorum, sloppiness: Sloppiness) -> [Outcome; 2] {
     let options = Options { r, sloppiness, ..Options::default() };
-    let query = KeyQuery { tenant: Default::default(), prefix: "".into(), from: "".into(), limit: 9, filter: None };
+    let query = KeyQuery { limit: 9, ..KeyQuery::default() };
     let read = scene.command(at, get("k").with(|own| *own = options));
     let listing = scene.list_command(at, ListCommand { query, options });
     scene.settle();

@@ -6,7 +6,7 @@ use dunlin_store::{KeyQuery, PageEnd};
 use std::sync::Arc;
 
 fn list(limit: usize) -> ListCommand {
-    let query = KeyQuery { tenant: Default::default(), prefix: "".into(), from: "".into(), limit, filter: None };
+    let query = KeyQuery { limit, ..KeyQuery::default() };
     ListCommand { query, options: Options::default() }
 }
 
@@ -37,7 +37,7 @@ fn every_node_lists_all_keys() {
         assert!(keys.is_sorted() && !keys.contains(&"17".to_owned()));
         let (keys, reach) = listed(run_listing(&mut scene, NodeId(node), list(7)));
         assert_eq!(keys, ["00", "01", "02", "03", "04", "05", "06"]);
-        assert!(matches!(reach, PageEnd::Through(key) if key.to_string() == "06"));
+        assert!(matches!(reach, PageEnd::Through(key) if key == "06"));
     }
 }
 

@@ -62,7 +62,7 @@ fn partition_without_a_surviving_owner_is_read_from_its_next_owners() {
     start_change(&mut scene, &Arc::new(after.forced()));
     synchronize_without(&mut scene, &dead);
     let list = |scene: &mut Scene| {
-        let query = KeyQuery { tenant: Default::default(), prefix: "".into(), from: "".into(), limit: 9, filter: None };
+        let query = KeyQuery { limit: 9, ..KeyQuery::default() };
         let request = scene.list_command(b, ListCommand { query, options: Options::default() });
         scene.settle();
         scene.outcome(request)

@@ -357,13 +357,18 @@ fn anti_entropy_messages() -> Vec<Message> {
     let filter =
         Filter { value: Some("v".into()), conditions: vec![ValueCondition { field, operator: Operator::Eq, operand }] };
     let query = KeyQuery {
-        tenant: Default::default(),
         prefix: b"a"[..].into(),
         from: b"ab"[..].into(),
         limit: 10,
         filter: Some(filter.into()),
+        ..KeyQuery::default()
     };
-    let page = KeyPage { keys: vec![key("ab"), key("ac")], reach: PageEnd::Through(key("ac")), entry_hashes: vec![7] };
+    let page = KeyPage {
+        keys: vec![key("ab"), key("ac")],
+        reach: PageEnd::at(b"ac"),
+        entry_hashes: vec![7],
+        ..KeyPage::default()
+    };
     vec![
         Message::AntiEntropy(AntiEntropyMessage::ClockQuery { session, clocks: vec![entry] }),
         Message::AntiEntropy(AntiEntropyMessage::ClockResponse { session, source, clocks: vec![report] }),

@@ -1,0 +1,151 @@
+//! A page that is being built, and the position at which it ends.
+
+use super::item::ListItem;
+use bytes::Bytes;
+use dunlin_model::base::{Key, Span};
+use dunlin_store::{Candidate, KeyQuery, PageEnd};
+use std::collections::BTreeSet;
+
+/// A page ends once its values and terms reach this size in bytes, because it is built in memory.
+const MAX_PAGE_BYTES: usize = 8 << 20;
+
+/// One page of a listing.
+#[derive(Debug, Default)]
+pub struct ListPage {
+    /// The keys that are in no folder, in the order of the listing.
+    pub items: Vec<ListItem>,
+    /// The folders, in the order of the listing.
+    pub folders: Vec<Bytes>,
+    /// The bound for [`KeyQuery::resume_at`]. `None` if the listing is complete.
+    pub next: Option<Bytes>,
+}
+
+/// The items found so far. A folder is represented by its *witness*, the first of its keys that has a value.
+#[derive(Debug)]
+pub(super) struct Draft {
+    query: KeyQuery,
+    /// The positions that the page may cover.
+    positions: Span,
+    /// The positions that have not been examined yet.
+    rest: Span,
+    /// The items with their positions. An item can be in `rest` if it was listed for an overwritten value of its field.
+    items: Vec<(Vec<u8>, ListItem)>,
+    /// In the order of a field: the keys of the items.
+    keys: BTreeSet<Key>,
+    bytes: usize,
+}
+
+impl Draft {
+    /// Starts a page of up to `query.limit` items and folders.
+    pub(super) fn new(query: KeyQuery) -> Draft {
+        let positions = query.positions();
+        Draft { query, rest: positions.clone(), positions, items: Vec::new(), keys: BTreeSet::new(), bytes: 0 }
+    }
+
+    /// Returns the query for the first `limit` candidates that have not been examined.
+    pub(super) fn next_query(&self, limit: usize) -> KeyQuery {
+        let mut query = KeyQuery { limit, ..self.query.clone() };
+        if self.has_progress() {
+            query.resume_at(self.rest.clone().entry(query.direction));
+        }
+        query
+    }
+
+    /// Like [`Self::next_query`], for all keys of a folder.
+    pub(super) fn folder_query(&self, folder: &[u8], limit: usize) -> KeyQuery {
+        let Span { start, end } = Span::of_prefix(folder).intersection(self.rest.clone());
+        KeyQuery { from: start, end, delimiter: Bytes::new(), limit, ..self.query.clone() }
+    }
+
+    /// Adds an item with the term of the value that was read, unless it belongs to an earlier page (position rule).
+    pub(super) fn add(&mut self, term: &[u8], mut item: ListItem) {
+        let position = [term, item.key.as_bytes()].concat();
+        if !self.positions.contains(&position) || (!term.is_empty() && !self.keys.insert(item.key.clone())) {
+            return;
+        }
+        if let Some(folder) = self.query.folder_of(&item.key) {
+            self.pass(Span::of_prefix(folder));
+            item.values = None;
+        }
+        self.bytes += term.len() + item.value_bytes();
+        self.items.push((position, item));
+    }
+
+    /// Records that all positions up to and including `span` have been examined.
+    pub(super) fn pass(&mut self, span: Span) {
+        let direction = self.query.direction;
+        self.rest = self.rest.clone().remainder(direction, span.exit(direction));
+    }
+
+    pub(super) fn pass_candidate(&mut self, candidate: &Candidate) {
+        self.pass(Span::only(&candidate.position()));
+    }
+
+    /// Records that all candidates of a page of `query` have been examined.
+    pub(super) fn pass_page(&mut self, query: &KeyQuery, reach: &PageEnd) {
+        self.pass(reach.through().map_or_else(|| query.positions(), Span::only));
+    }
+
+    pub(super) fn has_passed(&self, folder: &[u8]) -> bool {
+        Span::of_prefix(folder).intersection(self.rest.clone()).is_empty()
+    }
+
+    pub(super) fn has_progress(&self) -> bool {
+        self.rest != self.positions
+    }
+
+    /// Returns the number of items that the page still needs.
+    pub(super) fn missing(&self) -> usize {
+        if self.rest.is_empty() || self.is_too_large() {
+            return 0;
+        }
+        self.query.limit.saturating_sub(self.items.iter().filter(|(position, _)| !self.rest.contains(position)).count())
+    }
+
+    pub(super) fn is_too_large(&self) -> bool {
+        self.bytes >= MAX_PAGE_BYTES
+    }
+
+    /// Sorts the items, and removes those that belong to a later page.
+    pub(super) fn trim(&mut self) {
+        self.items.retain(|(position, _)| !self.rest.contains(position));
+        self.items.sort_by(|(one, _), (other, _)| self.query.direction.compare(one, other));
+        if self.items.len() <= self.query.limit {
+            return;
+        }
+        self.items.truncate(self.query.limit);
+        self.rest = self.positions.clone();
+        if let Some((position, last)) = self.items.last() {
+            self.pass(self.query.folder_of(&last.key).map_or_else(|| Span::only(position), Span::of_prefix));
+        }
+    }
+
+    pub(super) fn items(&self) -> impl Iterator<Item = &ListItem> {
+        self.items.iter().map(|(_, item)| item)
+    }
+
+    /// Removes an item. If it is a witness, the page ends there, because its folder may have another key.
+    pub(super) fn remove(&mut self, key: &Key) {
+        self.items.retain(|(_, item)| item.key != *key);
+        if self.query.folder_of(key).is_some() {
+            self.rest = self.positions.clone();
+            self.pass(Span::only(key.as_bytes()));
+            self.trim();
+        }
+    }
+
+    /// Returns the page. The draft must have been trimmed.
+    pub(super) fn finish(self) -> ListPage {
+        let mut page = ListPage::default();
+        for (_, item) in self.items {
+            match self.query.folder_of(&item.key) {
+                Some(folder) => page.folders.push(Bytes::copy_from_slice(folder)),
+                None => page.items.push(item),
+            }
+        }
+        if !self.rest.is_empty() {
+            page.next = Some(self.rest.entry(self.query.direction));
+        }
+        page
+    }
+}

@@ -1,0 +1,101 @@
+//! The request for a page of keys.
+//!
+//! A listing reads *positions* in one direction. The position of a key is its bytes. In the order of a field, they are
+//! preceded by the [term](dunlin_model::filter::order_term) of that field.
+
+use bytes::Bytes;
+use dunlin_model::base::{Direction, Key, Span, Tenant};
+use dunlin_model::filter::{Filter, IndexDefinition, Lookup, Pointer};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// The keys to list, and their order. Cluster version 2 lacks the fields after `tenant`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct KeyQuery {
+    /// The prefix that keys must have. Empty matches all keys of clients. Internal keys match only a prefix that
+    /// includes their keyspace.
+    pub prefix: Bytes,
+    /// The inclusive lower bound of the keys. It need not be a valid key.
+    pub from: Bytes,
+    /// The maximum number of keys to return.
+    pub limit: usize,
+    /// Omits keys of which no version matches. Some of them may still be listed, so the caller must confirm each key.
+    pub filter: Option<Arc<Filter>>,
+    /// The tenant to which the replicas charge the work.
+    pub tenant: Tenant,
+    /// The exclusive upper bound of the keys, or empty if there is none.
+    #[serde(default)]
+    pub end: Bytes,
+    /// The direction in which positions are read.
+    #[serde(default)]
+    pub direction: Direction,
+    /// Unless it is empty, only the first key of each [folder](Self::folder_of) is listed. It is ignored with `order`.
+    #[serde(default)]
+    pub delimiter: Bytes,
+    /// Lists the keys in the order of a field, and omits those that lack it.
+    #[serde(default)]
+    pub order: Option<FieldOrder>,
+}
+
+/// The order of a listing by a field of the values.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FieldOrder {
+    /// The field. The empty pointer selects the bytes of the whole value.
+    pub field: Pointer,
+    /// The [bound](Direction) of the remaining positions, or empty at the start of the listing.
+    pub resume: Bytes,
+}
+
+impl KeyQuery {
+    /// Returns the span of the keys.
+    pub fn keys(&self) -> Span {
+        let span = Span::of_prefix(&self.prefix).remainder(Direction::Ascending, self.from.clone());
+        if self.end.is_empty() { span } else { span.remainder(Direction::Descending, self.end.clone()) }
+    }
+
+    /// Returns the span of the positions.
+    pub fn positions(&self) -> Span {
+        match &self.order {
+            None => self.keys(),
+            Some(order) if order.resume.is_empty() => Span::of_prefix(&[]),
+            Some(order) => Span::of_prefix(&[]).remainder(self.direction, order.resume.clone()),
+        }
+    }
+
+    /// Removes the positions that a reader at `bound` has passed.
+    pub fn resume_at(&mut self, bound: Bytes) {
+        if bound.is_empty() {
+            return;
+        }
+        let bound = self.positions().remainder(self.direction, bound).entry(self.direction);
+        match (&mut self.order, self.direction) {
+            (Some(order), _) => order.resume = bound,
+            (None, Direction::Ascending) => self.from = bound,
+            (None, Direction::Descending) => self.end = bound,
+        }
+    }
+
+    /// Returns the start of `key` through the first delimiter after the prefix, or `None` if it has no such delimiter.
+    pub fn folder_of<'a>(&self, key: &'a Key) -> Option<&'a [u8]> {
+        if self.delimiter.is_empty() || self.order.is_some() {
+            return None;
+        }
+        let rest = key.as_bytes().get(self.prefix.len()..)?;
+        let offset = rest.windows(self.delimiter.len()).position(|window| window == self.delimiter)?;
+        key.as_bytes().get(..self.prefix.len() + offset + self.delimiter.len())
+    }
+
+    /// Returns whether the page depends on the values of the keys.
+    pub fn examines_values(&self) -> bool {
+        self.filter.is_some() || self.order.is_some()
+    }
+
+    /// Selects the index that serves the query, and the entries to read. Returns `None` if there is none.
+    pub fn lookup<'a>(&self, indexes: &'a [IndexDefinition]) -> Option<(&'a IndexDefinition, Lookup)> {
+        let Some(order) = &self.order else {
+            return IndexDefinition::choose(indexes, &self.prefix, self.filter.as_deref()?);
+        };
+        let index = IndexDefinition::find(indexes, &self.prefix, order.field.as_str())?;
+        Some((index, Lookup::Range(index.span_of(&self.filter.clone().unwrap_or_default()))))
+    }
+}

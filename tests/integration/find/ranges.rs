@@ -1,0 +1,54 @@
+//! Bounds, directions, folders, counts and `order_by` over HTTP.
+
+use super::fixture::*;
+use crate::support::dev_cluster::Cluster;
+use crate::support::requests::{expect_problem, keys, set_namespace, with_header, with_long_timeout};
+use dunlin_client::{Method, Request};
+use serde_json::{Value, json};
+
+/// Returns the keys and folders of all pages, each of which has at most one.
+fn names(cluster: &Cluster, mut query: Value) -> String {
+    let mut names = Vec::new();
+    query["limit"] = json!(1);
+    loop {
+        let page = ok(&cluster.send(post("/query", &query)));
+        names.extend(keys(&page));
+        names.extend(page["prefixes"].as_array().into_iter().flatten().map(|name| name.as_str().unwrap().to_owned()));
+        if page["next"].is_null() {
+            return names.join(" ");
+        }
+        query["cursor"] = page["next"].clone();
+    }
+}
+
+#[test]
+fn listings_take_bounds_a_direction_a_delimiter_and_an_order() {
+    let cluster = Cluster::start(1, |_| {});
+    let scores = [("k/a", json!(10)), ("k/b/1", json!(-2.5)), ("k/b/2", json!("x")), ("k/c", json!(9))];
+    cluster.write_all(scores.iter().map(|(key, score)| put(key, &json!({"score": score}))));
+    cluster.put(b"l\xff/1", b"");
+    assert_eq!(names(&cluster, json!({"start": "k/b", "end": "k/c"})), "k/b/1 k/b/2");
+    assert_eq!(names(&cluster, json!({"start": "k/b", "end": "k/c", "reverse": true})), "k/b/2 k/b/1");
+    assert_eq!(names(&cluster, json!({"start": "k/c", "end": "k/b"})), "");
+    assert_eq!(names(&cluster, json!({"prefix": "k/", "delimiter": "/"})), "k/a k/b/ k/c");
+
+    let list = || with_long_timeout(Request::raw(Method::GET, "/kv"));
+    assert_eq!(ok(&cluster.send(list().query("count", "true"))), json!({"count": 5}));
+    let counted = ok(&cluster.send(list().query("count", "true").query("limit", "2")));
+    assert!(counted["count"] == 2 && counted["next"].is_string());
+    let folders = list().query("delimiter", "/");
+    assert_eq!(ok(&cluster.send(folders.clone())), json!({"items": [], "prefixes": ["k/"], "prefixes_b64": ["bP8v"]}));
+    let stream = with_header(folders.query("prefix", "k/").query("reverse", "true"), "accept", "application/x-ndjson");
+    let body = cluster.send(stream).body;
+    let lines: Vec<Value> = serde_json::Deserializer::from_slice(&body).into_iter().map(Result::unwrap).collect();
+    assert_eq!([&lines[0]["key"], &lines[1]["prefix"], &lines[2]["key"]], ["k/c", "k/b/", "k/a"]);
+
+    let top = json!({"prefix": "k/", "order_by": "/score", "reverse": true});
+    ok(&cluster.send(set_namespace("k", &json!({"indexes": [""]}))));
+    let problem = expect_problem(400, "parameter_invalid", cluster.send(post("/query", &top)));
+    assert!(problem["detail"].as_str().unwrap().contains("`dunlin namespace set k --index '' --index /score`"));
+    ok(&cluster.send(set_namespace("k", &json!({"indexes": ["/score"]}))));
+    assert_eq!(names(&cluster, top), "k/b/2 k/a k/c k/b/1");
+    let positive = json!({"prefix": "k/", "order_by": "/score", "where": [{"field": "/score", "gt": 0}]});
+    assert_eq!(names(&cluster, positive), "k/c k/a");
+}
