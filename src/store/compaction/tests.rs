@@ -5,7 +5,7 @@ use crate::{
     Body, CodecOptions, Compression, Disk, DiskErrorKind, FaultyDisk, HintBody, InspectDepth, MemoryFile, OpenOptions,
     OpenOutcome, Opened, Record, RecordOwner, Relocation, Sequence, inspect, open,
 };
-use dunlin_model::base::{HybridTime, Key, NodeId};
+use dunlin_model::base::{HybridTime, Key, NodeId, PartitionKey};
 use dunlin_model::causal::{Actor, Content, Dot, DotSet, Filled, Object, Version, WriteMode};
 use dunlin_model::ring::PartitionId;
 use std::sync::Arc;
@@ -294,4 +294,25 @@ fn step_uses_its_whole_budget_when_dropping_records() {
     }
     assert!(checked > 2000, "{checked}");
     assert!(steps <= 2, "dropping 1 MiB took {steps} steps of 1 MiB");
+}
+
+#[test]
+fn keys_that_differ_only_in_their_partition_key_survive_compaction_and_recovery() {
+    let placed = Key::from_parts(b"a/b", PartitionKey::new(1, 10)).unwrap();
+    let object = Object { versions: [version(1)].into(), residual: DotSet::EMPTY };
+    let body = Body::Object { key: placed, object, dots: dot(1).into() };
+    let mut records = vec![Record { partition: PartitionId(0), body }, put("a/b", 2)];
+    records.extend((3..40).map(|counter| put("overwritten", counter)));
+    let (disk, mut store) = store(&records);
+    let mut compaction = copied(&mut store, &mut |_| Vec::new());
+    store.log.install(&compaction).unwrap();
+    assert!(moves(&mut compaction).len() >= 2);
+    store.log.retire(&compaction).unwrap();
+    drop((compaction, store));
+    let reopened = open(disk, options(8)).unwrap();
+    let index = &reopened.recovered.tables[&PartitionId(0)].index;
+    for record in &records[..2] {
+        let found = index.candidates(record.body.key().unwrap().hash64());
+        assert_eq!(Vec::from_iter(found.map(|at| reopened.reader.read(at).unwrap())), std::slice::from_ref(record));
+    }
 }

@@ -26,6 +26,9 @@ const TTL: &str = "36000d";
 /// The number of documents, each in a segment of its own. Four sealed segments start a merge.
 const DOCUMENTS: usize = 4;
 
+/// Keys with a partition key, from cluster version 3 on.
+const PARTITIONED: [&str; 2] = ["user/1/general", "user/1/packed"];
+
 #[test]
 fn data_directory_and_backup_of_every_cluster_version_are_readable() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
@@ -73,11 +76,20 @@ fn check_data_directory(golden: &Path, version: u64, saved: &Value) {
     let write =
         || Some(as_root(&node, Request::put(b"strong/held/key", "x"))).filter(|response| response.status != 423);
     expect(201, wait_for("the exclusive transaction to expire", write));
+    let rule = Request::raw(Method::PUT, "/admin/namespaces/new/").json(&json!({"partition_segments": 1}));
+    if version < 3 {
+        let problem = expect(400, as_root(&node, rule.clone())).problem().unwrap();
+        assert!(problem.detail.contains("dunlin cluster upgrade"), "{problem:?}");
+    }
     let newest = VersionRange::SUPPORTED.newest.0;
     for previous in [version, newest.into()] {
         let upgraded = expect(200, as_root(&node, Request::raw(Method::POST, "/admin/upgrade"))).json().unwrap();
         assert_eq!(upgraded, json!({"previous": previous, "cluster_version": newest}));
     }
+    // The store still has the format of the old version.
+    expect(200, as_root(&node, rule));
+    expect(201, as_root(&node, Request::put(b"new/group/key", "x")));
+    assert_eq!(keys(&get_json(&node, "/kv?prefix=new/group/")), ["new/group/key"]);
     let has_event = || get_json(&node, "/cluster/events").to_string().contains("upgraded");
     wait_for("the event of the upgrade", || (has_event() == (version < newest.into())).then_some(()));
     // The node replaces some unreadable files instead of failing.
@@ -87,7 +99,13 @@ fn check_data_directory(golden: &Path, version: u64, saved: &Value) {
 
 fn check_contents(node: &Node, saved: &Value) {
     let all = "described doc/0 doc/1 doc/2 doc/3 doc/tail large siblings strong/a strong/b strong/lock";
-    assert_eq!(keys(&get_json(node, "/kv")).join(" "), all);
+    let mut all = Vec::from_iter(all.split(' '));
+    for key in saved["partitioned"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+        assert_eq!(value(node, key).body, key);
+        assert_eq!(get_json(node, "/cluster/ring")["partition_keys"], json!([{"prefix": "user/", "segments": 1}]));
+        all.push(key);
+    }
+    assert_eq!(keys(&get_json(node, "/kv")), all);
     let described = value(node, "described");
     assert_eq!(["content-type", "dunlin-meta-color"].map(|name| described.header(name).unwrap()), ["text/csv", "red"]);
     // A restore may shift the expiry time slightly.
@@ -146,6 +164,7 @@ fn create(golden: &Path) {
     run(&["backup", "--to", backup.to_str().unwrap(), "--user", "root:golden"]);
     let lock = value(&node, "strong/lock");
     let mut saved = json!({
+        "partitioned": PARTITIONED,
         "token": token.lines().next(),
         "context": as_root(&node, Request::get(b"siblings")).context(),
         "cursor": get_json(&node, "/kv?prefix=doc/&limit=2")["next"],
@@ -165,6 +184,10 @@ fn create(golden: &Path) {
 fn write_sealed_contents(node: &Node) {
     expect(200, make_strong(node, "strong/"));
     set_namespace(node, "doc/", r#"{"indexes":["/parity"]}"#);
+    set_namespace(node, "user/", r#"{"partition_segments":1}"#);
+    let [general, packed] = PARTITIONED.map(|key| Request::put(key.as_bytes(), key));
+    send(node, with_header(general, "dunlin-meta-color", "red"));
+    send(node, packed);
     write_siblings(node, b"siblings", 2, |number| number.to_string());
     let described = with_header(Request::put(b"described", "a,b").query("ttl", TTL), "content-type", "text/csv");
     send(node, with_header(described, "dunlin-meta-color", "red"));

@@ -7,4 +7,5 @@ mod faults;
 mod fixture;
 mod keys;
 mod markers;
+mod partition_keys;
 mod transactions;

@@ -806,3 +806,68 @@ fn restart_with_a_new_actor_needs_no_full_sync() {
     assert_eq!(nodes.map(|node| scene.report(node).keys), [3; 3]);
     assert_eq!(nodes.map(|node| scene.event_count(node, NodeEvent::AntiEntropyFullSync)), [0; 3]);
 }
+
+/// Restarts all nodes with small limits, and writes 60 keys that the third primary misses. Returns its packets.
+fn far_behind(scene: &mut Scene) -> (Vec<Packet>, [NodeId; 3]) {
+    scene.config.page_objects = 4;
+    scene.config.recent_dots = 2;
+    scene.config.max_clock_ranges = 3;
+    scene.primaries().into_iter().for_each(|node| scene.restart(node));
+    let [a, b, c] = scene.primaries();
+    let mut missed = Vec::new();
+    for number in 0..60 {
+        scene.command(a, put(format!("k{number}").leak(), "1").with(|own| own.r = Quorum::Count(1)));
+        missed.extend(scene.lose(a, c));
+        scene.settle_without(&[c]);
+    }
+    (missed, [a, b, c])
+}
+
+/// Runs one exchange of the anti-entropy messages between two nodes, and loses their other messages.
+fn exchange(scene: &mut Scene, requester: NodeId, source: NodeId) {
+    for (from, to) in [(requester, source), (source, requester)] {
+        for packet in scene.lose(from, to) {
+            if matches!(packet.message, Message::AntiEntropy(_)) {
+                scene.deliver_packet(packet);
+            }
+        }
+        scene.flush(to);
+    }
+}
+
+fn start_full_sync(scene: &mut Scene, requester: NodeId, source: NodeId) {
+    for _ in 0..8 {
+        scene.start_round();
+        (0..3).for_each(|_| exchange(scene, requester, source));
+        if scene.event_count(requester, NodeEvent::AntiEntropyFullSync) > 0 {
+            return;
+        }
+    }
+    panic!("no full sync has started");
+}
+
+#[test]
+fn full_sync_does_not_fragment_the_clock() {
+    let mut scene = Scene::of(3);
+    let (_, [a, _, c]) = far_behind(&mut scene);
+    start_full_sync(&mut scene, c, a);
+    for _ in 0..40 {
+        scene.wait(10);
+        exchange(&mut scene, c, a);
+        assert!(scene.report(c).clock.ranges() <= 4);
+    }
+    assert_eq!(scene.report(c), scene.report(a));
+}
+
+#[test]
+fn full_sync_ends_once_the_missing_writes_have_arrived() {
+    let mut scene = Scene::of(3);
+    let (delayed, [a, _, c]) = far_behind(&mut scene);
+    start_full_sync(&mut scene, c, a);
+    assert_eq!(scene.event_count(c, NodeEvent::AntiEntropyCompleted), 0);
+    delayed.into_iter().for_each(|packet| scene.deliver_packet(packet));
+    scene.flush(c);
+    (0..2).for_each(|_| exchange(&mut scene, c, a));
+    assert_eq!(scene.event_count(c, NodeEvent::AntiEntropyCompleted), 1);
+    assert_eq!(scene.report(c), scene.report(a));
+}

@@ -1,6 +1,7 @@
 //! Reads, writes and bootstrap while a layout change moves a partition between nodes.
 
 mod dead_owners;
+mod freeze;
 
 use super::scene::{CommandExt, PARTITION, Scene, failure, get, put, put_sibling, values, written};
 use crate::control::{LiveLayouts, TransferMode};
