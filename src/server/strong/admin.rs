@@ -71,7 +71,9 @@ impl StrongAdmin {
                 // A concurrent request has made the same change, and its client may already be writing.
                 _ if is_committed() => {}
                 // The outcome is open for as long as the prefix is frozen.
-                _ if is_pending && Instant::now() >= deadline => return Err(StrongAdminError::Incomplete),
+                _ if (is_pending || result.is_ok()) && Instant::now() >= deadline => {
+                    return Err(StrongAdminError::Incomplete);
+                }
                 _ if is_pending => pause().await,
                 Err(error) if !is_transient(&error) || started.elapsed() >= PROPOSAL_TIMEOUT => return Err(error),
                 _ => pause().await,
