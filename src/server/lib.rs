@@ -9,9 +9,9 @@ mod drain;
 pub mod join;
 mod layouts;
 mod lifecycle;
+mod prefixes;
 mod routes;
 mod shard_threads;
-mod strong;
 
 pub use lifecycle::run;
 pub use routes::api;

@@ -4,7 +4,7 @@ use super::control::settings_check::secret_conflict;
 use super::control::task::{ControlContext, LEAVE_GRACE};
 use super::control::thread::{ControlThread, entropy};
 use super::join::JoinServer;
-use super::strong::StrongAdmin;
+use super::prefixes::StrongAdmin;
 use crate::admission::{AdmissionService, AdmissionTask, revocation};
 use crate::drain::drain_on_request;
 use crate::layouts::service::LayoutService;

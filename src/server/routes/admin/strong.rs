@@ -1,7 +1,7 @@
 //! The consistency and the partition keys of namespaces, and `POST /admin/recover`.
 
 use super::access::parse_json;
-use crate::strong::{StrongAdmin, StrongAdminError, Switch};
+use crate::prefixes::{StrongAdmin, StrongAdminError, Switch};
 use dunlin_api::{Code, Consistency, NamespaceInfo, NamespacePatch, Recovered, RecoveryRequest};
 use dunlin_http::audit::with_change;
 use dunlin_http::protocol::problem::Problem;
