@@ -4,7 +4,7 @@ use super::control::settings_check::secret_conflict;
 use super::control::task::{ControlContext, LEAVE_GRACE};
 use super::control::thread::{ControlThread, entropy};
 use super::join::JoinServer;
-use super::prefixes::StrongAdmin;
+use super::prefixes::PrefixAdmin;
 use crate::admission::{AdmissionService, AdmissionTask, revocation};
 use crate::drain::drain_on_request;
 use crate::layouts::service::LayoutService;
@@ -154,7 +154,7 @@ fn add_cluster_services(
 ) {
     let services = &mut state.admin_services;
     services.insert(Arc::new(access));
-    services.insert(Arc::new(StrongAdmin::new(control.clone(), cluster.clone(), settings)));
+    services.insert(Arc::new(PrefixAdmin::new(control.clone(), cluster.clone(), settings)));
     services.insert(Arc::new(LayoutService::new(control, cluster, drivers, settings)));
     services.insert(Arc::clone(&drivers.reports));
 }
@@ -247,7 +247,7 @@ async fn serve_unless_refused(
         tokio::select! {
             () = drain_on_request(shutdown, &state) => {}
             error = refused => refusal = Some(error),
-            Some(error) = async { Some(state.admin_service::<StrongAdmin>().ok()?.run(&state.service).await) } => refusal = Some(error),
+            Some(error) = async { Some(state.admin_service::<PrefixAdmin>().ok()?.run(&state.service).await) } => refusal = Some(error),
         }
     };
     serve_until(stop, drivers, http, Arc::clone(&state), lifecycle, control).await?;

@@ -1,6 +1,6 @@
 //! Proposes the layouts that change the strong keys and the partition keys.
 
-use super::error::StrongAdminError;
+use super::error::PrefixAdminError;
 use super::switch::Switch;
 use crate::layouts::service::{LayoutServiceError, unless_disk_full};
 use bytes::Bytes;
@@ -40,7 +40,7 @@ const MAX_CHECKED_KEYS: usize = 1_000;
 
 /// Makes prefixes strong, gives them partition keys, and forces recoveries.
 #[derive(Debug)]
-pub(crate) struct StrongAdmin {
+pub(crate) struct PrefixAdmin {
     control: ControlHandle,
     cluster: watch::Receiver<Arc<ClusterSnapshot>>,
     durability: Durability,
@@ -48,7 +48,7 @@ pub(crate) struct StrongAdmin {
     configured: Consistency,
 }
 
-impl StrongAdmin {
+impl PrefixAdmin {
     pub(crate) fn new(
         control: ControlHandle,
         cluster: watch::Receiver<Arc<ClusterSnapshot>>,
@@ -58,7 +58,7 @@ impl StrongAdmin {
     }
 
     /// Gives a prefix its permanent settings, and returns once its keys are usable. Succeeds if it has them already.
-    pub(crate) async fn switch(&self, service: &KeyValueService, switch: &Switch) -> Result<(), StrongAdminError> {
+    pub(crate) async fn switch(&self, service: &KeyValueService, switch: &Switch) -> Result<(), PrefixAdminError> {
         let prefix = &switch.prefix;
         let is_committed = || switch.is_in(self.view().layouts.newest());
         let was_strong = self.view().layouts.newest().is_strong(prefix.as_bytes());
@@ -72,7 +72,7 @@ impl StrongAdmin {
                 _ if is_committed() => {}
                 // The outcome is open for as long as the prefix is frozen.
                 _ if (is_pending || result.is_ok()) && Instant::now() >= deadline => {
-                    return Err(StrongAdminError::Incomplete);
+                    return Err(PrefixAdminError::Incomplete);
                 }
                 _ if is_pending => pause().await,
                 Err(error) if !is_transient(&error) || started.elapsed() >= PROPOSAL_TIMEOUT => return Err(error),
@@ -85,8 +85,8 @@ impl StrongAdmin {
         }
         match find_key(service, prefix, MAX_CHECKED_KEYS, |item| item.revision.is_none()).await {
             Ok(None) => Ok(()),
-            Ok(Some(key)) => Err(StrongAdminError::WrittenDuringSwitch(key)),
-            Err(_) => Err(StrongAdminError::Incomplete),
+            Ok(Some(key)) => Err(PrefixAdminError::WrittenDuringSwitch(key)),
+            Err(_) => Err(PrefixAdminError::Incomplete),
         }
     }
 
@@ -94,9 +94,9 @@ impl StrongAdmin {
     /// later writes exceed.
     ///
     /// This loses the acknowledged writes that were only on lost disks, and can leave transactions partially applied.
-    pub(crate) async fn force_recovery(&self, service: &KeyValueService) -> Result<u64, StrongAdminError> {
+    pub(crate) async fn force_recovery(&self, service: &KeyValueService) -> Result<u64, PrefixAdminError> {
         let before = self.view().layouts.newest().strong.clone();
-        let prefix = before.prefixes.first().ok_or(StrongAdminError::NothingToRecover)?;
+        let prefix = before.prefixes.first().ok_or(PrefixAdminError::NothingToRecover)?;
         let deadline = Instant::now() + PROPOSAL_TIMEOUT;
         let recovering = loop {
             let view = self.view();
@@ -127,16 +127,16 @@ impl StrongAdmin {
             match self.switch(service, &all_strong).await {
                 Ok(()) => tracing::info!("all keys are strong now"),
                 // These errors name a key, which must not reach the log in in-memory mode.
-                Err(StrongAdminError::NotEmpty(_) | StrongAdminError::WrittenDuringSwitch(_))
+                Err(PrefixAdminError::NotEmpty(_) | PrefixAdminError::WrittenDuringSwitch(_))
                     if self.durability == Durability::Memory =>
                 {
                     return ServeError::Refused("cluster.consistency = strong: the cluster has eventual keys".into());
                 }
-                Err(error @ (StrongAdminError::NotEmpty(_) | StrongAdminError::NotDurable)) => {
+                Err(error @ (PrefixAdminError::NotEmpty(_) | PrefixAdminError::NotDurable)) => {
                     return ServeError::Refused(format!("cluster.consistency = strong: {error}"));
                 }
                 // The readiness check reports this.
-                Err(StrongAdminError::NodesDown(_) | StrongAdminError::PeerNotDurable(_)) => {}
+                Err(PrefixAdminError::NodesDown(_) | PrefixAdminError::PeerNotDurable(_)) => {}
                 Err(error) => tracing::warn!(%error, "failed to make all keys strong"),
             }
             pause().await;
@@ -151,7 +151,7 @@ impl StrongAdmin {
         {
             sleep(TAKEOVER_DELAY.mul_f64(rand::random_range(1.0..2.0))).await;
             match self.end_freeze(service, &self.view()).await {
-                Ok(()) | Err(StrongAdminError::ChangeInProgress) => {}
+                Ok(()) | Err(PrefixAdminError::ChangeInProgress) => {}
                 Err(error) => tracing::warn!(%error, "failed to complete the switch to partition keys"),
             }
         }
@@ -159,7 +159,7 @@ impl StrongAdmin {
     }
 
     /// Proposes the next layout on the way to `switch`.
-    async fn try_switch(&self, service: &KeyValueService, switch: &Switch) -> Result<(), StrongAdminError> {
+    async fn try_switch(&self, service: &KeyValueService, switch: &Switch) -> Result<(), PrefixAdminError> {
         let view = self.view();
         let newest = view.layouts.newest();
         if switch.is_in(newest) {
@@ -174,21 +174,21 @@ impl StrongAdmin {
         }
         check_nodes(&view)?;
         if let Some(key) = find_key(service, &switch.prefix, 1, |_| true).await? {
-            return Err(StrongAdminError::NotEmpty(key));
+            return Err(PrefixAdminError::NotEmpty(key));
         }
         // The prefix would be unusable until the other change has moved its data.
         if view.layouts.versions.len() > 1 {
-            return Err(StrongAdminError::ChangeInProgress);
+            return Err(PrefixAdminError::ChangeInProgress);
         }
         self.propose(&view, next).await
     }
 
     /// Activates the pending rule of `view` if its prefix is empty, and otherwise cancels it (freeze rule).
-    async fn end_freeze(&self, service: &KeyValueService, view: &View) -> Result<(), StrongAdminError> {
+    async fn end_freeze(&self, service: &KeyValueService, view: &View) -> Result<(), PrefixAdminError> {
         let newest = view.layouts.newest();
         let Some(pending) = newest.partition_keys.pending() else { return Ok(()) };
         if view.layouts.versions.len() > 1 {
-            return Err(StrongAdminError::ChangeInProgress);
+            return Err(PrefixAdminError::ChangeInProgress);
         }
         // While a node is down, no listing can prove that the prefix is empty.
         if check_nodes(view).is_ok() && find_key(service, &pending.rule.prefix, 1, |_| true).await?.is_none() {
@@ -198,20 +198,20 @@ impl StrongAdmin {
         }
     }
 
-    fn check_durability(&self, view: &View) -> Result<(), StrongAdminError> {
+    fn check_durability(&self, view: &View) -> Result<(), PrefixAdminError> {
         if self.durability == Durability::Os {
-            return Err(StrongAdminError::NotDurable);
+            return Err(PrefixAdminError::NotDurable);
         }
         let cluster = Arc::clone(&self.cluster.borrow());
         for node in &view.layouts.newest().nodes {
             if cluster.settings_of(node.id).is_some_and(|settings| !settings.can_vote()) {
-                return Err(StrongAdminError::PeerNotDurable(node.name.clone()));
+                return Err(PrefixAdminError::PeerNotDurable(node.name.clone()));
             }
         }
         Ok(())
     }
 
-    async fn propose(&self, view: &View, next: Layout) -> Result<(), StrongAdminError> {
+    async fn propose(&self, view: &View, next: Layout) -> Result<(), PrefixAdminError> {
         Ok(unless_disk_full(self.cluster.clone(), self.control.apply(view.layouts.newest().version, next)).await?)
     }
 
@@ -220,20 +220,20 @@ impl StrongAdmin {
     }
 }
 
-fn check_nodes(view: &View) -> Result<(), StrongAdminError> {
+fn check_nodes(view: &View) -> Result<(), PrefixAdminError> {
     let name = |id| view.layouts.versions.iter().find_map(|layout| layout.node(id)).map(|node| node.name.clone());
     let down: Vec<String> =
         view.layouts.active_members().into_iter().filter(|id| !view.is_up(*id)).filter_map(name).collect();
-    if down.is_empty() { Ok(()) } else { Err(StrongAdminError::NodesDown(down.join(", "))) }
+    if down.is_empty() { Ok(()) } else { Err(PrefixAdminError::NodesDown(down.join(", "))) }
 }
 
 /// Returns whether a concurrent layout change or a short outage can explain the error.
-fn is_transient(error: &StrongAdminError) -> bool {
+fn is_transient(error: &PrefixAdminError) -> bool {
     match error {
         // A retry could fail with an error that says that nothing has changed.
-        StrongAdminError::Layout(LayoutServiceError::Apply(ApplyError::OutcomeUnknown { .. })) => false,
-        StrongAdminError::Layout(LayoutServiceError::Apply(error)) => !matches!(error, ApplyError::Invalid(_)),
-        StrongAdminError::ChangeInProgress | StrongAdminError::Listing(_) => true,
+        PrefixAdminError::Layout(LayoutServiceError::Apply(ApplyError::OutcomeUnknown { .. })) => false,
+        PrefixAdminError::Layout(LayoutServiceError::Apply(error)) => !matches!(error, ApplyError::Invalid(_)),
+        PrefixAdminError::ChangeInProgress | PrefixAdminError::Listing(_) => true,
         _ => false,
     }
 }
@@ -250,7 +250,7 @@ async fn await_completion(
     prefix: &KeyPrefix,
     deadline: Instant,
     is_done: impl Fn() -> bool,
-) -> Result<(), StrongAdminError> {
+) -> Result<(), PrefixAdminError> {
     let core = service.core();
     while Instant::now() < deadline {
         if is_done() && core.consistency().of(prefix.as_bytes()) == Consistency::Eventual {
@@ -265,7 +265,7 @@ async fn await_completion(
         }
         pause().await;
     }
-    Err(StrongAdminError::Incomplete)
+    Err(PrefixAdminError::Incomplete)
 }
 
 /// Lists up to `limit` keys with `prefix` from all replicas, and returns the first one that `matches`.

@@ -7,7 +7,7 @@ use dunlin_runtime::service::ServiceError;
 
 /// The reason that a prefix did not get a permanent setting, or that a recovery failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum StrongAdminError {
+pub(crate) enum PrefixAdminError {
     /// The prefix has this key. Nothing was changed.
     #[error(
         "only a prefix without keys can become strong or get partition keys, but the key {0:?} exists; choose another prefix, or export and delete its keys first"
@@ -55,7 +55,7 @@ pub(crate) enum StrongAdminError {
     Listing(#[from] ServiceError),
 }
 
-impl From<LayoutError> for StrongAdminError {
+impl From<LayoutError> for PrefixAdminError {
     fn from(error: LayoutError) -> Self {
         match error {
             LayoutError::PartitionRule(error) => Self::PartitionRule(error),

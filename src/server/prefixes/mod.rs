@@ -6,6 +6,6 @@ mod admin;
 mod error;
 mod switch;
 
-pub(crate) use admin::StrongAdmin;
-pub(crate) use error::StrongAdminError;
+pub(crate) use admin::PrefixAdmin;
+pub(crate) use error::PrefixAdminError;
 pub(crate) use switch::Switch;

@@ -1,7 +1,7 @@
 //! The consistency and the partition keys of namespaces, and `POST /admin/recover`.
 
 use super::access::parse_json;
-use crate::prefixes::{StrongAdmin, StrongAdminError, Switch};
+use crate::prefixes::{PrefixAdmin, PrefixAdminError, Switch};
 use dunlin_api::{Code, Consistency, NamespaceInfo, NamespacePatch, Recovered, RecoveryRequest};
 use dunlin_http::audit::with_change;
 use dunlin_http::protocol::problem::Problem;
@@ -76,14 +76,14 @@ pub(super) fn take_partition_segments(
     service: &KeyValueService,
     prefix: &KeyPrefix,
     patch: &mut NamespacePatch,
-) -> Result<Option<u8>, StrongAdminError> {
+) -> Result<Option<u8>, PrefixAdminError> {
     let Some(value) = patch.0.remove("partition_segments") else { return Ok(None) };
     if value.is_null()
         && let Some(rule) = partition_rule(service, prefix)
     {
-        return Err(StrongAdminError::PartitionRule(PartitionRuleError::Permanent(rule)));
+        return Err(PrefixAdminError::PartitionRule(PartitionRuleError::Permanent(rule)));
     }
-    serde_json::from_value(value).map_err(|_| StrongAdminError::PartitionRule(PartitionRuleError::Segments))
+    serde_json::from_value(value).map_err(|_| PrefixAdminError::PartitionRule(PartitionRuleError::Segments))
 }
 
 /// Gives the prefix the requested permanent settings, if any.
@@ -175,13 +175,13 @@ fn invalid(name: &str, detail: String) -> Problem {
     Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some(name.into()))
 }
 
-fn admin(request: &ApiRequest) -> Result<&StrongAdmin, Problem> {
+fn admin(request: &ApiRequest) -> Result<&PrefixAdmin, Problem> {
     request.state.admin_service()
 }
 
-impl From<StrongAdminError> for Problem {
-    fn from(error: StrongAdminError) -> Problem {
-        use StrongAdminError as Error;
+impl From<PrefixAdminError> for Problem {
+    fn from(error: PrefixAdminError) -> Problem {
+        use PrefixAdminError as Error;
         let detail = error.to_string();
         match error {
             Error::NotEmpty(_) | Error::WrittenDuringSwitch(_) => Problem::new(Code::NamespaceNotEmpty, detail),
