@@ -28,6 +28,22 @@ def test_namespace_is_created_edited_and_removed(admin: Console, cluster: Cluste
     assert stored() == []
 
 
+def test_partition_segments_are_permanent(admin: Console, cluster: Cluster) -> None:
+    admin.open("namespaces")
+    admin.button("New namespace").click()
+    admin.dialog.get_by_label("Key prefix").fill("rooms/")
+    admin.dialog.get_by_label("Partition segments").fill("2")
+    admin.dialog.get_by_label("I understand").check()
+    admin.submit("Save")
+    row = admin.page.get_by_role("row").filter(has_text="rooms/")
+    expect(admin.button("Remove", row)).to_be_disabled()
+    admin.button("Edit", row).click()
+    expect(admin.dialog.get_by_label("Partition segments")).to_be_disabled()
+    admin.submit("Save")
+    namespaces = cluster.request("GET", "/admin/namespaces").json()["namespaces"]
+    assert {"prefix": "rooms/", "partition_segments": 2} in namespaces
+
+
 def test_open_transaction_is_listed_and_aborted(admin: Console, cluster: Cluster) -> None:
     begun = cluster.request("POST", "/transactions", {"ttl": "10m", "exclusive": "strong/bank/"}).json()
     admin.open("transactions")
