@@ -243,15 +243,21 @@ impl<D: Disk> Indexes<D> {
         if status.written_files > 0 || self.lock().files.contains_key(&(sealed.segment, definition.id())) {
             return Ok(());
         }
-        // An index file is about as large as the key file.
-        if self.disk.free_space()?.0 < reserve_bytes.saturating_add(sealed.key_file.bytes) {
-            return Err(IndexError::NoSpace);
-        }
+        // Most index files are about as large as the key file. Only long terms need the second check.
+        self.check_space(sealed.key_file.bytes, reserve_bytes)?;
         let index = self.catch_up(source, Segment::Sealed(sealed), definition)?;
         let index = index.purged(source, Segment::Sealed(sealed), definition)?;
+        self.check_space(index.file_bytes::<D>(), reserve_bytes)?;
         write_key_file(&*self.disk, &index.run().clone().into_index(sealed.stamp(definition.id())))?;
         status.written_files += 1;
         Ok(self.open_file(source.snapshot, sealed, definition)?)
+    }
+
+    fn check_space(&self, file_bytes: u64, reserve_bytes: u64) -> Result<(), IndexError> {
+        if self.disk.free_space()?.0 < reserve_bytes.saturating_add(file_bytes) {
+            return Err(IndexError::NoSpace);
+        }
+        Ok(())
     }
 
     /// Returns an in-memory index that covers the segment, if that takes little work. A sealed segment has one only

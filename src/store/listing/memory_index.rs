@@ -12,6 +12,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+/// The typical size of an entry in a file, apart from its key.
+const ENTRY_OVERHEAD_BYTES: u64 = 20;
+
 /// Minimum number of new records and of overwritten entries that lookups have read between two purges.
 const MIN_PURGE_INTERVAL: u64 = 128;
 
@@ -86,6 +89,11 @@ impl MemoryIndex {
     /// Returns the number of key entries that a snapshot of the segment needs in order to use the index.
     pub(super) fn purged_entries(&self) -> u64 {
         self.last_purge.entries
+    }
+
+    /// Returns the approximate size of the index as a file, without the compression of common prefixes.
+    pub(super) fn file_bytes<D: Disk>(&self) -> u64 {
+        self.run.entries::<D>().map(|entry| ENTRY_OVERHEAD_BYTES + entry.key.as_bytes().len() as u64).sum()
     }
 
     pub(super) fn count_overwritten(&self) {
