@@ -183,6 +183,7 @@ fn random_key(random: &mut Random) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "slow tier"]
 fn pages_equal_a_sorted_map_in_every_state_of_the_files() {
     for segment_bytes in [16 << 10, 256 << 10] {
         let (mut store, mut random) = (Store::new(segment_bytes), Random::from_seed(segment_bytes.into()));
