@@ -64,8 +64,8 @@ pub use inspect::{
 };
 pub use key_file::NewestEntry;
 pub use listing::{
-    Candidate, FieldOrder, IndexStatus, KeyFinder, KeyLister, KeyPage, KeyQuery, KeySnapshot, ListError,
-    MAX_OPEN_KEY_FILES, PageEnd, Search, indexes_of,
+    Candidate, CopyDetail, CopyRequest, FieldOrder, IndexStatus, KeyCopy, KeyFinder, KeyLister, KeyPage, KeyQuery,
+    KeySnapshot, ListError, MAX_OPEN_KEY_FILES, PageEnd, Search, indexes_of,
 };
 pub use log::Log;
 pub use log::directory::AppendError;

@@ -9,6 +9,10 @@ use dunlin_model::causal::DotSet;
 use dunlin_model::register::RegisterVote;
 use dunlin_model::ring::PartitionId;
 use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The number of partitions whose changes are copied together if one of them changes while a snapshot exists.
+const PARTITIONS_PER_BLOCK: u32 = 16;
 
 /// Partition metadata and pending hints as of one sequence number.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,11 +31,19 @@ pub(crate) struct MetaState {
 /// by one.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct MetaDelta {
-    partitions: BTreeMap<PartitionId, PartitionDelta>,
+    partitions: PartitionDeltas,
     /// Hints created by these records that are still pending.
     new_hints: BTreeMap<Sequence, Vec<NodeId>>,
     /// Acknowledgements of hints created before these records.
     acknowledged: Vec<(Sequence, NodeId)>,
+}
+
+/// The changes to each partition. Clones share them, so that a snapshot costs nothing per partition.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(crate) struct PartitionDeltas {
+    blocks: Arc<BTreeMap<u32, Arc<BTreeMap<PartitionId, PartitionDelta>>>>,
+    /// Whether any partition has a `Drop` record.
+    has_drops: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -66,7 +78,9 @@ impl MetaState {
     pub(crate) fn apply(&mut self, delta: &MetaDelta) {
         let blank =
             PartitionMeta { complete: self.initial_state == InitialState::Complete, ..PartitionMeta::default() };
-        for (partition, PartitionDelta { meta, base, vote }) in &delta.partitions {
+        for (partition, PartitionDelta { meta, base, vote }) in
+            delta.partitions.blocks.values().flat_map(|block| block.iter())
+        {
             let now = self.partitions.entry(*partition).or_insert_with(|| blank.clone());
             if *base == Base::Reset {
                 now.clock = DotSet::EMPTY;
@@ -90,16 +104,39 @@ impl MetaState {
     }
 }
 
+impl PartitionDeltas {
+    /// Returns whether an object record is newer than each `Drop` of its partition among these changes.
+    pub(crate) fn keeps(&self, partition: PartitionId, sequence: Sequence) -> bool {
+        !self.has_drops || self.get(partition).is_none_or(|delta| sequence > delta.meta.dropped)
+    }
+
+    /// Applies the changes to the clock of one partition.
+    pub(crate) fn apply_to_clock(&self, partition: PartitionId, clock: &mut DotSet) {
+        let Some(delta) = self.get(partition) else { return };
+        match delta.base {
+            Base::Extends => clock.union(&delta.meta.clock),
+            Base::Reset => clock.clone_from(&delta.meta.clock),
+        }
+    }
+
+    fn get(&self, partition: PartitionId) -> Option<&PartitionDelta> {
+        self.blocks.get(&(partition.0 / PARTITIONS_PER_BLOCK))?.get(&partition)
+    }
+
+    fn get_or_create(&mut self, partition: PartitionId) -> &mut PartitionDelta {
+        let block = Arc::make_mut(&mut self.blocks).entry(partition.0 / PARTITIONS_PER_BLOCK).or_default();
+        Arc::make_mut(block).entry(partition).or_default()
+    }
+}
+
 impl MetaDelta {
-    /// Returns the dropped partitions, each with the sequence number of its last `Drop` record.
-    pub(crate) fn dropped(&self) -> impl Iterator<Item = (PartitionId, Sequence)> + '_ {
-        let all = self.partitions.iter().map(|(partition, delta)| (*partition, delta.meta.dropped));
-        all.filter(|(_, dropped)| *dropped > Sequence(0))
+    pub(crate) fn partitions(&self) -> &PartitionDeltas {
+        &self.partitions
     }
 
     /// Adds a record. Records must arrive in sequence order.
     pub(crate) fn add_record(&mut self, sequence: Sequence, record: &Record) {
-        let delta = self.partitions.entry(record.partition).or_default();
+        let delta = self.partitions.get_or_create(record.partition);
         apply_record(&mut delta.meta.clock, &mut delta.meta.complete, &record.body);
         if matches!(record.body, Body::Vote(_) | Body::Drop) || delta.vote.is_some() {
             apply_to_vote(delta.vote.get_or_insert_default(), &record.body);
@@ -109,6 +146,7 @@ impl MetaDelta {
             Body::Drop => {
                 delta.base = Base::Reset;
                 delta.meta.dropped = sequence;
+                self.partitions.has_drops = true;
             }
             Body::Hint(hint) if !hint.targets.is_empty() => {
                 self.new_hints.insert(sequence, hint.targets.clone());

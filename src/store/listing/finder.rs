@@ -1,5 +1,6 @@
 //! Builds pages of the keys whose values match a filter.
 
+use super::copies::read_copies;
 use super::indexes::Indexes;
 use super::memory_index::IndexSource;
 use super::ordered::OrderedPage;
@@ -11,7 +12,7 @@ use crate::merged::{KEYS_FAMILY, MergeError, MergeInput, MergeOptions, MergedFil
 use crate::{Disk, Reader};
 use bytes::Bytes;
 use dunlin_model::base::{Direction, Span};
-use dunlin_model::causal::Version;
+use dunlin_model::causal::{Actor, Version};
 use dunlin_model::filter::{IndexDefinition, Lookup, Matcher, Pointer};
 use dunlin_model::policy::Namespaces;
 use std::ops::Range;
@@ -47,10 +48,20 @@ impl<D: Disk> KeyFinder<D> {
     /// Returns a page with every key in its range whose newest record has a version that matches the filter. Expiry is
     /// ignored. The page may also have keys whose record is unreadable, or that matched before they were overwritten.
     pub fn page(&self, snapshot: &KeySnapshot, search: Search<'_>) -> Result<KeyPage, ListError> {
-        if !search.query.examines_values() {
-            return self.lister.page(snapshot, search.query, search.wanted);
+        let selection = if search.query.examines_values() {
+            self.select(snapshot, search)?
+        } else {
+            self.lister.select(snapshot, search.query, search.wanted)?
+        };
+        let Some(request) = search.query.copies else { return Ok(selection.into_page()) };
+        let copies = read_copies(&self.reader, snapshot, &selection, request, search.is_due);
+        let mut page = KeyPage { copies, ..selection.into_page() };
+        if let Some(partition) = request.partition
+            && let Some(revisions) = snapshot.clock(partition).of(Actor::STRONG)
+        {
+            page.revisions.insert_all(Actor::STRONG, revisions);
         }
-        self.select(snapshot, search).map(Selection::into_page)
+        Ok(page)
     }
 
     /// Does one step of bringing the indexes in line with `definitions` and the segments of `snapshot`. Writes at most

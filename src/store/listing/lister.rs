@@ -69,6 +69,16 @@ impl<D: Disk> KeyLister<D> {
         query: &KeyQuery,
         wanted: &dyn Fn(PartitionId) -> bool,
     ) -> Result<KeyPage, ListError> {
+        self.select(snapshot, query, wanted).map(Selection::into_page)
+    }
+
+    /// Returns the entries of [`Self::page`].
+    pub(super) fn select(
+        &self,
+        snapshot: &KeySnapshot,
+        query: &KeyQuery,
+        wanted: &dyn Fn(PartitionId) -> bool,
+    ) -> Result<Selection, ListError> {
         let select =
             |entry: &NewestEntry| Ok((wanted(entry.partition) && snapshot.keeps(entry)).then(|| entry.clone()));
         let page = self.read(snapshot, |sources| {
@@ -76,7 +86,7 @@ impl<D: Disk> KeyLister<D> {
             self.merge(snapshot, sources, &query.keys(), query.direction)?.fill(&mut page, query, select, |_| false)?;
             Ok(page)
         });
-        page.map(Selection::into_page).map_err(|error| self.failed(error))
+        page.map_err(|error| self.failed(error))
     }
 
     /// Passes the files with the keys of all sealed segments to `read`. Starts over if a merged file fails.

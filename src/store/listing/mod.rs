@@ -19,6 +19,7 @@
 //! The block indexes of those files stay in memory. Bloom filters are not used, because they do not support range
 //! queries.
 
+mod copies;
 mod finder;
 #[cfg(test)]
 mod finder_tests;
@@ -36,6 +37,7 @@ mod snapshot;
 #[cfg(test)]
 mod tests;
 
+pub use copies::{CopyDetail, CopyRequest, KeyCopy};
 pub use finder::{KeyFinder, indexes_of};
 pub use indexes::IndexStatus;
 pub use lister::{KeyLister, ListError, MAX_OPEN_KEY_FILES};

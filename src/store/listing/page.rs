@@ -1,9 +1,10 @@
 //! Pages of keys.
 
-use super::KeyQuery;
+use super::{KeyCopy, KeyQuery};
 use crate::key_file::NewestEntry;
 use bytes::Bytes;
 use dunlin_model::base::{Direction, Key, Span};
+use dunlin_model::causal::DotSet;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -21,6 +22,12 @@ pub struct KeyPage {
     /// The term of each key if the page is in the order of a field, and otherwise empty.
     #[serde(default)]
     pub terms: Vec<Bytes>,
+    /// The states of some of the keys, if the query requests them. A merged page has only those that a read quorum has.
+    #[serde(default)]
+    pub copies: Vec<KeyCopy>,
+    /// The strong revisions that the page reflects, if it is from one replica of one partition and has requested copies.
+    #[serde(default)]
+    pub revisions: DotSet,
 }
 
 /// The end of the range that a page covers.

@@ -3,6 +3,7 @@
 //! A listing reads *positions* in one direction. The position of a key is its bytes. In the order of a field, they are
 //! preceded by the [term](dunlin_model::filter::order_term) of that field.
 
+use super::CopyRequest;
 use bytes::Bytes;
 use dunlin_model::base::{Direction, Key, Span, Tenant};
 use dunlin_model::filter::{Filter, IndexDefinition, Lookup, Pointer};
@@ -35,6 +36,9 @@ pub struct KeyQuery {
     /// Lists the keys in the order of a field, and omits those that lack it.
     #[serde(default)]
     pub order: Option<FieldOrder>,
+    /// Also requests the states of the keys.
+    #[serde(default)]
+    pub copies: Option<CopyRequest>,
 }
 
 /// The order of a listing by a field of the values.
@@ -51,6 +55,17 @@ impl KeyQuery {
     pub fn keys(&self) -> Span {
         let span = Span::of_prefix(&self.prefix).remainder(Direction::Ascending, self.from.clone());
         if self.end.is_empty() { span } else { span.remainder(Direction::Descending, self.end.clone()) }
+    }
+
+    /// Returns a prefix of all keys. It is longer than `prefix` if both bounds continue with the same bytes.
+    pub fn shared_prefix(&self) -> Bytes {
+        let Span { start, end } = self.keys();
+        let mut length = start.iter().zip(&end).take_while(|(one, other)| one == other).count();
+        // The upper bound is exclusive, so all keys from `a/` to `a0` start with `a/`.
+        if start.get(..=length).is_some_and(|longer| end <= Span::of_prefix(longer).end) {
+            length += 1;
+        }
+        if length > self.prefix.len() && start < end { start.slice(..length) } else { self.prefix.clone() }
     }
 
     /// Returns the span of the positions.

@@ -1,14 +1,13 @@
 //! Point-in-time snapshots for key listing.
 
-use crate::Sequence;
 use crate::cipher::SegmentKey;
 use crate::codec::Codec;
-use crate::format::meta_state::MetaState;
+use crate::format::meta_state::{MetaState, PartitionDeltas};
 use crate::format::sealed::SealedSegment;
 use crate::key_file::{KeyRun, NewestEntry};
 use crate::segment::tail::TailSegment;
+use dunlin_model::causal::DotSet;
 use dunlin_model::ring::PartitionId;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The key entries of a log at one instant. A snapshot becomes stale when compaction deletes one of its segments.
@@ -20,29 +19,38 @@ pub struct KeySnapshot {
     pub(super) runs: Vec<KeyRun>,
     /// Supplies the data keys of encrypted key files.
     pub(super) codec: Arc<Codec>,
-    /// The sequence number of each dropped partition's last `Drop` record.
-    dropped: BTreeMap<PartitionId, Sequence>,
+    /// The state of the partitions after the sealed segments.
+    checkpoint: Arc<MetaState>,
+    /// The changes to that state in each unsealed segment, oldest first.
+    deltas: Vec<PartitionDeltas>,
 }
 
 impl KeySnapshot {
     /// Captures the sealed segments, their checkpointed state and the unsealed `tails`, which must be oldest first.
     pub(crate) fn new<'a>(
         sealed: Arc<[SealedSegment]>,
-        meta_state: &MetaState,
+        checkpoint: Arc<MetaState>,
         tails: impl Iterator<Item = &'a TailSegment> + Clone,
         codec: Arc<Codec>,
     ) -> Self {
-        let checkpointed = meta_state.partitions.iter().map(|(partition, meta)| (*partition, meta.dropped));
-        let checkpointed = checkpointed.filter(|(_, dropped)| *dropped > Sequence(0));
-        // Later drops overwrite earlier ones in the map.
-        let dropped = checkpointed.chain(tails.clone().flat_map(|tail| tail.delta.dropped())).collect();
+        let deltas = tails.clone().map(|tail| tail.delta.partitions().clone()).collect();
         let runs = tails.map(|tail| tail.run.clone()).collect();
-        KeySnapshot { sealed, runs, codec, dropped }
+        KeySnapshot { sealed, runs, codec, checkpoint, deltas }
     }
 
     /// Returns whether an object record is newer than the last `Drop` of its partition.
     pub(super) fn keeps(&self, entry: &NewestEntry) -> bool {
-        self.dropped.get(&entry.partition).is_none_or(|dropped| entry.sequence > *dropped)
+        self.checkpoint.keeps(entry.partition, entry.sequence)
+            && self.deltas.iter().all(|deltas| deltas.keeps(entry.partition, entry.sequence))
+    }
+
+    /// Returns the clock of a partition at the instant of the snapshot.
+    pub(super) fn clock(&self, partition: PartitionId) -> DotSet {
+        let mut clock = self.checkpoint.partitions.get(&partition).map(|meta| meta.clock.clone()).unwrap_or_default();
+        for deltas in &self.deltas {
+            deltas.apply_to_clock(partition, &mut clock);
+        }
+        clock
     }
 
     /// Returns the sealed and then the unsealed segments.

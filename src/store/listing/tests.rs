@@ -346,3 +346,32 @@ fn bytes_read_per_page_depend_only_on_the_segment_count() {
         assert!(read <= limit, "{keys} keys, {segments} segments: {read} bytes");
     }
 }
+
+#[test]
+fn copies_have_the_records_and_the_clock_of_their_snapshot() {
+    use super::{CopyDetail, CopyRequest, KeyFinder, Search};
+    let mut fixture = Fixture::new(8 << 10);
+    (0..300).for_each(|number| fixture.put(&format!("k{:02}", number * 7 % 100)));
+    fixture.store.log.run_jobs().unwrap();
+    fixture.delete("k00");
+    let snapshot = fixture.store.log.key_snapshot();
+    assert!(!snapshot.sealed.is_empty());
+    fixture.put("k01");
+    let finder = KeyFinder::new(fixture.disk.clone(), fixture.store.reader.clone());
+    let clock: DotSet = (1..=301).map(|counter| Dot { actor: Actor(7), counter }).collect();
+    for (detail, context, bytes) in
+        [(CopyDetail::Values, clock, (40, 0)), (CopyDetail::Summary, DotSet::EMPTY, (0, 40))]
+    {
+        let query =
+            KeyQuery { copies: Some(CopyRequest { detail, limit: 90, partition: None }), ..query("k", b"", 100) };
+        let page = finder
+            .page(&snapshot, Search { query: &query, wanted: &|_| true, indexes: &[], is_due: &|| false })
+            .unwrap();
+        assert_eq!((page.keys.len(), page.copies.len()), (99, 90));
+        for (copy, hash) in page.copies.iter().zip(page.entry_hashes) {
+            assert_eq!(dunlin_model::causal::entry_hash(&copy.key, &copy.state.versions), hash);
+            assert_eq!(copy.state.context, context);
+            assert_eq!((copy.state.versions[0].content.value.len(), copy.omitted_bytes), bytes);
+        }
+    }
+}

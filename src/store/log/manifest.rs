@@ -49,6 +49,11 @@ impl ManifestStore {
         &self.meta_state
     }
 
+    /// Like [`Self::meta_state`], for a snapshot.
+    pub(super) fn shared_meta_state(&self) -> Arc<MetaState> {
+        Arc::clone(&self.meta_state)
+    }
+
     /// Durably applies `change` and records that the log is synced up to `durable`. After an error the in-memory
     /// manifest is unchanged.
     pub(crate) fn update<D: Disk>(

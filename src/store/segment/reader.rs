@@ -18,6 +18,12 @@ pub const DEFAULT_OPEN_SEGMENTS: usize = 256;
 /// offsets matter only for records that pass the checksum but cannot be decoded.
 const MAX_SUSPECTS: usize = 256;
 
+/// Records are read together if at most this many bytes are between them. Copying those costs about one system call.
+const MAX_GAP_BYTES: u32 = 4 << 10;
+
+/// Records are read together only if they start in the same aligned window of this size.
+const WINDOW_BYTES: u32 = 128 << 10;
+
 /// Reads records by location. Clones share the open files.
 pub struct Reader<D: Disk> {
     disk: Arc<D>,
@@ -125,6 +131,41 @@ impl<D: Disk> Reader<D> {
         let frame = frame_in(location, generation, bytes.get(..frame_length(&bytes, location)).unwrap_or(&bytes));
         let record = frame.and_then(|frame| frame.record(&self.codec).map_err(|error| undecodable(location, error)));
         self.track_failure(location, record.map(Some))
+    }
+
+    /// Passes each record to `visit` with its index in `locations`, in the order of the log. Neighbors share one read.
+    ///
+    /// Skips unreadable records without marking them as suspect. Once `is_due`, also skips those that would have to wait for
+    /// the device.
+    pub(crate) fn read_many(
+        &self,
+        locations: &[RecordLocation],
+        is_due: &dyn Fn() -> bool,
+        mut visit: impl FnMut(usize, Record),
+    ) {
+        let mut sorted: Vec<(usize, RecordLocation)> = locations.iter().copied().enumerate().collect();
+        sorted.retain(|(_, location)| location.length as usize <= MAX_FRAME_BYTES);
+        sorted.sort_unstable_by_key(|(_, location)| (location.segment, location.offset));
+        for run in sorted.chunk_by(|(_, one), (_, next)| are_neighbors(*one, *next)) {
+            let Some(((_, first), (_, last))) = run.first().zip(run.last()) else { continue };
+            let Ok(Some(OpenSegment { file, generation })) = self.file(first.segment) else { continue };
+            let length = (last.offset - first.offset + last.length) as usize;
+            let read = if is_due() {
+                self.disk.read_cached(&file, first.offset.into(), length)
+            } else {
+                self.disk.read_at(&file, first.offset.into(), length).map(Some)
+            };
+            let Ok(Some(bytes)) = read else { continue };
+            for &(index, location) in run {
+                let rest = bytes.get((location.offset - first.offset) as usize..).unwrap_or_default();
+                if let Some(bytes) = rest.get(..frame_length(rest, location))
+                    && let Ok(frame) = frame_in(location, generation, bytes)
+                    && let Ok(record) = frame.record(&self.codec)
+                {
+                    visit(index, record);
+                }
+            }
+        }
     }
 
     /// Verifies the frame at `location` and passes it to `visit`.
@@ -301,6 +342,13 @@ impl<D: Disk> Reader<D> {
     fn write_lock(&self) -> RwLockWriteGuard<'_, Segments<D::File>> {
         self.segments.write().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Returns whether `next`, which must not precede `one`, is worth reading in the same system call.
+fn are_neighbors(one: RecordLocation, next: RecordLocation) -> bool {
+    one.segment == next.segment
+        && one.offset / WINDOW_BYTES == next.offset / WINDOW_BYTES
+        && next.offset - one.offset <= one.length + MAX_GAP_BYTES
 }
 
 /// Returns the frame length from the header in `bytes`, capped at the length of `location`.

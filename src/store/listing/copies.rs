@@ -1,0 +1,112 @@
+//! Reads the records of the keys on a page, so that the coordinator need not read each key.
+
+use super::KeySnapshot;
+use super::page::Selection;
+use crate::key_file::NewestEntry;
+use crate::{Body, Disk, Reader, Record, RecordLocation};
+use dunlin_model::base::Key;
+use dunlin_model::causal::{DotSet, Filled, Versions, bytes_of_all};
+use dunlin_model::ring::PartitionId;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Maximum size of the contents and contexts that one page carries. Large values are as cheap to read one by one.
+const MAX_COPY_BYTES: usize = 512 << 10;
+
+/// Maximum size of the contents that are read for the summaries of one page.
+const MAX_SUMMARIZED_BYTES: usize = 8 << 20;
+
+/// The size of one range of a context in memory.
+const RANGE_BYTES: usize = 16;
+
+/// Requests the states of the keys on a page.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopyRequest {
+    /// The parts of each state.
+    pub detail: CopyDetail,
+    /// Only this many of the first keys are read.
+    pub limit: usize,
+    /// The partition whose [`revisions`](super::KeyPage::revisions) the page reports.
+    pub partition: Option<PartitionId>,
+}
+
+/// The parts of a state that a [`KeyCopy`] has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CopyDetail {
+    /// No context. The values are included only if there are several, because readers merge equal ones.
+    Summary,
+    /// The whole state.
+    Values,
+}
+
+/// The state of a key on one replica.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyCopy {
+    /// The key.
+    pub key: Key,
+    /// The live versions, and the context from the same instant (durable-state rule).
+    pub state: Filled,
+    /// The size of the value that a summary omits.
+    pub omitted_bytes: u64,
+}
+
+/// Returns copies of the keys of `page`, in its order. Omits the records that are unreadable or exceed a limit.
+pub(super) fn read_copies<D: Disk>(
+    reader: &Reader<D>,
+    snapshot: &KeySnapshot,
+    page: &Selection,
+    request: CopyRequest,
+    is_due: &dyn Fn() -> bool,
+) -> Vec<KeyCopy> {
+    let entries = entries_to_read(page, request);
+    let locations: Vec<RecordLocation> = entries.iter().map(|entry| entry.location).collect();
+    let mut copies = vec![None; entries.len()];
+    let mut clocks = BTreeMap::new();
+    let mut bytes = 0;
+    reader.read_many(&locations, is_due, |index, Record { partition, body }| {
+        let Body::Object { key, object, .. } = body else { return };
+        let copy = match request.detail {
+            CopyDetail::Summary => summary(key, object.versions),
+            CopyDetail::Values => {
+                let clock = clocks.entry(partition).or_insert_with(|| snapshot.clock(partition));
+                KeyCopy { key, state: object.fill(clock), omitted_bytes: 0 }
+            }
+        };
+        bytes += bytes_of_all(&copy.state.versions) + copy.state.context.ranges() * RANGE_BYTES;
+        if bytes <= MAX_COPY_BYTES
+            && let Some(slot) = copies.get_mut(index)
+        {
+            *slot = Some(copy);
+        }
+    });
+    let mut found = Vec::with_capacity(copies.len());
+    found.extend(copies.into_iter().flatten());
+    found
+}
+
+fn entries_to_read(page: &Selection, request: CopyRequest) -> Vec<&NewestEntry> {
+    let mut budget = match request.detail {
+        CopyDetail::Summary => MAX_SUMMARIZED_BYTES as u64,
+        CopyDetail::Values => MAX_COPY_BYTES as u64,
+    };
+    let mut entries = Vec::with_capacity(page.entries.len());
+    for (_, entry) in page.entries.iter().take(request.limit) {
+        // An entry without a hash is from an index, so its record may not be the one that matches the snapshot's clock.
+        if entry.entry_hash != 0 && entry.content_bytes <= budget {
+            budget -= entry.content_bytes;
+            entries.push(entry);
+        }
+    }
+    entries
+}
+
+fn summary(key: Key, mut versions: Versions) -> KeyCopy {
+    let mut omitted_bytes = 0;
+    if let [only] = versions.as_mut_slice() {
+        let content = Arc::make_mut(&mut only.content);
+        omitted_bytes = std::mem::take(&mut content.value).len() as u64;
+        content.metadata = Vec::new();
+    }
+    KeyCopy { key, state: Filled { versions, context: DotSet::EMPTY }, omitted_bytes }
+}
