@@ -73,6 +73,8 @@ struct Worker {
     flusher: Sender<FlushRequest>,
     queue: Arc<Queue>,
     responses: UnboundedSender<CompletedPage>,
+    /// The last snapshot, and when it was requested. It also serves the requests that were queued before then.
+    snapshot: Option<(Instant, KeySnapshot)>,
 }
 
 /// Serves the tenants in rotation. It has one thread more than a tenant may use, because some work cannot be interrupted.
@@ -170,6 +172,7 @@ impl ListingPool {
                 flusher: flusher.clone(),
                 queue: Arc::clone(&queue),
                 responses: sender.clone(),
+                snapshot: None,
             };
             for (number, worker) in std::iter::repeat_n(worker, threads + 1).enumerate() {
                 std::thread::Builder::new().name(format!("{name}-{number}")).spawn(move || worker.run())?;
@@ -219,29 +222,33 @@ impl ListingPool {
 }
 
 impl Worker {
-    fn run(self) {
+    fn run(mut self) {
         while let Some(request) = self.queue.pop() {
             let page = if request.queued_at.elapsed() < MAX_QUEUE_TIME { self.page(&request) } else { None };
             self.queue.finish(request.query.tenant);
+            if lock(&self.queue.state).waiting.is_empty() {
+                self.snapshot = None;
+            }
             if self.responses.send((request.id, page)).is_err() {
                 return;
             }
         }
     }
 
-    fn page(&self, Request { query, partitions, indexes, .. }: &Request) -> Option<KeyPage> {
+    fn page(&mut self, Request { queued_at, query, partitions, indexes, .. }: &Request) -> Option<KeyPage> {
         let wanted = |partition| partitions.binary_search(&partition).is_ok();
         for _ in 0..MAX_ATTEMPTS {
+            if self.snapshot.as_ref().is_none_or(|(requested_at, _)| requested_at <= queued_at) {
+                let requested_at = Instant::now();
+                self.snapshot = Some((requested_at, key_snapshot(&self.flusher)?));
+            }
+            let (_, snapshot) = self.snapshot.as_ref()?;
             // The slice starts at the first key, so that a slow start does not reduce the page to one key.
             let started = OnceCell::new();
             let is_due = || started.get_or_init(Instant::now).elapsed() >= TIME_SLICE;
-            match self
-                .finder
-                .keys
-                .page(&key_snapshot(&self.flusher)?, Search { query, wanted: &wanted, indexes, is_due: &is_due })
-            {
+            match self.finder.keys.page(snapshot, Search { query, wanted: &wanted, indexes, is_due: &is_due }) {
                 Ok(page) => return Some(page),
-                Err(ListError::Stale) => {}
+                Err(ListError::Stale) => self.snapshot = None,
                 Err(error) => {
                     tracing::error!(%error, "cannot list keys");
                     return None;
