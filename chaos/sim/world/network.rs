@@ -244,7 +244,7 @@ pub(super) fn kind_of(message: &Message) -> &'static str {
         Message::AntiEntropy(AntiEntropyMessage::Pull(_)) => "pull",
         Message::AntiEntropy(AntiEntropyMessage::PullResponse(_)) => "pull response",
         Message::List(ListMessage::Request { .. }) => "list",
-        Message::List(ListMessage::Response { .. }) => "list response",
+        Message::List(ListMessage::Response { .. } | ListMessage::Unchanged { .. }) => "list response",
         Message::Report(_) => "status report",
         Message::ReadAnnouncement(_) => "read announcement",
         Message::BulkProgress => "bulk progress",

@@ -4,8 +4,9 @@ use super::layouts::LiveLayouts;
 use crate::replication::{Failure, Quorum, TallyRow};
 use dunlin_model::base::{NodeId, Nodes, majority};
 use dunlin_model::ring::{Layout, PartitionId};
+use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// The [`Owners`] of all partitions. They do not depend on which peers are up, so all views of one revision of the
 /// layouts share one table.
@@ -15,6 +16,8 @@ pub struct OwnerTable {
     partitions: Vec<Owners>,
     /// The entry for partitions that do not exist, which a peer's message may name. It has no owners.
     unknown: Owners,
+    /// Computed for the first listing.
+    replica_sets: OnceLock<Vec<Arc<[PartitionId]>>>,
 }
 
 /// The owners of one partition in all live layout versions, and this node's role among them.
@@ -25,6 +28,7 @@ pub struct Owners {
     all: Nodes,
     dead: Box<[NodeId]>,
     fenced: Box<[NodeId]>,
+    is_primary: bool,
     ownership: Ownership,
     handover: Handover,
 }
@@ -64,6 +68,7 @@ impl OwnerTable {
                 partition,
                 layout: Arc::clone(layout),
                 fenced: intersection(&all, &fenced),
+                is_primary: layout.is_primary(partition, me),
                 ownership: ownership(layouts, partition, me),
                 handover: handover(layouts, partition, me, layout.primaries(partition), &dead),
                 all,
@@ -75,11 +80,24 @@ impl OwnerTable {
             layouts: Arc::clone(layouts),
             partitions: partitioning.all().map(owners_of).collect(),
             unknown: owners_of(PartitionId(partitioning.count())),
+            replica_sets: OnceLock::new(),
         }
     }
 
     pub(super) fn is_computed_from(&self, layouts: &Arc<LiveLayouts>) -> bool {
         Arc::ptr_eq(&self.layouts, layouts)
+    }
+
+    pub(super) fn replica_sets(&self) -> &[Arc<[PartitionId]>] {
+        self.replica_sets.get_or_init(|| {
+            let mut sets = BTreeMap::<_, Vec<PartitionId>>::new();
+            for owners in &self.partitions {
+                let mut primaries = Nodes::from_slice(owners.primaries());
+                primaries.sort_unstable();
+                sets.entry((owners.layout.version, primaries)).or_default().push(owners.partition);
+            }
+            sets.into_values().map(Arc::from).collect()
+        })
     }
 
     pub(super) fn get(&self, partition: PartitionId) -> &Owners {
@@ -152,6 +170,11 @@ impl Owners {
     pub(crate) fn write_quorum(&self, layout: &Layout, quorum: Quorum, zone: &str) -> Result<TallyRow, Failure> {
         let replicas = self.members_in(layout, quorum, zone);
         Ok(TallyRow { version: layout.version, required: self.quorum_size(&replicas, quorum)?, replicas })
+    }
+
+    /// Returns whether this node is one of [`Self::primaries`].
+    pub(crate) fn is_primary(&self) -> bool {
+        self.is_primary
     }
 
     pub(crate) fn ownership(&self) -> Ownership {

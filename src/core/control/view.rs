@@ -98,6 +98,11 @@ impl View {
         self.owner_table.get(partition)
     }
 
+    /// Returns all partitions, grouped by their set of primaries. Each group is in ascending order.
+    pub(crate) fn replica_sets(&self) -> &[Arc<[PartitionId]>] {
+        self.owner_table.replica_sets()
+    }
+
     /// Returns whether requests may be sent to `node`. Always true for this node, and never for a peer while the local
     /// layouts may be stale.
     pub fn is_up(&self, node: NodeId) -> bool {

@@ -1,10 +1,11 @@
 //! Collects the keys that may have a value: the stored keys, the strong keys that the replicas may not have stored yet,
 //! and the writes of the listing's transaction (candidate rule).
 
-use super::io::{ListingError, ListingIo};
-use super::states::{READ_CONCURRENCY, read_views};
+use super::io::{ListingError, ListingIo, RegisterScan};
+use super::snapshot::{Attempt, Snapshot};
+use super::states::{Copies, READ_CONCURRENCY, read_views, stored_keys};
 use crate::replication::{
-    InteractiveOperation, InteractiveRequest, KeyView, ListCommand, Options, Outcome, Quorum, Sloppiness,
+    Failure, InteractiveOperation, InteractiveRequest, KeyView, ListCommand, Options, Outcome, Quorum, Sloppiness,
     StrongCommand, StrongOperation, StrongOutcome, TransactionId,
 };
 use bytes::Bytes;
@@ -47,8 +48,13 @@ impl ListingMode {
 #[derive(Debug, Default)]
 pub(super) struct Candidates {
     unstored: Unstored,
-    /// The result of reading each key that the transaction has written.
-    own_writes: BTreeMap<Key, Outcome>,
+    /// The result of reading each key that the transaction has written, or that the hold of the snapshot describes.
+    known: BTreeMap<Key, Outcome>,
+    /// The keys whose stored state may be outdated.
+    outdated: BTreeSet<Key>,
+    /// Whether the replicas are known to have the latest write of all other strong keys.
+    is_covered: bool,
+    snapshot: Option<Snapshot>,
 }
 
 #[derive(Debug, Default)]
@@ -61,12 +67,50 @@ enum Unstored {
 }
 
 impl Candidates {
-    pub(super) fn own_writes(&self) -> &BTreeMap<Key, Outcome> {
-        &self.own_writes
+    pub(super) fn known(&self) -> &BTreeMap<Key, Outcome> {
+        &self.known
+    }
+
+    /// Starts over with one attempt to read a snapshot of `range`. [`Self::end_snapshot`] must follow.
+    pub(super) async fn begin_snapshot(
+        &mut self,
+        io: &impl ListingIo,
+        range: &KeyQuery,
+        attempt: Attempt,
+        options: Options,
+    ) -> Result<(), ListingError> {
+        let strong = strong_prefixes_in(io, range);
+        let timeout_ms = io.await_switch(&strong, options.timeout_ms).await.map_err(ListingError::Failed)?;
+        let (snapshot, hold) = Snapshot::begin(io, range.shared_prefix(), attempt, timeout_ms).await?;
+        *self = Candidates { snapshot: Some(snapshot), is_covered: true, ..Candidates::default() };
+        if let Some(hold) = hold {
+            self.known.extend(hold.states);
+            self.outdated = self.known.keys().cloned().chain(hold.unstored).collect();
+        }
+        self.unstored = Unstored::Keys(self.locate(io, range, options).await?);
+        Ok(())
+    }
+
+    /// Fails unless all reads since [`Self::begin_snapshot`] saw the same state.
+    pub(super) async fn end_snapshot(&mut self, io: &impl ListingIo) -> Result<(), ListingError> {
+        std::mem::take(self).snapshot.ok_or(ListingError::UnexpectedOutcome)?.end(io).await
     }
 
     /// Executes `command`, which requests stored keys within the listing's remaining `range`, and adds the other candidates.
+    /// The page has only copies that equal the result of a read.
     pub(super) async fn next(
+        &mut self,
+        io: &impl ListingIo,
+        mode: &ListingMode,
+        range: &KeyQuery,
+        command: ListCommand,
+    ) -> Result<KeyPage, ListingError> {
+        let mut page = self.collect(io, mode, range, command).await?;
+        page.copies.retain(|copy| !self.outdated.contains(&copy.key) && (self.is_covered || !io.is_strong(&copy.key)));
+        Ok(page)
+    }
+
+    async fn collect(
         &mut self,
         io: &impl ListingIo,
         mode: &ListingMode,
@@ -74,8 +118,7 @@ impl Candidates {
         mut command: ListCommand,
     ) -> Result<KeyPage, ListingError> {
         if matches!(self.unstored, Unstored::NotFetched) {
-            let mut strong = io.strong_prefixes();
-            strong.retain(|prefix| overlaps(range, prefix));
+            let strong = strong_prefixes_in(io, range);
             // Fetching the unstored keys visits every partition, so avoid it while pages end before the strong keys.
             let starts_before = !strong.is_empty() && strong.iter().all(|prefix| starts_before(range, prefix));
             if starts_before && *mode == ListingMode::Committed {
@@ -90,13 +133,22 @@ impl Candidates {
         // A majority need not include a replica of an eventual write with a local quorum.
         let mut local = None;
         if command.options.r == Quorum::LocalMajority && !is_within(range, &io.strong_prefixes()) {
-            local = Some(stored_keys(io, command.clone()).await?);
+            let mut page = stored_keys(io, command.clone()).await?;
+            page.copies.retain(|copy| !io.is_strong(&copy.key));
+            command.query.copies = None;
+            local = Some(page);
         }
         // A write that has left its register is only known to be on a majority (pending-write rule).
         command.options.r = command.options.r.at_least_majority(io.replicas());
         command.options.sloppiness = Sloppiness::Strict;
         let query = command.query.clone();
-        let mut page = stored_keys(io, command).await?;
+        let mut page = match &mut self.snapshot {
+            Some(snapshot) => snapshot.list(io, command).await?,
+            None => stored_keys(io, command).await?,
+        };
+        if unstored.is_empty() && local.is_none() {
+            return Ok(page);
+        }
         let mut candidates: Vec<Candidate> = page.candidates().chain(unstored.iter().cloned()).collect();
         if let Some(local) = local {
             candidates.extend(local.candidates());
@@ -117,7 +169,7 @@ impl Candidates {
         let timeout_ms = options.timeout_ms;
         if let Some(command) = mode.command(InteractiveOperation::ListWrites(range.prefix.clone()), timeout_ms) {
             match io.execute_strong(command).await {
-                Outcome::Strong(StrongOutcome::Writes(writes)) => self.own_writes = writes.into_iter().collect(),
+                Outcome::Strong(StrongOutcome::Writes(writes)) => self.known = writes.into_iter().collect(),
                 other => return Err(ListingError::of(other)),
             }
         }
@@ -125,25 +177,48 @@ impl Candidates {
             return Ok(Unstored::NotNeeded);
         }
         let timeout_ms = io.await_switch(strong, timeout_ms).await.map_err(ListingError::Failed)?;
-        let mut keys: BTreeSet<Key> = self.own_writes.keys().cloned().collect();
-        keys.extend(io.unstored_keys(&range.prefix, timeout_ms).await.map_err(ListingError::of)?);
-        Ok(Unstored::Keys(self.locate(io, range, keys.into_iter().collect(), options).await?))
+        self.outdated =
+            self.unstored_keys(io, range, timeout_ms).await.map_err(ListingError::of)?.into_iter().collect();
+        self.outdated.extend(self.known.keys().cloned());
+        Ok(Unstored::Keys(self.locate(io, range, options).await?))
     }
 
-    /// Returns the positions of `keys`. In the order of a field they depend on the values, so the keys are read.
+    async fn unstored_keys(
+        &mut self,
+        io: &impl ListingIo,
+        range: &KeyQuery,
+        timeout_ms: u64,
+    ) -> Result<Vec<Key>, Outcome> {
+        let shared = range.shared_prefix();
+        self.is_covered = false;
+        if io.has_partition_key(&shared) {
+            return io.unstored_keys(RegisterScan::Heads, &shared, timeout_ms).await;
+        }
+        match io.unstored_keys(RegisterScan::Summaries, &range.prefix, timeout_ms).await {
+            Err(Outcome::Failed(Failure::NotReady)) => {
+                io.unstored_keys(RegisterScan::Heads, &range.prefix, timeout_ms).await
+            }
+            result => {
+                self.is_covered = result.is_ok();
+                result
+            }
+        }
+    }
+
+    /// Returns the positions of the outdated keys. In the order of a field they depend on the values, so the keys are read.
     async fn locate(
         &self,
         io: &impl ListingIo,
         range: &KeyQuery,
-        keys: Vec<Key>,
         options: Options,
     ) -> Result<Vec<Candidate>, ListingError> {
+        let keys: Vec<Key> = self.outdated.iter().cloned().collect();
         let Some(order) = &range.order else {
             return Ok(keys.into_iter().map(|key| Candidate { term: Bytes::new(), key }).collect());
         };
         let mut candidates = Vec::new();
         for keys in keys.chunks(READ_CONCURRENCY) {
-            let views = read_views(io, keys, &BTreeSet::new(), &self.own_writes, options).await?;
+            let views = read_views(io, keys, &Copies::default(), &self.known, options).await?;
             let field = order.field.clone();
             // A strong key has at most one value.
             let locate = move |(key, view): (Key, KeyView)| {
@@ -155,14 +230,19 @@ impl Candidates {
     }
 }
 
+fn strong_prefixes_in(io: &impl ListingIo, range: &KeyQuery) -> Vec<KeyPrefix> {
+    io.strong_prefixes().into_iter().filter(|prefix| overlaps(range, prefix)).collect()
+}
+
 /// Returns whether keys with `prefix` may be in `range`.
 fn overlaps(range: &KeyQuery, prefix: &KeyPrefix) -> bool {
     !range.keys().intersection(Span::of_prefix(prefix.as_bytes())).is_empty()
 }
 
 /// Returns whether all keys of `range` have one of `prefixes`.
-fn is_within(range: &KeyQuery, prefixes: &[KeyPrefix]) -> bool {
-    prefixes.iter().any(|prefix| range.prefix.starts_with(prefix.as_bytes()))
+pub(super) fn is_within(range: &KeyQuery, prefixes: &[KeyPrefix]) -> bool {
+    let shared = range.shared_prefix();
+    prefixes.iter().any(|prefix| shared.starts_with(prefix.as_bytes()))
 }
 
 /// Returns whether `range` starts before all keys with `prefix`. In the order of a field, they can be anywhere.
@@ -176,13 +256,6 @@ fn starts_before(range: &KeyQuery, prefix: &KeyPrefix) -> bool {
 fn ends_before(range: &KeyQuery, page: &KeyPage, prefix: &KeyPrefix) -> bool {
     let entry = Span::of_prefix(prefix.as_bytes()).entry(range.direction);
     page.reach.through().is_some_and(|last| range.direction.has_passed(&entry, last))
-}
-
-async fn stored_keys(io: &impl ListingIo, command: ListCommand) -> Result<KeyPage, ListingError> {
-    match io.list(command).await {
-        Outcome::Listed(page) => Ok(page),
-        other => Err(ListingError::of(other)),
-    }
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! The interface between a listing and its driver.
 
-use crate::replication::{Command, Failure, KeyView, ListCommand, Options, Outcome, StrongCommand};
+use crate::replication::{Command, Failure, KeyView, ListCommand, Outcome, StrongCommand, StrongOperation};
 use bytes::Bytes;
 use dunlin_model::base::{Key, KeyPrefix};
 use dunlin_model::causal::Filled;
@@ -17,9 +17,6 @@ pub trait ListingIo: Sync {
     /// Executes an operation of the listing's transaction.
     fn execute_strong(&self, command: StrongCommand) -> impl Future<Output = Outcome> + Send;
 
-    /// Reads `keys` concurrently. Returns one state per key in the same order, or `None` for a read that has failed.
-    fn try_get_all(&self, keys: &[Key], options: Options) -> impl Future<Output = Vec<Option<Filled>>> + Send;
-
     /// Waits until all nodes treat `prefixes` as strong (switch rule). Returns the rest of the timeout in milliseconds.
     fn await_switch(
         &self,
@@ -29,7 +26,12 @@ pub trait ListingIo: Sync {
 
     /// Returns the strong keys with `prefix` that are pending or locked, or else the outcome of the request. Several
     /// listings may share a request that starts after all of them have called this.
-    fn unstored_keys(&self, prefix: &Bytes, timeout_ms: u64) -> impl Future<Output = Result<Vec<Key>, Outcome>> + Send;
+    fn unstored_keys(
+        &self,
+        scan: RegisterScan,
+        prefix: &Bytes,
+        timeout_ms: u64,
+    ) -> impl Future<Output = Result<Vec<Key>, Outcome>> + Send;
 
     /// Runs `work`, which may compute for seconds. Its argument returns true once the result is no longer awaited.
     fn compute<T: Send + 'static>(
@@ -46,11 +48,34 @@ pub trait ListingIo: Sync {
     /// Returns whether `key` is strong.
     fn is_strong(&self, key: &Key) -> bool;
 
+    /// Returns whether all keys with `prefix` share a partition key.
+    fn has_partition_key(&self, prefix: &[u8]) -> bool;
+
     /// Returns the replication factor N.
     fn replicas(&self) -> usize;
 
     /// Returns whether the page has used up its time, and must end before it is full.
     fn is_page_due(&self) -> bool;
+}
+
+/// How the pending and locked keys are found.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RegisterScan {
+    /// With [`StrongOperation::SummarizeUnstored`].
+    Summaries,
+    /// With [`StrongOperation::ListUnstored`].
+    #[default]
+    Heads,
+}
+
+impl RegisterScan {
+    /// Returns the operation for the keys with `prefix`.
+    pub fn operation(self, prefix: Bytes) -> StrongOperation {
+        match self {
+            RegisterScan::Summaries => StrongOperation::SummarizeUnstored { prefix },
+            RegisterScan::Heads => StrongOperation::ListUnstored { prefix },
+        }
+    }
 }
 
 /// Why a listing made no progress.

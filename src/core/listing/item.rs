@@ -50,7 +50,7 @@ impl ListItem {
     pub fn new(key: Key, view: KeyView, format: &ItemFormat) -> Option<ListItem> {
         let newest = view.values.first()?;
         Some(ListItem {
-            size: newest.content.size(),
+            size: newest.content.size().saturating_add(view.omitted_bytes),
             content_type: newest.content.content_type.clone(),
             modified: newest.content.written_at.wall(),
             expires_at: newest.content.expires_at,

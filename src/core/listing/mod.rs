@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `io` | The requests that a driver performs |
 //! | `candidates` | Collects the keys that may have a value |
+//! | `snapshot` | Makes a page of strong keys within one partition key a snapshot |
 //! | `states` | Reads the candidates |
 //! | `item` | Turns the state of a key into an item |
 //! | `draft` | Puts the items in order, and decides where a page ends |
@@ -14,12 +15,13 @@ mod draft;
 mod io;
 mod item;
 mod pages;
+mod snapshot;
 mod states;
 #[cfg(test)]
 mod tests;
 
 pub use candidates::ListingMode;
 pub use draft::ListPage;
-pub use io::{ListingError, ListingIo};
+pub use io::{ListingError, ListingIo, RegisterScan};
 pub use item::{ItemFormat, ListItem, ListedValues};
 pub use pages::Pager;

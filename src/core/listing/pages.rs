@@ -1,19 +1,19 @@
 //! Builds the pages of a listing.
 
-use super::candidates::{Candidates, ListingMode};
+use super::candidates::{Candidates, ListingMode, is_within};
 use super::draft::{Draft, ListPage};
 use super::io::{ListingError, ListingIo};
 use super::item::{ItemFormat, ListItem};
-use super::states::{READ_CONCURRENCY, read_views, state_of};
-use crate::replication::{InteractiveOperation, KeyView, ListCommand, MAX_PAGE_KEYS, Operation, Options};
+use super::snapshot::{ATTEMPTS, Attempt};
+use super::states::{Copies, READ_CONCURRENCY, read_views, state_of};
+use crate::replication::{Failure, InteractiveOperation, KeyView, ListCommand, MAX_PAGE_KEYS, Operation, Options};
 use bytes::Bytes;
 use dunlin_model::base::Key;
 use dunlin_model::filter::{Matcher, Pointer, order_term};
-use dunlin_store::{Candidate, KeyPage, KeyQuery};
-use std::collections::BTreeSet;
+use dunlin_store::{Candidate, CopyDetail, CopyRequest, KeyPage, KeyQuery};
 use std::sync::Arc;
 
-/// Builds the pages of one listing. They are not a snapshot: each key is read when the listing reaches it.
+/// Builds the pages of one listing. A page is a snapshot if all keys of the range are strong and share a partition key.
 #[derive(Debug)]
 pub struct Pager {
     /// The part of the listing that remains.
@@ -24,6 +24,13 @@ pub struct Pager {
     mode: ListingMode,
     options: Options,
     candidates: Candidates,
+}
+
+/// What a page returns.
+#[derive(Debug, Clone, Copy)]
+enum Output {
+    Items,
+    Count,
 }
 
 impl Pager {
@@ -48,10 +55,90 @@ impl Pager {
     /// The page ends early when it is due, on a failure, or when its values reach 8 MiB, so it may be empty without being
     /// the last. Returns an error only if the listing made no progress; the call can then be retried.
     pub async fn next_page(&mut self, io: &impl ListingIo, limit: usize) -> Result<ListPage, ListingError> {
+        Ok(self.read(io, limit, Output::Items).await?.1)
+    }
+
+    /// Counts up to `limit` more items and folders, page by page. Returns their number and the last [`ListPage::next`].
+    /// Like a page, a count ends early when it is due or on a failure.
+    pub async fn count(&mut self, io: &impl ListingIo, limit: usize) -> Result<(usize, Option<Bytes>), ListingError> {
+        let (count, page) = self.read(io, limit, Output::Count).await?;
+        Ok((count, page.next))
+    }
+
+    /// Like [`Self::read_pages`], but repeats it until it has read a snapshot, if the range has snapshots.
+    async fn read(
+        &mut self,
+        io: &impl ListingIo,
+        limit: usize,
+        output: Output,
+    ) -> Result<(usize, ListPage), ListingError> {
         if self.matcher.is_none() && self.query.examines_values() {
             let filter = self.query.filter.clone().unwrap_or_default();
             self.matcher = Some(Arc::new(io.compute(|_| Matcher::new(filter)).await??));
         }
+        // The prefix lock of a transaction already excludes other writers.
+        let is_snapshot = !matches!(self.mode, ListingMode::Transaction { .. })
+            && io.has_partition_key(&self.query.shared_prefix())
+            && is_within(&self.query, &io.strong_prefixes());
+        if !is_snapshot {
+            return self.read_pages(io, limit, output).await;
+        }
+        let start = self.query.clone();
+        for attempt in ATTEMPTS {
+            let error = match self.read_snapshot(io, limit, output, attempt).await {
+                Ok(result) => return Ok(result),
+                Err(error) => error,
+            };
+            self.query = start.clone();
+            if error != ListingError::Failed(Failure::Overloaded) {
+                return Err(error);
+            }
+        }
+        Err(ListingError::Failed(Failure::Overloaded))
+    }
+
+    async fn read_snapshot(
+        &mut self,
+        io: &impl ListingIo,
+        limit: usize,
+        output: Output,
+        attempt: Attempt,
+    ) -> Result<(usize, ListPage), ListingError> {
+        self.candidates.begin_snapshot(io, &self.query, attempt, self.options).await?;
+        let read = self.read_pages(io, limit, output).await;
+        let ended = self.candidates.end_snapshot(io).await;
+        let result = read?;
+        ended?;
+        Ok(result)
+    }
+
+    /// Reads one page, or several for a count. Returns the number of their items and folders, and the last page.
+    async fn read_pages(
+        &mut self,
+        io: &impl ListingIo,
+        limit: usize,
+        output: Output,
+    ) -> Result<(usize, ListPage), ListingError> {
+        let page_limit = match output {
+            Output::Items => limit,
+            Output::Count => MAX_PAGE_KEYS,
+        };
+        let mut count = 0;
+        let mut last = ListPage::default();
+        loop {
+            last = match self.build_page(io, page_limit.min(limit - count)).await {
+                Ok(page) => page,
+                Err(_) if last.next.is_some() => return Ok((count, last)),
+                Err(error) => return Err(error),
+            };
+            count += last.items.len() + last.folders.len();
+            if matches!(output, Output::Items) || last.next.is_none() || count >= limit || io.is_page_due() {
+                return Ok((count, last));
+            }
+        }
+    }
+
+    async fn build_page(&mut self, io: &impl ListingIo, limit: usize) -> Result<ListPage, ListingError> {
         let mut draft = Draft::new(KeyQuery { limit, ..self.query.clone() });
         // After some progress the page is returned, and the next call repeats the request that has failed.
         if let Err(error) = self.fill(io, &mut draft).await
@@ -68,37 +155,18 @@ impl Pager {
         Ok(page)
     }
 
-    /// Counts up to `limit` more items and folders, page by page. Returns their number and the last [`ListPage::next`].
-    /// Like a page, a count ends early when it is due or on a failure.
-    pub async fn count(&mut self, io: &impl ListingIo, limit: usize) -> Result<(usize, Option<Bytes>), ListingError> {
-        let mut count = 0;
-        let mut next = None;
-        loop {
-            let page = match self.next_page(io, MAX_PAGE_KEYS.min(limit - count)).await {
-                Ok(page) => page,
-                Err(_) if next.is_some() => return Ok((count, next)),
-                Err(error) => return Err(error),
-            };
-            count += page.items.len() + page.folders.len();
-            next = page.next;
-            if next.is_none() || count >= limit || io.is_page_due() {
-                return Ok((count, next));
-            }
-        }
-    }
-
     async fn fill(&mut self, io: &impl ListingIo, draft: &mut Draft) -> Result<(), ListingError> {
         let mut examined = 0;
         loop {
             // The requests grow with the number of absent keys, so that a small page passes many of them in few rounds.
             let absent = examined - draft.items().count();
             let query = draft.next_query(draft.missing().max(absent).min(MAX_PAGE_KEYS));
-            let page = self.list(io, &query).await?;
-            let agreed = page.entry_hashes.iter().copied().collect();
+            let mut page = self.list(io, &query).await?;
+            let copies = Copies::take_from(&mut page);
             let mut candidates = page.candidates();
             for keys in page.keys.chunks(READ_CONCURRENCY) {
                 let chunk: Vec<Candidate> = candidates.by_ref().take(keys.len()).collect();
-                let mut found = self.read_items(io, keys, &agreed).await?.into_iter().peekable();
+                let mut found = self.read_items(io, keys, &copies).await?.into_iter().peekable();
                 for candidate in &chunk {
                     if let Some((term, item)) = found.next_if(|(_, item)| item.key == candidate.key) {
                         draft.add(&term, item);
@@ -136,10 +204,10 @@ impl Pager {
         let mut limit = READ_CONCURRENCY;
         while !draft.has_passed(folder) && !io.is_page_due() {
             let query = draft.folder_query(folder, limit);
-            let page = self.list(io, &query).await?;
-            let agreed = page.entry_hashes.iter().copied().collect();
+            let mut page = self.list(io, &query).await?;
+            let copies = Copies::take_from(&mut page);
             for keys in page.keys.chunks(READ_CONCURRENCY) {
-                if let Some((term, witness)) = self.read_items(io, keys, &agreed).await?.into_iter().next() {
+                if let Some((term, witness)) = self.read_items(io, keys, &copies).await?.into_iter().next() {
                     draft.add(&term, witness);
                     return Ok(());
                 }
@@ -151,7 +219,10 @@ impl Pager {
     }
 
     async fn list(&mut self, io: &impl ListingIo, query: &KeyQuery) -> Result<KeyPage, ListingError> {
-        let command = ListCommand { query: query.clone(), options: self.options };
+        let needs_values = query.examines_values() || matches!(self.format, ItemFormat::Values(_));
+        let detail = if needs_values { CopyDetail::Values } else { CopyDetail::Summary };
+        let copies = Some(CopyRequest { detail, limit: query.limit, partition: None });
+        let command = ListCommand { query: KeyQuery { copies, ..query.clone() }, options: self.options };
         self.candidates.next(io, &self.mode, &self.query, command).await
     }
 
@@ -160,11 +231,16 @@ impl Pager {
         &self,
         io: &impl ListingIo,
         keys: &[Key],
-        agreed: &BTreeSet<u64>,
+        copies: &Copies,
     ) -> Result<Vec<(Bytes, ListItem)>, ListingError> {
-        let views = read_views(io, keys, agreed, self.candidates.own_writes(), self.options).await?;
-        let confirmed = self.confirm(io, views).await?.into_iter();
-        Ok(confirmed.filter_map(|(term, key, view)| Some((term, ListItem::new(key, view, &self.format)?))).collect())
+        let views = read_views(io, keys, copies, self.candidates.known(), self.options).await?;
+        let mut items = Vec::with_capacity(views.len());
+        for (term, key, view) in self.confirm(io, views).await? {
+            if let Some(item) = ListItem::new(key, view, &self.format) {
+                items.push((term, item));
+            }
+        }
+        Ok(items)
     }
 
     /// Keeps the keys that satisfy the filter, and adds their terms. A stale replica may have listed a key for a value that

@@ -2,15 +2,15 @@
 
 use super::*;
 use crate::replication::{
-    Command, Failure, InteractiveOperation, KeyView, ListCommand, NewContent, Options, Outcome, Quorum, ReadResult,
-    StrongCommand, StrongOperation, StrongOutcome, TransactionId,
+    Command, Failure, Hold, InteractiveOperation, KeyView, ListCommand, NewContent, Options, Outcome, Quorum,
+    ReadResult, SnapshotOperation, StrongCommand, StrongOperation, StrongOutcome, TransactionId,
 };
 use bytes::Bytes;
 use dunlin_model::base::{Direction, HybridTime, Key, KeyPrefix, NodeId, Random, WallTime};
-use dunlin_model::causal::{Actor, Dot, DotSet, Filled, TokenSecret, Version, entry_hash};
+use dunlin_model::causal::{Actor, Dot, DotSet, Filled, TokenSecret, Version};
 use dunlin_model::filter::{Filter, order_term};
 use dunlin_model::policy::Namespace;
-use dunlin_store::{Candidate, FieldOrder, KeyPage, KeyQuery, PageEnd};
+use dunlin_store::{Candidate, FieldOrder, KeyCopy, KeyPage, KeyQuery, PageEnd};
 use futures_util::FutureExt;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -30,6 +30,7 @@ struct FakeNode {
     /// The request that fails.
     failing: &'static str,
     is_due: bool,
+    has_partition_key: bool,
     requests: Mutex<Vec<String>>,
 }
 
@@ -51,6 +52,10 @@ fn states(entries: &[(&str, u64)]) -> States {
 fn read(state: Option<&Filled>) -> Outcome {
     let state = state.cloned().unwrap_or(Filled { versions: Default::default(), context: DotSet::EMPTY });
     Outcome::Read(ReadResult { state, responses: 2, replicas: 3, hinted: 0 })
+}
+
+fn revisions(states: &States) -> DotSet {
+    states.values().flat_map(|state| state.context.dots()).collect()
 }
 
 impl FakeNode {
@@ -91,8 +96,13 @@ impl ListingIo for FakeNode {
             }
         }
         self.requests.lock().unwrap().push("list".into());
-        let entry_hashes = quorum.iter().map(|(key, state)| entry_hash(key, &state.versions)).collect();
-        Outcome::Listed(KeyPage { entry_hashes, ..KeyPage::select(&query, candidates, PageEnd::End) })
+        let agreed = self.nearest.clone().into_iter().filter(|(key, state)| quorum.get(key) == Some(state));
+        let copies = agreed.map(|(key, state)| KeyCopy { key, state, omitted_bytes: 0 }).collect();
+        Outcome::Listed(KeyPage {
+            copies,
+            revisions: revisions(quorum),
+            ..KeyPage::select(&query, candidates, PageEnd::End)
+        })
     }
 
     async fn execute(&self, Command { key, options, .. }: Command) -> Outcome {
@@ -101,6 +111,17 @@ impl ListingIo for FakeNode {
     }
 
     async fn execute_strong(&self, command: StrongCommand) -> Outcome {
+        if let StrongOperation::Snapshot(_, operation) = command.operation {
+            let states = self.pending.iter().map(|(key, state)| (key.clone(), read(Some(state)))).collect();
+            let hold = Hold { id: 1, stored: revisions(&self.majority), states, unstored: Vec::new() };
+            return Outcome::Strong(match operation {
+                SnapshotOperation::Validate(stored) => {
+                    StrongOutcome::IsSnapshot(stored == hold.stored && self.pending.is_empty())
+                }
+                SnapshotOperation::Hold(_) => StrongOutcome::Held(hold.into()),
+                SnapshotOperation::EndHold(_) => StrongOutcome::IsSnapshot(self.failing != "hold"),
+            });
+        }
         let StrongOperation::Continue(request) = command.operation else { panic!("{command:?}") };
         if let InteractiveOperation::Key(key, _) = request.operation {
             return self.respond(format!("validate {key}"), self.unexpired.get(&key));
@@ -109,15 +130,11 @@ impl ListingIo for FakeNode {
         Outcome::Strong(StrongOutcome::Writes(writes.collect()))
     }
 
-    async fn try_get_all(&self, keys: &[Key], _: Options) -> Vec<Option<Filled>> {
-        keys.iter().map(|key| self.nearest.get(key).cloned()).collect()
-    }
-
     async fn await_switch(&self, _: &[KeyPrefix], timeout_ms: u64) -> Result<u64, Failure> {
         Ok(timeout_ms)
     }
 
-    async fn unstored_keys(&self, _: &Bytes, _: u64) -> Result<Vec<Key>, Outcome> {
+    async fn unstored_keys(&self, _: RegisterScan, _: &Bytes, _: u64) -> Result<Vec<Key>, Outcome> {
         self.requests.lock().unwrap().push("unstored".into());
         Ok(self.pending.keys().cloned().collect())
     }
@@ -139,6 +156,10 @@ impl ListingIo for FakeNode {
 
     fn is_strong(&self, key: &Key) -> bool {
         key.as_bytes().starts_with(b"s")
+    }
+
+    fn has_partition_key(&self, prefix: &[u8]) -> bool {
+        self.has_partition_key && prefix == b"s"
     }
 
     fn replicas(&self) -> usize {
@@ -169,7 +190,7 @@ fn in_transaction() -> Pager {
 }
 
 #[test]
-fn copy_of_one_replica_is_used_only_if_a_quorum_has_it() {
+fn only_keys_without_an_agreed_copy_are_read() {
     let nearest = states(&[("a", 1), ("b", 2), ("deleted", 3)]);
     let node = FakeNode { majority: states(&[("a", 1), ("b", 4)]), nearest, ..FakeNode::default() };
     assert_eq!(node.page(&mut committed(), 9).unwrap(), ["a=1", "b=4"]);
@@ -373,4 +394,25 @@ fn transaction_lists_a_folder_whose_witness_has_just_expired() {
     let mut pager = Pager::new(folders(), ItemFormat::Summary, transaction(), Options::default());
     assert_eq!(pager.count(&node, 9).now_or_never().unwrap(), Ok((3, None)));
     assert!(node.has_received("validate s/2"));
+}
+
+#[test]
+fn snapshot_has_the_pending_writes_and_those_that_the_nearest_replica_lacks() {
+    let majority = states(&[("s1", 2), ("s2", 3), ("s3", 4)]);
+    for nearest in [majority.clone(), states(&[("s1", 1)])] {
+        let mut node = FakeNode {
+            majority: majority.clone(),
+            nearest,
+            pending: states(&[("s0", 5), ("s2", 6)]),
+            has_partition_key: true,
+            failing: "hold",
+            ..FakeNode::default()
+        };
+        let query = KeyQuery { prefix: "s".into(), ..KeyQuery::default() };
+        let mut pager = Pager::new(query, committed().format().clone(), ListingMode::Committed, Options::default());
+        assert_eq!(node.page(&mut pager, 2), Err(ListingError::Failed(Failure::Overloaded)));
+        node.failing = "";
+        assert_eq!(node.page(&mut pager, 9).unwrap(), ["s0=5", "s1=2", "s2=6", "s3=4"]);
+        assert_eq!(node.has_received("read s1"), node.nearest != majority);
+    }
 }

@@ -240,12 +240,11 @@ impl Node {
                     message: AntiEntropyMessage::ClockQuery { session, clocks }.into(),
                 })
             }),
-            Input::Message {
-                from,
-                message:
-                    message @ (Message::BulkProgress
-                    | Message::Strong(StrongMessage::Request(_, StrongRequest::ListUnstored(_)))),
-            } => self.broadcast(now, effects, |_| Some(Input::Message { from, message: message.clone() })),
+            Input::Message { from, message: message @ (Message::BulkProgress | Message::Strong(_)) }
+                if sharding.route_message(&message) == Route::All =>
+            {
+                self.broadcast(now, effects, |_| Some(Input::Message { from, message: message.clone() }))
+            }
             input => {
                 if let Route::One(shard) = sharding.route(&input)
                     && let Some(shard) = shard.checked_sub(self.offset).and_then(|at| self.shards.get_mut(at))
@@ -291,7 +290,7 @@ impl Node {
         let Some(peers) = self.shards.first_mut().map(Shard::peers_mut) else { return };
         run(
             &mut self.listings,
-            &mut ListingContext { now: now.time, view: &self.view, readable: &self.readable, peers, effects },
+            &mut ListingContext { now, view: &self.view, readable: &self.readable, peers, effects },
         );
     }
 

@@ -87,9 +87,10 @@ impl Sharding {
             Message::Strong(StrongMessage::Request(_, request)) => match request {
                 StrongRequest::Prepare(partition, _)
                 | StrongRequest::Accept(partition, _)
+                | StrongRequest::ReadRegister(partition, _)
                 | StrongRequest::Propose { partition, .. } => self.of(*partition),
                 StrongRequest::Read(key) => self.of_key(key),
-                StrongRequest::ListUnstored(_) => return Route::All,
+                StrongRequest::ListUnstored(_) | StrongRequest::SummarizeUnstored { .. } => return Route::All,
                 StrongRequest::Continue { .. } | StrongRequest::Execute { .. } | StrongRequest::ListOpen => 0,
             },
             Message::Watch(_) => 0,

@@ -90,7 +90,7 @@ pub enum CallKind {
 impl From<&Step> for CallKind {
     fn from(step: &Step) -> CallKind {
         let name = match step {
-            Step::Get(_) => "read",
+            Step::Get(_) | Step::Hold { .. } | Step::EndHold(_) => "read",
             Step::Write { .. } => "write",
             Step::Execute(_) | Step::Record(_, RecordStep::Decide(_)) => "commit",
             Step::Lock { .. } | Step::LockPrefix(..) => "lock",
@@ -169,6 +169,7 @@ impl From<&StrongResponse> for CallResult {
             | StrongResponse::Proposed(Err(_))
             | StrongResponse::Outcome(Outcome::Failed(_)) => CallResult::Refused,
             StrongResponse::Proposed(_) | StrongResponse::Outcome(_) | StrongResponse::Unstored(_) => CallResult::Done,
+            StrongResponse::Register(_) | StrongResponse::Summary(_) => CallResult::Done,
             StrongResponse::Stored(reply) => reply.into(),
             StrongResponse::Explained(response, _) => response.as_ref().into(),
         }

@@ -30,6 +30,8 @@ pub struct KeyView {
     pub hides_expired: bool,
     /// Whether the conflict policy lets the newest sibling stand for all of them.
     pub newest_wins: bool,
+    /// The size of the only value, if a listing has read the state without it.
+    pub omitted_bytes: u64,
     context: DotSet,
     live: DotSet,
 }
@@ -56,7 +58,15 @@ impl KeyView {
         values.sort_by_key(|sibling| std::cmp::Reverse(sibling.recency()));
         let modes = values.iter().map(|sibling| sibling.content.mode);
         let newest_wins = namespace.conflicts.unwrap_or_default().newest_wins(modes);
-        KeyView { values, live_hash, hides_expired: visible < all, newest_wins, context: state.context, live }
+        KeyView {
+            values,
+            live_hash,
+            hides_expired: visible < all,
+            newest_wins,
+            omitted_bytes: 0,
+            context: state.context,
+            live,
+        }
     }
 
     /// Returns the hash that entity tags are compared with, or `None` if the key has no visible value.

@@ -1,9 +1,11 @@
 //! Selects the replicas for a key listing and merges their pages.
 
 use super::Failure;
-use dunlin_model::base::{NodeId, majority};
-use dunlin_model::ring::{Layout, PartitionId};
+use dunlin_model::base::NodeId;
+use dunlin_model::causal::entry_hash;
+use dunlin_model::ring::PartitionId;
 use dunlin_store::{KeyPage, KeyQuery, PageEnd};
+use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -12,16 +14,33 @@ pub const MAX_PAGE_KEYS: usize = 1000;
 
 /// Tracks one page of a listing, which needs responses from R complete replicas of every partition. If R + W > N, every
 /// key written to W replicas then appears in at least one response.
-#[derive(Debug, Clone)]
+///
+/// All lists of partitions must be in ascending order.
+#[derive(Debug, Clone, Default)]
 pub struct ListingTally {
-    /// The layout that reads used when the page began.
-    layout: Arc<Layout>,
-    /// The layouts of the partitions that have no surviving owner in `layout`.
-    later_layouts: BTreeMap<PartitionId, Arc<Layout>>,
-    required: usize,
-    /// One row per partition, in the order of its primaries. A flat array, because every page visits all partitions.
-    statuses: Vec<ReplicaStatus>,
+    rows: Vec<Row>,
     pages: Vec<KeyPage>,
+}
+
+/// Partitions whose replicas are on the same nodes and have the same status.
+#[derive(Debug, Clone)]
+struct Row {
+    partitions: Arc<[PartitionId]>,
+    required: usize,
+    /// The primaries, and then the fallbacks.
+    nodes: SmallVec<[(NodeId, ReplicaStatus); 3]>,
+    primaries: usize,
+}
+
+/// The request for one node.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Assignment {
+    /// The partitions toward whose quorums the response counts.
+    pub partitions: Vec<PartitionId>,
+    /// Whether the node is the nearest of the newly selected ones for some partition.
+    pub is_nearest: bool,
+    /// Whether the node is a fallback.
+    pub is_fallback: bool,
 }
 
 /// The status of one replica of one partition.
@@ -37,10 +56,6 @@ enum ReplicaStatus {
     Responded,
     /// The replica is bootstrapping, is down, or failed to read its store.
     Unavailable,
-    /// A forced change has given up the replica. The others suffice, however few they are.
-    Fenced,
-    /// The replica is outside the zone of a local quorum.
-    Remote,
 }
 
 /// A partition has too few available replicas to reach the quorum.
@@ -53,54 +68,46 @@ pub struct Uncovered {
 }
 
 impl ListingTally {
-    /// Creates a tally that needs `required` primaries of each partition of `layout`.
-    pub fn new(layout: Arc<Layout>, required: usize) -> Self {
-        let statuses = vec![ReplicaStatus::Idle; layout.partitioning.count() as usize * layout.copies()];
-        ListingTally { layout, later_layouts: BTreeMap::new(), required, statuses, pages: Vec::new() }
+    /// Requires `required` responses for `partitions`. The `fallbacks` replace primaries that are unavailable or late, but
+    /// never all of them (one-primary rule).
+    pub fn require(
+        &mut self,
+        partitions: Arc<[PartitionId]>,
+        required: usize,
+        primaries: &[NodeId],
+        fallbacks: &[NodeId],
+    ) {
+        let nodes = primaries.iter().chain(fallbacks).map(|node| (*node, ReplicaStatus::Idle)).collect();
+        // Without any response the partitions would count as empty, although other nodes may have keys of them.
+        self.rows.push(Row { partitions, required: required.max(1), nodes, primaries: primaries.len() });
     }
 
-    /// Lists `partition` from its primaries in `layout`. Must precede all other calls for it. A layout with more
-    /// replicas is ignored, because the quorum would not overlap its writes.
-    pub fn use_layout(&mut self, partition: PartitionId, layout: &Arc<Layout>) {
-        if layout.version > self.layout.version && layout.copies() <= self.layout.copies() {
-            self.later_layouts.insert(partition, Arc::clone(layout));
-        }
-    }
-
-    fn layout_of(&self, partition: PartitionId) -> &Arc<Layout> {
-        self.later_layouts.get(&partition).unwrap_or(&self.layout)
-    }
-
-    /// Returns the further requests needed, as a list of partitions per node.
+    /// Returns the further requests needed.
     ///
     /// Nodes with a lower `rank` are preferred, which concentrates the requests on few nodes. Nodes without a rank are
     /// unreachable. A late replica is waited for if no other can replace it.
     pub fn missing(
         &self,
-        rank: impl Fn(NodeId) -> Option<u64>,
-    ) -> Result<BTreeMap<NodeId, Vec<PartitionId>>, Uncovered> {
-        let mut requests: BTreeMap<NodeId, Vec<PartitionId>> = BTreeMap::new();
-        let mut new: Vec<(u64, NodeId)> = Vec::new();
-        for (partition, row) in self.rows() {
-            let have = count(row, ReplicaStatus::Requested) + count(row, ReplicaStatus::Responded);
-            let late = count(row, ReplicaStatus::Late);
-            let required = self.required_in(row);
-            if have >= required {
-                continue;
-            }
-            let primaries = self.layout_of(partition).primaries(partition).iter().zip(row);
-            let idle = primaries.filter(|(_, status)| **status == ReplicaStatus::Idle);
-            new.extend(idle.filter_map(|(node, _)| Some((rank(*node)?, *node))));
-            let reachable = have + late + new.len();
-            if reachable < required {
-                return Err(Uncovered { required, reachable });
-            }
-            new.sort_unstable();
-            for (_, node) in new.drain(..).take(required - have) {
-                requests.entry(node).or_default().push(partition);
+        mut rank: impl FnMut(NodeId) -> Option<u64>,
+    ) -> Result<BTreeMap<NodeId, Assignment>, Uncovered> {
+        let mut requests: BTreeMap<NodeId, Assignment> = BTreeMap::new();
+        for row in &self.rows {
+            for (number, (is_fallback, _, node)) in row.select(&mut rank)?.into_iter().enumerate() {
+                let request = requests.entry(node).or_default();
+                request.partitions.extend_from_slice(&row.partitions);
+                request.is_nearest |= number == 0;
+                request.is_fallback = is_fallback;
             }
         }
+        for request in requests.values_mut() {
+            request.partitions.sort_unstable();
+        }
         Ok(requests)
+    }
+
+    /// Withdraws a request, so that [`Self::missing`] may select `node` again.
+    pub fn mark_idle(&mut self, node: NodeId, partitions: &[PartitionId]) {
+        self.set(node, partitions, ReplicaStatus::Idle);
     }
 
     /// Records that a request for these partitions was sent to `node`.
@@ -113,36 +120,22 @@ impl ListingTally {
         self.set(node, partitions, ReplicaStatus::Late);
     }
 
-    /// Records that `node` cannot serve these partitions.
+    /// Records that `node` cannot serve these partitions, which may be only some of those in its request.
     pub fn mark_unavailable(&mut self, node: NodeId, partitions: &[PartitionId]) {
-        self.set(node, partitions, ReplicaStatus::Unavailable);
-    }
-
-    /// Records the fenced owners of a partition, which limits its quorum to its other primaries.
-    pub fn mark_fenced(&mut self, partition: PartitionId, nodes: &[NodeId]) {
-        for node in nodes {
-            self.set(*node, &[partition], ReplicaStatus::Fenced);
+        if partitions.is_empty() {
+            return;
         }
-    }
-
-    /// Makes each partition need a majority of its [`Layout::local_primaries`] in `zone`.
-    pub fn restrict_to_zone(&mut self, zone: &str) {
-        self.required = 0;
-        for partition in self.layout.partitioning.all() {
-            let layout = Arc::clone(self.layout_of(partition));
-            let local = layout.local_primaries(partition, zone);
-            self.required = self.required.max(majority(local.len()));
-            for node in layout.primaries(partition).iter().filter(|node| !local.contains(node)) {
-                self.set(*node, &[partition], ReplicaStatus::Remote);
+        let mut separated = Vec::new();
+        for row in self.rows.iter_mut().filter(|row| row.partitions.len() > 1) {
+            let (named, others): (Vec<_>, Vec<_>) =
+                row.partitions.iter().partition(|partition| partitions.binary_search(partition).is_ok());
+            if !named.is_empty() && !others.is_empty() {
+                row.partitions = others.into();
+                separated.push(Row { partitions: named.into(), ..row.clone() });
             }
         }
-    }
-
-    fn required_in(&self, row: &[ReplicaStatus]) -> usize {
-        let members = row.len() - count(row, ReplicaStatus::Remote);
-        let required = if members < row.len() { majority(members) } else { self.required };
-        // Without any response the partition would count as empty, although other nodes may have keys of it.
-        required.min(members - count(row, ReplicaStatus::Fenced)).max(1)
+        self.rows.extend(separated);
+        self.set(node, partitions, ReplicaStatus::Unavailable);
     }
 
     /// Adds a node's page of keys for these partitions.
@@ -153,70 +146,113 @@ impl ListingTally {
 
     /// Returns whether every partition has a quorum of responses.
     pub fn is_complete(&self) -> bool {
-        self.rows().all(|(_, row)| count(row, ReplicaStatus::Responded) >= self.required_in(row))
-    }
-
-    /// Returns the layout that the listing uses.
-    pub fn layout(&self) -> &Arc<Layout> {
-        &self.layout
+        self.rows.iter().all(Row::is_complete)
     }
 
     /// Returns the failure of a listing that has timed out, with the counts of the first partition that lacks a quorum.
     pub fn timeout(&self) -> Failure {
-        let mut counts = self.rows().map(|(_, row)| (self.required_in(row), count(row, ReplicaStatus::Responded)));
-        let (required, responses) =
-            counts.find(|(required, responses)| responses < required).unwrap_or((self.required, 0));
+        let row = self.rows.iter().find(|row| !row.is_complete());
+        let (required, responses) = row.map_or((0, 0), |row| (row.required, row.primary_responses()));
         Failure::ReadTimeout { required, responses }
     }
 
     /// Merges the responses into the first page of `query`, ending where the shortest response ends. A
     /// listed key has a version on some replica, but only a read can show that it still exists. The page
-    /// keeps the entry hashes that a quorum has reported.
+    /// keeps the entry hashes that a quorum has reported, and the copies with those hashes (agreed-copy rule).
     pub fn merged(self, query: &KeyQuery) -> KeyPage {
         let reach = self.pages.iter().fold(PageEnd::End, |end, page| end.earlier(page.reach.clone(), query.direction));
-        let page = KeyPage::select(query, self.pages.iter().flat_map(KeyPage::candidates).collect(), reach);
+        let mut page = KeyPage::select(query, self.pages.iter().flat_map(KeyPage::candidates).collect(), reach);
         let mut entry_hashes: Vec<u64> = self.pages.iter().flat_map(|page| &page.entry_hashes).copied().collect();
         entry_hashes.sort_unstable();
-        let agreed = entry_hashes.chunk_by(u64::eq).filter(|equal| equal.len() >= self.required);
-        KeyPage { entry_hashes: agreed.filter_map(|equal| equal.first().copied()).collect(), ..page }
+        let quorum = self.rows.iter().map(|row| row.required.min(row.primary_responses())).max().unwrap_or(1);
+        let agreed = entry_hashes.chunk_by(u64::eq).filter(|equal| equal.len() >= quorum);
+        page.entry_hashes = agreed.filter_map(|equal| equal.first().copied()).collect();
+        if let [only] = self.pages.as_slice() {
+            page.revisions = only.revisions.clone();
+        }
+        for response in self.pages {
+            page.copies.extend(response.copies);
+        }
+        page.copies
+            .retain(|copy| page.entry_hashes.binary_search(&entry_hash(&copy.key, &copy.state.versions)).is_ok());
+        page
     }
 
-    /// Ignores partitions that do not exist or of which `node` is not a primary.
+    /// Ignores the partitions for which `node` does not count.
     fn set(&mut self, node: NodeId, partitions: &[PartitionId], status: ReplicaStatus) {
-        let copies = self.layout.copies();
-        for partition in partitions {
-            let column = self.layout_of(*partition).primaries(*partition).iter().position(|primary| *primary == node);
-            if let Some(stored) =
-                column.and_then(|column| self.statuses.get_mut(partition.0 as usize * copies + column))
+        for row in &mut self.rows {
+            if let Some((_, stored)) = row.nodes.iter_mut().find(|(other, _)| *other == node)
+                && row.partitions.first().is_some_and(|first| partitions.binary_search(first).is_ok())
             {
                 *stored = status;
             }
         }
     }
-
-    fn rows(&self) -> impl Iterator<Item = (PartitionId, &[ReplicaStatus])> {
-        let copies = self.layout.copies();
-        let row = move |partition: PartitionId| {
-            let first = partition.0 as usize * copies;
-            (partition, self.statuses.get(first..first + self.layout_of(partition).copies()).unwrap_or_default())
-        };
-        self.layout.partitioning.all().map(row)
-    }
 }
 
-fn count(row: &[ReplicaStatus], status: ReplicaStatus) -> usize {
-    row.iter().filter(|stored| **stored == status).count()
+impl Row {
+    /// Returns the nodes to ask next, best first. Each has whether it is a fallback, and its rank.
+    fn select(&self, mut rank: impl FnMut(NodeId) -> Option<u64>) -> Result<Vec<(bool, u64, NodeId)>, Uncovered> {
+        let required = self.required;
+        let have = self.count(ReplicaStatus::Requested) + self.count(ReplicaStatus::Responded);
+        let mut new = Vec::new();
+        let mut has_primary = false;
+        for (index, &(node, status)) in self.nodes.iter().enumerate() {
+            match status {
+                ReplicaStatus::Idle if have < required => {
+                    let Some(rank) = rank(node) else { continue };
+                    new.push((index >= self.primaries, rank, node));
+                }
+                ReplicaStatus::Idle | ReplicaStatus::Unavailable => continue,
+                ReplicaStatus::Requested | ReplicaStatus::Late | ReplicaStatus::Responded => {}
+            }
+            has_primary |= index < self.primaries;
+        }
+        let reachable = if has_primary { have + self.count(ReplicaStatus::Late) + new.len() } else { 0 };
+        if reachable < required {
+            return Err(Uncovered { required, reachable });
+        }
+        new.sort_unstable();
+        new.truncate(required.saturating_sub(have));
+        Ok(new)
+    }
+
+    fn is_complete(&self) -> bool {
+        self.count(ReplicaStatus::Responded) >= self.required && self.primary_responses() > 0
+    }
+
+    fn primary_responses(&self) -> usize {
+        self.nodes.iter().take(self.primaries).filter(|(_, status)| *status == ReplicaStatus::Responded).count()
+    }
+
+    fn count(&self, status: ReplicaStatus) -> usize {
+        self.nodes.iter().filter(|(_, stored)| *stored == status).count()
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use dunlin_model::base::{ClusterId, Key};
-    use dunlin_model::ring::{LayoutNode, Partitioning};
+    use dunlin_model::causal::{Actor, Dot, Filled, Version};
+    use dunlin_model::ring::{Layout, LayoutNode, Partitioning};
+    use dunlin_store::KeyCopy;
 
     fn layout(nodes: u64) -> Arc<Layout> {
         let nodes = (1..=nodes).map(LayoutNode::numbered).collect();
         Layout::first(ClusterId(1), Partitioning::new(16).unwrap(), 3, nodes).unwrap().into()
+    }
+
+    fn all() -> Vec<PartitionId> {
+        (0..16).map(PartitionId).collect()
+    }
+
+    fn tally_of(nodes: u64, required: usize) -> ListingTally {
+        let (layout, mut tally) = (layout(nodes), ListingTally::default());
+        for partition in all() {
+            tally.require([partition].into(), required, layout.primaries(partition), &[]);
+        }
+        tally
     }
 
     fn page(keys: &[&str], through: Option<&str>) -> KeyPage {
@@ -227,31 +263,58 @@ mod tests {
 
     #[test]
     fn merged_page_keeps_only_the_hashes_of_a_quorum() {
-        let mut tally = ListingTally::new(layout(3), 2);
+        let mut tally = tally_of(3, 2);
         for (node, entry_hashes) in [(1, vec![9, 7, 1]), (2, vec![2, 7]), (3, vec![7, 9])] {
-            tally.add_response(NodeId(node), &[], KeyPage { entry_hashes, ..page(&[], None) });
+            tally.add_response(NodeId(node), &all(), KeyPage { entry_hashes, ..page(&[], None) });
         }
         assert_eq!(tally.merged(&KeyQuery::default()).entry_hashes, [7, 9]);
     }
 
     #[test]
+    fn copy_of_one_replica_is_kept_only_if_a_quorum_has_it() {
+        let copy = |key: &str, counter| {
+            let content = crate::replication::NewContent::default().stamp(Default::default(), Default::default(), None);
+            let versions = [Version { dot: Dot { actor: Actor(1), counter }, content: content.into() }].into();
+            KeyCopy { key: Key::new(key).unwrap(), state: Filled { versions, ..Filled::default() }, omitted_bytes: 0 }
+        };
+        let mut tally = tally_of(3, 2);
+        for node in [1, 2] {
+            let copies = vec![copy("a", 9), copy("b", node)];
+            let entry_hashes = copies.iter().map(|copy| entry_hash(&copy.key, &copy.state.versions)).collect();
+            tally.add_response(NodeId(node), &all(), KeyPage { entry_hashes, copies, ..KeyPage::default() });
+        }
+        assert_eq!(tally.merged(&KeyQuery::default()).copies, [copy("a", 9), copy("a", 9)]);
+    }
+
+    #[test]
+    fn node_that_refuses_one_partition_counts_for_the_others() {
+        let mut tally = ListingTally::default();
+        tally.require(all().into(), 2, &[1, 2, 3].map(NodeId), &[]);
+        for (node, refused) in [(1, 0), (2, 5)] {
+            tally.add_response(NodeId(node), &all(), KeyPage::default());
+            tally.mark_unavailable(NodeId(node), &[PartitionId(refused)]);
+        }
+        assert_eq!(tally.missing(|node| Some(node.0)).unwrap()[&NodeId(3)].partitions, [0, 5].map(PartitionId));
+    }
+
+    #[test]
     fn requests_go_to_as_few_nodes_as_possible() {
-        let tally = ListingTally::new(layout(3), 2);
+        let tally = tally_of(3, 2);
         let requests = tally.missing(|node| Some(node.0)).unwrap();
         assert_eq!(requests.keys().copied().collect::<Vec<_>>(), [NodeId(1), NodeId(2)]);
-        assert!(requests.values().all(|partitions| partitions.len() == 16));
+        assert!(requests.values().all(|request| request.partitions.len() == 16));
         let down = |node: NodeId| (node != NodeId(2)).then_some(node.0);
         assert_eq!(tally.missing(down).unwrap().into_keys().collect::<Vec<_>>(), [NodeId(1), NodeId(3)]);
     }
 
     #[test]
     fn partition_with_too_few_available_replicas_is_uncovered() {
-        let mut tally = ListingTally::new(layout(4), 2);
+        let mut tally = tally_of(4, 2);
         let partition = PartitionId(0);
-        let primaries = tally.layout().primaries(partition).to_vec();
+        let primaries = layout(4).primaries(partition).to_vec();
         tally.mark_unavailable(primaries[0], &[partition]);
         let requests = tally.missing(|node| Some(node.0)).unwrap();
-        assert!(!requests.get(&primaries[0]).is_some_and(|partitions| partitions.contains(&partition)));
+        assert!(!requests.get(&primaries[0]).is_some_and(|request| request.partitions.contains(&partition)));
         tally.mark_unavailable(primaries[1], &[partition]);
         let uncovered = tally.missing(|node| Some(node.0));
         assert_eq!(uncovered, Err(Uncovered { required: 2, reachable: 1 }));
@@ -259,27 +322,24 @@ mod tests {
 
     #[test]
     fn local_quorum_is_unavailable_if_all_replicas_of_the_zone_are_fenced() {
-        let nodes = (1..=3).map(|id| LayoutNode { zone: id.to_string(), ..LayoutNode::numbered(id) }).collect();
-        let layout = Layout::first(ClusterId(1), Partitioning::new(1).unwrap(), 3, nodes).unwrap();
-        let mut tally = ListingTally::new(layout.into(), 2);
-        tally.mark_fenced(PartitionId(0), &[NodeId(1)]);
-        tally.restrict_to_zone("1");
+        let mut tally = ListingTally::default();
+        tally.require([PartitionId(0)].into(), 0, &[], &[]);
         assert!(!tally.is_complete());
         assert_eq!(tally.missing(|node| Some(node.0)), Err(Uncovered { required: 1, reachable: 0 }));
     }
 
     #[test]
     fn timeout_counts_the_responses_of_a_partition_without_a_quorum() {
-        let mut tally = ListingTally::new(layout(5), 3);
-        let all: Vec<PartitionId> = tally.layout().partitioning.all().collect();
+        let mut tally = tally_of(5, 3);
+        let all = all();
         (1..=4).for_each(|node| tally.add_response(NodeId(node), &all, page(&[], None)));
         assert_eq!(tally.timeout(), Failure::ReadTimeout { required: 3, responses: 2 });
     }
 
     #[test]
     fn late_node_is_awaited_if_it_has_no_replacement() {
-        let mut tally = ListingTally::new(layout(3), 3);
-        let all: Vec<PartitionId> = tally.layout().partitioning.all().collect();
+        let mut tally = tally_of(3, 3);
+        let all = all();
         [1, 2, 3].into_iter().for_each(|node| tally.mark_requested(NodeId(node), &all));
         tally.mark_late(NodeId(2), &all);
         tally.add_response(NodeId(1), &all, page(&[], None));
@@ -291,12 +351,12 @@ mod tests {
 
     #[test]
     fn late_node_is_replaced_but_its_response_still_counts() {
-        let mut tally = ListingTally::new(layout(3), 2);
-        for (node, partitions) in tally.missing(|node| Some(node.0)).unwrap() {
+        let mut tally = tally_of(3, 2);
+        for (node, Assignment { partitions, .. }) in tally.missing(|node| Some(node.0)).unwrap() {
             tally.mark_requested(node, &partitions);
         }
         assert!(tally.missing(|node| Some(node.0)).unwrap().is_empty());
-        let all: Vec<PartitionId> = tally.layout().partitioning.all().collect();
+        let all = all();
         tally.mark_late(NodeId(2), &all);
         assert_eq!(tally.missing(|node| Some(node.0)).unwrap().into_keys().collect::<Vec<_>>(), [NodeId(3)]);
         tally.add_response(NodeId(1), &all, page(&[], None));
@@ -307,10 +367,14 @@ mod tests {
 
     #[test]
     fn only_primaries_of_existing_partitions_count() {
-        let mut tally = ListingTally::new(layout(4), 3);
+        let mut tally = tally_of(4, 3);
         let named: Vec<PartitionId> = (0..32).chain([u32::MAX]).map(PartitionId).collect();
         [1, 2, 3, 9].into_iter().for_each(|node| tally.add_response(NodeId(node), &named, page(&[], None)));
-        let of_the_fourth = tally.layout().partitions_of(NodeId(4)).collect();
+        let of_the_fourth = Assignment {
+            partitions: layout(4).partitions_of(NodeId(4)).collect(),
+            is_nearest: true,
+            is_fallback: false,
+        };
         assert_eq!(tally.missing(|node| Some(node.0)), Ok(BTreeMap::from([(NodeId(4), of_the_fourth)])));
         assert!(!tally.is_complete());
     }
@@ -318,7 +382,7 @@ mod tests {
     #[test]
     fn merged_page_ends_where_the_shortest_response_ends() {
         let merged = |pages: Vec<KeyPage>, limit| {
-            ListingTally { pages, ..ListingTally::new(layout(1), 1) }.merged(&KeyQuery { limit, ..KeyQuery::default() })
+            ListingTally { pages, ..tally_of(1, 1) }.merged(&KeyQuery { limit, ..KeyQuery::default() })
         };
         let (one, two) = (page(&["a", "c", "e"], Some("e")), page(&["b", "c", "x", "z"], None));
         assert_eq!(merged(vec![one.clone(), two.clone()], 9), page(&["a", "b", "c", "e"], Some("e")));

@@ -405,10 +405,13 @@ pub enum ListMessage {
         request: u64,
         /// The key range and page size.
         query: KeyQuery,
-        /// The partitions to list.
+        /// The partitions to list. A fallback gets none, and responds with an empty page.
         partitions: Vec<PartitionId>,
         /// The layout version that the sender uses for reads.
         layout: u64,
+        /// The fingerprint of the sender's own replicas of these partitions, if it lists them too.
+        #[serde(default)]
+        known: Option<u64>,
     },
     /// The response to [`ListMessage::Request`].
     Response {
@@ -419,6 +422,11 @@ pub enum ListMessage {
         /// The requested partitions for which the page must not be counted, because the sender has no complete replica
         /// of them.
         refused: Vec<PartitionId>,
+    },
+    /// Replaces the response if the replicas have the fingerprint in the request (fingerprint rule).
+    Unchanged {
+        /// The id from the request.
+        request: u64,
     },
 }
 
@@ -439,7 +447,8 @@ impl ListMessage {
             ListMessage::Request { query, .. } if query.direction == Direction::Descending || query.order.is_some() => {
                 None
             }
-            ListMessage::Request { request, query, partitions, layout } => {
+            ListMessage::Unchanged { .. } => None,
+            ListMessage::Request { request, query, partitions, layout, .. } => {
                 let query = (&query.prefix, &query.from, query.limit, query.filter.as_deref(), query.tenant);
                 Some(ListMessageV2::Request(*request, query, partitions, *layout))
             }

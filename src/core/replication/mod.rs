@@ -32,7 +32,7 @@ pub use dunlin_model::policy::Quorum;
 pub use explanation::{CallKind, CallResult, CallRound, Explain, Explanation, ReplicaCall};
 pub use key_view::{KeyView, Sibling};
 pub use layout_message::{Ballot, LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate, VoterCoverage};
-pub use listing_tally::{ListingTally, MAX_PAGE_KEYS, Uncovered};
+pub use listing_tally::{Assignment, ListingTally, MAX_PAGE_KEYS, Uncovered};
 pub use message::{
     ClientLoad, Eligibility, Forwarding, HandoffId, KnownState, ListMessage, Message, ReadId, ReadReply, ReadRequest,
     Refusal, ReplicateRequest, ReportMessage, RequestId, StoreReply, Want, WriteId,
@@ -41,12 +41,13 @@ pub use policy_message::PolicyMessage;
 pub use read_tally::ReadTally;
 pub use run_message::{DiskPosition, Run, RunReport};
 pub use strong_message::{
-    KeyReport, Opening, RecordStep, Step, StepResult, StrongMessage, StrongRequest, StrongResponse, VoteReport,
+    KeyReport, Opening, RecordStep, Step, StepResult, StrongMessage, StrongRequest, StrongResponse, UnstoredSummary,
+    VoteReport,
 };
 pub use time_message::TimeMessage;
 pub use transaction::{
-    Comparison, InteractiveOperation, InteractiveRequest, KeyOperation, OpenTransaction, OtherWriters, StrongCommand,
-    StrongOperation, StrongOutcome, Transaction, TransactionError, TransactionId,
+    Comparison, Hold, InteractiveOperation, InteractiveRequest, KeyOperation, OpenTransaction, OtherWriters,
+    SnapshotOperation, StrongCommand, StrongOperation, StrongOutcome, Transaction, TransactionError, TransactionId,
 };
 pub use watch::{
     Changes, ChangesCommand, ChangesExtent, LogPosition, NodePosition, Positions, Wait, WatchMessage, WatchedKeys,

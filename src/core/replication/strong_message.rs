@@ -1,7 +1,7 @@
 //! The messages that nodes exchange about strong keys. See docs/internals/strong-consistency.md.
 
 use super::transaction::Transaction;
-use super::{Condition, Explain, Explanation, Failure, InteractiveRequest, NewContent, Outcome, StoreReply};
+use super::{Condition, Explain, Explanation, Failure, Hold, InteractiveRequest, NewContent, Outcome, StoreReply};
 use bytes::Bytes;
 use dunlin_model::base::{Key, KeyPrefix};
 use dunlin_model::causal::{DotSet, Filled, Version};
@@ -69,6 +69,15 @@ pub enum StrongRequest {
     },
     /// Requests the receiver's open interactive transactions.
     ListOpen,
+    /// Like `ListUnstored`, for one partition. Requires cluster version 3.
+    ReadRegister(PartitionId, Bytes),
+    /// Like `ListUnstored`, without the heads of the registers. Requires cluster version 3.
+    SummarizeUnstored {
+        /// The prefix of the keys.
+        prefix: Bytes,
+        /// The sender's only live layout version.
+        layout: u64,
+    },
 }
 
 /// The response to a [`StrongRequest`].
@@ -99,6 +108,24 @@ pub enum StrongResponse {
     Stored(StoreReply),
     /// Another response, with the calls that the receiver of the request made for it.
     Explained(Box<StrongResponse>, Explanation),
+    /// The response to [`StrongRequest::ReadRegister`].
+    Register(Box<VoteReport<Vec<Key>>>),
+    /// One shard's response to [`StrongRequest::SummarizeUnstored`].
+    Summary(UnstoredSummary),
+}
+
+/// The registers of all partitions that one shard owns (summary rule).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnstoredSummary {
+    /// The index of the shard.
+    pub shard: usize,
+    /// The number of shards of its node.
+    pub shards: usize,
+    /// The partitions in which the node does not vote, the voters are not the owners, or the replica lacks a write that has
+    /// left the register.
+    pub excluded: Vec<PartitionId>,
+    /// The pending and locked keys of the other partitions.
+    pub keys: Vec<Key>,
 }
 
 /// An acceptor's durable vote, with only the details of the register that a reader needs.
@@ -166,6 +193,15 @@ pub enum Step {
     Flush,
     /// Like `Flush`, but the proposer also moves the voters toward the newest owners.
     Enroll,
+    /// Makes the proposer delay writes (hold rule). Returns [`StepResult::Held`]. Requires cluster version 3.
+    Hold {
+        /// The prefix of the keys.
+        prefix: Bytes,
+        /// After this many milliseconds, a write cancels the hold.
+        lease_ms: u16,
+    },
+    /// Ends the hold with this id. Returns [`StepResult::Done`] if it has lasted until now.
+    EndHold(u64),
 }
 
 /// When the proposer responds to the step that opens an attempt.
@@ -211,6 +247,10 @@ pub enum StepResult {
     Written(Outcome),
     /// The record of an attempt before the step.
     Record(Option<TransactionRecord>),
+    /// A new hold, and the keys under it that a transaction has locked for writing.
+    Held(Box<Hold>, Vec<Key>),
+    /// The hold was cancelled, or belongs to another ballot.
+    HoldLost,
     /// The step had no effect because this attempt has locked the key.
     KeyLocked(Attempt),
     /// The step had no effect because this attempt has locked the prefix.

@@ -5,10 +5,12 @@ use super::{Explain, NewContent, Operation, Outcome};
 use bytes::Bytes;
 use dunlin_model::base::limits::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_KEYS, MAX_TRANSACTION_VALUE_BYTES};
 use dunlin_model::base::{Key, KeyPrefix, NodeId, WallTime};
+use dunlin_model::causal::DotSet;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
+use std::time::Duration;
 
 /// An upper bound on the size of a key with its content type and metadata, in bytes.
 const MAX_ATTRIBUTE_BYTES: usize = 8 << 10;
@@ -66,6 +68,38 @@ pub enum StrongOperation {
         /// Only keys with this prefix are returned.
         prefix: Bytes,
     },
+    /// Like `ListUnstored`, but also proves that no other write is lost, so that a listing may use the states on which a
+    /// majority agrees. Fails with [`super::Failure::NotReady`] if it cannot (summary rule).
+    SummarizeUnstored {
+        /// Only keys with this prefix are returned.
+        prefix: Bytes,
+    },
+    /// One part of a snapshot of the keys with this prefix, which must share a partition key.
+    Snapshot(Bytes, SnapshotOperation),
+}
+
+/// A request of a listing whose page must be a snapshot.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum SnapshotOperation {
+    /// Checks that the partition has exactly these revisions. The outcome is [`StrongOutcome::IsSnapshot`].
+    Validate(DotSet),
+    /// Delays writes for at most about this long. The outcome is [`StrongOutcome::Held`].
+    Hold(Duration),
+    /// Ends the hold with this id. The outcome is [`StrongOutcome::IsSnapshot`].
+    EndHold(u64),
+}
+
+/// The difference between the stored keys of a prefix and its snapshot, while writes are delayed (hold rule).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Hold {
+    /// A random id.
+    pub id: u64,
+    /// A replica with these revisions has the state of all keys that the other fields do not name.
+    pub stored: DotSet,
+    /// Keys with the outcome of reading them. The last entry of a key applies.
+    pub states: Vec<(Key, Outcome)>,
+    /// Keys that must be read, unless they are in `states`.
+    pub unstored: Vec<Key>,
 }
 
 /// The effect of an exclusive transaction on other clients' writes.
@@ -196,6 +230,10 @@ pub enum StrongOutcome {
     Writes(Vec<(Key, Outcome)>),
     /// Keys, each with the size of its value and metadata in bytes.
     Sizes(Vec<(Key, usize)>),
+    /// Writes are being delayed.
+    Held(Box<Hold>),
+    /// Whether no write has interfered with a snapshot.
+    IsSnapshot(bool),
 }
 
 /// A summary of an open interactive transaction.

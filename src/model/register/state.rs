@@ -80,6 +80,15 @@ impl Register {
         dots
     }
 
+    /// Returns the revisions that have left the register: all that are neither pending nor reserved by a lock.
+    pub fn stored_revisions(&self) -> DotSet {
+        let mut unstored: DotSet = self.locks.values().flat_map(KeyLock::reserved).collect();
+        for write in self.pending.values() {
+            unstored.union(&write.dots);
+        }
+        revisions_up_to(self.head.revision).difference(&unstored)
+    }
+
     /// Returns the number of pending writes, locks and records. It is zero in an idle partition.
     pub fn entries(&self) -> usize {
         self.pending.len() + self.locks.len() + self.prefix_locks.len() + self.records.len()

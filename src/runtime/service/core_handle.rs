@@ -4,13 +4,13 @@ use super::consistency::ConsistencyMap;
 use crate::fairness::{Coalescer, current_tenant};
 use bytes::Bytes;
 use dunlin_api::ClusterStatus;
+use dunlin_core::listing::RegisterScan;
 use dunlin_core::node::{ClientActivity, Input, Sharding};
 use dunlin_core::replication::{
     ChangesCommand, Command, Failure, ListCommand, Operation, Options, Outcome, Quorum, StrongCommand, StrongOperation,
     StrongOutcome,
 };
 use dunlin_model::base::{Key, Tenant};
-use dunlin_model::causal::Filled;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::error::TrySendError;
@@ -43,6 +43,9 @@ pub enum ClientRequest {
 /// A request, the channel for its outcome, and the tenant to which it is charged.
 pub type CoreRequest = (ClientRequest, oneshot::Sender<Outcome>, Tenant);
 
+/// The requests for pending and locked keys that listings share.
+type UnstoredKeys = Coalescer<(Tenant, RegisterScan, Bytes), Vec<Key>>;
+
 /// Submits requests to the shards and provides the cluster status. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct CoreHandle {
@@ -51,7 +54,7 @@ pub struct CoreHandle {
     sharding: Sharding,
     status: watch::Receiver<Arc<ClusterStatus>>,
     consistency: ConsistencyMap,
-    unstored_keys: Arc<Coalescer<(Tenant, Bytes), Vec<Key>>>,
+    unstored_keys: Arc<UnstoredKeys>,
     activity: ClientActivity,
 }
 
@@ -120,6 +123,8 @@ impl CoreHandle {
             StrongOperation::Begin { .. }
             | StrongOperation::ListOpen
             | StrongOperation::ListLocal
+            | StrongOperation::Snapshot(..)
+            | StrongOperation::SummarizeUnstored { .. }
             | StrongOperation::ListUnstored { .. } => Self::read_lost,
         };
         let options = Options { timeout_ms: command.timeout_ms, ..Options::default() };
@@ -144,41 +149,21 @@ impl CoreHandle {
 
     /// Returns the strong keys with `prefix` that are pending or locked. This visits every partition, so concurrent
     /// listings share a request.
-    pub(super) async fn unstored_keys(&self, prefix: &Bytes, timeout_ms: u64) -> Result<Vec<Key>, Outcome> {
+    pub(super) async fn unstored_keys(
+        &self,
+        scan: RegisterScan,
+        prefix: &Bytes,
+        timeout_ms: u64,
+    ) -> Result<Vec<Key>, Outcome> {
         let read = async {
-            let operation = StrongOperation::ListUnstored { prefix: prefix.clone() };
+            let operation = scan.operation(prefix.clone());
             match self.execute_strong(StrongCommand::new(operation, timeout_ms)).await {
                 Outcome::Strong(StrongOutcome::Keys(keys)) => Ok(keys),
                 other => Err(other),
             }
         };
         let max_wait = Duration::from_millis(timeout_ms / COALESCING_DIVISOR);
-        self.unstored_keys.run((current_tenant(), prefix.clone()), max_wait, read).await
-    }
-
-    /// Reads `keys` concurrently, without a future and a timer for each. Returns their states in order, with `None` for
-    /// a read that has failed.
-    pub(super) async fn try_get_all(&self, keys: &[Key], options: Options) -> Vec<Option<Filled>> {
-        let tenant = current_tenant();
-        let mut states = Vec::with_capacity(keys.len());
-        let submit = |key: &Key| {
-            let (sender, receiver) = oneshot::channel();
-            let request = ClientRequest::Command(Command { key: key.clone(), operation: Operation::Get, options });
-            if let Some(commands) = self.commands.get(self.sharding.of_key(key)) {
-                // An error drops the sender, which the receiver reports.
-                let _ = commands.try_send((request, sender, tenant));
-            }
-            receiver
-        };
-        let receivers: Vec<_> = keys.iter().map(submit).collect();
-        let receive = async {
-            for receiver in receivers {
-                states.push(if let Ok(Outcome::Read(read)) = receiver.await { Some(read.state) } else { None });
-            }
-        };
-        let _ = tokio::time::timeout(Duration::from_millis(options.timeout_ms) + RESPONSE_GRACE, receive).await;
-        states.resize(keys.len(), None);
-        states
+        self.unstored_keys.run((current_tenant(), scan, prefix.clone()), max_wait, read).await
     }
 
     async fn submit(

@@ -266,7 +266,16 @@ impl KeyValueService {
         caller.authorize(Role::Read, &request.prefix)?;
         let permits = self.listing_permits.clone();
         let ServiceConfig { core, secrets, clock, authenticator, defaults, .. } = &self.config;
-        let defaults = request.defaults(*defaults, &authenticator.rules().namespaces, core.status().replicas);
+        let rules = authenticator.rules();
+        let query = request.clone().into_query();
+        let shared = query.shared_prefix();
+        let defaults = match rules.namespaces.longest_match(&shared) {
+            // Within one partition key, a listing must be as available as a read.
+            Some(namespace) if core.consistency().partition_of_prefix(&shared).is_some() => {
+                defaults.with_namespace(namespace)
+            }
+            _ => request.defaults(*defaults, &rules.namespaces, core.status().replicas),
+        };
         let options = request.options.or(defaults);
         let mode = match request.options.transaction {
             Some(id) => ListingMode::Transaction { id, user: caller.name().to_owned() },
@@ -276,7 +285,7 @@ impl KeyValueService {
             ListDetail::Summary => ItemFormat::Summary,
             ListDetail::Values => ItemFormat::Values(secrets.signing()),
         };
-        let pager = Pager::new(request.into_query(), format, mode, options);
+        let pager = Pager::new(query, format, mode, options);
         Listing::new(pager, options.timeout_ms, core.clone(), clock.clone(), Arc::clone(authenticator), permits)
     }
 

@@ -9,12 +9,12 @@ use crate::cluster::clock::ClusterClock;
 use crate::fairness::{FairSemaphore, Permit};
 use bytes::Bytes;
 use dunlin_api::Consistency;
-use dunlin_core::listing::{ListItem, ListPage, ListingError, ListingIo, Pager};
-use dunlin_core::replication::{Command, Failure, KeyView, ListCommand, Options, Outcome, StrongCommand};
-use dunlin_model::base::{ClusterVersion, Direction, Key, KeyPrefix};
+use dunlin_core::listing::{ListItem, ListPage, ListingError, ListingIo, Pager, RegisterScan};
+use dunlin_core::replication::{Command, Failure, KeyView, ListCommand, Outcome, StrongCommand};
+use dunlin_model::base::{ClusterVersion, Direction, Key, KeyPrefix, WallTime};
 use dunlin_model::causal::Filled;
 use dunlin_model::filter::{Filter, Pointer};
-use dunlin_model::policy::Namespaces;
+use dunlin_model::policy::{Namespace, Namespaces};
 use dunlin_store::{KeyQuery, indexes_of};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -30,7 +30,7 @@ const MAX_PATTERN_THREADS: usize = 2;
 const MAX_ATTEMPTS: u32 = 5;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// A listing in progress. It is not a snapshot: each key is read when the listing reaches it.
+/// A listing in progress.
 #[derive(Debug)]
 pub struct Listing {
     pager: Pager,
@@ -62,18 +62,26 @@ pub enum Plan {
 #[derive(Debug, Clone)]
 pub(super) struct ListingPermits {
     pages: FairSemaphore,
+    /// For pages within one partition key, which must not wait behind listings that need other nodes.
+    partition_pages: FairSemaphore,
     patterns: FairSemaphore,
 }
 
 impl ListingPermits {
     pub(super) fn new(max_listings: usize) -> Self {
-        Self { pages: FairSemaphore::new(max_listings), patterns: FairSemaphore::new(MAX_PATTERN_THREADS) }
+        Self {
+            pages: FairSemaphore::new(max_listings),
+            partition_pages: FairSemaphore::new(max_listings),
+            patterns: FairSemaphore::new(MAX_PATTERN_THREADS),
+        }
     }
 }
 
 /// Performs the requests of one page.
 struct PageIo<'a> {
     node: &'a ListingNode,
+    /// The source of `permit`.
+    pages: &'a FairSemaphore,
     permit: Arc<Permit>,
     started: Instant,
     timeout: Duration,
@@ -190,9 +198,14 @@ impl ListingNode {
     }
 
     async fn begin_page(&self, query: &KeyQuery, timeout: Duration) -> Result<PageIo<'_>, ServiceError> {
-        let permit = tokio::time::timeout(timeout, self.permits.pages.acquire(1)).await;
+        let pages = match self.core.consistency().partition_of_prefix(&query.shared_prefix()) {
+            Some(_) => &self.permits.partition_pages,
+            None => &self.permits.pages,
+        };
+        let permit = tokio::time::timeout(timeout, pages.acquire(1)).await;
         Ok(PageIo {
             node: self,
+            pages,
             permit: Arc::new(permit.map_err(|_| ServiceError::TooManyListings)?),
             started: Instant::now(),
             timeout,
@@ -211,6 +224,10 @@ impl ListingNode {
     }
 
     fn view_of(&self, key: &Key, state: Filled) -> KeyView {
+        // The item of a single value without an expiry time depends on neither the conflict policy nor the time.
+        if matches!(&*state.versions, [only] if only.content.expires_at.is_none()) {
+            return KeyView::new(state, WallTime(0), &Namespace::default());
+        }
         let namespace = self.authenticator.rules().namespaces.longest_match(key.as_bytes()).cloned();
         let now = expiry_time(self.core.consistency().of(key.as_bytes()), self.clock.now());
         KeyView::new(state, now, &namespace.unwrap_or_default())
@@ -230,17 +247,13 @@ impl ListingIo for PageIo<'_> {
         self.node.core.execute_strong(command)
     }
 
-    async fn try_get_all(&self, keys: &[Key], options: Options) -> Vec<Option<Filled>> {
-        self.node.core.try_get_all(keys, options).await
-    }
-
     async fn await_switch(&self, prefixes: &[KeyPrefix], timeout_ms: u64) -> Result<u64, Failure> {
         let prefixes: Vec<&[u8]> = prefixes.iter().map(KeyPrefix::as_bytes).collect();
         self.node.core.consistency().await_switch(&prefixes, timeout_ms).await
     }
 
-    async fn unstored_keys(&self, prefix: &Bytes, timeout_ms: u64) -> Result<Vec<Key>, Outcome> {
-        self.node.core.unstored_keys(prefix, timeout_ms).await
+    async fn unstored_keys(&self, scan: RegisterScan, prefix: &Bytes, timeout_ms: u64) -> Result<Vec<Key>, Outcome> {
+        self.node.core.unstored_keys(scan, prefix, timeout_ms).await
     }
 
     /// Runs `work` outside the threads that serve requests, within the timeout. The permits are held until it ends.
@@ -276,13 +289,17 @@ impl ListingIo for PageIo<'_> {
         self.node.core.consistency().of(key.as_bytes()) == Consistency::Strong
     }
 
+    fn has_partition_key(&self, prefix: &[u8]) -> bool {
+        self.node.core.consistency().partition_of_prefix(prefix).is_some()
+    }
+
     fn replicas(&self) -> usize {
         self.node.core.status().replicas
     }
 
     fn is_page_due(&self) -> bool {
         let elapsed = self.started.elapsed();
-        let is_contended = self.node.permits.pages.shortfall(1) > 0;
+        let is_contended = self.pages.shortfall(1) > 0;
         elapsed >= self.timeout || (is_contended && elapsed >= CONTENDED_PAGE_TIME)
     }
 }

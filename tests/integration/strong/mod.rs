@@ -7,5 +7,6 @@ mod faults;
 mod fixture;
 mod keys;
 mod markers;
+mod pages;
 mod partition_keys;
 mod transactions;

@@ -9,7 +9,7 @@ use dunlin_runtime::auth::Authenticator;
 use dunlin_runtime::cluster::clock::ClusterClock;
 use dunlin_runtime::service::{ClientRequest, CoreHandle, CoreRequest, KeyValueService, ServiceConfig, TokenSecrets};
 use dunlin_runtime::telemetry::metrics::Metrics;
-use dunlin_store::{KeyPage, KeyQuery, PageEnd};
+use dunlin_store::{KeyCopy, KeyPage, KeyQuery, PageEnd};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::{mpsc, oneshot};
@@ -28,8 +28,8 @@ pub(crate) struct FakeCore {
     pub(crate) listings: Vec<KeyQuery>,
     /// While this is `Some`, listing requests are parked here without a response.
     pub(crate) pending: Option<Vec<oneshot::Sender<Outcome>>>,
-    /// The entry hashes of every page.
-    pub(crate) entry_hashes: Vec<u64>,
+    /// The copies on every page.
+    pub(crate) copies: Vec<KeyCopy>,
     writes: u64,
 }
 
@@ -128,6 +128,6 @@ impl FakeCore {
             Some(last) if keys.len() == *limit => PageEnd::at(last.as_bytes()),
             _ => PageEnd::End,
         };
-        KeyPage { keys, reach, entry_hashes: self.entry_hashes.clone(), ..KeyPage::default() }
+        KeyPage { keys, reach, copies: self.copies.clone(), ..KeyPage::default() }
     }
 }

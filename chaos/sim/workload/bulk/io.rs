@@ -5,7 +5,7 @@ use crate::engine::{Context, Counters, Mailbox};
 use crate::node::Nodes;
 use bytes::Bytes;
 use dunlin_core::control::LiveLayouts;
-use dunlin_core::listing::{ListingError, ListingIo};
+use dunlin_core::listing::{ListingError, ListingIo, RegisterScan};
 use dunlin_core::node::{WatchIo, WatchRequest};
 use dunlin_core::replication::{
     Command, Failure, InteractiveOperation, InteractiveRequest, KeyView, ListCommand, Operation, Options, OtherWriters,
@@ -14,7 +14,6 @@ use dunlin_core::replication::{
 use dunlin_model::base::{Key, KeyPrefix, Random, Time, WallTime};
 use dunlin_model::causal::Filled;
 use dunlin_model::policy::{Conflicts, Namespace};
-use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -194,7 +193,11 @@ impl WatchIo for NodeIo {
 
 impl ListingIo for NodeIo {
     async fn list(&self, command: ListCommand) -> Outcome {
-        self.call(WatchRequest::List(command)).await
+        let outcome = self.call(WatchRequest::List(command)).await;
+        if matches!(&outcome, Outcome::Listed(page) if !page.copies.is_empty()) {
+            self.cluster.count("listing: read from one replica");
+        }
+        outcome
     }
 
     async fn execute(&self, command: Command) -> Outcome {
@@ -213,12 +216,6 @@ impl ListingIo for NodeIo {
         self.call(WatchRequest::Strong(command)).await
     }
 
-    async fn try_get_all(&self, keys: &[Key], options: Options) -> Vec<Option<Filled>> {
-        self.cluster.count("listing: read from one replica");
-        let reads: Vec<_> = keys.iter().map(|key| self.get(key, options)).collect();
-        join_all(reads).await.into_iter().map(Result::ok).collect()
-    }
-
     async fn await_switch(&self, prefixes: &[KeyPrefix], timeout_ms: u64) -> Result<u64, Failure> {
         match self.state().layouts {
             Some(layouts) if layouts.usable_strong_prefixes() == prefixes => Ok(timeout_ms),
@@ -226,8 +223,8 @@ impl ListingIo for NodeIo {
         }
     }
 
-    async fn unstored_keys(&self, prefix: &Bytes, timeout_ms: u64) -> Result<Vec<Key>, Outcome> {
-        let command = StrongCommand::new(StrongOperation::ListUnstored { prefix: prefix.clone() }, timeout_ms);
+    async fn unstored_keys(&self, scan: RegisterScan, prefix: &Bytes, timeout_ms: u64) -> Result<Vec<Key>, Outcome> {
+        let command = StrongCommand::new(scan.operation(prefix.clone()), timeout_ms);
         let outcome = self.call(WatchRequest::Strong(command)).await;
         let Outcome::Strong(StrongOutcome::Keys(keys)) = outcome else { return Err(outcome) };
         if !keys.is_empty() {
@@ -254,6 +251,10 @@ impl ListingIo for NodeIo {
 
     fn is_strong(&self, key: &Key) -> bool {
         self.state().layouts.is_some_and(|layouts| layouts.newest().is_strong(key.as_bytes()))
+    }
+
+    fn has_partition_key(&self, prefix: &[u8]) -> bool {
+        self.state().layouts.is_some_and(|layouts| layouts.partition_of_prefix(prefix).is_some())
     }
 
     fn replicas(&self) -> usize {

@@ -4,12 +4,15 @@
 use crate::control::View;
 use crate::node::context::{Awaited, Effect, Peers};
 use crate::node::local::ReadablePartitions;
+use crate::node::strong::{has_expired, read_result};
 use crate::replication::{
-    Failure, ListCommand, ListMessage, ListingTally, MAX_PAGE_KEYS, Message, Options, Outcome, Quorum, Sloppiness,
+    Assignment, Failure, ListCommand, ListMessage, ListingTally, MAX_PAGE_KEYS, Message, Options, Outcome, Quorum,
+    ReadRepair, Sloppiness, Uncovered,
 };
-use dunlin_model::base::{NodeId, Nodes, Random, Shares, Tenant, Time};
+use dunlin_model::base::{NodeId, Nodes, Now, Random, Shares, Tenant, Time};
+use dunlin_model::causal::Actor;
 use dunlin_model::ring::PartitionId;
-use dunlin_store::{KeyPage, KeyQuery};
+use dunlin_store::{CopyRequest, KeyCopy, KeyPage, KeyQuery};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +27,9 @@ const MAX_LOCAL_PAGES: usize = 256;
 
 /// Another replica is queried if a node has not responded within the listing's timeout divided by this number.
 const HEDGE_DIVISOR: u32 = 10;
+
+/// A node reads the records of its expected share of a page, of half as many again, and of this many more keys.
+const SPARE_COPIES: usize = 8;
 
 /// The listings that a node coordinates or serves. They span all partitions, so they do not belong to a shard.
 #[derive(Debug, Default)]
@@ -40,8 +46,26 @@ struct Listing {
     /// The driver's id for the client request.
     request: u64,
     query: KeyQuery,
+    /// The number of partitions in which the keys can be.
+    partitions: usize,
+    /// The layout version that reads used when the listing began.
+    layout: u64,
+    deadline: Time,
     hedge_delay: Duration,
     tally: ListingTally,
+    own_page: OwnPage,
+}
+
+/// The first page of the local store, which also stands for the peers that are unchanged (fingerprint rule).
+#[derive(Debug)]
+enum OwnPage {
+    NotRequested,
+    /// The id of its request, and the requests of the unchanged peers so far.
+    Awaited(u64, Vec<PageRequest>),
+    /// Its entry hashes.
+    Listed(Vec<u64>),
+    /// It is late or incomplete, so the peers must send their own.
+    Unusable,
 }
 
 /// A request for one page that this node has sent as the coordinator.
@@ -50,6 +74,7 @@ struct PageRequest {
     listing: u64,
     node: NodeId,
     partitions: Vec<PartitionId>,
+    hedge_at: Time,
 }
 
 /// A page that the local store is building.
@@ -78,7 +103,7 @@ enum ListingTimer {
 
 /// The node state that listings borrow while they handle an input.
 pub(crate) struct ListingContext<'a> {
-    pub(crate) now: Time,
+    pub(crate) now: Now,
     pub(crate) view: &'a View,
     pub(crate) readable: &'a ReadablePartitions,
     pub(crate) peers: &'a mut Peers,
@@ -87,7 +112,16 @@ pub(crate) struct ListingContext<'a> {
 
 impl ListingContext<'_> {
     fn is_readable(&self, partition: PartitionId) -> bool {
-        self.view.owners(partition).primaries().contains(&self.view.me) && self.readable.contains(partition)
+        self.view.owners(partition).is_primary() && self.readable.contains(partition)
+    }
+
+    /// Orders the nodes that are up by preference.
+    fn rank(&self, node: NodeId) -> Option<u64> {
+        if !self.view.is_up(node) {
+            return None;
+        }
+        let is_late = node != self.view.me && self.peers.waited(node, Awaited::Page, self.now.time).is_some();
+        Some(if is_late { u64::MAX } else { self.view.distance(node) })
     }
 
     fn send(&mut self, to: NodeId, message: ListMessage) {
@@ -107,6 +141,93 @@ fn is_served_by_one_of_two(view: &View, options: &Options) -> bool {
         && layout.groups.iter().flat_map(|group| &group.nodes).any(|node| !view.is_up(*node))
 }
 
+/// Returns the quorums for all partitions, or for `only` one. They have the members that the quorum of a read has.
+fn tally_for(view: &View, only: Option<PartitionId>, options: &Options) -> Result<ListingTally, Failure> {
+    let single = only.map(|partition| [Arc::from([partition])]);
+    let replica_sets = match &single {
+        Some(single) => single.as_slice(),
+        None => view.replica_sets(),
+    };
+    let quorum = if is_served_by_one_of_two(view, options) && only.is_none() { Quorum::Count(1) } else { options.r };
+    let zone = view.zone();
+    let mut tally = ListingTally::default();
+    for partitions in replica_sets {
+        let Some(&partition) = partitions.first() else { continue };
+        let owners = view.owners(partition);
+        let mut primaries = owners.quorum_members(quorum, zone);
+        let required = owners.quorum_size(&primaries, quorum)?;
+        let mut fallbacks = Nodes::new();
+        if only.is_some() && options.sloppiness.of(quorum) == Sloppiness::Sloppy {
+            fallbacks.extend_from_slice(owners.layout().fallbacks(partition));
+        }
+        primaries.retain(|node| !owners.fenced().contains(node));
+        if !view.trusts_own_copy(required, options.sloppiness) {
+            primaries.retain(|node| *node != view.me);
+            fallbacks.retain(|node| *node != view.me);
+        }
+        tally.require(Arc::clone(partitions), required, &primaries, &fallbacks);
+    }
+    Ok(tally)
+}
+
+/// Gives the copies the form in which a read returns them, and removes those that only a read can decide on.
+fn prepare_copies(cx: &ListingContext<'_>, copies: &mut Vec<KeyCopy>) {
+    let layout = cx.view.layouts.newest();
+    let wall = cx.view.time.correct(cx.now).wall;
+    copies.retain_mut(|KeyCopy { key, state, .. }| {
+        if layout.is_misplaced(key) {
+            return false;
+        }
+        if !layout.is_strong(key.as_bytes()) {
+            return true;
+        }
+        // See the no-mixing rule and the strong-expiry rule.
+        let is_usable =
+            matches!(&*state.versions, [only] if only.dot.actor == Actor::STRONG && !has_expired(only, wall));
+        *state = read_result(state.versions.pop()).state;
+        is_usable
+    });
+}
+
+impl Listing {
+    /// Returns the query for one node. Only the nearest replica of a partition reads records.
+    fn query_for(&self, assignment: &Assignment) -> KeyQuery {
+        let mut query = KeyQuery { copies: None, ..self.query.clone() };
+        if assignment.is_nearest
+            && let Some(copies) = self.query.copies
+        {
+            let share = query.limit * assignment.partitions.len() / self.partitions;
+            query.copies = Some(CopyRequest { limit: share + share / 2 + SPARE_COPIES, ..copies });
+        }
+        query
+    }
+
+    /// Handles a peer whose replicas equal the local ones.
+    fn on_unchanged(&mut self, sent: PageRequest) {
+        match &mut self.own_page {
+            OwnPage::Awaited(_, unchanged) => unchanged.push(sent),
+            OwnPage::Listed(hashes) => {
+                let page = KeyPage { entry_hashes: hashes.clone(), ..KeyPage::default() };
+                self.tally.add_response(sent.node, &sent.partitions, page);
+            }
+            OwnPage::NotRequested | OwnPage::Unusable => self.tally.mark_idle(sent.node, &sent.partitions),
+        }
+    }
+
+    /// Stops waiting for the local page, if `request` is the request for it. `page` is `None` if it is unusable.
+    fn resolve_own_page(&mut self, request: u64, page: Option<&KeyPage>) {
+        if let OwnPage::Awaited(id, unchanged) = &mut self.own_page
+            && *id == request
+        {
+            let unchanged = std::mem::take(unchanged);
+            self.own_page = page.map_or(OwnPage::Unusable, |page| OwnPage::Listed(page.entry_hashes.clone()));
+            for sent in unchanged {
+                self.on_unchanged(sent);
+            }
+        }
+    }
+}
+
 impl Listings {
     /// Starts ids at a random number, so that a late response to a previous process matches no request of this one.
     pub(crate) fn new(random: &mut Random) -> Self {
@@ -121,52 +242,67 @@ impl Listings {
     pub(crate) fn start(&mut self, cx: &mut ListingContext<'_>, request: u64, command: ListCommand) {
         let ListCommand { mut query, options } = command;
         let layout = cx.view.layout();
-        let replicas = layout.copies();
-        let Some(required) = options.r.of(replicas) else {
-            return cx.fail(request, Failure::QuorumTooLarge { replicas });
+        let only = cx.view.layouts.partition_of_prefix(&query.shared_prefix());
+        let tally = match tally_for(cx.view, only, &options) {
+            Ok(tally) => tally,
+            Err(failure) => return cx.fail(request, failure),
         };
-        let required = if is_served_by_one_of_two(cx.view, &options) { 1 } else { required };
         if !Shares::allows_one(MAX_OPEN_LISTINGS, self.open.values().map(|listing| listing.query.tenant), query.tenant)
         {
             return cx.fail(request, Failure::Overloaded);
         }
         query.limit = query.limit.clamp(1, MAX_PAGE_KEYS);
+        query.copies = query.copies.map(|copies| CopyRequest { partition: only, ..copies });
+        // A read would query all replicas, or would refuse to evaluate expiry.
+        if options.read_repair == ReadRepair::Blocking || cx.view.time.is_measuring {
+            query.copies = None;
+        }
         let timeout = Duration::from_millis(options.timeout_ms);
-        let mut tally = ListingTally::new(Arc::clone(layout), required);
-        if cx.view.layouts.versions.len() > 1 {
-            for partition in layout.partitioning.all() {
-                let owners = cx.view.owners(partition);
-                tally.use_layout(partition, owners.layout());
-                tally.mark_fenced(partition, owners.fenced());
-            }
-        }
-        if options.r == Quorum::LocalMajority {
-            tally.restrict_to_zone(cx.view.zone());
-        }
-        // The local quorum of a partition can be one replica.
-        let smallest = if options.r == Quorum::LocalMajority { 1 } else { required };
-        if !cx.view.trusts_own_copy(smallest, options.sloppiness) {
-            tally.mark_unavailable(cx.view.me, &layout.partitioning.all().collect::<Vec<_>>());
-        }
+        let listing = Listing {
+            request,
+            query,
+            partitions: if only.is_some() { 1 } else { layout.partitioning.count() as usize },
+            layout: layout.version,
+            deadline: cx.now.time + timeout,
+            hedge_delay: timeout / HEDGE_DIVISOR,
+            tally,
+            own_page: OwnPage::NotRequested,
+        };
         let id = self.next_id();
-        self.open.insert(id, Listing { request, query, hedge_delay: timeout / HEDGE_DIVISOR, tally });
-        self.timers.insert((cx.now + timeout, ListingTimer::Deadline(id)));
-        self.request_missing(cx, id);
+        self.timers.insert((listing.deadline, ListingTimer::Deadline(id)));
+        self.open.insert(id, listing);
+        self.advance(cx, id);
     }
 
     pub(crate) fn on_message(&mut self, cx: &mut ListingContext<'_>, from: NodeId, message: ListMessage) {
         match message {
-            ListMessage::Request { request, query, partitions, layout } => {
+            ListMessage::Request { request, query, partitions, layout, known } => {
                 let requester = Requester::Peer { node: from, request };
                 // As with reads, refuse a coordinator whose quorums may not intersect the current ones.
                 if cx.view.layouts.is_stale_reader(from, layout) {
                     return self.deliver(cx, requester, None, partitions);
                 }
+                if known.is_some()
+                    && known == cx.readable.fingerprint(&partitions)
+                    && partitions.iter().all(|partition| cx.is_readable(*partition))
+                {
+                    return cx.send(from, ListMessage::Unchanged { request });
+                }
                 self.list_locally(cx, requester, query, partitions);
             }
             ListMessage::Response { request, page, refused } => {
                 if self.requests.get(&request).is_some_and(|sent| sent.node == from) {
-                    self.on_page(cx, request, page, &refused);
+                    self.on_page(cx, request, page, refused);
+                }
+            }
+            ListMessage::Unchanged { request } => {
+                if self.requests.get(&request).is_some_and(|sent| sent.node == from)
+                    && let Some(sent) = self.remove_request(request)
+                    && let Some(listing) = self.open.get_mut(&sent.listing)
+                {
+                    let id = sent.listing;
+                    listing.on_unchanged(sent);
+                    self.advance(cx, id);
                 }
             }
         }
@@ -184,11 +320,11 @@ impl Listings {
     pub(crate) fn on_view_change(&mut self, cx: &mut ListingContext<'_>, previous: &View) {
         let is_lost = |request: &PageRequest| previous.boot_id_of(request.node) != cx.view.boot_id_of(request.node);
         let lost: Vec<u64> = self.requests.iter().filter(|(_, request)| is_lost(request)).map(|(id, _)| *id).collect();
-        lost.into_iter().for_each(|request| self.on_page(cx, request, None, &[]));
+        lost.into_iter().for_each(|request| self.on_page(cx, request, None, Vec::new()));
     }
 
     pub(crate) fn fire_timers(&mut self, cx: &mut ListingContext<'_>) {
-        while let Some((_, timer)) = self.timers.first().copied().filter(|(at, _)| *at <= cx.now) {
+        while let Some((_, timer)) = self.timers.first().copied().filter(|(at, _)| *at <= cx.now.time) {
             self.timers.pop_first();
             match timer {
                 ListingTimer::Deadline(id) => {
@@ -201,85 +337,95 @@ impl Listings {
         }
     }
 
-    /// Requests pages for the partitions that lack a quorum of responses and requests in flight.
-    fn request_missing(&mut self, cx: &mut ListingContext<'_>, id: u64) {
-        let Some(listing) = self.open.get_mut(&id) else { return };
-        let rank = |node: NodeId| {
-            let is_late = node != cx.view.me && cx.peers.waited(node, Awaited::Page, cx.now).is_some();
-            if is_late { u64::MAX } else { cx.view.distance(node) }
-        };
-        let up = cx
-            .view
-            .layouts
-            .versions
-            .iter()
-            .chain([listing.tally.layout()])
-            .flat_map(|layout| &layout.nodes)
-            .filter(|node| cx.view.is_up(node.id));
-        let ranks: BTreeMap<NodeId, u64> = up.map(|node| (node.id, rank(node.id))).collect();
-        let missing = match listing.tally.missing(|node| ranks.get(&node).copied()) {
-            Ok(missing) => missing,
-            Err(uncovered) => {
-                cx.fail(
-                    listing.request,
-                    Failure::TooFewReplicas { required: uncovered.required, reachable: uncovered.reachable },
-                );
-                self.close(id);
-                return;
+    /// Responds if all quorums are reached. Otherwise requests pages for the partitions that lack a quorum of responses and
+    /// requests in flight.
+    fn advance(&mut self, cx: &mut ListingContext<'_>, id: u64) {
+        let Some(listing) = self.open.get(&id) else { return };
+        if listing.tally.is_complete() {
+            if let Some(Listing { request, query, tally, .. }) = self.close(id) {
+                let mut page = tally.merged(&query);
+                prepare_copies(cx, &mut page.copies);
+                cx.effects.push(Effect::Respond { request, outcome: Outcome::Listed(page) });
             }
-        };
-        for (node, partitions) in &missing {
-            listing.tally.mark_requested(*node, partitions);
+            return;
         }
-        let layout = listing.tally.layout().version;
-        let query = listing.query.clone();
-        let hedge_at = cx.now + listing.hedge_delay;
-        for (node, partitions) in missing {
-            // An immediate local response may have ended the listing.
-            if !self.open.contains_key(&id) {
-                return;
+        let mut ranks = BTreeMap::new();
+        match listing.tally.missing(|node| *ranks.entry(node).or_insert_with(|| cx.rank(node))) {
+            Ok(missing) => self.send_requests(cx, id, &missing),
+            Err(Uncovered { required, reachable }) => {
+                cx.fail(listing.request, Failure::TooFewReplicas { required, reachable });
+                self.close(id);
             }
-            let request = self.next_id();
-            self.requests.insert(request, PageRequest { listing: id, node, partitions: partitions.clone() });
+        }
+    }
+
+    fn send_requests(&mut self, cx: &mut ListingContext<'_>, id: u64, missing: &BTreeMap<NodeId, Assignment>) {
+        let Some(listing) = self.open.get_mut(&id) else { return };
+        let is_first = matches!(listing.own_page, OwnPage::NotRequested);
+        let own = missing.get(&cx.view.me).filter(|own| is_first && !own.is_fallback);
+        let hedge_at = cx.now.time + listing.hedge_delay;
+        let mut local = None;
+        for (&node, assignment) in missing {
+            self.last_id += 1;
+            let request = self.last_id;
+            let partitions = assignment.partitions.clone();
+            listing.tally.mark_requested(node, &partitions);
+            self.requests.insert(request, PageRequest { listing: id, node, partitions, hedge_at });
             self.timers.insert((hedge_at, ListingTimer::Hedge(request)));
+            let query = listing.query_for(assignment);
+            let partitions = if assignment.is_fallback { Vec::new() } else { assignment.partitions.clone() };
             if node == cx.view.me {
-                self.list_locally(cx, Requester::Local { request }, query.clone(), partitions);
+                local = Some((request, query, partitions));
             } else {
-                cx.send(node, ListMessage::Request { request, query: query.clone(), partitions, layout });
+                let is_comparable = own.is_some_and(|own| own.partitions == partitions);
+                let known = if is_comparable { cx.readable.fingerprint(&partitions) } else { None };
+                cx.send(node, ListMessage::Request { request, query, partitions, layout: listing.layout, known });
             }
+        }
+        // The local request is last, because an immediate response may end the listing.
+        if let Some((request, query, partitions)) = local {
+            if own.is_some() {
+                listing.own_page = OwnPage::Awaited(request, Vec::new());
+            }
+            self.list_locally(cx, Requester::Local { request }, query, partitions);
         }
     }
 
     fn hedge(&mut self, cx: &mut ListingContext<'_>, request: u64) {
-        let Some(PageRequest { listing: id, node, partitions }) = self.requests.get(&request) else { return };
-        cx.peers.start_wait(*node, Awaited::Page, cx.now);
+        let Some(PageRequest { listing: id, node, partitions, .. }) = self.requests.get(&request) else { return };
+        cx.peers.start_wait(*node, Awaited::Page, cx.now.time);
         if let Some(listing) = self.open.get_mut(id) {
             listing.tally.mark_late(*node, partitions);
+            listing.resolve_own_page(request, None);
         }
-        self.request_missing(cx, *id);
+        self.advance(cx, *id);
     }
 
-    fn on_page(&mut self, cx: &mut ListingContext<'_>, request: u64, page: Option<KeyPage>, refused: &[PartitionId]) {
-        let Some(PageRequest { listing: id, node, partitions }) = self.requests.remove(&request) else { return };
+    fn on_page(
+        &mut self,
+        cx: &mut ListingContext<'_>,
+        request: u64,
+        page: Option<KeyPage>,
+        mut refused: Vec<PartitionId>,
+    ) {
+        let Some(PageRequest { listing: id, node, partitions, .. }) = self.remove_request(request) else { return };
         let Some(listing) = self.open.get_mut(&id) else { return };
+        listing.resolve_own_page(request, page.as_ref().filter(|_| refused.is_empty()));
         match page {
             Some(mut page) => {
                 cx.peers.end_wait(node, Awaited::Page);
                 // The page may have keys of the refused partitions, which must not count toward a quorum.
                 if !refused.is_empty() {
                     page.entry_hashes.clear();
+                    page.copies.clear();
                 }
+                refused.sort_unstable();
                 listing.tally.add_response(node, &partitions, page);
-                listing.tally.mark_unavailable(node, refused);
+                listing.tally.mark_unavailable(node, &refused);
             }
             None => listing.tally.mark_unavailable(node, &partitions),
         }
-        if !listing.tally.is_complete() {
-            return self.request_missing(cx, id);
-        }
-        if let Some(Listing { request, query, tally, .. }) = self.close(id) {
-            cx.effects.push(Effect::Respond { request, outcome: Outcome::Listed(tally.merged(&query)) });
-        }
+        self.advance(cx, id);
     }
 
     /// Requests a page from the local store for the readable partitions, and refuses the others.
@@ -288,10 +434,12 @@ impl Listings {
         cx: &mut ListingContext<'_>,
         requester: Requester,
         mut query: KeyQuery,
-        partitions: Vec<PartitionId>,
+        mut partitions: Vec<PartitionId>,
     ) {
-        let (partitions, refused): (Vec<_>, Vec<_>) =
-            partitions.into_iter().partition(|partition| cx.is_readable(*partition));
+        if partitions.is_empty() {
+            return self.deliver(cx, requester, Some(KeyPage::default()), Vec::new());
+        }
+        let refused = partitions.extract_if(.., |partition| !cx.is_readable(*partition)).collect();
         let holders = self.local_pages.values().map(|page| page.tenant);
         if partitions.is_empty() || !Shares::allows_one(MAX_LOCAL_PAGES, holders, query.tenant) {
             return self.deliver(cx, requester, None, refused);
@@ -311,15 +459,27 @@ impl Listings {
         refused: Vec<PartitionId>,
     ) {
         match requester {
-            Requester::Local { request } => self.on_page(cx, request, page, &refused),
+            Requester::Local { request } => self.on_page(cx, request, page, refused),
             Requester::Peer { node, request } => cx.send(node, ListMessage::Response { request, page, refused }),
         }
     }
 
     /// Removes a listing and its page requests, so that late responses are ignored.
     fn close(&mut self, id: u64) -> Option<Listing> {
-        self.requests.retain(|_, request| request.listing != id);
-        self.open.remove(&id)
+        let unanswered: Vec<u64> =
+            self.requests.iter().filter(|(_, sent)| sent.listing == id).map(|(request, _)| *request).collect();
+        for request in unanswered {
+            self.remove_request(request);
+        }
+        let listing = self.open.remove(&id)?;
+        self.timers.remove(&(listing.deadline, ListingTimer::Deadline(id)));
+        Some(listing)
+    }
+
+    fn remove_request(&mut self, request: u64) -> Option<PageRequest> {
+        let sent = self.requests.remove(&request)?;
+        self.timers.remove(&(sent.hedge_at, ListingTimer::Hedge(request)));
+        Some(sent)
     }
 
     fn next_id(&mut self) -> u64 {

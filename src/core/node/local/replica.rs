@@ -298,6 +298,7 @@ impl Replica {
                 let previous = self.pending_keys.get(key).map(|pending| pending.previous.clone()).unwrap_or_default();
                 let entry = self.table.apply(record, location, &previous);
                 self.pending_keys.commit(key, entry);
+                self.readable.update_fingerprint(&self.table);
                 if let [version] = object.versions.as_slice() {
                     let meta = VersionMeta { dot: version.dot, written_at: version.content.written_at };
                     self.versions.insert(key.hash64(), CachedVersion { key: key.clone(), location, meta });
@@ -376,6 +377,7 @@ impl Replica {
 
     /// Must be called after every change that may affect [`Replica::is_readable`].
     fn update_readable(&self) {
+        self.readable.update_fingerprint(&self.table);
         if self.is_readable() { self.readable.set() } else { self.readable.clear() }
     }
 

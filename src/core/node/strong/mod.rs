@@ -5,6 +5,7 @@
 //! | `consensus` | Replicates and reads the register of each partition |
 //! | `transaction` | Coordinates client requests and transactions |
 //! | `freeze` | Refuses the steps that would use the old partition of a key with a partition key |
+//! | `listing` | Reads the registers for listings |
 //! | `sweep` | Finishes work that a proposer or coordinator has abandoned |
 //!
 //! Only the acceptor and the sweep use the local store. All other parts are `async` functions that exchange messages,
@@ -12,10 +13,12 @@
 
 mod consensus;
 mod freeze;
+mod listing;
 mod sweep;
 mod transaction;
 
 pub(crate) use consensus::acceptor::{missing_votes, on_key_loaded, on_vote_durable, on_vote_failed};
+pub(crate) use consensus::evaluate::{has_expired, read_result};
 
 use crate::control::View;
 use crate::node::context::{Context, NodeEvent, Origin};
@@ -104,6 +107,12 @@ impl Strong {
                     Ok(open_transactions::list_all(&request).await)
                 }
                 StrongOperation::ListLocal => Ok(Outcome::Strong(StrongOutcome::Open(transactions.table.list()))),
+                StrongOperation::Snapshot(prefix, operation) => {
+                    listing::execute(&request, prefix, operation).await.map(Outcome::Strong)
+                }
+                StrongOperation::SummarizeUnstored { prefix } => {
+                    listing::summarize_unstored(&request, prefix).await.map(StrongOutcome::Keys).map(Outcome::Strong)
+                }
                 StrongOperation::ListUnstored { prefix } => {
                     read::unstored_keys(request.io(), prefix, request.deadline())
                         .await
@@ -174,6 +183,12 @@ impl Strong {
                 acceptor::respond(cx, caller, StrongResponse::Unavailable)
             }
             StrongRequest::Read(key) => acceptor::read(cx, store, caller, &key),
+            StrongRequest::ReadRegister(partition, prefix) => {
+                acceptor::read_register(cx, store, caller, partition, &prefix)
+            }
+            StrongRequest::SummarizeUnstored { prefix, layout } => {
+                acceptor::summarize_unstored(cx, store, caller, &prefix, layout)
+            }
             StrongRequest::ListUnstored(prefix) => acceptor::list_unstored(cx, store, caller, &prefix),
             StrongRequest::Propose { partition, step, timeout_ms, explain } => {
                 let checked = check_step(cx, store, partition, &step);

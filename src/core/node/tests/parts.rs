@@ -47,7 +47,7 @@ fn list_request(partitions: &[u32]) -> Input {
     let partitions = partitions.iter().copied().map(PartitionId).collect();
     Input::Message {
         from: NodeId(2),
-        message: Message::List(ListMessage::Request { request: 5, query, partitions, layout: 1 }),
+        message: Message::List(ListMessage::Request { request: 5, query, partitions, layout: 1, known: None }),
     }
 }
 

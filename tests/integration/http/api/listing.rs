@@ -6,8 +6,8 @@ use crate::support::requests::keys;
 use dunlin_client::{Method, Request, Response};
 use dunlin_core::replication::{Failure, Outcome, Quorum};
 use dunlin_model::base::{HybridTime, Key, WallTime};
-use dunlin_model::causal::{Actor, Content, Dot, Filled, Token, TokenSecret, Version, WriteMode, entry_hash};
-use dunlin_store::{KeyPage, PageEnd};
+use dunlin_model::causal::{Actor, Content, Dot, Filled, Token, TokenSecret, Version, WriteMode};
+use dunlin_store::{KeyCopy, KeyPage, PageEnd};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -121,11 +121,12 @@ fn ndjson_streams_all_keys_unless_a_limit_is_given() {
 }
 
 #[test]
-fn key_is_read_from_one_replica_only_if_a_quorum_has_its_versions() {
+fn key_is_read_only_if_its_page_has_no_copy_of_it() {
     let prepare = |core: &mut FakeCore| {
         store(core, b"agreed", &[b"v"]);
         store(core, b"changed", &[b"v"]);
-        core.entry_hashes = core.objects.iter().map(|(key, state)| entry_hash(key, &state.versions)).collect();
+        let (key, state) = core.objects.clone().pop_first().unwrap();
+        core.copies = vec![KeyCopy { key, state, omitted_bytes: 0 }];
         store(core, b"changed", &[b"v", b"w"]);
     };
     with_keys(prepare, async |api| {

@@ -3,7 +3,7 @@
 use crate::control::StoreCheck;
 use crate::node::context::Context;
 use crate::node::local::{Completion, Found, LocalStore, ReadTag, Replica, StrongCaller, VotePhase};
-use crate::replication::{KeyReport, Message, StrongMessage, StrongResponse, VoteReport};
+use crate::replication::{KeyReport, Message, StrongMessage, StrongResponse, UnstoredSummary, VoteReport};
 use dunlin_model::base::Key;
 use dunlin_model::causal::{Actor, DotSet, Filled};
 use dunlin_model::register::{Register, RegisterBallot, RegisterVote, VoterId, revisions_up_to};
@@ -165,13 +165,65 @@ fn strong_part(mut state: Filled) -> Filled {
 
 /// Responds with the pending and locked keys of this shard's partitions.
 pub(crate) fn list_unstored(cx: &mut Context, store: &LocalStore, caller: StrongCaller, prefix: &[u8]) {
-    let keys = |register: &Register| {
-        let keys = register.pending.keys().chain(register.locks.keys());
-        keys.filter(|key| key.as_bytes().starts_with(prefix)).cloned().collect()
-    };
+    let keys = |register: &Register| unstored_keys(register, prefix);
     let voting = store.replicas().filter(|(partition, _)| may_vote(cx, store, *partition));
     let reports = voting.map(|(partition, replica)| (partition, report(&replica.table().vote, keys))).collect();
     respond(cx, caller, StrongResponse::Unstored(reports));
+}
+
+/// Like [`list_unstored`], for one partition.
+pub(crate) fn read_register(
+    cx: &mut Context,
+    store: &mut LocalStore,
+    caller: StrongCaller,
+    partition: PartitionId,
+    prefix: &[u8],
+) {
+    if !may_vote(cx, store, partition) {
+        return respond(cx, caller, StrongResponse::Unavailable);
+    }
+    let report = report(&store.replica(partition).table().vote, |register| unstored_keys(register, prefix));
+    respond(cx, caller, StrongResponse::Register(Box::new(report)));
+}
+
+/// Like [`list_unstored`], without the heads of the registers (summary rule).
+pub(crate) fn summarize_unstored(
+    cx: &mut Context,
+    store: &LocalStore,
+    caller: StrongCaller,
+    prefix: &[u8],
+    layout: u64,
+) {
+    if cx.view.layouts.versions.iter().any(|live| live.version != layout) {
+        return respond(cx, caller, StrongResponse::Unavailable);
+    }
+    let mut summary =
+        UnstoredSummary { shard: cx.me.shard, shards: cx.me.shards, excluded: Vec::new(), keys: Vec::new() };
+    for partition in cx.owned_partitions() {
+        match summarized_register(cx, store, partition) {
+            Some(register) if register.entries() == 0 => {}
+            Some(register) => summary.keys.extend(unstored_keys(register, prefix)),
+            None => summary.excluded.push(partition),
+        }
+    }
+    respond(cx, caller, StrongResponse::Summary(summary));
+}
+
+/// Returns the accepted register, unless a summary must exclude the partition.
+fn summarized_register<'a>(cx: &Context, store: &'a LocalStore, partition: PartitionId) -> Option<&'a Register> {
+    let table = store.get(partition).filter(|replica| replica.is_healthy())?.table();
+    let register = table.vote.accepted.as_deref()?;
+    let layout = cx.view.layout();
+    let is_voter = may_vote(cx, store, partition)
+        && Some(table.vote.promised.generation) == layout.strong_generation()
+        && table.vote.is_handed_over(cx.me.node, layout, partition);
+    let has_all = table.clock.of(Actor::STRONG).map_or(0, |stored| stored.base()) >= register.head.revision;
+    if is_voter && (has_all || register.stored_revisions().is_subset(&table.clock)) { Some(register) } else { None }
+}
+
+fn unstored_keys(register: &Register, prefix: &[u8]) -> Vec<Key> {
+    let keys = register.pending.keys().chain(register.locks.keys());
+    keys.filter(|key| key.as_bytes().starts_with(prefix)).cloned().collect()
 }
 
 fn report<T: Default>(vote: &RegisterVote, detail: impl FnOnce(&Register) -> T) -> VoteReport<T> {

@@ -67,7 +67,7 @@ impl Edit {
                 StepResult::Done
             }
             Step::Record(attempt, step) => self.update_record(attempt, step),
-            Step::Flush | Step::Enroll => StepResult::Done,
+            Step::Flush | Step::Enroll | Step::Hold { .. } | Step::EndHold(_) => StepResult::Done,
         }
     }
 

@@ -4,8 +4,10 @@
 //! |---|---|
 //! | `acceptor` | Votes on registers and reports them to readers |
 //! | `proposer` | Runs the Paxos rounds of one partition |
+//! | `batch` | Selects the steps of one round |
 //! | `backoff` | Lengthens a proposer's timeouts and pauses while its rounds fail |
 //! | `edit`, `evaluate`, `voters` | Compute the next register |
+//! | `holds` | Delays writes while a listing reads a snapshot |
 //! | `replicate` | Stores chosen writes as ordinary objects |
 //! | `read` | Reads registers from a quorum |
 //! | `request` | Sends the steps of a client request |
@@ -14,9 +16,11 @@
 
 pub(super) mod acceptor;
 mod backoff;
+mod batch;
 mod edit;
 pub(super) mod evaluate;
 pub(super) mod executor;
+mod holds;
 mod losses;
 pub(super) mod proposer;
 pub(super) mod read;

@@ -3,10 +3,12 @@
 //! The proposer keeps its ballot until a round fails, so a round normally costs one round trip and one fsync.
 
 use super::backoff::Backoff;
+use super::batch::take_batch;
 use super::edit::Edit;
 use super::executor::Io;
+use super::holds::Holds;
 use super::losses::Loss;
-use super::voters::{Voters, first_register, has_lasting_voter_id, may_rebuild, next_voters};
+use super::voters::{Voters, first_register, has_lasting_voter_id, may_rebuild, next_voters, too_few_voters};
 use super::{read, replicate};
 use crate::node::context::{NodeConfig, NodeEvent, transfer_time};
 use crate::node::local::StrongCaller;
@@ -24,18 +26,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Maximum number of steps per round.
-const MAX_BATCH_STEPS: usize = 256;
-
 /// Maximum number of steps that wait for a round. Further steps fail as overloaded.
 const MAX_QUEUED_STEPS: usize = 4096;
-
-/// Steps that store values wait while the register would exceed this size, because every round logs all of it. The
-/// largest transaction fits.
-const MAX_REGISTER_BYTES: usize = 8 << 20;
-
-/// The part of that size which only releases may use. Decided records could otherwise block their own releases.
-const RELEASE_BYTES: usize = 2 << 20;
 
 /// A larger register is emptied as soon as its writes are stored, instead of with the next step or by the sweep.
 const MAX_IDLE_REGISTER_BYTES: usize = 64 << 10;
@@ -57,6 +49,8 @@ const FULL_REGISTER_PAUSE: Duration = Duration::from_millis(10);
 pub(crate) struct Proposal {
     caller: StrongCaller,
     step: Step,
+    /// From then on, the step does not wait for a hold.
+    urgent_at: Time,
     /// If no round has included the step by then, it is refused, so that the caller learns that nothing was written.
     refuse_at: Time,
     /// The caller stops waiting then.
@@ -101,6 +95,7 @@ struct Proposer {
     /// The register that the next round builds on, while this proposer holds a ballot. In round 0 it is not chosen yet.
     register: Option<Arc<Register>>,
     queue: VecDeque<Proposal>,
+    holds: Holds,
     /// Steps without a caller, which wait for a round that is needed anyway, each until the given time.
     deferred: Vec<(Time, Step)>,
     /// Steps that were proposed under a stamp which is not known to be chosen, with their results.
@@ -130,6 +125,7 @@ pub(crate) fn spawn(io: &Io, partition: PartitionId, config: NodeConfig) -> Prop
         highest_ballot: RegisterBallot::default(),
         register: None,
         queue: VecDeque::new(),
+        holds: Holds::default(),
         deferred: Vec::new(),
         in_doubt: Vec::new(),
         storing: DotSet::EMPTY,
@@ -145,7 +141,22 @@ pub(crate) fn spawn(io: &Io, partition: PartitionId, config: NodeConfig) -> Prop
 
 impl Proposal {
     pub(crate) fn new(caller: StrongCaller, step: Step, now: Time, timeout: Duration, admission: Arc<()>) -> Proposal {
-        Proposal { caller, step, refuse_at: now + timeout / 4 * 3, deadline: now + timeout, _admission: admission }
+        Proposal {
+            caller,
+            step,
+            urgent_at: now + timeout / 3,
+            refuse_at: now + timeout / 4 * 3,
+            deadline: now + timeout,
+            _admission: admission,
+        }
+    }
+
+    pub(super) fn step(&self) -> &Step {
+        &self.step
+    }
+
+    pub(super) fn urgent_at(&self) -> Time {
+        self.urgent_at
     }
 }
 
@@ -163,18 +174,22 @@ impl ProposerHandle {
 impl Proposer {
     async fn run(mut self) {
         loop {
-            while self.queue.is_empty() && self.in_doubt.is_empty() && self.maintenance == Maintenance::None {
-                let io = self.io.clone();
-                let due =
-                    self.deferred.first().map_or(Either::Left(pending()), |(at, _)| Either::Right(io.sleep_until(*at)));
-                match select(self.inputs.next(), pin!(due)).await {
-                    Either::Left((Some(input), _)) => self.receive(input),
-                    Either::Left((None, _)) => return,
-                    Either::Right(_) => self.maintenance = Maintenance::Flush,
-                }
-            }
             while let Some(Some(input)) = self.inputs.next().now_or_never() {
                 self.receive(input);
+            }
+            let admit_at = self.holds.admit(&mut self.queue, self.io.now().time);
+            if self.queue.is_empty() && self.in_doubt.is_empty() && self.maintenance == Maintenance::None {
+                let io = self.io.clone();
+                let due = self.deferred.first().map_or(admit_at, |(at, _)| admit_at.min(*at));
+                let timer =
+                    if due == Time::NEVER { Either::Left(pending()) } else { Either::Right(io.sleep_until(due)) };
+                match select(self.inputs.next(), pin!(timer)).await {
+                    Either::Left((Some(input), _)) => self.receive(input),
+                    Either::Left((None, _)) => return,
+                    Either::Right(_) if due == admit_at => {}
+                    Either::Right(_) => self.maintenance = Maintenance::Flush,
+                }
+                continue;
             }
             self.drop_overdue();
             let waiting = self.queue.iter().chain(self.in_doubt.iter().map(|(_, proposal, _)| proposal));
@@ -201,8 +216,9 @@ impl Proposer {
     }
 
     fn receive(&mut self, input: Input) {
+        let queued = self.queue.len() + self.deferred.len() + self.holds.waiting();
         match input {
-            Input::Submit(proposal, _) if self.queue.len() + self.deferred.len() >= MAX_QUEUED_STEPS => {
+            Input::Submit(proposal, _) if queued >= MAX_QUEUED_STEPS => {
                 self.reply(&proposal, Err(Failure::Overloaded));
             }
             Input::Submit(proposal, _) if matches!(proposal.step, Step::Record(_, RecordStep::Remove)) => {
@@ -371,6 +387,7 @@ impl Proposer {
         if let Some(register) = self.held_register() {
             return Ok(register);
         }
+        self.holds.cancel_all();
         let register = Arc::new(self.prepare().await?);
         let head = &register.head;
         let (ballot, voters) = &self.unchanged_since;
@@ -395,7 +412,7 @@ impl Proposer {
         let is_usable = |register: &Arc<Register>| !needs_round && self.check_reachable(register).is_ok();
         let Some(current) = self.held_register().filter(is_usable) else { return false };
         let mut edit = Edit::new(Register::clone(&current), &DotSet::EMPTY, self.io.now().wall);
-        let batch = self.take_batch(0);
+        let batch = take_batch(&mut self.queue, 0);
         for proposal in self.load_values(&current, &mut edit, batch).await {
             self.reply(&proposal, Ok(edit.apply(proposal.step.clone())));
         }
@@ -418,7 +435,7 @@ impl Proposer {
         for (_, step) in deferred {
             edit.apply(step);
         }
-        let batch = self.take_batch(edit.register().bytes());
+        let batch = take_batch(&mut self.queue, edit.register().bytes());
         if batch.is_empty() && self.in_doubt.is_empty() && self.maintenance == Maintenance::None {
             // The register is full. Wait until some of its writes are stored.
             self.io.sleep_until(self.io.after(FULL_REGISTER_PAUSE)).await;
@@ -431,7 +448,7 @@ impl Proposer {
             if proposal.step == Step::Enroll {
                 maintenance = Maintenance::ChangeVoters;
             }
-            let result = edit.apply(proposal.step.clone());
+            let result = self.holds.apply(&self.io, &mut edit, proposal.step.clone());
             self.in_doubt.push((stamp, proposal, result));
         }
         let mut next = edit.finish();
@@ -449,28 +466,6 @@ impl Proposer {
             }
         }
         self.accept(Arc::new(next), maintenance).await
-    }
-
-    /// Takes the steps for the next round. Those that do not fit into the register stay in the queue.
-    fn take_batch(&mut self, mut bytes: usize) -> Vec<Proposal> {
-        let mut batch = Vec::new();
-        let mut touched = BTreeSet::new();
-        for proposal in std::mem::take(&mut self.queue) {
-            let (added, newly_touched) = match &proposal.step {
-                Step::Execute(transaction) => transaction.max_stored_bytes(&touched),
-                step => (step.new_bytes(), Vec::new()),
-            };
-            let is_release = matches!(proposal.step, Step::Release(..));
-            let max_bytes = MAX_REGISTER_BYTES - if is_release { 0 } else { RELEASE_BYTES };
-            if batch.len() < MAX_BATCH_STEPS && added.is_none_or(|added| bytes + added <= max_bytes) {
-                bytes += added.unwrap_or_default();
-                touched.extend(newly_touched);
-                batch.push(proposal);
-            } else {
-                self.queue.push_back(proposal);
-            }
-        }
-        batch
     }
 
     /// Loads the values that `batch` needs into `edit`. Refuses the steps whose value is unavailable, and returns the
@@ -574,11 +569,4 @@ impl Proposer {
             });
         }
     }
-}
-
-/// Returns the failure of a prepare phase in which `voters` have promised.
-fn too_few_voters(highest: Option<&Register>, voters: &Voters, owners: usize) -> Failure {
-    let required = highest.map_or(majority(owners), |register| register.head.quorum());
-    let is_voter = |(node, voter)| highest.is_some_and(|found| found.head.voters.get(node) == Some(voter));
-    Failure::TooFewReplicas { required, reachable: voters.iter().filter(|entry| is_voter(*entry)).count() }
 }

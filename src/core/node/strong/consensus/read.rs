@@ -7,7 +7,7 @@ use crate::replication::{Failure, KeyReport, StrongRequest, StrongResponse, Vote
 use bytes::Bytes;
 use dunlin_model::base::{Key, NodeId, NodeMap, Time, majority};
 use dunlin_model::causal::{Actor, DotSet, Filled, Version};
-use dunlin_model::register::{KeyLock, Register, RegisterHead, Stamp, revision_dot, revisions_up_to};
+use dunlin_model::register::{KeyLock, Register, RegisterHead, Stamp, VoterId, revision_dot, revisions_up_to};
 use dunlin_model::ring::PartitionId;
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -155,9 +155,45 @@ async fn stored_context(io: &Io, key: &Key, owners: &[NodeId], deadline: Time) -
     Ok(context)
 }
 
+/// Returns the highest register of a quorum, with its pending and locked keys that have `prefix`.
+pub(crate) async fn read_register(
+    io: &Io,
+    partition: PartitionId,
+    prefix: Bytes,
+    deadline: Time,
+) -> Result<VoteReport<Vec<Key>>, Failure> {
+    let view = io.view();
+    let mut call = io.call(view.owners(partition).all(), StrongRequest::ReadRegister(partition, prefix), deadline);
+    let mut reports = NodeMap::default();
+    while let Some((node, response)) = call.next().await {
+        let StrongResponse::Register(report) = response else { continue };
+        reports.insert(node, *report);
+        if let Some(highest) = highest_of_quorum(&reports) {
+            return Ok(highest.clone());
+        }
+    }
+    let (required, reachable) = count_voters(&reports, majority(view.layout().copies()));
+    Err(Failure::TooFewReplicas { required, reachable })
+}
+
+/// Returns the quorum of the highest register, or else `default_quorum`, and how many of its voters have reported. An owner
+/// that has lost its vote does not count.
+fn count_voters<T>(reports: &NodeMap<VoteReport<T>>, default_quorum: usize) -> (usize, usize) {
+    let heads = reports.values().map(|report| &report.head).filter(|head| !head.voters.is_empty());
+    let Some(head) = heads.max_by_key(|head| head.stamp) else { return (default_quorum, 0) };
+    let has_reported = |(node, voter): &(&NodeId, &VoterId)| {
+        reports.get(node).is_some_and(|report| report.voter == Some(**voter) && report.generation <= head.generation())
+    };
+    (head.quorum(), head.voters.iter().filter(has_reported).count())
+}
+
 /// Returns the keys with `prefix` that are pending or locked in any partition, in ascending order.
 pub(crate) async fn unstored_keys(io: &Io, prefix: Bytes, deadline: Time) -> Result<Vec<Key>, Failure> {
     let view = io.view();
+    if let Some(partition) = view.layouts.partition_of_prefix(&prefix) {
+        let keys = BTreeSet::from_iter(read_register(io, partition, prefix, deadline).await?.detail);
+        return Ok(keys.into_iter().collect());
+    }
     let layout = view.layout();
     let mut open: BTreeMap<PartitionId, NodeMap<VoteReport<Vec<Key>>>> =
         layout.partitioning.all().map(|partition| (partition, NodeMap::default())).collect();
@@ -171,7 +207,8 @@ pub(crate) async fn unstored_keys(io: &Io, prefix: Bytes, deadline: Time) -> Res
     let mut keys = BTreeSet::new();
     while !open.is_empty() {
         let Some((node, response)) = call.next().await else {
-            let responses = open.values().map(NodeMap::len).min().unwrap_or_default();
+            let (required, responses) =
+                open.values().map(|reports| count_voters(reports, required)).min().unwrap_or_default();
             return Err(Failure::ReadTimeout { required, responses });
         };
         let StrongResponse::Unstored(reports) = response else { continue };
@@ -181,6 +218,9 @@ pub(crate) async fn unstored_keys(io: &Io, prefix: Bytes, deadline: Time) -> Res
             if let Some(highest) = highest_of_quorum(reports) {
                 keys.extend(highest.detail.iter().cloned());
                 open.remove(&partition);
+            } else if reports.len() == view.owners(partition).all().len() {
+                let (required, reachable) = count_voters(reports, required);
+                return Err(Failure::TooFewReplicas { required, reachable });
             }
         }
     }

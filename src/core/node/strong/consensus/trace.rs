@@ -80,6 +80,7 @@ impl Traces {
             StrongRequest::Propose { step, .. } => step.into(),
             StrongRequest::Continue { .. } | StrongRequest::Execute { .. } => CallKind::Forward,
             StrongRequest::ListUnstored(_) | StrongRequest::ListOpen => return None,
+            StrongRequest::ReadRegister(..) | StrongRequest::SummarizeUnstored { .. } => return None,
         };
         Some((kind, scopes.iter().filter(|scope| scope.covers(request)).map(|scope| scope.origin).collect()))
     }

@@ -1,7 +1,8 @@
 //! Chooses the voters of a register: one change at a time, or all at once for a new generation.
 
 use crate::control::{LiveLayouts, View};
-use dunlin_model::base::{Key, NodeId};
+use crate::replication::Failure;
+use dunlin_model::base::{Key, NodeId, majority};
 use dunlin_model::causal::{Actor, DotSet};
 use dunlin_model::register::{PendingWrite, Register, VoterId, revision_dot, revisions_up_to};
 use dunlin_model::ring::{PartitionId, Partitioning};
@@ -121,6 +122,13 @@ pub(super) fn first_register(
         register.pending.extend(key.map(|key| (key, PendingWrite { change: None, dots: lost })));
     }
     register
+}
+
+/// Returns the failure of a prepare phase in which `voters` have promised.
+pub(super) fn too_few_voters(highest: Option<&Register>, voters: &Voters, owners: usize) -> Failure {
+    let required = highest.map_or(majority(owners), |register| register.head.quorum());
+    let is_voter = |(node, voter)| highest.is_some_and(|found| found.head.voters.get(node) == Some(voter));
+    Failure::TooFewReplicas { required, reachable: voters.iter().filter(|entry| is_voter(*entry)).count() }
 }
 
 #[cfg(test)]

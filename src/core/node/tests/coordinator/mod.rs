@@ -6,6 +6,7 @@ mod confirmation;
 mod explain;
 mod forwards;
 mod listings;
+mod partition_pages;
 mod reads;
 mod writes;
 mod zones;

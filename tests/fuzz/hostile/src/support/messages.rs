@@ -4,13 +4,13 @@ use bytes::Bytes;
 use dunlin_core::node::WatchCursor;
 use dunlin_core::replication::{
     AntiEntropyMessage, Ballot, CallKind, CallResult, CallRound, ClientLoad, ClockEntry, ClockNeed, ClockReport,
-    Command, Comparison, Condition, Explain, Explanation, Failure, Forwarding, InteractiveOperation,
+    Command, Comparison, Condition, Explain, Explanation, Failure, Forwarding, Hold, InteractiveOperation,
     InteractiveRequest, KeyOperation, KeyReport, KnownState, LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate,
     ListMessage, LogPosition, Message, NewContent, NodePosition, Operation, Options, Outcome, PolicyMessage, Positions,
     PullRequest, PullResponse, PulledObject, ReadId, ReadReply, ReadRequest, ReadResult, RecordStep, Refusal,
     ReplicaCall, ReplicateRequest, ReportMessage, RequestId, Run, RunReport, Step, StepResult, StoreReply,
-    StrongMessage, StrongOutcome, StrongRequest, StrongResponse, TimeMessage, Transaction, TransactionId, VoteReport,
-    VoterCoverage, Wait, Want, WatchMessage, WriteId, WriteResult,
+    StrongMessage, StrongOutcome, StrongRequest, StrongResponse, TimeMessage, Transaction, TransactionId,
+    UnstoredSummary, VoteReport, VoterCoverage, Wait, Want, WatchMessage, WriteId, WriteResult,
 };
 use dunlin_model::base::{ClusterId, ClusterVersion, HybridTime, Key, KeyPrefix, NodeId, WallTime};
 use dunlin_model::causal::{Actor, ChunkList, Content, Dot, DotSet, Filled, Part, UploadId, Version, WriteMode};
@@ -21,7 +21,7 @@ use dunlin_model::register::{
     TransactionRecord, VoterId, revision_dot,
 };
 use dunlin_model::ring::{Layout, LayoutNode, PartitionId, Partitioning};
-use dunlin_store::{KeyPage, KeyQuery, PageEnd};
+use dunlin_store::{CopyDetail, CopyRequest, KeyCopy, KeyPage, KeyQuery, PageEnd};
 use std::sync::Arc;
 
 const CLUSTER: ClusterId = ClusterId(7);
@@ -266,6 +266,44 @@ fn strong_responses() -> Vec<StrongResponse> {
     ]
 }
 
+/// Returns the messages of listings that require cluster version 3.
+pub fn page_messages() -> Vec<Message> {
+    let (key, partition) = strong_key();
+    let prefix = Bytes::from(STRONG_PREFIX);
+    let copies = Some(CopyRequest { detail: CopyDetail::Summary, limit: 9, partition: Some(partition) });
+    let query = KeyQuery { limit: 9, copies, ..KeyQuery::default() };
+    let copies = vec![KeyCopy { key: key.clone(), state: state(), omitted_bytes: 3 }];
+    let page = KeyPage { copies, revisions: dots(), ..KeyPage::default() };
+    let hold = Hold { id: 1, stored: dots(), states: Vec::new(), unstored: vec![key.clone()] };
+    let report = VoteReport { voter: None, generation: 0, head: Default::default(), detail: vec![key.clone()] };
+    let request = |request| Message::Strong(StrongMessage::Request(1, request));
+    let propose = |step| request(StrongRequest::Propose { partition, step, timeout_ms: 500, explain: Explain::No });
+    let response = |response| Message::Strong(StrongMessage::Response(1, response));
+    vec![
+        Message::List(ListMessage::Request {
+            request: 4,
+            query,
+            partitions: vec![partition],
+            layout: 1,
+            known: Some(7),
+        }),
+        Message::List(ListMessage::Response { request: 4, page: Some(page), refused: Vec::new() }),
+        Message::List(ListMessage::Unchanged { request: 4 }),
+        request(StrongRequest::ReadRegister(partition, prefix.clone())),
+        request(StrongRequest::SummarizeUnstored { prefix: prefix.clone(), layout: 1 }),
+        propose(Step::Hold { prefix, lease_ms: 100 }),
+        propose(Step::EndHold(1)),
+        response(StrongResponse::Register(report.into())),
+        response(StrongResponse::Proposed(Ok(StepResult::Held(hold.into(), vec![key.clone()])))),
+        response(StrongResponse::Summary(UnstoredSummary {
+            shard: 0,
+            shards: 2,
+            excluded: vec![partition],
+            keys: vec![key],
+        })),
+    ]
+}
+
 fn request_messages() -> Vec<Message> {
     let chunked = NewContent { value: Bytes::new(), chunks: Some(chunk_list().into()), ..new_content() };
     let write = |content, seen, condition| Operation::Write { content, seen, condition };
@@ -390,7 +428,7 @@ fn anti_entropy_messages() -> Vec<Message> {
             failed: false,
             resets: 0,
         })),
-        Message::List(ListMessage::Request { request: 4, query, partitions: vec![partition], layout: 1 }),
+        Message::List(ListMessage::Request { request: 4, query, partitions: vec![partition], layout: 1, known: None }),
         Message::List(ListMessage::Response { request: 4, page: Some(page), refused: vec![PartitionId(2)] }),
         Message::AntiEntropy(AntiEntropyMessage::ClockDigest { session, digest: 1 }),
         Message::AntiEntropy(AntiEntropyMessage::ClocksDiffer { session }),

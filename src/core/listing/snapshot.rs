@@ -1,0 +1,109 @@
+//! Makes a page of strong keys within one partition key a snapshot (unchanged-register rule, hold rule).
+
+use super::io::{ListingError, ListingIo};
+use super::states::stored_keys;
+use crate::replication::{
+    Failure, Hold, ListCommand, MAX_PAGE_KEYS, Outcome, Quorum, Sloppiness, SnapshotOperation, StrongCommand,
+    StrongOperation, StrongOutcome,
+};
+use bytes::Bytes;
+use dunlin_model::causal::DotSet;
+use dunlin_store::KeyPage;
+use std::time::Duration;
+
+/// The limits of one attempt to read a snapshot.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Attempt {
+    /// How long writes may wait. With `None` they do not wait, and any write fails the attempt.
+    lease: Option<Duration>,
+    /// The page ends after this many requests for stored keys.
+    requests: usize,
+    /// The maximum number of keys per request.
+    keys: usize,
+}
+
+/// Each attempt gets more time or reads less than the previous one, so that a slow listing makes progress too.
+pub(super) const ATTEMPTS: [Attempt; 6] = [
+    Attempt { lease: None, requests: usize::MAX, keys: MAX_PAGE_KEYS },
+    Attempt { lease: Some(Duration::from_millis(150)), requests: 12, keys: MAX_PAGE_KEYS },
+    Attempt { lease: Some(Duration::from_millis(500)), requests: 12, keys: MAX_PAGE_KEYS },
+    Attempt { lease: Some(Duration::from_millis(500)), requests: 1, keys: MAX_PAGE_KEYS },
+    Attempt { lease: Some(Duration::from_secs(1)), requests: 1, keys: 32 },
+    Attempt { lease: Some(Duration::from_secs(1)), requests: 1, keys: 1 },
+];
+
+/// An attempt in progress.
+#[derive(Debug)]
+pub(super) struct Snapshot {
+    prefix: Bytes,
+    timeout_ms: u64,
+    remaining: Attempt,
+    hold: Option<u64>,
+    /// The revisions that a replica must have stored. Without a hold, they are those of the first replica that was read.
+    stored: Option<DotSet>,
+}
+
+impl Snapshot {
+    /// Starts an attempt on the keys with `prefix`. Also returns its hold, if it has one.
+    pub(super) async fn begin(
+        io: &impl ListingIo,
+        prefix: Bytes,
+        attempt: Attempt,
+        timeout_ms: u64,
+    ) -> Result<(Snapshot, Option<Hold>), ListingError> {
+        let mut snapshot = Snapshot { prefix, timeout_ms, remaining: attempt, hold: None, stored: None };
+        let Some(lease) = attempt.lease else { return Ok((snapshot, None)) };
+        let hold = match snapshot.execute(io, SnapshotOperation::Hold(lease)).await {
+            Outcome::Strong(StrongOutcome::Held(hold)) => *hold,
+            other => return Err(ListingError::of(other)),
+        };
+        snapshot.hold = Some(hold.id);
+        snapshot.stored = Some(hold.stored.clone());
+        Ok((snapshot, Some(hold)))
+    }
+
+    /// Lists the stored keys. Fails as not ready if the page must end before them.
+    pub(super) async fn list(
+        &mut self,
+        io: &impl ListingIo,
+        mut command: ListCommand,
+    ) -> Result<KeyPage, ListingError> {
+        if self.remaining.requests == 0 {
+            return Err(ListingError::Failed(Failure::NotReady));
+        }
+        self.remaining.requests -= 1;
+        command.query.limit = command.query.limit.min(self.remaining.keys);
+        command.options.r = Quorum::Count(1);
+        command.options.sloppiness = Sloppiness::Strict;
+        let page = stored_keys(io, command.clone()).await?;
+        let stored = self.stored.get_or_insert_with(|| page.revisions.clone());
+        if self.hold.is_none() && *stored != page.revisions {
+            return Err(ListingError::Failed(Failure::NotReady));
+        }
+        if stored.is_subset(&page.revisions) {
+            return Ok(page);
+        }
+        // The replica lacks a write. A majority has all keys, and the read of each key applies the coverage rule.
+        command.options.r = Quorum::Majority;
+        command.query.copies = None;
+        stored_keys(io, command).await
+    }
+
+    /// Ends the attempt. Fails as overloaded unless all of its reads saw the same state.
+    pub(super) async fn end(self, io: &impl ListingIo) -> Result<(), ListingError> {
+        let operation = match self.hold {
+            Some(id) => SnapshotOperation::EndHold(id),
+            None => SnapshotOperation::Validate(self.stored.clone().unwrap_or_default()),
+        };
+        match self.execute(io, operation).await {
+            Outcome::Strong(StrongOutcome::IsSnapshot(true)) => Ok(()),
+            Outcome::Strong(StrongOutcome::IsSnapshot(false)) => Err(ListingError::Failed(Failure::Overloaded)),
+            other => Err(ListingError::of(other)),
+        }
+    }
+
+    async fn execute(&self, io: &impl ListingIo, operation: SnapshotOperation) -> Outcome {
+        let operation = StrongOperation::Snapshot(self.prefix.clone(), operation);
+        io.execute_strong(StrongCommand::new(operation, self.timeout_ms)).await
+    }
+}

@@ -1,0 +1,39 @@
+//! Selects the steps of one round.
+
+use super::proposer::Proposal;
+use crate::replication::Step;
+use std::collections::{BTreeSet, VecDeque};
+
+/// Maximum number of steps per round.
+const MAX_BATCH_STEPS: usize = 256;
+
+/// Steps that store values wait while the register would exceed this size, because every round logs all of it. The
+/// largest transaction fits.
+const MAX_REGISTER_BYTES: usize = 8 << 20;
+
+/// The part of that size which only releases may use. Decided records could otherwise block their own releases.
+const RELEASE_BYTES: usize = 2 << 20;
+
+/// Takes the steps for the next round. Those that do not fit into the register stay in the queue.
+pub(super) fn take_batch(queue: &mut VecDeque<Proposal>, mut bytes: usize) -> Vec<Proposal> {
+    let mut batch = Vec::new();
+    let mut touched = BTreeSet::new();
+    for proposal in std::mem::take(queue) {
+        let (added, newly_touched) = match proposal.step() {
+            Step::Execute(transaction) => transaction.max_stored_bytes(&touched),
+            step => (step.new_bytes(), Vec::new()),
+        };
+        let is_release = matches!(proposal.step(), Step::Release(..));
+        let max_bytes = MAX_REGISTER_BYTES - if is_release { 0 } else { RELEASE_BYTES };
+        if batch.len() < MAX_BATCH_STEPS && added.is_none_or(|added| bytes + added <= max_bytes) {
+            bytes += added.unwrap_or_default();
+            touched.extend(newly_touched);
+            batch.push(proposal);
+        } else {
+            queue.push_back(proposal);
+        }
+    }
+    // A hold must see all writes of its round.
+    batch.sort_by_key(|proposal| matches!(proposal.step(), Step::Hold { .. }));
+    batch
+}
