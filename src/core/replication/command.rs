@@ -188,7 +188,7 @@ impl Sloppiness {
 }
 
 /// When a read stores its result on the replicas that lacked it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum ReadRepair {
     /// After the response.
     #[default]
@@ -196,6 +196,8 @@ pub enum ReadRepair {
     /// Before the response, so that no later read of a strict majority returns an older state. The read queries all
     /// primaries that are up.
     Blocking,
+    /// Never, because the read queries only this primary. It needs a quorum of one.
+    SingleReplica(NodeId),
 }
 
 /// Per-request settings.

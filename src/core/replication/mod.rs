@@ -50,6 +50,7 @@ pub use transaction::{
     SnapshotOperation, StrongCommand, StrongOperation, StrongOutcome, Transaction, TransactionError, TransactionId,
 };
 pub use watch::{
-    Changes, ChangesCommand, ChangesExtent, LogPosition, NodePosition, Positions, Wait, WatchMessage, WatchedKeys,
+    Changes, ChangesCommand, ChangesExtent, GetQuorum, LogPosition, NodePosition, Positions, Wait, WatchMessage,
+    WatchScope, WatchedKeys,
 };
 pub use write_tally::{CopyKind, TallyRow, UnconfirmedCopy, WriteTally};

@@ -343,6 +343,14 @@ impl KeyValueService {
         self.config.authenticator.rules().namespaces.longest_match(key.as_bytes()).cloned().unwrap_or_default()
     }
 
+    /// Returns the default options of a GET in the namespace of `prefix`.
+    pub(crate) fn read_defaults(&self, prefix: &[u8]) -> Options {
+        match self.config.authenticator.rules().namespaces.longest_match(prefix) {
+            Some(namespace) => self.config.defaults.with_namespace(namespace),
+            None => self.config.defaults,
+        }
+    }
+
     fn prepare_write(
         &self,
         caller: &Caller,

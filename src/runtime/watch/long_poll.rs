@@ -67,7 +67,11 @@ async fn await_change(
     let retry_at = until.min(Instant::now() + FALLBACK_INTERVAL);
     let timeout = if after.is_some() { until } else { retry_at }.saturating_duration_since(Instant::now());
     let timeout_ms = timeout.as_millis() as u64 + 1;
-    match service.core().changes(ChangesCommand { keys, after, wait: Wait::ForChange, timeout_ms }).await {
+    match service
+        .core()
+        .changes(ChangesCommand { keys, after, wait: Wait::ForChange, timeout_ms, get_quorum: None })
+        .await
+    {
         Outcome::Changes(changes) => Some(changes.positions),
         _ => {
             sleep_until(retry_at).await;

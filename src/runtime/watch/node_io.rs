@@ -3,7 +3,7 @@
 use crate::fairness::{FairSemaphore, as_tenant, current_tenant};
 use crate::service::CoreHandle;
 use dunlin_core::node::{WatchIo, WatchRequest};
-use dunlin_core::replication::{Command, Failure, Outcome};
+use dunlin_core::replication::{Command, Failure, Outcome, ReadRepair};
 use dunlin_model::base::{Key, Tenant};
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,7 +16,7 @@ const MAX_READS_IN_FLIGHT: usize = 128;
 #[derive(Debug, Clone)]
 pub struct NodeIo(Arc<Shared>);
 
-type Readers = HashMap<(Tenant, Key), Vec<oneshot::Sender<Outcome>>>;
+type Readers = HashMap<(Tenant, Key, ReadRepair), Vec<oneshot::Sender<Outcome>>>;
 
 #[derive(Debug)]
 struct Shared {
@@ -40,7 +40,7 @@ impl NodeIo {
     /// caller has just learned of.
     async fn read(&self, command: Command) -> Outcome {
         let (sender, outcome) = oneshot::channel();
-        let read = (current_tenant(), command.key.clone());
+        let read = (current_tenant(), command.key.clone(), command.options.read_repair);
         let is_first = {
             let mut readers = self.readers();
             let is_first = !readers.contains_key(&read);
@@ -55,7 +55,7 @@ impl NodeIo {
 
     /// Repeats `command` until no watch waits for its key.
     async fn serve_readers(self, command: Command) {
-        let read = (current_tenant(), command.key.clone());
+        let read = (current_tenant(), command.key.clone(), command.options.read_repair);
         loop {
             let permit = self.0.permits.acquire(1).await;
             let waiting = self.readers().get_mut(&read).map(std::mem::take).unwrap_or_default();

@@ -70,7 +70,7 @@ impl EventStream {
         let StreamRequest { prefix, detail, start } = request;
         let listing =
             service.list(&caller, ListRequest { prefix: prefix.clone(), detail, ..ListRequest::default() })?;
-        let watch = Watch::new(prefix.clone(), start);
+        let watch = Watch::new(prefix.clone(), start).with_get_options(service.read_defaults(&prefix));
         let _counted = service.metrics().watches().start();
         Ok(EventStream { watch, io, caller, prefix, listing, failing_since: None, _counted })
     }

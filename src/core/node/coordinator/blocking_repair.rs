@@ -4,7 +4,7 @@
 
 use crate::node::context::Context;
 use crate::replication::{Message, ReadId, ReadReply, ReadResult, ReadTally, ReplicateRequest, RequestId};
-use dunlin_model::base::{Key, NodeId, Nodes, majority};
+use dunlin_model::base::{Key, NodeId, Nodes};
 use dunlin_model::causal::{DotSet, Filled};
 use dunlin_model::ring::PartitionId;
 use std::time::Duration;
@@ -77,7 +77,8 @@ impl BlockingRepair {
             acknowledged.push(owner);
         }
         let has_majority = |owners: &[NodeId]| {
-            owners.iter().filter(|owner| acknowledged.contains(owner)).count() >= majority(owners.len())
+            owners.iter().filter(|owner| acknowledged.contains(owner)).count()
+                >= cx.view.owners(partition).majority_size(owners)
         };
         cx.view.layouts.versions.iter().all(|layout| has_majority(layout.primaries(partition))).then(|| result.clone())
     }

@@ -61,6 +61,9 @@ impl Read {
         if !cx.view.trusts_own_copy(required, options.sloppiness) {
             candidates.retain(|node| *node != cx.me.node);
         }
+        if let ReadRepair::SingleReplica(replica) = options.read_repair {
+            candidates.retain(|node| *node == replica);
+        }
         if candidates.len() < required {
             return Err(Failure::TooFewReplicas { required, reachable: candidates.len() });
         }

@@ -17,7 +17,7 @@ pub struct WatchCursor {
 
 impl WatchCursor {
     /// Returns the cursor of a watch of `prefix` as base64url of a checksum and the fields. It has about 20 characters
-    /// per node.
+    /// per node that the watch follows.
     ///
     /// The checksum detects truncation and another prefix. A signature is not needed, because a forged cursor only
     /// selects among the keys that the caller may read.

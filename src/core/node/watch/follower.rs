@@ -1,17 +1,19 @@
-//! Copies the change logs of all nodes, once for all watches on this node, and responds to their requests.
+//! Copies the change logs that the watches on this node need, once for all of them, and responds to their requests.
 
 use super::change_log::{ChangeLog, delivery};
 use super::entries::MAX_LOG_BYTES;
+use super::scope::ScopeNodes;
 use super::source::{Source, Status};
 use crate::control::View;
 use crate::node::context::Effect;
 use crate::replication::{
     Changes, ChangesCommand, ChangesExtent, Failure, LogPosition, NodePosition, Outcome, Positions, Wait, WatchMessage,
-    WatchedKeys,
+    WatchScope, WatchedKeys,
 };
-use dunlin_model::base::{Key, NodeId, Time, majority};
+use dunlin_model::base::{Key, NodeId, Time};
 use dunlin_model::ring::Layout;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Maximum number of waiting requests. Each watch has at most one.
@@ -26,9 +28,6 @@ const MAX_RESPONSE_KEYS: usize = 512;
 /// Time between two polls that require a response. They show which nodes are reachable and make up for lost messages.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The follower stops and frees its copies when it has had no request for this long.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-
 /// Each message is compared with every waiting request. The next poll is delayed by this much per request, so that
 /// thousands of watches cause larger messages instead of occupying the thread.
 const POLL_DELAY_PER_REQUEST: Duration = Duration::from_micros(5);
@@ -42,16 +41,19 @@ const MIN_POLL_DELAY: Duration = Duration::from_millis(1);
 pub(crate) struct Follower {
     /// This node's own log, from which the polls of all followers are served.
     log: ChangeLog,
-    /// The nodes of the layout that reads use. Empty while the follower is stopped.
+    /// The nodes that recent requests have needed.
     sources: BTreeMap<NodeId, Source>,
     /// The requests without a response, with their deadlines, by the driver's id.
     waiting: BTreeMap<u64, (ChangesCommand, Time)>,
     /// One entry for each waiting request with [`Wait::ForBarrier`].
     barriers: BTreeMap<u64, Barrier>,
     timers: BTreeSet<(Time, Timer)>,
-    last_request: Time,
+    /// Whether `timers` has a probe.
+    is_probing: bool,
     /// The oldest layout version since which no partition is known to have changed its owners.
     owners_since: u64,
+    /// The same for each partition.
+    partition_owners_since: Vec<u64>,
 }
 
 /// The positions at which the logs ended after a request had arrived.
@@ -89,8 +91,9 @@ impl Follower {
             waiting: BTreeMap::new(),
             barriers: BTreeMap::new(),
             timers: BTreeSet::new(),
-            last_request: Time::default(),
+            is_probing: false,
             owners_since: view.layout().version,
+            partition_owners_since: vec![view.layout().version; view.layout().partitioning.count() as usize],
         }
     }
 
@@ -102,20 +105,19 @@ impl Follower {
         self.timers.first().map_or(Time::NEVER, |(at, _)| *at)
     }
 
-    /// Handles the request of a watch, and starts following if it is the first.
+    /// Handles the request of a watch, and starts to follow the logs that it needs.
     pub(crate) fn start(&mut self, cx: &mut FollowerContext<'_>, request: u64, command: ChangesCommand) {
         if self.waiting.len() >= MAX_WAITING {
             return cx.effects.push(Effect::Respond { request, outcome: Outcome::Failed(Failure::Overloaded) });
         }
-        self.last_request = cx.now;
-        if self.sources.is_empty() {
+        if !std::mem::replace(&mut self.is_probing, true) {
             self.timers.insert((cx.now + PROBE_INTERVAL, Timer::Probe));
-            self.probe(cx);
         }
         if command.wait == Wait::ForBarrier {
+            let scope = self.follow(cx, &command.keys);
             let id = self.log.draw_id();
             self.barriers.insert(request, Barrier { id, ends: BTreeMap::new() });
-            let up = self.sources.keys().filter(|node| cx.view.is_up(**node));
+            let up = scope.nodes().iter().filter(|node| cx.view.is_up(**node));
             cx.effects.extend(up.map(|node| delivery(cx.view.me, *node, WatchMessage::EndRequest(id))));
         }
         let deadline = cx.now + Duration::from_millis(command.timeout_ms);
@@ -150,24 +152,28 @@ impl Follower {
         if before.version == after.version {
             return;
         }
-        if before.version + 1 != after.version || !has_same_owners(before, after) {
+        if !before.nodes.iter().map(|node| node.id).eq(after.nodes.iter().map(|node| node.id)) {
             self.owners_since = after.version;
         }
-        if !self.sources.is_empty() {
-            self.probe(cx);
+        for (partition, since) in after.partitioning.all().zip(&mut self.partition_owners_since) {
+            if before.version + 1 != after.version || before.primaries(partition) != after.primaries(partition) {
+                *since = after.version;
+                self.owners_since = after.version;
+            }
         }
+        self.probe(cx);
     }
 
     pub(crate) fn fire_timers(&mut self, cx: &mut FollowerContext<'_>) {
         while let Some((_, timer)) = self.timers.first().copied().filter(|(at, _)| *at <= cx.now) {
             self.timers.pop_first();
             match timer {
-                Timer::Probe if self.waiting.is_empty() && cx.now.since(self.last_request) >= IDLE_TIMEOUT => {
-                    self.sources.clear();
-                }
                 Timer::Probe => {
-                    self.timers.insert((cx.now + PROBE_INTERVAL, Timer::Probe));
                     self.probe(cx);
+                    self.is_probing = !self.sources.is_empty() || !self.waiting.is_empty();
+                    if self.is_probing {
+                        self.timers.insert((cx.now + PROBE_INTERVAL, Timer::Probe));
+                    }
                 }
                 Timer::Poll(node) => self.poll(cx, node, Wait::ForChange),
                 Timer::Deadline(request) => self.respond_if_ready(cx, request),
@@ -175,15 +181,26 @@ impl Follower {
         }
     }
 
-    /// Polls all nodes of the layout, and responds to the requests that a change of reachability has decided.
+    /// Starts or continues to follow the owners of `keys`, and returns them.
+    fn follow<'a>(&mut self, cx: &mut FollowerContext<'a>, keys: &WatchedKeys) -> ScopeNodes<'a> {
+        let scope = ScopeNodes::of_keys(cx.view, keys);
+        for node in scope.nodes() {
+            if let Some(source) = self.sources.get_mut(node) {
+                source.mark_needed(cx.now);
+            } else {
+                let max_bytes = MAX_LOG_BYTES.min(MAX_COPIES_BYTES / cx.view.layout().nodes.len().max(1));
+                self.sources.insert(*node, Source::new(cx.now, max_bytes));
+                self.poll(cx, *node, Wait::No);
+            }
+        }
+        scope
+    }
+
+    /// Polls the nodes that are still needed, and responds to the requests that a change of reachability has decided.
     fn probe(&mut self, cx: &mut FollowerContext<'_>) {
-        let layout = cx.view.layout();
-        let now = cx.now;
-        let max_bytes = MAX_LOG_BYTES.min(MAX_COPIES_BYTES / layout.nodes.len().max(1));
-        self.sources.retain(|node, _| layout.node(*node).is_some());
-        for node in &layout.nodes {
-            self.sources.entry(node.id).or_insert_with(|| Source::new(now, max_bytes));
-            self.poll(cx, node.id, Wait::No);
+        self.sources.retain(|node, source| source.is_needed(cx.now) && cx.view.layout().node(*node).is_some());
+        for node in self.sources.keys() {
+            self.poll(cx, *node, Wait::No);
         }
         let requests: Vec<u64> = self.waiting.keys().copied().collect();
         requests.into_iter().for_each(|request| self.respond_if_ready(cx, request));
@@ -197,8 +214,7 @@ impl Follower {
 
     fn on_entries(&mut self, cx: &mut FollowerContext<'_>, from: NodeId, entries: (LogPosition, Vec<Key>), end: u64) {
         let (first, mut keys) = entries;
-        let index = cx.view.layout().nodes.iter().position(|node| node.id == from);
-        let (Some(source), Some(index)) = (self.sources.get_mut(&from), index) else { return };
+        let Some(source) = self.sources.get_mut(&from) else { return };
         let old_end = source.end();
         let old_status = source.status(cx.now);
         source.extend(cx.now, first, &keys, end);
@@ -217,8 +233,15 @@ impl Follower {
             let lowest = keys.get(keys.partition_point(|key| key.as_bytes() < watched.as_bytes()));
             let is_unaffected =
                 is_continuous && *wait != Wait::ForBarrier && !lowest.is_some_and(|key| watched.contains(key));
-            match after.as_mut().and_then(|after| after.nodes.get_mut(index)) {
-                Some(position) if is_unaffected && position.next == old_end => position.next = new_end,
+            match after {
+                Some(after) if is_unaffected => {
+                    // The id of the log identifies the position. A request that does not follow the log has none.
+                    match after.nodes.iter_mut().find(|position| position.next.log == old_end.log) {
+                        Some(position) if position.next == old_end => position.next = new_end,
+                        Some(_) => affected.push(*request),
+                        None => {}
+                    }
+                }
                 _ => affected.push(*request),
             }
         }
@@ -227,7 +250,9 @@ impl Follower {
 
     fn respond_if_ready(&mut self, cx: &mut FollowerContext<'_>, request: u64) {
         let Some((mut command, deadline)) = self.waiting.remove(&request) else { return };
-        let outcome = match self.changes(cx, &command, self.barriers.get(&request)) {
+        let owners = self.follow(cx, &command.keys);
+        let scope = self.reachable_scope(cx, owners, &command, deadline);
+        let outcome = match scope.and_then(|scope| self.changes(cx, &scope, &command, self.barriers.get(&request))) {
             Ok(changes) if cx.now >= deadline || command.wait != Wait::ForChange => Outcome::Changes(changes),
             Ok(changes) if changes.extent != ChangesExtent::All || !changes.keys.is_empty() => {
                 Outcome::Changes(changes)
@@ -244,82 +269,108 @@ impl Follower {
         cx.effects.push(Effect::Respond { request, outcome });
     }
 
+    /// Returns the nodes of `scope` that do not respond. Fails while the copy of another one is incomplete.
+    fn unreachable(&self, cx: &FollowerContext<'_>, scope: &ScopeNodes<'_>) -> Result<BTreeSet<NodeId>, Failure> {
+        let mut unreachable = BTreeSet::new();
+        for node in scope.nodes() {
+            match self.sources.get(node).ok_or(Failure::NotReady)?.status(cx.now) {
+                Status::Starting if cx.view.is_up(*node) => return Err(Failure::NotReady),
+                Status::Current if cx.view.is_up(*node) => {}
+                _ => _ = unreachable.insert(*node),
+            }
+        }
+        Ok(unreachable)
+    }
+
+    /// Returns `owners` if they have their majorities, and otherwise one of them if that is allowed (single-replica rule).
+    fn reachable_scope<'a>(
+        &self,
+        cx: &FollowerContext<'_>,
+        owners: ScopeNodes<'a>,
+        command: &ChangesCommand,
+        deadline: Time,
+    ) -> Result<ScopeNodes<'a>, Failure> {
+        let unreachable = self.unreachable(cx, &owners)?;
+        let Err(failure) = owners.check_quorums(&unreachable) else { return Ok(owners) };
+        let previous = command.after.as_ref().map(|after| after.scope);
+        // If the majority returns in time, the watch needs no reset.
+        let may_return = previous == Some(owners.scope()) && cx.now < deadline;
+        match command.get_quorum {
+            Some(quorum) if !may_return && !has_strong_keys(cx.view.layouts.newest(), &command.keys) => {
+                owners.single_replica(&unreachable, quorum, previous).ok_or(failure)
+            }
+            _ => Err(failure),
+        }
+    }
+
+    /// Returns whether `after` has the positions of the nodes of `scope`, and they have owned the keys ever since
+    /// (ownership rule).
+    fn is_comparable(&self, cx: &FollowerContext<'_>, scope: &ScopeNodes<'_>, after: &Positions) -> bool {
+        let since = match scope.scope() {
+            WatchScope::Cluster => &self.owners_since,
+            WatchScope::Partition(partition) | WatchScope::Replica(partition, _) => {
+                self.partition_owners_since.get(partition.0 as usize).unwrap_or(&self.owners_since)
+            }
+        };
+        after.scope == scope.scope()
+            && after.nodes.len() == scope.nodes().len()
+            && (*since..=cx.view.layout().version).contains(&after.layout)
+    }
+
     /// Returns the changes that the copies have for `command`, or the reason why they cannot be relied on now.
     fn changes(
         &self,
         cx: &FollowerContext<'_>,
+        scope: &ScopeNodes<'_>,
         command: &ChangesCommand,
         barrier: Option<&Barrier>,
     ) -> Result<Changes, Failure> {
-        let layout = cx.view.layout();
-        let watched = &command.keys;
-        let mut sources = Vec::new();
-        let mut unreliable = BTreeSet::new();
-        for node in &layout.nodes {
-            let source = self.sources.get(&node.id).ok_or(Failure::NotReady)?;
-            match source.status(cx.now) {
-                Status::Starting if cx.view.is_up(node.id) => return Err(Failure::NotReady),
-                Status::Current if cx.view.is_up(node.id) => {}
-                _ => _ = unreliable.insert(node.id),
-            }
-            sources.push((node.id, source));
-        }
-        let copies = layout.copies();
-        let required = majority(layout.copies());
-        let reachable = copies.saturating_sub(max_owners_among(layout, watched, &unreliable));
-        if reachable < required {
-            return Err(Failure::TooFewReplicas { required, reachable });
-        }
-        let has_strong_keys = cx.view.layouts.oldest().strong.prefixes.iter().any(|strong| {
-            strong.as_bytes().starts_with(watched.as_bytes()) || watched.as_bytes().starts_with(strong.as_bytes())
-        });
-        let changes = |keys, nodes, extent| {
-            Ok(Changes { keys, positions: Positions { layout: layout.version, nodes }, extent, has_strong_keys })
+        let mut unreliable = self.unreachable(cx, scope)?;
+        let sources: Vec<_> = scope.nodes().iter().filter_map(|node| self.sources.get_key_value(node)).collect();
+        let changes = |keys, nodes, extent| Changes {
+            keys,
+            positions: Positions { layout: cx.view.layout().version, nodes, scope: scope.scope() },
+            extent,
+            has_strong_keys: has_strong_keys(cx.view.layouts.oldest(), &command.keys),
+            layout: Arc::clone(cx.view.layouts.newest()),
         };
-        let is_comparable = |after: &&Positions| {
-            (self.owners_since..=layout.version).contains(&after.layout) && after.nodes.len() == sources.len()
-        };
-        if let Some(Positions { mut nodes, .. }) = command.after.as_ref().filter(is_comparable).cloned() {
+        if let Some(after) = &command.after
+            && self.is_comparable(cx, scope, after)
+        {
+            let mut nodes = after.nodes.clone();
             let mut keys = Vec::new();
             let mut seen = BTreeSet::new();
             let mut extent = ChangesExtent::All;
             let limit = if barrier.is_some() { usize::MAX } else { MAX_RESPONSE_KEYS.div_ceil(sources.len().max(1)) };
             for ((node, source), position) in sources.iter().zip(&mut nodes) {
-                let found = source.read(watched, position, limit);
-                extent = if found.len() == limit { ChangesExtent::Oldest } else { extent };
+                let found = source.read(&command.keys, position, limit);
+                if found.len() == limit {
+                    extent = ChangesExtent::Oldest;
+                }
                 keys.extend(found.into_iter().filter(|key| seen.insert(key.clone())));
-                unreliable.extend(position.has_gap.then_some(*node));
+                if position.has_gap {
+                    unreliable.insert(**node);
+                }
             }
             // Every majority that an earlier read used must have a member whose log is read without a gap (gap rule).
-            if max_owners_among(layout, watched, &unreliable) < required {
+            if !scope.may_miss_changes(&unreliable) {
                 if let Some(barrier) = barrier {
-                    let behind = sources.iter().filter(|(node, source)| !barrier.is_reached(*node, source.end()));
-                    unreliable.extend(behind.map(|(node, _)| *node));
-                    if max_owners_among(layout, watched, &unreliable) >= required {
+                    let behind = sources.iter().filter(|(node, source)| !barrier.is_reached(**node, source.end()));
+                    unreliable.extend(behind.map(|(node, _)| **node));
+                    if scope.may_miss_changes(&unreliable) {
                         return Err(Failure::NotReady);
                     }
                 }
-                return changes(keys, nodes, extent);
+                return Ok(changes(keys, nodes, extent));
             }
         }
         let present = sources.iter().map(|(_, source)| NodePosition { next: source.end(), has_gap: false });
-        changes(Vec::new(), present.collect(), ChangesExtent::Unknown)
+        Ok(changes(Vec::new(), present.collect(), ChangesExtent::Unknown))
     }
 }
 
-/// Returns the largest number of `nodes` that own the same watched partition. A single node that cannot be half of a
-/// partition's owners counts as one without a scan of the partitions.
-fn max_owners_among(layout: &Layout, watched: &WatchedKeys, nodes: &BTreeSet<NodeId>) -> usize {
-    let owners = |partition| layout.primaries(partition).iter().filter(|node| nodes.contains(*node)).count();
-    match watched {
-        WatchedKeys::Key(key) => owners(layout.partitioning.of(key)),
-        WatchedKeys::Prefix(_) if nodes.is_empty() || (nodes.len() == 1 && layout.copies() > 2) => nodes.len(),
-        WatchedKeys::Prefix(_) => layout.partitioning.all().map(owners).max().unwrap_or_default(),
-    }
-}
-
-/// Returns whether two layouts list the same nodes in the same order, and give each partition the same owners.
-fn has_same_owners(one: &Layout, other: &Layout) -> bool {
-    one.nodes.iter().map(|node| node.id).eq(other.nodes.iter().map(|node| node.id))
-        && one.partitioning.all().all(|partition| one.primaries(partition) == other.primaries(partition))
+fn has_strong_keys(layout: &Layout, watched: &WatchedKeys) -> bool {
+    layout.strong.prefixes.iter().any(|strong| {
+        strong.as_bytes().starts_with(watched.as_bytes()) || watched.as_bytes().starts_with(strong.as_bytes())
+    })
 }

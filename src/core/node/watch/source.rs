@@ -11,6 +11,9 @@ const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// A node is unreachable if it has not responded for this long.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// The follower stops polling a node and frees its copy when no request has needed it for this long.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// The copy of a change log, and the state of the polling.
 #[derive(Debug)]
 pub(super) struct Source {
@@ -20,6 +23,7 @@ pub(super) struct Source {
     has_caught_up: bool,
     /// The time of the last response, or of the first poll.
     last_response: Time,
+    last_needed: Time,
     max_bytes: usize,
 }
 
@@ -34,7 +38,15 @@ pub(super) enum Status {
 
 impl Source {
     pub(super) fn new(now: Time, max_bytes: usize) -> Source {
-        Source { entries: None, has_caught_up: false, last_response: now, max_bytes }
+        Source { entries: None, has_caught_up: false, last_response: now, last_needed: now, max_bytes }
+    }
+
+    pub(super) fn mark_needed(&mut self, now: Time) {
+        self.last_needed = now;
+    }
+
+    pub(super) fn is_needed(&self, now: Time) -> bool {
+        now.since(self.last_needed) < IDLE_TIMEOUT
     }
 
     pub(super) fn status(&self, now: Time) -> Status {

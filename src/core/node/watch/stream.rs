@@ -2,15 +2,18 @@
 
 use super::cursor::WatchCursor;
 use crate::replication::{
-    Changes, ChangesCommand, ChangesExtent, Command, Failure, ListCommand, MAX_PAGE_KEYS, Operation, Options, Outcome,
-    Positions, ReadRepair, Sloppiness, StrongCommand, StrongOperation, StrongOutcome, Wait, WatchedKeys,
+    Changes, ChangesCommand, ChangesExtent, Command, Failure, GetQuorum, ListCommand, MAX_PAGE_KEYS, Operation,
+    Options, Outcome, Positions, Quorum, ReadRepair, Sloppiness, StrongCommand, StrongOperation, StrongOutcome, Wait,
+    WatchScope, WatchedKeys,
 };
 use bytes::Bytes;
 use dunlin_model::base::{Key, successor};
 use dunlin_model::causal::Filled;
+use dunlin_model::ring::Layout;
 use dunlin_store::KeyQuery;
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
 /// The number of keys that one call reads. It bounds the values that a watch holds in memory.
 const MAX_READS: usize = 32;
@@ -63,6 +66,8 @@ pub enum WatchEvent {
 #[derive(Debug)]
 pub struct Watch {
     prefix: Bytes,
+    /// See [`ChangesCommand::get_quorum`].
+    get_quorum: Option<GetQuorum>,
     /// Covers the events returned so far. `None` until the watch is established.
     cursor: Option<WatchCursor>,
     starts_with_existing_keys: bool,
@@ -89,8 +94,14 @@ enum Reason {
 }
 
 /// Returns the options with which a watch reads and lists (monotonic-read rule).
-fn options() -> Options {
-    Options { sloppiness: Sloppiness::Strict, read_repair: ReadRepair::Blocking, ..Options::default() }
+fn options(scope: WatchScope) -> Options {
+    let strict = Options { sloppiness: Sloppiness::Strict, ..Options::default() };
+    match scope {
+        WatchScope::Cluster | WatchScope::Partition(_) => Options { read_repair: ReadRepair::Blocking, ..strict },
+        WatchScope::Replica(_, node) => {
+            Options { r: Quorum::Count(1), read_repair: ReadRepair::SingleReplica(node), ..strict }
+        }
+    }
 }
 
 fn failure_of(outcome: Outcome) -> Failure {
@@ -100,12 +111,41 @@ fn failure_of(outcome: Outcome) -> Failure {
     }
 }
 
+impl Batch {
+    /// Places the keys, and removes duplicates. Two concurrent reads of one key could complete in the wrong order
+    /// (monotonic-read rule).
+    fn placed_by(mut self, layout: &Layout) -> Batch {
+        let mut seen = BTreeSet::new();
+        for (key, reason) in std::mem::take(&mut self.keys) {
+            let key = layout.place(key);
+            if seen.insert(key.clone()) {
+                self.keys.push_back((key, reason));
+            }
+        }
+        self
+    }
+}
+
 impl Watch {
     /// Creates a watch of the keys with `prefix`.
     pub fn new(prefix: Bytes, start: WatchStart) -> Watch {
         let starts_with_existing_keys = start == WatchStart::ExistingKeys;
         let cursor = if let WatchStart::After(cursor) = start { Some(cursor) } else { None };
-        Watch { prefix, cursor, starts_with_existing_keys, batch: None, is_synced: false, sent: Default::default() }
+        Watch {
+            prefix,
+            get_quorum: None,
+            cursor,
+            starts_with_existing_keys,
+            batch: None,
+            is_synced: false,
+            sent: Default::default(),
+        }
+    }
+
+    /// Lets a watch within one partition key continue without a majority while a GET with `options` does.
+    pub fn with_get_options(self, options: Options) -> Watch {
+        let is_sloppy = options.sloppiness.of(options.r) == Sloppiness::Sloppy;
+        Watch { get_quorum: Some(GetQuorum { r: options.r, is_sloppy }), ..self }
     }
 
     /// Returns the cursor for a watcher that has applied all events so far, or `None` before the first successful call
@@ -125,24 +165,40 @@ impl Watch {
             if changes.extent == ChangesExtent::Unknown {
                 return Ok(self.restart(changes.positions));
             }
-            self.batch = Some(self.batch_of(io, changes).await?);
+            let layout = Arc::clone(&changes.layout);
+            self.batch = Some(self.batch_of(io, changes).await?.placed_by(&layout));
         }
-        let keys = self.batch.iter().flat_map(|batch| &batch.keys).take(MAX_READS);
-        let commands = keys.map(|(key, _)| Command { key: key.clone(), operation: Operation::Get, options: options() });
+        let Some(batch) = &self.batch else { return Ok(Vec::new()) };
+        let options = options(batch.cursor.positions.scope);
+        let keys = batch.keys.iter().take(MAX_READS);
+        let commands = keys.map(|(key, _)| Command { key: key.clone(), operation: Operation::Get, options });
         let reads: Vec<_> = commands.map(|command| io.execute(WatchRequest::Read(command))).collect();
         let mut states = Vec::new();
         for outcome in join_all(reads).await {
-            let Outcome::Read(read) = outcome else { return Err(failure_of(outcome)) };
-            states.push(read.state);
+            match outcome {
+                Outcome::Read(read) => states.push(read.state),
+                Outcome::Failed(failure @ (Failure::TooFewReplicas { .. } | Failure::NotReady)) => {
+                    // The scope or the placement of the keys may have changed, so the next call starts from the cursor.
+                    self.batch = None;
+                    return Err(failure);
+                }
+                other => return Err(failure_of(other)),
+            }
         }
         Ok(self.on_states(states))
     }
 
     async fn changes(&self, io: &impl WatchIo, wait_ms: u64) -> Result<Changes, Failure> {
         let (wait, timeout_ms) =
-            if self.is_synced { (Wait::ForChange, wait_ms) } else { (Wait::No, options().timeout_ms) };
+            if self.is_synced { (Wait::ForChange, wait_ms) } else { (Wait::No, Options::default().timeout_ms) };
         let after = self.cursor.as_ref().map(|cursor| cursor.positions.clone());
-        let command = ChangesCommand { keys: WatchedKeys::Prefix(self.prefix.clone()), after, wait, timeout_ms };
+        let command = ChangesCommand {
+            keys: WatchedKeys::Prefix(self.prefix.clone()),
+            after,
+            wait,
+            timeout_ms,
+            get_quorum: self.get_quorum,
+        };
         request_changes(io, command).await
     }
 
@@ -159,7 +215,8 @@ impl Watch {
     /// Combines the changes with the next page of existing keys. Taking both in turn keeps a long listing from falling
     /// behind the change logs.
     async fn batch_of(&self, io: &impl WatchIo, changes: Changes) -> Result<Batch, Failure> {
-        let Changes { keys, positions, extent, has_strong_keys } = changes;
+        let Changes { keys, positions, extent, has_strong_keys, .. } = changes;
+        let options = options(positions.scope);
         let keys = keys.into_iter().map(|key| (key, Reason::Changed)).collect();
         let mut batch = Batch { keys, cursor: WatchCursor { positions, listing: None }, extent };
         let Some(from) = self.cursor.as_ref().and_then(|cursor| cursor.listing.clone()) else { return Ok(batch) };
@@ -169,15 +226,12 @@ impl Watch {
             batch.keys.extend(unstored.into_iter().map(|key| (key, Reason::Listed)));
         }
         let query = KeyQuery { prefix: self.prefix.clone(), from, limit: MAX_PAGE_KEYS, ..KeyQuery::default() };
-        let page = match io.execute(WatchRequest::List(ListCommand { query, options: options() })).await {
+        let page = match io.execute(WatchRequest::List(ListCommand { query, options })).await {
             Outcome::Listed(page) => page,
             other => return Err(failure_of(other)),
         };
         batch.cursor.listing = page.reach.through().map(successor);
         batch.keys.extend(page.keys.into_iter().map(|key| (key, Reason::Listed)));
-        // Two concurrent reads of one key could complete in the wrong order (monotonic-read rule).
-        let mut seen = BTreeSet::new();
-        batch.keys.retain(|(key, _)| seen.insert(key.clone()));
         Ok(batch)
     }
 
@@ -224,7 +278,10 @@ pub async fn changed_keys(
 ) -> Result<(Option<BTreeSet<Key>>, WatchCursor), Failure> {
     let changes = |after, wait| {
         let keys = WatchedKeys::Prefix(prefix.clone());
-        request_changes(io, ChangesCommand { keys, after, wait, timeout_ms: options().timeout_ms })
+        request_changes(
+            io,
+            ChangesCommand { keys, after, wait, timeout_ms: Options::default().timeout_ms, get_quorum: None },
+        )
     };
     let has_strong_keys = changes(None, Wait::No).await?.has_strong_keys;
     let unstored = if has_strong_keys { unstored_keys(io, prefix.clone()).await? } else { Vec::new() };
@@ -242,7 +299,7 @@ async fn request_changes(io: &impl WatchIo, command: ChangesCommand) -> Result<C
 }
 
 async fn unstored_keys(io: &impl WatchIo, prefix: Bytes) -> Result<Vec<Key>, Failure> {
-    let command = StrongCommand::new(StrongOperation::ListUnstored { prefix }, options().timeout_ms);
+    let command = StrongCommand::new(StrongOperation::ListUnstored { prefix }, Options::default().timeout_ms);
     match io.execute(WatchRequest::Strong(command)).await {
         Outcome::Strong(StrongOutcome::Keys(keys)) => Ok(keys),
         other => Err(failure_of(other)),

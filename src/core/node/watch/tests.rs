@@ -1,15 +1,15 @@
-//! Tests of the follower, with the change logs of three nodes.
+//! Tests of the follower, with the change logs of several nodes.
 
 use super::entries::MAX_LOG_BYTES;
 use super::{ChangeLog, Follower, FollowerContext, WatchCursor, WatchIo, WatchRequest, changed_keys};
 use crate::control::{LayoutReplicator, LayoutState, LayoutTimings, LiveLayouts, PeerState, View};
 use crate::node::Effect;
 use crate::replication::{
-    Changes, ChangesCommand, ChangesExtent, Failure, LogPosition, Message, NodePosition, Outcome, Positions,
-    StrongOutcome, Wait, WatchMessage, WatchedKeys,
+    Changes, ChangesCommand, ChangesExtent, Failure, GetQuorum, LogPosition, Message, NodePosition, Outcome, Positions,
+    Quorum, StrongOutcome, Wait, WatchMessage, WatchScope, WatchedKeys,
 };
-use dunlin_model::base::{ClusterId, Key, NodeId, Random, Time};
-use dunlin_model::ring::{Layout, LayoutNode, Partitioning};
+use dunlin_model::base::{ClusterId, Key, KeyPrefix, NodeId, Random, Time};
+use dunlin_model::ring::{Layout, LayoutNode, PartitionKeys, PartitionRule, Partitioning};
 use futures_util::FutureExt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -21,6 +21,8 @@ struct Harness {
     follower: Follower,
     logs: Vec<ChangeLog>,
     responses: Vec<Outcome>,
+    prefix: &'static str,
+    get_quorum: Option<GetQuorum>,
 }
 
 fn nodes(count: u64) -> Vec<LayoutNode> {
@@ -32,16 +34,52 @@ fn key(text: &str) -> Key {
     Key::new(text).unwrap()
 }
 
+fn layout(count: u64) -> Layout {
+    Layout::first(ClusterId(1), Partitioning::new(16).unwrap(), 3, nodes(count)).unwrap()
+}
+
+fn with_partition_keys(layout: Layout) -> Layout {
+    let rule = PartitionRule { prefix: KeyPrefix::new("chat/"), segments: 1 };
+    Layout { partition_keys: PartitionKeys::new(vec![rule]), ..layout }
+}
+
+fn no_positions() -> Positions {
+    Positions { layout: 1, nodes: Vec::new(), scope: WatchScope::Cluster }
+}
+
 impl Harness {
     fn new() -> Harness {
-        let layout = Layout::first(ClusterId(1), Partitioning::default(), 3, nodes(3)).unwrap();
+        Harness::with_layout(layout(3))
+    }
+
+    /// Watches a partition key in a cluster of eight nodes. Also returns its owners, with the follower's node first if it is one.
+    fn of_partition_key() -> (Harness, Vec<NodeId>) {
+        let harness = Harness { prefix: "chat/a/", ..Harness::with_layout(with_partition_keys(layout(8))) };
+        let mut owners = harness.owners();
+        owners.sort();
+        (harness, owners)
+    }
+
+    fn owners(&self) -> Vec<NodeId> {
+        self.view.layout().primaries(self.view.layouts.partition_of_prefix(self.prefix.as_bytes()).unwrap()).to_vec()
+    }
+
+    fn with_layout(layout: Layout) -> Harness {
         let (me, state) = (NodeId(1), LayoutState::new(layout.clone().into()));
         let mut view =
             View::initial(me, &LayoutReplicator::new(me, LayoutTimings::default(), state, Random::from_seed(1)));
         view = view.with_layouts(Arc::new(LiveLayouts::single(layout.into())));
-        view.peers = (2..=4).map(|id| (NodeId(id), PeerState::Up { boot_id: 1 })).collect();
-        let logs: Vec<_> = (0..4).map(|seed| ChangeLog::new(Random::from_seed(seed))).collect();
-        Harness { now: Time(0), follower: Follower::new(logs[0].clone(), &view), view, logs, responses: Vec::new() }
+        view.peers = (2..=8).map(|id| (NodeId(id), PeerState::Up { boot_id: 1 })).collect();
+        let logs: Vec<_> = (0..8).map(|seed| ChangeLog::new(Random::from_seed(seed))).collect();
+        Harness {
+            now: Time(0),
+            follower: Follower::new(logs[0].clone(), &view),
+            view,
+            logs,
+            responses: Vec::new(),
+            prefix: "a",
+            get_quorum: None,
+        }
     }
 
     fn run(&mut self, action: impl FnOnce(&mut Follower, &mut FollowerContext<'_>)) {
@@ -92,8 +130,9 @@ impl Harness {
     }
 
     fn start(&mut self, after: Option<&Changes>, wait: Wait) {
-        let (keys, after) = (WatchedKeys::Prefix("a".into()), after.map(|changes| changes.positions.clone()));
-        self.run(|follower, cx| follower.start(cx, 1, ChangesCommand { keys, after, wait, timeout_ms: 2_000 }));
+        let (keys, after) = (WatchedKeys::Prefix(self.prefix.into()), after.map(|changes| changes.positions.clone()));
+        let command = ChangesCommand { keys, after, wait, timeout_ms: 2_000, get_quorum: self.get_quorum };
+        self.run(|follower, cx| follower.start(cx, 1, command));
     }
 
     fn response(&mut self) -> Changes {
@@ -193,7 +232,8 @@ fn follower_and_log_stop_when_nobody_watches() {
 
 #[test]
 fn cursor_is_rejected_if_truncated_or_for_another_prefix() {
-    let cursor = WatchCursor { positions: Positions { layout: 1, nodes: vec![Default::default()] }, listing: None };
+    let cursor =
+        WatchCursor { positions: Positions { nodes: vec![Default::default()], ..no_positions() }, listing: None };
     let text = cursor.encode(b"a");
     assert_eq!(WatchCursor::decode(text.as_bytes(), b"a"), Some(cursor));
     assert_eq!(WatchCursor::decode(text.as_bytes(), b"b"), None);
@@ -226,14 +266,20 @@ impl WatchIo for TwoWrites {
             return Outcome::Strong(StrongOutcome::Keys(vec![key("pending")]));
         };
         let keys = if command.wait == Wait::ForBarrier { in_transit.clone() } else { Vec::new() };
-        let positions = Positions { layout: 1, nodes: Vec::new() };
-        Outcome::Changes(Changes { keys, positions, extent: ChangesExtent::All, has_strong_keys: true })
+        let positions = no_positions();
+        Outcome::Changes(Changes {
+            keys,
+            positions,
+            extent: ChangesExtent::All,
+            has_strong_keys: true,
+            layout: layout(3).into(),
+        })
     }
 }
 
 #[test]
 fn changed_keys_cover_the_registers_and_then_the_logs() {
-    let cursor = WatchCursor { positions: Positions { layout: 1, nodes: Vec::new() }, listing: None };
+    let cursor = WatchCursor { positions: no_positions(), listing: None };
     let (keys, _) = changed_keys(&TwoWrites::default(), "".into(), Some(cursor)).now_or_never().unwrap().unwrap();
     assert_eq!(keys, Some([key("pending"), key("stored")].into()));
 }
@@ -242,7 +288,82 @@ fn changed_keys_cover_the_registers_and_then_the_logs() {
 fn cursor_encoding_is_stable() {
     let text = "xMxDLZKSA5GSkgfNASzDxANwL2s";
     let nodes = vec![NodePosition { next: LogPosition { log: 7, offset: 300 }, has_gap: true }];
-    let cursor = WatchCursor { positions: Positions { layout: 3, nodes }, listing: Some("p/k".into()) };
+    let cursor = WatchCursor {
+        positions: Positions { layout: 3, nodes, scope: WatchScope::Cluster },
+        listing: Some("p/k".into()),
+    };
     assert_eq!(cursor.encode(b"p/"), text);
     assert_eq!(WatchCursor::decode(text.as_bytes(), b"p/"), Some(cursor));
+}
+
+#[test]
+fn watch_of_a_partition_key_needs_only_its_owners() {
+    let (mut harness, owners) = Harness::of_partition_key();
+    let start = harness.changes(None);
+    let polled: Vec<_> = (1..=8).map(NodeId).filter(|node| harness.logs[node.0 as usize - 1].end().is_some()).collect();
+    assert_eq!(polled, owners);
+    harness.view.peers.retain(|node, _| owners[..2].contains(node));
+    harness.write(owners[1].0 as usize - 1, "chat/a/1");
+    harness.follower = Follower::new(harness.logs[0].clone(), &harness.view);
+    harness.start(Some(&start), Wait::ForBarrier);
+    assert_eq!(harness.response().keys, [key("chat/a/1")]);
+}
+
+#[test]
+fn watch_of_a_partition_key_resets_only_if_its_own_partition_moves() {
+    let mut resets = Vec::new();
+    for prefix in ["chat/a/", "chat/b/", "chat/c/", "chat/d/", "chat/e/", "chat/f/"] {
+        let mut harness = Harness { prefix, ..Harness::of_partition_key().0 };
+        let (owners, start) = (harness.owners(), harness.changes(None));
+        harness.adopt(harness.view.layout().change(nodes(7), 3).unwrap());
+        let is_reset = harness.changes(Some(&start)).extent == ChangesExtent::Unknown;
+        assert_eq!(is_reset, harness.owners() != owners, "{prefix}");
+        resets.push(is_reset);
+    }
+    assert!(resets.contains(&true) && resets.contains(&false));
+}
+
+#[test]
+fn positions_of_another_scope_are_unknown() {
+    let mut harness = Harness { prefix: "chat/a/", ..Harness::with_layout(layout(1)) };
+    let start = harness.changes(None);
+    harness.adopt(with_partition_keys(layout(1)));
+    assert_eq!(harness.changes(Some(&start)).extent, ChangesExtent::Unknown);
+}
+
+#[test]
+fn watch_follows_a_single_replica_between_two_resets_if_a_get_needs_no_majority() {
+    let (mut harness, owners) = Harness::of_partition_key();
+    let (start, all_up) = (harness.changes(None), harness.view.peers.clone());
+    harness.view.peers.retain(|node, _| !owners[1..].contains(node));
+    for is_sloppy in [false, true] {
+        harness.get_quorum = Some(GetQuorum { r: Quorum::Majority, is_sloppy });
+        harness.start(Some(&start), Wait::ForChange);
+        harness.advance(Duration::from_secs(2));
+    }
+    let single = harness.response();
+    assert_eq!(harness.responses, [Outcome::Failed(Failure::TooFewReplicas { required: 2, reachable: 1 })]);
+    assert!(matches!(single.positions.scope, WatchScope::Replica(_, node) if node == owners[0]));
+    assert_eq!(single.extent, ChangesExtent::Unknown);
+    harness.write(owners[0].0 as usize - 1, "chat/a/1");
+    assert_eq!(harness.changes(Some(&single)).keys, [key("chat/a/1")]);
+    harness.view.peers = all_up;
+    harness.advance(Duration::from_secs(1));
+    let recovered = harness.changes(Some(&single));
+    assert_eq!((recovered.positions.scope, recovered.extent), (start.positions.scope, ChangesExtent::Unknown));
+}
+
+#[test]
+fn watch_resets_once_and_continues_without_fenced_nodes() {
+    let mut harness = Harness::new();
+    let start = harness.changes(None);
+    let forced = layout(3).change(nodes(1), 3).unwrap().declaring_dead([2, 3].map(NodeId)).unwrap().forced();
+    let mut layouts = LiveLayouts::single(layout(3).into());
+    layouts.versions.push(forced.into());
+    harness.view = harness.view.with_layouts(layouts.into());
+    harness.view.peers.clear();
+    let reset = harness.changes(Some(&start));
+    assert_eq!(reset.extent, ChangesExtent::Unknown);
+    harness.write(0, "a1");
+    assert_eq!(harness.changes(Some(&reset)).keys, [key("a1")]);
 }

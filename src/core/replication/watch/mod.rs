@@ -1,8 +1,11 @@
 //! The requests and messages with which a watch learns which keys have changed. See docs/internals/watch.md.
 
 use bytes::Bytes;
-use dunlin_model::base::Key;
+use dunlin_model::base::{Key, NodeId};
+use dunlin_model::policy::Quorum;
+use dunlin_model::ring::{Layout, PartitionId};
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
 /// The keys that a watch covers.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -11,6 +14,18 @@ pub enum WatchedKeys {
     Prefix(Bytes),
     /// One key.
     Key(Key),
+}
+
+/// The nodes whose change logs a watch follows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum WatchScope {
+    /// All nodes.
+    #[default]
+    Cluster,
+    /// The owners of the partition that has all watched keys.
+    Partition(PartitionId),
+    /// One of those owners, because a majority is unreachable (single-replica rule).
+    Replica(PartitionId, NodeId),
 }
 
 /// A position in the change log of one node. The default belongs to no log.
@@ -31,13 +46,16 @@ pub struct NodePosition {
     pub has_gap: bool,
 }
 
-/// How far a watch has read the change logs of all nodes. It is valid at every node.
+/// How far a watch has read its change logs. It is valid at every node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Positions {
     /// The layout version that reads use.
     pub layout: u64,
-    /// One position for each node of that layout, in the layout's order.
+    /// One position for each node of the scope that is not fenced, in that layout's order.
     pub nodes: Vec<NodePosition>,
+    /// The nodes that the positions belong to. A watch with another scope resets.
+    #[serde(default, skip_serializing_if = "WatchScope::is_cluster")]
+    pub scope: WatchScope,
 }
 
 /// Whether a request gets a response while nothing has changed.
@@ -62,6 +80,18 @@ pub struct ChangesCommand {
     pub wait: Wait,
     /// The timeout in milliseconds. The request fails if a watched partition then lacks a majority of its owners.
     pub timeout_ms: u64,
+    /// The quorum of a GET of the keys. If such a GET needs no majority, neither does a request for the eventual keys of
+    /// one partition (single-replica rule). `None` always requires a majority.
+    pub get_quorum: Option<GetQuorum>,
+}
+
+/// The responses that a GET needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct GetQuorum {
+    /// The read quorum.
+    pub r: Quorum,
+    /// Whether fallbacks count toward it.
+    pub is_sloppy: bool,
 }
 
 /// The result of a [`ChangesCommand`].
@@ -75,6 +105,8 @@ pub struct Changes {
     pub extent: ChangesExtent,
     /// Whether some of the watched keys are strong.
     pub has_strong_keys: bool,
+    /// The newest layout. A key from before its namespace had partition keys must be placed before it is read.
+    pub layout: Arc<Layout>,
 }
 
 /// Which of the changes since the request's positions a response includes.
@@ -113,6 +145,12 @@ pub enum WatchMessage {
     EndResponse(u64, LogPosition),
 }
 
+impl WatchScope {
+    fn is_cluster(&self) -> bool {
+        *self == WatchScope::Cluster
+    }
+}
+
 impl WatchedKeys {
     /// Returns the prefix or the key. No watched key sorts before it.
     pub fn as_bytes(&self) -> &[u8] {
@@ -126,7 +164,7 @@ impl WatchedKeys {
     pub fn contains(&self, key: &Key) -> bool {
         match self {
             WatchedKeys::Prefix(prefix) => key.as_bytes().starts_with(prefix),
-            WatchedKeys::Key(watched) => key == watched,
+            WatchedKeys::Key(watched) => key.as_bytes() == watched.as_bytes(),
         }
     }
 }

@@ -131,7 +131,7 @@ impl TestNode {
     fn watch(&mut self, after: Option<Positions>) {
         self.requests += 1;
         let (keys, timeout_ms) = (WatchedKeys::Prefix("".into()), Options::default().timeout_ms);
-        let command = ChangesCommand { keys, after, wait: Wait::ForChange, timeout_ms }.into();
+        let command = ChangesCommand { keys, after, wait: Wait::ForChange, timeout_ms, get_quorum: None }.into();
         self.handle(Input::Changes { request: self.requests, command });
     }
 

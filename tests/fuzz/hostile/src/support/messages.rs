@@ -198,7 +198,11 @@ pub(crate) fn transaction_id() -> TransactionId {
 
 /// Returns positions in the change logs of the nodes of the first of the [`layouts`].
 pub(crate) fn positions() -> Positions {
-    Positions { layout: 1, nodes: vec![NodePosition { next: LogPosition { log: 1, offset: 2 }, has_gap: false }; 3] }
+    Positions {
+        layout: 1,
+        nodes: vec![NodePosition { next: LogPosition { log: 1, offset: 2 }, has_gap: false }; 3],
+        scope: Default::default(),
+    }
 }
 
 /// Returns the cursor of a watch that is still listing keys. Its fields are private, so it is decoded.
