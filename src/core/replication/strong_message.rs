@@ -1,6 +1,6 @@
 //! The messages that nodes exchange about strong keys. See docs/internals/strong-consistency.md.
 
-use super::transaction::Transaction;
+use super::transaction::{KeyOperation, Transaction};
 use super::{Condition, Explain, Explanation, Failure, Hold, InteractiveRequest, NewContent, Outcome, StoreReply};
 use bytes::Bytes;
 use dunlin_model::base::{Key, KeyPrefix};
@@ -242,6 +242,9 @@ pub enum StepResult {
         version: Option<Version>,
         /// The lock of a transaction that may write the key.
         lock: Option<KeyLock>,
+        /// After [`Step::Lock`], the local prefix locks of other attempts that cover the key (local-prefix rule).
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        prefix_locks: Vec<(Attempt, KeyPrefix)>,
     },
     /// The outcome of a write or a transaction, or the refusal of a prefix lock.
     Written(Outcome),
@@ -255,6 +258,8 @@ pub enum StepResult {
     KeyLocked(Attempt),
     /// The step had no effect because this attempt has locked the prefix.
     PrefixLocked(Attempt, KeyPrefix),
+    /// A local prefix lock was granted. These attempts already hold write locks under it (local-prefix rule).
+    Writers(BTreeSet<Attempt>),
 }
 
 impl StrongRequest {
@@ -276,13 +281,15 @@ impl Step {
 
     /// Returns whether the step may be sent again after an unknown outcome (at-most-once rule).
     pub fn is_repeatable(&self) -> bool {
-        !matches!(
-            self,
+        match self {
+            Step::Execute(transaction) => {
+                transaction.operations().all(|(_, operation)| *operation == KeyOperation::Get)
+            }
             Step::Write { .. }
-                | Step::Execute(_)
-                | Step::Lock { opens_record: Some(_), .. }
-                | Step::Record(_, RecordStep::Open | RecordStep::Decide(_))
-        )
+            | Step::Lock { opens_record: Some(_), .. }
+            | Step::Record(_, RecordStep::Open | RecordStep::Decide(_)) => false,
+            _ => true,
+        }
     }
 
     /// Returns the number of bytes that the step adds to the register besides touched values, or `None` if it stores no

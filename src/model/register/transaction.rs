@@ -41,6 +41,8 @@ pub enum PrefixLock {
         /// The hash of the prefix, seeded with the id of the attempt.
         hash: u64,
     },
+    /// A prefix within one partition key. No other partition has the lock. Requires cluster version 3.
+    Local(KeyPrefix, Tenant),
 }
 
 /// All keys that a committed attempt has locked, each with its change if it has one.
@@ -83,10 +85,25 @@ impl PrefixLock {
         PrefixLock::Hashed { length: prefix.len(), hash: xxh3_64_with_seed(prefix, holder.id) }
     }
 
+    /// Returns the prefix and the user of a lock that is not hashed.
+    pub fn details(&self) -> Option<(&KeyPrefix, Tenant)> {
+        match self {
+            PrefixLock::Full(prefix, tenant) | PrefixLock::Local(prefix, tenant) => Some((prefix, *tenant)),
+            PrefixLock::Hashed { .. } => None,
+        }
+    }
+
+    /// Returns whether only this partition has the lock.
+    pub fn is_local(&self) -> bool {
+        matches!(self, PrefixLock::Local(..))
+    }
+
     /// Returns the locked prefix, if `key` starts with it.
     pub fn matching(&self, holder: Attempt, key: &[u8]) -> Option<KeyPrefix> {
         match self {
-            PrefixLock::Full(prefix, _) => key.starts_with(prefix.as_bytes()).then(|| prefix.clone()),
+            PrefixLock::Full(prefix, _) | PrefixLock::Local(prefix, _) => {
+                key.starts_with(prefix.as_bytes()).then(|| prefix.clone())
+            }
             PrefixLock::Hashed { length, .. } => {
                 key.get(..*length).filter(|prefix| Self::hashed(holder, prefix) == *self).map(KeyPrefix::new)
             }

@@ -22,7 +22,7 @@ use std::collections::BTreeSet;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-/// The minimum default timeout for beginning an exclusive transaction, which locks its prefix in every partition.
+/// The minimum default timeout for beginning an exclusive transaction, which may lock its prefix in every partition.
 const EXCLUSIVE_TIMEOUT_MS: u64 = 10_000;
 
 /// The longest value that an increment stores.

@@ -11,6 +11,7 @@ use crate::replication::{
 };
 use dunlin_model::base::{Key, KeyPrefix, NodeId};
 use dunlin_model::register::{Attempt, KeyChange};
+use dunlin_model::ring::{Layout, PartitionKeys, PartitionRule};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -420,4 +421,143 @@ fn trace_of_a_large_transaction_is_bounded_and_keeps_its_steps() {
     let trace = trace_of(&mut scene, request);
     assert_eq!(["lock", "commit"].map(|step| count(&trace, &CallKind::Propose(step.into()))), [10, 1]);
     assert!(trace.calls.len() <= Explanation::MAX_CALLS && count(&trace, &CallKind::Accept) > 0);
+}
+
+/// Six nodes, on which the keys under `s/` are strong and have partition keys.
+struct Rooms {
+    scene: Scene,
+    layout: Arc<Layout>,
+    /// The owners of `s/a/`, and the other nodes.
+    owners: Vec<NodeId>,
+    others: Vec<NodeId>,
+}
+
+impl Rooms {
+    fn new() -> Rooms {
+        let mut scene = Scene::new(8, &[1; 6]);
+        let first = scene.first_layout();
+        let partition_keys = PartitionKeys::new(vec![PartitionRule { prefix: KeyPrefix::new("s/"), segments: 1 }]);
+        let layout = Arc::new(Layout { partition_keys, ..first.with_strong_prefix(KeyPrefix::new("s/")).unwrap() });
+        let both =
+            LiveLayouts { versions: vec![Arc::clone(&first), Arc::clone(&layout)], ..LiveLayouts::single(first) };
+        for layouts in [both, LiveLayouts::single(Arc::clone(&layout))] {
+            layout.nodes.iter().for_each(|node| scene.set_layouts(node.id, layouts.clone()));
+            run_for(&mut scene, 400, &[]);
+        }
+        let owners = layout.primaries(layout.partitioning.of(&Key::new("s/a").unwrap())).to_vec();
+        let others = layout.nodes.iter().map(|node| node.id).filter(|node| !owners.contains(node)).collect();
+        Rooms { scene, layout, owners, others }
+    }
+
+    fn key(&self, key: &str) -> Key {
+        self.layout.place(Key::new(key).unwrap())
+    }
+
+    fn on_keys(&self, keys: &[&str], operation: &KeyOperation) -> StrongOperation {
+        let then = keys.iter().map(|key| (self.key(key), operation.clone())).collect();
+        StrongOperation::Execute(Transaction { then, ..Transaction::default() })
+    }
+
+    /// Runs an operation at an owner of `s/a/`, while the messages of `cut_off` are lost.
+    fn run(&mut self, operation: StrongOperation, cut_off: &[NodeId]) -> Outcome {
+        let request = self.scene.strong_command(self.owners[0], operation);
+        self.scene.settle_without(cut_off);
+        self.scene.outcome(request).unwrap()
+    }
+}
+
+fn begin_of(exclusive: Option<&str>) -> StrongOperation {
+    let exclusive = exclusive.map(|prefix| (KeyPrefix::new(prefix), OtherWriters::Fail));
+    StrongOperation::Begin {
+        credential: String::new(),
+        user: String::new(),
+        ttl_ms: 60_000,
+        exclusive,
+        prefetch: Vec::new(),
+    }
+}
+
+fn within(begun: &Outcome, operation: InteractiveOperation) -> StrongOperation {
+    let Outcome::Strong(StrongOutcome::Begun(id)) = begun else { panic!("{begun:?}") };
+    StrongOperation::Continue(InteractiveRequest { id: *id, user: None, operation })
+}
+
+fn locked(prefix: &str) -> Outcome {
+    Outcome::Failed(TransactionError::Locked(KeyPrefix::new(prefix)).into())
+}
+
+#[test]
+fn transactions_within_a_partition_key_need_only_its_owners() {
+    let mut rooms = Rooms::new();
+    let (others, proposer) = (rooms.others.clone(), rooms.owners[0]);
+    for exclusive in [None, Some("s/a/")] {
+        let begun = rooms.run(begin_of(exclusive), &others);
+        for key in ["s/a/1", "s/a/2"] {
+            rooms.run(within(&begun, InteractiveOperation::Apply(rooms.key(key), put_of(1))), &others);
+        }
+        let before = rooms.scene.event_count(proposer, NodeEvent::StrongRoundChosen);
+        let commit = within(&begun, InteractiveOperation::Commit { writable: vec![KeyPrefix::default()] });
+        assert_eq!(rooms.run(commit, &others), Outcome::Strong(StrongOutcome::Depth(0)));
+        if exclusive.is_none() {
+            assert_eq!(rooms.scene.event_count(proposer, NodeEvent::StrongRoundChosen), before + 1);
+        }
+    }
+    // A write in every exchange of messages keeps the two passes of a snapshot from agreeing.
+    let [read, write] = [KeyOperation::Get, put_of(1)].map(|operation| rooms.on_keys(&["s/a/1", "s/a/2"], &operation));
+    let read = start_traced(&mut rooms.scene, rooms.owners[1], read);
+    for _ in 0..12 {
+        rooms.scene.strong_command(proposer, write.clone());
+        exchange(&mut rooms.scene, &rooms.owners);
+    }
+    let trace = format!("{:?}", trace_of(&mut rooms.scene, read));
+    assert!(trace.contains("Propose") && !trace.contains("Forward"), "{trace}");
+}
+
+fn exchange(scene: &mut Scene, nodes: &[NodeId]) {
+    for from in nodes {
+        scene.flush(*from);
+        nodes.iter().for_each(|to| scene.deliver(*from, *to));
+    }
+}
+
+#[test]
+fn exclusive_transactions_on_a_partition_key_and_on_its_namespace_exclude_each_other() {
+    let mut rooms = Rooms::new();
+    for (held, refused) in [("s/a/", "s/"), ("s/", "s/a/"), ("s/a/", "s/a/b"), ("s/b/c", "s/b/"), ("s/b/", "s/b")] {
+        let begun = rooms.run(begin_of(Some(held)), &[]);
+        assert_eq!(rooms.run(begin_of(Some(refused)), &[]), locked(held));
+        rooms.run(within(&begun, InteractiveOperation::Abort), &[]);
+    }
+}
+
+#[test]
+fn transaction_with_its_record_elsewhere_does_not_write_an_exclusive_partition_key() {
+    let mut rooms = Rooms::new();
+    let keys = ["s/0/1", "s/a/1"];
+    assert_ne!(rooms.layout.partitioning.of(&rooms.key(keys[0])), rooms.layout.partitioning.of(&rooms.key(keys[1])));
+    let increment = rooms.on_keys(&keys, &KeyOperation::Increment { by: 1, ttl_ms: None });
+    let read = rooms.on_keys(&keys[1..], &KeyOperation::Get);
+    let record_owners = rooms.layout.primaries(rooms.layout.partitioning.of(&rooms.key(keys[0])));
+    let coordinator = *rooms.others.iter().find(|node| **node != record_owners[0]).unwrap();
+    let mut rest = [rooms.owners.clone(), rooms.others.clone()].concat();
+    rest.retain(|node| *node != coordinator);
+    // The coordinator stalls at each stage in turn, while the exclusive transaction begins.
+    for stage in 0..4 {
+        let write = rooms.scene.strong_command(coordinator, increment.clone());
+        for _ in 0..stage {
+            rest.iter().for_each(|node| rooms.scene.deliver(coordinator, *node));
+            (0..8).for_each(|_| exchange(&mut rooms.scene, &rest));
+            rest.iter().for_each(|node| rooms.scene.deliver(*node, coordinator));
+        }
+        let delayed: Vec<_> = rest.iter().flat_map(|node| rooms.scene.lose(coordinator, *node)).collect();
+        let begun = rooms.run(begin_of(Some("s/a/")), &[]);
+        let before = rooms.run(read.clone(), &[]);
+        delayed.into_iter().for_each(|packet| rooms.scene.deliver_packet(packet));
+        run_for(&mut rooms.scene, 100, &[]);
+        assert_eq!(rooms.run(read.clone(), &[]), before, "stage {stage}");
+        assert_eq!(rooms.scene.outcome(write) == Some(locked("s/a/")), stage < 3, "stage {stage}");
+        rooms.run(within(&begun, InteractiveOperation::Abort), &[]);
+        // The keys count as contended for a while.
+        run_for(&mut rooms.scene, 1_600, &[]);
+    }
 }

@@ -4,14 +4,14 @@ use super::evaluate::{check_condition, evaluate, has_expired, stamp, write_resul
 use crate::replication::{
     Condition, NewContent, Outcome, RecordStep, Step, StepResult, Transaction, TransactionError, WriteResult,
 };
-use dunlin_model::base::{Key, Shares, WallTime};
+use dunlin_model::base::{Key, KeyPrefix, Shares, WallTime};
 use dunlin_model::causal::{DotSet, Version};
 use dunlin_model::register::{
     Attempt, Decision, KeyChange, KeyLock, PrefixLock, Register, TransactionRecord, revision_dot,
 };
 use std::collections::BTreeMap;
 
-/// Maximum number of exclusive transactions of each kind in a cluster. Each adds to every round of every partition.
+/// Maximum number of exclusive transactions of each kind in a register. Each adds to every round.
 const MAX_PREFIX_LOCKS: usize = 64;
 
 /// The next register while a round applies its steps.
@@ -88,7 +88,7 @@ impl Edit {
 
     fn state_of(&mut self, key: &Key) -> StepResult {
         let lock = self.register.locks.get(key).filter(|lock| lock.writes > 0).copied();
-        StepResult::Key { version: self.value_of(key), lock }
+        StepResult::Key { version: self.value_of(key), lock, prefix_locks: Vec::new() }
     }
 
     fn next_revision(&mut self) -> u64 {
@@ -110,32 +110,54 @@ impl Edit {
     }
 
     fn lock_prefix(&mut self, attempt: Attempt, lock: PrefixLock) -> StepResult {
-        let locks = &mut self.register.prefix_locks;
-        if let PrefixLock::Full(prefix, tenant) = &lock
-            && !locks.contains_key(&attempt)
+        if !self.register.prefix_locks.contains_key(&attempt)
+            && let Some(refusal) = self.prefix_refusal(attempt, &lock)
         {
-            for (holder, other) in locks.iter() {
-                // A pause only delays the commit of an overlapping transaction.
-                if let PrefixLock::Full(other, _) = other
-                    && holder.started.max(attempt.started) != Attempt::PAUSING
-                    && (other.as_bytes().starts_with(prefix.as_bytes())
-                        || prefix.as_bytes().starts_with(other.as_bytes()))
+            return refusal;
+        }
+        self.register.prefix_locks.insert(attempt, lock.clone());
+        let PrefixLock::Local(prefix, _) = lock else { return StepResult::Done };
+        let covered = self.register.locks.iter().filter(|(key, _)| key.as_bytes().starts_with(prefix.as_bytes()));
+        StepResult::Writers(covered.filter(|(_, lock)| lock.writes > 0).map(|(_, lock)| lock.attempt).collect())
+    }
+
+    /// Returns the result for a new prefix lock that overlaps another one or exceeds the limit.
+    fn prefix_refusal(&self, attempt: Attempt, lock: &PrefixLock) -> Option<StepResult> {
+        let is_pause = |holder: Attempt| holder.started == Attempt::PAUSING;
+        let mut tenants = Vec::new();
+        for (&holder, other) in &self.register.prefix_locks {
+            // A pause only delays the commit of an overlapping transaction.
+            if !is_pause(holder) && !is_pause(attempt) {
+                if let Some((new, _)) = lock.details()
+                    && let Some(enclosing) = other.matching(holder, new.as_bytes())
                 {
-                    return StepResult::PrefixLocked(*holder, other.clone());
+                    return Some(StepResult::PrefixLocked(holder, enclosing));
+                }
+                if let Some((inner, _)) = other.details()
+                    && lock.matching(attempt, inner.as_bytes()).is_some()
+                {
+                    return Some(StepResult::PrefixLocked(holder, inner.clone()));
                 }
             }
             // Pauses have their own limit, so that other transactions cannot prevent a backup.
-            let is_pause = |holder: &Attempt| holder.started == Attempt::PAUSING;
-            let holders = locks.iter().filter_map(|(holder, lock)| match lock {
-                PrefixLock::Full(_, tenant) if is_pause(holder) == is_pause(&attempt) => Some(*tenant),
-                _ => None,
-            });
-            if !Shares::allows_one(MAX_PREFIX_LOCKS, holders, *tenant) {
-                return StepResult::Written(Outcome::Failed(TransactionError::TooManyOpen.into()));
+            if let Some((_, tenant)) = other.details()
+                && is_pause(holder) == is_pause(attempt)
+                && other.is_local() == lock.is_local()
+            {
+                tenants.push(tenant);
             }
         }
-        locks.insert(attempt, lock);
-        StepResult::Done
+        let (_, tenant) = lock.details()?;
+        if Shares::allows_one(MAX_PREFIX_LOCKS, tenants.into_iter(), tenant) {
+            return None;
+        }
+        Some(StepResult::Written(Outcome::Failed(TransactionError::TooManyOpen.into())))
+    }
+
+    /// Returns the local prefix locks that cover `key`, except that of the attempt `own`.
+    fn local_prefix_locks(&self, own: Attempt, key: &Key) -> Vec<(Attempt, KeyPrefix)> {
+        let others = self.register.prefix_locks.iter().filter(|(holder, lock)| **holder != own && lock.is_local());
+        others.filter_map(|(holder, lock)| Some((*holder, lock.matching(*holder, key.as_bytes())?))).collect()
     }
 
     fn write(&mut self, key: Key, content: Option<NewContent>, condition: &Condition) -> StepResult {
@@ -186,12 +208,12 @@ impl Edit {
     fn lock(&mut self, key: Key, attempt: Attempt, writes: u16) -> StepResult {
         let version = self.value_of(&key);
         let revision = &mut self.register.head.revision;
-        let lock = *self.register.locks.entry(key).or_insert_with(|| {
+        let lock = *self.register.locks.entry(key.clone()).or_insert_with(|| {
             let last = std::mem::replace(revision, revision.saturating_add(writes.into()));
             KeyLock { attempt, first_revision: last.saturating_add(1), writes }
         });
         if lock.attempt == attempt {
-            StepResult::Key { version, lock: Some(lock) }
+            StepResult::Key { version, lock: Some(lock), prefix_locks: self.local_prefix_locks(attempt, &key) }
         } else {
             StepResult::KeyLocked(lock.attempt)
         }

@@ -93,11 +93,14 @@ impl Request {
         self.deadline.since(self.io.now().time)
     }
 
-    /// Returns a new attempt whose record is in the partition of `key`, or in any partition.
-    pub(crate) fn new_attempt(&self, key: Option<&Key>) -> Attempt {
-        let random = self.io.random();
-        let mask = u64::MAX >> self.io.view().layout().partitioning.count().ilog2();
-        Attempt { started: self.started, id: key.map_or(random, |key| (key.hash64() & !mask) | (random & mask)) }
+    /// Returns a new attempt whose record is in `partition`, or in any partition.
+    pub(crate) fn new_attempt(&self, partition: Option<PartitionId>) -> Attempt {
+        let mut id = self.io.random();
+        if let Some(partition) = partition {
+            let bits = self.io.view().layout().partitioning.count().ilog2();
+            id = u64::from(partition.0).rotate_right(bits) | (id & (u64::MAX >> bits));
+        }
+        Attempt { started: self.started, id }
     }
 
     pub(crate) fn partition_of(&self, key: &Key) -> PartitionId {
@@ -241,7 +244,11 @@ impl Request {
     }
 
     /// Waits until an attempt has ended, or aborts it at `abort_at`. Returns its last record.
-    async fn await_end(&self, holder: Attempt, abort_at: Time) -> Result<Option<TransactionRecord>, Failure> {
+    pub(crate) async fn await_end(
+        &self,
+        holder: Attempt,
+        abort_at: Time,
+    ) -> Result<Option<TransactionRecord>, Failure> {
         let mut retry = 0;
         while self.io.now().time < abort_at {
             match self.record(holder, RecordStep::Get).await? {
@@ -285,7 +292,7 @@ impl Request {
             Either::Right((result, _)) => result,
         };
         match result? {
-            StepResult::Key { version, lock } => Ok(KeyState { version, lock, stamp: None }),
+            StepResult::Key { version, lock, .. } => Ok(KeyState { version, lock, stamp: None }),
             _ => Err(Failure::NotReady),
         }
     }

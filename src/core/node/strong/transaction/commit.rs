@@ -13,8 +13,9 @@ use crate::node::strong::consensus::evaluate::{Values, evaluate};
 use crate::node::strong::consensus::executor::Io;
 use crate::node::strong::consensus::request::{Request, as_unwritten};
 use crate::replication::{Failure, Opening, RecordStep, Step, StepResult, TransactionError};
-use dunlin_model::base::Key;
+use dunlin_model::base::{Key, KeyPrefix, Time};
 use dunlin_model::register::{Attempt, Decision, TransactionRecord};
+use dunlin_model::ring::PartitionId;
 use futures_util::future::{Either, join_all};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -35,21 +36,41 @@ pub(super) struct Locked {
     values: Values,
     /// The first reserved revision of each key, or the reason that it may not be locked.
     revisions: BTreeMap<Key, Result<u64, Failure>>,
+    /// The local prefix locks that cover keys outside the partition of the record, by their holders.
+    prefix_locks: BTreeMap<Attempt, KeyPrefix>,
+    /// When the locks of those keys were requested.
+    requested_at: Time,
+}
+
+/// The partition of an attempt's record.
+#[derive(Clone, Copy)]
+pub(super) enum RecordPlace<'a> {
+    Anywhere,
+    Partition(PartitionId),
+    /// That of this key. The same step tries to lock the key for this number of writes.
+    WithKey(&'a Key, u16),
 }
 
 /// Creates the record of a new attempt. It must exist before any lock, or that lock would count as abandoned (record
-/// rule). With a key and its number of writes, the record is in that key's partition, and the same step tries to lock it.
+/// rule).
 pub(super) async fn open(
     request: &Request,
-    first: Option<(&Key, u16)>,
+    place: RecordPlace<'_>,
     opening: Opening,
 ) -> Result<(Attempt, StepResult), Failure> {
     let mut retry = 0;
     loop {
-        let attempt = request.new_attempt(first.map(|(key, _)| key));
-        let lock =
-            |(key, writes): (&Key, u16)| Step::Lock { key: key.clone(), attempt, writes, opens_record: Some(opening) };
-        let step = first.map_or(Step::Record(attempt, RecordStep::Open), lock);
+        let attempt = request.new_attempt(match place {
+            RecordPlace::Anywhere => None,
+            RecordPlace::Partition(partition) => Some(partition),
+            RecordPlace::WithKey(key, _) => Some(request.partition_of(key)),
+        });
+        let step = match place {
+            RecordPlace::WithKey(key, writes) => {
+                Step::Lock { key: key.clone(), attempt, writes, opens_record: Some(opening) }
+            }
+            RecordPlace::Anywhere | RecordPlace::Partition(_) => Step::Record(attempt, RecordStep::Open),
+        };
         match request.with_half_the_time().step(request.record_partition(attempt), step).await {
             Ok(result) => return Ok((attempt, result)),
             // The next attempt avoids the proposer that has not responded.
@@ -66,8 +87,11 @@ pub(super) async fn run_batch(request: Request, mut members: Vec<Member>, on_con
     let opening = if on_conflict == OnConflict::Fail { Opening::Speculative } else { Opening::Chosen };
     while let Some(first) = members.first().map(Member::transaction) {
         let key = first.written_keys().pop_first().or(first.keys().pop_first()).cloned();
-        let writes = key.as_ref().and_then(|key| count_writes(&members).remove(key));
-        match open(&request, key.as_ref().zip(writes), opening).await {
+        let place = match &key {
+            Some(key) => RecordPlace::WithKey(key, count_writes(&members).remove(key).unwrap_or_default()),
+            None => RecordPlace::Anywhere,
+        };
+        match open(&request, place, opening).await {
             Ok((attempt, result)) => {
                 let mut locked = Locked::default();
                 if let Some(key) = key
@@ -147,7 +171,10 @@ async fn commit(
 ) -> Result<Decision, Failure> {
     while !members.is_empty() {
         let (decision, results) = locked.evaluate(request.io(), &members);
-        let decided = decide(request, attempt, decision.clone()).await;
+        let decided = match locked.resolve_prefixes(request, &decision).await {
+            Ok(()) => decide(request, attempt, decision.clone()).await,
+            Err(failure) => Err(as_unwritten(failure)),
+        };
         let mut remaining = Vec::new();
         for (member, (result, changed)) in members.into_iter().zip(results) {
             match &decided {
@@ -181,15 +208,33 @@ impl Locked {
             }
         };
         let steps: Vec<_> = writes.iter().map(lock).collect();
+        self.requested_at = request.io().now().time;
         let results = join_all(steps).await;
         for (key, result) in writes.into_keys().zip(results) {
+            if let Ok(StepResult::Key { prefix_locks, .. }) = &result
+                && request.partition_of(key) != request.record_partition(attempt)
+            {
+                self.prefix_locks.extend(prefix_locks.iter().cloned());
+            }
             self.add(key, result);
         }
     }
 
+    /// Fails or waits as the decision would if its partition had the local prefix locks of the others (local-prefix rule).
+    async fn resolve_prefixes(&self, request: &Request, decision: &Decision) -> Result<(), Failure> {
+        for (holder, prefix) in &self.prefix_locks {
+            if decision.iter().any(|(key, change)| change.is_some() && key.as_bytes().starts_with(prefix.as_bytes())) {
+                request
+                    .resolve_prefix(request.record_partition(*holder), *holder, prefix.clone(), self.requested_at)
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+
     fn add(&mut self, key: &Key, result: Result<StepResult, Failure>) {
         let revision = match result {
-            Ok(StepResult::Key { version, lock: Some(lock) }) => {
+            Ok(StepResult::Key { version, lock: Some(lock), .. }) => {
                 self.values.extend(version.map(|version| (key.clone(), version)));
                 Ok(lock.first_revision)
             }

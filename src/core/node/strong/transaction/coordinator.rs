@@ -1,7 +1,7 @@
 //! Executes requests in the cheapest way that their keys allow.
 //!
-//! A request first runs on its own, and never waits for a key. If it meets a lock, it goes to the one node that queues
-//! all contended requests (batch rule).
+//! A request first runs on its own, and never waits for a key. If it meets a lock, it goes to a node that queues
+//! contended requests (batch rule).
 
 use super::commit::{self, OnConflict};
 use super::queue::{Executed, Member, Queue};
@@ -15,10 +15,11 @@ use crate::replication::{
     StrongRequest, StrongResponse, Transaction, TransactionError, WriteResult,
 };
 use dunlin_model::base::limits::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_KEYS, MAX_TRANSACTION_VALUE_BYTES};
-use dunlin_model::base::{Key, Time, majority};
+use dunlin_model::base::{Key, NodeId, Time, majority};
 use dunlin_model::register::Attempt;
+use dunlin_model::ring::PartitionId;
 use futures_util::FutureExt;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -28,6 +29,10 @@ const CONTENDED_TIME: Duration = Duration::from_millis(1500);
 
 /// Maximum number of keys that are remembered as contended. At the limit all are forgotten.
 const MAX_CONTENDED_KEYS: usize = 4096;
+
+/// How often a transaction within one partition key repeats its step before it goes to the queue. A batch takes locks,
+/// which would send further transactions to the queue for as long as the load lasts.
+const MAX_STEP_RETRIES: u32 = 3;
 
 const CONTENDED: Executed = Err(Failure::Transaction(TransactionError::Contended));
 
@@ -121,9 +126,10 @@ impl Coordinator {
     }
 
     /// Like [`Self::execute`], but this node coordinates any write itself. It can then find out the outcome after another
-    /// node has failed, which the client of an interactive transaction needs for its retries.
+    /// node has failed, which the client of an interactive transaction needs for its retries. A transaction within one
+    /// partition key gives that up, and commits in one step.
     pub(super) async fn execute_here(&self, request: &Request, transaction: Transaction) -> Executed {
-        if transaction.written_keys().is_empty() {
+        if transaction.written_keys().is_empty() || keyed_partition(request, &transaction).is_some() {
             return self.execute(request, transaction).await;
         }
         let result = self.execute_queued(request, &Arc::new(transaction)).await;
@@ -148,23 +154,18 @@ impl Coordinator {
 
     async fn execute_alone(&self, request: &Request, transaction: &Arc<Transaction>) -> Executed {
         if transaction.written_keys().is_empty() {
-            return self.snapshots.execute(request, transaction).await;
+            let result = self.snapshots.execute(request, transaction).await;
+            if result != CONTENDED || keyed_partition(request, transaction).is_none() {
+                return result;
+            }
+        }
+        if let Some(partition) = only_partition(request, transaction)
+            && fits_in_message(transaction)
+        {
+            return execute_in_step(request, partition, transaction).await;
         }
         let io = request.io();
         let keys = transaction.keys();
-        let mut partitions: BTreeSet<_> = keys.iter().map(|key| request.partition_of(key)).collect();
-        if let Some(partition) = partitions.pop_first()
-            && partitions.is_empty()
-            && fits_in_message(transaction)
-        {
-            return match request
-                .step_past_prefixes(partition, Step::Execute(Transaction::clone(transaction).into()))
-                .await?
-            {
-                StepResult::Written(Outcome::Strong(outcome)) => Ok(outcome),
-                _ => CONTENDED,
-            };
-        }
         let now = io.now().time;
         let renew = |key: &Key| {
             let mut contended = lock(&self.contended);
@@ -185,15 +186,19 @@ impl Coordinator {
         result
     }
 
-    /// Queues a transaction at the first node of the layout that responds, or else at this node.
+    /// Queues a transaction at the first node that responds, among the owners of its partition key or else in the layout.
+    /// If that fails, this node queues it.
     async fn forward(&self, request: &Request, transaction: &Arc<Transaction>) -> Executed {
         let io = request.io();
         let view = request.io().view();
         if request.before_last_step().remaining().is_zero() {
             return CONTENDED;
         }
-        let first =
-            view.layout().nodes.iter().map(|node| node.id).find(|node| view.is_up(*node) && !io.is_unresponsive(*node));
+        let responds = |node: &NodeId| view.is_up(*node) && !io.is_unresponsive(*node);
+        let first = match keyed_partition(request, transaction) {
+            Some(partition) => view.owners(partition).all().iter().copied().find(responds),
+            None => view.layout().nodes.iter().map(|node| node.id).find(responds),
+        };
         if let Some(node) = first
             && fits_in_message(transaction)
         {
@@ -231,6 +236,38 @@ impl Coordinator {
             retry += 1;
         }
     }
+}
+
+/// Executes a transaction whose keys are all in `partition`, without locks.
+async fn execute_in_step(request: &Request, partition: PartitionId, transaction: &Transaction) -> Executed {
+    let mut retry = 0;
+    loop {
+        let result = request.step_past_prefixes(partition, Step::Execute(transaction.clone().into())).await?;
+        if let StepResult::Written(Outcome::Strong(outcome)) = result {
+            return Ok(outcome);
+        }
+        let may_retry = retry < MAX_STEP_RETRIES && keyed_partition(request, transaction).is_some();
+        if !may_retry || !request.pause_for_retry(retry).await {
+            return CONTENDED;
+        }
+        retry += 1;
+    }
+}
+
+/// Returns the partition that has all keys of a transaction, if there is one.
+fn only_partition(request: &Request, transaction: &Transaction) -> Option<PartitionId> {
+    let mut partitions = transaction.keys().into_iter().map(|key| request.partition_of(key));
+    let first = partitions.next()?;
+    partitions.all(|partition| partition == first).then_some(first)
+}
+
+/// Like [`only_partition`], but requires a partition key. Keys that share a partition by chance are likely to be contended
+/// by transactions on several partitions, and are best batched with those.
+fn keyed_partition(request: &Request, transaction: &Transaction) -> Option<PartitionId> {
+    if transaction.keys().iter().all(|key| key.partition_key().is_none()) {
+        return None;
+    }
+    only_partition(request, transaction)
 }
 
 /// Checks the size limits, that all keys are strong, and that there is space for the values.

@@ -1,9 +1,9 @@
-//! Locks the prefix of an exclusive transaction in every partition, and renews its record (exclusive rule).
+//! Locks the prefix of an exclusive transaction in the partitions of its keys, and renews its record (exclusive rule).
 
-use super::commit;
+use super::commit::{self, RecordPlace};
 use crate::node::strong::consensus::executor::{Io, lock};
 use crate::node::strong::consensus::request::{Request, as_unwritten};
-use crate::replication::{Failure, Opening, OtherWriters, RecordStep, Step, TransactionError};
+use crate::replication::{Failure, Opening, OtherWriters, RecordStep, Step, StepResult, TransactionError};
 use dunlin_model::base::limits::TRANSACTION_LEASE;
 use dunlin_model::base::{KeyPrefix, Tenant, Time};
 use dunlin_model::register::{Attempt, PrefixLock};
@@ -44,7 +44,7 @@ pub(crate) struct PrefixReleaser(Arc<Mutex<Releases>>);
 
 #[derive(Debug, Default)]
 struct Releases {
-    /// Bounded by the limit on prefix locks: the first partition grants new ones only as fast as it is visited.
+    /// Bounded by the limit on prefix locks: a partition grants new ones only as fast as it is visited.
     waiting: BTreeMap<PartitionId, BTreeSet<Attempt>>,
     is_running: bool,
 }
@@ -74,17 +74,31 @@ impl Exclusive {
         };
         request.check_strong(strong.as_bytes())?;
         let lease = Arc::new(Mutex::new(Lease::Renewed(io.now().time)));
-        let (attempt, _) = commit::open(&request.with_priority(started), None, Opening::Chosen).await?;
-        let first = Step::LockPrefix(attempt, PrefixLock::Full(prefix.clone(), tenant));
-        if let Err(failure) = request.step_past_prefixes(PartitionId(0), first).await {
-            commit::end_record(io, attempt, RecordStep::Abort);
+        let local = view.layouts.partition_of_prefix(prefix.as_bytes());
+        let place = local.map_or(RecordPlace::Anywhere, RecordPlace::Partition);
+        let (attempt, _) = commit::open(&request.with_priority(started), place, Opening::Chosen).await?;
+        let (first, first_lock) = match local {
+            Some(partition) => (partition, PrefixLock::Local(prefix.clone(), tenant)),
+            None => (PartitionId(0), PrefixLock::Full(prefix.clone(), tenant)),
+        };
+        let granted = match request.step_past_prefixes(first, Step::LockPrefix(attempt, first_lock)).await {
+            Ok(granted) => granted,
+            Err(failure) => {
+                commit::end_record(io, attempt, RecordStep::Abort);
+                return Err(as_unwritten(failure));
+            }
+        };
+        let (release, released) = oneshot::channel();
+        io.spawn(hold(io.clone(), attempt, local, Arc::clone(&lease), released, releaser));
+        let locked = match granted {
+            StepResult::Writers(writers) => end_writers(request, first, writers).await,
+            _ => lock_other_partitions(request, attempt, prefix).await,
+        };
+        if let Err(failure) = locked {
+            // The locks must not refuse the client's next write. After a failure, `hold` tries again.
+            let _ = request.record(attempt, RecordStep::Abort).await;
             return Err(as_unwritten(failure));
         }
-        let (release, released) = oneshot::channel();
-        io.spawn(hold(io.clone(), attempt, Arc::clone(&lease), released, releaser));
-        let others: Vec<_> = view.layout().partitioning.all().skip(1).collect();
-        let step = Step::LockPrefix(attempt, PrefixLock::hashed(attempt, prefix.as_bytes()));
-        step_each(request, &others, |_| step.clone()).await.map_err(as_unwritten)?;
         Ok(Exclusive { attempt, lease, _release: release })
     }
 
@@ -108,6 +122,24 @@ impl Exclusive {
     }
 }
 
+async fn lock_other_partitions(request: &Request, attempt: Attempt, prefix: &KeyPrefix) -> Result<(), Failure> {
+    let others: Vec<_> = request.io().view().layout().partitioning.all().skip(1).collect();
+    let step = Step::LockPrefix(attempt, PrefixLock::hashed(attempt, prefix.as_bytes()));
+    step_each(request, &others, |_| step.clone()).await
+}
+
+/// Ends those of `writers` that could commit without noticing a new local prefix lock in `partition` (local-prefix rule).
+async fn end_writers(request: &Request, partition: PartitionId, writers: BTreeSet<Attempt>) -> Result<(), Failure> {
+    let mut ends = Vec::new();
+    for writer in writers {
+        if request.record_partition(writer) != partition {
+            let abort_at = if writer.started == Attempt::EXCLUSIVE { Time::NEVER } else { Time(0) };
+            ends.push(request.await_end(writer, abort_at));
+        }
+    }
+    join_all(ends).await.into_iter().try_for_each(|result| result.map(drop))
+}
+
 /// Runs a step in each of `partitions`, in groups. Returns the first failure after all have ended.
 async fn step_each(
     request: &Request,
@@ -117,7 +149,8 @@ async fn step_each(
     let io = request.io();
     let mut groups = Vec::new();
     for group in partitions.chunks(PARTITIONS_PER_GROUP) {
-        let steps: Vec<_> = group.iter().map(|partition| request.step(*partition, step(*partition))).collect();
+        let steps: Vec<_> =
+            group.iter().map(|partition| request.step_past_prefixes(*partition, step(*partition))).collect();
         let mut steps = Box::pin(maybe_done(join_all(steps)));
         select(&mut steps, pin!(io.sleep_until(io.after(GROUP_INTERVAL)))).await;
         groups.push(steps);
@@ -134,10 +167,11 @@ async fn renew(request: &Request, attempt: Attempt, lease: &Mutex<Lease>) -> Res
     Ok(())
 }
 
-/// Renews a record until `released` completes, then releases its prefix.
+/// Renews a record until `released` completes, then releases its prefix in the `local` partition or else in all.
 async fn hold(
     io: Io,
     attempt: Attempt,
+    local: Option<PartitionId>,
     lease: Arc<Mutex<Lease>>,
     mut released: oneshot::Receiver<()>,
     releaser: PrefixReleaser,
@@ -150,7 +184,13 @@ async fn hold(
     }
     // After a failure, the lease ends and the sweep releases the prefix.
     if Request::new(&io, RELEASE_TIMEOUT).record(attempt, RecordStep::Abort).await.is_ok() {
-        releaser.release(&io, attempt, io.view().layout().partitioning.all());
+        match local {
+            // The releaser may be waiting for unrelated partitions.
+            Some(partition) => {
+                _ = Request::new(&io, RELEASE_TIMEOUT).step(partition, Step::ReleasePrefixes([attempt].into())).await
+            }
+            None => releaser.release(&io, attempt, io.view().layout().partitioning.all()),
+        }
     }
 }
 

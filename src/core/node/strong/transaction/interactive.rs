@@ -1,7 +1,7 @@
 //! Interactive transactions: one node keeps a read set and a stack of write buffers in memory. The commit is a one-shot
 //! transaction that compares every read (optimistic concurrency control; Kung and Robinson, 1981).
 //!
-//! An exclusive transaction also locks its prefix in every partition, and renews its record until it ends.
+//! An exclusive transaction also locks its prefix, and renews its record until it ends.
 
 use super::coordinator::Coordinator;
 use super::exclusive::{Exclusive, PrefixReleaser};
@@ -145,18 +145,16 @@ pub(crate) async fn begin(
 /// Fails if this node reaches no partition's majority, so that the client tries another node.
 pub(crate) fn check_reachable(io: &Io) -> Result<(), Failure> {
     let view = io.view();
-    let layout = view.layout();
-    let required = majority(view.layout().copies());
-    let mut up = layout
-        .partitioning
-        .all()
-        .map(|partition| layout.primaries(partition).iter().filter(|node| view.is_up(**node)).count());
-    let reachable = up.next().unwrap_or_default();
-    if reachable >= required || up.any(|up| up >= required) {
-        Ok(())
-    } else {
-        Err(Failure::TooFewReplicas { required, reachable })
+    let mut reachable = 0;
+    for partition in view.layout().partitioning.all() {
+        let owners = view.owners(partition);
+        let up = owners.primaries().iter().filter(|node| view.is_up(**node)).count();
+        if up >= owners.majority_size(owners.primaries()).max(1) {
+            return Ok(());
+        }
+        reachable = reachable.max(up);
     }
+    Err(Failure::TooFewReplicas { required: majority(view.layout().copies()), reachable })
 }
 
 /// Reads `keys` at one instant. Returns nothing if the values exceed the size limit of a transaction.
