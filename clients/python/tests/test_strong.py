@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import io
+import json
 import signal
 import time
 import uuid
@@ -156,6 +157,25 @@ def test_increment_and_touch(db: Client, key: str) -> None:
     assert db.get(key).text == "3"
 
 
+def count_waiters(db: Client, key: str) -> int:
+    queue = db.get(key + "#dunlin-queue")
+    return len(json.loads(queue.text)) if queue else 0
+
+
+def test_lock_skips_a_crashed_waiter_but_not_one_of_the_first_release(db: Client, key: str) -> None:
+    db.put(key + "#dunlin-queue", "[[0,1,1]]", ttl=60)
+    with db.lock(key, wait=0):
+        ticket = db.put(key + "#dunlin-queue", "", ttl=60).revision
+    assert ticket is not None
+    waiter_key = f"{key}#dunlin-queue/{2**64 - 1 - ticket:016x}"
+    db.put(waiter_key, "")
+    with pytest.raises(errors.LockHeld), db.lock(key, wait=0):
+        pass
+    db.delete(waiter_key)
+    with db.lock(key, wait=0):
+        assert count_waiters(db, key) == 0
+
+
 def test_waiters_are_served_in_order_and_do_not_block_renewals(cluster: Cluster, other: Client, key: str) -> None:
     order: list[int] = []
 
@@ -169,7 +189,7 @@ def test_waiters_are_served_in_order_and_do_not_block_renewals(cluster: Cluster,
             async with db.lock(key, ttl=1) as lock:
                 for number in range(5):
                     tasks.append(asyncio.create_task(wait(db, number)))
-                    await asyncio.to_thread(wait_until, lambda: len([*other.list(key + "#")]) > len(tasks))
+                    await asyncio.to_thread(wait_until, lambda: count_waiters(other, key) == len(tasks))
                 expiry = other.head(key).expires_at
                 await asyncio.to_thread(wait_until, lambda: other.head(key).expires_at != expiry)
                 assert (await db.get(key)).revision == lock.revision

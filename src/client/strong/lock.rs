@@ -53,14 +53,11 @@ impl Lock {
             error = cancelled => Err(error),
         };
         waiter.leave().await;
-        if result.is_ok() {
-            waiter.delete_queue_if_last().await;
-        }
         result
     }
 
     async fn take_in_turn(lease: Lease, waiter: &mut Waiter<'_>) -> Result<Lock, RequestError> {
-        let mut taken = if waiter.is_queue_empty().await? { lease.take().await } else { Ok(None) };
+        let mut taken = if waiter.has_rivals().await { Ok(None) } else { lease.take().await };
         loop {
             match taken {
                 Ok(Some((revision, start))) => {

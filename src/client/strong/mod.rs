@@ -3,6 +3,7 @@
 mod lease;
 mod lock;
 mod marker;
+mod queue;
 mod transaction;
 mod waiter;
 

@@ -1,70 +1,113 @@
-//! The queue that orders the clients that wait for a lock. The Python client uses the same keys.
-//!
-//! A waiter writes the queue key, and takes the revision as its ticket. It then keeps a waiter key alive, and waits until
-//! no waiter key has a lower ticket. Waiter keys sort by descending ticket, so a listing starts at the nearest one.
+//! Waits for a lock in the order of arrival. See docs/internals/locks.md; the Python client uses the same protocol.
 
-use crate::operation::{delete, get, if_revision, put, touch};
-use crate::request::Request;
-use crate::{Cluster, RequestError, RetryPolicy};
-use dunlin_api::{Item, Page, Txn};
+use super::queue::{Queue, RENEWING_WAITERS, Ticket};
+use crate::operation::{delete, get, if_revision, put};
+use crate::request::{InvalidResponse, Request};
+use crate::{Cluster, RequestError, Response, RetryPolicy};
+use dunlin_api::Txn;
 use dunlin_model::base::limits::MAX_KEY_BYTES;
-use hyper::header::IF_NONE_MATCH;
-use hyper::{Method, StatusCode};
-use std::time::{Duration, Instant};
+use hyper::StatusCode;
+use hyper::header::{ETAG, IF_NONE_MATCH};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
 /// The queue key is the key of the lock with this suffix.
 const QUEUE_SUFFIX: &[u8] = b"#dunlin-queue";
 
-/// The TTL of the queue key and of waiter keys. A crashed waiter delays its successor for at most this long.
-const WAITER_TTL: Duration = Duration::from_secs(5);
+/// The TTL of the queue key and of waiter keys.
+const QUEUE_TTL: Duration = Duration::from_secs(5);
 
-/// The duration of one long poll, and the time between the renewals of a waiter key.
-const POLL_TIME: Duration = Duration::from_millis(1500);
+/// The time between the renewals of an entry, and the longest long poll.
+const RENEWAL_INTERVAL: Duration = Duration::from_millis(1500);
 
-/// The number of waiter keys in one page of a listing.
-const PAGE_KEYS: &str = "32";
+/// How long a request for the queue is retried, before the waiter tries the lock out of order.
+const QUEUE_RETRY_TIME: Duration = Duration::from_secs(2);
 
-/// One client's position in the queue of a lock.
+/// The pause before a long poll for each earlier waiter. One change of holder then wakes only a few of many waiters.
+const PAUSE_PER_POSITION: Duration = Duration::from_millis(5);
+
+/// The longest random pause after a lost compare-and-set. It starts at the minimum and doubles.
+const MIN_BACKOFF: Duration = Duration::from_millis(10);
+const MAX_BACKOFF: Duration = Duration::from_millis(500);
+
+/// Maximum number of attempts to remove an entry. After that, it expires.
+const MAX_LEAVE_ATTEMPTS: usize = 16;
+
+/// The time that a client of version 0.1.0 has to write its waiter key, after it has written the queue key.
+const LEGACY_JOIN_TIME: Duration = Duration::from_millis(100);
+
+/// One client's position in the queue of a lock. Mutual exclusion does not depend on the queue.
 pub(super) struct Waiter<'a> {
     cluster: &'a Cluster,
+    /// The same cluster, with [`QUEUE_RETRY_TIME`].
+    queue_cluster: Cluster,
     lock_key: &'a [u8],
     queue_key: Vec<u8>,
-    ticket: Option<u64>,
+    queue: Queue,
+    ticket: Option<Ticket>,
     renew_at: Instant,
+    /// The last entity tags of the lock key and the queue key.
+    tags: BTreeMap<Vec<u8>, String>,
+    /// Whether this waiter has written the waiter key for which clients of version 0.1.0 wait.
+    has_waiter_key: bool,
 }
 
 impl<'a> Waiter<'a> {
     pub(super) fn new(cluster: &'a Cluster, lock_key: &'a [u8]) -> Self {
-        let queue_key = [lock_key, QUEUE_SUFFIX].concat();
-        Waiter { cluster, lock_key, queue_key, ticket: None, renew_at: Instant::now() }
+        Waiter {
+            cluster,
+            queue_cluster: cluster
+                .with_retry_policy(RetryPolicy { retry_for: QUEUE_RETRY_TIME, ..cluster.retry_policy() }),
+            lock_key,
+            queue_key: [lock_key, QUEUE_SUFFIX].concat(),
+            queue: Queue::default(),
+            ticket: None,
+            renew_at: Instant::now(),
+            tags: BTreeMap::new(),
+            has_waiter_key: false,
+        }
     }
 
-    pub(super) async fn is_queue_empty(&self) -> Result<bool, RequestError> {
-        Ok(!self.has_queue() || self.cluster.send(Request::head(&self.queue_key)).await?.status != StatusCode::OK)
+    /// Returns whether other clients are known to wait.
+    pub(super) async fn has_rivals(&self) -> bool {
+        self.has_queue()
+            && self
+                .queue_cluster
+                .send(Request::head(&self.queue_key))
+                .await
+                .is_ok_and(|response| response.status == StatusCode::OK)
     }
 
     /// Joins the queue if necessary. Returns when all earlier waiters have left it, and the lock has no holder.
     pub(super) async fn await_turn(&mut self) -> Result<(), RequestError> {
-        if self.ticket.is_none() && self.has_queue() {
-            self.ticket = self.cluster.apply(put(&self.queue_key, "", WAITER_TTL)).await?.revision;
+        loop {
+            match self.await_front().await {
+                Ok(()) => {}
+                // The partition of the lock may be available although that of the queue is not.
+                Err(RequestError::Unavailable(_) | RequestError::OutcomeUnknown(_)) => {
+                    self.renew_at = Instant::now() + RENEWAL_INTERVAL;
+                }
+                Err(refused) => return Err(refused),
+            }
+            if self.poll(self.cluster, self.lock_key, Some("*")).await?.status == StatusCode::NOT_FOUND {
+                return Ok(());
+            }
         }
-        self.renew().await?;
-        self.await_predecessors().await?;
-        self.await_absence(self.lock_key).await
     }
 
-    /// Deletes the waiter key. After a failure, it expires.
-    pub(super) async fn leave(&self) {
-        if let Some(ticket) = self.ticket {
-            let _ = self.cluster.without_retries().apply(delete(&self.waiter_key(ticket))).await;
+    /// Removes the entry and the waiter key. After a failure, they expire.
+    pub(super) async fn leave(mut self) {
+        let Some(ticket) = self.ticket else { return };
+        self.queue_cluster = self.cluster.without_retries();
+        if self.has_waiter_key {
+            let _ = self.queue_cluster.apply(delete(&self.waiter_key(0))).await;
         }
-    }
-
-    /// Deletes the queue key if no client has joined after this one. After a failure, it expires.
-    pub(super) async fn delete_queue_if_last(&self) {
-        if let Some(ticket) = self.ticket {
-            let txn = if_revision(&self.queue_key, ticket, delete(&self.queue_key));
-            let _ = self.cluster.without_retries().execute(&txn).await;
+        for _ in 0..MAX_LEAVE_ATTEMPTS {
+            self.queue.remove(ticket);
+            if self.write().await != Ok(false) {
+                return;
+            }
         }
     }
 
@@ -72,52 +115,97 @@ impl<'a> Waiter<'a> {
         self.waiter_key(0).len() <= MAX_KEY_BYTES
     }
 
-    fn waiter_key(&self, ticket: u64) -> Vec<u8> {
-        [&self.queue_key, format!("/{:016x}", u64::MAX - ticket).as_bytes()].concat()
+    /// Returns the key of a waiter of version 0.1.0. Such a waiter waits until no key has a lower number than its own.
+    fn waiter_key(&self, number: u64) -> Vec<u8> {
+        [&self.queue_key, format!("/{:016x}", u64::MAX - number).as_bytes()].concat()
     }
 
-    /// Writes the waiter key if that is due. A waiter whose key has expired thereby returns to its position.
-    async fn renew(&mut self) -> Result<(), RequestError> {
-        let Some(ticket) = self.ticket else { return Ok(()) };
-        if Instant::now() < self.renew_at {
+    /// Returns when no earlier waiter is left.
+    async fn await_front(&mut self) -> Result<(), RequestError> {
+        if !self.has_queue() {
+            self.renew_at = Instant::now() + RENEWAL_INTERVAL;
             return Ok(());
         }
-        for operation in [put(&self.waiter_key(ticket), "", WAITER_TTL), touch(&self.queue_key, WAITER_TTL)] {
-            self.cluster.execute(&Txn { then: vec![operation], ..Txn::default() }).await?;
+        loop {
+            let earlier = self.refresh().await?;
+            let Some(first) = earlier.first() else { break };
+            if let Some(number) = first.legacy_number()
+                && earlier.iter().all(|ticket| ticket.legacy_number().is_some())
+            {
+                sleep(LEGACY_JOIN_TIME).await;
+                if self.poll(&self.queue_cluster, &self.waiter_key(number), Some("*")).await?.status
+                    == StatusCode::NOT_FOUND
+                {
+                    self.queue.remove(*first);
+                    self.write().await?;
+                }
+                continue;
+            }
+            // Every renewal changes the queue key, so only the next waiter polls it.
+            let key = if earlier.len() == 1 { self.queue_key.clone() } else { self.lock_key.to_vec() };
+            sleep((PAUSE_PER_POSITION * earlier.len() as u32).min(RENEWAL_INTERVAL)).await;
+            let response = self.poll(&self.queue_cluster, &key, self.tags.get(&key).map(String::as_str)).await?;
+            if let Some(tag) = response.header(ETAG) {
+                self.tags.insert(key, tag.to_owned());
+            }
         }
-        self.renew_at = Instant::now() + POLL_TIME;
+        if self.queue.has_legacy_waiters() {
+            self.has_waiter_key = true;
+            self.queue_cluster.apply(put(&self.waiter_key(0), "", QUEUE_TTL)).await?;
+        }
         Ok(())
     }
 
-    async fn await_predecessors(&mut self) -> Result<(), RequestError> {
-        let Some(ticket) = self.ticket else { return Ok(()) };
-        let listing = Request::raw(Method::GET, "/kv").query_bytes("prefix", &self.queue_key).query("limit", PAGE_KEYS);
-        let mut request = listing.clone().query_bytes("start", &self.waiter_key(ticket.saturating_sub(1)));
+    /// Reads the queue, and adds or renews this waiter's entry if necessary. Returns the earlier waiters.
+    async fn refresh(&mut self) -> Result<Vec<Ticket>, RequestError> {
+        let is_due = Instant::now() >= self.renew_at;
+        let mut backoff = MIN_BACKOFF;
         loop {
-            let Page { items, next, .. } = self.cluster.send(request).await?.parse()?;
-            let mut keys: Vec<_> = items.iter().filter_map(Item::key_bytes).collect();
-            while let Some(nearest) = keys.first() {
-                self.await_absence(nearest).await?;
-                // That waiter may have left before its turn. Reading the keys is much faster than listing them again.
-                let reads = Txn { then: keys.iter().map(|key| get(key)).collect(), ..Txn::default() };
-                let mut results = self.cluster.execute(&reads).await?.results.into_iter();
-                keys.retain(|_| results.next().is_some_and(|result| result.status == StatusCode::OK));
+            self.execute(&Txn { then: vec![get(&self.queue_key)], ..Txn::default() }).await?;
+            let ticket = *self.ticket.get_or_insert_with(|| self.queue.new_ticket());
+            if self.queue.lacks(ticket) || (is_due && self.queue.before(ticket).len() < RENEWING_WAITERS) {
+                self.queue.renew(ticket);
+                if !self.write().await? {
+                    sleep(backoff.mul_f64(rand::random())).await;
+                    backoff = (2 * backoff).min(MAX_BACKOFF);
+                    continue;
+                }
             }
-            let Some(cursor) = next else { return Ok(()) };
-            request = listing.clone().query("cursor", &cursor);
+            if is_due {
+                self.renew_at = Instant::now() + RENEWAL_INTERVAL;
+            }
+            return Ok(self.queue.before(ticket));
         }
     }
 
-    async fn await_absence(&mut self, key: &[u8]) -> Result<(), RequestError> {
-        let policy = self.cluster.retry_policy();
-        let attempt_timeout = policy.attempt_timeout.saturating_add(POLL_TIME);
-        let polling = self.cluster.with_retry_policy(RetryPolicy { attempt_timeout, ..policy });
-        let poll = Request::head(key).query("wait", &format!("{}ms", POLL_TIME.as_millis())).header(IF_NONE_MATCH, "*");
-        loop {
-            self.renew().await?;
-            if polling.send(poll.clone()).await?.status == StatusCode::NOT_FOUND {
-                return Ok(());
-            }
+    /// Stores the queue unless another client has changed it, and reads it back. Returns whether it was stored.
+    async fn write(&mut self) -> Result<bool, RequestError> {
+        let operation = match self.queue.encode() {
+            Some(value) => put(&self.queue_key, &value, QUEUE_TTL),
+            None => delete(&self.queue_key),
+        };
+        let mut txn = if_revision(&self.queue_key, self.queue.revision(), operation);
+        txn.then.push(get(&self.queue_key));
+        txn.otherwise.push(get(&self.queue_key));
+        self.execute(&txn).await
+    }
+
+    /// Executes a transaction that ends with a read of the queue. Returns whether its comparison held.
+    async fn execute(&mut self, txn: &Txn) -> Result<bool, RequestError> {
+        let outcome = self.queue_cluster.execute(txn).await?;
+        self.queue.update(outcome.results.last().ok_or(InvalidResponse::Field("results"))?);
+        Ok(outcome.succeeded)
+    }
+
+    /// Waits until `key` does not match `tag`, or the next renewal is due. Returns at once without a tag.
+    async fn poll(&self, cluster: &Cluster, key: &[u8], tag: Option<&str>) -> Result<Response, RequestError> {
+        let wait = self.renew_at.saturating_duration_since(Instant::now());
+        let mut request = Request::head(key).query("wait", &format!("{}ms", wait.as_millis() + 1));
+        if let Some(tag) = tag {
+            request = request.header(IF_NONE_MATCH, tag);
         }
+        let policy = cluster.retry_policy();
+        let attempt_timeout = policy.attempt_timeout.saturating_add(wait);
+        cluster.with_retry_policy(RetryPolicy { attempt_timeout, ..policy }).send(request).await
     }
 }

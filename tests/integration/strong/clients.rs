@@ -124,7 +124,10 @@ fn check_lock(node: &Node) {
 fn check_waiter_order(node: &Node) {
     let [first, second, mut cancelled, last] = [1, 2, 3, 4].map(|count| {
         let waiter = lock(node, "1h", "printf %020d $DUNLIN_LOCK_REVISION").stdout(Stdio::piped()).spawn().unwrap();
-        wait_for("the waiter to join", || (listed_keys(node.send(list("lock#"))).len() > count).then_some(()));
+        wait_for("the waiter to join", || {
+            let queue = node.send(get("lock#dunlin-queue")).json()?;
+            (queue.as_array()?.len() == count).then_some(())
+        });
         waiter
     });
     kill_process(Pid::from_child(&cancelled), Signal::TERM).unwrap();

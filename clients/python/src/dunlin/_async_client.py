@@ -388,7 +388,7 @@ class AsyncClient(Connection):
             raise
         try:
             async with session.renewing(lock):
-                await self._drive(lock._waiter.leave(has_lock=True), is_limited=False)
+                await self._drive(lock._waiter.leave(), is_limited=False)
                 yield lock
         except BaseException as error:
             await self._drive(lock._release(error), is_limited=False)

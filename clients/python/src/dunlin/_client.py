@@ -389,7 +389,7 @@ class Client(Connection):
             raise
         try:
             with session.renewing(lock):
-                self._drive(lock._waiter.leave(has_lock=True), is_limited=False)
+                self._drive(lock._waiter.leave(), is_limited=False)
                 yield lock
         except BaseException as error:
             self._drive(lock._release(error), is_limited=False)

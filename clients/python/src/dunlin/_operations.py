@@ -288,7 +288,7 @@ class Operations:
     ) -> Steps[tuple[bool, dict[str, Any]]]:
         """Runs a one-shot transaction on one key. Returns whether the revision has matched, and the result's fields."""
         compare = [] if if_revision is None else [Compare(operation.key, revision=if_revision)]
-        response = yield from self._send_txn(compare, [operation], [] if otherwise is None else [otherwise])
+        response = yield from self.send_txn(compare, [operation], [] if otherwise is None else [otherwise])
         outcome = response.json()
         return outcome["succeeded"], next(iter(outcome["results"]), {})
 
@@ -298,7 +298,7 @@ class Operations:
         """Runs a one-shot transaction."""
         if self.active_transaction() is not None:
             raise ValueError("txn() commits at once, so it cannot be part of another transaction")
-        response = yield from self._send_txn(compare, then, otherwise)
+        response = yield from self.send_txn(compare, then, otherwise)
         outcome = response.json()
         succeeded = outcome["succeeded"]
         if response.is_repeat and not succeeded:
@@ -306,9 +306,10 @@ class Operations:
         branch = then if succeeded else otherwise
         return TxnResult(succeeded, [result_of(*pair) for pair in zip(branch, outcome["results"], strict=True)])
 
-    def _send_txn(
+    def send_txn(
         self, compare: Iterable[Compare], then: Sequence[Operation], otherwise: Sequence[Operation]
     ) -> Steps[Response]:
+        """Sends a one-shot transaction, and returns the unparsed response."""
         txn = {
             "if": [*map(comparison_of, compare)],
             "then": [*map(batch_item_of, then)],

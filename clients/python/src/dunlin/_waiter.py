@@ -1,0 +1,235 @@
+"""Waits for a lock in the order of arrival. See docs/internals/locks.md; the Rust client uses the same protocol."""
+
+from __future__ import annotations
+
+import json
+import math
+import time
+from contextlib import suppress
+from dataclasses import replace
+from datetime import datetime
+from typing import Any, NamedTuple
+
+from . import errors
+from ._delivery import Response, Steps
+from ._operations import READ_STATUSES, Operations
+from ._process import RANDOM
+from ._translation import milliseconds, path_of, seconds_of
+from .values import Compare, Delete, Get, Put, Ttl, key_text
+
+QUEUE_SUFFIX = b"#dunlin-queue"
+"""The queue key is the key of the lock with this suffix."""
+
+QUEUE_TTL_SECONDS = 5.0
+"""The TTL of the queue key and of waiter keys."""
+
+RENEWAL_SECONDS = 1.5
+"""The time between the renewals of an entry, and the longest long poll."""
+
+LEASE_MS = 3500
+"""An entry expires if the queue is written this many milliseconds after the entry's last renewal."""
+
+RENEWING_WAITERS = 16
+"""The number of waiters at the front of the queue that must renew their entries. It bounds the rate of writes."""
+
+MAX_WAITERS = 1024
+"""Maximum number of entries. Further waiters enter as others leave."""
+
+QUEUE_RETRY_SECONDS = 2.0
+"""How long a request for the queue is retried, before the waiter tries the lock out of order."""
+
+PAUSE_PER_POSITION_SECONDS = 0.005
+"""The pause before a long poll for each earlier waiter. One change of holder then wakes only a few of many waiters."""
+
+MIN_BACKOFF_SECONDS = 0.01
+MAX_BACKOFF_SECONDS = 0.5
+"""The longest random pause after a lost compare-and-set. It starts at the minimum and doubles."""
+
+MAX_LEAVE_ATTEMPTS = 16
+"""Maximum number of attempts to remove an entry. After that, it expires."""
+
+LEGACY_JOIN_SECONDS = 0.1
+"""The time that a client of version 0.1.0 has to write its waiter key, after it has written the queue key."""
+
+LEGACY_ID = 0
+"""The id of a waiter of version 0.1.0."""
+
+NOW = 0
+"""In a stored entry, the time of the write that has stored it."""
+
+MAX_KEY_BYTES = 1024
+
+
+class Ticket(NamedTuple):
+    """Identifies and orders the waiters."""
+
+    revision: int
+    """The revision of the queue key when the waiter arrived."""
+    id: int
+
+
+class Queue:
+    """One revision of a queue."""
+
+    def __init__(self) -> None:
+        self.revision = 0
+        self.waiters: dict[Ticket, int] = {}
+        """The time of each waiter's last renewal. A time is the expiry that a write gave the key."""
+
+    def update(self, read: dict[str, Any]) -> None:
+        """Replaces the contents with the result of a read, without the expired entries."""
+        expiry = read.get("expires_at")
+        now = round(1000 * datetime.fromisoformat(expiry.replace("Z", "+00:00")).timestamp()) if expiry else 0
+        self.revision = read.get("revision", 0)
+        if read.get("value") == "":
+            # A client of version 0.1.0 has joined, and has erased the entries. Only later clients restore their own.
+            self.waiters = {ticket: now for ticket in self.waiters if ticket.id == LEGACY_ID}
+            self.waiters[Ticket(self.revision, LEGACY_ID)] = now
+            return
+        self.waiters = {}
+        # An invalid value counts as empty, and the waiters enter again.
+        with suppress(ValueError, TypeError):
+            for revision, waiter_id, stored in json.loads(read.get("value", "[]")):
+                renewed = now if stored == NOW else stored
+                if waiter_id == LEGACY_ID or now - renewed < LEASE_MS:
+                    self.waiters[Ticket(int(revision), int(waiter_id))] = renewed
+
+    def encode(self) -> str:
+        """Returns the value to store."""
+        tickets = enumerate(sorted(self.waiters)[:MAX_WAITERS])
+        entries = [(*ticket, self.waiters[ticket] if at < RENEWING_WAITERS else NOW) for at, ticket in tickets]
+        return json.dumps(entries, separators=(",", ":"))
+
+    def before(self, ticket: Ticket) -> list[Ticket]:
+        """Returns the earlier waiters, in order."""
+        return sorted(other for other in self.waiters if other < ticket)
+
+
+class Waiter:
+    """One position in the queue of a lock. Mutual exclusion does not depend on the queue."""
+
+    def __init__(self, operations: Operations, lock_key: bytes, wait: Ttl | None) -> None:
+        self._operations = operations
+        self._queue_operations = operations.with_options(retry_for=QUEUE_RETRY_SECONDS)
+        self._lock_key = lock_key
+        self._queue_key = lock_key + QUEUE_SUFFIX
+        self._give_up_at = math.inf if wait is None else time.monotonic() + seconds_of(wait)
+        self._has_queue = len(self._waiter_key(0)) <= MAX_KEY_BYTES
+        self._queue = Queue()
+        self._ticket: Ticket | None = None
+        self._renew_at = -math.inf
+        self._tags: dict[bytes, str | None] = {}
+        self._has_waiter_key = False
+
+    def remaining(self) -> float:
+        """Returns the seconds until the waiting time ends."""
+        return max(0.0, self._give_up_at - time.monotonic())
+
+    def timeout_error(self) -> errors.LockHeld:
+        """Returns the error for the end of the waiting time."""
+        return errors.LockHeld(f"another client holds the lock {key_text(self._lock_key)!r}")
+
+    def check_time(self) -> None:
+        """Raises `LockHeld` if the waiting time has ended."""
+        if not self.remaining():
+            raise self.timeout_error()
+
+    def has_rivals(self) -> Steps[bool]:
+        """Returns whether other clients are known to wait."""
+        try:
+            return self._has_queue and bool((yield from self._queue_operations.get(self._queue_key)))
+        except (errors.Unavailable, errors.OutcomeUnknown):
+            return False
+
+    def await_turn(self) -> Steps[None]:
+        """Joins the queue if necessary. Returns when all earlier waiters have left it, and the lock has no holder."""
+        while True:
+            try:
+                yield from self._await_front()
+            except (errors.Unavailable, errors.OutcomeUnknown):
+                # The partition of the lock may be available although that of the queue is not.
+                self._renew_at = time.monotonic() + RENEWAL_SECONDS
+            if (yield from self._poll(self._operations, self._lock_key, "*")).status == 404:
+                return
+            self.check_time()
+
+    def leave(self) -> Steps[None]:
+        """Removes the entry and the waiter key. After a failure, they expire."""
+        if self._ticket is None:
+            return
+        self._queue_operations = self._operations.with_options(retry_for=0.0)
+        with suppress(errors.DunlinError):
+            if self._has_waiter_key:
+                yield from self._queue_operations.execute(Delete(self._waiter_key(0)))
+            for _ in range(MAX_LEAVE_ATTEMPTS):
+                self._queue.waiters.pop(self._ticket, None)
+                if (yield from self._write()):
+                    return
+
+    def _waiter_key(self, number: int) -> bytes:
+        """Returns the key of a waiter of version 0.1.0. Such a waiter waits until no key has a lower number."""
+        return b"%s/%016x" % (self._queue_key, 2**64 - 1 - number)
+
+    def _await_front(self) -> Steps[None]:
+        """Returns when no earlier waiter is left."""
+        if not self._has_queue:
+            self._renew_at = time.monotonic() + RENEWAL_SECONDS
+            return
+        while earlier := (yield from self._refresh()):
+            if all(ticket.id == LEGACY_ID for ticket in earlier):
+                paused = replace(self._queue_operations, delay=LEGACY_JOIN_SECONDS)
+                if (yield from self._poll(paused, self._waiter_key(earlier[0].revision), "*")).status == 404:
+                    del self._queue.waiters[earlier[0]]
+                    yield from self._write()
+                else:
+                    self.check_time()
+                continue
+            self.check_time()
+            # Every renewal changes the queue key, so only the next waiter polls it.
+            key = self._queue_key if len(earlier) == 1 else self._lock_key
+            pause = min(PAUSE_PER_POSITION_SECONDS * len(earlier), RENEWAL_SECONDS, self.remaining())
+            response = yield from self._poll(replace(self._queue_operations, delay=pause), key, self._tags.get(key))
+            self._tags[key] = response.headers.get("etag")
+        if any(ticket.id == LEGACY_ID for ticket in self._queue.waiters):
+            self._has_waiter_key = True
+            yield from self._queue_operations.execute(Put(self._waiter_key(0), "", ttl=QUEUE_TTL_SECONDS))
+
+    def _refresh(self) -> Steps[list[Ticket]]:
+        """Reads the queue, and adds or renews this waiter's entry if necessary. Returns the earlier waiters."""
+        is_due = time.monotonic() >= self._renew_at
+        backoff = 0.0
+        while True:
+            paused = replace(self._queue_operations, delay=RANDOM.uniform(0.0, backoff))
+            _, read = yield from paused.execute(Get(self._queue_key))
+            self._queue.update(read)
+            if self._ticket is None:
+                self._ticket = Ticket(self._queue.revision, RANDOM.randrange(LEGACY_ID + 1, 2**32))
+            position = len(self._queue.before(self._ticket))
+            is_missing = self._ticket not in self._queue.waiters and position < MAX_WAITERS
+            if is_missing or (is_due and position < RENEWING_WAITERS):
+                self._queue.waiters[self._ticket] = NOW
+                if not (yield from self._write()):
+                    self.check_time()
+                    backoff = min(max(2 * backoff, MIN_BACKOFF_SECONDS), MAX_BACKOFF_SECONDS)
+                    continue
+            if is_due:
+                self._renew_at = time.monotonic() + RENEWAL_SECONDS
+            return self._queue.before(self._ticket)
+
+    def _write(self) -> Steps[bool]:
+        """Stores the queue unless another client has changed it, and reads it back. Returns whether it was stored."""
+        key = self._queue_key
+        write = Put(key, self._queue.encode(), ttl=QUEUE_TTL_SECONDS) if self._queue.waiters else Delete(key)
+        is_unchanged = Compare(key, revision=self._queue.revision)
+        outcome = (yield from self._queue_operations.send_txn([is_unchanged], [write, Get(key)], [Get(key)])).json()
+        self._queue.update(outcome["results"][-1])
+        return bool(outcome["succeeded"])
+
+    def _poll(self, operations: Operations, key: bytes, tag: str | None) -> Steps[Response]:
+        """Waits until `key` does not match `tag`, or the next renewal is due. Returns at once without a tag."""
+        seconds = min(self.remaining(), self._renew_at - time.monotonic()) - operations.delay
+        wait = {"wait": milliseconds(max(0.0, seconds))}
+        headers = {} if tag is None else {"if-none-match": tag}
+        # The request may take its usual timeout after the wait.
+        rounds = 1 + math.ceil(RENEWAL_SECONDS / operations.options.timeout)
+        return operations.send("HEAD", path_of(key), wait, headers, None, READ_STATUSES | {304}, rounds=rounds)

@@ -1,0 +1,152 @@
+//! The value of a lock's queue key. See docs/internals/locks.md; the Python client uses the same format.
+
+use dunlin_api::BatchResult;
+use std::collections::BTreeMap;
+
+/// The number of waiters at the front of the queue that must renew their entries. It bounds the rate of writes.
+pub(super) const RENEWING_WAITERS: usize = 16;
+
+/// Maximum number of entries. Further waiters enter as others leave.
+const MAX_WAITERS: usize = 1024;
+
+/// An entry expires if the queue is written this many milliseconds after the entry's last renewal.
+const LEASE_MS: u64 = 3_500;
+
+/// In a stored entry, the time of the write that has stored it.
+const NOW: u64 = 0;
+
+/// The id of a waiter of version 0.1.0.
+const LEGACY_ID: u32 = 0;
+
+/// Identifies and orders the waiters.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Ticket {
+    /// The revision of the queue key when the waiter arrived.
+    revision: u64,
+    id: u32,
+}
+
+/// One revision of a queue.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Queue {
+    revision: u64,
+    /// The time of each waiter's last renewal. A time is the expiry that a write gave the key, so no client needs a clock.
+    waiters: BTreeMap<Ticket, u64>,
+}
+
+impl Ticket {
+    /// Returns the number in the waiter key of a client of version 0.1.0, or `None` for a later client.
+    pub(super) fn legacy_number(self) -> Option<u64> {
+        (self.id == LEGACY_ID).then_some(self.revision)
+    }
+}
+
+impl Queue {
+    /// Replaces the contents with the result of a read, without the expired entries.
+    pub(super) fn update(&mut self, read: &BatchResult) {
+        let now = read.expires_at.map_or(0, |time| time.0.0);
+        self.revision = read.revision.unwrap_or_default();
+        if read.value.as_deref() == Some("") {
+            // A client of version 0.1.0 has joined, and has erased the entries. Only later clients restore their own.
+            self.waiters.retain(|ticket, _| ticket.id == LEGACY_ID);
+            self.waiters.insert(Ticket { revision: self.revision, id: LEGACY_ID }, now);
+            return;
+        }
+        self.waiters.clear();
+        // An invalid value counts as empty, and the waiters enter again.
+        let entries: Vec<(u64, u32, u64)> =
+            serde_json::from_str(read.value.as_deref().unwrap_or("[]")).unwrap_or_default();
+        for (revision, id, renewed) in entries {
+            let renewed = if renewed == NOW { now } else { renewed };
+            if id == LEGACY_ID || now.saturating_sub(renewed) < LEASE_MS {
+                self.waiters.insert(Ticket { revision, id }, renewed);
+            }
+        }
+    }
+
+    /// Returns the value to store, or `None` if the queue is empty.
+    pub(super) fn encode(&self) -> Option<String> {
+        if self.waiters.is_empty() {
+            return None;
+        }
+        let mut entries = Vec::new();
+        for (position, (Ticket { revision, id }, renewed)) in self.waiters.iter().take(MAX_WAITERS).enumerate() {
+            let renewed = if position < RENEWING_WAITERS { *renewed } else { NOW };
+            entries.push(format!("[{revision},{id},{renewed}]"));
+        }
+        Some(format!("[{}]", entries.join(",")))
+    }
+
+    /// Returns the revision of the key, which is 0 if it has no value.
+    pub(super) fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    pub(super) fn new_ticket(&self) -> Ticket {
+        Ticket { revision: self.revision, id: rand::random_range(LEGACY_ID + 1..=u32::MAX) }
+    }
+
+    /// Adds or renews an entry.
+    pub(super) fn renew(&mut self, ticket: Ticket) {
+        self.waiters.insert(ticket, NOW);
+    }
+
+    pub(super) fn remove(&mut self, ticket: Ticket) {
+        self.waiters.remove(&ticket);
+    }
+
+    /// Returns whether `ticket` has no entry, although there is room for it.
+    pub(super) fn lacks(&self, ticket: Ticket) -> bool {
+        !self.waiters.contains_key(&ticket) && self.before(ticket).len() < MAX_WAITERS
+    }
+
+    /// Returns the earlier waiters, in order.
+    pub(super) fn before(&self, ticket: Ticket) -> Vec<Ticket> {
+        self.waiters.range(..ticket).map(|(earlier, _)| *earlier).collect()
+    }
+
+    pub(super) fn has_legacy_waiters(&self) -> bool {
+        self.waiters.keys().any(|ticket| ticket.id == LEGACY_ID)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dunlin_api::Timestamp;
+    use dunlin_model::base::WallTime;
+
+    fn store(queue: &mut Queue, value: Option<String>, now: u64) {
+        let (revision, expires_at) = (Some(queue.revision + 1), Some(Timestamp(WallTime(now))));
+        queue.update(&BatchResult { value, revision, expires_at, ..BatchResult::default() });
+    }
+
+    fn join(queue: &mut Queue, now: u64) -> Ticket {
+        let ticket = queue.new_ticket();
+        queue.renew(ticket);
+        let value = queue.encode();
+        store(queue, value, now);
+        ticket
+    }
+
+    #[test]
+    fn only_entries_at_the_front_expire_and_a_late_waiter_returns_to_its_position() {
+        let mut queue = Queue::default();
+        let tickets: Vec<_> = (0..RENEWING_WAITERS + 2).map(|_| join(&mut queue, 1)).collect();
+        let last = join(&mut queue, LEASE_MS);
+        assert_eq!(queue.before(last), tickets);
+        join(&mut queue, 1 + LEASE_MS);
+        assert_eq!(queue.before(last), tickets[RENEWING_WAITERS..]);
+        assert!(queue.lacks(tickets[0]) && queue.before(tickets[0]).is_empty());
+    }
+
+    #[test]
+    fn empty_value_is_a_legacy_waiter_whose_entry_does_not_expire() {
+        let mut queue = Queue::default();
+        let first = join(&mut queue, 1);
+        store(&mut queue, Some(String::new()), 2);
+        let last = join(&mut queue, 10 * LEASE_MS);
+        assert!(queue.lacks(first) && queue.before(first).is_empty());
+        assert_eq!(queue.before(last), [Ticket { revision: 2, id: LEGACY_ID }]);
+    }
+}
