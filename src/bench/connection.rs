@@ -62,7 +62,7 @@ impl Connection {
     ) -> Result<Response, RequestError> {
         let key = &state.load.key(number);
         let value = state.values.draw(&mut self.random);
-        let (read, end, counter);
+        let (read, counter);
         let request = match operation {
             Operation::Read => Request::Get { key },
             Operation::Update | Operation::Insert => Request::Put { key, value, version: None },
@@ -71,18 +71,23 @@ impl Connection {
                 read = self.send(state, Request::Get { key }).await?;
                 Request::Put { key, value, version: read.version.as_ref() }
             }
-            Operation::Scan => {
-                end = state.load.key(number + u64::from(state.load.scan_length));
-                Request::Scan { start: key, end: &end, limit: state.load.scan_length }
-            }
+            Operation::Scan => return self.scan(state, key, number).await,
             Operation::Increment => {
                 // The numbered keys hold random bytes, which cannot be incremented.
-                counter = format!("{}counter", state.load.strong_prefix.unwrap_or_default());
+                counter = state.load.named_key("counter");
                 Request::Increment { key: &counter }
             }
             Operation::Transaction => return self.transaction(state).await,
         };
         self.send(state, request).await
+    }
+
+    async fn scan(&mut self, state: &StageState, start: &str, number: u64) -> Result<Response, RequestError> {
+        let limit = state.load.scan_length;
+        let end = &state.load.key(number + u64::from(limit));
+        let prepared = state.load.keys.saturating_sub(number).min(limit.into()) as usize;
+        let expected = if state.stage.mix.has(Operation::Delete) { 0 } else { prepared };
+        self.send(state, Request::Scan { prefix: &state.load.named_key("key"), start, end, limit, expected }).await
     }
 
     async fn transaction(&mut self, state: &StageState) -> Result<Response, RequestError> {

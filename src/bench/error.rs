@@ -26,9 +26,12 @@ pub enum BenchError {
     /// The ring could not be read.
     #[error("cannot read the placement of keys: {0}")]
     Placement(FetchError),
-    /// This prefix is not in a strong namespace.
-    #[error("--strong needs a namespace: dunlin namespace set {0} --consistency strong")]
-    NotStrong(&'static str),
+    /// The keys are not strong. This command makes them so.
+    #[error("--strong needs a namespace: {0}")]
+    NotStrong(String),
+    /// The keys have no partition key. This command gives them one.
+    #[error("--partition-key needs a namespace: {0}")]
+    NoPartitionKey(String),
     /// A read under this prefix failed with this status.
     #[error("cannot read the keys under {0}: status {1}")]
     Unreadable(&'static str, u16),

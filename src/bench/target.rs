@@ -5,7 +5,7 @@ use super::protocol::socket::Connector;
 use super::protocol::{Endpoint, Protocol, Request};
 use super::workload::operation::Operation;
 use super::workload::{Load, Plan, Route};
-use dunlin_api::{ClusterStatus, MemberState, header};
+use dunlin_api::{ClusterStatus, KeyPlacement, MemberState, header};
 use dunlin_client::{self as client, Client, ClusterId, FetchError, Placement, Security, Uri};
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::Duration;
@@ -19,6 +19,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for fetching the member list from one node. It is long enough for a busy node, but limits how long a hung
 /// node delays the run.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The number of keys whose partitions are compared. It makes a match by chance unlikely.
+const COMPARED_KEYS: u64 = 8;
 
 /// The cluster under test.
 #[derive(Debug)]
@@ -91,6 +94,7 @@ impl Target {
                 endpoint.headers.extend([b"Authorization: ", credentials.as_bytes(), b"\r\n"].concat());
             }
         }
+        check_partition_key(client, &plan.load).await?;
         check_strong(client, &plan.load).await
     }
 
@@ -151,16 +155,34 @@ impl Node {
     }
 }
 
+/// Fails if the keys should share a partition, but do not.
+async fn check_partition_key(client: &Client, load: &Load) -> Result<(), BenchError> {
+    if !load.namespace.has_partition_key {
+        return Ok(());
+    }
+    let mut first = None;
+    for number in 0..COMPARED_KEYS {
+        let path = format!("/cluster/ring/{}", load.key(number));
+        let KeyPlacement { partition, .. } = client.fetch(0, &path).await.map_err(BenchError::Placement)?;
+        if *first.get_or_insert(partition) != partition {
+            return Err(BenchError::NoPartitionKey(load.namespace.command()));
+        }
+    }
+    Ok(())
+}
+
 /// Fails if the load needs strong keys and they are not strong. The run would silently measure eventual keys.
 async fn check_strong(client: &Client, load: &Load) -> Result<(), BenchError> {
-    let Some(prefix) = load.strong_prefix else { return Ok(()) };
-    let mut failure = BenchError::NotStrong(prefix);
+    if !load.namespace.is_strong {
+        return Ok(());
+    }
+    let mut failure = BenchError::NotStrong(load.namespace.command());
     for node in 0..client.nodes() {
         failure = match client.send(client::Request::get(load.key(0).as_bytes()).at(node)).await {
             Ok(response) if response.header(header::CONSISTENCY) == Some("strong") => return Ok(()),
             Ok(response) => match response.status.as_u16() {
-                200 | 404 | 409 => return Err(BenchError::NotStrong(prefix)),
-                status => BenchError::Unreadable(prefix, status),
+                200 | 404 | 409 => return Err(BenchError::NotStrong(load.namespace.command())),
+                status => BenchError::Unreadable(load.namespace.prefix(), status),
             },
             Err(error) => error.into(),
         };

@@ -1,6 +1,6 @@
 //! `dunlin bench`: command-line options and output of the benchmark.
 
-use super::dev::{DEFAULT_STRONG_PREFIX, LocalCluster};
+use super::dev::LocalCluster;
 use crate::process::block_on::{block_on, cannot_start};
 use crate::process::exit::usage;
 use crate::process::optimization;
@@ -8,12 +8,13 @@ use crate::process::shutdown::Signals;
 use crate::process::stdout::print;
 use crate::remote::login::LoginArgs;
 use anyhow::{Result, anyhow};
+use dunlin_api::Consistency;
 use dunlin_bench::report::{Report, compare, html};
 use dunlin_bench::workload::keys::Distribution;
 use dunlin_bench::workload::operation::{Mix, Operation};
 use dunlin_bench::workload::value::Sizes;
 use dunlin_bench::workload::{
-    Length, Load, Pace, Plan, Route, Stage, StagePace, StageRole, TransactionShape, Workload,
+    Length, Load, Namespace, Pace, Plan, Route, Stage, StagePace, StageRole, TransactionShape, Workload,
 };
 use dunlin_client::Client;
 use dunlin_host::process::open_files::OpenFiles;
@@ -66,6 +67,9 @@ pub(super) struct Bench {
     /// Use keys in the strong namespace strong/, which `dunlin dev` and --local create
     #[arg(long, conflicts_with_all = ["r", "w", "sloppy"])]
     strong: bool,
+    /// Put all keys under one partition key, in the namespace grouped/ or strong-grouped/, which --local creates
+    #[arg(long)]
+    partition_key: bool,
     /// Number of concurrent connections
     #[arg(long, short, default_value_t = 64, value_parser = clap::value_parser!(u64).range(1..=MAX_CONNECTIONS))]
     connections: u64,
@@ -155,8 +159,11 @@ impl Bench {
         let mut signals = Signals::new().map_err(|error| anyhow!("cannot install signal handlers: {error}"))?;
         let urls = cluster.urls();
         let measuring = async {
-            if let Some(prefix) = plan.load.strong_prefix {
-                cluster.make_strong(prefix).await?;
+            if self.strong || self.partition_key {
+                let consistency = if self.strong { Consistency::Strong } else { Consistency::Eventual };
+                cluster
+                    .create_namespace(plan.load.namespace.prefix(), consistency, self.partition_key.then_some(1))
+                    .await?;
             }
             self.measure_at(&Client::new(&urls)?, plan).await
         };
@@ -187,7 +194,7 @@ impl Bench {
         }
         let load = Load {
             connections: self.connections as usize,
-            strong_prefix: self.strong.then_some(DEFAULT_STRONG_PREFIX),
+            namespace: Namespace { is_strong: self.strong, has_partition_key: self.partition_key },
             keys: self.keys,
             sizes: self.value_size,
             scan_length: self.scan_length,

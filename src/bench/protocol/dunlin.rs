@@ -6,7 +6,15 @@ use super::{Endpoint, Outcome, Request, Response, Version, http};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use dunlin_api::TxnResults;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
 use std::io::{self, Write};
+
+/// A page whose items are only counted.
+#[derive(Deserialize)]
+struct Page {
+    items: Vec<IgnoredAny>,
+}
 
 pub(super) async fn send(
     socket: &mut Socket,
@@ -22,6 +30,11 @@ pub(super) async fn send(
             Ok(_) => return Err(RequestError::Comparison),
             Err(_) => return Err(RequestError::InvalidResponse),
         },
+        (Request::Scan { expected, .. }, 200) => match serde_json::from_slice(&body) {
+            Ok(Page { items }) if items.len() >= expected => Outcome::Done,
+            Ok(_) => return Err(RequestError::TooFewKeys),
+            Err(_) => return Err(RequestError::InvalidResponse),
+        },
         (_, 200 | 201 | 204) => Outcome::Done,
         (Request::Get { .. }, 404) if head.context.is_some() => Outcome::Miss,
         (Request::Get { .. }, 409) => Outcome::Siblings,
@@ -35,7 +48,9 @@ fn encode(out: &mut Vec<u8>, Endpoint { headers, query, .. }: &Endpoint, request
         Request::Get { key } => write!(out, "GET /kv/{key}{query}")?,
         Request::Put { key, .. } => write!(out, "PUT /kv/{key}{query}")?,
         Request::Delete { key } => write!(out, "DELETE /kv/{key}{query}")?,
-        Request::Scan { start, limit, .. } => write!(out, "GET /kv?start={start}&limit={limit}")?,
+        Request::Scan { prefix, start, limit, .. } => {
+            write!(out, "GET /kv?prefix={prefix}&start={start}&limit={limit}")?
+        }
         Request::Increment { .. } | Request::Transaction { .. } => write!(out, "POST /txn")?,
     }
     out.extend(b" HTTP/1.1\r\n");

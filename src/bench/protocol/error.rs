@@ -25,12 +25,17 @@ pub(crate) enum RequestError {
     ErrorResponse,
     #[error("comparison")]
     Comparison,
+    #[error("too few keys")]
+    TooFewKeys,
 }
 
 impl RequestError {
     /// Returns whether a complete response was read, so that the socket can carry another request.
     pub(crate) fn is_response(&self) -> bool {
-        matches!(self, RequestError::Status(_) | RequestError::ErrorResponse | RequestError::Comparison)
+        matches!(
+            self,
+            RequestError::Status(_) | RequestError::ErrorResponse | RequestError::Comparison | RequestError::TooFewKeys
+        )
     }
 }
 

@@ -37,6 +37,7 @@ pub(super) async fn send(socket: &mut Socket, request: Request<'_>) -> Result<Re
             let outcome = if found.is_some() { Outcome::Done } else { Outcome::Miss };
             Ok(Response { outcome, version: Some(Version(mod_revision.to_vec())) })
         }
+        (Request::Scan { expected, .. }, _) if count_fields(&response, 2) < expected => Err(RequestError::TooFewKeys),
         (_, None) if method == "Txn" => Err(RequestError::Comparison),
         _ => Ok(Response::default()),
     }
@@ -138,14 +139,23 @@ fn bytes(number: u8, value: impl AsRef<[u8]>) -> Vec<u8> {
 }
 
 /// Returns the contents of the first field with this number, or its varint if it is an integer.
-fn field(mut message: &[u8], number: u8) -> Option<&[u8]> {
+fn field(message: &[u8], number: u8) -> Option<&[u8]> {
+    split_at_field(message, number).map(|(value, _)| value)
+}
+
+fn count_fields(message: &[u8], number: u8) -> usize {
+    std::iter::successors(split_at_field(message, number), |(_, rest)| split_at_field(rest, number)).count()
+}
+
+/// Like [`field`], but also returns the rest of the message.
+fn split_at_field(mut message: &[u8], number: u8) -> Option<(&[u8], &[u8])> {
     loop {
         let (tag, rest) = message.split_first()?;
         let (varint, rest) = rest.split_at_checked(rest.iter().position(|byte| *byte < 0x80)? + 1)?;
         let length = varint.iter().rfold(0, |length, byte| length << 7 | usize::from(byte & 0x7f));
         let (value, rest) = if tag & 7 == 2 { rest.split_at_checked(length)? } else { (varint, rest) };
         if tag >> 3 == number {
-            return Some(value);
+            return Some((value, rest));
         }
         message = rest;
     }

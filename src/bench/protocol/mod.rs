@@ -42,11 +42,14 @@ pub(super) enum Request<'a> {
     Increment {
         key: &'a str,
     },
-    /// Lists up to `limit` keys without values. `end` is the key that follows them if none was deleted.
+    /// Lists up to `limit` keys without values. `end` is the key that follows them if none was deleted. Fails if it
+    /// finds fewer than `expected`.
     Scan {
+        prefix: &'a str,
         start: &'a str,
         end: &'a str,
         limit: u32,
+        expected: usize,
     },
     /// Reads and writes keys atomically if all keys in `compares` exist.
     Transaction {

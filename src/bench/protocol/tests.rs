@@ -96,3 +96,14 @@ async fn etcd_json_response_may_be_chunked() {
     assert_eq!(outcomes, ["Done", "Miss", "comparison"]);
     assert!(sent.ends_with(br#"{"compare":[],"success":[{"request_range":{"key":"aw=="}}]}"#));
 }
+
+#[tokio::test]
+async fn scan_that_returns_too_few_keys_fails() {
+    let scans = [2, 3].map(|expected| Request::Scan { prefix: "", start: "a", end: "z", limit: 3, expected });
+    let page: &[u8] = b"HTTP/1.1 200 OK\r\nDunlin-Node: a\r\nContent-Length: 17\r\n\r\n{\"items\":[{},{}]}";
+    // A data frame with two empty keys, and the trailers.
+    let range: &[u8] = &[0, 0, 9, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 4, 0x12, 0, 0x12, 0, 0, 0, 0, 1, 5, 0, 0, 0, 1];
+    for (protocol, response) in [(Protocol::Dunlin, page), (Protocol::Etcd, range)] {
+        assert_eq!(exchange(protocol, &scans, &[response; 2]).await.0, ["Done", "too few keys"]);
+    }
+}

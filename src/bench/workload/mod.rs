@@ -6,6 +6,7 @@ pub mod value;
 
 use keys::Distribution;
 use operation::{Mix, Operation};
+use std::fmt::Display;
 use std::time::Duration;
 use value::Sizes;
 
@@ -27,8 +28,8 @@ pub struct Plan {
 pub struct Load {
     /// Number of concurrent connections.
     pub connections: usize,
-    /// A strong namespace that holds all keys, or `None` for keys without a prefix.
-    pub strong_prefix: Option<&'static str>,
+    /// The namespace that holds all keys.
+    pub namespace: Namespace,
     /// Number of keys after the prepare stage.
     pub keys: u64,
     /// The sizes of the values.
@@ -41,6 +42,15 @@ pub struct Load {
     pub timeout: Duration,
     /// Determines the operations, keys and values.
     pub seed: u64,
+}
+
+/// The settings that the keys of a run need. Each combination has its own prefix.
+#[derive(Debug, Clone, Copy)]
+pub struct Namespace {
+    /// Whether the keys are strong.
+    pub is_strong: bool,
+    /// Whether all keys share a partition key of one segment.
+    pub has_partition_key: bool,
 }
 
 /// The keys of each transaction. They are distinct, because etcd rejects a transaction that writes a key twice.
@@ -164,12 +174,39 @@ pub enum Workload {
     TxnHot,
     /// 100% increments of one counter; needs --strong
     Increment,
+    /// 100% scans (see --scan-length), uniform keys
+    Scan,
+}
+
+impl Namespace {
+    /// Returns the prefix of the namespace. It is empty if the keys need no settings.
+    pub fn prefix(self) -> &'static str {
+        match (self.is_strong, self.has_partition_key) {
+            (false, false) => "",
+            (true, false) => "strong/",
+            (false, true) => "grouped/",
+            (true, true) => "strong-grouped/",
+        }
+    }
+
+    /// Returns the command that creates the namespace.
+    pub(super) fn command(self) -> String {
+        let consistency = if self.is_strong { " --consistency strong" } else { "" };
+        let segments = if self.has_partition_key { " --partition-segments 1" } else { "" };
+        format!("dunlin namespace set {}{consistency}{segments}", self.prefix())
+    }
 }
 
 impl Load {
     /// Returns the key with this number: the prefix and 16 more bytes.
     pub(super) fn key(&self, number: u64) -> String {
-        format!("{}key{number:013}", self.strong_prefix.unwrap_or_default())
+        self.named_key(format_args!("key{number:013}"))
+    }
+
+    /// Returns the key with this name in the namespace, and in its partition key if it has one.
+    pub(super) fn named_key(&self, name: impl Display) -> String {
+        let segment = if self.namespace.has_partition_key { "0/" } else { "" };
+        format!("{}{segment}{name}", self.namespace.prefix())
     }
 }
 
@@ -198,6 +235,7 @@ impl Workload {
             Workload::Txn | Workload::TxnRead | Workload::TxnCompare | Workload::TxnOverlap | Workload::TxnHot => {
                 (Mix::only(Operation::Transaction), Distribution::Uniform)
             }
+            Workload::Scan => (Mix::only(Operation::Scan), Distribution::Uniform),
             Workload::Hot => (Mix::only(Operation::Update), Distribution::Single),
         }
     }
@@ -233,6 +271,7 @@ impl Workload {
             Workload::TxnOverlap => "txn-overlap",
             Workload::TxnHot => "txn-hot",
             Workload::Increment => "increment",
+            Workload::Scan => "scan",
         }
     }
 }
@@ -268,6 +307,7 @@ mod tests {
             "txn-overlap transaction=1 uniform",
             "txn-hot transaction=1 uniform",
             "increment increment=1 single",
+            "scan scan=1 uniform",
         ];
         assert_eq!(texts, expected);
     }

@@ -4,6 +4,7 @@ use super::directory::{DevDirectory, DevNode};
 use super::process::Processes;
 use super::{namespace, readiness};
 use anyhow::{Context, Result, anyhow};
+use dunlin_api::Consistency;
 
 /// A running cluster in a temporary directory.
 pub(crate) struct LocalCluster {
@@ -38,9 +39,15 @@ impl LocalCluster {
         self.nodes.iter().map(DevNode::url).collect()
     }
 
-    /// Creates a strong namespace, and returns once it is usable.
-    pub(crate) async fn make_strong(&self, prefix: &str) -> Result<()> {
-        namespace::make_strong(self.nodes.first().context("the cluster has no nodes")?, prefix).await
+    /// Creates a namespace, and returns once it is usable.
+    pub(crate) async fn create_namespace(
+        &self,
+        prefix: &str,
+        consistency: Consistency,
+        partition_segments: Option<u8>,
+    ) -> Result<()> {
+        let node = self.nodes.first().context("the cluster has no nodes")?;
+        namespace::create(node, prefix, consistency, partition_segments).await
     }
 
     /// Stops the nodes and removes the directory.

@@ -23,7 +23,7 @@ use dunlin_api::Consistency;
 use dunlin_host::settings::Durability;
 use dunlin_model::ring::Partitioning;
 pub(super) use local::LocalCluster;
-pub(super) use namespace::DEFAULT_STRONG_PREFIX;
+use namespace::DEFAULT_STRONG_PREFIX;
 use process::{Exited, Processes};
 use std::io::Write;
 use std::path::PathBuf;
@@ -136,10 +136,10 @@ async fn prepare(client: &dunlin_client::Client, nodes: &[DevNode], consistency:
     readiness::wait(client, nodes).await;
     match (nodes.first(), consistency) {
         (None, _) | (_, Some(Consistency::Eventual)) => Ok(()),
-        (Some(node), Some(Consistency::Strong)) => namespace::make_strong(node, "").await,
+        (Some(node), Some(Consistency::Strong)) => namespace::create(node, "", Consistency::Strong, None).await,
         (Some(node), None) => {
             // The user did not ask for this namespace, so the cluster is still useful without it.
-            if let Err(reason) = namespace::make_strong(node, DEFAULT_STRONG_PREFIX).await {
+            if let Err(reason) = namespace::create(node, DEFAULT_STRONG_PREFIX, Consistency::Strong, None).await {
                 eprintln!("dunlin dev: {reason}");
             }
             Ok(())

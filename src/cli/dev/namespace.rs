@@ -1,4 +1,4 @@
-//! Creates the strong namespace of a development cluster.
+//! Creates the namespaces of a development cluster.
 
 use super::directory::DevNode;
 use super::readiness::authorized;
@@ -8,14 +8,19 @@ use dunlin_client::{Client, Method, Request, escaped};
 use std::time::Duration;
 
 /// The strong namespace of a cluster that was started without `--consistency`.
-pub(crate) const DEFAULT_STRONG_PREFIX: &str = "strong/";
+pub(super) const DEFAULT_STRONG_PREFIX: &str = "strong/";
 
 /// Attempts after a transient failure. Nodes that are ready may not be connected to all their peers yet.
 const MAX_ATTEMPTS: usize = 50;
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Makes `prefix` strong through `node`, and returns once it is usable. Keeps the settings of an existing namespace.
-pub(super) async fn make_strong(node: &DevNode, prefix: &str) -> Result<()> {
+/// Creates a namespace through `node`, and returns once it is usable. Keeps the other settings of an existing one.
+pub(super) async fn create(
+    node: &DevNode,
+    prefix: &str,
+    consistency: Consistency,
+    partition_segments: Option<u8>,
+) -> Result<()> {
     let client = Client::new([node.url()])?;
     let mut reason = String::new();
     for _ in 0..MAX_ATTEMPTS {
@@ -24,7 +29,7 @@ pub(super) async fn make_strong(node: &DevNode, prefix: &str) -> Result<()> {
         let mut namespaces = listed.into_iter().flat_map(|listed| listed.namespaces);
         let existing = namespaces.find(|namespace| namespace.prefix.as_bytes() == prefix.as_bytes());
         let settings = existing.map(|namespace| namespace.settings).unwrap_or_default();
-        let body = NamespaceRequest { consistency: Some(Consistency::Strong), partition_segments: None, settings };
+        let body = NamespaceRequest { consistency: Some(consistency), partition_segments, settings };
         let request = Request::raw(Method::PUT, format!("/admin/namespaces/{}", escaped(prefix.as_bytes())));
         let request = authorized(request.json(&body), node);
         let response = client.send(request).await?;
@@ -37,5 +42,5 @@ pub(super) async fn make_strong(node: &DevNode, prefix: &str) -> Result<()> {
         }
         tokio::time::sleep(RETRY_DELAY).await;
     }
-    Err(anyhow!("cannot make the prefix {prefix:?} strong: {reason}"))
+    Err(anyhow!("cannot create the namespace {prefix:?}: {reason}"))
 }

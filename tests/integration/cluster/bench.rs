@@ -42,6 +42,28 @@ fn mixed_workload_is_measured_and_reported() {
 }
 
 #[test]
+fn scans_and_transactions_run_within_a_partition_key() {
+    let (cluster, directory) = (Cluster::start(1, |_| {}), tempfile::tempdir().unwrap());
+    let json = directory.path().join("result.json");
+    let run = || {
+        let mut bench = dunlin();
+        bench.args(["bench", "--url", &cluster.urls[0], "--strong", "--partition-key", "--workload", "scan,txn"]);
+        bench.args(["--keys", "20", "--connections", "1", "--warm-up", "0", "--duration", "0.1", "--rate", "100"]);
+        bench.arg("--json").arg(&json).output().unwrap()
+    };
+    let refusal = String::from_utf8(run().stderr).unwrap();
+    let (_, remedy) = refusal.split_once("--partition-key needs a namespace: dunlin").unwrap();
+    assert!(
+        dunlin().args(remedy.split_whitespace()).args(["--url", &cluster.urls[0]]).output().unwrap().status.success()
+    );
+    let output = run();
+    assert!(output.status.success(), "{output:?}");
+    for (stage, operation) in ["scan", "transaction"].into_iter().enumerate() {
+        assert_eq!(result(&json)["stages"][stage]["operations"][operation]["count"], 10, "{output:?}");
+    }
+}
+
+#[test]
 fn strong_workloads_are_measured() {
     let (cluster, directory) = (Cluster::start(1, |_| {}), tempfile::tempdir().unwrap());
     let json = directory.path().join("result.json");
