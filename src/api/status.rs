@@ -1,6 +1,6 @@
 //! The status that a node reports about itself and the cluster.
 
-use dunlin_model::base::{Key, NodeId};
+use dunlin_model::base::{Key, KeyPrefix, NodeId};
 use dunlin_model::causal::Actor;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -62,6 +62,9 @@ pub struct ClusterStatus {
     /// The settings that should be equal on all nodes, but are not.
     #[serde(default)]
     pub setting_differences: Vec<SettingDifference>,
+    /// The partitions of the cluster that are far larger or busier than the rest.
+    #[serde(default)]
+    pub outliers: PartitionOutliers,
     /// Whether the node is ready to serve clients.
     pub ready: bool,
     /// The reasons why the node is not ready.
@@ -75,6 +78,55 @@ pub struct ClusterStatus {
     /// The name of the node that owns each actor, as far as known from gossip.
     #[serde(skip)]
     pub actors: Arc<BTreeMap<Actor, String>>,
+}
+
+/// The partitions with at least ten times the average size or request rate of the others, in the last ten seconds.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PartitionOutliers {
+    /// Up to 8 partitions, the largest first.
+    pub large: Vec<LargePartition>,
+    /// Up to 8 partitions, the busiest first.
+    pub busy: Vec<BusyPartition>,
+}
+
+/// A partition with far more bytes or keys than the rest.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct LargePartition {
+    /// The partition number.
+    pub partition: u32,
+    /// The stored size of one replica in bytes, including large values.
+    pub bytes: u64,
+    /// The number of keys.
+    pub keys: u64,
+    /// Its largest partition key, percent-encoded, if that has a quarter of the bytes or keys. Only admins get it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub partition_key: Option<KeyPrefix>,
+}
+
+/// A partition with far more requests than the rest.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BusyPartition {
+    /// The partition number.
+    pub partition: u32,
+    /// The estimated rate of reads, writes, transactions and listings.
+    pub requests_per_second: u64,
+    /// The partition key or key with most of the requests, percent-encoded, if there is one. Only admins get it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub partition_key: Option<KeyPrefix>,
+}
+
+impl PartitionOutliers {
+    /// Removes the partition keys.
+    pub fn redact(&mut self) {
+        for large in &mut self.large {
+            large.partition_key = None;
+        }
+        for busy in &mut self.busy {
+            busy.partition_key = None;
+        }
+    }
 }
 
 /// A setting that differs between nodes.

@@ -144,3 +144,14 @@ def test_no_page_is_wider_than_a_phone(admin: Console) -> None:
         expect(admin.page.get_by_role("heading", level=1)).to_have_text(title)
         expect(admin.page.get_by_role("status", name="Loading")).to_have_count(0)
         assert admin.page.evaluate("document.documentElement.scrollWidth") <= 360, title
+
+
+def test_large_and_busy_partitions_are_listed(admin: Console) -> None:
+    outliers = {
+        "large": [{"partition": 3, "bytes": 2**30, "keys": 12345, "partition_key": "chat/lobby"}],
+        "busy": [{"partition": 3, "requests_per_second": 700}],
+    }
+    admin.page.route("**/cluster", lambda route: route.fulfill(json=route.fetch().json() | {"outliers": outliers}))
+    expect(admin.row("Large and busy partitions", "chat/lobby")).to_contain_text("12,345")
+    expect(admin.row("Large and busy partitions", "Busy")).to_contain_text("700")
+    admin.page.unroute_all(behavior="wait")

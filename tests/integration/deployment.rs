@@ -1,6 +1,9 @@
 //! Checks that the documentation and deployment files name only metrics and settings that exist.
 
-use dunlin_api::{ClusterStatus, HintStatus, MemberAddresses, MemberState, MemberStatus, TransferStatus};
+use dunlin_api::{
+    BusyPartition, ClusterStatus, HintStatus, LargePartition, MemberAddresses, MemberState, MemberStatus,
+    PartitionOutliers, TransferStatus,
+};
 use dunlin_core::node::NodeEvent;
 use dunlin_core::replication::{Failure, Outcome};
 use dunlin_host::settings::SETTING_SPECS;
@@ -51,7 +54,11 @@ fn metrics() -> String {
         version: String::new(),
         clock_skew_ms: Some(0),
     }];
-    metrics.render(&ClusterStatus { members, hints, transfers, ..ClusterStatus::default() })
+    let outliers = PartitionOutliers {
+        large: vec![LargePartition { partition: 0, bytes: 1, keys: 1, partition_key: None }],
+        busy: vec![BusyPartition { partition: 0, requests_per_second: 1, partition_key: None }],
+    };
+    metrics.render(&ClusterStatus { outliers, members, hints, transfers, ..ClusterStatus::default() })
 }
 
 /// Returns the metric names registered in the source code. A labeled metric is exported only once it has a sample.

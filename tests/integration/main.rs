@@ -14,6 +14,7 @@ mod guides;
 mod http;
 mod large;
 mod memory;
+mod outliers;
 mod placement;
 mod procedures;
 mod settings;

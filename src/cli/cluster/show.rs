@@ -9,6 +9,7 @@ use dunlin_api::{
     TransferStatus, Unavailable,
 };
 use dunlin_client::{Method, key_path};
+use dunlin_model::base::KeyPrefix;
 use dunlin_model::ring::PartitionId;
 use dunlin_runtime::telemetry::progress::time_left;
 use hyper::StatusCode;
@@ -109,6 +110,22 @@ fn status_table(status: &ClusterStatus) -> String {
         let _ = writeln!(out, "in-memory mode: this node has {data} of data, and refuses puts at {limit}");
     }
     status.hints.iter().for_each(|hint| out.push_str(&hint_backlog(hint)));
+    out + &outliers(&status.outliers)
+}
+
+fn outliers(outliers: &api::PartitionOutliers) -> String {
+    let cause =
+        |name: &Option<KeyPrefix>| name.as_ref().map(|name| format!("; partition key {name}")).unwrap_or_default();
+    let mut out = String::new();
+    for api::LargePartition { partition, bytes, keys, partition_key } in &outliers.large {
+        let size = bytesize::ByteSize(*bytes);
+        let cause = cause(partition_key);
+        let _ = writeln!(out, "partition {partition} is far larger than the rest: {size} in {keys} keys{cause}");
+    }
+    for api::BusyPartition { partition, requests_per_second: rate, partition_key } in &outliers.busy {
+        let cause = cause(partition_key);
+        let _ = writeln!(out, "partition {partition} is far busier than the rest: {rate} requests/s{cause}");
+    }
     out
 }
 

@@ -42,6 +42,11 @@ impl Sharding {
         self.of(self.partitioning.of(key))
     }
 
+    /// Returns the mapping of keys to partitions.
+    pub fn partitioning(&self) -> Partitioning {
+        self.partitioning
+    }
+
     /// Returns the number of shards.
     pub fn shards(&self) -> usize {
         self.shards

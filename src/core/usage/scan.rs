@@ -1,9 +1,11 @@
 //! Adds up the ranges of a prefix, and reads those that are not cached.
 
 use super::cache::{OpenUpload, PartitionBytes, Range, Totals, UploadTotal, UsageCache};
+use super::largest::LargestPartitionKeys;
 use crate::large::{Entry, UploadSettings, has_result};
 use dunlin_model::base::limits::{MAX_KEY_BYTES, MAX_STORED_KEY_BYTES};
 use dunlin_model::base::{KeyPrefix, Keyspace};
+use dunlin_model::ring::PartitionRule;
 use dunlin_store::{Disk, KeyFinder, KeySnapshot, ListError, NewestEntry};
 use std::sync::Arc;
 
@@ -20,13 +22,21 @@ pub struct UsageScan {
     pub bytes: PartitionBytes,
     /// The open uploads found so far.
     pub uploads: Vec<OpenUpload>,
+    /// The only result of [`Self::of_partition_keys`], and otherwise `None`.
+    pub largest: Option<LargestPartitionKeys>,
 }
 
 impl UsageScan {
     /// Starts to find all open uploads, without reading the keys of clients.
     pub fn of_uploads() -> UsageScan {
         let remaining = vec![bounds(&Keyspace::Uploads.prefix(&[]), MAX_STORED_KEY_BYTES)];
-        UsageScan { prefix: KeyPrefix::default(), remaining, bytes: PartitionBytes::new(), uploads: Vec::new() }
+        UsageScan {
+            prefix: KeyPrefix::default(),
+            remaining,
+            bytes: PartitionBytes::new(),
+            uploads: Vec::new(),
+            largest: None,
+        }
     }
 
     /// Starts to measure the keys with `prefix` and their open uploads.
@@ -35,6 +45,12 @@ impl UsageScan {
         let mut scan = UsageScan::of_uploads();
         scan.remaining.insert(0, bounds(prefix.as_bytes(), MAX_KEY_BYTES));
         UsageScan { prefix, ..scan }
+    }
+
+    /// Starts to find the largest partition keys in the namespaces of `rules`.
+    pub fn of_partition_keys(rules: &[PartitionRule]) -> UsageScan {
+        let remaining = rules.iter().map(|rule| bounds(rule.prefix.as_bytes(), MAX_KEY_BYTES)).collect();
+        UsageScan { remaining, largest: Some(LargestPartitionKeys::default()), ..UsageScan::of_uploads() }
     }
 
     /// Returns whether all ranges have been added.
@@ -50,6 +66,12 @@ impl UsageScan {
         snapshot: impl FnOnce() -> Result<KeySnapshot, ListError>,
     ) -> Result<(), ListError> {
         let Some((start, end)) = self.remaining.last_mut() else { return Ok(()) };
+        if let Some(largest) = &mut self.largest {
+            let visit = |entry: &NewestEntry| largest.add(entry.partition, &entry.key, entry.content_bytes);
+            *start = finder.visit_live(&snapshot()?, start..end, RANGE_KEYS, visit)?;
+            self.remaining.pop_if(|(start, end)| start >= end);
+            return Ok(());
+        }
         let mut range = cache.get_or_reserve(start, end);
         if range.totals.is_none() {
             let mut totals = Totals::default();
@@ -59,9 +81,7 @@ impl UsageScan {
             cache.fill(start, range.clone());
         }
         *start = range.end;
-        if self.remaining.last().is_some_and(|(start, end)| start >= end) {
-            self.remaining.pop();
-        }
+        self.remaining.pop_if(|(start, end)| start >= end);
         if let Some(totals) = &range.totals {
             self.add(totals);
         }

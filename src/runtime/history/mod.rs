@@ -3,6 +3,8 @@
 //! Every node keeps a copy in memory, so the history of a node remains available while that node is down.
 
 mod events;
+mod outliers;
+mod partition_meter;
 mod recorder;
 mod samples;
 

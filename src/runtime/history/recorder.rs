@@ -1,6 +1,8 @@
 //! The task that records the history and exchanges it with the peers.
 
 use super::events::{EventLog, event, own_changes};
+use super::outliers::{self, PartitionSummary};
+use super::partition_meter::PartitionMeter;
 use super::samples::{self, INTERVAL_MS, Samples};
 use crate::cluster::clock::ClusterClock;
 use crate::cluster::reports::ReportExchange;
@@ -8,7 +10,9 @@ use crate::cluster::snapshot::ClusterSnapshot;
 use crate::shard::builder::Drivers;
 use crate::telemetry::metrics::{LATENCY_BUCKETS, Metrics};
 use crate::transport::Transport;
-use dunlin_api::{ClusterEvent, ClusterEvents, ClusterStatus, History, HistorySample, NodeReport, Timestamp};
+use dunlin_api::{
+    ClusterEvent, ClusterEvents, ClusterStatus, History, HistorySample, NodeReport, PartitionOutliers, Timestamp,
+};
 use dunlin_core::control::LiveLayouts;
 use dunlin_core::replication::{Message, ReportMessage};
 use dunlin_model::base::{NodeId, WallTime};
@@ -25,12 +29,17 @@ const MAX_OWN_EVENTS: usize = 16;
 /// The least time between two samples. Rates over a shorter time would be noisy.
 const MIN_INTERVAL_MS: u64 = 1_000;
 
+/// A node's summary of its partitions counts for this long, unless the next one replaces it.
+const MAX_SUMMARY_AGE: Duration = Duration::from_millis(2 * INTERVAL_MS);
+
 /// This node's copy of the history. Reading it involves no other node.
 #[derive(Debug)]
 pub struct ClusterHistory {
     clock: ClusterClock,
     samples: Mutex<Samples>,
     events: Mutex<EventLog>,
+    /// The last summary of each node, and when it arrived.
+    partitions: Mutex<BTreeMap<NodeId, (Instant, PartitionSummary)>>,
 }
 
 /// The JSON in [`ReportMessage::History`]. Receivers ignore unknown variants and fields. New fields need a default.
@@ -42,6 +51,7 @@ enum HistoryMessage {
         start: WallTime,
         sample: Option<HistorySample>,
         events: Vec<ClusterEvent>,
+        partitions: Option<PartitionSummary>,
     },
     /// Requests the samples of the next node. One message per node keeps the frames small.
     BackfillRequest {
@@ -63,6 +73,7 @@ struct Recorder {
     transport: Arc<Transport>,
     reports: Arc<ReportExchange>,
     metrics: Arc<Metrics>,
+    partition_meter: PartitionMeter,
     /// The time from which the history is complete. A backfill moves it back.
     start: WallTime,
     /// The source of the backfill in progress, and the time at which its response is overdue.
@@ -88,12 +99,18 @@ impl ClusterHistory {
         clock: ClusterClock,
         metrics: Arc<Metrics>,
     ) -> Arc<ClusterHistory> {
-        let history = Arc::new(ClusterHistory { clock, samples: Mutex::default(), events: Mutex::default() });
+        let history = Arc::new(ClusterHistory {
+            clock,
+            samples: Mutex::default(),
+            events: Mutex::default(),
+            partitions: Mutex::default(),
+        });
         let recorder = Recorder {
             history: Arc::clone(&history),
             transport: Arc::clone(&drivers.transport),
             reports: Arc::clone(&drivers.reports),
             metrics,
+            partition_meter: PartitionMeter::new(drivers.core.clone(), drivers.reports.usage()),
             start: history.clock.now(),
             backfill: None,
             own_events: Vec::new(),
@@ -113,6 +130,12 @@ impl ClusterHistory {
         let now = self.clock.now();
         let samples = node.map_or_else(|| all.total(now), |node| all.of(node));
         History { now: Timestamp(now), interval_ms: INTERVAL_MS, latency_bounds: LATENCY_BUCKETS.to_vec(), samples }
+    }
+
+    /// Returns the outliers of a cluster with this number of `partitions`, with their partition keys.
+    pub fn outliers(&self, partitions: u32) -> PartitionOutliers {
+        let summaries = lock(&self.partitions);
+        outliers::merge(&Vec::from_iter(summaries.values().map(|(_, summary)| summary)), partitions)
     }
 
     /// Returns the recent events.
@@ -159,7 +182,7 @@ impl Recorder {
                 }
                 () = sleep_until(sample_at) => {
                     Arc::clone(&self.metrics).observe_resident_memory().await;
-                    self.take_sample();
+                    self.take_sample().await;
                     sample_at = self.next_sample();
                 }
                 Ok((from, json)) = messages.recv() => match serde_json::from_str(&json) {
@@ -179,12 +202,14 @@ impl Recorder {
         Instant::now() + Duration::from_millis(MIN_INTERVAL_MS + INTERVAL_MS - into_interval)
     }
 
-    fn take_sample(&mut self) {
+    async fn take_sample(&mut self) {
         let before = std::mem::replace(&mut self.report, self.reports.own_report());
         let now = self.now();
         let sample = samples::between(&before, &self.report, now);
         lock(&self.history.samples).remove_expired(now);
-        self.publish(Some(sample), Vec::new());
+        lock(&self.history.partitions).retain(|_, (arrived, _)| arrived.elapsed() < MAX_SUMMARY_AGE);
+        let partitions = self.partition_meter.summarize().await;
+        self.publish(Some(sample), Vec::new(), Some(partitions));
         let corrupt = self.metrics.corrupt_records();
         if corrupt > std::mem::replace(&mut self.corrupt_records, corrupt) {
             self.announce("corruption", &format!("found corrupt records ({corrupt} since it started)"));
@@ -203,14 +228,25 @@ impl Recorder {
 
     fn on_links(&mut self, links: BTreeMap<NodeId, u64>) {
         let new: Vec<_> = links.keys().copied().filter(|node| self.links.get(node) != links.get(node)).collect();
-        self.send(&new, &HistoryMessage::Update { start: self.start, sample: None, events: self.own_events.clone() });
+        self.send(
+            &new,
+            &HistoryMessage::Update {
+                start: self.start,
+                sample: None,
+                events: self.own_events.clone(),
+                partitions: None,
+            },
+        );
         self.links = links;
     }
 
     fn on_message(&mut self, from: NodeId, message: HistoryMessage) {
         let source = self.backfill.filter(|(_, overdue)| Instant::now() < *overdue).map(|(source, _)| source);
         match message {
-            HistoryMessage::Update { start, sample, events } => {
+            HistoryMessage::Update { start, sample, events, partitions } => {
+                if let Some(summary) = partitions {
+                    lock(&self.history.partitions).insert(from, (Instant::now(), summary));
+                }
                 self.store(from, sample);
                 for event in events {
                     lock(&self.history.events).insert(event);
@@ -258,12 +294,17 @@ impl Recorder {
         let event = event(self.now(), kind, Some(self.status.node.id), format!("{} {text}", self.status.node.name));
         self.own_events.push(event.clone());
         self.own_events.drain(..self.own_events.len().saturating_sub(MAX_OWN_EVENTS));
-        self.publish(None, vec![event]);
+        self.publish(None, vec![event], None);
     }
 
     /// Adds to the history of this node and of all connected peers.
-    fn publish(&mut self, sample: Option<HistorySample>, events: Vec<ClusterEvent>) {
-        let update = HistoryMessage::Update { start: self.start, sample, events };
+    fn publish(
+        &mut self,
+        sample: Option<HistorySample>,
+        events: Vec<ClusterEvent>,
+        partitions: Option<PartitionSummary>,
+    ) {
+        let update = HistoryMessage::Update { start: self.start, sample, events, partitions };
         self.send(&self.links.keys().copied().collect::<Vec<_>>(), &update);
         self.on_message(self.status.node.id, update);
     }

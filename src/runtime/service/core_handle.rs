@@ -2,15 +2,17 @@
 
 use super::consistency::ConsistencyMap;
 use crate::fairness::{Coalescer, current_tenant};
+use crate::telemetry::request_sampler::RequestSampler;
 use bytes::Bytes;
 use dunlin_api::ClusterStatus;
 use dunlin_core::listing::RegisterScan;
 use dunlin_core::node::{ClientActivity, Input, Sharding};
 use dunlin_core::replication::{
-    ChangesCommand, Command, Failure, ListCommand, Operation, Options, Outcome, Quorum, StrongCommand, StrongOperation,
-    StrongOutcome,
+    ChangesCommand, Command, Failure, InteractiveOperation, ListCommand, Operation, Options, Outcome, Quorum,
+    StrongCommand, StrongOperation, StrongOutcome,
 };
 use dunlin_model::base::{Key, Tenant};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::error::TrySendError;
@@ -56,6 +58,7 @@ pub struct CoreHandle {
     consistency: ConsistencyMap,
     unstored_keys: Arc<UnstoredKeys>,
     activity: ClientActivity,
+    sampler: Arc<RequestSampler>,
 }
 
 impl CoreHandle {
@@ -77,6 +80,7 @@ impl CoreHandle {
             consistency: ConsistencyMap::default(),
             unstored_keys: Arc::default(),
             activity: ClientActivity::default(),
+            sampler: Arc::default(),
         }
     }
 
@@ -87,6 +91,10 @@ impl CoreHandle {
 
     pub(crate) fn activity(&self) -> &ClientActivity {
         &self.activity
+    }
+
+    pub(crate) fn sampler(&self) -> &RequestSampler {
+        &self.sampler
     }
 
     /// Sets the map of strong keys. Without it, all keys count as eventual.
@@ -173,6 +181,9 @@ impl CoreHandle {
         request: ClientRequest,
         lost: fn(&Self, &Options) -> Failure,
     ) -> Outcome {
+        if RequestSampler::is_due() {
+            self.sample(&request);
+        }
         let timeout = Duration::from_millis(options.timeout_ms) + RESPONSE_GRACE;
         let (sender, receiver) = oneshot::channel();
         let Some(commands) = self.commands.get(shard) else { return Outcome::Failed(Failure::NotReady) };
@@ -184,6 +195,42 @@ impl CoreHandle {
         match tokio::time::timeout(timeout, receiver).await {
             Ok(Ok(outcome)) => outcome,
             Ok(Err(_)) | Err(_) => Outcome::Failed(lost(self, &options)),
+        }
+    }
+
+    /// Counts a request once in each partition of its keys. A listing of all partitions counts in none.
+    fn sample(&self, request: &ClientRequest) {
+        let mut partitions = BTreeSet::new();
+        for key in self.keys_of(request) {
+            let partition = self.sharding.partitioning().of(&key);
+            let name = match key.partition_key() {
+                Some(partition_key) => partition_key.bytes_in(key.as_bytes()),
+                None if key.is_internal() => &[],
+                None => key.as_bytes(),
+            };
+            if partitions.insert(partition) {
+                self.sampler.record(partition, name);
+            }
+        }
+    }
+
+    /// Returns the keys of a request, or the prefix of a listing if it is within one partition key.
+    fn keys_of(&self, request: &ClientRequest) -> Vec<Key> {
+        match request {
+            ClientRequest::Command(command) => vec![command.key.clone()],
+            ClientRequest::List(command) => {
+                let prefix = Key::new(&command.query.prefix).map(|prefix| self.consistency.place(prefix));
+                prefix.into_iter().filter(|prefix| prefix.partition_key().is_some()).collect()
+            }
+            ClientRequest::Strong(command) => match &command.operation {
+                StrongOperation::Execute(transaction) => transaction.keys().into_iter().cloned().collect(),
+                StrongOperation::Continue(request) => match &request.operation {
+                    InteractiveOperation::Key(key, _) | InteractiveOperation::Apply(key, _) => vec![key.clone()],
+                    _ => Vec::new(),
+                },
+                _ => Vec::new(),
+            },
+            ClientRequest::Changes(_) => Vec::new(),
         }
     }
 

@@ -113,6 +113,7 @@ impl StatusBuilder {
             disk_stalled: node.is_disk_stalled,
             local_quorum_default: false,
             setting_differences: self.setting_differences.clone(),
+            outliers: Default::default(),
             ready: reasons.is_empty(),
             reasons,
             rows: Arc::clone(&self.rows),

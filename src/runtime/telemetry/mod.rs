@@ -2,3 +2,4 @@
 
 pub mod metrics;
 pub mod progress;
+pub(crate) mod request_sampler;

@@ -51,9 +51,14 @@ impl UsageExchange {
 
     /// Returns the uploads that are open in this node's store, or none if it cannot be read now.
     pub(crate) async fn local_uploads(&self) -> Vec<OpenUpload> {
-        let (sender, uploads) = oneshot::channel();
-        self.scanner.submit(rand::random(), UsageScan::of_uploads(), |scan| drop(sender.send(scan.uploads)));
-        uploads.await.unwrap_or_default()
+        self.scan_locally(UsageScan::of_uploads()).await.map(|scan| scan.uploads).unwrap_or_default()
+    }
+
+    /// Starts a scan of this node's store. The channel closes without a result if the scan fails.
+    pub(crate) fn scan_locally(&self, scan: UsageScan) -> oneshot::Receiver<UsageScan> {
+        let (sender, finished) = oneshot::channel();
+        self.scanner.submit(rand::random(), scan, |scan| drop(sender.send(scan)));
+        finished
     }
 
     /// Returns the size of the largest replica of each partition under `prefix`. A partition of which no primary

@@ -4,10 +4,13 @@ use std::collections::BTreeSet;
 
 use super::gauge;
 use dunlin_api::{ClusterStatus, PartitionStatus};
+use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-/// Totals over the partitions for which this node is a primary.
+type ByPartition = Family<[(&'static str, u32); 1], Gauge>;
+
+/// Totals over the partitions for which this node is a primary, and the outliers of the cluster.
 #[derive(Debug, Default)]
 pub(super) struct PartitionMetrics {
     keys: Gauge,
@@ -19,6 +22,9 @@ pub(super) struct PartitionMetrics {
     disk_stalled: Gauge,
     unavailable: Gauge,
     register_entries: Gauge,
+    large_bytes: ByPartition,
+    large_keys: ByPartition,
+    busy_rate: ByPartition,
 }
 
 impl PartitionMetrics {
@@ -38,6 +44,14 @@ impl PartitionMetrics {
         registry.register("unavailable_partitions", unavailable, self.unavailable.clone());
         let entries = "Pending writes, locks and transaction records of strong keys on this node";
         registry.register("register_entries", entries, self.register_entries.clone());
+        registry.register(
+            "large_partition_bytes",
+            "Size of a partition that is far larger than the rest",
+            self.large_bytes.clone(),
+        );
+        registry.register("large_partition_keys", "Keys in such a partition", self.large_keys.clone());
+        let busy = "Request rate of a partition that is far busier than the rest";
+        registry.register("busy_partition_requests_per_second", busy, self.busy_rate.clone());
     }
 
     pub(super) fn observe(&self, status: &ClusterStatus) {
@@ -52,5 +66,16 @@ impl PartitionMetrics {
         let unavailable: BTreeSet<_> = status.unavailable.iter().flat_map(|entry| &entry.partitions).collect();
         self.unavailable.set(gauge(unavailable.len() as u64));
         self.missing_votes.set(gauge(status.missing_votes as u64));
+        let outliers = &status.outliers;
+        replace(&self.large_bytes, outliers.large.iter().map(|large| (large.partition, large.bytes)));
+        replace(&self.large_keys, outliers.large.iter().map(|large| (large.partition, large.keys)));
+        replace(&self.busy_rate, outliers.busy.iter().map(|busy| (busy.partition, busy.requests_per_second)));
+    }
+}
+
+fn replace(family: &ByPartition, values: impl Iterator<Item = (u32, u64)>) {
+    family.clear();
+    for (partition, value) in values {
+        family.get_or_create(&[("partition", partition)]).set(gauge(value));
     }
 }

@@ -1,5 +1,6 @@
 //! `GET /metrics`, in the Prometheus text format or as OpenMetrics.
 
+use super::status::status_with_outliers;
 use dunlin_http::protocol::accept::Accept;
 use dunlin_http::protocol::response::{self, Response};
 use dunlin_http::routing::ApiRequest;
@@ -19,7 +20,7 @@ pub(super) async fn get_metrics(request: ApiRequest) -> Response {
     let usage = service.namespace_usage().await;
     service.metrics().observe_namespaces(&service.authenticator().rules().namespaces, &usage);
     service.metrics().certificate("http", tls.as_ref().map(|tls| tls.expires_at()));
-    let text = service.metrics().render(&service.core().status());
+    let text = service.metrics().render(&status_with_outliers(&request));
     let mut response = if Accept::parse(&request.head.headers).prefers(OPEN_METRICS, PROMETHEUS_TEXT) {
         response::with_body(StatusCode::OK, OPEN_METRICS, text)
     } else {

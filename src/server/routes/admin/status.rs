@@ -53,19 +53,32 @@ pub(super) async fn get_readiness(request: ApiRequest) -> Response {
 /// Get this node's view of the cluster
 ///
 /// If all grants of the caller have a prefix, `hints`, `transfers`, `bootstrap` and `memory` are empty, because they
-/// depend on the data of other users. So is `setting_differences`.
+/// depend on the data of other users. So are `setting_differences` and `outliers`.
 #[utoipa::path(get, path = "/cluster", tag = "status", responses(
     (status = 200, description = "Members, layout version, hints and transfers", body = ClusterStatus),
 ))]
 pub(super) async fn get_cluster(request: ApiRequest) -> Response {
     let service = &request.state.service;
-    let mut status = ClusterStatus::clone(&service.core().status());
+    let mut status = status_with_outliers(&request);
     status.local_quorum_default = service.has_local_quorum_default();
     if request.caller.authorize(Role::Metrics, b"").is_err() {
         status = ClusterStatus { hints: Vec::new(), transfers: Vec::new(), bootstrap: None, memory: None, ..status };
         status.setting_differences.clear();
+        status.outliers = Default::default();
+    }
+    if request.caller.authorize(Role::Admin, b"").is_err() {
+        status.outliers.redact();
     }
     response::json(StatusCode::OK, &status)
+}
+
+/// Returns this node's status, completed with the outliers that all nodes have reported.
+pub(super) fn status_with_outliers(request: &ApiRequest) -> ClusterStatus {
+    let mut status = ClusterStatus::clone(&request.state.service.core().status());
+    if let Ok(history) = request.state.admin_service::<ClusterHistory>() {
+        status.outliers = history.outliers(status.partitions);
+    }
+    status
 }
 
 /// Get the state and the request counters of every node

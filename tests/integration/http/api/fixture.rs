@@ -98,6 +98,7 @@ pub(crate) fn status() -> ClusterStatus {
     ClusterStatus {
         cluster_version: 1,
         unavailable: Vec::new(),
+        outliers: Default::default(),
         setting_differences: Vec::new(),
         full_nodes: Default::default(),
         cluster_id: String::new(),

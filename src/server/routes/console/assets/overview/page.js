@@ -27,6 +27,7 @@ export function OverviewPage({ monitor }) {
             <${Totals} ...${data} />
             <div class="overview"><${Ring} ...${data} /><${Charts} polled=${data.history} /></div>`}
           <${Nodes} ...${data} downSince=${events.data?.down_since} />
+          <${Outliers} ...${data} />
           ${data.hasReports && html`<${Events} resource=${events} />`}
         </div>`}
     <//>`;
@@ -117,5 +118,24 @@ function Nodes({ cluster, nodes, hasReports, downSince = {} }) {
   return html`
     <${Card} title="Nodes">
       <${Table} rows=${nodes} rowKey=${({ id }) => id} columns=${columns} numeric=${numeric} />
+    <//>`;
+}
+
+/** Lists the partitions that are far larger or busier than the rest, if there are any. */
+function Outliers({ cluster, ring }) {
+  const { large = [], busy = [] } = cluster.outliers ?? {};
+  const rows = [...large.map((row) => ({ ...row, kind: 'Large' })), ...busy.map((row) => ({ ...row, kind: 'Busy' }))];
+  const columns = {
+    Partition: ({ partition, kind }) => html`${partition} <${Badge} tone="warning">${kind}<//>`,
+    'Partition key': ({ partition_key: name }) => name && html`<code>${name}</code>`,
+    Replicas: ({ partition }) => ring.partitions[partition]?.primaries.join(', '),
+    Keys: ({ keys }) => keys && number(keys),
+    Data: ({ bytes }) => bytes && size(bytes),
+    'Requests/s': ({ requests_per_second: rate }) => rate && compact(rate),
+  };
+  const numeric = Object.keys(columns).slice(3);
+  return rows.length > 0 && html`
+    <${Card} title="Large and busy partitions">
+      <${Table} rows=${rows} rowKey=${({ kind, partition }) => kind + partition} columns=${columns} numeric=${numeric} />
     <//>`;
 }
