@@ -32,7 +32,7 @@ impl Intervals {
     }
 
     /// Builds a set from inclusive ranges in any order.
-    pub(super) fn of(mut ranges: Vec<(u64, u64)>) -> Self {
+    pub(crate) fn of(mut ranges: Vec<(u64, u64)>) -> Self {
         ranges.sort_unstable();
         let mut set = Self::default();
         ranges.into_iter().for_each(|(start, end)| set.insert_range(start, end));
@@ -96,6 +96,12 @@ impl Intervals {
             } else {
                 self.above.push((start, end));
             }
+            return;
+        }
+        if let Some((_, last)) = self.above.last_mut()
+            && *last == start - 1
+        {
+            *last = end;
             return;
         }
         let mut low = start;

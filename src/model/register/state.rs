@@ -72,11 +72,21 @@ impl Register {
     /// Returns the revisions that the stored state of `key` need not cover: all that are pending or reserved by a lock,
     /// except those of the key's own pending change (coverage rule).
     pub fn revisions_irrelevant_to(&self, key: &Key) -> DotSet {
-        let mut dots: DotSet = self.locks.values().flat_map(KeyLock::reserved).collect();
-        let irrelevant = self.pending.iter().filter(|(other, write)| *other != key || write.change.is_none());
-        for (_, write) in irrelevant {
-            dots.union(&write.dots);
+        // Every read of a busy partition calls this. Sorting is much faster than a union for each pending write.
+        let mut ranges = Vec::with_capacity(self.pending.len());
+        for dot in self.locks.values().flat_map(KeyLock::reserved) {
+            ranges.push((dot.counter, dot.counter));
         }
+        let own = self.pending.get(key).filter(|write| write.change.is_some());
+        for write in self.pending.values() {
+            if own.is_none_or(|own| !std::ptr::eq(own, write))
+                && let Some(revisions) = write.dots.of(Actor::STRONG)
+            {
+                ranges.extend(revisions.ranges());
+            }
+        }
+        let mut dots = DotSet::EMPTY;
+        dots.insert_all(Actor::STRONG, &Intervals::of(ranges));
         dots
     }
 

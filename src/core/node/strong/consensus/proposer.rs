@@ -547,7 +547,10 @@ impl Proposer {
 
     /// Starts storing the pending writes of a chosen register, unless that is in progress or done.
     fn store_pending(&mut self, chosen: &Register) {
-        for (key, write) in &chosen.pending {
+        // In the order of their revisions, the writes leave no gaps in the clocks and need no residual contexts.
+        let mut pending = Vec::from_iter(&chosen.pending);
+        pending.sort_by_key(|(_, write)| write.change.as_ref().map(|change| change.revision));
+        for (key, write) in pending {
             if write.dots.difference(&self.stored).is_subset(&self.storing) {
                 continue;
             }
