@@ -3,4 +3,5 @@
 mod faults;
 mod fixture;
 mod limits;
+mod partition_keys;
 mod streams;
