@@ -161,6 +161,9 @@ fn tally_for(view: &View, only: Option<PartitionId>, options: &Options) -> Resul
             fallbacks.extend_from_slice(owners.layout().fallbacks(partition));
         }
         primaries.retain(|node| !owners.fenced().contains(node));
+        if let ReadRepair::SingleReplica(replica) = options.read_repair {
+            primaries.retain(|node| *node == replica);
+        }
         if !view.trusts_own_copy(required, options.sloppiness) {
             primaries.retain(|node| *node != view.me);
             fallbacks.retain(|node| *node != view.me);
@@ -254,7 +257,7 @@ impl Listings {
         query.limit = query.limit.clamp(1, MAX_PAGE_KEYS);
         query.copies = query.copies.map(|copies| CopyRequest { partition: only, ..copies });
         // A read would query all replicas, or would refuse to evaluate expiry.
-        if options.read_repair == ReadRepair::Blocking || cx.view.time.is_measuring {
+        if options.read_repair != ReadRepair::Background || cx.view.time.is_measuring {
             query.copies = None;
         }
         let timeout = Duration::from_millis(options.timeout_ms);
