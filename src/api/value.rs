@@ -157,6 +157,17 @@ pub struct Item {
     pub versions: Option<Vec<Sibling>>,
 }
 
+/// The response to `POST /kv`.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct GeneratedKey {
+    /// The key, if it is UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// Replaces `key` with base64, for bytes that are not UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_b64: Option<String>,
+}
+
 /// The data of a `delete` event of a watch. A `put` event has an [`Item`].
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct DeletedKey {

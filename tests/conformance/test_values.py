@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import posixpath
 import re
+import uuid
 from email.utils import parsedate_to_datetime
+from urllib.parse import quote
 
 import pytest
 
-from node import SANDBOX_HEADERS, Node
+from node import SANDBOX_HEADERS, Node, key_of
 
 CHUNKED = {"Transfer-Encoding": "chunked"}
 
@@ -97,6 +100,34 @@ def test_post_generates_a_key(node: Node) -> None:
         assert node.request("GET", location).context
         assert node.request("DELETE", location, {"Dunlin-Context": response.context}).status == 204
         assert node.request("GET", location).status == 404
+
+
+def test_post_with_a_prefix_generates_keys_in_order(node: Node, key: str) -> None:
+    prefix = key.removeprefix("/kv/") + "/"
+    values = [b"", b"1", bytes(1_100_000), b"3", b"4"]
+    keys = []
+    for value in values:
+        posted = node.request("POST", f"/kv?prefix={prefix}&ttl=1h", {"Dunlin-Meta-By": "ada"}, value)
+        keys.append(posted.json()["key"])
+        assert (posted.status, posted["location"]) == (201, "/kv/" + keys[-1])
+        assert uuid.UUID(keys[-1].removeprefix(prefix)).version == 7
+        read = node.request("GET", "/kv/" + keys[-1])
+        assert (read.body, read["dunlin-meta-by"]) == (value, "ada")
+        assert read["dunlin-expires-at"]
+    assert [item["key"] for item in node.request("GET", f"/kv?prefix={prefix}").json()["items"]] == keys
+
+
+@pytest.mark.parametrize("suffix", [b"/\xff +?#%2F\r\n", b"/../", b"//"])
+def test_location_of_a_generated_key_survives_normalization(node: Node, key: str, suffix: bytes) -> None:
+    prefix = key.removeprefix("/kv/").encode() + suffix
+    posted = node.request("POST", f"/kv?prefix={quote(prefix)}", body=b"x")
+    assert key_of(posted.json())[:-36] == prefix
+    assert node.request("GET", posixpath.normpath(posted["location"] or "")).body == b"x"
+
+
+def test_prefix_must_leave_room_for_the_generated_part(node: Node, run_prefix: str) -> None:
+    assert node.request("POST", f"/kv?prefix={run_prefix:x<988}", body=b"").status == 201
+    node.request("POST", f"/kv?prefix={run_prefix:x<989}", body=b"").problem(414, "key_too_long")
 
 
 @pytest.mark.parametrize(

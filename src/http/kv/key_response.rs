@@ -34,7 +34,7 @@ pub(super) enum Payload {
     Empty,
     /// One stored value with its content type and metadata. The body of a chunked value is added later.
     Value(Arc<Content>),
-    /// Several values, encoded in the format that the `Accept` header selected. Does not occur in a batch.
+    /// A generated key, or several values in the format that the `Accept` header selected. Does not occur in a batch.
     Encoded {
         content_type: String,
         body: Vec<u8>,

@@ -62,9 +62,11 @@ pub(super) const DELETE: Endpoint = per_key(
     Role::Write,
     &[KEY, R, W, SLOPPY, TIMEOUT, EXPLAIN, CONTEXT, IF_MATCH, IF_NONE_MATCH, TRANSACTION],
 );
-/// The generated key can have any prefix, so the caller needs write access to all keys.
-pub(super) const POST: Endpoint = Endpoint {
-    parameters: &[
+pub(super) const POST: Endpoint = per_key(
+    "post",
+    Role::Write,
+    &[
+        query("prefix", Kind::Text, Value("notes/"), "The key is this prefix of up to 988 bytes, followed by a UUIDv7"),
         R,
         W,
         SLOPPY,
@@ -79,10 +81,9 @@ pub(super) const POST: Endpoint = Endpoint {
         CONTENT_ENCODING,
         CONTENT_LANGUAGE,
         CONTENT_DIGEST,
-        Parameter { example: Example::Unavailable, ..TRANSACTION },
+        TRANSACTION,
     ],
-    ..Endpoint::new("post", Role::Write)
-};
+);
 pub(super) const LIST: Endpoint = per_key(
     "list",
     Role::Read,

@@ -16,6 +16,7 @@ pub(crate) struct KeyQuery {
     pub(crate) ttl: Option<Ttl>,
     pub(super) selection: Selection,
     pub(super) wait: Option<Duration>,
+    pub(super) prefix: Option<Vec<u8>>,
 }
 
 impl KeyQuery {
@@ -27,6 +28,10 @@ impl KeyQuery {
     }
 
     fn set(&mut self, name: &str, bytes: Vec<u8>) -> Result<(), Problem> {
+        if name == "prefix" {
+            self.prefix = Some(bytes);
+            return Ok(());
+        }
         let value = String::from_utf8(bytes)
             .map_err(|_| Problem::invalid_parameter(name, "is not percent-encoded UTF-8", &["percent-encoded text"]))?;
         match name {

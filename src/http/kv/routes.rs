@@ -80,7 +80,14 @@ pub(crate) fn routes() -> Vec<Route> {
             .also_returns(NDJSON)
             .headers(&[NEXT]),
         Route::new(POST, routes!(value::post_value))
-            .errors(&[CONDITION_ERRORS, BODY_ERRORS, QUORUM_ERRORS, WRITE_ERRORS, TRANSACTION_ERRORS])
+            .errors(&[
+                &[Code::KeyTooLong],
+                CONDITION_ERRORS,
+                BODY_ERRORS,
+                QUORUM_ERRORS,
+                WRITE_ERRORS,
+                TRANSACTION_ERRORS,
+            ])
             .headers(&[
                 LOCATION,
                 CONTEXT,

@@ -16,10 +16,12 @@ use axum::response::IntoResponse;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use dunlin_api::header::CONSISTENCY;
-use dunlin_api::{Consistency, Siblings};
+use dunlin_api::{Consistency, GeneratedKey, Role, Siblings, text_or_base64};
 use dunlin_model::base::Key;
 use dunlin_runtime::auth::Caller;
-use dunlin_runtime::service::{GetRequest, ReadResponse, Reply, WriteRequest, WriteResponse, stored_header};
+use dunlin_runtime::service::{
+    GetRequest, PreparedPut, ReadResponse, Reply, Ttl, WriteRequest, WriteResponse, stored_header,
+};
 use dunlin_runtime::watch::get_when_changed;
 use hyper::body::{Body, Incoming};
 use hyper::header::{HeaderValue, LOCATION, RANGE};
@@ -54,7 +56,7 @@ pub(crate) async fn handle_key(
 ) -> Result<Response, Problem> {
     let key = path::decode_key(raw_key)?;
     match head.method {
-        Method::PUT => put_value(state, caller, head, key, &PUT, body).await,
+        Method::PUT => put_value(state, caller, head, key, body).await,
         Method::DELETE => {
             state.expect_no_body(&head.headers, body).await?;
             delete_value(state, caller, head, key).await
@@ -150,23 +152,31 @@ async fn put_value(
     caller: &Caller,
     head: &Parts,
     key: Key,
-    endpoint: &Endpoint,
     body: &mut Incoming,
 ) -> Result<Response, Problem> {
-    let KeyQuery { options, ttl, .. } = KeyQuery::parse(endpoint, head.uri.query())?;
+    let KeyQuery { options, ttl, .. } = KeyQuery::parse(&PUT, head.uri.query())?;
     let preconditions = headers::preconditions(&head.headers)?;
     let options = headers::in_transaction(options, &head.headers)?;
     let put = state.service.prepare_put(caller, WriteRequest { key, options, preconditions })?;
+    Ok(write_response(store_body(state, head, put, ttl, body).await?, state))
+}
+
+async fn store_body(
+    state: &HttpState,
+    head: &Parts,
+    put: PreparedPut<'_>,
+    ttl: Option<Ttl>,
+    body: &mut Incoming,
+) -> Result<Reply<WriteResponse>, Problem> {
     let attributes = headers::attributes(&head.headers, ttl)?;
     let inline_bytes = state.limits.max_inline_value_bytes();
     if body.size_hint().exact().is_none_or(|bytes| bytes > inline_bytes as u64) && !put.is_in_transaction() {
         // Boxed so that it does not enlarge the future of other writes.
-        let reply = Box::pin(streaming::receive_value(state, &head.headers, body, put, attributes)).await?;
-        return Ok(write_response(reply, state));
+        return Box::pin(streaming::receive_value(state, &head.headers, body, put, attributes)).await;
     }
     // `received` holds its share of the body budget until the write completes.
     let received = state.read_body(&head.headers, body, inline_bytes).await?;
-    Ok(write_response(put.execute(attributes, received.value.clone()).await, state))
+    Ok(put.execute(attributes, received.value.clone()).await)
 }
 
 /// Delete a key
@@ -179,24 +189,55 @@ async fn delete_value(state: &HttpState, caller: &Caller, head: &Parts, key: Key
     Ok(write_response(state.service.delete(caller, WriteRequest { key, options, preconditions }).await, state))
 }
 
-/// Write a value under a new random key
+/// Write a value under a generated key
 ///
-/// If all keys are strong, `Dunlin-Transaction` makes the write part of a transaction.
+/// With `prefix`, the key is the prefix and a UUIDv7, so the keys of one prefix sort by time. Without it, the key is 22
+/// random characters. Every request generates another key, so repeating one after a 504 can store the value twice.
 #[utoipa::path(
     post, path = "/kv", tag = "kv",
     request_body(content = Value, content_type = "*/*", example = "hello"),
-    responses((status = 201, description = "The value was stored under the key in `Location`")),
+    responses((status = 201, description = "The value was stored under this key", body = GeneratedKey)),
 )]
 pub(super) async fn post_value(request: ApiRequest) -> Result<Response, Problem> {
-    let name = URL_SAFE_NO_PAD.encode(rand::random::<[u8; 16]>());
-    let key = path::decode_key(&name)?;
-    let mut body = request.body.lock().await;
-    let mut response = put_value(&request.state, &request.caller, &request.head, key, &POST, &mut body).await?;
-    // After a 504 the client needs the key to find out whether the write was applied.
-    if response.status().is_success() || response.status() == StatusCode::GATEWAY_TIMEOUT {
-        response::set(&mut response, LOCATION, format!("/kv/{name}"));
-    }
+    let ApiRequest { state, caller, head, body, .. } = request;
+    let KeyQuery { options, ttl, prefix, .. } = KeyQuery::parse(&POST, head.uri.query())?;
+    // The permission must not depend on the generated part.
+    caller.authorize(Role::Write, prefix.as_deref().unwrap_or_default())?;
+    let name = match prefix {
+        Some(prefix) => [prefix, state.uuids.generate(state.service.clock()).to_string().into_bytes()].concat(),
+        None => URL_SAFE_NO_PAD.encode(rand::random::<[u8; 16]>()).into_bytes(),
+    };
+    let key = path::parse_key(&name)?;
+    let preconditions = headers::preconditions(&head.headers)?;
+    let options = headers::in_transaction(options, &head.headers)?;
+    let put = state.service.prepare_post(&caller, WriteRequest { key, options, preconditions })?;
+    let mut body = body.lock().await;
+    let reply = store_body(&state, &head, put, ttl, &mut body).await?;
+    let mut response = with_generated_key(KeyResponse::of_write(reply.result, reply.condition), &name);
+    set_consistency(&mut response, reply.consistency);
+    explain::set(&mut response, reply.explanation, &state.service);
     Ok(response)
+}
+
+/// Names the key in the response to a write that was or may have been applied.
+fn with_generated_key(mut written: KeyResponse, name: &[u8]) -> Response {
+    let (key, key_b64) = text_or_base64(name);
+    match &mut written.payload {
+        Payload::Problem(problem) if written.status == StatusCode::GATEWAY_TIMEOUT => {
+            problem.details.detail += &format!("; the generated key is at {}", path::key_path(name));
+            problem.details.key = key;
+            problem.details.key_b64 = key_b64;
+        }
+        Payload::Problem(_) => return written.into_response(),
+        payload => {
+            let body = response::to_json(&GeneratedKey { key, key_b64 });
+            *payload = Payload::Encoded { content_type: "application/json".into(), body };
+            written.status = StatusCode::CREATED;
+        }
+    }
+    let mut response = written.into_response();
+    response::set(&mut response, LOCATION, path::key_path(name));
+    response
 }
 
 pub(crate) fn write_response(reply: Reply<WriteResponse>, state: &HttpState) -> Response {

@@ -85,8 +85,6 @@ pub enum Kind {
 pub enum Example {
     /// A literal value.
     Value(&'static str),
-    /// No value is valid in a typical cluster. The OpenAPI document omits the parameter.
-    Unavailable,
     /// The value comes from an earlier response. Documented as an OpenAPI link.
     FromResponse {
         /// The operation whose response has the value.

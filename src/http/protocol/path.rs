@@ -1,9 +1,22 @@
-//! Decoding of keys in request paths.
+//! Encoding and decoding of keys in request paths.
 
 use super::problem::Problem;
 use dunlin_api::Code;
 use dunlin_model::base::limits::MAX_KEY_BYTES;
 use dunlin_model::base::{Key, KeyError};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
+
+/// Everything except the unreserved characters of RFC 3986.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
+/// Returns the path of a key. Its slashes are escaped only if a client or proxy would otherwise remove a segment.
+pub(crate) fn key_path(key: &[u8]) -> String {
+    let path = format!("/kv/{}", percent_encode(key, ESCAPED));
+    if key.split(|byte| *byte == b'/').any(|segment| matches!(segment, b"" | b"." | b"..")) {
+        return path;
+    }
+    path.replace("%2F", "/")
+}
 
 /// Percent-decodes `raw` once into a key. Nothing is normalized: `+`, `//` and `..` are ordinary characters.
 pub fn decode_key(raw: &str) -> Result<Key, Problem> {

@@ -10,3 +10,4 @@ pub mod node_settings;
 pub mod reports;
 pub mod settings;
 pub mod snapshot;
+pub mod uuids;

@@ -240,6 +240,12 @@ impl KeyValueService {
         })
     }
 
+    /// Like [`Self::prepare_put`], for a generated key. Every setting of `blind_writes` allows the write.
+    pub fn prepare_post(&self, caller: &Caller, request: WriteRequest) -> Result<PreparedPut<'_>, ServiceError> {
+        let write = self.prepare_write(caller, request, WriteKind::Post)?;
+        Ok(PreparedPut { service: self, caller: caller.clone(), write })
+    }
+
     /// Returns an empty value with `attributes` and the defaults of the key's namespace.
     pub(crate) fn empty_content(&self, key: &Key, attributes: ValueAttributes) -> Result<NewContent, ServiceError> {
         attributes.into_content(Bytes::new(), self.namespace(key).ttl_ms, self.core())

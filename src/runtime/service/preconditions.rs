@@ -48,6 +48,8 @@ pub(super) struct WriteConditions {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum WriteKind {
     Put,
+    /// A put of a generated key, which cannot overwrite a value.
+    Post,
     Delete,
 }
 
@@ -139,7 +141,7 @@ impl WriteConditions {
     pub(super) fn in_namespace(self, namespace: &Namespace, kind: WriteKind) -> Result<WriteConditions, ServiceError> {
         let is_blind = self.seen.is_none() && self.condition == Condition::Always;
         match (is_blind, namespace.blind_writes.unwrap_or_default(), kind) {
-            (true, BlindWrites::Reject, _) => Err(ServiceError::ContextRequired),
+            (true, BlindWrites::Reject, WriteKind::Put | WriteKind::Delete) => Err(ServiceError::ContextRequired),
             (true, BlindWrites::Sibling, WriteKind::Delete) => Err(ServiceError::DeleteWithoutContext),
             (true, BlindWrites::Sibling, WriteKind::Put) => Ok(WriteConditions { seen: Some(DotSet::EMPTY), ..self }),
             // Last write wins: the write supersedes all current versions, regardless of its context.

@@ -96,8 +96,7 @@ fn operation(route: &Route, method: &str, routes: &[Route]) -> Value {
     let role = format!("Required role: `{}`.", route.endpoint.role.name());
     let description = route.operation.description.iter().fold(role, |role, text| format!("{text}\n\n{role}"));
     let mut parameters = operation.get("parameters").and_then(Value::as_array).cloned().unwrap_or_default();
-    let documented = route.endpoint.parameters.iter().filter(|one| !matches!(one.example, Example::Unavailable));
-    parameters.extend(documented.map(parameter));
+    parameters.extend(route.endpoint.parameters.iter().map(parameter));
     if route.operation.tags.is_none() {
         // Only `routes!` adds the tag, and the operations that bypass the router are all key-value operations.
         set(&mut operation, "tags", json!(["kv"]));

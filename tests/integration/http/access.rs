@@ -174,6 +174,8 @@ fn grant_applies_only_to_its_prefix() {
         assert_eq!(status_and_code(&raw(Method::DELETE, "/kv/a/x").await.unwrap()), (403, "forbidden".into()));
         assert_eq!(raw(Method::DELETE, "/kv/a/b/x").await.unwrap().status, 503);
         assert_eq!(raw(Method::POST, "/kv").await.unwrap().status, 403);
+        assert_eq!(raw(Method::POST, "/kv?prefix=a/b").await.unwrap().status, 403);
+        assert_eq!(raw(Method::POST, "/kv?prefix=a/b/").await.unwrap().status, 503);
         for (query, allowed) in [("prefix=a/", true), ("prefix=a/c", true), ("prefix=a", false), ("start=a/", false)] {
             assert_eq!(raw(Method::GET, &format!("/kv?{query}")).await.unwrap().status != 403, allowed, "{query}");
         }

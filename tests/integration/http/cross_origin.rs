@@ -52,6 +52,7 @@ fn only_a_listed_origin_may_write_and_read_responses() {
     for (status, request) in [
         (200, from(OTHER, Method::GET, "/kv/k")),
         (403, from(OTHER, Method::POST, "/kv").body("v")),
+        (403, from(OTHER, Method::POST, "/kv?prefix=a/").body("v")),
         (403, preflight(OTHER, "/kv/k")),
     ] {
         assert_eq!(expect(status, cluster.send(request)).header(ALLOW_ORIGIN), None);

@@ -166,6 +166,19 @@ fn request_gets_503_when_the_core_queue_is_full() {
 }
 
 #[test]
+fn post_with_an_unknown_outcome_names_its_key() {
+    runtime().block_on(async {
+        let (api, stop, served) = start(HttpLimits::default(), VALUE_LIMIT, false).await;
+        let response = api.send(Request::raw(Method::POST, "/kv?prefix=a/&timeout=1ms")).await;
+        assert_eq!(status_and_code(&response), problem(504, "outcome_unknown"));
+        let key = response.problem().unwrap().key.unwrap();
+        assert_eq!(response.header("location").unwrap(), format!("/kv/{key}"));
+        drop(stop);
+        served.await.unwrap();
+    });
+}
+
+#[test]
 fn cross_thread_wakeups_work_until_the_last_connection_closes() {
     runtime().block_on(async {
         let (api, stop, served) = start(HttpLimits::default(), VALUE_LIMIT, true).await;
