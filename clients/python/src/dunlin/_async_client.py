@@ -6,7 +6,8 @@ import asyncio
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
-from typing import Any, BinaryIO, TypeVar, cast
+from dataclasses import replace
+from typing import Any, BinaryIO, TypeVar, cast, overload
 
 import httpx
 
@@ -14,8 +15,8 @@ from ._concurrency import AsyncSession, AsyncSessions, PoolSettings
 from ._connection import GRACE_SECONDS, POLL_SECONDS, Connection, failure_of, may_be_truncated
 from ._delivery import Attempt, ConnectionFailure, Outcome, Response, Steps
 from ._large import Download, Uploads
+from ._listing import Listing, Where
 from ._lock import Lock
-from ._operations import Page, Where, query_of
 from ._strong import Reruns, Transaction
 from ._translation import entry_of_item, listed
 from ._update import Update
@@ -25,11 +26,13 @@ from .values import (
     Condition,
     Delete,
     Entry,
+    Folder,
     Head,
     Increment,
     Listed,
     Merge,
     Operation,
+    Page,
     Put,
     PutTtl,
     Result,
@@ -40,6 +43,7 @@ from .values import (
     Upload,
     Value,
     Written,
+    key_bytes,
 )
 
 T = TypeVar("T")
@@ -92,13 +96,19 @@ class AsyncClient(Connection):
         self,
         value: Value,
         *,
+        prefix: str | bytes | None = None,
         content_type: str | None = None,
         metadata: Mapping[str, str] | None = None,
         headers: Mapping[str, str] | None = None,
         ttl: PutTtl | None = None,
     ) -> Written:
-        """Writes a value under a new key that the server generates."""
-        return await self._run(self._operations.post(Put("", value, content_type, metadata, ttl, headers=headers)))
+        """Writes a value under a new key: `prefix` and a UUIDv7, which sorts by time, or else 22 random characters.
+
+        The write is never repeated after `OutcomeUnknown`, even with `repeat_writes`. If that error has
+        `members["key"]`, a `put` of that key cannot store the value twice.
+        """
+        put = Put("", value, content_type, metadata, ttl, headers=headers)
+        return await self._run(self._operations.post(prefix, put))
 
     async def delete(
         self, key: str | bytes, *, context: Seen | str | None = None, only_if: Condition | Seen | None = None
@@ -235,36 +245,148 @@ class AsyncClient(Connection):
         """
         return await self._run(self._operations.txn(compare, [*then], [*otherwise]))
 
-    async def list(self, prefix: str | bytes = "", *, start: str | bytes = "") -> AsyncIterator[Listed]:
-        """Yields the keys with a prefix in byte order, beginning at `start` (inclusive)."""
-        async for page in self._pages(prefix, start, values=False):
-            for item in page.items:
-                yield listed(item)
+    @overload
+    def list(
+        self,
+        prefix: str | bytes = "",
+        *,
+        start: str | bytes = "",
+        end: str | bytes = "",
+        reverse: bool = False,
+        limit: int | None = None,
+    ) -> AsyncIterator[Listed]: ...
 
-    async def entries(self, prefix: str | bytes = "", *, start: str | bytes = "") -> AsyncIterator[Entry]:
+    @overload
+    def list(
+        self,
+        prefix: str | bytes = "",
+        *,
+        start: str | bytes = "",
+        end: str | bytes = "",
+        reverse: bool = False,
+        limit: int | None = None,
+        delimiter: str | bytes,
+    ) -> AsyncIterator[Listed | Folder]: ...
+
+    async def list(
+        self,
+        prefix: str | bytes = "",
+        *,
+        start: str | bytes = "",
+        end: str | bytes = "",
+        reverse: bool = False,
+        limit: int | None = None,
+        delimiter: str | bytes = "",
+    ) -> AsyncIterator[Listed | Folder]:
+        """Yields the keys with a prefix in byte order, or in descending order with `reverse`.
+
+        start, end: whole keys, the inclusive lower and the exclusive upper bound in both directions.
+        limit: the maximum number of results.
+        delimiter: keys that contain it after the prefix are replaced by one `Folder` for each common prefix.
+        """
+        listing = Listing(prefix, start, end, reverse=reverse, limit=limit, delimiter=delimiter)
+        async for page in self._pages(listing):
+            results: Sequence[Listed | Folder] = [*map(listed, page["items"]), *listing.folders(page)]
+            for result in sorted(results, key=lambda one: key_bytes(one.key), reverse=reverse):
+                yield result
+
+    async def entries(
+        self,
+        prefix: str | bytes = "",
+        *,
+        start: str | bytes = "",
+        end: str | bytes = "",
+        reverse: bool = False,
+        limit: int | None = None,
+    ) -> AsyncIterator[Entry]:
         """Yields the same keys as `list`, with their values."""
-        async for page in self._pages(prefix, start, values=True):
-            for item in page.items:
-                yield entry_of_item(item)
+        async for entry in self.find_entries(prefix=prefix, start=start, end=end, reverse=reverse, limit=limit):
+            yield entry
 
     async def find(
-        self, value: str | bytes | None = None, *, where: Where = (), prefix: str | bytes = "", start: str | bytes = ""
+        self,
+        value: str | bytes | None = None,
+        *,
+        where: Where = (),
+        prefix: str | bytes = "",
+        start: str | bytes = "",
+        end: str | bytes = "",
+        reverse: bool = False,
+        limit: int | None = None,
+        order_by: str | None = None,
     ) -> AsyncIterator[Listed]:
-        """Yields the keys that have exactly `value` and satisfy all conditions in `where`, in byte order.
+        """Yields the keys of `list` that have exactly `value` and satisfy all conditions in `where`.
 
         A condition has a JSON Pointer as `field` and an operator: `{"field": "/age", "ge": 18}`. Without `field`, it
         applies to the whole value as text. The operators are `eq`, `ne`, `lt`, `le`, `gt`, `ge`, `starts_with`,
         `contains`, `matches` and `exists`.
+
+        order_by: the JSON Pointer of an indexed field to sort by. Keys without the field are omitted.
         """
-        async for item in self._matches(query_of(value, where, prefix, values=False), start):
-            yield listed(item)
+        listing = Listing(prefix, start, end, reverse=reverse, limit=limit, value=value, where=where, order_by=order_by)
+        async for page in self._pages(listing):
+            for item in page["items"]:
+                yield listed(item)
 
     async def find_entries(
-        self, value: str | bytes | None = None, *, where: Where = (), prefix: str | bytes = "", start: str | bytes = ""
+        self,
+        value: str | bytes | None = None,
+        *,
+        where: Where = (),
+        prefix: str | bytes = "",
+        start: str | bytes = "",
+        end: str | bytes = "",
+        reverse: bool = False,
+        limit: int | None = None,
+        order_by: str | None = None,
     ) -> AsyncIterator[Entry]:
         """Yields the same keys as `find`, with their values."""
-        async for item in self._matches(query_of(value, where, prefix, values=True), start):
-            yield entry_of_item(item)
+        listing = Listing(prefix, start, end, reverse=reverse, limit=limit, value=value, where=where, order_by=order_by)
+        async for page in self._pages(replace(listing, values=True)):
+            for item in page["items"]:
+                yield entry_of_item(item)
+
+    async def count(
+        self,
+        prefix: str | bytes = "",
+        *,
+        start: str | bytes = "",
+        end: str | bytes = "",
+        limit: int | None = None,
+        value: str | bytes | None = None,
+        where: Where = (),
+    ) -> int:
+        """Returns the number of keys that `find` would yield. It takes longer the more keys there are."""
+        listing = Listing(prefix, start, end, limit=limit, value=value, where=where, count=True)
+        return sum([page["count"] async for page in self._pages(listing)])
+
+    async def page(
+        self,
+        prefix: str | bytes = "",
+        *,
+        cursor: str | None = None,
+        start: str | bytes = "",
+        end: str | bytes = "",
+        reverse: bool = False,
+        limit: int = 100,
+        delimiter: str | bytes = "",
+        value: str | bytes | None = None,
+        where: Where = (),
+        order_by: str | None = None,
+    ) -> Page:
+        """Returns `limit` entries and folders, or fewer at the end of the range. See `list` and `find`.
+
+        cursor: the `next` of the previous page, from any client. The other arguments, except `limit`, must be the same.
+        It cannot lead outside `prefix`, but it replaces `start` and `end`.
+        """
+        listing = Listing(prefix, start, end, reverse=reverse, limit=limit, value=value, where=where, order_by=order_by)
+        listing = replace(listing, cursor=cursor or "", delimiter=delimiter, values=True)
+        items: list[Entry] = []
+        prefixes: list[str] = []
+        async for page in self._pages(listing):
+            items.extend(map(entry_of_item, page["items"]))
+            prefixes.extend(folder.key for folder in listing.folders(page))
+        return Page(items, prefixes, listing.cursor)
 
     async def watch(
         self, prefix: str | bytes = "", *, values: bool = True, initial: bool = False, after: str | None = None
@@ -422,21 +544,9 @@ class AsyncClient(Connection):
             raise
         await self._run(level.keep())
 
-    async def _pages(self, prefix: str | bytes, start: str | bytes, *, values: bool) -> AsyncIterator[Page]:
-        page = await self._run(self._operations.page(prefix, start, None, values))
-        yield page
-        while page.next is not None:
-            page = await self._run(self._operations.page(prefix, start, page.next, values))
-            yield page
-
-    async def _matches(self, query: Mapping[str, Any], start: str | bytes) -> AsyncIterator[Mapping[str, Any]]:
-        cursor = None
-        while True:
-            page = await self._run(self._operations.matches(query, start, cursor))
-            for item in page.items:
-                yield item
-            if (cursor := page.next) is None:
-                return
+    async def _pages(self, listing: Listing) -> AsyncIterator[Mapping[str, Any]]:
+        while listing.has_more():
+            yield await self._run(self._operations.page(listing))
 
     async def _run(self, steps: Steps[T], *, is_limited: bool = True) -> T:
         await self._check_nodes()

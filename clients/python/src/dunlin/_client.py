@@ -7,7 +7,8 @@ from __future__ import annotations
 import time
 from collections.abc import Generator, Iterator, Callable, Iterable, Mapping, Sequence
 from contextlib import contextmanager
-from typing import Any, BinaryIO, TypeVar, cast
+from dataclasses import replace
+from typing import Any, BinaryIO, TypeVar, cast, overload
 
 import httpx
 
@@ -15,8 +16,8 @@ from ._concurrency import Session, Sessions, PoolSettings
 from ._connection import GRACE_SECONDS, POLL_SECONDS, Connection, failure_of, may_be_truncated
 from ._delivery import Attempt, ConnectionFailure, Outcome, Response, Steps
 from ._large import Download, Uploads
+from ._listing import Listing, Where
 from ._lock import Lock
-from ._operations import Page, Where, query_of
 from ._strong import Reruns, Transaction
 from ._translation import entry_of_item, listed
 from ._update import Update
@@ -26,11 +27,13 @@ from .values import (
     Condition,
     Delete,
     Entry,
+    Folder,
     Head,
     Increment,
     Listed,
     Merge,
     Operation,
+    Page,
     Put,
     PutTtl,
     Result,
@@ -41,6 +44,7 @@ from .values import (
     Upload,
     Value,
     Written,
+    key_bytes,
 )
 
 T = TypeVar("T")
@@ -93,13 +97,19 @@ class Client(Connection):
         self,
         value: Value,
         *,
+        prefix: str | bytes | None = None,
         content_type: str | None = None,
         metadata: Mapping[str, str] | None = None,
         headers: Mapping[str, str] | None = None,
         ttl: PutTtl | None = None,
     ) -> Written:
-        """Writes a value under a new key that the server generates."""
-        return self._run(self._operations.post(Put("", value, content_type, metadata, ttl, headers=headers)))
+        """Writes a value under a new key: `prefix` and a UUIDv7, which sorts by time, or else 22 random characters.
+
+        The write is never repeated after `OutcomeUnknown`, even with `repeat_writes`. If that error has
+        `members["key"]`, a `put` of that key cannot store the value twice.
+        """
+        put = Put("", value, content_type, metadata, ttl, headers=headers)
+        return self._run(self._operations.post(prefix, put))
 
     def delete(
         self, key: str | bytes, *, context: Seen | str | None = None, only_if: Condition | Seen | None = None
@@ -236,36 +246,148 @@ class Client(Connection):
         """
         return self._run(self._operations.txn(compare, [*then], [*otherwise]))
 
-    def list(self, prefix: str | bytes = "", *, start: str | bytes = "") -> Iterator[Listed]:
-        """Yields the keys with a prefix in byte order, beginning at `start` (inclusive)."""
-        for page in self._pages(prefix, start, values=False):
-            for item in page.items:
-                yield listed(item)
+    @overload
+    def list(
+        self,
+        prefix: str | bytes = "",
+        *,
+        start: str | bytes = "",
+        end: str | bytes = "",
+        reverse: bool = False,
+        limit: int | None = None,
+    ) -> Iterator[Listed]: ...
 
-    def entries(self, prefix: str | bytes = "", *, start: str | bytes = "") -> Iterator[Entry]:
+    @overload
+    def list(
+        self,
+        prefix: str | bytes = "",
+        *,
+        start: str | bytes = "",
+        end: str | bytes = "",
+        reverse: bool = False,
+        limit: int | None = None,
+        delimiter: str | bytes,
+    ) -> Iterator[Listed | Folder]: ...
+
+    def list(
+        self,
+        prefix: str | bytes = "",
+        *,
+        start: str | bytes = "",
+        end: str | bytes = "",
+        reverse: bool = False,
+        limit: int | None = None,
+        delimiter: str | bytes = "",
+    ) -> Iterator[Listed | Folder]:
+        """Yields the keys with a prefix in byte order, or in descending order with `reverse`.
+
+        start, end: whole keys, the inclusive lower and the exclusive upper bound in both directions.
+        limit: the maximum number of results.
+        delimiter: keys that contain it after the prefix are replaced by one `Folder` for each common prefix.
+        """
+        listing = Listing(prefix, start, end, reverse=reverse, limit=limit, delimiter=delimiter)
+        for page in self._pages(listing):
+            results: Sequence[Listed | Folder] = [*map(listed, page["items"]), *listing.folders(page)]
+            for result in sorted(results, key=lambda one: key_bytes(one.key), reverse=reverse):
+                yield result
+
+    def entries(
+        self,
+        prefix: str | bytes = "",
+        *,
+        start: str | bytes = "",
+        end: str | bytes = "",
+        reverse: bool = False,
+        limit: int | None = None,
+    ) -> Iterator[Entry]:
         """Yields the same keys as `list`, with their values."""
-        for page in self._pages(prefix, start, values=True):
-            for item in page.items:
-                yield entry_of_item(item)
+        for entry in self.find_entries(prefix=prefix, start=start, end=end, reverse=reverse, limit=limit):
+            yield entry
 
     def find(
-        self, value: str | bytes | None = None, *, where: Where = (), prefix: str | bytes = "", start: str | bytes = ""
+        self,
+        value: str | bytes | None = None,
+        *,
+        where: Where = (),
+        prefix: str | bytes = "",
+        start: str | bytes = "",
+        end: str | bytes = "",
+        reverse: bool = False,
+        limit: int | None = None,
+        order_by: str | None = None,
     ) -> Iterator[Listed]:
-        """Yields the keys that have exactly `value` and satisfy all conditions in `where`, in byte order.
+        """Yields the keys of `list` that have exactly `value` and satisfy all conditions in `where`.
 
         A condition has a JSON Pointer as `field` and an operator: `{"field": "/age", "ge": 18}`. Without `field`, it
         applies to the whole value as text. The operators are `eq`, `ne`, `lt`, `le`, `gt`, `ge`, `starts_with`,
         `contains`, `matches` and `exists`.
+
+        order_by: the JSON Pointer of an indexed field to sort by. Keys without the field are omitted.
         """
-        for item in self._matches(query_of(value, where, prefix, values=False), start):
-            yield listed(item)
+        listing = Listing(prefix, start, end, reverse=reverse, limit=limit, value=value, where=where, order_by=order_by)
+        for page in self._pages(listing):
+            for item in page["items"]:
+                yield listed(item)
 
     def find_entries(
-        self, value: str | bytes | None = None, *, where: Where = (), prefix: str | bytes = "", start: str | bytes = ""
+        self,
+        value: str | bytes | None = None,
+        *,
+        where: Where = (),
+        prefix: str | bytes = "",
+        start: str | bytes = "",
+        end: str | bytes = "",
+        reverse: bool = False,
+        limit: int | None = None,
+        order_by: str | None = None,
     ) -> Iterator[Entry]:
         """Yields the same keys as `find`, with their values."""
-        for item in self._matches(query_of(value, where, prefix, values=True), start):
-            yield entry_of_item(item)
+        listing = Listing(prefix, start, end, reverse=reverse, limit=limit, value=value, where=where, order_by=order_by)
+        for page in self._pages(replace(listing, values=True)):
+            for item in page["items"]:
+                yield entry_of_item(item)
+
+    def count(
+        self,
+        prefix: str | bytes = "",
+        *,
+        start: str | bytes = "",
+        end: str | bytes = "",
+        limit: int | None = None,
+        value: str | bytes | None = None,
+        where: Where = (),
+    ) -> int:
+        """Returns the number of keys that `find` would yield. It takes longer the more keys there are."""
+        listing = Listing(prefix, start, end, limit=limit, value=value, where=where, count=True)
+        return sum([page["count"] for page in self._pages(listing)])
+
+    def page(
+        self,
+        prefix: str | bytes = "",
+        *,
+        cursor: str | None = None,
+        start: str | bytes = "",
+        end: str | bytes = "",
+        reverse: bool = False,
+        limit: int = 100,
+        delimiter: str | bytes = "",
+        value: str | bytes | None = None,
+        where: Where = (),
+        order_by: str | None = None,
+    ) -> Page:
+        """Returns `limit` entries and folders, or fewer at the end of the range. See `list` and `find`.
+
+        cursor: the `next` of the previous page, from any client. The other arguments, except `limit`, must be the same.
+        It cannot lead outside `prefix`, but it replaces `start` and `end`.
+        """
+        listing = Listing(prefix, start, end, reverse=reverse, limit=limit, value=value, where=where, order_by=order_by)
+        listing = replace(listing, cursor=cursor or "", delimiter=delimiter, values=True)
+        items: list[Entry] = []
+        prefixes: list[str] = []
+        for page in self._pages(listing):
+            items.extend(map(entry_of_item, page["items"]))
+            prefixes.extend(folder.key for folder in listing.folders(page))
+        return Page(items, prefixes, listing.cursor)
 
     def watch(
         self, prefix: str | bytes = "", *, values: bool = True, initial: bool = False, after: str | None = None
@@ -423,21 +545,9 @@ class Client(Connection):
             raise
         self._run(level.keep())
 
-    def _pages(self, prefix: str | bytes, start: str | bytes, *, values: bool) -> Iterator[Page]:
-        page = self._run(self._operations.page(prefix, start, None, values))
-        yield page
-        while page.next is not None:
-            page = self._run(self._operations.page(prefix, start, page.next, values))
-            yield page
-
-    def _matches(self, query: Mapping[str, Any], start: str | bytes) -> Iterator[Mapping[str, Any]]:
-        cursor = None
-        while True:
-            page = self._run(self._operations.matches(query, start, cursor))
-            for item in page.items:
-                yield item
-            if (cursor := page.next) is None:
-                return
+    def _pages(self, listing: Listing) -> Iterator[Mapping[str, Any]]:
+        while listing.has_more():
+            yield self._run(self._operations.page(listing))
 
     def _run(self, steps: Steps[T], *, is_limited: bool = True) -> T:
         self._check_nodes()

@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
-from typing import Any, TypeAlias
+from typing import Any
 from urllib.parse import quote, unquote_to_bytes, urlencode
 
 from . import errors
@@ -23,11 +23,11 @@ from ._delivery import (
     final_error,
     is_quorum_of_strong_key,
 )
+from ._listing import Listing
 from ._process import current_process, current_signal_handler
 from ._translation import (
     batch_item_of,
     body_of,
-    bytes_field,
     comparison_of,
     conditions,
     context_of,
@@ -55,7 +55,6 @@ from .values import (
     Touch,
     TxnResult,
     Written,
-    check_type,
     key_bytes,
     key_text,
 )
@@ -80,19 +79,8 @@ DELETE_BATCH_KEYS = 128
 READ_STATUSES = frozenset({200, 404, 409})
 """Statuses of a successful read: one value, no value, or siblings."""
 
-Where: TypeAlias = Iterable[Mapping[str, object]]
-"""Conditions on a value, such as `[{"field": "/age", "ge": 18}]`."""
-
 LISTINGS = frozenset({("GET", "/kv"), ("POST", "/query")})
 """The requests that list keys. They take no write quorum."""
-
-
-@dataclass(frozen=True)
-class Page:
-    """One page of a listing."""
-
-    items: list[dict[str, Any]]
-    next: str | None
 
 
 @dataclass(frozen=True)
@@ -190,12 +178,19 @@ class Operations:
         _check_headers_stored(put, response)
         return written(put.key, response)
 
-    def post(self, put: Put) -> Steps[Written]:
+    def post(self, prefix: str | bytes | None, put: Put) -> Steps[Written]:
         """Writes a value under a generated key. `put.key` is ignored."""
         headers, ttl = put_attributes(put)
-        response = yield from self.send("POST", "/kv", ttl, headers, body_of(put.value), frozenset({201}))
+        parameters: dict[str, Any] = dict(ttl)
+        if prefix is not None:
+            parameters["prefix"] = key_bytes(prefix)
+        # A second attempt would generate a second key.
+        once = self.with_options(repeat_writes=False)
+        response = yield from once.send("POST", "/kv", parameters, headers, body_of(put.value), frozenset({201}))
         _check_headers_stored(put, response)
-        # A proxy may make the location absolute. Generated keys contain no slash.
+        if prefix is not None:
+            return written(key_of(response.json()), response)
+        # Nodes of version 0.1.0 send no body. A proxy may make the location absolute. Random keys contain no slash.
         return written(response.headers["location"].rpartition("/")[2], response)
 
     def delete(self, delete: Delete) -> Steps[Written]:
@@ -208,17 +203,17 @@ class Operations:
         """Deletes the keys with a prefix, one listing page at a time."""
         if not key_bytes(prefix):
             raise ValueError("an empty prefix would delete all keys")
-        deleted, cursor = 0, None
-        while True:
-            page = yield from self.page(prefix, "", cursor, values=False)
-            for start in range(0, len(page.items), DELETE_BATCH_KEYS):
-                keys = [key_of(item) for item in page.items[start : start + DELETE_BATCH_KEYS]]
+        deleted = 0
+        listing = Listing(prefix)
+        while listing.has_more():
+            items = (yield from self.page(listing))["items"]
+            for start in range(0, len(items), DELETE_BATCH_KEYS):
+                keys = [key_of(item) for item in items[start : start + DELETE_BATCH_KEYS]]
                 yield from self._delete_all(keys)
                 deleted += len(keys)
                 if progress is not None:
                     progress(deleted)
-            if (cursor := page.next) is None:
-                return deleted
+        return deleted
 
     def _delete_all(self, keys: Sequence[str]) -> Steps[None]:
         retry_for = self.options.retry_for * (DELETE_BATCH_KEYS // BATCH_CONCURRENCY)
@@ -319,22 +314,16 @@ class Operations:
         operations = self.with_options(r=None, w=None, sloppy=None)
         return (yield from operations.send("POST", "/txn", body=json.dumps(txn).encode(), writes=writes))
 
-    def page(
-        self, prefix: str | bytes, start: str | bytes, cursor: str | None, values: bool, limit: int | None = None
-    ) -> Steps[Page]:
-        """Fetches one page of a listing."""
-        parameters = {"prefix": key_bytes(prefix), "limit": limit or PAGE_ITEMS, "values": str(values).lower()}
-        parameters |= {"start": key_bytes(start)} if cursor is None else {"cursor": cursor}
-        response = yield from self.send("GET", "/kv", parameters)
+    def page(self, listing: Listing) -> Steps[dict[str, Any]]:
+        """Fetches the next page of a listing or a query, which may be short or empty."""
+        if listing.is_query():
+            body = json.dumps(listing.body(PAGE_ITEMS)).encode()
+            response = yield from self.send("POST", "/query", body=body, writes=False)
+        else:
+            response = yield from self.send("GET", "/kv", listing.parameters(PAGE_ITEMS))
         page = response.json()
-        return Page(page["items"], page.get("next"))
-
-    def matches(self, query: Mapping[str, Any], start: str | bytes, cursor: str | None) -> Steps[Page]:
-        """Fetches one page of the result of a query from `query_of`."""
-        position = bytes_field("start", start) if cursor is None else {"cursor": cursor}
-        response = yield from self.send("POST", "/query", body=json.dumps({**query, **position}).encode(), writes=False)
-        page = response.json()
-        return Page(page["items"], page.get("next"))
+        listing.advance(page)
+        return page
 
     def send(
         self,
@@ -390,15 +379,6 @@ class Operations:
         parameters = {"r": r, "w": None if listing else w, "sloppy": None if sloppy is None else str(sloppy).lower()}
         given = {name: value for name, value in parameters.items() if value is not None}
         return "&" + urlencode(given) if given else ""
-
-
-def query_of(value: str | bytes | None, where: Where, prefix: str | bytes, *, values: bool) -> dict[str, Any]:
-    """Returns the body of a query, without its position."""
-    where = [*where]
-    for condition in where:
-        check_type("an item of where", condition, Mapping, 'a mapping, as in [{"field": "/age", "ge": 18}]')
-    query = {"where": [dict(condition) for condition in where], "limit": PAGE_ITEMS, "values": values}
-    return {**query, **bytes_field("prefix", prefix), **({} if value is None else bytes_field("value", value))}
 
 
 def _check_headers_stored(put: Put, response: Response) -> None:

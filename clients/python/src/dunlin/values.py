@@ -192,6 +192,25 @@ class Listed:
 
 
 @dataclass(frozen=True)
+class Folder:
+    """Stands for all keys with a common prefix in a listing with a delimiter."""
+
+    key: str
+    """The common prefix, which ends with the delimiter."""
+
+
+@dataclass(frozen=True)
+class Page:
+    """The result of `Client.page`."""
+
+    items: Sequence[Entry]
+    prefixes: Sequence[str]
+    """With a delimiter: the folders."""
+    next: str | None
+    """The URL-safe cursor for the next page, which may be empty. `None` at the end of the range."""
+
+
+@dataclass(frozen=True)
 class Get:
     """A read in a batch."""
 

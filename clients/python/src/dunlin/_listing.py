@@ -1,0 +1,99 @@
+"""The parameters of listings and queries, and their results."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import KW_ONLY, dataclass
+from typing import Any, TypeAlias
+
+from ._translation import bytes_field
+from .values import Folder, check_type, key_bytes, key_text
+
+Where: TypeAlias = Iterable[Mapping[str, object]]
+"""Conditions on a value, such as `[{"field": "/age", "ge": 18}]`."""
+
+
+@dataclass
+class Listing:
+    """A listing or a query, and how far it has been read."""
+
+    prefix: str | bytes
+    start: str | bytes = ""
+    end: str | bytes = ""
+    _: KW_ONLY
+    reverse: bool = False
+    limit: int | None = None
+    """The number of keys and folders that remain to be read."""
+    delimiter: str | bytes = ""
+    value: str | bytes | None = None
+    where: Where = ()
+    order_by: str | None = None
+    values: bool = False
+    count: bool = False
+    cursor: str | None = ""
+    """Empty before the first page, and `None` after the last one."""
+
+    def __post_init__(self) -> None:
+        self.where = [*self.where]
+        for condition in self.where:
+            check_type("an item of where", condition, Mapping, 'a mapping, as in [{"field": "/age", "ge": 18}]')
+        check_type("reverse", self.reverse, bool, "bool")
+        if self.limit is not None:
+            check_type("limit", self.limit, int, "int")
+            if self.limit < 0:
+                raise ValueError("limit must not be negative")
+
+    def has_more(self) -> bool:
+        """Returns whether another page is needed."""
+        return self.cursor is not None and self.limit != 0
+
+    def is_query(self) -> bool:
+        """Returns whether the request is `POST /query` instead of `GET /kv`."""
+        return bool(self.where) or self.value is not None or self.order_by is not None
+
+    def parameters(self, page_size: int) -> dict[str, Any]:
+        """Returns the query parameters of `GET /kv` for the next page."""
+        return {name: "true" if given is True else given for name, given in self._fields(page_size).items()}
+
+    def body(self, page_size: int) -> dict[str, Any]:
+        """Returns the body of `POST /query` for the next page."""
+        body: dict[str, Any] = {"where": [dict(condition) for condition in self.where]}
+        for name, given in self._fields(page_size).items():
+            body |= bytes_field(name, given) if isinstance(given, bytes) else {name: given}
+        if self.value is not None:
+            body |= bytes_field("value", self.value)
+        if self.order_by is not None:
+            body["order_by"] = self.order_by
+        return body
+
+    def advance(self, page: Mapping[str, Any]) -> None:
+        """Moves past a page."""
+        self.cursor = page.get("next")
+        if self.limit is not None:
+            size = page["count"] if self.count else len(page["items"]) + len(self.folders(page))
+            self.limit = max(0, self.limit - size)
+
+    def folders(self, page: Mapping[str, Any]) -> Sequence[Folder]:
+        """Returns the folders of a page in the order of the listing."""
+        names = [*map(key_bytes, page.get("prefixes", ())), *map(base64.b64decode, page.get("prefixes_b64", ()))]
+        return [Folder(key_text(name)) for name in sorted(names, reverse=self.reverse)]
+
+    def _fields(self, page_size: int) -> dict[str, Any]:
+        fields: dict[str, Any] = {
+            "prefix": key_bytes(self.prefix),
+            "delimiter": key_bytes(self.delimiter),
+            "reverse": self.reverse,
+            "values": self.values,
+            "count": self.count,
+            "cursor": self.cursor,
+        }
+        # A cursor contains the bounds.
+        if not self.cursor:
+            fields |= {"start": key_bytes(self.start), "end": key_bytes(self.end)}
+        if self.limit is not None:
+            fields["limit"] = min(self.limit, page_size)
+        elif not self.count:
+            fields["limit"] = page_size
+        # Nodes of version 0.1.0 refuse the parameters that they do not know, even with their default values.
+        return {name: given for name, given in fields.items() if given}
