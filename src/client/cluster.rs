@@ -152,6 +152,12 @@ impl Cluster {
         self.send(Request::put(key, value)).await.map(drop)
     }
 
+    /// Writes a value under `prefix` and a UUIDv7, which sorts by time, and returns the key. A write with an unknown
+    /// outcome is never repeated, because that would generate a second key.
+    pub async fn post(&self, prefix: &[u8], value: impl Into<Bytes>) -> Result<Bytes, RequestError> {
+        Ok(self.send(Request::post(prefix, value)).await?.generated_key()?)
+    }
+
     /// Deletes the key's current values.
     pub async fn delete(&self, key: &[u8]) -> Result<(), RequestError> {
         self.send(Request::delete(key)).await.map(drop)
@@ -261,9 +267,14 @@ impl Cluster {
         }
     }
 
-    /// Returns all keys that match a query, in byte order. The result is not a snapshot.
+    /// Returns all keys that match a query, up to its limit. The result is not a snapshot.
     pub async fn find(&self, query: &Query) -> Result<Vec<Found>, RequestError> {
-        query.all(|request| self.send(request)).await
+        Ok(query.all(|request| self.send(request)).await?.items)
+    }
+
+    /// Returns the number of results that [`Cluster::find`] would have, without transferring them.
+    pub async fn count(&self, query: &Query) -> Result<usize, RequestError> {
+        Ok(query.clone().count_only().all(|request| self.send(request)).await?.count)
     }
 
     /// Returns the first page of [`Cluster::find`], for a result that may not fit in memory.

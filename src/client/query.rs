@@ -1,11 +1,11 @@
-//! Queries that find keys by their values.
+//! Listings of key ranges, and queries that find keys by their values.
 
 use super::request::{InvalidResponse, Request, Response};
 use super::request_error::RequestError;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use dunlin_api::{self as api, Item, Page};
+use dunlin_api::{self as api, Count, Item, Page};
 use dunlin_model::filter::{JsonText, OperandError, Operator, Pointer, PointerError};
 use hyper::Method;
 use serde_json::json;
@@ -13,6 +13,9 @@ use std::str::FromStr;
 
 /// The path of the route. A query is a read although its method is POST.
 pub(super) const QUERY_PATH: &str = "/query";
+
+/// The maximum `limit` of a request.
+const MAX_PAGE_KEYS: usize = 1000;
 
 /// The short forms of the operators in the text of a [`Condition`]. A symbol precedes those that it starts with.
 const SYMBOLS: [(&str, Operator); 10] = [
@@ -42,13 +45,25 @@ const SYMBOLS: [(&str, Operator); 10] = [
 /// for found in cluster.find(&query).await? {
 ///     println!("{:?} = {:?}", found.key, found.values);
 /// }
+/// let newest = cluster.find(&Query::default().prefix(b"chat/lobby/").reverse().limit(20)).await?;
 /// # Ok(())
 /// # }
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Query {
-    fields: api::Query,
+    prefix: Vec<u8>,
+    start: Vec<u8>,
+    end: Vec<u8>,
+    delimiter: Vec<u8>,
+    cursor: Option<String>,
+    value: Option<Vec<u8>>,
     conditions: Vec<Condition>,
+    order_by: Option<String>,
+    is_reverse: bool,
+    is_count: bool,
+    has_values: bool,
+    limit: Option<usize>,
+    page_size: Option<usize>,
 }
 
 /// A comparison of a value, or of one of its JSON fields. Values of different types never match.
@@ -81,21 +96,36 @@ pub enum ConditionError {
 /// A key that matches a query.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Found {
-    /// The key.
+    /// The key, or the prefix of a folder.
     pub key: Bytes,
+    /// With [`Query::delimiter`]: whether this stands for all keys that start with `key`.
+    pub is_folder: bool,
     /// With [`Query::with_values`]: the value, or the siblings of a conflict, newest first.
     pub values: Vec<Bytes>,
     /// With [`Query::with_values`]: the context token for replacing the values.
     pub context: Option<String>,
 }
 
+/// A key or a folder, with all that the API reports about it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Listed {
+    /// The key, or the prefix of a folder.
+    pub key: Vec<u8>,
+    /// `None` for a folder.
+    pub item: Option<Item>,
+}
+
 /// One page of the result of a query. It can be empty without being the last.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct QueryPage {
-    /// The matches in key order.
-    pub items: Vec<Found>,
-    /// The query for the next page, or `None` after the last one.
+pub struct QueryPage<T = Found> {
+    /// The keys and folders in the order of the query. Empty with [`Query::count_only`].
+    pub items: Vec<T>,
+    /// The number of keys and folders of this page.
+    pub count: usize,
+    /// The query for the next page, or `None` at the end of the range or at the [limit](Query::limit).
     pub next: Option<Query>,
+    /// The position after this page for [`Query::resume`], or `None` at the end of the range.
+    pub cursor: Option<String>,
     /// `index` or `scan`.
     pub plan: String,
 }
@@ -103,17 +133,22 @@ pub struct QueryPage {
 impl Query {
     /// Selects only keys with this prefix.
     pub fn prefix(self, prefix: &[u8]) -> Query {
-        Query { fields: api::Query { prefix_b64: Some(STANDARD.encode(prefix)), ..self.fields }, ..self }
+        Query { prefix: prefix.to_vec(), ..self }
     }
 
-    /// Selects only this key and higher ones.
+    /// Selects only this key and higher ones, in both directions.
     pub fn start(self, key: &[u8]) -> Query {
-        Query { fields: api::Query { start_b64: Some(STANDARD.encode(key)), ..self.fields }, ..self }
+        Query { start: key.to_vec(), ..self }
+    }
+
+    /// Selects only keys below this one, in both directions. An empty key is no bound.
+    pub fn end(self, key: &[u8]) -> Query {
+        Query { end: key.to_vec(), ..self }
     }
 
     /// Selects only keys with exactly this value.
     pub fn value(self, value: &[u8]) -> Query {
-        Query { fields: api::Query { value_b64: Some(STANDARD.encode(value)), ..self.fields }, ..self }
+        Query { value: Some(value.to_vec()), ..self }
     }
 
     /// Adds a condition. All conditions must hold.
@@ -122,54 +157,170 @@ impl Query {
         self
     }
 
+    /// Sorts by the indexed field with this JSON Pointer, and omits keys without it. Needs cluster version 3.
+    pub fn order_by(self, pointer: &str) -> Query {
+        Query { order_by: Some(pointer.to_owned()), ..self }
+    }
+
+    /// Sorts in descending order. Needs cluster version 3.
+    pub fn reverse(self) -> Query {
+        Query { is_reverse: true, ..self }
+    }
+
+    /// Returns one folder for all keys that are equal up to the first `delimiter` after the prefix.
+    pub fn delimiter(self, delimiter: &[u8]) -> Query {
+        Query { delimiter: delimiter.to_vec(), ..self }
+    }
+
+    /// Sets the maximum number of keys and folders of all pages together.
+    pub fn limit(self, keys: usize) -> Query {
+        Query { limit: Some(keys), ..self }
+    }
+
     /// Returns values and context tokens with the keys.
     pub fn with_values(self) -> Query {
-        Query { fields: api::Query { values: Some(true), ..self.fields }, ..self }
+        Query { has_values: true, ..self }
     }
 
-    /// Sets the maximum number of keys per page, from 1 to 1,000. The default is 100.
+    /// Makes each page return only its [`QueryPage::count`]. The node then chooses the page size.
+    pub fn count_only(self) -> Query {
+        Query { is_count: true, has_values: false, ..self }
+    }
+
+    /// Sets the maximum number of keys per page, from 1 to 1,000. The default is 100, or up to the limit.
     pub fn page_size(self, keys: usize) -> Query {
-        Query { fields: api::Query { limit: Some(u32::try_from(keys).unwrap_or(u32::MAX)), ..self.fields }, ..self }
+        Query { page_size: Some(keys), ..self }
     }
 
-    /// Continues at the `next` cursor of a page.
+    /// Continues at the cursor of a page of the same query. An empty cursor stands for the first page.
     pub fn resume(self, cursor: &str) -> Query {
-        Query { fields: api::Query { start_b64: None, cursor: Some(cursor.into()), ..self.fields }, ..self }
+        if cursor.is_empty() {
+            return self;
+        }
+        // The cursor contains the bounds.
+        Query { start: Vec::new(), end: Vec::new(), cursor: Some(cursor.into()), ..self }
     }
 
-    /// Returns the request for the first page.
+    /// Returns the request for the first page. It omits unset options, which nodes of version 0.1.0 may not know.
     pub fn request(&self) -> Request {
+        if self.value.is_none() && self.conditions.is_empty() && self.order_by.is_none() {
+            return self.listing_request();
+        }
+        let base64 = |bytes: &[u8]| if bytes.is_empty() { None } else { Some(STANDARD.encode(bytes)) };
+        let fields = json!(api::Query {
+            prefix_b64: base64(&self.prefix),
+            start_b64: base64(&self.start),
+            end_b64: base64(&self.end),
+            delimiter_b64: base64(&self.delimiter),
+            cursor: self.cursor.clone(),
+            value_b64: self.value.as_ref().map(|value| STANDARD.encode(value)),
+            order_by: self.order_by.clone(),
+            reverse: self.is_reverse.then_some(true),
+            count: self.is_count.then_some(true),
+            values: self.has_values.then_some(true),
+            limit: self.page_limit().map(|keys| u32::try_from(keys).unwrap_or(u32::MAX)),
+            ..api::Query::default()
+        });
         // The body is assembled as text, because `serde_json` would round large numbers in operands.
         let conditions: Vec<String> = self.conditions.iter().map(Condition::to_json).collect();
         let mut body = format!(r#"{{"where":[{}]"#, conditions.join(","));
-        let fields = json!(self.fields);
         body.extend(fields.as_object().into_iter().flatten().map(|(name, value)| format!(r#","{name}":{value}"#)));
         Request::raw(Method::POST, QUERY_PATH).body(body + "}")
     }
 
-    /// Parses the response to [`Query::request`].
-    pub(super) fn page(&self, response: &Response) -> Result<QueryPage, RequestError> {
-        let Page { items, next, plan, .. } = response.parse()?;
-        Ok(QueryPage {
-            items: items.into_iter().map(Found::parse).collect::<Option<_>>().ok_or(InvalidResponse::Field("key"))?,
-            next: next.map(|cursor| self.clone().resume(&cursor)),
-            plan: plan.ok_or(InvalidResponse::Field("plan"))?.into_owned(),
-        })
+    fn listing_request(&self) -> Request {
+        let mut request = Request::raw(Method::GET, "/kv").query_bytes("prefix", &self.prefix);
+        for (name, bytes) in [("start", &self.start), ("end", &self.end), ("delimiter", &self.delimiter)] {
+            if !bytes.is_empty() {
+                request = request.query_bytes(name, bytes);
+            }
+        }
+        for (name, is_set) in [("reverse", self.is_reverse), ("count", self.is_count), ("values", self.has_values)] {
+            if is_set {
+                request = request.query(name, "true");
+            }
+        }
+        if let Some(cursor) = &self.cursor {
+            request = request.query("cursor", cursor);
+        }
+        if let Some(limit) = self.page_limit() {
+            request = request.query("limit", &limit.to_string());
+        }
+        request
     }
 
-    /// Collects all pages, which `send` requests.
+    fn page_limit(&self) -> Option<usize> {
+        match self.limit {
+            // The API has no limit of 0. `parse` discards the one key.
+            Some(limit) => Some(limit.max(1).min(self.page_size.unwrap_or(MAX_PAGE_KEYS))),
+            None if self.is_count => None,
+            None => self.page_size,
+        }
+    }
+
+    /// Parses the response to [`Query::request`].
+    pub fn parse(&self, response: &Response) -> Result<QueryPage<Listed>, InvalidResponse> {
+        let mut page = if self.is_count {
+            let Count { count, next, plan } = response.parse()?;
+            Page { count: Some(count), next, plan, ..Page::default() }
+        } else {
+            response.parse()?
+        };
+        let plan = page.plan.as_deref().unwrap_or("scan").to_owned();
+        if self.limit == Some(0) {
+            return Ok(QueryPage { items: Vec::new(), count: 0, next: None, cursor: self.cursor.clone(), plan });
+        }
+        let items = self.take_items(&mut page)?;
+        let count = page.count.map_or(items.len(), |count| count as usize);
+        let limit = self.limit.map(|limit| limit.saturating_sub(count));
+        let next = match &page.next {
+            Some(cursor) if limit != Some(0) => Some(Query { limit, ..self.clone() }.resume(cursor)),
+            _ => None,
+        };
+        Ok(QueryPage { items, count, next, cursor: page.next, plan })
+    }
+
+    /// Merges the keys and the folders of a page.
+    fn take_items(&self, page: &mut Page) -> Result<Vec<Listed>, InvalidResponse> {
+        let mut items = Vec::new();
+        for item in page.items.drain(..) {
+            items.push(Listed { key: item.key_bytes().ok_or(InvalidResponse::Field("key"))?, item: Some(item) });
+        }
+        if self.delimiter.is_empty() {
+            return Ok(items);
+        }
+        for prefix in page.prefixes.take().unwrap_or_default() {
+            items.push(Listed { key: prefix.into_bytes(), item: None });
+        }
+        for prefix in page.prefixes_b64.take().unwrap_or_default() {
+            let key = STANDARD.decode(prefix).map_err(|_| InvalidResponse::Field("prefixes_b64"))?;
+            items.push(Listed { key, item: None });
+        }
+        items.sort_by(|a, b| a.key.cmp(&b.key));
+        if self.is_reverse {
+            items.reverse();
+        }
+        Ok(items)
+    }
+
+    /// Like [`Query::parse`], with decoded values.
+    pub(super) fn page(&self, response: &Response) -> Result<QueryPage, RequestError> {
+        let QueryPage { items, count, next, cursor, plan } = self.parse(response)?;
+        Ok(QueryPage { items: items.into_iter().map(Found::from).collect(), count, next, cursor, plan })
+    }
+
+    /// Joins all pages up to the limit, which `send` requests.
     pub(super) async fn all<F: Future<Output = Result<Response, RequestError>>>(
         &self,
         send: impl Fn(Request) -> F,
-    ) -> Result<Vec<Found>, RequestError> {
-        let mut found = Vec::new();
-        let mut next = Some(self.clone());
-        while let Some(query) = next {
+    ) -> Result<QueryPage, RequestError> {
+        let mut all = self.page(&send(self.request()).await?)?;
+        while let Some(query) = all.next {
             let page = query.page(&send(query.request()).await?)?;
-            found.extend(page.items);
-            next = page.next;
+            all.items.extend(page.items);
+            all = QueryPage { items: all.items, count: all.count + page.count, ..page };
         }
-        Ok(found)
+        Ok(all)
     }
 }
 
@@ -224,12 +375,48 @@ fn split_at_operator(text: &str) -> Option<(&str, Operator, &str)> {
     })
 }
 
-impl Found {
-    fn parse(item: Item) -> Option<Found> {
+impl From<Listed> for Found {
+    fn from(Listed { key, item }: Listed) -> Found {
+        let Some(item) = item else {
+            return Found { key: key.into(), is_folder: true, values: Vec::new(), context: None };
+        };
         let values = match item.value_bytes() {
             Some(value) => vec![value.into()],
             None => item.versions.iter().flatten().filter_map(api::Sibling::value_bytes).map(Bytes::from).collect(),
         };
-        Some(Found { key: item.key_bytes()?.into(), values, context: item.context })
+        Found { key: key.into(), is_folder: false, values, context: item.context }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use hyper::{HeaderMap, StatusCode};
+
+    /// Runs a query on a node that knows only these pairs of a query string and its response.
+    async fn run(query: Query, pages: &[(&str, &'static str)]) -> QueryPage {
+        let send = |request: Request| async move {
+            let page = pages.iter().find(|(query, _)| request.path == format!("/kv?prefix={query}"));
+            let body = page.expect(&request.path).1.into();
+            Ok(Response { status: StatusCode::OK, headers: HeaderMap::new(), body })
+        };
+        query.all(send).await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn short_and_empty_pages_are_followed_up_to_the_limit() {
+        let pages = [
+            ("&start=a&delimiter=-&limit=3", r#"{"items": [], "prefixes": ["a-"], "next": "1"}"#),
+            ("&delimiter=-&cursor=1&limit=2", r#"{"items": [], "next": "2"}"#),
+            ("&delimiter=-&cursor=2&limit=2", r#"{"items":[],"prefixes":["c-"],"prefixes_b64":["Yv8t"],"next":"3"}"#),
+        ];
+        let all = run(Query::default().start(b"a").delimiter(b"-").limit(3), &pages).await;
+        assert_eq!(Vec::from_iter(all.items.iter().map(|found| &found.key[..])), [&b"a-"[..], b"b\xff-", b"c-"]);
+    }
+
+    #[tokio::test]
+    async fn counts_of_all_pages_are_added() {
+        let pages = [("&count=true", r#"{"count": 5000, "next": "1"}"#), ("&count=true&cursor=1", r#"{"count": 7}"#)];
+        assert_eq!(run(Query::default().with_values().count_only(), &pages).await.count, 5007);
     }
 }

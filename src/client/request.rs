@@ -1,7 +1,7 @@
 //! Request and response types.
 
 use bytes::Bytes;
-use dunlin_api::{ProblemDetails, header};
+use dunlin_api::{GeneratedKey, ProblemDetails, bytes_of, header};
 use hyper::header::{AsHeaderName, CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue, TRANSFER_ENCODING};
 use hyper::{Method, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
@@ -87,6 +87,15 @@ impl Request {
     /// Creates a request that writes a value.
     pub fn put(key: &[u8], value: impl Into<Bytes>) -> Request {
         Self::of_key(Method::PUT, key).body(value)
+    }
+
+    /// Creates a request that writes a value under `prefix` and a UUIDv7. See [`Response::generated_key`].
+    pub fn post(prefix: &[u8], value: impl Into<Bytes>) -> Request {
+        Self::raw(Method::POST, "/kv").query_bytes("prefix", prefix).body(value)
+    }
+
+    pub(super) fn generates_key(&self) -> bool {
+        self.method == Method::POST && self.path.split('?').next() == Some("/kv")
     }
 
     fn of_key(method: Method, key: &[u8]) -> Request {
@@ -195,6 +204,12 @@ impl Response {
     /// Returns the `Dunlin-Context` token.
     pub fn context(&self) -> Option<&str> {
         self.header(header::CONTEXT)
+    }
+
+    /// Returns the key in a 201 or 504 response to [`Request::post`].
+    pub fn generated_key(&self) -> Result<Bytes, InvalidResponse> {
+        let GeneratedKey { key, key_b64 } = self.parse()?;
+        Ok(bytes_of(key.as_deref(), key_b64.as_deref()).ok_or(InvalidResponse::Field("key"))?.into())
     }
 
     /// Returns the headers that were stored with the value, such as `content-encoding`, keyed by lowercase name.

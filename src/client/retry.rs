@@ -16,6 +16,7 @@ pub enum InDoubt {
     #[default]
     Report,
     /// Send the write again. It may then be applied twice, and overwrite a write made between the two attempts.
+    /// This does not apply to [`Request::post`], which would generate a second key.
     Retry,
 }
 
@@ -41,6 +42,7 @@ pub(super) enum Step {
 
 impl RetryState {
     pub(super) fn new(request: &Request, in_doubt: InDoubt) -> RetryState {
+        let in_doubt = if request.generates_key() { InDoubt::Report } else { in_doubt };
         RetryState { is_write: !request.is_read(), in_doubt, may_have_applied: false, retry_after: Duration::ZERO }
     }
 
@@ -184,6 +186,11 @@ mod tests {
         let retry = |outcomes| steps(&put, InDoubt::Retry, outcomes);
         assert_eq!(retry(vec![broken(), response(503), response(412)]), "retry? retry? unknown");
         assert_eq!(retry(vec![broken(), response(204)]), "retry? done");
+    }
+
+    #[test]
+    fn post_is_never_repeated_after_an_unknown_outcome() {
+        assert_eq!(steps(&Request::post(b"a/", "v"), InDoubt::Retry, vec![response(503), broken()]), "retry unknown");
     }
 
     #[test]

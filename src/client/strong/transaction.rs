@@ -187,6 +187,11 @@ impl Transaction {
         self.send(Request::put(key, value)).await.map(drop)
     }
 
+    /// Like [`Cluster::post`], at the commit. The key has the time of this call.
+    pub async fn post(&self, prefix: &[u8], value: impl Into<Bytes>) -> Result<Bytes, RequestError> {
+        Ok(self.send(Request::post(prefix, value)).await?.generated_key()?)
+    }
+
     /// Deletes a key at the commit.
     pub async fn delete(&self, key: &[u8]) -> Result<(), RequestError> {
         self.send(Request::delete(key)).await.map(drop)
@@ -205,7 +210,12 @@ impl Transaction {
     /// Like [`Cluster::find`], including the writes of this transaction. The query's prefix must be within the
     /// exclusive prefix.
     pub async fn find(&self, query: &Query) -> Result<Vec<Found>, RequestError> {
-        query.all(|request| self.send(request)).await
+        Ok(query.all(|request| self.send(request)).await?.items)
+    }
+
+    /// Returns the number of results that [`Transaction::find`] would have.
+    pub async fn count(&self, query: &Query) -> Result<usize, RequestError> {
+        Ok(query.clone().count_only().all(|request| self.send(request)).await?.count)
     }
 
     /// Like [`Cluster::send`], for a key, batch or listing request that is part of this transaction.
