@@ -2,12 +2,13 @@
 
 use super::exporter::{ExportError, Exporter, ReadQuorum};
 use super::kv::{Exit, Output};
-use super::pages::{Pages, RangeArgs};
+use super::pages::{Pages, RangeArgs, ResultArgs};
 use super::session::ClusterArgs;
 use crate::process::escape;
 use crate::process::terminal::value_field;
 use clap::Args;
-use dunlin_api::Item;
+use dunlin_api::{Folder, text_or_base64};
+use dunlin_client::{Listed, Query};
 use serde_json::{Value, json};
 use std::io;
 
@@ -18,9 +19,8 @@ pub(crate) struct ListArgs {
     pub(super) cluster: ClusterArgs,
     #[command(flatten)]
     pub(super) range: RangeArgs,
-    /// Maximum number of keys to print
-    #[arg(long)]
-    pub(super) limit: Option<usize>,
+    #[command(flatten)]
+    result: ResultArgs,
     /// Read quorum: 1..N, one, quorum, local_quorum or all. A range with strong keys always needs a majority [default: that of the node or of the prefix's namespace, whichever is larger]
     #[arg(long)]
     pub(super) r: Option<String>,
@@ -49,7 +49,7 @@ pub(crate) struct ExportArgs {
 }
 
 /// Prints the keys in the range. Returns `Err` only if writing the output fails.
-pub(super) async fn list(args: &ListArgs, mut output: Output<'_>) -> io::Result<Exit> {
+pub(super) async fn list(args: &ListArgs, output: Output<'_>) -> io::Result<Exit> {
     let format = if args.json {
         ItemFormat::Json
     } else if args.values {
@@ -57,24 +57,48 @@ pub(super) async fn list(args: &ListArgs, mut output: Output<'_>) -> io::Result<
     } else {
         ItemFormat::Key
     };
-    let mut left = args.limit.unwrap_or(usize::MAX);
-    let session = match args.cluster.session() {
+    let mut query = args.range.query(b"");
+    if args.values {
+        query = query.with_values();
+    }
+    let parameters = Vec::from_iter(args.r.as_deref().map(|r| ("r", r)));
+    print_listing(&args.cluster, query, &args.result, &parameters, format, output).await
+}
+
+/// Prints the keys and folders of all pages, or their number.
+pub(super) async fn print_listing(
+    cluster: &ClusterArgs,
+    mut query: Query,
+    result: &ResultArgs,
+    parameters: &[(&str, &str)],
+    format: ItemFormat,
+    mut output: Output<'_>,
+) -> io::Result<Exit> {
+    let session = match cluster.session() {
         Ok(session) => session,
         Err(error) => return failed(&mut output, error),
     };
-    let quorum = args.r.as_deref().map(|r| ("r", r));
-    let parameters = Vec::from_iter(quorum.into_iter().chain(args.values.then_some(("values", "true"))));
-    let mut pages = Pages::new(&session, &args.range, &parameters);
-    while left > 0 {
-        let items = match pages.next(left).await {
-            Ok(Some(items)) => items,
+    if result.is_count() {
+        query = query.count_only();
+    }
+    let mut pages = Pages::of_query(&session, result.apply(query), parameters);
+    let mut count = 0;
+    loop {
+        let page = match pages.next_page(usize::MAX).await {
+            Ok(Some(page)) => page,
             Ok(None) => break,
             Err(error) => return failed(&mut output, error),
         };
-        left = left.saturating_sub(items.len());
-        items.iter().try_for_each(|item| print_item(&mut output, item, format))?;
+        count += page.count;
+        for listed in &page.items {
+            writeln!(output.stdout, "{}", line_of(listed, format))?;
+        }
+        output.stdout.flush()?;
     }
-    output.stdout.flush()?;
+    if result.is_count() {
+        let line = if format == ItemFormat::Json { json!({"count": count}) } else { json!(count) };
+        writeln!(output.stdout, "{line}")?;
+    }
     Ok(Exit::Done)
 }
 
@@ -86,15 +110,16 @@ pub(super) enum ItemFormat {
     Json,
 }
 
-/// Prints an item of a listing as one line.
-pub(super) fn print_item(output: &mut Output<'_>, item: &Item, format: ItemFormat) -> io::Result<()> {
-    let key = escape::field(&item.key_bytes().unwrap_or_default());
-    let line = match format {
-        ItemFormat::Key => key,
-        ItemFormat::KeyAndValue => format!("{key}\t{}", value_field(item)),
-        ItemFormat::Json => json!(item).to_string(),
-    };
-    writeln!(output.stdout, "{line}")
+fn line_of(Listed { key, item }: &Listed, format: ItemFormat) -> String {
+    match (format, item) {
+        (ItemFormat::Key, _) | (ItemFormat::KeyAndValue, None) => escape::field(key),
+        (ItemFormat::KeyAndValue, Some(item)) => format!("{}\t{}", escape::field(key), value_field(item)),
+        (ItemFormat::Json, Some(item)) => json!(item).to_string(),
+        (ItemFormat::Json, None) => {
+            let (prefix, prefix_b64) = text_or_base64(key);
+            json!(Folder { prefix, prefix_b64 }).to_string()
+        }
+    }
 }
 
 /// Prints the keys in the range with their values. Returns `Err` only if writing the output fails.

@@ -1,13 +1,11 @@
 //! `dunlin find`.
 
-use super::export::{ItemFormat, failed, print_item};
+use super::export::{ItemFormat, print_listing};
 use super::kv::{Exit, Output};
-use super::pages::parse_page;
+use super::pages::{BoundArgs, ResultArgs};
 use super::session::ClusterArgs;
 use clap::{ArgGroup, Args};
-use dunlin_api::Page;
 use dunlin_client::{Condition, Query};
-use dunlin_core::replication::MAX_PAGE_KEYS;
 use std::ffi::OsString;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
@@ -15,14 +13,17 @@ use std::os::unix::ffi::OsStrExt;
 /// Find keys by their value, or by the fields of JSON values
 #[derive(Debug, Clone, Args)]
 #[command(
-    after_help = "Examples:\n  dunlin find hello\n  dunlin find --prefix user/ --where '/city=Oslo' --where '/age>=18'"
+    after_help = "Examples:\n  dunlin find hello\n  dunlin find --prefix user/ --where '/city=Oslo' --where '/age>=18'\n  \
+                  dunlin find --prefix user/ --order-by /age --reverse --limit 10"
 )]
 pub(crate) struct FindArgs {
     #[command(flatten)]
     query: QueryArgs,
-    /// Maximum number of keys to print
+    #[command(flatten)]
+    result: ResultArgs,
+    /// Print each value after its key and a tab, as `dunlin list --values` does
     #[arg(long)]
-    limit: Option<usize>,
+    values: bool,
     /// Print one JSON object per key, with its value, size, content type and modification time
     #[arg(long)]
     json: bool,
@@ -47,45 +48,34 @@ pub(crate) struct QueryArgs {
     /// Only keys with this prefix, taken literally
     #[arg(long)]
     prefix: Option<OsString>,
-    /// Start at this key (inclusive); it need not exist
-    #[arg(long)]
-    start: Option<OsString>,
+    #[command(flatten)]
+    bounds: BoundArgs,
+    /// Sort by this indexed field, e.g. /score. Keys without it are omitted
+    #[arg(long, value_name = "FIELD", group = "filter")]
+    order_by: Option<String>,
 }
 
 impl QueryArgs {
     /// Returns the query. `default_prefix` applies if the options have no prefix.
     pub(crate) fn query(&self, default_prefix: &[u8]) -> Query {
-        let query = Query::default()
-            .prefix(self.prefix.as_ref().map_or(default_prefix, |prefix| prefix.as_bytes()))
-            .start(self.start.as_deref().unwrap_or_default().as_bytes());
-        let query = self.value.iter().fold(query, |query, value| query.value(value.as_bytes()));
+        let mut query = self.bounds.query(self.prefix.as_ref().map_or(default_prefix, |prefix| prefix.as_bytes()));
+        if let Some(value) = &self.value {
+            query = query.value(value.as_bytes());
+        }
+        if let Some(field) = &self.order_by {
+            query = query.order_by(field);
+        }
         self.conditions.iter().cloned().fold(query, Query::condition)
     }
 }
 
 /// Prints the matching keys. Returns `Err` only if writing the output fails.
-pub(super) async fn find(args: &FindArgs, mut output: Output<'_>) -> io::Result<Exit> {
-    let session = match args.cluster.session() {
-        Ok(session) => session,
-        Err(error) => return failed(&mut output, error),
-    };
-    let query = args.query.query(b"");
-    let (query, format) = if args.json { (query.with_values(), ItemFormat::Json) } else { (query, ItemFormat::Key) };
-    let mut next = Some(query);
-    let mut left = args.limit.unwrap_or(usize::MAX);
-    while let Some(query) = next
-        && left > 0
-    {
-        let query = query.page_size(left.min(MAX_PAGE_KEYS));
-        let response = session.fetch(session.with_timeout(query.request())).await;
-        let Page { items, next: cursor, .. } = match response.and_then(|response| parse_page(&response)) {
-            Ok(page) => page,
-            Err(error) => return failed(&mut output, error),
-        };
-        items.iter().try_for_each(|item| print_item(&mut output, item, format))?;
-        output.stdout.flush()?;
-        next = cursor.map(|cursor| query.resume(&cursor));
-        left = left.saturating_sub(items.len());
+pub(super) async fn find(args: &FindArgs, output: Output<'_>) -> io::Result<Exit> {
+    let mut query = args.query.query(b"");
+    let mut format = ItemFormat::Key;
+    if args.values || args.json {
+        query = query.with_values();
+        format = if args.json { ItemFormat::Json } else { ItemFormat::KeyAndValue };
     }
-    Ok(Exit::Done)
+    print_listing(&args.cluster, query, &args.result, &[], format, output).await
 }

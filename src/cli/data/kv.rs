@@ -1,4 +1,4 @@
-//! `dunlin put`, `get` and `delete`.
+//! `dunlin put`, `post`, `get` and `delete`.
 
 use super::files::{self, Sender, TransferError};
 use super::prefix;
@@ -100,6 +100,28 @@ pub struct PutArgs {
     pub ttl: Option<String>,
     #[command(flatten)]
     condition: ConditionArgs,
+}
+
+/// Write a value under a new key that sorts by time, and print the key
+///
+/// The key is the prefix followed by a UUIDv7. The value is held in memory, and sent in one request.
+///
+/// Exit status: 0 success, 3 failure.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct PostArgs {
+    /// Prefix of the key, taken literally, e.g. chat/lobby/
+    prefix: OsString,
+    #[command(flatten)]
+    target: Target,
+    /// Value; omit it or pass - to read from standard input
+    #[arg(allow_hyphen_values = true)]
+    value: Option<OsString>,
+    /// Content type to store with the value
+    #[arg(long)]
+    content_type: Option<String>,
+    /// Time to live, e.g. 10m, 1h or 7d, or none to override the namespace's default
+    #[arg(long)]
+    ttl: Option<String>,
 }
 
 /// Print the value of a key
@@ -235,6 +257,27 @@ async fn put_whole(args: &PutArgs, value: Vec<u8>, output: Output<'_>) -> io::Re
         None => request,
     };
     args.target.finish(request, output).await
+}
+
+/// Writes a value under a generated key, and prints the key. Returns `Err` if local I/O fails.
+pub(super) async fn post(args: &PostArgs, input: &mut dyn Read, output: Output<'_>) -> io::Result<Exit> {
+    let mut value = Vec::new();
+    match &args.value {
+        Some(given) if given != "-" => value.extend(given.as_bytes()),
+        _ => _ = input.read_to_end(&mut value)?,
+    }
+    let target = &args.target;
+    let mut request = with(Request::post(args.prefix.as_bytes(), value), "ttl", args.ttl.as_deref());
+    if let Some(content_type) = &args.content_type {
+        request = request.header(CONTENT_TYPE, content_type);
+    }
+    match async { target.nodes()?.send(target.with_options(request)).await }.await {
+        Ok(response) if response.status.is_success() && !target.json => {
+            let key = response.generated_key().map_err(io::Error::other)?;
+            ignore_broken_pipe(writeln!(output.stdout, "{}", escape::field(&key))).map(|()| Exit::Done)
+        }
+        response => target.report(response, output),
+    }
 }
 
 /// Reads a value and writes its raw bytes to stdout. Returns `Err` only if writing the output fails.
@@ -502,6 +545,9 @@ fn as_json(response: &Response) -> Value {
         if !stored.is_empty() {
             fields.insert("headers".into(), json!(stored));
         }
+    } else if let Some(Value::Object(generated_key)) = response.json() {
+        fields.remove("content_type");
+        fields.extend(generated_key);
     }
     Value::Object(fields)
 }

@@ -1,4 +1,4 @@
-//! The commands that read and write keys: `put`, `get`, `delete`, `list`, `find`, `export` and `import`.
+//! The commands that read and write keys: `put`, `post`, `get`, `delete`, `list`, `find`, `export` and `import`.
 //!
 //! They have their own exit statuses, defined by [`Exit`]. This file connects them to the standard streams.
 
@@ -31,6 +31,12 @@ pub(super) fn put(args: &PutArgs) -> ExitCode {
     let (mut stdout, mut stderr) = streams();
     let output = Output { stdout: &mut stdout, stderr: &mut stderr };
     run(async { kv::put(args, &mut io::stdin(), output).await })
+}
+
+/// Runs `dunlin post`.
+pub(super) fn post(args: &kv::PostArgs) -> ExitCode {
+    let (mut stdout, mut stderr) = streams();
+    run(kv::post(args, &mut io::stdin(), Output { stdout: &mut stdout, stderr: &mut stderr }))
 }
 
 /// Runs `dunlin get`.

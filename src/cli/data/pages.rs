@@ -1,10 +1,10 @@
-//! Paginated key listing for `list`, `export` and `backup`.
+//! The options that select keys, and the pages of their listing.
 
 use super::session::Session;
 use anyhow::{Result, anyhow};
 use clap::Args;
-use dunlin_api::{Item, Page};
-use dunlin_client::{Method, Request, Response};
+use dunlin_api::Item;
+use dunlin_client::{Listed, Query, QueryPage};
 use dunlin_core::replication::MAX_PAGE_KEYS;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
@@ -14,61 +14,109 @@ use std::os::unix::ffi::OsStrExt;
 pub(crate) struct RangeArgs {
     /// Only keys with this prefix, taken literally
     prefix: Option<OsString>,
-    /// Start at this key (inclusive); it need not exist
-    #[arg(long)]
+    #[command(flatten)]
+    bounds: BoundArgs,
+}
+
+/// The bounds of a range of keys.
+#[derive(Debug, Clone, Default, Args)]
+pub(super) struct BoundArgs {
+    /// Only this key and higher ones; it need not exist
+    #[arg(long, value_name = "KEY")]
     start: Option<OsString>,
+    /// Only keys below this one; it need not exist
+    #[arg(long, value_name = "KEY")]
+    end: Option<OsString>,
+}
+
+/// Options that order, group and limit the selected keys.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct ResultArgs {
+    /// Print in descending order. --start remains the lower bound, and --end the upper bound
+    #[arg(long)]
+    reverse: bool,
+    /// Maximum number of keys and folders
+    #[arg(long)]
+    limit: Option<usize>,
+    /// Print one folder for all keys that are equal up to the first delimiter after the prefix, e.g. /
+    #[arg(long)]
+    delimiter: Option<OsString>,
+    /// Print only the number of keys and folders
+    #[arg(long)]
+    count: bool,
 }
 
 impl RangeArgs {
     /// Selects the keys that start with `key`.
     pub(crate) fn starting_with(key: &[u8]) -> RangeArgs {
-        RangeArgs { prefix: Some(OsStr::from_bytes(key).to_owned()), start: None }
+        RangeArgs { prefix: Some(OsStr::from_bytes(key).to_owned()), bounds: BoundArgs::default() }
+    }
+
+    /// Returns the query. `default_prefix` applies if the options have no prefix.
+    pub(crate) fn query(&self, default_prefix: &[u8]) -> Query {
+        self.bounds.query(self.prefix.as_ref().map_or(default_prefix, |prefix| prefix.as_bytes()))
+    }
+}
+
+impl BoundArgs {
+    pub(super) fn query(&self, prefix: &[u8]) -> Query {
+        Query::default()
+            .prefix(prefix)
+            .start(self.start.as_deref().unwrap_or_default().as_bytes())
+            .end(self.end.as_deref().unwrap_or_default().as_bytes())
+    }
+}
+
+impl ResultArgs {
+    pub(crate) fn is_count(&self) -> bool {
+        self.count
+    }
+
+    pub(crate) fn apply(&self, mut query: Query) -> Query {
+        if self.reverse {
+            query = query.reverse();
+        }
+        if let Some(limit) = self.limit {
+            query = query.limit(limit);
+        }
+        query.delimiter(self.delimiter.as_deref().unwrap_or_default().as_bytes())
     }
 }
 
 /// Iterates over the pages of a listing.
 pub(crate) struct Pages<'a> {
     session: &'a Session,
-    request: Request,
-    cursor: Cursor,
-}
-
-enum Cursor {
-    Start(Vec<u8>),
-    Next(String),
-    End,
+    parameters: Vec<(&'a str, &'a str)>,
+    next: Option<Query>,
 }
 
 impl<'a> Pages<'a> {
     /// Starts a listing of `range` with additional query `parameters`.
-    pub(crate) fn new(session: &'a Session, range: &RangeArgs, parameters: &[(&str, &str)]) -> Pages<'a> {
-        let request = session.with_timeout(Request::raw(Method::GET, "/kv"));
-        let request = parameters.iter().fold(request, |request, (name, value)| request.query(name, value));
-        let request = match &range.prefix {
-            Some(prefix) => request.query_bytes("prefix", prefix.as_bytes()),
-            None => request,
-        };
-        let start = range.start.as_deref().unwrap_or_default().as_bytes().to_vec();
-        Pages { session, request, cursor: Cursor::Start(start) }
+    pub(crate) fn new(session: &'a Session, range: &RangeArgs, parameters: &[(&'a str, &'a str)]) -> Pages<'a> {
+        Pages::of_query(session, range.query(b""), parameters)
+    }
+
+    pub(super) fn of_query(session: &'a Session, query: Query, parameters: &[(&'a str, &'a str)]) -> Pages<'a> {
+        Pages { session, parameters: parameters.to_vec(), next: Some(query) }
     }
 
     /// Returns the next page of at most `limit` items, or `None` after the last page. A page may be empty.
     pub(crate) async fn next(&mut self, limit: usize) -> Result<Option<Vec<Item>>> {
-        let request = self.request.clone();
-        let limit = limit.min(MAX_PAGE_KEYS);
-        let request = match &self.cursor {
-            Cursor::Start(start) => request.query_bytes("start", start),
-            Cursor::Next(cursor) => request.query("cursor", cursor),
-            Cursor::End => return Ok(None),
-        };
-        let response = self.session.fetch(request.query("limit", &limit.to_string())).await?;
-        let Page { items, next, .. } = parse_page(&response)?;
-        self.cursor = next.map_or(Cursor::End, Cursor::Next);
-        Ok(Some(items))
+        let Some(page) = self.next_page(limit).await? else { return Ok(None) };
+        Ok(Some(page.items.into_iter().filter_map(|listed| listed.item).collect()))
     }
-}
 
-/// Parses the response to a listing or a query.
-pub(super) fn parse_page(response: &Response) -> Result<Page> {
-    response.parse().map_err(|error| anyhow!("invalid response: {error}"))
+    /// Like [`Pages::next`], with the folders and the count.
+    pub(super) async fn next_page(&mut self, limit: usize) -> Result<Option<QueryPage<Listed>>> {
+        let Some(query) = self.next.clone() else { return Ok(None) };
+        let query = query.page_size(limit.min(MAX_PAGE_KEYS));
+        let mut request = self.session.with_timeout(query.request());
+        for (name, value) in &self.parameters {
+            request = request.query(name, value);
+        }
+        let response = self.session.fetch(request).await?;
+        let mut page = query.parse(&response).map_err(|error| anyhow!("invalid response: {error}"))?;
+        self.next = page.next.take();
+        Ok(Some(page))
+    }
 }

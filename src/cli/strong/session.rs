@@ -2,13 +2,13 @@
 
 use super::update::parse_ttl;
 use crate::data::find::QueryArgs;
+use crate::data::pages::{RangeArgs, ResultArgs};
 use crate::process::{escape, terminal};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Parser;
-use dunlin_api::Page;
 use dunlin_client::{
-    Cluster, InvalidResponse, Method, ReadResult, Request, RequestError, Response, Transaction, TransactionOptions,
+    Cluster, InvalidResponse, Query, ReadResult, Request, RequestError, Response, Transaction, TransactionOptions,
 };
 use std::io::{self, IsTerminal};
 use std::time::Duration;
@@ -19,11 +19,12 @@ const TRANSACTION_TTL: Duration = Duration::from_secs(600);
 const HELP: &str = "\
 get KEY             print the value of a key
 put KEY VALUE       write a value; quote it if it contains spaces and is not JSON
+post PREFIX VALUE   write a value under a new key that sorts by time, and print the key
 delete KEY          delete a key
 increment KEY [N]   add N or 1 to a strong key, and print the sum; a TTL after N applies if the key is created
 touch KEY TTL       change only the expiry of a strong key
-list [PREFIX]       print the keys with a prefix
-find VALUE          print the keys with a value; also takes --prefix PREFIX and --where CONDITION, like `dunlin find`
+list [PREFIX]       print the keys with a prefix; also takes --start, --end, --reverse, --limit, --delimiter and --count
+find VALUE          print the keys with a value; also takes those, --prefix, --where and --order-by, like `dunlin find`
 begin               begin a transaction, or a nested one
 begin PREFIX        begin a transaction that can list and find in PREFIX, and makes it read-only for all other clients
 rollback            discard the innermost transaction
@@ -50,6 +51,18 @@ pub(super) enum CommandError {
 struct Find {
     #[command(flatten)]
     query: QueryArgs,
+    #[command(flatten)]
+    result: ResultArgs,
+}
+
+/// List keys in byte order
+#[derive(Parser)]
+#[command(name = "list")]
+struct List {
+    #[command(flatten)]
+    range: RangeArgs,
+    #[command(flatten)]
+    result: ResultArgs,
 }
 
 /// A connection, and its open transaction with the nesting depth.
@@ -78,15 +91,26 @@ impl Session {
             ["put", key, value] => {
                 self.send(Request::put(key.as_bytes(), (*value).to_owned())).await.map(|_| "ok\n".into())
             }
-            ["put", _, _, ..] => Err(CommandError::Usage("quote a value that contains spaces and is not valid JSON")),
+            ["post", prefix, value] => {
+                let response = self.send(Request::post(prefix.as_bytes(), (*value).to_owned())).await?;
+                Ok(escape::field(&response.generated_key()?) + "\n")
+            }
+            ["put" | "post", _, _, ..] => {
+                Err(CommandError::Usage("quote a value that contains spaces and is not valid JSON"))
+            }
             ["delete", key] => self.send(Request::delete(key.as_bytes())).await.map(|_| "ok\n".into()),
             ["increment", key] => self.increment(key, "1", None).await,
             ["increment", key, by] => self.increment(key, by, None).await,
             ["increment", key, by, ttl] => self.increment(key, by, Some(ttl)).await,
             ["touch", key, ttl] => self.touch(key, ttl).await,
-            ["list"] => self.list("").await,
-            ["list", prefix] => self.list(prefix).await,
-            ["find", ..] => self.find(&Find::try_parse_from(words.iter().copied())?.query).await,
+            ["list", ..] => {
+                let List { range, result } = List::try_parse_from(words.iter().copied())?;
+                self.find(range.query(self.default_prefix()), &result).await
+            }
+            ["find", ..] => {
+                let Find { query, result } = Find::try_parse_from(words.iter().copied())?;
+                self.find(query.query(self.default_prefix()), &result).await
+            }
             ["begin"] => self.begin(None).await,
             ["begin", prefix] => self.begin(Some(prefix)).await,
             ["rollback"] => self.rollback().await,
@@ -156,27 +180,23 @@ impl Session {
         Ok("ok\n".into())
     }
 
-    async fn list(&self, prefix: &str) -> Result<String, CommandError> {
-        let mut keys = String::new();
-        let mut cursor = Some(String::new());
-        while let Some(next) = cursor {
-            let response =
-                self.send(Request::raw(Method::GET, "/kv").query("prefix", prefix).query("cursor", &next)).await?;
-            let page: Page = response.parse()?;
-            for item in page.items {
-                let binary = || format!("(base64) {}", item.key_b64.unwrap_or_default());
-                keys.extend([item.key.map_or_else(binary, |key| escape::field(key.as_bytes())), "\n".into()]);
-            }
-            cursor = page.next;
-        }
-        Ok(keys)
+    /// In an exclusive transaction, the default prefix is that of the transaction.
+    fn default_prefix(&self) -> &[u8] {
+        if self.open.is_some() { self.exclusive.as_bytes() } else { b"" }
     }
 
-    /// In an exclusive transaction, the default prefix is that of the transaction.
-    async fn find(&self, args: &QueryArgs) -> Result<String, CommandError> {
+    async fn find(&self, query: Query, result: &ResultArgs) -> Result<String, CommandError> {
+        let query = result.apply(query);
+        if result.is_count() {
+            let count = match &self.open {
+                Some((transaction, _)) => transaction.count(&query).await?,
+                None => self.cluster.count(&query).await?,
+            };
+            return Ok(format!("{count}\n"));
+        }
         let found = match &self.open {
-            Some((transaction, _)) => transaction.find(&args.query(self.exclusive.as_bytes())).await?,
-            None => self.cluster.find(&args.query(b"")).await?,
+            Some((transaction, _)) => transaction.find(&query).await?,
+            None => self.cluster.find(&query).await?,
         };
         let line = |key: &[u8]| match std::str::from_utf8(key) {
             Ok(_) => escape::field(key) + "\n",

@@ -18,8 +18,21 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
 /// The words that the Tab key completes.
-const COMMANDS: &[&str] =
-    &["get", "put", "delete", "increment", "touch", "list", "find", "begin", "rollback", "commit", "help", "exit"];
+const COMMANDS: &[&str] = &[
+    "get",
+    "put",
+    "post",
+    "delete",
+    "increment",
+    "touch",
+    "list",
+    "find",
+    "begin",
+    "rollback",
+    "commit",
+    "help",
+    "exit",
+];
 
 /// Number of lines that the history keeps.
 const MAX_HISTORY_LINES: usize = 1000;
@@ -29,7 +42,7 @@ type Line = io::Result<Option<String>>;
 
 /// Read and write keys at a prompt, with nested transactions
 ///
-/// The commands are get, put, delete, increment, touch, list, find, begin, rollback, commit, help and exit.
+/// The commands are get, put, post, delete, increment, touch, list, find, begin, rollback, commit, help and exit.
 /// Transactions, increment and touch need strong keys.
 ///
 /// If standard input is not a terminal, it is read as a script. The first failed command then ends the script with exit
