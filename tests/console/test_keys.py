@@ -131,13 +131,70 @@ def test_listing_skips_large_folders_and_loads_more(admin: Console, cluster: Clu
     keys = [f"tree/a/{number}" for number in range(210)] + [f"tree/a{number:03}" for number in range(210)]
     cluster.request("POST", "/batch?timeout=30s", {"ops": [{"op": "put", "key": key, "value": ""} for key in keys]})
     admin.open("keys", prefix="tree/")
-    expect(admin.region("Key list")).to_contain_text("Showing the first 201")
+    expect(admin.region("Key list")).to_contain_text("Showing the first 200")
     expect(admin.region("Key list")).not_to_contain_text("200 keys")
     admin.button("Count all").click()
     expect(admin.region("Key list")).to_contain_text("This prefix has 420 keys.")
     admin.button("Load more").click()
     expect(admin.region("Key list")).to_contain_text("1 folder, 210 keys")
     expect(admin.button("Load more")).to_have_count(0)
+
+
+def expect_names(console: Console, *names: str) -> None:
+    expect(console.region("Key list").get_by_role("listitem").locator(".mono")).to_have_text(list(names))
+
+
+def test_folders_come_in_one_response_and_can_be_reversed_and_bounded(admin: Console, cluster: Cluster) -> None:
+    for name in (b"a", b"b/1", b"b/2", b"b\xff/1", b"c", b"d/1"):
+        cluster.put(b"range/" + name, "")
+    with admin.page.expect_response(re.compile(r"/kv\?prefix=range")) as first:
+        admin.open("keys", prefix="range/")
+    assert first.value.json()["prefixes"] == ["range/b/", "range/d/"]
+    expect_names(admin, "a", "b/", r"b\xff/", "c", "d/")
+    admin.button("Reverse").click()
+    expect_names(admin, "d/", "c", r"b\xff/", "b/", "a")
+
+    admin.button("Range").click()
+    admin.page.get_by_label("Start (inclusive)").fill("range/b")
+    admin.page.get_by_label("End (exclusive)").fill("range/c")
+    admin.button("Apply").click()
+    expect_names(admin, r"b\xff/", "b/")
+    expect(admin.button("Delete prefix")).to_have_count(0)
+    admin.button("Count all").click()
+    expect(admin.region("Key list")).to_contain_text("This selection has 3 keys.")
+    cluster.put("range/b0", "")
+    expect_names(admin, r"b\xff/", "b0", "b/")
+
+
+def test_node_without_delimiters_gives_a_flat_list(admin: Console, cluster: Cluster) -> None:
+    cluster.put("flat/a/1", "")
+    refusal = {"status": 400, "json": {"code": "parameter_unknown"}, "headers": {"Dunlin-Node": "old"}}
+    admin.page.route(re.compile("delimiter="), lambda route: route.fulfill(**refusal))
+    admin.open("keys", prefix="flat/")
+    expect_names(admin, "a/1")
+
+
+def test_new_key_can_be_generated(admin: Console) -> None:
+    admin.open("keys", prefix="posted/")
+    admin.button("New key").click()
+    admin.dialog.get_by_label("Append an id").check()
+    admin.dialog.get_by_label("Value").fill("hello")
+    admin.submit("Save")
+    expect(admin.region("Key").get_by_role("heading")).to_have_text(re.compile("^posted/[0-9a-f-]{36}$"))
+    expect(admin.region("Key").locator("pre")).to_have_text("hello")
+
+
+def test_search_is_ordered_by_an_indexed_field(admin: Console, cluster: Cluster) -> None:
+    for name, score in (("a", 10), ("b", 200), ("c", 3)):
+        cluster.put(f"ranked/{name}", {"score": score})
+    admin.open("keys", prefix="ranked/")
+    admin.button("Find by value").click()
+    admin.page.get_by_label("Order by").fill("score")
+    admin.button("Find").click()
+    expect(admin.region("Key list").get_by_role("alert")).to_contain_text("--index")
+    assert cluster.request("PUT", "/admin/namespaces/ranked/", {"indexes": ["/score"]}).status < 300
+    admin.button("Reverse").click()
+    expect_names(admin, "b", "a", "c")
 
 
 def test_list_and_value_follow_changes(admin: Console, cluster: Cluster) -> None:

@@ -21,6 +21,7 @@ const FILES: &[(&str, &str)] = embed![
     "keys/find.js",
     "keys/page.js",
     "keys/prefix.js",
+    "keys/range.js",
     "keys/store.js",
     "keys/value.js",
     "lib/api.js",

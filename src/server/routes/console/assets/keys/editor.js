@@ -7,7 +7,7 @@ import { DURATION_PATTERN, relative } from '../lib/format.js';
 import { indented, isJson, isObjectOrArray } from '../lib/json.js';
 import { html, useEffect, useMemo, useState } from '../lib/view.js';
 import { Button, Choice, Field, Notice } from '../lib/widgets.js';
-import { encodingOf, readKey, writeKey } from './store.js';
+import { encodingOf, postKey, readKey, writeKey } from './store.js';
 import { asText, Value } from './value.js';
 
 /**
@@ -20,11 +20,12 @@ export function Editor({ entry, sibling, prefix, source: initialSource = 'Text',
   // The state of the key that the last attempt found instead of the expected one.
   const [conflict, setConflict] = useState(null);
   const [progress, setProgress] = useState(null);
+  const [isGenerated, setGenerated] = useState(false);
   const cancellation = useMemo(() => new AbortController(), []);
   useEffect(() => () => cancellation.abort(), []);
 
   async function save(fields) {
-    const key = entry?.key ?? fromDisplay(fields.key);
+    let key = entry?.key ?? fromDisplay(fields.key);
     const { blob, contentType } = source === 'File' ? fileOf(fields) : textOf(fields, original);
     // The text or file that replaces an encoded value is not encoded.
     const { 'content-encoding': _, ...stored } = sibling?.headers ?? {};
@@ -38,7 +39,8 @@ export function Editor({ entry, sibling, prefix, source: initialSource = 'Text',
       onProgress: setProgress,
     };
     try {
-      await writeKey(key, conflict?.key === key ? conflict : entry, blob, options);
+      if (isGenerated) key = await postKey(key, blob, options);
+      else await writeKey(key, conflict?.key === key ? conflict : entry, blob, options);
     } catch (error) {
       if (error.status !== 412) throw error;
       setConflict(await readKey(key));
@@ -50,6 +52,11 @@ export function Editor({ entry, sibling, prefix, source: initialSource = 'Text',
     onSaved(key);
   }
 
+  function toggleGenerated(event) {
+    setGenerated(event.target.checked);
+    setConflict(null);
+  }
+
   function suggestKey({
     target: {
       form,
@@ -57,7 +64,7 @@ export function Editor({ entry, sibling, prefix, source: initialSource = 'Text',
     },
   }) {
     const { key } = form.elements;
-    if (file && key?.value === toDisplay(prefix ?? '')) key.value += toDisplay(fromText(file.name));
+    if (file && !isGenerated && key?.value === toDisplay(prefix ?? '')) key.value += toDisplay(fromText(file.name));
   }
 
   const keptExpiry = sibling && (sibling.expires_at ? `Keep: ${relative(sibling.expires_at)}` : 'Keep: never');
@@ -65,9 +72,12 @@ export function Editor({ entry, sibling, prefix, source: initialSource = 'Text',
     <${Dialog} title=${entry ? `Edit ${toDisplay(entry.key)}` : 'New key'} size="wide" onSubmit=${save}
       action=${conflict ? 'Overwrite' : 'Save'} kind=${conflict ? 'danger' : 'primary'}>
       ${!entry && html`
-        <${Field} label="Key" name="key" class="mono" required defaultValue=${toDisplay(prefix)}
-          onInput=${() => setConflict(null)}
-          hint=${'A slash separates folders. Write other bytes as \\xNN.'} />`}
+        <${Field} label=${isGenerated ? 'Prefix' : 'Key'} name="key" class="mono" required=${!isGenerated}
+          defaultValue=${toDisplay(prefix)} onInput=${() => setConflict(null)}
+          hint=${'A slash separates folders. Write other bytes as \\xNN.'} />
+        <label class="check">
+          <input type="checkbox" checked=${isGenerated} onInput=${toggleGenerated} />Append an id that sorts by time
+        </label>`}
       ${original !== null && html`
         <div class="actions spread">
           <${Choice} label="Source" options=${['Text', 'File']} value=${source} onChange=${setSource} />

@@ -30,23 +30,34 @@ function rowsOf(where) {
   }
 }
 
+const pointerOf = (field) => (field.startsWith('/') ? field : `/${field}`);
+
+/** Returns `{conditions, orderBy}` for the `where` and `order` parameters of the page. */
+export function searchOf(where, order) {
+  if (!where) return {};
+  if (!order) return { conditions: conditionsOf(rowsOf(where)) };
+  // Sorting needs no condition, so a blank row does not mean an empty value here.
+  const rows = rowsOf(where).filter(([field, , operand]) => field || operand);
+  return { conditions: conditionsOf(rows), orderBy: pointerOf(toText(order) ?? '') };
+}
+
 /** Returns the conditions as JSON text. Operands are copied, because parsing would round integers above 2^53. */
-export function conditionsOf(where) {
-  const conditions = rowsOf(where).map(([field, operator, operand]) => {
+function conditionsOf(rows) {
+  const conditions = rows.map(([field, operator, operand]) => {
     const isText = !field || operator === 'starts_with' || operator === 'matches' || !isJson(operand);
     const value = operator === 'exists' ? 'true' : isText ? JSON.stringify(operand) : operand;
-    const pointer = field && `"field":${JSON.stringify(field.startsWith('/') ? field : `/${field}`)},`;
+    const pointer = field && `"field":${JSON.stringify(pointerOf(field))},`;
     return `{${pointer}${JSON.stringify(operator)}:${value}}`;
   });
   return `[${conditions.join(',')}]`;
 }
 
-export function FindForm({ where, onFind }) {
+export function FindForm({ where, order, onFind }) {
   const [rows, setRows] = useState(() => rowsOf(where));
   const setter = (row, column) => (event) => setRows(rows.with(row, rows[row].with(column, event.target.value)));
   function submit(event) {
     event.preventDefault();
-    onFind(fromText(JSON.stringify(rows)));
+    onFind(fromText(JSON.stringify(rows)), fromText(event.target.elements.order.value));
   }
   return html`
     <form class="card find" aria-label="Find by value" onSubmit=${submit}>
@@ -60,6 +71,8 @@ export function FindForm({ where, onFind }) {
           <${Button} kind="quiet" icon="close" label="Remove condition" disabled=${rows.length === 1}
             onClick=${() => setRows(rows.toSpliced(row, 1))} />
         </div>`)}
+      <input name="order" aria-label="Order by" placeholder="Order by key, or by an indexed /field"
+        defaultValue=${toText(order)} />
       <div class="actions">
         <${Button} type="submit" kind="primary">Find<//>
         <${Button} icon="plus" onClick=${() => setRows([...rows, EMPTY_ROW])}>Condition<//>

@@ -9,27 +9,34 @@ import { html, sleep, useEffect, useMemo, useRef, useResource, useState, useStor
 import { Badge, Button, Card, Empty, Icon, Loaded, PageHeader } from '../lib/widgets.js';
 import { KeyDetail } from './detail.js';
 import { Editor } from './editor.js';
-import { conditionsOf, FindForm } from './find.js';
+import { FindForm, searchOf } from './find.js';
 import { DeletePrefix, KeyCount } from './prefix.js';
-import { findKeys, folderOf, listFolder, readKey, watch } from './store.js';
+import { RangeForm } from './range.js';
+import { folderOf, listFolder, listKeys, readKey, watch } from './store.js';
 
 const RECONNECT_MS = 2000;
 
 /** Returns the folder that contains `key`. */
 const parentOf = (key) => key.slice(0, key.lastIndexOf('/') + 1);
 
-export function KeysPage({ parameters: { prefix = '', key, where }, monitor }) {
+export function KeysPage({ parameters: { prefix = '', key, where, order = '', start, end, reverse }, monitor }) {
+  // `view` has the parameters of the page that select the listing, and `query` their form for the API.
+  const view = { prefix, where, order, start, end, reverse };
+  const query = { prefix, start, end, reverse: reverse === 'true', ...searchOf(where, order) };
+  const viewLink = link('keys', view);
+  const hasBounds = Boolean(start || end);
+  const [isBounding, setBounding] = useState(false);
   const [isFinding, setFinding] = useState(Boolean(where));
   const [isPaused, setPaused] = useState(false);
-  const extent = useMemo(() => ({ pages: 1 }), [prefix, where]);
+  const extent = useMemo(() => ({ pages: 1 }), [viewLink]);
   const mayList = can('read', prefix);
-  const listing = useResource(() => list(prefix, where, extent.pages), [extent, mayList]);
+  const listing = useResource(() => list(query, extent.pages), [extent, mayList]);
   const selected = useResource(async () => (key ? readKey(key) : null), [key]);
 
   // A search may scan all keys, so it is not repeated for every change.
   const isLive = useWatch(mayList && !isPaused ? prefix : null, (event) => {
     if (!event.key || event.key === key) selected.reload();
-    if (!where && affects(event, listing.data, prefix)) listing.reload();
+    if (!where && affects(event, listing.data, query)) listing.reload();
   });
   function refresh() {
     listing.reload();
@@ -37,20 +44,25 @@ export function KeysPage({ parameters: { prefix = '', key, where }, monitor }) {
   }
   function create(source) {
     const onSaved = (saved) => {
-      navigate('keys', { prefix: can('read', parentOf(saved)) ? parentOf(saved) : prefix, key: saved });
+      navigate('keys', { prefix: can('read', parentOf(saved)) ? parentOf(saved) : prefix, reverse, key: saved });
       refresh();
     };
-    const start = can('write', prefix) ? prefix : prefixesWith('write')[0];
-    openDialog(html`<${Editor} prefix=${start} source=${source} onSaved=${onSaved} />`);
+    const writable = can('write', prefix) ? prefix : prefixesWith('write')[0];
+    openDialog(html`<${Editor} prefix=${writable} source=${source} onSaved=${onSaved} />`);
   }
   const deletePrefix = () => openDialog(html`<${DeletePrefix} prefix=${prefix} onChange=${refresh} />`);
   function toggleFind() {
     setFinding(!isFinding && !where);
-    navigate('keys', { prefix, key });
+    navigate('keys', { ...view, where: '', order: '', key });
   }
-  function find(conditions) {
-    if (conditions === where) listing.reload();
-    else navigate('keys', { prefix, where: conditions });
+  function toggleRange() {
+    setBounding(!isBounding && !hasBounds);
+    navigate('keys', { ...view, start: '', end: '', key });
+  }
+  const toggleReverse = () => navigate('keys', { ...view, reverse: !query.reverse, key });
+  function find(conditions, field) {
+    if (conditions === where && field === order) listing.reload();
+    else navigate('keys', { ...view, where: conditions, order: field });
   }
   function loadMore() {
     extent.pages++;
@@ -58,32 +70,36 @@ export function KeysPage({ parameters: { prefix = '', key, where }, monitor }) {
   }
 
   const showsForm = mayList && (isFinding || Boolean(where));
+  const showsRange = mayList && (isBounding || hasBounds);
   return html`
     <${PageHeader} title="Keys">
       <${Button} icon="search" disabled=${!mayList} aria-pressed=${showsForm} onClick=${toggleFind}>Find by value<//>
-      ${prefix && !where && can('write', prefix) && html`
+      <${Button} disabled=${!mayList} aria-pressed=${showsRange} onClick=${toggleRange}>Range<//>
+      <${Button} disabled=${!mayList} aria-pressed=${query.reverse} onClick=${toggleReverse}>Reverse<//>
+      ${prefix && !where && !hasBounds && can('write', prefix) && html`
         <${Button} kind="destructive" onClick=${deletePrefix}>Delete prefix<//>`}
       ${prefixesWith('write').length > 0 && html`
         <${Button} onClick=${() => create('File')}>Upload<//>
         <${Button} kind="primary" icon="plus" onClick=${() => create('Text')}>New key<//>`}
     <//>
-    ${showsForm && html`<${FindForm} key=${where} where=${where ?? ''} onFind=${find} />`}
+    ${showsForm && html`<${FindForm} key=${where + order} where=${where ?? ''} order=${order} onFind=${find} />`}
+    ${showsRange && html`<${RangeForm} key=${link('keys', { prefix, start, end })} view=${view} />`}
     <div class="browser ${key ? 'has-selection' : ''}">
       <section class="card key-list" aria-label="Key list">
-        <${PrefixBar} prefix=${prefix} where=${where}>
+        <${PrefixBar} view=${view}>
           ${mayList && !where && html`
             <button type="button" class="live ${isLive ? 'on' : ''}" aria-pressed=${!isPaused} title="Live updates"
               onClick=${() => setPaused(!isPaused)}>${isPaused ? 'Paused' : isLive ? 'Live' : 'Connecting'}</button>`}
         <//>
         <${Loaded} resource=${listing}>
           ${(data) => html`
-            <${Entries} ...${data} prefix=${prefix} where=${where} selected=${key} onMore=${loadMore} />`}
+            <${Entries} key=${viewLink} ...${data} view=${view} query=${query} selected=${key} onMore=${loadMore} />`}
         <//>
       </section>
       <div class="stack selection">
         ${key
           ? html`<${KeyDetail} key=${key} entryKey=${key} resource=${selected} nodes=${monitor.data?.nodes}
-              backLink=${link('keys', { prefix, where })} onChange=${refresh} />`
+              backLink=${viewLink} onChange=${refresh} />`
           : html`
             <${Card}>
               <${Empty} icon="keys" title="No key selected">Select a key to see its value and its replicas.<//>
@@ -92,17 +108,19 @@ export function KeysPage({ parameters: { prefix = '', key, where }, monitor }) {
     </div>`;
 }
 
-async function list(prefix, where, pages) {
-  if (can('read', prefix)) return where ? findKeys(prefix, conditionsOf(where), pages) : listFolder(prefix, pages);
+async function list(query, pages) {
+  if (can('read', query.prefix)) return query.conditions ? listKeys(query, pages) : listFolder(query, pages);
   const granted = [...new Set(prefixesWith('read'))].sort();
   return { entries: granted.map((key) => ({ key, isFolder: true })), isRestricted: true };
 }
 
 /** Returns false for a write inside a listed folder, and for a key beyond the listed ones. */
-function affects({ type, key }, listing, prefix) {
+function affects({ type, key }, listing, { prefix, start, end, reverse }) {
   if (!key || !listing) return true;
+  if ((start && key < start) || (end && key >= end)) return false;
   const folder = folderOf(key, prefix);
-  if (listing.hasMore && (folder ?? key) > listing.entries.at(-1)?.key) return false;
+  const last = listing.entries.at(-1)?.key;
+  if (listing.hasMore && (reverse ? key < last : (folder ?? key) > last)) return false;
   return type === 'delete' || !folder || !listing.entries.some((entry) => entry.key === folder);
 }
 
@@ -145,7 +163,8 @@ function useWatch(prefix, onEvent) {
   return isLive;
 }
 
-function PrefixBar({ prefix, where, children }) {
+function PrefixBar({ view: { prefix, where, order, reverse }, children }) {
+  const viewOf = (other) => ({ prefix: other, where, order, reverse });
   const input = useRef();
   useEffect(() => {
     input.current.value = toDisplay(prefix);
@@ -161,7 +180,7 @@ function PrefixBar({ prefix, where, children }) {
   }, []);
   function submit(event) {
     event.preventDefault();
-    navigate('keys', { prefix: fromDisplay(input.current.value), where });
+    navigate('keys', viewOf(fromDisplay(input.current.value)));
   }
   const parts = prefix.match(/[^/]*\/|[^/]+/g) ?? [];
   return html`
@@ -170,9 +189,9 @@ function PrefixBar({ prefix, where, children }) {
         spellcheck=${false} />
       <div>
         <nav aria-label="Folders">
-          <a href=${link('keys', { where })}>All keys</a>
+          <a href=${link('keys', viewOf(''))}>All keys</a>
           ${parts.map((part, index) => html`
-            <a href=${link('keys', { prefix: parts.slice(0, index + 1).join(''), where })}>${toDisplay(part)}</a>`)}
+            <a href=${link('keys', viewOf(parts.slice(0, index + 1).join('')))}>${toDisplay(part)}</a>`)}
         </nav>
         ${children}
       </div>
@@ -186,8 +205,10 @@ function moveFocus(event) {
   event.target.closest('li')?.[sibling]?.firstElementChild.focus();
 }
 
-function Entries({ entries, hasMore, plan, isRestricted, prefix, where, selected, onMore }) {
+function Entries({ entries, hasMore, plan, isRestricted, view, query, selected, onMore }) {
+  const { prefix, where } = view;
   if (entries.length === 0 && !hasMore) {
+    if (view.start || view.end) return html`<${Empty} icon="folder" title="No keys">Nothing was found in this range.<//>`;
     if (where)
       return html`<${Empty} icon="search" title="No matches">No value below this prefix meets all conditions.<//>`;
     return html`
@@ -208,7 +229,7 @@ function Entries({ entries, hasMore, plan, isRestricted, prefix, where, selected
     <ul class="entries" onKeyDown=${moveFocus}>
       ${entries.map(({ key, isFolder, size: bytes, siblings }) => html`
         <li key=${key}>
-          <a href=${link('keys', isFolder ? { prefix: key } : { prefix, where, key })} title=${toDisplay(key)}
+          <a href=${link('keys', isFolder ? { ...view, prefix: key } : { ...view, key })} title=${toDisplay(key)}
             aria-current=${!isFolder && key === selected ? 'true' : undefined}>
             <${Icon} name=${isFolder ? 'folder' : 'file'} />
             <span class="mono">${toDisplay(key.slice(hidden) || key)}</span>
@@ -220,8 +241,8 @@ function Entries({ entries, hasMore, plan, isRestricted, prefix, where, selected
     <footer>
       <small>
         ${isRestricted ? 'You can read only these prefixes.' : summary}
-        ${hasMore && !where && html`<div><${KeyCount} key=${prefix} prefix=${prefix} /></div>`}
         ${plan && (plan === 'index' ? ' · found with an index' : ' · found by a scan')}
+        ${!isRestricted && (hasMore || folders > 0) && html`<div><${KeyCount} query=${query} /></div>`}
       </small>
       ${hasMore && html`<${Button} onClick=${onMore}>Load more<//>`}
     </footer>`;

@@ -5,49 +5,49 @@ import { Dialog, toast } from '../lib/dialogs.js';
 import { counted, number } from '../lib/format.js';
 import { html, useEffect, useState } from '../lib/view.js';
 import { Notice } from '../lib/widgets.js';
-import { deleteKeys, keyPages } from './store.js';
-
-const COUNT_PAGE_KEYS = 1000;
+import { deleteKeys, keyPages, pageCounts } from './store.js';
 
 /** A deletion can be stopped after each batch of this size. */
 const DELETE_BATCH_KEYS = 200;
 
 /** Counts while `isActive` holds. Returns `{count, isComplete, error}`. */
-function useCount(prefix, isActive) {
+function useCount(query, isActive) {
   const [state, setState] = useState({ count: 0 });
   useEffect(() => {
     if (!isActive) return undefined;
     const controller = new AbortController();
     let count = 0;
     (async () => {
-      for await (const keys of keyPages(prefix, COUNT_PAGE_KEYS, controller.signal)) {
-        count += keys.length;
+      for await (const keys of pageCounts(query)) {
+        if (controller.signal.aborted) return;
+        count += keys;
         setState({ count });
       }
-      setState({ count, isComplete: !controller.signal.aborted });
+      setState({ count, isComplete: true });
     })().catch((error) => setState({ count, error }));
     return () => controller.abort();
-  }, [prefix, isActive]);
+  }, [isActive]);
   return state;
 }
 
-function describe({ count, isComplete, error }) {
+function describe({ count, isComplete, error }, subject = 'prefix') {
   if (error) return `The keys could not be counted. ${error.message}`;
-  return isComplete ? `This prefix has ${counted(count, 'key')}.` : `Counting… ${number(count)} so far.`;
+  return isComplete ? `This ${subject} has ${counted(count, 'key')}.` : `Counting… ${number(count)} so far.`;
 }
 
-/** Counting lists every key, so it starts only on request. */
-export function KeyCount({ prefix }) {
+/** The node visits every key to count it, so counting starts only on request. */
+export function KeyCount({ query }) {
   const [isActive, setActive] = useState(false);
-  const total = useCount(prefix, isActive);
-  return isActive ? describe(total) : html`<button type="button" class="link" onClick=${() => setActive(true)}>Count all</button>`;
+  const total = useCount(query, isActive);
+  if (isActive) return describe(total, query.conditions || query.start || query.end ? 'selection' : 'prefix');
+  return html`<button type="button" class="link" onClick=${() => setActive(true)}>Count all</button>`;
 }
 
 /** Closing the dialog stops the deletion. After a failure, submitting it again continues. */
 export function DeletePrefix({ prefix, onChange }) {
   const [deleted, setDeleted] = useState(null);
   const [controller] = useState(() => new AbortController());
-  const total = useCount(prefix, deleted === null);
+  const total = useCount({ prefix }, deleted === null);
   useEffect(() => () => controller.abort(), []);
 
   async function run() {

@@ -14,7 +14,7 @@ const PAGE_KEYS = 200;
 /** The timeout for each key of a count or a deletion. One slow key should not end the whole task. */
 const BULK_TIMEOUT = '20s';
 
-/** The most requests for one page of a listing. Skipping a large folder takes one request. */
+/** The most requests for one page of a listing. A node may return short or empty pages. */
 const MAX_PAGE_REQUESTS = 20;
 
 /** Browsers remove these two keys from a path, however they are escaped. */
@@ -135,7 +135,15 @@ async function put(key, base, blob, { contentType, ttl, metadata = {}, stored, s
     throw new ApiError({ detail: 'A browser cannot send a large value to this key. Use dunlin put.' });
   const headers = { 'Content-Type': contentType, ...(etag ? { 'If-Match': etag } : { 'If-None-Match': '*' }) };
   for (const [name, value] of Object.entries(metadata)) headers[`Dunlin-Meta-${name}`] = fromText(value);
-  return upload(pathOf(key, { ttl }), blob, { headers: { ...stored, ...headers }, signal, onProgress });
+  return upload('PUT', pathOf(key, { ttl }), blob, { headers: { ...stored, ...headers }, signal, onProgress });
+}
+
+/** Writes a `Blob` under `prefix` and a UUIDv7, and returns the key. */
+export async function postKey(prefix, blob, { contentType, ttl, signal, onProgress }) {
+  const headers = { 'Content-Type': contentType };
+  if (ttl) headers['Dunlin-TTL'] = ttl;
+  const body = await upload('POST', `kv?prefix=${toPercent(prefix)}`, blob, { headers, signal, onProgress });
+  return fromField(JSON.parse(body), 'key');
 }
 
 /** Deletes the values in a result of `readKey`. Fails with status 412 if the key has changed. */
@@ -180,35 +188,70 @@ export function folderOf(key, prefix) {
   return slash < 0 ? undefined : key.slice(0, slash + 1);
 }
 
-/** Returns `{entries, hasMore}` with the keys and folders directly below `prefix`, in byte order. */
-export async function listFolder(prefix, pages) {
-  const entries = [];
-  let position = {};
-  for (let sent = 0; position && sent < pages * MAX_PAGE_REQUESTS && entries.length < pages * PAGE_KEYS; sent++) {
-    const { items, next } = await get(`kv${queryOf({ prefix, limit: PAGE_KEYS, ...position })}`);
-    for (const item of items) {
-      const key = fromField(item, 'key');
-      const folder = folderOf(key, prefix);
-      if (!folder) entries.push({ ...item, key });
-      else if (folder !== entries.at(-1)?.key) entries.push({ key: folder, isFolder: true });
-    }
-    const last = entries.at(-1);
-    // `0` is the byte after `/`, so this start skips the rest of the folder.
-    const afterFolder = items.length && last.isFolder && `${last.key.slice(0, -1)}0`;
-    position = next && (afterFolder ? { start: afterFolder } : { cursor: next });
+/**
+ * Yields the pages of `query`, which is `{prefix, start, end, reverse, conditions, orderBy}`. `conditions` is JSON text.
+ * `fields` are further parameters.
+ */
+async function* pagesOf({ prefix, start, end, reverse, conditions, orderBy }, fields) {
+  async function fetchPage(keys, others) {
+    if (!conditions) return get(`kv${queryOf({ ...keys, ...others })}`);
+    const json = { ...others, order_by: orderBy };
+    for (const [name, bytes] of Object.entries(keys)) if (bytes) json[`${name}_b64`] = btoa(bytes);
+    const body = `${JSON.stringify(json).slice(0, -1)},"where":${conditions}}`;
+    return (await request('POST', 'query', { headers: { 'Content-Type': 'application/json' }, body })).json();
   }
-  return { entries, hasMore: Boolean(position) };
+  let cursor;
+  do {
+    // A cursor contains the bounds.
+    const keys = cursor ? { prefix } : { prefix, start, end };
+    const page = await fetchPage(keys, { ...fields, reverse: reverse || undefined, cursor });
+    yield page;
+    cursor = page.next;
+  } while (cursor);
+}
+
+/** Returns `{entries, hasMore, plan}` with the first keys of `query` and, with a `delimiter`, its folders. */
+export async function listKeys(query, pages, delimiter) {
+  const entries = [];
+  let sent = 0;
+  let page;
+  for await (page of pagesOf(query, { limit: PAGE_KEYS, delimiter })) {
+    const { items, prefixes = [], prefixes_b64 = [] } = page;
+    for (const item of items) entries.push({ ...item, key: fromField(item, 'key') });
+    for (const key of [...prefixes.map(fromText), ...prefixes_b64.map(atob)]) entries.push({ key, isFolder: true });
+    sent++;
+    if (sent >= pages * MAX_PAGE_REQUESTS || entries.length >= pages * PAGE_KEYS) break;
+  }
+  if (delimiter) {
+    entries.sort((a, b) => (a.key < b.key ? -1 : 1));
+    if (query.reverse) entries.reverse();
+  }
+  return { entries, hasMore: Boolean(page.next), plan: page.plan };
+}
+
+/** Like `listKeys`, with `/` as the delimiter. */
+export async function listFolder(query, pages) {
+  try {
+    return await listKeys(query, pages, '/');
+  } catch (error) {
+    // During an upgrade, a load balancer may choose a node of version 0.1.0, which lists no folders.
+    if (error.code !== 'parameter_unknown') throw error;
+    return listKeys(query, pages);
+  }
+}
+
+/** Yields the number of keys in each page of `query`. */
+export async function* pageCounts(query) {
+  for await (const { count } of pagesOf(query, { count: true, timeout: BULK_TIMEOUT })) yield count;
 }
 
 /** Yields all keys that start with `prefix`, in pages of up to `limit` keys. Ends early once `signal` is aborted. */
 export async function* keyPages(prefix, limit, signal) {
-  let cursor;
-  do {
-    const { items, next } = await get(`kv${queryOf({ prefix, limit, cursor, timeout: BULK_TIMEOUT })}`);
+  for await (const { items } of pagesOf({ prefix }, { limit, timeout: BULK_TIMEOUT })) {
     if (signal.aborted) return;
     yield items.map((item) => fromField(item, 'key'));
-    cursor = next;
-  } while (cursor && !signal.aborted);
+    if (signal.aborted) return;
+  }
 }
 
 /** Deletes all values of `keys`. Returns an error for each key that may remain. */
@@ -219,20 +262,6 @@ export async function deleteKeys(keys) {
   const { results } = await send('POST', `batch?timeout=${BULK_TIMEOUT}`, { ops });
   const failed = results.filter(({ status }) => status >= 300 && status !== 412);
   return failed.map(({ problem, status }) => new ApiError({ ...problem, status }));
-}
-
-/** Returns `{entries, hasMore, plan}` with the keys below `prefix` that match `where`, which is JSON text. */
-export async function findKeys(prefix, where, pages) {
-  const entries = [];
-  let page = {};
-  for (let sent = 0; sent < pages * MAX_PAGE_REQUESTS && entries.length < pages * PAGE_KEYS; sent++) {
-    const fields = JSON.stringify({ prefix_b64: btoa(prefix), limit: PAGE_KEYS, cursor: page.next });
-    const body = `${fields.slice(0, -1)},"where":${where}}`;
-    page = await (await request('POST', 'query', { headers: { 'Content-Type': 'application/json' }, body })).json();
-    entries.push(...page.items.map((item) => ({ ...item, key: fromField(item, 'key') })));
-    if (!page.next) break;
-  }
-  return { entries, hasMore: Boolean(page.next), plan: page.plan };
 }
 
 /**

@@ -101,19 +101,19 @@ export async function send(method, path, body) {
   return response.status === 204 ? undefined : response.json();
 }
 
-/** Sends a `Blob` with PUT, and reports the sent fraction. `fetch` cannot report the progress of an upload. */
-export function upload(path, blob, { headers, signal, onProgress }) {
+/** Sends a `Blob`, and returns the text of the response. It reports the sent fraction, which `fetch` cannot do. */
+export function upload(method, path, blob, { headers, signal, onProgress }) {
   return new Promise((resolve, reject) => {
     const xhr = new XMLHttpRequest();
     headers = { ...commonHeaders(), ...headers };
-    xhr.open('PUT', urlOf(path));
+    xhr.open(method, urlOf(path));
     for (const [name, value] of Object.entries(headers)) xhr.setRequestHeader(name, value);
     xhr.upload.onprogress = (event) => onProgress?.(event.loaded / event.total);
-    xhr.onerror = xhr.onabort = () => reject(noResponse('PUT'));
+    xhr.onerror = xhr.onabort = () => reject(noResponse(method));
     xhr.onload = () => {
-      const error = originError('PUT', xhr.status, (name) => xhr.getResponseHeader(name));
+      const error = originError(method, xhr.status, (name) => xhr.getResponseHeader(name));
       if (error) reject(error);
-      else if (xhr.status < 300) resolve();
+      else if (xhr.status < 300) resolve(xhr.responseText);
       else reject(errorOf(xhr.status, xhr.responseText, headers.Authorization));
     };
     signal?.addEventListener('abort', () => xhr.abort());
