@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from base64 import b64decode
 from collections.abc import Iterator
 from typing import Any
 from urllib.parse import quote
@@ -65,6 +66,90 @@ def test_start_is_an_inclusive_lower_bound(node: Node, prefix: bytes) -> None:
     assert page(node, prefix, f"&start={quote(prefix, safe='')}%FF%FF").json() == {"items": []}
 
 
+def range_pages(node: Node, prefix: bytes, bounds: str, more: str) -> list[dict[str, Any]]:
+    """Returns all pages. Only the first request has the bounds, which the cursor must remember."""
+    found = [page(node, prefix, bounds + more).json()]
+    while "next" in found[-1]:
+        assert len(found) < 100, "the listing does not advance"
+        found.append(page(node, prefix, f"{more}&cursor={found[-1]['next']}").json())
+    return found
+
+
+@pytest.mark.parametrize("reverse", [False, True])
+@pytest.mark.parametrize(
+    ("start", "end", "delimiter"),
+    [
+        (b"", None, b""),
+        (b"A", b"b", b""),
+        (b"a", b"a\x00", b""),
+        (b"a", b"a", b""),
+        (b"b", b"a", b""),
+        (b"", b"", b""),
+        (b"c", b"\xff\xff", b""),
+        (b"", None, b"/"),
+        (b"/.", b"//", b"/"),
+        (b"/0", b"aa", b"/"),
+        (b"", None, b".."),
+        (b"c", None, b"\xff"),
+        # The only key in this folder is deleted.
+        (b"b", None, b"l"),
+    ],
+)
+def test_range_matches_a_sorted_list(
+    node: Node, prefix: bytes, start: bytes, end: bytes | None, delimiter: bytes, reverse: bool
+) -> None:
+    expected = set()
+    for suffix in SUFFIXES:
+        if suffix < start or (end is not None and suffix >= end):
+            continue
+        if delimiter and delimiter in suffix:
+            expected.add((prefix + suffix.split(delimiter)[0] + delimiter, "folder"))
+        else:
+            expected.add((prefix + suffix, "key"))
+    bounds = f"&start={quote(prefix + start)}" + ("" if end is None else f"&end={quote(prefix + end)}")
+    more = f"&reverse={str(reverse).lower()}&delimiter={quote(delimiter)}"
+
+    for limit in (1, 5):
+        listed = []
+        for fields in range_pages(node, prefix, bounds, f"{more}&limit={limit}"):
+            keys = [key_of(item) for item in fields["items"]]
+            assert keys == sorted(keys, reverse=reverse)
+            folders = [*map(str.encode, fields.get("prefixes", [])), *map(b64decode, fields.get("prefixes_b64", []))]
+            assert len(keys) + len(folders) <= limit
+            listed += sorted([(key, "key") for key in keys] + [(name, "folder") for name in folders], reverse=reverse)
+        assert listed == sorted(expected, reverse=reverse)
+
+    for page_size in ("", "&limit=5"):
+        counts = range_pages(node, prefix, bounds, f"{more}&count=true{page_size}")
+        assert sum(fields["count"] for fields in counts) == len(expected)
+        assert not any(fields.get("items") for fields in counts)
+
+
+def test_bounds_outside_the_prefix_add_no_keys(node: Node, prefix: bytes) -> None:
+    assert suffixes(page(node, prefix, "&start=a&end=z&reverse=true").json()["items"], prefix) == SUFFIXES[::-1]
+    assert suffixes(page(node, prefix + b"\xff", "&reverse=true").json()["items"], prefix) == [b"\xff"]
+    assert page(node, prefix, "&end=a&reverse=true").json() == {"items": []}
+
+
+def test_ndjson_has_folders_between_the_keys(node: Node, prefix: bytes) -> None:
+    more = f"&start={quote(prefix + b'+')}&end={quote(prefix + b'a')}&delimiter=/&reverse=true"
+    after, folder, before = map(json.loads, page(node, prefix, more, NDJSON).body.splitlines())
+    assert (suffixes([after, before], prefix), folder) == ([b"A", b"+"], {"prefix": prefix.decode() + "/"})
+
+
+def test_cursor_is_valid_only_in_its_direction(node: Node, prefix: bytes) -> None:
+    for first, second in [("true", "false"), ("false", "true")]:
+        cursor = page(node, prefix, f"&limit=1&reverse={first}").json()["next"]
+        path = f"/kv?prefix={quote(prefix)}&cursor={cursor}&reverse={second}"
+        node.request("GET", path).problem(400, "parameter_invalid")
+
+
+def test_order_by_without_an_index_names_the_command(node: Node, prefix: bytes) -> None:
+    body = json.dumps({"prefix": prefix.decode(), "order_by": "/unindexed"}).encode()
+    problem = node.request("POST", "/query", body=body).problem(400, "parameter_invalid")
+    assert "dunlin namespace set" in problem["detail"]
+
+
 def test_item_describes_the_newest_value(node: Node, prefix: bytes) -> None:
     item = page(node, prefix + b"aa").json()["items"][0]
     assert {"key", "size", "content_type", "modified", "siblings"} <= item.keys()
@@ -115,6 +200,9 @@ def test_prefix_without_keys_returns_an_empty_list(node: Node, prefix: bytes) ->
         ("limit=1001", "parameter_invalid"),
         ("limit=x", "parameter_invalid"),
         ("values=yes", "parameter_invalid"),
+        ("reverse=yes", "parameter_invalid"),
+        ("count=yes", "parameter_invalid"),
+        ("end=" + "x" * 1025, "parameter_invalid"),
         ("cursor=x", "parameter_invalid"),
         ("prefix=%4", "parameter_invalid"),
         ("prefix=a&prefix=b", "parameter_invalid"),
