@@ -50,7 +50,7 @@ class Cluster:
         self._serve("--join", ticket, *options)
 
     def _serve(self, *options: str | Path) -> None:
-        process = self._cleanup.enter_context(subprocess.Popen([_binary(), "serve", *options]))
+        process = self._cleanup.enter_context(subprocess.Popen([binary(), "serve", *options]))
         self._cleanup.callback(process.kill)
 
 
@@ -59,7 +59,7 @@ def dev_cluster(*options: str) -> Iterator[Cluster]:
     """Runs `dunlin dev` with `options` in a temporary directory. All nodes end with the block."""
     with ExitStack() as cleanup:
         directory = cleanup.enter_context(tempfile.TemporaryDirectory())
-        command = [_binary(), "dev", "--http-port", "0", "--partitions", "32", "--data", directory, *options]
+        command = [binary(), "dev", "--http-port", "0", "--partitions", "32", "--data", directory, *options]
         dev = cleanup.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE, text=True))
         cleanup.callback(dev.terminate)
         assert dev.stdout
@@ -83,7 +83,7 @@ def _responds(url: str) -> bool:
         return False
 
 
-def _binary() -> str:
+def binary() -> str:
     """Returns the path in DUNLIN_BINARY, or else the newest build."""
     if named := os.environ.get("DUNLIN_BINARY"):
         return named

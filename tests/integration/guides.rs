@@ -16,6 +16,30 @@ fn find_examples_print_what_the_guide_says() {
 }
 
 #[test]
+fn data_modelling_examples_print_what_the_guide_says() {
+    let cluster = Cluster::start(1, raise_timeout);
+    assert!(run_examples(include_str!("../../docs/guide/data-modelling.md"), &cluster.urls[0]) > 15);
+}
+
+#[test]
+fn command_line_lists_ranges_and_posts_in_a_namespace_that_rejects_blind_writes() {
+    let cluster = Cluster::start_with_strong_namespace(1, raise_timeout);
+    let script = r#"```sh
+dunlin namespace set a/ --blind-writes reject > /dev/null
+key=$(echo one | dunlin post a/b/)
+dunlin get $key                                  # prints one
+dunlin post a/c/ two --json | grep -o '"key":"a/c/'    # prints "key":"a/c/
+dunlin list a/ --delimiter / --json --reverse    # prints {"prefix":"a/c/"}, {"prefix":"a/b/"}
+dunlin list a/ --count --json --values           # prints {"count":2}
+dunlin list a/ --limit 0
+dunlin export a/ --end a/c | grep -c key         # prints 1
+printf '%s\n' 'begin strong/' 'post strong/a/ x' 'list --delimiter /' 'find x --count' commit |
+  dunlin shell | tail -n 3                       # prints strong/a/, 1, committed
+```"#;
+    run_examples(script, &cluster.urls[0]);
+}
+
+#[test]
 fn large_value_examples_print_what_the_guide_says() {
     let cluster = Cluster::start(1, raise_timeout);
     assert!(run_examples(include_str!("../../docs/guide/large-values.md"), &cluster.urls[0]) > 5);

@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from dev_cluster import _binary, wait_until
+from dev_cluster import binary, wait_until
 
 from dunlin.testing import StartupError, find_binary, temporary_node
 
@@ -36,7 +36,7 @@ def nodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     directory = tmp_path / "nodes"
     directory.mkdir()
     monkeypatch.setenv("TMPDIR", str(directory))
-    monkeypatch.setenv("DUNLIN_BINARY", os.path.abspath(_binary()))
+    monkeypatch.setenv("DUNLIN_BINARY", os.path.abspath(binary()))
     return directory
 
 

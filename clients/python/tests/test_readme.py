@@ -1,14 +1,15 @@
-"""Runs and type-checks the examples in the README."""
+"""Runs and type-checks the examples in the README, and runs those in the data modelling guide."""
 
 from __future__ import annotations
 
+import os
 import re
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
-from dev_cluster import Cluster
+from dev_cluster import Cluster, binary, dev_cluster
 
 TEXT = (Path(__file__).parents[1] / "README.md").read_text()
 EXAMPLES = re.findall(r"^```python\n(.*?)^```", TEXT, re.MULTILINE | re.DOTALL)
@@ -19,6 +20,22 @@ def test_example_runs(example: str, cluster: Cluster, capsys: pytest.CaptureFixt
     if "example.org" in example:
         compile(example, "README.md", "exec")
         return
+    run_example(example, cluster, capsys)
+
+
+def test_data_modelling_examples_run(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    guide = (Path(__file__).parents[3] / "docs/guide/data-modelling.md").read_text()
+    script = "".join(re.findall(r"```sh\n(.*?)```", guide, re.DOTALL))
+    chat, leaderboard = re.findall(r"```python\n(.*?)```", guide, re.DOTALL)
+    (tmp_path / "dunlin").symlink_to(Path(binary()).resolve())
+    with dev_cluster("--nodes", "1") as cluster:
+        environment = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "DUNLIN_URL": cluster.urls[0]}
+        subprocess.run(["sh", "-euc", script], cwd=tmp_path, env=environment, check=True)
+        run_example(chat, cluster, capsys)
+        run_example(leaderboard, cluster, capsys)
+
+
+def run_example(example: str, cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
     for number, url in enumerate(cluster.urls, start=8101):
         example = example.replace(f"http://127.0.0.1:{number}", url)
     example = example.replace("Client()", f"Client({cluster.urls[0]!r})")
