@@ -152,11 +152,16 @@ impl ClusterMap {
     /// Returns all node indexes in the order to try: near nodes first, failed nodes last, and the key's primaries first
     /// among equals. A request that may use `local_quorum` tries all responding nodes of a zone before the next zone.
     pub(super) fn attempt_order(&self, request: &Request) -> Vec<usize> {
-        let routed = self.placement.as_ref().zip(request.key.as_deref());
-        let mut primaries: Vec<usize> =
-            routed.into_iter().flat_map(|(placement, key)| placement.primaries(key)).collect();
+        let mut primaries = Vec::new();
+        if let Some(placement) = &self.placement {
+            if let Some(key) = &request.key {
+                primaries.extend(placement.primaries(key));
+            } else if placement.is_in_one_partition(&request.prefix) {
+                primaries.extend(placement.primaries(&request.prefix));
+            }
+        }
         // Any primary can serve a read, but the others forward conditional and strong writes to the first one.
-        if request.method.is_safe() {
+        if request.is_read() {
             primaries.shuffle(&mut rand::rng());
         }
         let is_local = request.has_local_quorum() || self.nodes.iter().any(|node| node.local_quorum_default);

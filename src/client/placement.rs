@@ -30,6 +30,11 @@ impl Placement {
         Ok(Placement { partitioning, partition_keys: PartitionKeys::new(ring.partition_keys), nodes: nodes.collect() })
     }
 
+    /// Returns whether all keys with `prefix` share a partition key, and so have the primaries of `prefix` itself.
+    pub(super) fn is_in_one_partition(&self, prefix: &[u8]) -> bool {
+        self.partition_keys.of(prefix, self.partitioning).is_some()
+    }
+
     /// Returns the node indexes of the key's primaries, in preference order.
     pub fn primaries(&self, key: &[u8]) -> impl Iterator<Item = usize> {
         let key = Key::new(key).ok().map(|key| self.partition_keys.place(key, self.partitioning));
@@ -56,6 +61,7 @@ mod tests {
             assert_eq!(placement.primaries(key.as_bytes()).collect::<Vec<_>>(), [partition, 9]);
             assert!(placement.primaries(format!("chat/r/{number}").as_bytes()).eq(placement.primaries(b"chat/r")));
         }
+        assert!(placement.is_in_one_partition(b"chat/r/") && !placement.is_in_one_partition(b"chat/r"));
         assert_eq!(placement.primaries(b"").count(), 0, "an empty key is invalid");
     }
 }

@@ -204,7 +204,7 @@ impl Query {
     /// Returns the request for the first page. It omits unset options, which nodes of version 0.1.0 may not know.
     pub fn request(&self) -> Request {
         if self.value.is_none() && self.conditions.is_empty() && self.order_by.is_none() {
-            return self.listing_request();
+            return self.listing_request().routed_by(&self.prefix);
         }
         let base64 = |bytes: &[u8]| if bytes.is_empty() { None } else { Some(STANDARD.encode(bytes)) };
         let fields = json!(api::Query {
@@ -225,7 +225,7 @@ impl Query {
         let conditions: Vec<String> = self.conditions.iter().map(Condition::to_json).collect();
         let mut body = format!(r#"{{"where":[{}]"#, conditions.join(","));
         body.extend(fields.as_object().into_iter().flatten().map(|(name, value)| format!(r#","{name}":{value}"#)));
-        Request::raw(Method::POST, QUERY_PATH).body(body + "}")
+        Request::raw(Method::POST, QUERY_PATH).body(body + "}").routed_by(&self.prefix)
     }
 
     fn listing_request(&self) -> Request {

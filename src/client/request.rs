@@ -26,6 +26,8 @@ pub struct Request {
     pub(super) node: Option<usize>,
     /// The key to route by, for single-key requests.
     pub(super) key: Option<Bytes>,
+    /// The prefix to route by, for listings and generated keys.
+    pub(super) prefix: Bytes,
 }
 
 /// An HTTP response with its whole body.
@@ -71,6 +73,7 @@ impl Request {
             body: Bytes::new(),
             node: None,
             key: None,
+            prefix: Bytes::new(),
         }
     }
 
@@ -91,7 +94,11 @@ impl Request {
 
     /// Creates a request that writes a value under `prefix` and a UUIDv7. See [`Response::generated_key`].
     pub fn post(prefix: &[u8], value: impl Into<Bytes>) -> Request {
-        Self::raw(Method::POST, "/kv").query_bytes("prefix", prefix).body(value)
+        Self::raw(Method::POST, "/kv").query_bytes("prefix", prefix).body(value).routed_by(prefix)
+    }
+
+    pub(super) fn routed_by(self, prefix: &[u8]) -> Request {
+        Request { prefix: Bytes::copy_from_slice(prefix), ..self }
     }
 
     pub(super) fn generates_key(&self) -> bool {

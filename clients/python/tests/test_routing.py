@@ -65,6 +65,8 @@ def test_partition_keys_select_the_same_primaries_as_on_the_server(cluster: Clus
         for key in ["chät", "chät/a", "chät/a/b", "chät/a/b/", "chät/a/b/c/d", "chäts/a/b", "chät///a", "x/a/b/c"]:
             primaries = http.get(f"/cluster/ring/{key}").json()["primaries"]
             assert placement.primaries(key.encode()) == [node["name"] for node in primaries], key
+    assert placement.primaries_of_prefix("chät/a/b/".encode()) == placement.primaries("chät/a/b/c".encode())
+    assert placement.primaries_of_prefix("chät/a/b".encode()) == []
 
 
 def ring(*primaries: str) -> Response:

@@ -86,6 +86,8 @@ class Request:
     """Whether the request can modify data."""
     key: bytes | None = None
     """The key to route by, for single-key requests."""
+    prefix: bytes = b""
+    """The prefix to route by, for listings and generated keys."""
     preferred: str | None = None
     """The URL of a node that is tried first, even if it has failed."""
     strong_path: str | None = None
@@ -187,8 +189,11 @@ class Nodes:
             equals = list(group)
             urls += equals[turn % len(equals) :] + equals[: turn % len(equals)]
         # A URL that has never responded keeps its turn, because otherwise its name would remain unknown.
-        if request is not None and request.key is not None and urls[0] in self._names:
-            primaries = self._placement.primaries(request.key)
+        if request is not None and urls[0] in self._names:
+            if request.key is not None:
+                primaries = self._placement.primaries(request.key)
+            else:
+                primaries = self._placement.primaries_of_prefix(request.prefix)
             # Any primary can serve a read, but the others forward conditional and strong writes to the first one.
             if not request.writes:
                 primaries = RANDOM.sample(primaries, len(primaries))
@@ -300,7 +305,7 @@ def deliver(request: Request, nodes: Nodes, options: Options, after: float = 0.0
     A write is retried only if it certainly had no effect, or if `repeat_writes` is set. The first attempt starts
     after `after` seconds.
     """
-    if request.key is not None:
+    if request.key is not None or request.prefix:
         yield from nodes.refresh_placement()
     last_start = time.monotonic() + options.retry_for
     backoff, in_doubt = INITIAL_BACKOFF_SECONDS, False

@@ -186,7 +186,8 @@ class Operations:
             parameters["prefix"] = key_bytes(prefix)
         # A second attempt would generate a second key.
         once = self.with_options(repeat_writes=False)
-        response = yield from once.send("POST", "/kv", parameters, headers, body_of(put.value), frozenset({201}))
+        body = body_of(put.value)
+        response = yield from once.send("POST", "/kv", parameters, headers, body, frozenset({201}), prefix=prefix or "")
         _check_headers_stored(put, response)
         if prefix is not None:
             return written(key_of(response.json()), response)
@@ -318,9 +319,9 @@ class Operations:
         """Fetches the next page of a listing or a query, which may be short or empty."""
         if listing.is_query():
             body = json.dumps(listing.body(PAGE_ITEMS)).encode()
-            response = yield from self.send("POST", "/query", body=body, writes=False)
+            response = yield from self.send("POST", "/query", body=body, writes=False, prefix=listing.prefix)
         else:
-            response = yield from self.send("GET", "/kv", listing.parameters(PAGE_ITEMS))
+            response = yield from self.send("GET", "/kv", listing.parameters(PAGE_ITEMS), prefix=listing.prefix)
         page = response.json()
         listing.advance(page)
         return page
@@ -335,6 +336,7 @@ class Operations:
         results: frozenset[int] = frozenset({200}),
         writes: bool | None = None,
         rounds: int = 1,
+        prefix: str | bytes = "",
     ) -> Steps[Response]:
         """Sends a request with the options' query parameters, as part of the active transaction if there is one."""
         transaction = None if path.startswith("/transactions") else self.active_transaction()
@@ -357,6 +359,7 @@ class Operations:
             results=results,
             writes=method not in ("GET", "HEAD") if writes is None else writes,
             key=unquote_to_bytes(path.removeprefix("/kv/")) if path.startswith("/kv/") else None,
+            prefix=key_bytes(prefix),
             preferred=operations.preferred,
         )
         response = yield from deliver(request, self.nodes, operations.options, self.delay)

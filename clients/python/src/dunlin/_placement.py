@@ -37,6 +37,10 @@ class Placement:
         # The top bits of the hash select the partition. The number of partitions is a power of two.
         return partitions[(xxh3_64_intdigest(self.partition_key(key)) * len(partitions)) >> 64] if partitions else []
 
+    def primaries_of_prefix(self, prefix: bytes) -> list[str]:
+        """Returns the primaries of all keys with a prefix, or no names unless they share a partition key."""
+        return [] if self.partition_key(prefix) == prefix else self.primaries(prefix)
+
     def partition_key(self, key: bytes) -> bytes:
         """Returns the start of the key that selects its partition, which may be the whole key."""
         for prefix, segments in self._rules:
