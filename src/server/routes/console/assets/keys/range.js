@@ -23,6 +23,9 @@ export function RangeForm({ view }) {
         <${Field} label="Start (inclusive)" name="start" class="mono" defaultValue=${toDisplay(start || prefix)} />
         <${Field} label="End (exclusive)" name="end" class="mono" defaultValue=${toDisplay(end || prefix)} />
       </div>
-      <div class="actions"><${Button} type="submit" kind="primary">Apply<//></div>
+      <div class="actions">
+        <${Button} type="submit" kind="primary">Apply<//>
+        <small>Bounds are whole keys. The prefix alone sets no bound.</small>
+      </div>
     </form>`;
 }
