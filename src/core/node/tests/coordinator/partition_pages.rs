@@ -197,7 +197,7 @@ fn owners_that_have_lost_their_votes_do_not_count_for_a_listing() {
     let summarize = StrongOperation::SummarizeUnstored { prefix: "s/".into() };
     let pending = StrongOutcome::Keys(vec![placed(&scene, "s/g/1").key]);
     assert_eq!(run(&mut scene, a, summarize.clone()), Some(Outcome::Strong(pending)));
-    [b, c].into_iter().for_each(|node| scene.restart_restored(node));
+    [b, c].into_iter().for_each(|node| scene.wipe(node));
     assert_eq!(failure(run(&mut scene, a, summarize)), Failure::NotReady);
     for prefix in ["s/", GROUP] {
         let outcome = run(&mut scene, a, StrongOperation::ListUnstored { prefix: prefix.into() });
