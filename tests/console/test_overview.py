@@ -151,7 +151,12 @@ def test_large_and_busy_partitions_are_listed(admin: Console) -> None:
         "large": [{"partition": 3, "bytes": 2**30, "keys": 12345, "partition_key": "chat/lobby"}],
         "busy": [{"partition": 3, "requests_per_second": 700}],
     }
-    admin.page.route("**/cluster", lambda route: route.fulfill(json=route.fetch().json() | {"outliers": outliers}))
+
+    def with_outliers(route: Route) -> None:
+        response = route.fetch()
+        route.fulfill(response=response, json=response.json() | {"outliers": outliers})
+
+    admin.page.route(re.compile("/cluster$"), with_outliers)
     expect(admin.row("Large and busy partitions", "chat/lobby")).to_contain_text("12,345")
     expect(admin.row("Large and busy partitions", "Busy")).to_contain_text("700")
-    admin.page.unroute_all(behavior="wait")
+    admin.page.unroute_all(behavior="ignoreErrors")
