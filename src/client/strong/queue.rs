@@ -3,7 +3,8 @@
 use dunlin_api::BatchResult;
 use std::collections::BTreeMap;
 
-/// The number of waiters at the front of the queue that must renew their entries. It bounds the rate of writes.
+/// The number of waiters at the front of the queue that renew their own entries if the first one stops. It bounds the
+/// rate of writes.
 pub(super) const RENEWING_WAITERS: usize = 16;
 
 /// Maximum number of entries. Further waiters enter as others leave.
@@ -64,14 +65,16 @@ impl Queue {
         }
     }
 
-    /// Returns the value to store, or `None` if the queue is empty.
-    pub(super) fn encode(&self) -> Option<String> {
+    /// Returns the value that `writer` stores, or `None` if the queue is empty. The first waiter renews all entries, so
+    /// that the others do not compete with its writes.
+    pub(super) fn encode(&self, writer: Ticket) -> Option<String> {
         if self.waiters.is_empty() {
             return None;
         }
+        let kept = if self.is_first(writer) { 0 } else { RENEWING_WAITERS };
         let mut entries = Vec::new();
         for (position, (Ticket { revision, id }, renewed)) in self.waiters.iter().take(MAX_WAITERS).enumerate() {
-            let renewed = if position < RENEWING_WAITERS { *renewed } else { NOW };
+            let renewed = if position < kept { *renewed } else { NOW };
             entries.push(format!("[{revision},{id},{renewed}]"));
         }
         Some(format!("[{}]", entries.join(",")))
@@ -100,6 +103,16 @@ impl Queue {
         !self.waiters.contains_key(&ticket) && self.before(ticket).len() < MAX_WAITERS
     }
 
+    /// Returns the time of an entry's last renewal.
+    pub(super) fn renewed(&self, ticket: Ticket) -> Option<u64> {
+        self.waiters.get(&ticket).copied()
+    }
+
+    /// Returns whether only waiters of version 0.1.0 are before `ticket`.
+    pub(super) fn is_first(&self, ticket: Ticket) -> bool {
+        self.waiters.range(..ticket).all(|(earlier, _)| earlier.id == LEGACY_ID)
+    }
+
     /// Returns the earlier waiters, in order.
     pub(super) fn before(&self, ticket: Ticket) -> Vec<Ticket> {
         self.waiters.range(..ticket).map(|(earlier, _)| *earlier).collect()
@@ -124,7 +137,7 @@ mod tests {
     fn join(queue: &mut Queue, now: u64) -> Ticket {
         let ticket = queue.new_ticket();
         queue.renew(ticket);
-        let value = queue.encode();
+        let value = queue.encode(ticket);
         store(queue, value, now);
         ticket
     }
@@ -138,6 +151,15 @@ mod tests {
         join(&mut queue, 1 + LEASE_MS);
         assert_eq!(queue.before(last), tickets[RENEWING_WAITERS..]);
         assert!(queue.lacks(tickets[0]) && queue.before(tickets[0]).is_empty());
+    }
+
+    #[test]
+    fn first_waiter_renews_all_entries() {
+        let mut queue = Queue::default();
+        let [first, second] = [1, 2].map(|now| join(&mut queue, now));
+        let value = queue.encode(first);
+        store(&mut queue, value, 3);
+        assert_eq!(queue.renewed(second), Some(3));
     }
 
     #[test]

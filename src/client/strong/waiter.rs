@@ -10,7 +10,7 @@ use hyper::StatusCode;
 use hyper::header::{ETAG, IF_NONE_MATCH};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// The queue key is the key of the lock with this suffix.
 const QUEUE_SUFFIX: &[u8] = b"#dunlin-queue";
@@ -18,14 +18,16 @@ const QUEUE_SUFFIX: &[u8] = b"#dunlin-queue";
 /// The TTL of the queue key and of waiter keys.
 const QUEUE_TTL: Duration = Duration::from_secs(5);
 
-/// The time between the renewals of an entry, and the longest long poll.
+/// A waiter renews its entry if no other has for this long, and the first waiter after half of this time. No long poll
+/// is longer.
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(1500);
 
 /// How long a request for the queue is retried, before the waiter tries the lock out of order.
 const QUEUE_RETRY_TIME: Duration = Duration::from_secs(2);
 
-/// The pause before a long poll for each earlier waiter. One change of holder then wakes only a few of many waiters.
-const PAUSE_PER_POSITION: Duration = Duration::from_millis(5);
+/// Before a long poll, a waiter pauses for the time of this many reads for each waiter between it and the first. A change
+/// of holder takes longer than that, and so wakes only a few of many waiters.
+const READS_PER_POSITION: u32 = 3;
 
 /// The longest random pause after a lost compare-and-set. It starts at the minimum and doubles.
 const MIN_BACKOFF: Duration = Duration::from_millis(10);
@@ -46,7 +48,11 @@ pub(super) struct Waiter<'a> {
     queue_key: Vec<u8>,
     queue: Queue,
     ticket: Option<Ticket>,
+    /// The time in this waiter's entry when `renew_at` was set.
+    renewed: Option<u64>,
     renew_at: Instant,
+    /// The duration of the last read of the queue.
+    read_time: Duration,
     /// The last entity tags of the lock key and the queue key.
     tags: BTreeMap<Vec<u8>, String>,
     /// Whether this waiter has written the waiter key for which clients of version 0.1.0 wait.
@@ -63,6 +69,8 @@ impl<'a> Waiter<'a> {
             queue_key: [lock_key, QUEUE_SUFFIX].concat(),
             queue: Queue::default(),
             ticket: None,
+            renewed: None,
+            read_time: Duration::ZERO,
             renew_at: Instant::now(),
             tags: BTreeMap::new(),
             has_waiter_key: false,
@@ -105,7 +113,7 @@ impl<'a> Waiter<'a> {
         }
         for _ in 0..MAX_LEAVE_ATTEMPTS {
             self.queue.remove(ticket);
-            if self.write().await != Ok(false) {
+            if self.write(ticket).await != Ok(false) {
                 return;
             }
         }
@@ -127,23 +135,25 @@ impl<'a> Waiter<'a> {
             return Ok(());
         }
         loop {
-            let earlier = self.refresh().await?;
+            let ticket = self.refresh().await?;
+            let earlier = self.queue.before(ticket);
             let Some(first) = earlier.first() else { break };
             if let Some(number) = first.legacy_number()
-                && earlier.iter().all(|ticket| ticket.legacy_number().is_some())
+                && self.queue.is_first(ticket)
             {
                 sleep(LEGACY_JOIN_TIME).await;
                 if self.poll(&self.queue_cluster, &self.waiter_key(number), Some("*")).await?.status
                     == StatusCode::NOT_FOUND
                 {
                     self.queue.remove(*first);
-                    self.write().await?;
+                    self.write(ticket).await?;
                 }
                 continue;
             }
             // Every renewal changes the queue key, so only the next waiter polls it.
             let key = if earlier.len() == 1 { self.queue_key.clone() } else { self.lock_key.to_vec() };
-            sleep((PAUSE_PER_POSITION * earlier.len() as u32).min(RENEWAL_INTERVAL)).await;
+            let pause = self.read_time * READS_PER_POSITION * (earlier.len() as u32 - 1);
+            sleep_until(self.renew_at.min(Instant::now() + pause)).await;
             let response = self.poll(&self.queue_cluster, &key, self.tags.get(&key).map(String::as_str)).await?;
             if let Some(tag) = response.header(ETAG) {
                 self.tags.insert(key, tag.to_owned());
@@ -156,31 +166,36 @@ impl<'a> Waiter<'a> {
         Ok(())
     }
 
-    /// Reads the queue, and adds or renews this waiter's entry if necessary. Returns the earlier waiters.
-    async fn refresh(&mut self) -> Result<Vec<Ticket>, RequestError> {
+    /// Reads the queue, and adds or renews this waiter's entry if necessary. Returns its ticket.
+    async fn refresh(&mut self) -> Result<Ticket, RequestError> {
         let is_due = Instant::now() >= self.renew_at;
         let mut backoff = MIN_BACKOFF;
         loop {
+            let sent_at = Instant::now();
             self.execute(&Txn { then: vec![get(&self.queue_key)], ..Txn::default() }).await?;
+            self.read_time = sent_at.elapsed();
             let ticket = *self.ticket.get_or_insert_with(|| self.queue.new_ticket());
-            if self.queue.lacks(ticket) || (is_due && self.queue.before(ticket).len() < RENEWING_WAITERS) {
+            let is_stale = is_due && self.queue.renewed(ticket) == self.renewed;
+            if self.queue.lacks(ticket) || (is_stale && self.queue.before(ticket).len() < RENEWING_WAITERS) {
                 self.queue.renew(ticket);
-                if !self.write().await? {
+                if !self.write(ticket).await? {
                     sleep(backoff.mul_f64(rand::random())).await;
                     backoff = (2 * backoff).min(MAX_BACKOFF);
                     continue;
                 }
             }
-            if is_due {
-                self.renew_at = Instant::now() + RENEWAL_INTERVAL;
+            if is_due || self.queue.renewed(ticket) != self.renewed {
+                let interval = if self.queue.is_first(ticket) { RENEWAL_INTERVAL / 2 } else { RENEWAL_INTERVAL };
+                self.renewed = self.queue.renewed(ticket);
+                self.renew_at = Instant::now() + interval;
             }
-            return Ok(self.queue.before(ticket));
+            return Ok(ticket);
         }
     }
 
     /// Stores the queue unless another client has changed it, and reads it back. Returns whether it was stored.
-    async fn write(&mut self) -> Result<bool, RequestError> {
-        let operation = match self.queue.encode() {
+    async fn write(&mut self, ticket: Ticket) -> Result<bool, RequestError> {
+        let operation = match self.queue.encode(ticket) {
             Some(value) => put(&self.queue_key, &value, QUEUE_TTL),
             None => delete(&self.queue_key),
         };

@@ -24,13 +24,13 @@ QUEUE_TTL_SECONDS = 5.0
 """The TTL of the queue key and of waiter keys."""
 
 RENEWAL_SECONDS = 1.5
-"""The time between the renewals of an entry, and the longest long poll."""
+"""A waiter renews its entry if no other has for this long, and the first waiter after half of this time."""
 
 LEASE_MS = 3500
 """An entry expires if the queue is written this many milliseconds after the entry's last renewal."""
 
 RENEWING_WAITERS = 16
-"""The number of waiters at the front of the queue that must renew their entries. It bounds the rate of writes."""
+"""The number of waiters at the front of the queue that renew their own entries if the first one stops."""
 
 MAX_WAITERS = 1024
 """Maximum number of entries. Further waiters enter as others leave."""
@@ -38,8 +38,8 @@ MAX_WAITERS = 1024
 QUEUE_RETRY_SECONDS = 2.0
 """How long a request for the queue is retried, before the waiter tries the lock out of order."""
 
-PAUSE_PER_POSITION_SECONDS = 0.005
-"""The pause before a long poll for each earlier waiter. One change of holder then wakes only a few of many waiters."""
+READS_PER_POSITION = 3
+"""Before a long poll, a waiter pauses for the time of this many reads for each waiter between it and the first."""
 
 MIN_BACKOFF_SECONDS = 0.01
 MAX_BACKOFF_SECONDS = 0.5
@@ -94,11 +94,16 @@ class Queue:
                 if waiter_id == LEGACY_ID or now - renewed < LEASE_MS:
                     self.waiters[Ticket(int(revision), int(waiter_id))] = renewed
 
-    def encode(self) -> str:
-        """Returns the value to store."""
+    def encode(self, writer: Ticket) -> str:
+        """Returns the value that `writer` stores. The first waiter renews all entries, so the others need not write."""
+        kept = 0 if self.is_first(writer) else RENEWING_WAITERS
         tickets = enumerate(sorted(self.waiters)[:MAX_WAITERS])
-        entries = [(*ticket, self.waiters[ticket] if at < RENEWING_WAITERS else NOW) for at, ticket in tickets]
+        entries = [(*ticket, self.waiters[ticket] if at < kept else NOW) for at, ticket in tickets]
         return json.dumps(entries, separators=(",", ":"))
+
+    def is_first(self, ticket: Ticket) -> bool:
+        """Returns whether only waiters of version 0.1.0 are before `ticket`."""
+        return all(earlier.id == LEGACY_ID for earlier in self.before(ticket))
 
     def before(self, ticket: Ticket) -> list[Ticket]:
         """Returns the earlier waiters, in order."""
@@ -117,7 +122,9 @@ class Waiter:
         self._has_queue = len(self._waiter_key(0)) <= MAX_KEY_BYTES
         self._queue = Queue()
         self._ticket: Ticket | None = None
+        self._renewed: int | None = None
         self._renew_at = -math.inf
+        self._read_seconds = 0.0
         self._tags: dict[bytes, str | None] = {}
         self._has_waiter_key = False
 
@@ -163,7 +170,7 @@ class Waiter:
                 yield from self._queue_operations.execute(Delete(self._waiter_key(0)))
             for _ in range(MAX_LEAVE_ATTEMPTS):
                 self._queue.waiters.pop(self._ticket, None)
-                if (yield from self._write()):
+                if (yield from self._write(self._ticket)):
                     return
 
     def _waiter_key(self, number: int) -> bytes:
@@ -175,60 +182,70 @@ class Waiter:
         if not self._has_queue:
             self._renew_at = time.monotonic() + RENEWAL_SECONDS
             return
-        while earlier := (yield from self._refresh()):
-            if all(ticket.id == LEGACY_ID for ticket in earlier):
+        while True:
+            ticket = yield from self._refresh()
+            if not (earlier := self._queue.before(ticket)):
+                break
+            if self._queue.is_first(ticket):
                 paused = replace(self._queue_operations, delay=LEGACY_JOIN_SECONDS)
                 if (yield from self._poll(paused, self._waiter_key(earlier[0].revision), "*")).status == 404:
                     del self._queue.waiters[earlier[0]]
-                    yield from self._write()
+                    yield from self._write(ticket)
                 else:
                     self.check_time()
                 continue
             self.check_time()
             # Every renewal changes the queue key, so only the next waiter polls it.
             key = self._queue_key if len(earlier) == 1 else self._lock_key
-            pause = min(PAUSE_PER_POSITION_SECONDS * len(earlier), RENEWAL_SECONDS, self.remaining())
+            pause = min(self._read_seconds * READS_PER_POSITION * (len(earlier) - 1), self._poll_seconds())
             response = yield from self._poll(replace(self._queue_operations, delay=pause), key, self._tags.get(key))
             self._tags[key] = response.headers.get("etag")
         if any(ticket.id == LEGACY_ID for ticket in self._queue.waiters):
             self._has_waiter_key = True
             yield from self._queue_operations.execute(Put(self._waiter_key(0), "", ttl=QUEUE_TTL_SECONDS))
 
-    def _refresh(self) -> Steps[list[Ticket]]:
-        """Reads the queue, and adds or renews this waiter's entry if necessary. Returns the earlier waiters."""
+    def _refresh(self) -> Steps[Ticket]:
+        """Reads the queue, and adds or renews this waiter's entry if necessary. Returns its ticket."""
         is_due = time.monotonic() >= self._renew_at
         backoff = 0.0
         while True:
             paused = replace(self._queue_operations, delay=RANDOM.uniform(0.0, backoff))
+            sent_at = time.monotonic() + paused.delay
             _, read = yield from paused.execute(Get(self._queue_key))
+            self._read_seconds = max(0.0, time.monotonic() - sent_at)
             self._queue.update(read)
             if self._ticket is None:
                 self._ticket = Ticket(self._queue.revision, RANDOM.randrange(LEGACY_ID + 1, 2**32))
             position = len(self._queue.before(self._ticket))
             is_missing = self._ticket not in self._queue.waiters and position < MAX_WAITERS
-            if is_missing or (is_due and position < RENEWING_WAITERS):
+            is_stale = is_due and self._queue.waiters.get(self._ticket) == self._renewed
+            if is_missing or (is_stale and position < RENEWING_WAITERS):
                 self._queue.waiters[self._ticket] = NOW
-                if not (yield from self._write()):
+                if not (yield from self._write(self._ticket)):
                     self.check_time()
                     backoff = min(max(2 * backoff, MIN_BACKOFF_SECONDS), MAX_BACKOFF_SECONDS)
                     continue
-            if is_due:
-                self._renew_at = time.monotonic() + RENEWAL_SECONDS
-            return self._queue.before(self._ticket)
+            if is_due or self._queue.waiters.get(self._ticket) != self._renewed:
+                interval = RENEWAL_SECONDS / 2 if self._queue.is_first(self._ticket) else RENEWAL_SECONDS
+                self._renewed = self._queue.waiters.get(self._ticket)
+                self._renew_at = time.monotonic() + interval
+            return self._ticket
 
-    def _write(self) -> Steps[bool]:
+    def _write(self, ticket: Ticket) -> Steps[bool]:
         """Stores the queue unless another client has changed it, and reads it back. Returns whether it was stored."""
         key = self._queue_key
-        write = Put(key, self._queue.encode(), ttl=QUEUE_TTL_SECONDS) if self._queue.waiters else Delete(key)
+        write = Put(key, self._queue.encode(ticket), ttl=QUEUE_TTL_SECONDS) if self._queue.waiters else Delete(key)
         is_unchanged = Compare(key, revision=self._queue.revision)
         outcome = (yield from self._queue_operations.send_txn([is_unchanged], [write, Get(key)], [Get(key)])).json()
         self._queue.update(outcome["results"][-1])
         return bool(outcome["succeeded"])
 
+    def _poll_seconds(self) -> float:
+        return max(0.0, min(self.remaining(), self._renew_at - time.monotonic()))
+
     def _poll(self, operations: Operations, key: bytes, tag: str | None) -> Steps[Response]:
         """Waits until `key` does not match `tag`, or the next renewal is due. Returns at once without a tag."""
-        seconds = min(self.remaining(), self._renew_at - time.monotonic()) - operations.delay
-        wait = {"wait": milliseconds(max(0.0, seconds))}
+        wait = {"wait": milliseconds(max(0.0, self._poll_seconds() - operations.delay))}
         headers = {} if tag is None else {"if-none-match": tag}
         # The request may take its usual timeout after the wait.
         rounds = 1 + math.ceil(RENEWAL_SECONDS / operations.options.timeout)
