@@ -3,8 +3,8 @@
 use clap::Args;
 use dunlin_model::base::Random;
 use dunlin_sim::{
-    Counters, DunlinMachine, Part, Reduction, Report, Scenario, Shrunk, Verbosity, missing_coverage, run_reduced,
-    shrink, takeover,
+    Counters, DunlinMachine, Part, Reduction, Report, Scenario, Shrunk, Verbosity, missing_coverage, ranges,
+    run_reduced, shrink, takeover,
 };
 use dunlin_store::Durability;
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,6 +51,9 @@ pub(crate) struct SimCommand {
     /// Lose a majority of the nodes under load with each seed, and force a layout without them
     #[arg(long, conflicts_with = "scenario", conflicts_with_all = REDUCING_OPTIONS, conflicts_with_all = RANDOM_RUN_OPTIONS)]
     takeover: bool,
+    /// Compare random listings and queries with a sorted map, with and without partition keys
+    #[arg(long, conflicts_with_all = ["scenario", "takeover"], conflicts_with_all = REDUCING_OPTIONS, conflicts_with_all = RANDOM_RUN_OPTIONS)]
+    ranges: bool,
     /// Search for a smaller run that violates the same property, and print its replay command
     #[arg(long, requires = "seed", conflicts_with = "verbose")]
     shrink: bool,
@@ -93,7 +96,7 @@ struct ReductionArgs {
 const REDUCING_OPTIONS: [&str; 8] =
     ["no_faults", "without", "nodes", "clients", "keys", "operations", "duration_ms", "schedule"];
 
-/// The other options that do not apply to scenarios and takeovers.
+/// The other options that do not apply to scenarios, takeovers and ranges.
 const RANDOM_RUN_OPTIONS: [&str; 5] = ["layout_changes", "actor_gc", "memory", "chunked", "shrink"];
 
 /// The combined results of all seeds.
@@ -184,7 +187,7 @@ impl SimCommand {
     /// Returns whether all seeds run without restrictions, which the coverage assertions require.
     fn is_unrestricted(&self) -> bool {
         let selects = self.layout_changes || self.actor_gc || self.memory || self.chunked || self.scenario.is_some();
-        !selects && !self.takeover && self.reduction() == Reduction::default()
+        !selects && !self.takeover && !self.ranges && self.reduction() == Reduction::default()
     }
 
     fn selects_seed(&self, seed: u64) -> bool {
@@ -199,6 +202,7 @@ impl SimCommand {
         let verbosity = if self.verbose { Verbosity::Verbose } else { Verbosity::Quiet };
         match scenario {
             Some(scenario) => scenario.run(seed, verbosity),
+            None if self.ranges => ranges(seed, verbosity),
             None if self.takeover => takeover(seed, verbosity),
             None => run_reduced(seed, &self.reduction(), &DunlinMachine::build, verbosity),
         }

@@ -9,6 +9,7 @@ mod history;
 mod quorum;
 mod responses;
 mod serializability;
+mod sorted_map;
 mod violation;
 
 pub use availability::check_available;
@@ -19,10 +20,12 @@ pub use cluster::{
 pub use history::{
     Lineage, ObservedPage, ObservedRead, Superseded, check_accurate_errors, check_dots, check_integrity, check_listing,
     check_lost, check_one_winner, check_resurrected, check_resurrected_at_end, check_siblings, check_stale, covers,
+    is_in_range,
 };
 pub use quorum::{check_durable, check_quorum};
 pub use responses::{InFlightRequests, RequestStatus};
 pub use serializability::{
     MajorityLoss, ObservedTransaction, StrongHistory, ValueId, check_serializable, check_serializable_around,
 };
+pub(crate) use sorted_map::{Document, Field, Position, PossibleStates, RangeQuery, Row, SortedMap};
 pub use violation::{Property, Violation};

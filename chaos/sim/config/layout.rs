@@ -1,5 +1,6 @@
 //! Builds the layouts, views and identities of simulated nodes.
 
+use super::keys::partition_keys;
 use super::run_config::RunConfig;
 use dunlin_core::control::{ClusterTime, Confirmation, LiveLayouts, OwnerTable, PeerState, StoreCheck, View};
 use dunlin_core::membership::Identity;
@@ -48,7 +49,7 @@ fn plan(
     Ok(if config.mixed_versions {
         Layout { cluster_version: VersionRange::SUPPORTED.oldest, ..layout }
     } else {
-        layout
+        Layout { partition_keys: partition_keys(config), ..layout }
     })
 }
 

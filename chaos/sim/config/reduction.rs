@@ -46,6 +46,8 @@ pub enum Part {
     Zones,
     /// Old binaries and upgrades.
     MixedVersions,
+    /// Partition keys.
+    PartitionKeys,
     /// Actor GC.
     ActorGc,
     /// Policy changes.
@@ -95,6 +97,7 @@ impl Part {
             Part::ReplicaGroups,
             Part::Zones,
             Part::MixedVersions,
+            Part::PartitionKeys,
             Part::ActorGc,
             Part::PolicyChanges,
             Part::Strong,
@@ -134,6 +137,7 @@ impl Part {
             Part::ReplicaGroups => config.replica_groups = false,
             Part::Zones => config.zones = 1,
             Part::MixedVersions => config.mixed_versions = false,
+            Part::PartitionKeys => config.partition_keys = false,
             Part::ActorGc => {
                 config.actor_gc_requests = None;
                 config.actor_gc = ActorGcMode::Never;

@@ -479,10 +479,12 @@ impl Process for DunlinProcess {
         let mut indexes = Vec::new();
         let mut is_slow = false;
         // Queries meet indexes that are absent, partly built, complete or just removed.
-        if query.filter.is_some() {
+        if query.examines_values() {
             let whole_value = Pointer::try_from(String::new()).expect("the empty pointer is valid");
+            let ordered = query.order.as_ref().map(|order| order.field.clone());
+            let compared = query.filter.as_ref().and_then(|filter| filter.conditions.first()?.field.clone());
             if self.random.chance(0.9) {
-                indexes.push(IndexDefinition::new(Default::default(), whole_value));
+                indexes.push(IndexDefinition::new(Default::default(), ordered.or(compared).unwrap_or(whole_value)));
             }
             is_slow = self.random.chance(0.1);
             self.indexes.clone_from(&indexes);

@@ -13,6 +13,7 @@ use dunlin_store::KeyQuery;
 use super::final_reads::EXPIRY_TIMEOUT;
 use super::simulation::Simulation;
 use crate::checkers::Property;
+use crate::config::{RunConfig, placed_key};
 use crate::workload::{ClientRequest, PROBE_PREFIX, STRONG_PREFIX};
 
 /// Requests must succeed after this time. It covers failure detection, and the messages that faults have delayed.
@@ -33,12 +34,14 @@ const MAX_WAIT: Duration = Duration::from_secs(4);
 /// Checks that `nodes` serve reads, writes, listings and transactions without errors, and delete expired values.
 /// `situation` describes the faults.
 pub(super) fn check_progress(simulation: &mut Simulation, nodes: &[usize], situation: &str) {
+    let config = simulation.world.cx.config().clone();
     let mut prefixes = vec![PROBE_PREFIX.to_owned()];
-    prefixes.extend(simulation.world.cx.config().strong.map(|_| format!("{STRONG_PREFIX}{PROBE_PREFIX}")));
+    prefixes.extend(config.strong.map(|_| format!("{STRONG_PREFIX}{PROBE_PREFIX}")));
     let end = simulation.now() + PROGRESS_TIMEOUT;
     let mut rounds = 0;
     while rounds < ROUNDS && !simulation.has_failed() {
-        let mut outcomes = prefixes.iter().flat_map(|prefix| round(prefix)).map(|probe| call(simulation, nodes, probe));
+        let mut outcomes =
+            prefixes.iter().flat_map(|prefix| round(&config, prefix)).map(|probe| call(simulation, nodes, probe));
         match outcomes.find(|outcome| matches!(outcome, None | Some(Outcome::Failed(_)))) {
             None => rounds += 1,
             Some(_) if simulation.now() < end => rounds = 0,
@@ -58,8 +61,8 @@ pub(super) fn check_progress(simulation: &mut Simulation, nodes: &[usize], situa
     }
 }
 
-fn round(prefix: &str) -> Vec<ClientRequest> {
-    let keys = (0..KEYS).map(|number| key(&format!("{prefix}{number}")));
+fn round(config: &RunConfig, prefix: &str) -> Vec<ClientRequest> {
+    let keys = (0..KEYS).map(|number| placed_key(config, &format!("{prefix}{number}")));
     let content = NewContent { expiry: Some(TTL_MS).into(), ..NewContent::default() };
     let put = |condition| Operation::Write { content: Some(content.clone()), seen: None, condition };
     let mut probes = vec![list(prefix)];

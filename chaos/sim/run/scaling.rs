@@ -5,6 +5,7 @@ use crate::config::{Encoding, NetworkFaults, RunConfig};
 use crate::engine::Verbosity;
 use crate::machine::DunlinMachine;
 use crate::oracle::{FRAME_BYTES, WriteKind};
+use crate::world::Traffic;
 use dunlin_core::node::NodeConfig;
 use dunlin_core::replication::Options;
 use dunlin_model::base::Random;
@@ -30,7 +31,7 @@ const WARM_UP: Duration = Duration::from_secs(10);
 const IDLE_TIME: Duration = Duration::from_secs(10);
 
 /// The kinds of messages that serve reads and writes.
-const REQUEST_KINDS: [&str; 6] =
+pub(super) const REQUEST_KINDS: [&str; 6] =
     ["forward", "forward response", "read", "read response", "replicate", "replicate response"];
 
 /// The mean number and size of the messages that nodes send. Sizes exclude framing and QUIC.
@@ -83,14 +84,14 @@ pub fn scaling(seed: u64, nodes: usize, partitions: u32) -> Result<ScalingReport
     let get = request_each_key(&mut simulation, 2 * KEYS, None);
     simulation.run_for(IDLE_TIME);
     let mut idle = [Cost::default(); 4];
-    for (kind, (messages, bytes)) in simulation.world.transport.take_sent() {
+    for (kind, traffic) in simulation.world.transport.take_sent() {
         let column = match kind {
             "gossip datagram" | "gossip sync" => 0,
             "clock query" | "clock response" | "pull" | "pull response" => 1,
             "time" => 2,
             _ => 3,
         };
-        idle[column].add(messages, bytes, nodes as f64 * IDLE_TIME.as_secs_f64());
+        idle[column].add(&traffic, nodes as f64 * IDLE_TIME.as_secs_f64());
     }
     if let Some(violation) = simulation.world.cx.violations().first() {
         return Err(violation.to_string());
@@ -101,7 +102,7 @@ pub fn scaling(seed: u64, nodes: usize, partitions: u32) -> Result<ScalingReport
     }
 }
 
-fn config(random: &mut Random, nodes: usize, partitions: u32) -> RunConfig {
+pub(super) fn config(random: &mut Random, nodes: usize, partitions: u32) -> RunConfig {
     let NodeConfig { page_objects, recent_dots, actor_gc, .. } = NodeConfig::default();
     RunConfig {
         partitions,
@@ -135,15 +136,15 @@ fn request_each_key(simulation: &mut Simulation, first_client: usize, write: Opt
     }
     let mut cost = Cost::default();
     let sent = simulation.world.transport.take_sent();
-    for (messages, bytes) in REQUEST_KINDS.iter().filter_map(|kind| sent.get(kind)) {
-        cost.add(*messages, *bytes, KEYS as f64);
+    for traffic in REQUEST_KINDS.iter().filter_map(|kind| sent.get(kind)) {
+        cost.add(traffic, KEYS as f64);
     }
     cost
 }
 
 impl Cost {
-    fn add(&mut self, messages: usize, bytes: usize, divisor: f64) {
-        self.messages += messages as f64 / divisor;
-        self.bytes += bytes as f64 / divisor;
+    pub(super) fn add(&mut self, traffic: &Traffic, divisor: f64) {
+        self.messages += traffic.messages as f64 / divisor;
+        self.bytes += traffic.bytes as f64 / divisor;
     }
 }

@@ -167,6 +167,11 @@ impl Simulation {
     /// Starts the nodes, the fault injectors, the operators and the clients.
     pub(super) fn start(&mut self) {
         self.start_nodes();
+        self.start_activity();
+    }
+
+    /// Starts everything but the nodes.
+    pub(super) fn start_activity(&mut self) {
         self.faults.schedule_next(&mut self.world.cx);
         let first_steps = [
             self.layouts.as_ref().map(|_| Event::ChangeLayout),
@@ -207,12 +212,12 @@ impl Simulation {
 
     /// Ends all faults, waits for convergence, and checks the final value of every key at every node.
     pub(crate) fn run_liveness_phase(&mut self) {
-        self.faults.heal(&mut self.world);
+        self.heal();
         let checks_progress = self.world.cx.config().checks_progress;
         if checks_progress && !self.has_failed() && self.any_majority_can_serve() {
             self.world.cx.count("progress: only a majority healed");
             lasting_faults::faulty_minority(self);
-            self.faults.heal(&mut self.world);
+            self.heal();
         }
         self.converge();
         if !self.has_failed() && self.world.nodes.iter().any(|node| node.storage.tail_may_be_corrupt()) {
@@ -279,7 +284,12 @@ impl Simulation {
         }
     }
 
-    fn converge(&mut self) {
+    /// Ends all faults.
+    pub(super) fn heal(&mut self) {
+        self.faults.heal(&mut self.world);
+    }
+
+    pub(super) fn converge(&mut self) {
         let start = self.now();
         let end = (start + CONVERGENCE_TIMEOUT).max(self.world.transport.last_late_write() + LATE_WRITE_TIME * 2);
         loop {

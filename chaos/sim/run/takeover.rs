@@ -67,6 +67,7 @@ fn config(random: &mut Random) -> RunConfig {
         fault_interval: Duration::from_secs(pick(random, &[1, 5])),
         layout_changes: Some(RunConfig::SCRIPTED),
         strong: random.chance(0.8).then_some(strong),
+        partition_keys: random.clone().fork().chance(0.5),
         ..RunConfig::scripted(random, nodes, replicas)
     }
 }
@@ -124,7 +125,7 @@ fn lose(simulation: &mut Simulation, lost: &[usize]) {
 /// Overwrites keys on the `lost` nodes with a value that is in no history, so that any read of it is a violation.
 fn diverge(simulation: &mut Simulation, lost: &[usize]) {
     simulation.run_for(RESPONSE_TIME);
-    let mut keys = simulation.world.clients.keys();
+    let mut keys = simulation.world.clients.keys(simulation.world.cx.config());
     simulation.world.cx.random().shuffle(&mut keys);
     for key in keys.into_iter().take(DIVERGING_WRITES) {
         let content = Some(NewContent { value: "diverged".into(), ..NewContent::default() });

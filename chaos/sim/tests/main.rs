@@ -8,6 +8,7 @@ mod detector;
 mod golden;
 mod memory;
 mod placement;
+mod ranges;
 mod scaling;
 mod scenarios;
 mod simulation;

@@ -510,6 +510,7 @@ mod tests {
             Part::Listings,
             Part::Watchers,
             Part::Zones,
+            Part::PartitionKeys,
             Part::LayoutChanges,
             Part::ActorGc,
             Part::Strong,

@@ -4,14 +4,13 @@ use crate::engine::Mailbox;
 use bytes::Bytes;
 use dunlin_core::node::{WatchIo, WatchRequest};
 use dunlin_core::replication::{Command, ListCommand, MAX_PAGE_KEYS, Operation, Options, Outcome, Sloppiness};
-use dunlin_model::base::Key;
 use dunlin_model::causal::DotSet;
 use dunlin_store::KeyQuery;
 use std::collections::BTreeMap;
 
 /// Returns the live dots of all keys with `prefix` by an ordinary listing and ordinary reads, or `None` if one of
 /// these requests fails.
-pub(super) async fn read_store(io: &impl WatchIo, prefix: Bytes) -> Option<BTreeMap<Key, DotSet>> {
+pub(super) async fn read_store(io: &impl WatchIo, prefix: Bytes) -> Option<BTreeMap<Bytes, DotSet>> {
     let options = Options { sloppiness: Sloppiness::Strict, ..Options::default() };
     let mut store = BTreeMap::new();
     let mut next = Some(Bytes::new());
@@ -23,7 +22,9 @@ pub(super) async fn read_store(io: &impl WatchIo, prefix: Bytes) -> Option<BTree
         for key in page.keys {
             let command = Command { key: key.clone(), operation: Operation::Get, options };
             let Outcome::Read(read) = io.execute(WatchRequest::Read(command)).await else { return None };
-            store.extend((!read.state.versions.is_empty()).then(|| (key, read.state.live_dots())));
+            if !read.state.versions.is_empty() {
+                store.insert(Bytes::copy_from_slice(key.as_bytes()), read.state.live_dots());
+            }
         }
     }
     Some(store)

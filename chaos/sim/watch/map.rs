@@ -1,5 +1,6 @@
 //! A watcher's copy of the store.
 
+use bytes::Bytes;
 use dunlin_core::node::WatchEvent;
 use dunlin_model::base::Key;
 use dunlin_model::causal::{Actor, DotSet, Outline};
@@ -9,7 +10,7 @@ use std::collections::BTreeMap;
 #[derive(Default)]
 pub(super) struct WatchedMap {
     /// The live dots of each key that has any.
-    live: BTreeMap<Key, DotSet>,
+    live: BTreeMap<Bytes, DotSet>,
     /// The last state of each key in any event, also from before a delete or a reset.
     last: BTreeMap<Key, Outline>,
     /// The highest revision of each strong key that has had a value.
@@ -17,7 +18,7 @@ pub(super) struct WatchedMap {
 }
 
 impl WatchedMap {
-    pub(super) fn live(&self) -> &BTreeMap<Key, DotSet> {
+    pub(super) fn live(&self) -> &BTreeMap<Bytes, DotSet> {
         &self.live
     }
 
@@ -30,9 +31,9 @@ impl WatchedMap {
             return None;
         };
         if state.versions.is_empty() {
-            self.live.remove(key);
+            self.live.remove(key.as_bytes());
         } else {
-            self.live.insert(key.clone(), state.live_dots());
+            self.live.insert(Bytes::copy_from_slice(key.as_bytes()), state.live_dots());
         }
         let new = state.outline();
         let old = self.last.insert(key.clone(), new.clone()).unwrap_or_default();

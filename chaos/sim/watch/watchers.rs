@@ -8,7 +8,6 @@ use crate::node::Nodes;
 use bytes::Bytes;
 use dunlin_core::node::{Input, Watch, WatchCursor, WatchEvent, WatchRequest, WatchStart};
 use dunlin_core::replication::{Failure, Outcome};
-use dunlin_model::base::Key;
 use dunlin_model::causal::DotSet;
 use dunlin_store::Durability;
 use std::collections::BTreeMap;
@@ -28,7 +27,7 @@ const MAX_RECONNECT_DELAY: Duration = Duration::from_secs(3);
 /// Share of the successful calls after which a watcher moves to a random node.
 const SHARE_OF_MOVES: f64 = 0.02;
 
-/// The watchers of a run. They watch all keys.
+/// The watchers of a run.
 pub(crate) struct Watchers {
     all: Vec<Watcher>,
     /// The watcher and the mailbox's number of each request in flight.
@@ -47,7 +46,7 @@ struct Watcher {
     cursor: Option<String>,
     map: WatchedMap,
     /// The store as of the last comparison. The watcher stops once its map equals it.
-    store: Option<BTreeMap<Key, DotSet>>,
+    store: Option<BTreeMap<Bytes, DotSet>>,
 }
 
 /// One call of [`Watch::next`], which may be followed by a read of the whole store.
@@ -57,7 +56,11 @@ struct Call {
     future: Pin<Box<dyn Future<Output = CallResult>>>,
 }
 
-type CallResult = (Watch, Result<Vec<WatchEvent>, Failure>, Option<BTreeMap<Key, DotSet>>);
+type CallResult = (Watch, Result<Vec<WatchEvent>, Failure>, Option<BTreeMap<Bytes, DotSet>>);
+
+fn prefix_of(cx: &Context, watcher: usize) -> &'static [u8] {
+    if watcher.is_multiple_of(2) { cx.config().watched_prefix.as_bytes() } else { b"" }
+}
 
 impl Watcher {
     fn has_converged(&self) -> bool {
@@ -86,10 +89,11 @@ impl Watchers {
     pub(crate) fn start_call(&mut self, cx: &mut Context, nodes: &Nodes, index: usize) {
         let watcher = &mut self.all[index];
         let running: Vec<usize> = nodes.iter().filter(|node| node.is_running()).map(|node| node.index()).collect();
+        let prefix = prefix_of(cx, index);
         let connect = || {
-            let cursor = watcher.cursor.as_ref().map(|text| WatchCursor::decode(text.as_bytes(), b""));
+            let cursor = watcher.cursor.as_ref().map(|text| WatchCursor::decode(text.as_bytes(), prefix));
             let start = cursor.map_or(WatchStart::ExistingKeys, |cursor| WatchStart::After(cursor.expect("valid id")));
-            Some((*cx.random().pick(&running)?, Watch::new(Bytes::new(), start)))
+            Some((*cx.random().pick(&running)?, Watch::new(prefix.into(), start)))
         };
         let Some((node, mut watch)) = watcher.idle.take().or_else(connect) else {
             return Self::schedule_connection(cx, index);
@@ -100,7 +104,7 @@ impl Watchers {
         let future = Box::pin(async move {
             let events = watch.next(&io, WAIT_MS).await;
             let is_quiet = events.as_ref().is_ok_and(Vec::is_empty);
-            let store = if is_comparing && is_quiet { read_store(&io, Bytes::new()).await } else { None };
+            let store = if is_comparing && is_quiet { read_store(&io, prefix.into()).await } else { None };
             (watch, events, store)
         });
         watcher.call = Some(Call { node, mailbox, future });
@@ -180,7 +184,11 @@ impl Watchers {
                 cx.fail(Property::Watch, detail);
             }
         }
-        watcher.cursor = watch.cursor().map(|cursor| cursor.encode(b""));
+        let prefix = prefix_of(cx, index);
+        if !prefix.is_empty() && !events.is_empty() {
+            cx.count("watch: events within a group");
+        }
+        watcher.cursor = watch.cursor().map(|cursor| cursor.encode(prefix));
         watcher.store = store;
         if watcher.has_converged() {
             return;

@@ -1,17 +1,17 @@
 //! Starts listings and backups, and connects their calls to the simulated nodes.
 
-use super::bulk::{Call, ClusterIo, Guarantee, JobError, Observation, back_up, covers, list_all, list_in_transaction};
+use super::bulk::{Call, ClusterIo, Guarantee, JobError, Observation, back_up, list_all, list_in_transaction};
 use super::quorums::{draw_options, size, zone_of};
-use super::strong_keys::{STRONG_PREFIX, StrongKeys, value_in};
-use crate::checkers::{ObservedTransaction, check_available};
-use crate::config::RunConfig;
+use super::strong_keys::{STRONG_PREFIX, value_in};
+use crate::checkers::{ObservedTransaction, check_available, is_in_range};
+use crate::config::{EVENTUAL_GROUP, RunConfig, STRONG_GROUP, strong_key};
 use crate::engine::{Context, Event, Phase};
 use crate::node::{Nodes, SimNode};
 use bytes::Bytes;
-use dunlin_core::listing::ListingMode;
+use dunlin_core::listing::{ListingIo, ListingMode};
 use dunlin_core::node::{Input, WatchRequest};
 use dunlin_core::replication::{Failure, Outcome, Sloppiness};
-use dunlin_model::base::{Random, Time};
+use dunlin_model::base::{Direction, Random, Time};
 use dunlin_model::filter::Filter;
 use dunlin_store::KeyQuery;
 use futures_util::FutureExt;
@@ -31,6 +31,9 @@ const TRANSACTIONS: f64 = 0.02;
 
 /// The share of listings that search for a value.
 const QUERIES: f64 = 0.3;
+
+/// The share of listings that have a lower bound, and of those that have an upper bound.
+const BOUNDS: f64 = 0.3;
 
 type JobFuture = LocalBoxFuture<'static, Result<Observation, JobError>>;
 
@@ -60,13 +63,20 @@ pub(crate) struct BulkReaders {
     random: Random,
     cluster: ClusterIo,
     jobs: BTreeMap<Kind, Job>,
+    script: Option<LocalBoxFuture<'static, ()>>,
     /// The values of the last job that found any. Queries search for them, also after they were overwritten.
     recent_values: Vec<Bytes>,
 }
 
 impl BulkReaders {
     pub(crate) fn new(mut random: Random) -> BulkReaders {
-        BulkReaders { cluster: ClusterIo::new(random.fork()), random, jobs: BTreeMap::new(), recent_values: Vec::new() }
+        BulkReaders {
+            cluster: ClusterIo::new(random.fork()),
+            random,
+            jobs: BTreeMap::new(),
+            script: None,
+            recent_values: Vec::new(),
+        }
     }
 
     /// Returns the number of the call that has sent `request`, or `None` if a writer has sent it.
@@ -76,6 +86,10 @@ impl BulkReaders {
 
     pub(crate) fn is_idle(&self) -> bool {
         self.jobs.is_empty()
+    }
+
+    pub(crate) fn start_script(&mut self, script: impl FnOnce(ClusterIo) -> LocalBoxFuture<'static, ()>) {
+        self.script = Some(script(self.cluster.clone()));
     }
 
     /// Ends all jobs without a result.
@@ -98,10 +112,17 @@ impl BulkReaders {
             return false;
         }
         let future = match kind {
-            Kind::Listing => self.listing(config, node, &["", "", "key-", "key-1"], &["", "", "key-1", "key-5"]),
-            Kind::StrongListing => self.listing(config, node, &["s", STRONG_PREFIX], &["", "", "strong/1"]),
+            Kind::Listing => {
+                self.listing(config, node, &["", "", "key-", "key-1", EVENTUAL_GROUP], &["key-0/1", "key-1", "key-5"])
+            }
+            Kind::StrongListing => self.listing(
+                config,
+                node,
+                &["s", STRONG_PREFIX, STRONG_GROUP, STRONG_GROUP],
+                &["strong/0/1", "strong/1"],
+            ),
             Kind::Transaction => {
-                let key = StrongKeys::key(self.cluster.pick(&Vec::from_iter(strong_keys)));
+                let key = strong_key(config, self.cluster.pick(&Vec::from_iter(strong_keys)));
                 let written = if self.random.chance(0.5) { Some(key) } else { None };
                 list_in_transaction(self.cluster.connect((node.index(), node.boot())), written).boxed_local()
             }
@@ -133,11 +154,15 @@ impl BulkReaders {
         config: &RunConfig,
         node: &SimNode,
         prefixes: &[&'static str],
-        starts: &[&'static str],
+        bounds: &[&'static str],
     ) -> JobFuture {
         let prefix = self.cluster.pick(prefixes);
-        let mut query =
-            KeyQuery { prefix: prefix.into(), from: self.cluster.pick(starts).into(), ..KeyQuery::default() };
+        let bound = || if self.cluster.chance(BOUNDS) { self.cluster.pick(bounds).into() } else { Bytes::new() };
+        let mut query = KeyQuery { prefix: prefix.into(), from: bound(), end: bound(), ..KeyQuery::default() };
+        // The oldest cluster version cannot list in reverse.
+        if !config.mixed_versions {
+            query.direction = self.cluster.pick(&[Direction::Ascending, Direction::Descending]);
+        }
         if self.random.chance(QUERIES)
             && let Some(value) = self.random.pick(&self.recent_values)
         {
@@ -160,6 +185,12 @@ impl BulkReaders {
             let begun = node.cluster().now();
             let values = list_all(&node, &query, mode, options).await?;
             node.cluster().count("listing: completed");
+            if query.direction == Direction::Descending && values.len() > 1 {
+                node.cluster().count("listing: reversed");
+            }
+            if node.has_partition_key(&query.prefix) && !values.is_empty() {
+                node.cluster().count("listing: within a partition key");
+            }
             if query.filter.is_some() && !values.is_empty() {
                 node.cluster().count("listing: query matched");
             }
@@ -196,6 +227,12 @@ impl BulkReaders {
                 Some(Err(_)) => cx.count("listing: failed"),
             }
         }
+        if let Some(script) = &mut self.script
+            && script.now_or_never().is_some()
+        {
+            self.script = None;
+        }
+        observations.extend(self.cluster.take_pages());
         cx.counters().merge(&self.cluster.take_counters());
         observations
     }
@@ -229,14 +266,19 @@ impl BulkRequest {
 }
 
 /// Returns the read-only transactions that the history of the strong `keys` must be able to include.
-pub(crate) fn strong_reads(observation: &Observation, keys: Range<usize>, ended: Time) -> Vec<ObservedTransaction> {
+pub(crate) fn strong_reads(
+    config: &RunConfig,
+    observation: &Observation,
+    keys: Range<usize>,
+    ended: Time,
+) -> Vec<ObservedTransaction> {
     let transaction =
         |reads| ObservedTransaction { start: observation.begun, end: Some(ended), reads, writes: Vec::new() };
     let mut transactions = Vec::new();
     let mut snapshot = Vec::new();
     for index in keys {
-        let key = StrongKeys::key(index);
-        if !covers(&observation.query, &key) {
+        let key = strong_key(config, index);
+        if !is_in_range(&observation.query, &key) {
             continue;
         }
         let content =
@@ -247,8 +289,9 @@ pub(crate) fn strong_reads(observation: &Observation, keys: Range<usize>, ended:
             Guarantee::Listing { may_omit_strong_keys: true, .. } if content.is_none() => {}
             Guarantee::Listing { .. } => transactions.push(transaction(vec![read])),
             Guarantee::Transaction { written: Some(written) } if *written == key => {}
-            Guarantee::Backup if expires => transactions.push(transaction(vec![read])),
-            Guarantee::Transaction { .. } | Guarantee::Backup => snapshot.push(read),
+            Guarantee::Snapshot if content.is_none() && observation.query.filter.is_some() => {}
+            Guarantee::Snapshot if expires => transactions.push(transaction(vec![read])),
+            Guarantee::Transaction { .. } | Guarantee::Snapshot => snapshot.push(read),
         }
     }
     if !snapshot.is_empty() {

@@ -1,5 +1,6 @@
 //! Sends client requests to nodes and passes the responses to the checkers.
 
+use super::bulk::ClusterIo;
 use super::bulk_readers::{BulkReaders, strong_reads};
 use super::chunked::{self, ChunkedClients};
 use super::copies::DurableCopies;
@@ -7,10 +8,10 @@ use super::executions::Executions;
 use super::generator::{ClientRequest, HARNESS, Workload};
 use super::outcomes::outcome_name;
 use super::strong::StrongClients;
-use super::strong_keys::{STRONG_PREFIX, StrongKeys};
+use super::strong_keys::STRONG_PREFIX;
 use super::surviving::{AcceptedWrites, SurvivingStates};
 use crate::checkers::{InFlightRequests, MajorityLoss, RequestStatus, Violation, check_available, check_durable};
-use crate::config::RunConfig;
+use crate::config::{RunConfig, strong_key};
 use crate::engine::{Context, Event, Phase, ProcessEvent};
 use crate::node::{Nodes, SimNode};
 use crate::oracle::Oracle;
@@ -21,6 +22,7 @@ use dunlin_model::base::{Key, NodeId, Random, Time};
 use dunlin_model::causal::DotSet;
 use dunlin_model::ring::{PartitionId, Partitioning};
 use dunlin_store::{Body, Record};
+use futures_util::future::LocalBoxFuture;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -135,6 +137,17 @@ impl Clients {
         }
     }
 
+    /// Starts client code that checks its own results. Only one script may run at a time.
+    pub(crate) fn start_script(
+        &mut self,
+        cx: &mut Context,
+        nodes: &Nodes,
+        script: impl FnOnce(ClusterIo) -> LocalBoxFuture<'static, ()>,
+    ) {
+        self.bulk.start_script(script);
+        self.run_bulk_readers(cx, nodes);
+    }
+
     /// Continues a listing or a backup after a call that no node responds to.
     pub(crate) fn resume_bulk_read(&mut self, cx: &mut Context, nodes: &Nodes, call: u64) {
         self.bulk.end_call(call, None);
@@ -146,7 +159,7 @@ impl Clients {
         for observation in self.bulk.poll(cx, nodes, &self.avoided) {
             cx.report(observation.check_eventual(self.oracle(), self.workload.keys(), cx.now()));
             if let Some(strong) = &mut self.strong {
-                for transaction in strong_reads(&observation, strong.keys_in_use(), cx.now()) {
+                for transaction in strong_reads(cx.config(), &observation, strong.keys_in_use(), cx.now()) {
                     strong.record(transaction);
                 }
             }
@@ -209,8 +222,8 @@ impl Clients {
     }
 
     /// Returns the eventual and the strong keys in use.
-    pub(crate) fn keys(&self) -> Vec<Key> {
-        self.workload.keys().iter().cloned().chain(self.strong_keys().map(StrongKeys::key)).collect()
+    pub(crate) fn keys(&self, config: &RunConfig) -> Vec<Key> {
+        self.workload.keys().iter().cloned().chain(self.strong_keys().map(|index| strong_key(config, index))).collect()
     }
 
     /// Limits the requirements on all earlier writes to the data that the living nodes have now.
@@ -231,7 +244,7 @@ impl Clients {
         let Some(strong) = &mut self.strong else { return };
         let mut recoverable = BTreeMap::new();
         for index in strong.keys_in_use() {
-            let key = StrongKeys::key(index);
+            let key = strong_key(cx.config(), index);
             let values = self.accepted.recoverable(&key, &SurvivingStates::read(nodes, &key));
             cx.count(match values.len() {
                 1 => "takeover: strong key has one possible value",

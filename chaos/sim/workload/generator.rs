@@ -9,7 +9,7 @@ use crate::checkers::{
     check_integrity, check_listing, check_one_winner, check_quorum, check_resurrected, check_siblings, check_stale,
     covers,
 };
-use crate::config::RunConfig;
+use crate::config::{RunConfig, eventual_key};
 use crate::oracle::{Oracle, Seen, Write, WriteId, WriteKind, WriteSet, WriteStatus, value_of, write_of};
 use dunlin_core::replication::{
     Command, Condition, Explain, ListCommand, NewContent, Operation, Options, Outcome, Quorum, ReadRepair, ReadResult,
@@ -116,7 +116,7 @@ pub(crate) struct Workload {
 
 impl Workload {
     pub(crate) fn new(config: &RunConfig, replicas: usize, mut random: Random) -> Self {
-        let keys = (0..config.keys).map(|number| key_named(number, random.u64())).collect();
+        let keys = (0..config.keys).map(|number| eventual_key(config, number, random.u64())).collect();
         let pages = Pages::new(random.clone().fork());
         Self {
             random,
@@ -586,9 +586,4 @@ fn written_by(record: &Record) -> Option<(&Key, DotSet)> {
         _ => return None,
     };
     Some((key, eventual(dots).dots().chain(versions.iter().map(|version| version.dot)).collect()))
-}
-
-/// Returns a key with a random suffix, so that different seeds place it in different partitions.
-fn key_named(number: usize, salt: u64) -> Key {
-    Key::new(format!("key-{number}-{salt:016x}")).expect("between 1 and 1,024 bytes")
 }

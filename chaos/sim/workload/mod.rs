@@ -14,7 +14,13 @@ mod quorums;
 mod strong;
 mod strong_keys;
 mod surviving;
+mod table;
 
+pub(crate) use bulk::{ClusterIo, JobError, NodeIo};
 pub(crate) use clients::{Clients, PROBE_PREFIX, RESPONSE_MARGIN};
 pub(crate) use generator::{ClientRequest, Workload};
 pub(crate) use strong_keys::STRONG_PREFIX;
+pub(crate) use table::{
+    FIRST_GROUP, TABLE_PREFIX, Table, check_random_listing, draw_key, overwrite, resolve_unknown_puts, strict,
+    write_random_change,
+};

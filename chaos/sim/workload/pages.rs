@@ -42,7 +42,7 @@ impl Pages {
         self.values.truncate(RECENT_VALUES);
     }
 
-    /// Draws a query with a random prefix and start key, and usually a small limit. Some search for a recent value.
+    /// Draws a query with a random prefix and bounds, and usually a small limit. Some search for a recent value.
     pub(super) fn next(
         &mut self,
         client: usize,
@@ -58,6 +58,7 @@ impl Pages {
             filter: value.map(|value| Arc::new(Filter { value: Some(value.clone()), conditions: Vec::new() })),
             prefix: text(["", "", "key-", "key-1", "none"][self.random.below(5) as usize]),
             from: text(["", "", "key-1", "key-2", "key-5", "zz"][self.random.below(6) as usize]),
+            end: text(["", "", "", "key-1", "key-3"][self.random.below(5) as usize]),
             limit: [1, 2, 3, 5, 100][self.random.below(5) as usize],
             ..KeyQuery::default()
         };

@@ -3,7 +3,7 @@
 use super::generator::ClientRequest;
 use super::strong_keys::{STRONG_PREFIX, StrongKeys, hash_of};
 use crate::checkers::{MajorityLoss, ObservedTransaction, ValueId, Violation};
-use crate::config::{RunConfig, StrongWorkload};
+use crate::config::{RunConfig, STRONG_GROUP, StrongWorkload, pick};
 use dunlin_core::replication::{
     Command, Comparison, Condition, Explain, Failure, InteractiveOperation, InteractiveRequest, KeyOperation,
     ListCommand, Operation, Options, OtherWriters, Outcome, StrongCommand, StrongOperation, StrongOutcome, Transaction,
@@ -54,7 +54,7 @@ struct OneShot {
 #[derive(Default)]
 struct Interactive {
     id: Option<TransactionId>,
-    is_exclusive: bool,
+    exclusive: Option<&'static str>,
     /// When the first request was sent, and when its response arrived.
     requested_at: Time,
     begun_at: Time,
@@ -87,14 +87,10 @@ fn strong(operation: StrongOperation) -> ClientRequest {
     ClientRequest::Strong(StrongCommand::new(operation, Options::default().timeout_ms))
 }
 
-fn command(key: usize, operation: Operation) -> ClientRequest {
-    ClientRequest::Command(Command { key: StrongKeys::key(key), operation, options: Options::default() })
-}
-
 impl StrongClients {
     pub(super) fn new(config: &RunConfig, random: Random) -> Option<Self> {
         let settings = config.strong?;
-        let keys = StrongKeys::new(settings.keys, config.expiring / 2.0, config.padding.min(MAX_PADDING));
+        let keys = StrongKeys::new(config, settings.keys, config.expiring / 2.0, config.padding.min(MAX_PADDING));
         let (continuing, in_flight) = Default::default();
         Some(Self { settings, random, keys, remaining: settings.operations, continuing, in_flight })
     }
@@ -162,11 +158,15 @@ impl StrongClients {
         now: Time,
     ) -> ClientRequest {
         let (job, next) = match key {
-            Some(key) => (Job::Get(key), command(key, Operation::Get)),
+            Some(key) => (Job::Get(key), self.command(key, Operation::Get)),
             None => self.one_shot(self.keys.in_use().collect()),
         };
         self.in_flight.insert(request, (client, job, now));
         next
+    }
+
+    fn command(&self, key: usize, operation: Operation) -> ClientRequest {
+        ClientRequest::Command(Command { key: self.keys.key(key), operation, options: Options::default() })
     }
 
     fn start_job(&mut self) -> (Job, ClientRequest) {
@@ -174,7 +174,7 @@ impl StrongClients {
         if !self.random.chance(self.settings.transactions) {
             return match self.random.below(10) {
                 0 => (Job::List(None), strong(StrongOperation::ListUnstored { prefix: STRONG_PREFIX.into() })),
-                1..=4 => (Job::Get(key), command(key, Operation::Get)),
+                1..=4 => (Job::Get(key), self.command(key, Operation::Get)),
                 kind => self.write(key, kind >= 8),
             };
         }
@@ -184,14 +184,16 @@ impl StrongClients {
             keys.truncate(self.random.between(1, 3) as usize + 1);
             return self.one_shot(keys);
         }
-        let is_exclusive = self.random.chance(0.25);
+        let prefix = pick(&mut self.random, &[STRONG_PREFIX, STRONG_GROUP]);
+        let exclusive = self.random.chance(0.25).then_some(prefix);
         let steps_left = self.random.between(2, 7);
         let levels = vec![BTreeMap::new()];
-        let transaction = Interactive { is_exclusive, steps_left, levels, ..Interactive::default() };
+        let transaction = Interactive { exclusive, steps_left, levels, ..Interactive::default() };
         let writers = if self.random.chance(0.5) { OtherWriters::Wait } else { OtherWriters::Fail };
-        let exclusive = is_exclusive.then(|| (KeyPrefix::new(STRONG_PREFIX), writers));
+        let exclusive = exclusive.map(|prefix| (KeyPrefix::new(prefix), writers));
         let prefetched = if self.random.chance(0.4) { 0.8 } else { 0.0 };
-        let prefetch = self.keys.in_use().filter(|_| self.random.chance(prefetched)).map(StrongKeys::key).collect();
+        let prefetch =
+            self.keys.in_use().filter(|_| self.random.chance(prefetched)).map(|key| self.keys.key(key)).collect();
         let begin = StrongOperation::Begin {
             credential: String::new(),
             user: String::new(),
@@ -211,11 +213,11 @@ impl StrongClients {
             None => Condition::Absent,
         };
         let job = Job::Write(key, value, is_conditional.then_some(latest.map(|(value, _)| value)));
-        (job, command(key, Operation::Write { content, seen: None, condition }))
+        (job, self.command(key, Operation::Write { content, seen: None, condition }))
     }
 
     fn one_shot(&mut self, keys: Vec<usize>) -> (Job, ClientRequest) {
-        let reads: Vec<_> = keys.iter().map(|key| (StrongKeys::key(*key), KeyOperation::Get)).collect();
+        let reads: Vec<_> = keys.iter().map(|key| (self.keys.key(*key), KeyOperation::Get)).collect();
         let mut transaction = Transaction { comparisons: Vec::new(), then: reads.clone(), otherwise: reads };
         let mut job = OneShot { keys: keys.clone(), comparisons: Vec::new(), then: Vec::new(), otherwise: Vec::new() };
         let may_write = self.random.chance(0.8);
@@ -226,7 +228,7 @@ impl StrongClients {
                     Some((value, _)) if self.random.chance(0.5) => Comparison::Value(self.keys.bytes_of(value)),
                     _ => Comparison::Revision(latest.map_or(0, |(_, revision)| revision)),
                 };
-                transaction.comparisons.push((StrongKeys::key(key), comparison));
+                transaction.comparisons.push((self.keys.key(key), comparison));
                 job.comparisons.push((key, latest.map(|(value, _)| value)));
             }
             let branches =
@@ -235,19 +237,20 @@ impl StrongClients {
                 if may_write && self.random.chance(share) {
                     let (value, content) = self.keys.new_value(&mut self.random);
                     writes.push((key, value));
-                    operations.push((StrongKeys::key(key), content.map_or(KeyOperation::Delete, KeyOperation::Put)));
+                    operations.push((self.keys.key(key), content.map_or(KeyOperation::Delete, KeyOperation::Put)));
                 }
             }
         }
         // Removing the expiry must change neither the value nor the revision.
         let touched = job.keys.iter().filter(|_| may_write && self.random.chance(0.1));
-        transaction.then.extend(touched.map(|key| (StrongKeys::key(*key), KeyOperation::Touch(None))));
+        transaction.then.extend(touched.map(|key| (self.keys.key(*key), KeyOperation::Touch(None))));
         (Job::OneShot(job), strong(StrongOperation::Execute(transaction)))
     }
 
     fn continue_interactive(&mut self, transaction: &mut Interactive, now: Time) -> ClientRequest {
         let key = self.keys.pick(&mut self.random);
-        let on_key = |operation| InteractiveOperation::Key(StrongKeys::key(key), operation);
+        let name = self.keys.key(key);
+        let on_key = |operation| InteractiveOperation::Key(name, operation);
         let (sent, operation) = match self.random.below(5) {
             _ if transaction.steps_left == 0 => {
                 transaction.committing.get_or_insert(now);
@@ -361,9 +364,11 @@ impl StrongClients {
             }
             (Job::List(Some((start, unstored))), Outcome::Listed(page)) => {
                 // A key that is not listed must have been absent at some time during the listing.
-                let is_listed = |key: &usize| page.keys.iter().chain(&unstored).any(|k| *k == StrongKeys::key(*key));
-                for key in self.keys.in_use().filter(|key| page.reach == PageEnd::End && !is_listed(key)) {
-                    self.keys.record(ObservedTransaction { start, reads: vec![(key, None)], ..observed.clone() });
+                for key in self.keys.in_use() {
+                    let name = self.keys.key(key);
+                    if page.reach == PageEnd::End && !page.keys.contains(&name) && !unstored.contains(&name) {
+                        self.keys.record(ObservedTransaction { start, reads: vec![(key, None)], ..observed.clone() });
+                    }
                 }
                 return None;
             }
@@ -400,8 +405,8 @@ impl StrongClients {
             (Sent::Rollback, _) => return Some(Job::Interactive(transaction)),
             (Sent::Commit, _) => {
                 let start = transaction.committing?;
-                if transaction.is_exclusive {
-                    self.keys.record_exclusive(transaction.begun_at, start);
+                if let Some(prefix) = transaction.exclusive {
+                    self.keys.record_exclusive(prefix, transaction.begun_at, start);
                 }
                 // A transaction that only reads may take effect at its prefetch.
                 let start = if writes.is_empty() { transaction.requested_at } else { start };

@@ -4,6 +4,7 @@ use crate::checkers::{
     MajorityLoss, ObservedTransaction, Property, StrongHistory, ValueId, Violation, check_serializable,
     check_serializable_around,
 };
+use crate::config::{RunConfig, strong_key};
 use dunlin_core::replication::{NewContent, Outcome};
 use dunlin_model::base::{Key, Random, Time};
 use dunlin_model::causal::{Actor, live_hash};
@@ -21,6 +22,7 @@ const MAX_TTL_MS: u64 = 3_000;
 
 /// Creates unique values, and records what clients have observed.
 pub(super) struct StrongKeys {
+    config: RunConfig,
     count: usize,
     /// Counts the restores of the whole cluster. Clients use new keys after each, because writes may be lost.
     restores: usize,
@@ -35,16 +37,17 @@ pub(super) struct StrongKeys {
     revisions: BTreeMap<(usize, u64), u64>,
     /// The last value that any client has seen for each key, for conditions that often hold.
     latest: BTreeMap<usize, ValueId>,
-    /// The times between which exclusive transactions that later committed held the prefix.
-    exclusive: Vec<(Time, Time)>,
+    /// The prefix of each exclusive transaction that later committed, and the times between which it held it.
+    exclusive: Vec<(&'static str, Time, Time)>,
     majority_loss: Option<MajorityLoss>,
     violations: Vec<Violation>,
 }
 
 impl StrongKeys {
-    pub(super) fn new(count: usize, expiring: f64, padding: usize) -> Self {
+    pub(super) fn new(config: &RunConfig, count: usize, expiring: f64, padding: usize) -> Self {
         let (transactions, ttls, revisions, latest, exclusive, violations) = Default::default();
         Self {
+            config: config.clone(),
             count,
             restores: 0,
             expiring,
@@ -77,8 +80,8 @@ impl StrongKeys {
         self.in_use().start + random.below(self.count as u64) as usize
     }
 
-    pub(super) fn key(index: usize) -> Key {
-        Key::new(format!("{STRONG_PREFIX}{index}")).expect("the key is short")
+    pub(super) fn key(&self, index: usize) -> Key {
+        strong_key(&self.config, index)
     }
 
     /// Draws a unique value, or `None` for a delete.
@@ -150,8 +153,8 @@ impl StrongKeys {
         self.transactions.push(transaction);
     }
 
-    pub(super) fn record_exclusive(&mut self, from: Time, until: Time) {
-        self.exclusive.push((from, until));
+    pub(super) fn record_exclusive(&mut self, prefix: &'static str, from: Time, until: Time) {
+        self.exclusive.push((prefix, from, until));
     }
 
     pub(super) fn fail(&mut self, detail: String) {
@@ -167,7 +170,11 @@ impl StrongKeys {
         }
         let writes = self.transactions.iter().filter(|transaction| !transaction.writes.is_empty());
         let intruders = writes.filter(|write| {
-            self.exclusive.iter().any(|(from, until)| write.start > *from && write.end.is_some_and(|end| end < *until))
+            self.exclusive.iter().any(|(prefix, from, until)| {
+                write.start > *from
+                    && write.end.is_some_and(|end| end < *until)
+                    && write.writes.iter().any(|(key, ..)| self.key(*key).as_bytes().starts_with(prefix.as_bytes()))
+            })
         });
         let intruded = intruders.map(|write| {
             Violation::new(Property::Serializability, format!("{write:?} succeeded during an exclusive transaction"))

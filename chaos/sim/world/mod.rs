@@ -8,4 +8,5 @@ mod transport;
 mod versions;
 
 pub(crate) use cluster::World;
+pub(crate) use transport::Traffic;
 pub(crate) use versions::operate_upgrade;

@@ -29,8 +29,8 @@ pub(crate) struct Network {
     faults: NetworkFaults,
     /// Links that drop all messages, as (from, to).
     cuts: BTreeSet<(usize, usize)>,
-    /// A kind of message that each of these nodes does not receive.
-    withheld: BTreeMap<usize, &'static str>,
+    /// The kinds of messages that nodes do not receive, as (node, kind).
+    withheld: BTreeSet<(usize, &'static str)>,
     /// Links that hold back all messages until the given time.
     slow_links: BTreeMap<(usize, usize), Time>,
     /// The time at which each link of finite bandwidth has sent all its queued messages.
@@ -60,7 +60,7 @@ impl Network {
             extra_random: fork,
             faults,
             cuts: BTreeSet::new(),
-            withheld: BTreeMap::new(),
+            withheld: BTreeSet::new(),
             slow_links: BTreeMap::new(),
             busy_until: BTreeMap::new(),
             dropped_kind: None,
@@ -85,7 +85,7 @@ impl Network {
         kind: &'static str,
     ) -> (Vec<Time>, Option<Anomaly>) {
         let muted = self.dropped_kind.is_some_and(|(name, until)| name == kind && now < until);
-        let is_withheld = self.withheld.get(&link.1) == Some(&kind);
+        let is_withheld = self.withheld.contains(&(link.1, kind));
         if muted || is_withheld || self.cuts.contains(&link) || self.random.chance(self.faults.loss) {
             return (Vec::new(), Some(Anomaly::Lost));
         }
@@ -158,7 +158,7 @@ impl Network {
 
     /// Drops the messages of one kind to `node` until the partitions heal.
     pub(crate) fn withhold(&mut self, node: usize, kind: &'static str) {
-        self.withheld.insert(node, kind);
+        self.withheld.insert((node, kind));
     }
 
     /// Holds back all messages on one random link for a random time.

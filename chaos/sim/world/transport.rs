@@ -6,18 +6,26 @@ use crate::engine::{Context, Event, Gossip, Packet, fingerprint};
 use crate::node::Nodes;
 use dunlin_core::replication::Message;
 use dunlin_model::base::{NodeId, Time};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// A correct failure detector considers a node down if the node stays paused for longer than this.
 const DETECTED_PAUSE: Duration = Duration::from_secs(2);
 
+/// The number, total size and destinations of some messages.
+#[derive(Debug, Default)]
+pub(crate) struct Traffic {
+    pub(crate) messages: usize,
+    pub(crate) bytes: usize,
+    pub(crate) receivers: BTreeSet<usize>,
+}
+
 /// Turns messages into delivery events, subject to the faults of the [`Network`].
 pub(crate) struct Transport {
     network: Network,
     last_late_write: Time,
-    sent: BTreeMap<&'static str, (usize, usize)>,
+    sent: BTreeMap<&'static str, Traffic>,
 }
 
 impl Transport {
@@ -29,15 +37,16 @@ impl Transport {
         &mut self.network
     }
 
-    /// Returns the number of messages and bytes of each kind that were sent since the last call.
-    pub(crate) fn take_sent(&mut self) -> BTreeMap<&'static str, (usize, usize)> {
+    /// Returns the messages of each kind that were sent since the last call.
+    pub(crate) fn take_sent(&mut self) -> BTreeMap<&'static str, Traffic> {
         std::mem::take(&mut self.sent)
     }
 
-    fn count_sent(&mut self, kind: &'static str, size: usize) {
-        let (messages, bytes) = self.sent.entry(kind).or_default();
-        *messages += 1;
-        *bytes += size;
+    fn count_sent(&mut self, kind: &'static str, to: usize, size: usize) {
+        let traffic = self.sent.entry(kind).or_default();
+        traffic.messages += 1;
+        traffic.bytes += size;
+        traffic.receivers.insert(to);
     }
 
     /// Returns the arrival time of the last message that may carry a write that no running node has: a forwarded
@@ -73,7 +82,7 @@ impl Transport {
                 continue;
             };
             cx.record(from, kind, to as u64, content);
-            self.count_sent(kind, packet.size());
+            self.count_sent(kind, to, packet.size());
             let micros = cx.config().bandwidth.map_or(0, |rate| packet.size() as u64 * 1_000_000 / rate);
             let Some(sent_at) = self.network.transmit(cx.now(), (from, to), Duration::from_micros(micros)) else {
                 cx.count("message: send queue full");
@@ -102,7 +111,7 @@ impl Transport {
             Gossip::FullSync(bytes) => ("gossip sync", bytes),
         };
         cx.record(from, kind, to as u64, xxh3_64(bytes));
-        self.count_sent(kind, bytes.len());
+        self.count_sent(kind, to, bytes.len());
         for at in self.network.route(cx.now(), (from, to), kind).0 {
             cx.schedule(at, Event::Gossip { to, from, gossip: gossip.clone() });
         }

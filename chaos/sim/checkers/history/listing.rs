@@ -24,17 +24,23 @@ pub struct ObservedPage<'a> {
     pub ended: Time,
 }
 
-/// Checks a page. Each listed key must have been written, and each omitted key is checked like a strict read that
-/// returned no value. A search for one write's value is checked like a read that returned all other writes.
+/// Returns whether `key` has the prefix of `query` and is within its bounds.
+pub fn is_in_range(query: &KeyQuery, key: &Key) -> bool {
+    let key = key.as_bytes();
+    key.starts_with(&query.prefix) && *key >= *query.from && (query.end.is_empty() || *key < *query.end)
+}
+
+/// Checks an ascending page. Each listed key must have been written, and each omitted key is checked like a strict read
+/// that returned no value. A search for one write's value is checked like a read that returned all other writes.
 pub fn check_listing(oracle: &Oracle, keys: &[Key], listed: &ObservedPage<'_>) -> Vec<Violation> {
     let ObservedPage { query, page, reads, zone, begun, ended } = *listed;
     let mut violations = Vec::new();
-    let in_query = |key: &Key| key.as_bytes().starts_with(&query.prefix) && key.as_bytes() >= query.from.as_ref();
     let reached = |key: &Key| match &page.reach {
         PageEnd::Through(last) => key.as_bytes() <= &**last,
         PageEnd::End => true,
     };
-    let wrong = page.keys.iter().any(|key| !in_query(key) || !reached(key)) || !page.keys.is_sorted_by(|a, b| a < b);
+    let wrong =
+        page.keys.iter().any(|key| !is_in_range(query, key) || !reached(key)) || !page.keys.is_sorted_by(|a, b| a < b);
     if wrong || page.keys.len() > query.limit {
         violations.push(Violation::new(Property::ListingOrder, format!("the page {page:?} does not match {query:?}")));
     }
@@ -55,7 +61,7 @@ pub fn check_listing(oracle: &Oracle, keys: &[Key], listed: &ObservedPage<'_>) -
                     format!("key {number} is listed, but no put can have created it"),
                 ));
             }
-        } else if in_query(key) && reached(key) {
+        } else if is_in_range(query, key) && reached(key) {
             let is_other = |id: &WriteId| filter_write.is_some_and(|filter_write| filter_write != *id) && may_be(id);
             let writes: WriteSet = oracle.of_key(number).iter().copied().filter(is_other).collect();
             let observed = ObservedRead { key: number, writes, reads, zone, strict: true, begun, ended };

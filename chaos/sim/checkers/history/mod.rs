@@ -13,7 +13,7 @@ mod siblings;
 pub use accurate_errors::check_accurate_errors;
 pub use dots::{Lineage, Superseded, check_dots, covers};
 pub use integrity::check_integrity;
-pub use listing::{ObservedPage, check_listing};
+pub use listing::{ObservedPage, check_listing, is_in_range};
 pub use lost_updates::check_lost;
 pub use one_winner::check_one_winner;
 pub use read_your_writes::check_stale;

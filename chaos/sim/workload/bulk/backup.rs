@@ -1,31 +1,37 @@
-//! A job that backs up the strong keys. Each request goes to a random node.
+//! A job that backs up all strong keys or one group. Each request goes to a random node.
 
 use super::io::{ClusterIo, NodeIo};
-use super::listing::{list_all, strong_query};
+use super::listing::{draw_strong_query, list_all};
 use super::observation::{Guarantee, JobError, Observation, Values};
-use crate::config::STRONG_PREFIX;
 use dunlin_core::backup::{BackupCopy, BackupIo, ChangeReport, PauseEnd, SnapshotError, take_snapshot};
 use dunlin_core::listing::{ListingIo, ListingMode};
 use dunlin_core::node::{WatchCursor, changed_keys};
 use dunlin_core::replication::{Failure, Options, OtherWriters, TransactionId};
-use dunlin_model::base::Key;
+use dunlin_store::KeyQuery;
 use std::time::Duration;
 
 /// The number of times that a request is repeated.
 const MAX_RETRIES: usize = 3;
 
+struct Source<'a> {
+    cluster: &'a ClusterIo,
+    query: &'a KeyQuery,
+}
+
 struct MemoryCopy<'a> {
     cluster: &'a ClusterIo,
+    query: &'a KeyQuery,
     values: Values,
 }
 
 pub(crate) async fn back_up(cluster: ClusterIo) -> Result<Observation, JobError> {
     let begun = cluster.now();
-    let mut copy = MemoryCopy { cluster: &cluster, values: Values::new() };
-    match take_snapshot(&cluster, &mut copy).await {
+    let query = draw_strong_query(&cluster);
+    let mut copy = MemoryCopy { cluster: &cluster, query: &query, values: Values::new() };
+    match take_snapshot(&Source { cluster: &cluster, query: &query }, &mut copy).await {
         Ok(()) => {
             cluster.count("snapshot: completed");
-            Ok(Observation { query: strong_query(), values: copy.values, guarantee: Guarantee::Backup, begun })
+            Ok(Observation { values: copy.values, query, guarantee: Guarantee::Snapshot, begun })
         }
         Err(SnapshotError::Io(error)) => Err(error),
         Err(SnapshotError::ChangesMissed) => Err(JobError::Failed(Failure::NotReady)),
@@ -47,51 +53,53 @@ async fn with_retries<T>(
     }
 }
 
-impl BackupIo for ClusterIo {
+impl BackupIo for Source<'_> {
     type Error = JobError;
     type Cursor = WatchCursor;
     type Pause = TransactionId;
 
     async fn changes(&self, after: Option<&WatchCursor>) -> Result<ChangeReport<WatchCursor>, JobError> {
         let request = async |node: NodeIo| {
-            changed_keys(&node, STRONG_PREFIX.into(), after.cloned()).await.map_err(JobError::Failed)
+            changed_keys(&node, self.query.prefix.clone(), after.cloned()).await.map_err(JobError::Failed)
         };
-        let (keys, cursor) = with_retries(self, request).await?;
+        let (keys, cursor) = with_retries(self.cluster, request).await?;
         if after.is_some() && keys.is_none() {
-            self.count("snapshot: changes missed");
+            self.cluster.count("snapshot: changes missed");
         }
         Ok(ChangeReport { keys: keys.map(|keys| keys.iter().map(|key| key.as_bytes().to_vec()).collect()), cursor })
     }
 
     async fn pause_writers(&self) -> Result<TransactionId, JobError> {
-        with_retries(self, async |node| Ok(node.begin(OtherWriters::Wait).await?)).await
+        with_retries(self.cluster, async |node| Ok(node.begin(&self.query.prefix, OtherWriters::Wait).await?)).await
     }
 
     async fn resume_writers(&self, id: TransactionId) -> PauseEnd {
-        let commit = with_retries(self, async |node| Ok(node.commit(id).await?)).await;
+        let commit = with_retries(self.cluster, async |node| Ok(node.commit(id).await?)).await;
         let end = if commit.is_ok() { PauseEnd::Committed } else { PauseEnd::Interrupted };
-        self.count(&format!("snapshot: pause {end:?}"));
+        self.cluster.count(&format!("snapshot: pause {end:?}"));
         end
     }
 
     async fn sleep(&self, duration: Duration) {
-        ClusterIo::sleep(self, duration).await;
+        self.cluster.sleep(duration).await;
     }
 }
 
 impl BackupCopy<JobError> for MemoryCopy<'_> {
     async fn copy_all(&mut self) -> Result<(), JobError> {
-        let list =
-            async |node: NodeIo| list_all(&node, &strong_query(), ListingMode::Committed, Options::default()).await;
+        let list = async |node: NodeIo| list_all(&node, self.query, ListingMode::Committed, Options::default()).await;
         self.values = with_retries(self.cluster, list).await?;
         Ok(())
     }
 
     async fn copy_keys(&mut self, keys: &[Vec<u8>]) -> Result<(), JobError> {
-        for key in keys {
-            let key = Key::new(key).expect("a node has reported the key");
-            let read = async |node: NodeIo| Ok(node.view_of(&key, node.get(&key, Options::default()).await?));
-            let view = with_retries(self.cluster, read).await?;
+        for name in keys {
+            let read = async |node: NodeIo| {
+                let key = node.key(name);
+                let view = node.view_of(&key, node.get(&key, Options::default()).await?);
+                Ok((key, view))
+            };
+            let (key, view) = with_retries(self.cluster, read).await?;
             if view.values.is_empty() {
                 self.values.remove(&key);
             } else {

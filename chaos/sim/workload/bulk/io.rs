@@ -1,6 +1,6 @@
 //! The cluster as listings and backups see it.
 
-use crate::config::STRONG_PREFIX;
+use super::observation::Observation;
 use crate::engine::{Context, Counters, Mailbox};
 use crate::node::Nodes;
 use bytes::Bytes;
@@ -8,11 +8,11 @@ use dunlin_core::control::LiveLayouts;
 use dunlin_core::listing::{ListingError, ListingIo, RegisterScan};
 use dunlin_core::node::{WatchIo, WatchRequest};
 use dunlin_core::replication::{
-    Command, Failure, InteractiveOperation, InteractiveRequest, KeyView, ListCommand, Operation, Options, OtherWriters,
-    Outcome, StrongCommand, StrongOperation, StrongOutcome, TransactionId,
+    Command, Condition, Failure, InteractiveOperation, InteractiveRequest, KeyView, ListCommand, NewContent, Operation,
+    Options, OtherWriters, Outcome, StrongCommand, StrongOperation, StrongOutcome, TransactionId,
 };
 use dunlin_model::base::{Key, KeyPrefix, Random, Time, WallTime};
-use dunlin_model::causal::Filled;
+use dunlin_model::causal::{DotSet, Filled, live_hash};
 use dunlin_model::policy::{Conflicts, Namespace};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -23,6 +23,9 @@ const TRANSACTION_TTL_MS: u64 = 4_000;
 
 /// The probability that a page has used up its time, whenever the listing asks.
 const DUE_PAGES: f64 = 0.2;
+
+/// The pause before a failed request is repeated.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// A node's index and boot number.
 pub(crate) type ProcessId = (usize, u64);
@@ -45,12 +48,14 @@ struct Environment {
     now: Time,
     random: Random,
     counters: Counters,
+    /// The pages that jobs have received and that are not checked yet.
+    pages: Vec<Observation>,
     running: BTreeMap<ProcessId, ProcessState>,
 }
 
 #[derive(Clone, Default)]
 struct ProcessState {
-    /// `None` without a control plane. Such a run has no strong keys.
+    /// `None` once the process has exited.
     layouts: Option<Arc<LiveLayouts>>,
     wall: WallTime,
 }
@@ -63,8 +68,13 @@ pub(crate) struct NodeIo {
 
 impl ClusterIo {
     pub(crate) fn new(random: Random) -> ClusterIo {
-        let environment =
-            Environment { now: Time::default(), random, counters: Counters::default(), running: BTreeMap::new() };
+        let environment = Environment {
+            now: Time::default(),
+            random,
+            counters: Counters::default(),
+            pages: Vec::new(),
+            running: BTreeMap::new(),
+        };
         ClusterIo { mailbox: Mailbox::default(), environment: Arc::new(Mutex::new(environment)) }
     }
 
@@ -82,7 +92,10 @@ impl ClusterIo {
         environment.now = cx.now();
         environment.running.clear();
         for node in nodes.iter().filter(|node| node.is_running() && !avoided.contains(&node.index())) {
-            let layouts = node.view().map(|view| Arc::clone(&view.layouts));
+            let layouts = Some(match node.view() {
+                Some(view) => Arc::clone(&view.layouts),
+                None => Arc::new(LiveLayouts::single(Arc::clone(nodes.full_layout()))),
+            });
             let state = ProcessState { layouts, wall: node.cluster_time(cx.now()).wall };
             environment.running.insert((node.index(), node.boot()), state);
         }
@@ -98,6 +111,18 @@ impl ClusterIo {
 
     pub(crate) fn count(&self, name: &str) {
         self.lock().counters.count(name);
+    }
+
+    pub(crate) fn record_page(&self, page: Observation) {
+        self.lock().pages.push(page);
+    }
+
+    pub(crate) fn take_pages(&self) -> Vec<Observation> {
+        std::mem::take(&mut self.lock().pages)
+    }
+
+    pub(crate) fn chance(&self, probability: f64) -> bool {
+        self.lock().random.chance(probability)
     }
 
     pub(crate) fn now(&self) -> Time {
@@ -119,6 +144,18 @@ impl ClusterIo {
 
     pub(crate) fn connect(&self, process: ProcessId) -> NodeIo {
         NodeIo { cluster: self.clone(), process }
+    }
+
+    /// Repeats `request` at random nodes until it succeeds.
+    pub(crate) async fn until_success<T>(&self, request: impl AsyncFn(NodeIo) -> Result<T, ListingError>) -> T {
+        loop {
+            if let Ok(node) = self.connect_to_any()
+                && let Ok(result) = request(node).await
+            {
+                return result;
+            }
+            self.sleep(RETRY_DELAY).await;
+        }
     }
 
     /// Connects to a random running node.
@@ -144,7 +181,7 @@ impl NodeIo {
         self.cluster.mailbox.call(Call::Request(self.process, request.into())).await
     }
 
-    async fn call_strong(&self, operation: StrongOperation) -> Result<Outcome, ListingError> {
+    pub(crate) async fn call_strong(&self, operation: StrongOperation) -> Result<Outcome, ListingError> {
         match self.call(WatchRequest::Strong(StrongCommand::new(operation, Options::default().timeout_ms))).await {
             Outcome::Failed(failure) => Err(ListingError::Failed(failure)),
             outcome => Ok(outcome),
@@ -158,13 +195,53 @@ impl NodeIo {
         }
     }
 
-    /// Begins an exclusive transaction on all strong keys.
-    pub(crate) async fn begin(&self, writers: OtherWriters) -> Result<TransactionId, ListingError> {
+    /// Puts `value`, or deletes the key if there is none. `seen` is the context of the client's token.
+    pub(crate) async fn write(
+        &self,
+        key: &Key,
+        value: Option<Bytes>,
+        seen: Option<DotSet>,
+        options: Options,
+    ) -> Result<(), ListingError> {
+        let content = value.map(|value| NewContent { value, ..NewContent::default() });
+        // Like the service, this turns the token of a strong key into a condition.
+        let condition = match &seen {
+            Some(seen) if self.is_strong(key) && seen.is_empty() => Condition::Absent,
+            Some(seen) if self.is_strong(key) => Condition::LiveHashIn(vec![live_hash(seen.dots())]),
+            _ => Condition::Always,
+        };
+        let operation = Operation::Write { content, seen, condition };
+        match self.call(WatchRequest::Read(Command { key: key.clone(), operation, options })).await {
+            Outcome::Written(_) => Ok(()),
+            other => Err(ListingError::of(other)),
+        }
+    }
+
+    /// Places a key as the node's service does.
+    pub(crate) fn key(&self, name: &[u8]) -> Key {
+        let key = Key::new(name).expect("the key is short");
+        match self.state().layouts {
+            Some(layouts) => layouts.newest().place(key),
+            None => key,
+        }
+    }
+
+    pub(crate) fn is_strong_prefix(&self, prefix: &[u8]) -> bool {
+        self.state().layouts.is_some_and(|layouts| layouts.newest().is_strong(prefix))
+    }
+
+    /// Returns whether each page of a listing of `prefix` must be a snapshot.
+    pub(crate) fn lists_snapshots(&self, prefix: &[u8]) -> bool {
+        self.is_strong_prefix(prefix) && self.has_partition_key(prefix)
+    }
+
+    /// Begins an exclusive transaction on the keys with `prefix`.
+    pub(crate) async fn begin(&self, prefix: &[u8], writers: OtherWriters) -> Result<TransactionId, ListingError> {
         let begin = StrongOperation::Begin {
             user: String::new(),
             credential: String::new(),
             ttl_ms: TRANSACTION_TTL_MS,
-            exclusive: Some((KeyPrefix::new(STRONG_PREFIX), writers)),
+            exclusive: Some((KeyPrefix::new(prefix), writers)),
             prefetch: Vec::new(),
         };
         match self.call_strong(begin).await? {
@@ -218,7 +295,9 @@ impl ListingIo for NodeIo {
 
     async fn await_switch(&self, prefixes: &[KeyPrefix], timeout_ms: u64) -> Result<u64, Failure> {
         match self.state().layouts {
-            Some(layouts) if layouts.usable_strong_prefixes() == prefixes => Ok(timeout_ms),
+            Some(layouts) if prefixes.iter().all(|prefix| layouts.usable_strong_prefixes().contains(prefix)) => {
+                Ok(timeout_ms)
+            }
             _ => Err(Failure::NotReady),
         }
     }

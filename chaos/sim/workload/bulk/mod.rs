@@ -8,6 +8,6 @@ mod listing;
 mod observation;
 
 pub(super) use backup::back_up;
-pub(super) use io::{Call, ClusterIo};
+pub(crate) use io::{Call, ClusterIo, NodeIo};
 pub(super) use listing::{list_all, list_in_transaction};
-pub(super) use observation::{Guarantee, JobError, Observation, covers};
+pub(crate) use observation::{Guarantee, JobError, Observation};

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 /// The values of each key that has any.
 pub(crate) type Values = BTreeMap<Key, Vec<Sibling>>;
 
-/// The result of a job that has succeeded.
+/// The result of a job that has succeeded, or of one of its pages.
 pub(crate) struct Observation {
     pub(crate) query: KeyQuery,
     pub(crate) values: Values,
@@ -36,10 +36,11 @@ pub(crate) enum Guarantee {
     /// All strong keys are from one instant, except the one that the transaction has hidden with its own write.
     Transaction { written: Option<Key> },
     /// All strong keys are from one instant, except values that may have expired by then.
-    Backup,
+    Snapshot,
 }
 
 /// Why a job has no result.
+#[derive(Debug)]
 pub(crate) enum JobError {
     Failed(Failure),
     /// The writers have ended every pause of a backup.
@@ -56,9 +57,10 @@ impl From<ListingError> for JobError {
     }
 }
 
-/// Returns whether `key` is in the range of `query`.
-pub(crate) fn covers(query: &KeyQuery, key: &Key) -> bool {
-    key.as_bytes().starts_with(&query.prefix) && key.as_bytes() >= query.from.as_ref()
+impl From<Violation> for JobError {
+    fn from(violation: Violation) -> JobError {
+        JobError::Violation(violation)
+    }
 }
 
 impl Observation {

@@ -20,7 +20,7 @@ const FIRST_CALL: u64 = 1 << 40;
 const REQUESTS: usize = 30;
 
 /// The keys. The last one is strong, and is used only in runs with a strong namespace.
-const KEYS: [&str; 3] = ["chunked/a", "chunked/b", "strong/chunked"];
+const KEYS: [&str; 3] = ["chunked/a", "chunked/a/b", "strong/chunked/c"];
 
 /// Returns whether a request id belongs to these clients.
 pub(crate) fn is_call(request: u64) -> bool {
@@ -176,5 +176,5 @@ impl ChunkedClients {
 fn keys(nodes: &Nodes) -> Vec<Key> {
     let has_namespace = nodes.views().all(|(_, view)| view.layouts.oldest().strong_generation().is_some());
     let usable = KEYS.len() - usize::from(!has_namespace);
-    KEYS[..usable].iter().map(|name| Key::new(name).expect("the key is short")).collect()
+    KEYS[..usable].iter().map(|name| nodes.first_layout().place(Key::new(name).expect("the key is short"))).collect()
 }

@@ -1,0 +1,38 @@
+//! The names and the placement of the keys that clients use.
+
+use super::run_config::RunConfig;
+use dunlin_model::base::{Key, KeyPrefix};
+use dunlin_model::ring::{PartitionKeys, PartitionRule, Partitioning};
+
+/// The prefix of all strong keys.
+pub(crate) const STRONG_PREFIX: &str = "strong/";
+
+/// The prefixes of one group of eventual keys and one group of strong keys.
+pub(crate) const EVENTUAL_GROUP: &str = "key-0/";
+pub(crate) const STRONG_GROUP: &str = "strong/0/";
+
+/// Returns the rules of the first layout.
+pub(super) fn partition_keys(config: &RunConfig) -> PartitionKeys {
+    if !config.partition_keys {
+        return PartitionKeys::default();
+    }
+    let rule = |prefix| PartitionRule { prefix: KeyPrefix::new(prefix), segments: 1 };
+    PartitionKeys::new(["key", "chunked/", "probe/", STRONG_PREFIX].map(rule).into())
+}
+
+/// Returns the key that a node's service passes to the core for `name`.
+pub(crate) fn placed_key(config: &RunConfig, name: &str) -> Key {
+    let partitioning = Partitioning::new(config.partitions).expect("the partition count is a power of two");
+    partition_keys(config).place(Key::new(name).expect("the key is short"), partitioning)
+}
+
+/// Returns an eventual key. Without partition keys, `salt` makes different seeds place it in different partitions.
+pub(crate) fn eventual_key(config: &RunConfig, index: usize, salt: u64) -> Key {
+    let group = if config.partition_keys { ["0/", "0/", "1/", "2/", ""][index % 5] } else { "" };
+    placed_key(config, &format!("key-{group}{index}-{salt:016x}"))
+}
+
+/// Returns a strong key. Two of three are in [`STRONG_GROUP`].
+pub(crate) fn strong_key(config: &RunConfig, index: usize) -> Key {
+    placed_key(config, &format!("{STRONG_PREFIX}{}/{index}", [0, 0, 1][index % 3]))
+}
