@@ -162,6 +162,21 @@ fn lookup_reads_only_its_matches_and_skips_overwritten_values() {
 }
 
 #[test]
+fn lookup_reports_no_hash_of_an_overwritten_record_in_an_unindexed_segment() {
+    let mut store = Store::new(Fixture::new(16 << 10));
+    store.put("k", &[1]);
+    for _ in 0..1_000 {
+        store.put("k-filler", &[0]);
+    }
+    store.fixture.store.log.run_jobs().unwrap();
+    store.put("k", &[2]);
+    // Only the newest segment gets an index, because files would use the disk reserve.
+    let status = store.finder.update_indexes(&store.fixture.store.log.key_snapshot(), &store.indexes, u64::MAX / 2);
+    assert!(status.missing_files > 0);
+    assert_eq!(store.page(1, b"", 10).entry_hashes, Vec::<u64>::new());
+}
+
+#[test]
 fn encrypted_index_files_are_reused_and_rebuilt_if_missing_or_corrupt() {
     let (mut options, secret) = (options(16 << 10), SecretKey::new([1; 32]));
     options.codec.encryption = Some(Encryption { master_keys: vec![secret.clone()], fresh_data_key: secret });

@@ -76,7 +76,9 @@ impl<D: Disk> Searcher<'_, D> {
         let query = self.search.query;
         let mut candidates = index.keys_of_term(term, query)?;
         self.add_unindexed(&mut candidates, index, &query.keys())?;
-        let all_keys = if candidates.has_more_than(MAX_UNCHECKED_CANDIDATES)? { Some(self.all_keys()?) } else { None };
+        // Unlike an index entry, the entry of an unindexed segment has a hash, so it must be current (agreed-copy rule).
+        let needs_check = !index.unindexed().is_empty() || candidates.has_more_than(MAX_UNCHECKED_CANDIDATES)?;
+        let all_keys = if needs_check { Some(self.all_keys()?) } else { None };
         let mut page = Selection::default();
         self.fill(&mut page, &mut candidates, all_keys, |_| (self.search.is_due)())?;
         Ok(page)
