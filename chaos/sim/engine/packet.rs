@@ -20,11 +20,12 @@ impl Packet {
     /// Wraps a message. Fails if encoding and decoding do not reproduce it.
     pub(crate) fn pack(message: Message, encoding: Encoding, version: ClusterVersion) -> Result<Packet, String> {
         if encoding == Encoding::Direct {
-            return Ok(Packet::Direct(Rc::new(message)));
+            return Ok(Packet::Direct(Rc::new(as_received(message, version))));
         }
         let mut bytes = Vec::new();
         message.encode(version, &mut bytes).map_err(|error| format!("cannot encode {message:?}: {error}"))?;
         let packet = Packet::Encoded(bytes.into());
+        let message = as_received(message, version);
         match packet.unpack(version)? {
             back if back == message => Ok(packet),
             back => Err(format!("{message:?} was decoded as {back:?}")),
@@ -48,6 +49,27 @@ impl Packet {
             }
         }
     }
+}
+
+/// Removes the fields that the formats of `version` lack. A listing must be correct without them.
+fn as_received(mut message: Message, version: ClusterVersion) -> Message {
+    if version >= ClusterVersion::V3 {
+        return message;
+    }
+    match &mut message {
+        Message::List(ListMessage::Request { query, known, .. }) => {
+            query.end.clear();
+            query.delimiter.clear();
+            query.copies = None;
+            *known = None;
+        }
+        Message::List(ListMessage::Response { page: Some(page), .. }) => {
+            page.copies.clear();
+            page.revisions = Default::default();
+        }
+        _ => {}
+    }
+    message
 }
 
 /// Returns a cheap hash of a message's main fields for the trace.
