@@ -22,6 +22,9 @@ const PARTITIONS: u32 = 32;
 const KEYS: usize = 5;
 const VALUE: &str = "value";
 
+/// The number of measured queries. Their cost varies, because simulated stores are slow or lack an index at random.
+const QUERIES: usize = 30;
+
 /// The kinds of messages that are measured in addition to [`REQUEST_KINDS`].
 const PREFIX_KINDS: [&str; 5] = ["list", "list response", "strong", "strong response", "watch"];
 
@@ -80,13 +83,16 @@ fn measure(simulation: &mut Simulation, prefix: &'static str, requests: &[Reques
     simulation.world.transport.take_sent();
     let mut costs = Vec::new();
     for &request in requests {
-        execute(simulation, request, prefix)?;
+        let repetitions = if matches!(request, Request::Query) { QUERIES } else { 1 };
+        for _ in 0..repetitions {
+            execute(simulation, request, prefix)?;
+        }
         simulation.run_for(SETTLE_TIME);
         let sent = simulation.world.transport.take_sent();
         let mut cost = Cost::default();
         for kind in REQUEST_KINDS.iter().chain(&PREFIX_KINDS) {
             let Some(traffic) = sent.get(kind) else { continue };
-            cost.add(traffic, 1.0);
+            cost.add(traffic, repetitions as f64);
             if others.iter().any(|node| traffic.receivers.contains(node)) {
                 let detail = format!("{request:?} at node {gateway} for {replicas:?} sent {kind}: {traffic:?}");
                 simulation.world.cx.fail(Property::BoundedWork, detail);
@@ -117,7 +123,14 @@ async fn count_keys(node: &NodeIo, request: Request, prefix: &'static str) -> Re
     let list = async |filter, mode| {
         let query = KeyQuery { prefix: prefix.into(), filter, ..KeyQuery::default() };
         let mut pager = Pager::new(query, ItemFormat::Summary, mode, Options::default());
-        Ok(pager.next_page(node, 2 * KEYS).await?.items.len())
+        let mut found = 0;
+        loop {
+            let page = pager.next_page(node, 2 * KEYS).await?;
+            found += page.items.len();
+            if page.next.is_none() {
+                return Ok(found);
+            }
+        }
     };
     match request {
         Request::Listing => list(None, ListingMode::Committed).await,
