@@ -21,7 +21,7 @@ use dunlin_api::{Consistency, Role};
 use dunlin_core::listing::{ItemFormat, ListingMode, Pager};
 use dunlin_core::replication::{
     self, Command, Condition, Explanation, Failure, KeyView, NewContent, NewExpiry, Options, Outcome, Quorum,
-    ReadResult,
+    ReadResult, Sloppiness,
 };
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin_model::base::{Key, KeyPrefix, WallTime};
@@ -275,9 +275,10 @@ impl KeyValueService {
         let rules = authenticator.rules();
         let query = request.clone().into_query();
         let shared = query.shared_prefix();
+        let is_strict = request.options.sloppiness == Some(Sloppiness::Strict);
         let defaults = match rules.namespaces.longest_match(&shared) {
-            // Within one partition key, a listing must be as available as a read.
-            Some(namespace) if core.consistency().partition_of_prefix(&shared).is_some() => {
+            // Within one partition key, a listing must be as available as a read, unless its client needs all keys.
+            Some(namespace) if !is_strict && core.consistency().partition_of_prefix(&shared).is_some() => {
                 defaults.with_namespace(namespace)
             }
             _ => request.defaults(*defaults, &rules.namespaces, core.status().replicas),

@@ -2,10 +2,11 @@
 
 use super::fixture::*;
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
-use crate::support::process::wait_for;
+use crate::support::process::{runtime, wait_for};
 use crate::support::requests::{expect, set_namespace};
-use dunlin_client::{Method, Request};
+use dunlin_client::{Method, Request, RequestError, RetryPolicy};
 use serde_json::{Value, json};
+use std::time::Duration;
 
 const ACCOUNTS: usize = 6;
 
@@ -84,4 +85,11 @@ fn page_within_a_partition_key_is_a_snapshot_and_needs_only_its_replicas() {
         assert_eq!(listed_keys(node.send(list(&room))), messages);
         expect(503, node.send(list(&room).query("sloppy", "false")));
     }
+    // One primary cannot show that it has all keys of the room.
+    let policy = RetryPolicy { retry_for: Duration::ZERO, ..RetryPolicy::default() };
+    let deleted = runtime().block_on(async {
+        let client = dunlin_client::Cluster::connect([nodes[0].1.url()]).await.unwrap();
+        client.with_retry_policy(policy).delete_prefix(room.as_bytes()).await
+    });
+    assert!(matches!(deleted, Err(RequestError::Unavailable(_))), "{deleted:?}");
 }
