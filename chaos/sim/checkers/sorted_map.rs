@@ -139,7 +139,7 @@ impl RangeQuery {
         Ok(())
     }
 
-    pub(crate) fn violation(&self, detail: String) -> Violation {
+    pub(crate) fn violation(&self, detail: impl fmt::Display) -> Violation {
         Violation::new(Property::SortedMap, format!("{detail}, in a listing of {self:?}"))
     }
 }

@@ -61,7 +61,7 @@ pub(crate) enum ProcessEvent {
     /// A deferred read of a record completes.
     Read { shard: usize, id: u64, location: RecordLocation },
     /// A listing of the store's keys completes.
-    List { id: u64, query: KeyQuery, partitions: Vec<PartitionId> },
+    List { id: u64, query: Box<KeyQuery>, partitions: Vec<PartitionId> },
     /// A background job runs its next step.
     Job(Job),
     /// The control plane's timer fires.

@@ -249,7 +249,7 @@ pub(super) fn is_within(range: &KeyQuery, prefixes: &[KeyPrefix]) -> bool {
 fn starts_before(range: &KeyQuery, prefix: &KeyPrefix) -> bool {
     let direction = range.direction;
     let entry = Span::of_prefix(prefix.as_bytes()).entry(direction);
-    range.order.is_none() && direction.compare(range.keys().entry(direction), entry).is_lt()
+    range.order.is_none() && direction.compare(&range.keys().entry(direction), &entry).is_lt()
 }
 
 /// Returns whether a page of `range`, which must be in key order, ends before all keys with `prefix`.

@@ -117,7 +117,7 @@ async fn compat_get_pairs(request: ApiRequest) -> Result<Response, Problem> {
         return get(&request, &input, Shape::String).await;
     }
     let all = ListRequest { detail: ListDetail::Values, ..ListRequest::default() };
-    all_pairs(request.state.service.list(&input.caller, all)?).await
+    all_pairs(request.state.service.list(&input.caller, &all)?).await
 }
 
 /// Write a key that the body names

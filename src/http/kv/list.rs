@@ -72,7 +72,7 @@ async fn respond(request: ApiRequest, query: ListQuery) -> Result<Response, Prob
     let is_ndjson = accept.prefers(NDJSON, "application/json") || !accept.allows("application/json");
     let ListQuery { mut request, limit, is_count, field_paths } = query;
     request.options = headers::in_transaction(request.options, &head.headers)?;
-    let mut listing = state.service.list(&caller, request.clone())?;
+    let mut listing = state.service.list(&caller, &request)?;
     let is_query = request.filter.is_some() || head.method == Method::POST;
     let plan = is_query.then(|| listing.plan().name());
     let version = ClusterVersion(state.service.core().status().cluster_version);

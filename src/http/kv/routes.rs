@@ -29,6 +29,20 @@ const STEP_ERRORS: &[Code] = &[
     Code::OutcomeUnknown,
 ];
 
+const POST_HEADERS: &[ResponseHeader] = &[
+    LOCATION,
+    CONTEXT,
+    ETAG,
+    CONSISTENCY,
+    REVISION,
+    COPIES,
+    HINTED_COPIES,
+    WRITTEN_AT,
+    EXPIRES_AT,
+    CONDITION,
+    EXPLAIN,
+];
+
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::unrouted::<value::GetValue>(GET)
@@ -88,19 +102,7 @@ pub(crate) fn routes() -> Vec<Route> {
                 WRITE_ERRORS,
                 TRANSACTION_ERRORS,
             ])
-            .headers(&[
-                LOCATION,
-                CONTEXT,
-                ETAG,
-                CONSISTENCY,
-                REVISION,
-                COPIES,
-                HINTED_COPIES,
-                WRITTEN_AT,
-                EXPIRES_AT,
-                CONDITION,
-                EXPLAIN,
-            ]),
+            .headers(POST_HEADERS),
         Route::new(BATCH, routes!(batch::run_batch))
             .errors(&[BODY_ERRORS, &[Code::ParameterInvalid, Code::TransactionNotFound]]),
     ]

@@ -99,7 +99,7 @@ impl Span {
 
 impl Direction {
     /// Returns `Less` if `one` is read before `other`.
-    pub fn compare<T: Ord>(self, one: T, other: T) -> Ordering {
+    pub fn compare<T: Ord + Copy>(self, one: T, other: T) -> Ordering {
         match self {
             Direction::Ascending => one.cmp(&other),
             Direction::Descending => other.cmp(&one),

@@ -268,12 +268,12 @@ impl KeyValueService {
 
     /// Starts a listing. It counts toward `max_listings` only while it builds a page. Requires the `read` role for
     /// the whole prefix.
-    pub fn list(&self, caller: &Caller, request: ListRequest) -> Result<Listing, ServiceError> {
+    pub fn list(&self, caller: &Caller, request: &ListRequest) -> Result<Listing, ServiceError> {
         caller.authorize(Role::Read, &request.prefix)?;
         let permits = self.listing_permits.clone();
         let ServiceConfig { core, secrets, clock, authenticator, defaults, .. } = &self.config;
         let rules = authenticator.rules();
-        let query = request.clone().into_query();
+        let query = request.to_query();
         let shared = query.shared_prefix();
         let is_strict = request.options.sloppiness == Some(Sloppiness::Strict);
         let defaults = match rules.namespaces.longest_match(&shared) {

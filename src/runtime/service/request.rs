@@ -146,8 +146,8 @@ impl RequestOptions {
 
 impl ListRequest {
     /// Returns the query for the keys that remain.
-    pub(super) fn into_query(self) -> KeyQuery {
-        let ListRequest { prefix, start, end, direction, delimiter, order_by, resume, filter, .. } = self;
+    pub(super) fn to_query(&self) -> KeyQuery {
+        let ListRequest { prefix, start, end, direction, delimiter, order_by, resume, filter, .. } = self.clone();
         let order = order_by.map(|field| FieldOrder { field, resume: Bytes::new() });
         let mut query =
             KeyQuery { prefix, from: start, end, direction, delimiter, order, filter, ..KeyQuery::default() };

@@ -69,7 +69,7 @@ impl EventStream {
     ) -> Result<EventStream, ServiceError> {
         let StreamRequest { prefix, detail, start } = request;
         let listing =
-            service.list(&caller, ListRequest { prefix: prefix.clone(), detail, ..ListRequest::default() })?;
+            service.list(&caller, &ListRequest { prefix: prefix.clone(), detail, ..ListRequest::default() })?;
         let watch = Watch::new(prefix.clone(), start).with_get_options(service.read_defaults(&prefix));
         let _counted = service.metrics().watches().start();
         Ok(EventStream { watch, io, caller, prefix, listing, failing_since: None, _counted })

@@ -282,7 +282,7 @@ async fn find_key(
         ..RequestOptions::default()
     };
     let request = ListRequest { prefix: Bytes::copy_from_slice(prefix.as_bytes()), options, ..ListRequest::default() };
-    let mut listing = service.list(&Caller::Unrestricted, request)?;
+    let mut listing = service.list(&Caller::Unrestricted, &request)?;
     loop {
         let page = listing.next_page(limit).await?;
         let found = page.items.iter().find(|item| matches(item)).map(|item| KeyPrefix::new(item.key.as_bytes()));

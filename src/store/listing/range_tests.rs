@@ -55,11 +55,11 @@ impl Store {
     /// The keys under `p/` have a partition key.
     fn put(&mut self, key: impl AsRef<[u8]>, ranks: &[u64]) {
         let key = key.as_ref();
-        self.append(Key::from_parts(key, PartitionKey::new(1, 4).filter(|_| key.starts_with(b"p/"))).unwrap(), ranks);
+        self.append(&Key::from_parts(key, PartitionKey::new(1, 4).filter(|_| key.starts_with(b"p/"))).unwrap(), ranks);
         self.model.insert(key.to_vec(), ranks.to_vec());
     }
 
-    fn append(&mut self, key: Key, ranks: &[u64]) {
+    fn append(&mut self, key: &Key, ranks: &[u64]) {
         let fixture = &mut self.fixture;
         let versions = ranks.iter().map(|rank| {
             fixture.counter += 1;
@@ -187,7 +187,7 @@ fn random_key(random: &mut Random) -> Vec<u8> {
 fn pages_equal_a_sorted_map_in_every_state_of_the_files() {
     for segment_bytes in [16 << 10, 256 << 10] {
         let (mut store, mut random) = (Store::new(segment_bytes), Random::from_seed(segment_bytes.into()));
-        store.append(Keyspace::Uploads.key(b"internal"), &[1]);
+        store.append(&Keyspace::Uploads.key(b"internal"), &[1]);
         for step in 0..2_500 {
             let siblings = *random.pick(&[0, 1, 1, 1, 2]).unwrap();
             let ranks: Vec<u64> = (0..siblings).map(|_| random.below(40)).collect();
@@ -196,7 +196,7 @@ fn pages_equal_a_sorted_map_in_every_state_of_the_files() {
                 0 => drop(store.fixture.compact_with(store.finder.merged_files())),
                 1..15 => drop(store.maintain()),
                 15..40 => store.fixture.hint("p"),
-                40..50 => store.append(Key::new("p/hot").unwrap(), &[]),
+                40..50 => store.append(&Key::new("p/hot").unwrap(), &[]),
                 _ => {}
             }
             if step % 20 == 0 {

@@ -94,7 +94,7 @@ impl Reader<'_> {
             }
             cursor = next;
         }
-        Err(self.query.violation("the count does not end".into()).into())
+        Err(self.query.violation("the count does not end").into())
     }
 
     /// Lists in an exclusive transaction, after writes that it later rolls back. All pages must show one state.
@@ -141,7 +141,7 @@ impl Reader<'_> {
                 pager = self.pager(format.clone(), page.next);
             }
         }
-        Err(self.query.violation("the listing does not end".into()).into())
+        Err(self.query.violation("the listing does not end").into())
     }
 
     fn pager(&self, format: ItemFormat, cursor: Option<Bytes>) -> Pager {

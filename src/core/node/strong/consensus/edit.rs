@@ -58,7 +58,7 @@ impl Edit {
                 if opens_record.is_some() {
                     self.update_record(attempt, RecordStep::Open);
                 }
-                self.lock(key, attempt, writes)
+                self.lock(&key, attempt, writes)
             }
             Step::Release(key, attempt, change) => self.release(&key, attempt, change),
             Step::LockPrefix(attempt, lock) => self.lock_prefix(attempt, lock),
@@ -205,15 +205,15 @@ impl Edit {
         StepResult::Written(Outcome::Strong(outcome))
     }
 
-    fn lock(&mut self, key: Key, attempt: Attempt, writes: u16) -> StepResult {
-        let version = self.value_of(&key);
+    fn lock(&mut self, key: &Key, attempt: Attempt, writes: u16) -> StepResult {
+        let version = self.value_of(key);
         let revision = &mut self.register.head.revision;
         let lock = *self.register.locks.entry(key.clone()).or_insert_with(|| {
             let last = std::mem::replace(revision, revision.saturating_add(writes.into()));
             KeyLock { attempt, first_revision: last.saturating_add(1), writes }
         });
         if lock.attempt == attempt {
-            StepResult::Key { version, lock: Some(lock), prefix_locks: self.local_prefix_locks(attempt, &key) }
+            StepResult::Key { version, lock: Some(lock), prefix_locks: self.local_prefix_locks(attempt, key) }
         } else {
             StepResult::KeyLocked(lock.attempt)
         }
