@@ -60,7 +60,8 @@ fn draw_comparable(cluster: &ClusterIo) -> Field {
 }
 
 fn draw_text(cluster: &ClusterIo) -> Field {
-    Field::Text("a".repeat(cluster.pick(&[0, 1, 1, 100])) + cluster.pick(&["", "", "\0", "b", "é"]))
+    // An index truncates strings of more than 127 bytes.
+    Field::Text("a".repeat(cluster.pick(&[0, 1, 1, 127])) + cluster.pick(&["", "", "\0", "b", "é"]))
 }
 
 /// Draws a query for some keys of `group`, or for several groups.
