@@ -291,14 +291,15 @@ impl Layout {
     }
 
     /// Returns the next version, in which the pending rule is in effect. Its prefix must be empty (freeze rule).
-    pub fn with_activated_rule(&self) -> Result<Self, LayoutError> {
+    /// `revision_floor` must exceed all revisions so far.
+    pub fn with_activated_rule(&self, revision_floor: u64) -> Result<Self, LayoutError> {
         let mut strong = self.strong.clone();
         if let Some(PendingRule { rule, becomes_strong: true }) = self.partition_keys.pending()
             && !self.is_strong(rule.prefix.as_bytes())
         {
             strong.prefixes.push(rule.prefix.clone());
         }
-        self.with_keys(strong, self.partition_keys.activated())
+        self.with_keys(strong, self.partition_keys.activated(&self.strong, revision_floor))
     }
 
     /// Attaches its partition key to a client's key. Returns any other key unchanged.

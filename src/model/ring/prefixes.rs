@@ -27,6 +27,9 @@ pub struct PartitionKeys {
     rules: Vec<PartitionRule>,
     /// The rule that takes effect if its prefix proves to be empty.
     pending: Option<PendingRule>,
+    /// New revisions of keys with a partition key are above this one (revision-floor rule).
+    #[serde(default)]
+    revision_floor: u64,
 }
 
 /// The setting `partition_segments` of one namespace.
@@ -122,7 +125,7 @@ impl PartitionRule {
 impl PartitionKeys {
     /// Puts `rules` into effect. A layout validates them.
     pub fn new(rules: Vec<PartitionRule>) -> Self {
-        Self { rules, pending: None }
+        Self { rules, ..Self::default() }
     }
 
     /// Returns the rules in effect.
@@ -133,6 +136,11 @@ impl PartitionKeys {
     /// Returns the rule that awaits its activation.
     pub fn pending(&self) -> Option<&PendingRule> {
         self.pending.as_ref()
+    }
+
+    /// Returns the revision that all new revisions of keys with a partition key exceed.
+    pub fn revision_floor(&self) -> u64 {
+        self.revision_floor
     }
 
     /// Returns whether `key` is a client's key with the prefix of the pending rule.
@@ -165,26 +173,29 @@ impl PartitionKeys {
     }
 
     pub(super) fn with_pending(&self, pending: Option<PendingRule>) -> Self {
-        Self { rules: self.rules.clone(), pending }
+        Self { pending, ..self.clone() }
     }
 
-    /// Returns the rules with the pending one in effect.
-    pub(super) fn activated(&self) -> Self {
-        let mut rules = self.rules.clone();
-        if let Some(pending) = &self.pending {
-            rules.push(pending.rule.clone());
+    /// Returns the rules with the pending one in effect. Raises the revision floor if that moves `strong` keys.
+    pub(super) fn activated(&self, strong: &StrongKeys, revision_floor: u64) -> Self {
+        let mut next = self.with_pending(None);
+        if let Some(PendingRule { rule, .. }) = &self.pending {
+            next.rules.push(rule.clone());
+            if strong.prefixes.iter().any(|prefix| rule.overlaps(prefix)) {
+                next.revision_floor = next.revision_floor.max(revision_floor);
+            }
         }
-        Self::new(rules)
+        next
     }
 
     pub(super) fn validate(&self, version: ClusterVersion) -> Result<(), PartitionRuleError> {
         let mut checked = Vec::new();
-        for rule in self.activated().rules {
+        for rule in self.rules.iter().chain(self.pending.iter().map(|pending| &pending.rule)) {
             rule.check(&checked)?;
             if version < ClusterVersion::V3 {
                 return Err(PartitionRuleError::ClusterVersion(version));
             }
-            checked.push(rule);
+            checked.push(rule.clone());
         }
         Ok(())
     }
@@ -197,6 +208,9 @@ impl PartitionKeys {
         if let Some(pending) = &self.pending {
             pending.rule.hash(hash);
             hash.update(&[u8::from(pending.becomes_strong)]);
+        }
+        if self.revision_floor > 0 {
+            hash.update(&self.revision_floor.to_le_bytes());
         }
     }
 }
@@ -213,7 +227,7 @@ mod tests {
     }
 
     fn with_rule(layout: &Layout, rule: PartitionRule) -> Result<Layout, LayoutError> {
-        layout.with_pending_rule(Some(PendingRule { rule, becomes_strong: false }))?.with_activated_rule()
+        layout.with_pending_rule(Some(PendingRule { rule, becomes_strong: false }))?.with_activated_rule(0)
     }
 
     #[test]
@@ -253,7 +267,7 @@ mod tests {
         let first = layout(4, 1, nodes(1));
         let pending = PendingRule { rule: rule("chat/", 1), becomes_strong: true };
         let frozen = first.with_pending_rule(Some(pending)).unwrap();
-        let active = frozen.with_activated_rule().unwrap();
+        let active = frozen.with_activated_rule(0).unwrap();
         assert!(active.is_strong(b"chat/") && !frozen.is_strong(b"chat/"));
         for layout in [frozen, active] {
             assert_eq!(rmp_serde::from_slice::<Layout>(&rmp_serde::to_vec(&layout).unwrap()).unwrap(), layout);

@@ -192,7 +192,7 @@ impl PrefixAdmin {
         }
         // While a node is down, no listing can prove that the prefix is empty.
         if check_nodes(view).is_ok() && find_key(service, &pending.rule.prefix, 1, |_| true).await?.is_none() {
-            self.propose(view, newest.with_activated_rule()?).await
+            self.propose(view, newest.with_activated_rule(revision_at(service.now()))?).await
         } else {
             self.propose(view, newest.with_pending_rule(None)?).await
         }

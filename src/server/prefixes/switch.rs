@@ -28,7 +28,7 @@ impl Switch {
         let Some(rule) = self.missing_rule(layout) else { return layout.with_strong_prefix(self.prefix.clone()) };
         let frozen = layout.with_pending_rule(Some(PendingRule { rule, becomes_strong: self.is_strong }))?;
         // A rule that cannot be activated must not freeze its prefix.
-        frozen.with_activated_rule()?;
+        frozen.with_activated_rule(0)?;
         Ok(frozen)
     }
 

@@ -86,7 +86,11 @@ fn check_strong_keys([a, b, c]: &[Node; 3]) {
     let begun = expect(201, a.send(post("/transactions", &json!({"ttl": "10m"})))).json().unwrap();
     let id = begun["id"].as_str().unwrap();
     expect(201, a.send(with_header(put("s/inner/g/early", "x"), "dunlin-transaction", id)));
+    let revision = |response: Response| response.header("dunlin-revision").unwrap().parse::<u64>().unwrap();
+    let old_revision = revision(expect(201, a.send(put("s/inner/h/lock", "x"))));
+    expect(204, a.send(delete("s/inner/h/lock")));
     expect(200, set(b, "s/inner/", &one_segment()));
+    assert!(revision(expect(201, c.send(put("s/inner/h/lock", "x")))) > old_revision);
     expect(409, a.send(post(&format!("/transactions/{id}/commit"), &json!(null))));
     for group in ["both/g/", "s/inner/g/"] {
         let keys = ["1", "2"].map(|name| format!("{group}{name}"));

@@ -18,6 +18,9 @@ const LEFTOVERS: usize = 6;
 /// The operator gives up after this many cancelled switches. Only the first attempt has a racing write.
 const MAX_ATTEMPTS: usize = 10;
 
+/// About as high as the floor that a node derives from its clock.
+const REVISION_FLOOR: u64 = 1 << 50;
+
 pub(super) fn make_strong(simulation: &mut Simulation) -> Option<()> {
     let is_strong = |layout: &Layout| layout.is_strong(TABLE_PREFIX.as_bytes());
     change_layout(simulation, is_strong, |layout| layout.with_strong_prefix(KeyPrefix::new(TABLE_PREFIX)))
@@ -52,7 +55,11 @@ pub(super) fn add_partition_keys(simulation: &mut Simulation, pending: &PendingR
         })?;
         if keys.is_empty() {
             is_written |= try_put(simulation)?;
-            change_layout(simulation, |layout| !is_frozen(layout), Layout::with_activated_rule)?;
+            change_layout(
+                simulation,
+                |layout| !is_frozen(layout),
+                |layout| layout.with_activated_rule(REVISION_FLOOR),
+            )?;
             is_written |= try_put(simulation)?;
             if is_written {
                 simulation.world.cx.fail(Property::Durability, "the switch hides an acknowledged write".into());

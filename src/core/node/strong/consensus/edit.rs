@@ -7,7 +7,7 @@ use crate::replication::{
 use dunlin_model::base::{Key, KeyPrefix, Shares, WallTime};
 use dunlin_model::causal::{DotSet, Version};
 use dunlin_model::register::{
-    Attempt, Decision, KeyChange, KeyLock, PrefixLock, Register, TransactionRecord, revision_dot,
+    Attempt, Decision, KeyChange, KeyLock, PrefixLock, Register, TransactionRecord, revision_dot, revisions_up_to,
 };
 use std::collections::BTreeMap;
 
@@ -21,11 +21,13 @@ pub(super) struct Edit {
     /// The values that the steps' keys had before this round.
     loaded: BTreeMap<Key, Option<Version>>,
     wall: WallTime,
+    /// The revision floor of the newest layout.
+    revision_floor: u64,
 }
 
 impl Edit {
     /// Starts from `register`, without the pending writes whose dots are `stored`.
-    pub(super) fn new(mut register: Register, stored: &DotSet, wall: WallTime) -> Edit {
+    pub(super) fn new(mut register: Register, stored: &DotSet, wall: WallTime, revision_floor: u64) -> Edit {
         register.pending.retain(|_, write| {
             if write.change.as_ref().is_some_and(|change| stored.contains(revision_dot(change.revision))) {
                 write.change = None;
@@ -33,7 +35,7 @@ impl Edit {
             write.dots = write.dots.difference(stored);
             !write.dots.is_empty()
         });
-        Edit { register, loaded: BTreeMap::new(), wall }
+        Edit { register, loaded: BTreeMap::new(), wall, revision_floor }
     }
 
     pub(super) fn register(&self) -> &Register {
@@ -50,6 +52,7 @@ impl Edit {
     }
 
     pub(super) fn apply(&mut self, step: Step) -> StepResult {
+        self.skip_to_floor(&step);
         match step {
             Step::Get(key) => self.state_of(&key),
             Step::Write { key, content, condition } => self.write(key, content, &condition),
@@ -84,6 +87,25 @@ impl Edit {
             return None;
         }
         Some(version)
+    }
+
+    /// Skips the revisions that a key which `step` may write could have had in its old partition (revision-floor rule).
+    /// They are stored like unused revisions of a lock, so that the coverage rule does not wait for them.
+    fn skip_to_floor(&mut self, step: &Step) {
+        let last = self.register.head.revision;
+        if last >= self.revision_floor {
+            return;
+        }
+        let written = match step {
+            Step::Write { key, .. } | Step::Lock { key, writes: 1.., .. } => [key].into(),
+            Step::Execute(transaction) => transaction.written_keys(),
+            _ => return,
+        };
+        if let Some(key) = written.into_iter().find(|key| key.partition_key().is_some()) {
+            let skipped = revisions_up_to(self.revision_floor).difference(&revisions_up_to(last));
+            self.register.pending.entry(key.clone()).or_default().dots.union(&skipped);
+            self.register.head.revision = self.revision_floor;
+        }
     }
 
     fn state_of(&mut self, key: &Key) -> StepResult {

@@ -411,7 +411,7 @@ impl Proposer {
         let needs_round = !only_opens || !self.in_doubt.is_empty() || self.maintenance != Maintenance::None;
         let is_usable = |register: &Arc<Register>| !needs_round && self.check_reachable(register).is_ok();
         let Some(current) = self.held_register().filter(is_usable) else { return false };
-        let mut edit = Edit::new(Register::clone(&current), &DotSet::EMPTY, self.io.now().wall);
+        let mut edit = self.edit(&current, &DotSet::EMPTY);
         let batch = take_batch(&mut self.queue, 0);
         for proposal in self.load_values(&current, &mut edit, batch).await {
             self.reply(&proposal, Ok(edit.apply(proposal.step.clone())));
@@ -428,7 +428,7 @@ impl Proposer {
         let deferred = std::mem::take(&mut self.deferred);
         let current = self.current_register().await?;
         self.check_reachable(&current)?;
-        let mut edit = Edit::new(Register::clone(&current), &self.stored, self.io.now().wall);
+        let mut edit = self.edit(&current, &self.stored);
         if !deferred.is_empty() {
             self.maintenance = self.maintenance.max(Maintenance::Flush);
         }
@@ -466,6 +466,11 @@ impl Proposer {
             }
         }
         self.accept(Arc::new(next), maintenance).await
+    }
+
+    fn edit(&self, current: &Register, stored: &DotSet) -> Edit {
+        let revision_floor = self.io.view().layouts.newest().partition_keys.revision_floor();
+        Edit::new(current.clone(), stored, self.io.now().wall, revision_floor)
     }
 
     /// Loads the values that `batch` needs into `edit`. Refuses the steps whose value is unavailable, and returns the

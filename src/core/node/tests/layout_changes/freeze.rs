@@ -49,7 +49,7 @@ fn key_is_writable_only_as_all_nodes_place_it() {
         let [a, ..] = scene.primaries();
         let first = if is_strong { make_strong(&mut scene) } else { scene.first_layout() };
         let frozen = frozen(&first);
-        let active = Arc::new(frozen.with_activated_rule().unwrap());
+        let active = Arc::new(frozen.with_activated_rule(1 << 50).unwrap());
         let placed = |command: Command| Command { key: active.place(command.key.clone()), ..command };
 
         set_all(&mut scene, &LiveLayouts::single(Arc::clone(&frozen)));
