@@ -215,7 +215,7 @@ fn decode_cursor(text: &[u8], request: &ListRequest) -> Option<[Bytes; 3]> {
 }
 
 fn take_bound(fields: &mut &[u8]) -> Option<Bytes> {
-    let length = usize::try_from(take_varint(fields)?).ok()?;
+    let length = usize::try_from(take_varint(fields)?).ok().filter(|length| *length <= MAX_KEY_BYTES)?;
     take_bytes(fields, length).map(Bytes::copy_from_slice)
 }
 
