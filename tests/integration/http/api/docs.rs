@@ -40,8 +40,8 @@ fn namespace_schemas_list_every_setting() {
             let properties = document["components"]["schemas"][schema]["properties"].as_object().unwrap();
             let names: BTreeSet<&str> =
                 properties.keys().map(String::as_str).filter(|name| *name != "prefix").collect();
-            // The consistency is stored in the layout, not with the other settings.
-            let settings = Namespace::FIELDS.into_iter().chain(["consistency"]);
+            // The permanent settings are stored in the layout, not with the others.
+            let settings = Namespace::FIELDS.into_iter().chain(["consistency", "partition_segments"]);
             assert_eq!(names, settings.collect::<BTreeSet<_>>(), "{schema}");
         }
     });
