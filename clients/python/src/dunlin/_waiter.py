@@ -115,7 +115,8 @@ class Waiter:
 
     def __init__(self, operations: Operations, lock_key: bytes, wait: Ttl | None) -> None:
         self._operations = operations
-        self._queue_operations = operations.with_options(retry_for=QUEUE_RETRY_SECONDS)
+        retry_for = min(operations.options.retry_for, QUEUE_RETRY_SECONDS)
+        self._queue_operations = operations.with_options(retry_for=retry_for)
         self._lock_key = lock_key
         self._queue_key = lock_key + QUEUE_SUFFIX
         self._give_up_at = math.inf if wait is None else time.monotonic() + seconds_of(wait)
@@ -145,6 +146,9 @@ class Waiter:
         """Returns whether other clients are known to wait."""
         try:
             return self._has_queue and bool((yield from self._queue_operations.get(self._queue_key)))
+        except errors.Misdirected:
+            # A write of the lock to another server would have an unknown outcome.
+            raise
         except (errors.Unavailable, errors.OutcomeUnknown):
             return False
 
