@@ -87,10 +87,14 @@ fn check_strong_keys([a, b, c]: &[Node; 3]) {
     let id = begun["id"].as_str().unwrap();
     expect(201, a.send(with_header(put("s/inner/g/early", "x"), "dunlin-transaction", id)));
     let revision = |response: Response| response.header("dunlin-revision").unwrap().parse::<u64>().unwrap();
-    let old_revision = revision(expect(201, a.send(put("s/inner/h/lock", "x"))));
-    expect(204, a.send(delete("s/inner/h/lock")));
+    // Revisions count per partition, so only a key that changes its partition can get an old one again.
+    let partition = |key: &str| a.get_json(&format!("/cluster/ring/{key}"))["partition"].as_u64().unwrap();
+    let mut keys = (0..100).map(|number| format!("s/inner/h/{number}"));
+    let moved = keys.find(|key| partition(key) != partition("s/inner/h")).unwrap();
+    let old_revision = revision(expect(201, a.send(put(&moved, "x"))));
+    expect(204, a.send(delete(&moved)));
     expect(200, set(b, "s/inner/", &one_segment()));
-    assert!(revision(expect(201, c.send(put("s/inner/h/lock", "x")))) > old_revision);
+    assert!(revision(expect(201, c.send(put(&moved, "x")))) > old_revision);
     expect(409, a.send(post(&format!("/transactions/{id}/commit"), &json!(null))));
     for group in ["both/g/", "s/inner/g/"] {
         let keys = ["1", "2"].map(|name| format!("{group}{name}"));
