@@ -76,8 +76,8 @@ pub struct LayoutTimings {
     /// Interval between digests to a random peer, which repair lost messages. Ten times longer while the cluster is
     /// idle.
     pub digest_interval: Duration,
-    /// Timeout of one Paxos phase, and the maximum random backoff before the next attempt. Must be well above a round
-    /// trip plus an fsync.
+    /// Timeout of one Paxos phase, and the initial limit of the random backoff between attempts. Must be well above a
+    /// round trip plus an fsync.
     pub attempt_timeout: Duration,
     /// How long an apply request waits for a majority.
     pub apply_timeout: Duration,

@@ -42,6 +42,9 @@ const ROUNDS_PER_MS: u64 = 1 << 20;
 /// the required voters may be down for days.
 const INITIAL_RECOVERY_DELAY: Duration = Duration::from_millis(20);
 
+/// Limit of the random backoff, in multiples of the attempt timeout.
+const MAX_BACKOFF_FACTOR: u32 = 16;
+
 type AcceptedLayout = (Ballot, Arc<Layout>);
 
 /// Proposes layouts for operators, finishes abandoned proposals, and recovers lost votes. Its state is volatile.
@@ -258,6 +261,7 @@ impl Proposer {
         proposal.highest_round = proposal.highest_round.max(promised.round);
         proposal.responders.insert(from);
         proposal.back_off(cx);
+        proposal.backoff_factor = MAX_BACKOFF_FACTOR.min(4 * proposal.backoff_factor);
     }
 
     /// Returns the proposal if a response with this version and ballot belongs to its current attempt.
@@ -367,6 +371,8 @@ struct Proposal {
     give_up_at: Time,
     /// The highest round reported in a rejection.
     highest_round: u64,
+    /// Grows with each rejection. With a constant backoff, many proposers would preempt each other indefinitely.
+    backoff_factor: u32,
     /// The voters that responded in the last phase, for error messages.
     responders: BTreeSet<NodeId>,
     coverage: VoterCoverage,
@@ -414,6 +420,7 @@ impl Proposal {
             phase_ends: cx.now,
             give_up_at: cx.now + cx.timings.apply_timeout,
             highest_round: 0,
+            backoff_factor: 1,
             responders: BTreeSet::new(),
             coverage: VoterCoverage::Partial,
             emergency_voters: BTreeSet::new(),
@@ -459,7 +466,7 @@ impl Proposal {
     }
 
     fn back_off(&mut self, cx: &mut Context<'_>) {
-        let max = u64::try_from(cx.timings.attempt_timeout.as_micros()).unwrap_or(u64::MAX);
+        let max = u64::try_from((cx.timings.attempt_timeout * self.backoff_factor).as_micros()).unwrap_or(u64::MAX);
         self.phase = Phase::Backoff;
         self.phase_ends = cx.now + Duration::from_micros(cx.random.between(1, max));
     }

@@ -7,6 +7,7 @@ use crate::replication::{Ballot, LayoutMessage, VoterCoverage};
 use dunlin_model::base::NodeId;
 use dunlin_model::ring::Layout;
 use std::sync::Arc;
+use std::time::Duration;
 
 fn ballot(round: u64, proposer: u64) -> Ballot {
     Ballot { round, proposer: NodeId(proposer) }
@@ -286,5 +287,32 @@ fn forced_change_continues_after_finishing_an_accepted_layout() {
         assert_eq!(live.newest().fenced, fenced.iter().copied().map(NodeId).collect::<Vec<_>>());
         let recovers = live.newest().strong.base_revision > earlier.strong.base_revision;
         assert_eq!(recovers, earlier.strong_generation().is_some());
+    }
+}
+
+#[test]
+fn many_concurrent_proposers_choose_a_layout() {
+    const LATENCY: Duration = Duration::from_millis(200);
+    let ids: Vec<u64> = (1..=15).collect();
+    let layout = first(&ids);
+    let proposed = next(&layout, &ids[1..]);
+    let mut nodes: Vec<Fixture> = ids.iter().map(|id| Fixture::of(*id, &layout)).collect();
+    let mut inputs: Vec<(u64, LayoutInput)> = ids.iter().map(|id| (*id, apply(&proposed))).collect();
+    while nodes.iter().all(|node| node.versions() == [1]) {
+        inputs.extend(ids.iter().map(|id| (*id, LayoutInput::Tick)));
+        for (id, input) in std::mem::take(&mut inputs) {
+            for effect in nodes[id as usize - 1].settle(input) {
+                match effect {
+                    LayoutEffect::Send { to, message } => {
+                        inputs.extend(to.iter().map(|to| (to.0, message_of(id, message.clone()))));
+                    }
+                    LayoutEffect::Applied { result, .. } => assert_eq!(result, Ok(())),
+                    _ => {}
+                }
+            }
+        }
+        for node in &mut nodes {
+            node.now = node.now + LATENCY;
+        }
     }
 }
