@@ -19,7 +19,7 @@ use dunlin_runtime::service::{KeyValueService, ListItem, ListRequest, RequestOpt
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 /// How long a request retries its proposal, and how long it then waits for the change to complete. Together they are
 /// shorter than the response timeout of the clients.
@@ -29,7 +29,7 @@ const COMPLETION_TIMEOUT: Duration = Duration::from_secs(40);
 /// Mean pause between two proposals, and between two checks for completion.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The least time for which a node leaves a freeze to the request that has begun it.
+/// The time for which a node leaves a freeze to the request that has begun it, and to each node before it.
 const TAKEOVER_DELAY: Duration = Duration::from_secs(3);
 
 /// Timeout of each request to the other nodes, in milliseconds.
@@ -147,9 +147,16 @@ impl PrefixAdmin {
     /// Ends each freeze whose request has failed or was cancelled. Never completes.
     async fn end_abandoned_freezes(&self, service: &KeyValueService) -> ServeError {
         let mut cluster = self.cluster.clone();
-        while cluster.wait_for(|cluster| cluster.view.layouts.newest().partition_keys.pending().is_some()).await.is_ok()
-        {
-            sleep(TAKEOVER_DELAY.mul_f64(rand::random_range(1.0..2.0))).await;
+        while cluster.wait_for(|cluster| can_end_freeze(&cluster.view)).await.is_ok() {
+            // The nodes take turns, because many concurrent proposers preempt each other indefinitely.
+            let view = self.view();
+            let newest = view.layouts.newest();
+            let earlier = newest.nodes.iter().take_while(|node| node.id != view.me).filter(|node| view.is_up(node.id));
+            let delay = TAKEOVER_DELAY.mul_f64(1.0 + earlier.count() as f64);
+            let has_ended = cluster.wait_for(|cluster| cluster.view.layouts.newest().version != newest.version);
+            if matches!(timeout(delay, has_ended).await, Ok(Ok(_))) {
+                continue;
+            }
             match self.end_freeze(service, &self.view()).await {
                 Ok(()) | Err(PrefixAdminError::ChangeInProgress) => {}
                 Err(error) => tracing::warn!(%error, "failed to complete the switch to partition keys"),
@@ -218,6 +225,11 @@ impl PrefixAdmin {
     fn view(&self) -> Arc<View> {
         Arc::clone(&self.cluster.borrow().view)
     }
+}
+
+/// Returns whether a prefix is frozen on all nodes.
+fn can_end_freeze(view: &View) -> bool {
+    view.layouts.versions.len() == 1 && view.layouts.newest().partition_keys.pending().is_some()
 }
 
 fn check_nodes(view: &View) -> Result<(), PrefixAdminError> {
