@@ -305,6 +305,8 @@ pub fn page_messages() -> Vec<Message> {
             excluded: vec![partition],
             keys: vec![key],
         })),
+        propose(Step::LockPrefix(ATTEMPT, PrefixLock::Local(KeyPrefix::new(STRONG_PREFIX), Default::default()))),
+        response(StrongResponse::Proposed(Ok(StepResult::Writers([ATTEMPT].into())))),
     ]
 }
 
