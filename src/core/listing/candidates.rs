@@ -106,7 +106,10 @@ impl Candidates {
         command: ListCommand,
     ) -> Result<KeyPage, ListingError> {
         let mut page = self.collect(io, mode, range, command).await?;
-        page.copies.retain(|copy| !self.outdated.contains(&copy.key) && (self.is_covered || !io.is_strong(&copy.key)));
+        page.copies.retain(|copy| !self.outdated.contains(&copy.key));
+        if !self.is_covered {
+            remove_strong_copies(io, range, &mut page);
+        }
         Ok(page)
     }
 
@@ -134,7 +137,7 @@ impl Candidates {
         let mut local = None;
         if command.options.r == Quorum::LocalMajority && !is_within(range, &io.strong_prefixes()) {
             let mut page = stored_keys(io, command.clone()).await?;
-            page.copies.retain(|copy| !io.is_strong(&copy.key));
+            remove_strong_copies(io, range, &mut page);
             command.query.copies = None;
             local = Some(page);
         }
@@ -149,9 +152,9 @@ impl Candidates {
         if unstored.is_empty() && local.is_none() {
             return Ok(page);
         }
-        let mut candidates: Vec<Candidate> = page.candidates().chain(unstored.iter().cloned()).collect();
-        if let Some(local) = local {
-            candidates.extend(local.candidates());
+        let mut candidates: Vec<Candidate> = page.take_candidates().chain(unstored.iter().cloned()).collect();
+        if let Some(mut local) = local {
+            candidates.extend(local.take_candidates());
             page = KeyPage { reach: page.reach.earlier(local.reach, query.direction), ..local };
         }
         let KeyPage { keys, terms, reach, .. } = KeyPage::select(&query, candidates, page.reach);
@@ -218,7 +221,7 @@ impl Candidates {
         };
         let mut candidates = Vec::new();
         for keys in keys.chunks(READ_CONCURRENCY) {
-            let views = read_views(io, keys, &Copies::default(), &self.known, options).await?;
+            let views = read_views(io, keys, &mut Copies::default(), &self.known, options).await?;
             let field = order.field.clone();
             // A strong key has at most one value.
             let locate = move |(key, view): (Key, KeyView)| {
@@ -227,6 +230,12 @@ impl Candidates {
             candidates.extend(io.compute(|_| views.into_iter().filter_map(locate).collect::<Vec<_>>()).await?);
         }
         Ok(candidates)
+    }
+}
+
+fn remove_strong_copies(io: &impl ListingIo, range: &KeyQuery, page: &mut KeyPage) {
+    for prefix in strong_prefixes_in(io, range) {
+        page.copies.retain(|copy| !copy.key.as_bytes().starts_with(prefix.as_bytes()));
     }
 }
 

@@ -1,9 +1,10 @@
 //! A page that is being built, and the position at which it ends.
 
 use super::item::ListItem;
+use crate::replication::MAX_PAGE_KEYS;
 use bytes::Bytes;
 use dunlin_model::base::{Key, Span};
-use dunlin_store::{Candidate, KeyQuery, PageEnd};
+use dunlin_store::{KeyPage, KeyQuery, PageEnd};
 use std::collections::BTreeSet;
 
 /// A page ends once its values and terms reach this size in bytes, because it is built in memory.
@@ -28,18 +29,32 @@ pub(super) struct Draft {
     positions: Span,
     /// The positions that have not been examined yet.
     rest: Span,
-    /// The items with their positions. An item can be in `rest` if it was listed for an overwritten value of its field.
-    items: Vec<(Vec<u8>, ListItem)>,
+    /// An item can be in `rest` if it was listed for an overwritten value of its field.
+    items: Vec<PlacedItem>,
     /// In the order of a field: the keys of the items.
     keys: BTreeSet<Key>,
     bytes: usize,
+}
+
+#[derive(Debug)]
+struct PlacedItem {
+    /// The term followed by the key. `None` in key order, where the key is the position.
+    position: Option<Box<[u8]>>,
+    item: ListItem,
+}
+
+impl PlacedItem {
+    fn position(&self) -> &[u8] {
+        self.position.as_deref().unwrap_or(self.item.key.as_bytes())
+    }
 }
 
 impl Draft {
     /// Starts a page of up to `query.limit` items and folders.
     pub(super) fn new(query: KeyQuery) -> Draft {
         let positions = query.positions();
-        Draft { query, rest: positions.clone(), positions, items: Vec::new(), keys: BTreeSet::new(), bytes: 0 }
+        let items = Vec::with_capacity(query.limit.min(MAX_PAGE_KEYS));
+        Draft { query, rest: positions.clone(), positions, items, keys: BTreeSet::new(), bytes: 0 }
     }
 
     /// Returns the query for the first `limit` candidates that have not been examined.
@@ -59,8 +74,12 @@ impl Draft {
 
     /// Adds an item with the term of the value that was read, unless it belongs to an earlier page (position rule).
     pub(super) fn add(&mut self, term: &[u8], mut item: ListItem) {
-        let position = [term, item.key.as_bytes()].concat();
-        if !self.positions.contains(&position) || (!term.is_empty() && !self.keys.insert(item.key.clone())) {
+        let mut position = None;
+        if !term.is_empty() {
+            position = Some([term, item.key.as_bytes()].concat().into_boxed_slice());
+        }
+        let is_in_page = self.positions.contains(position.as_deref().unwrap_or(item.key.as_bytes()));
+        if !is_in_page || (!term.is_empty() && !self.keys.insert(item.key.clone())) {
             return;
         }
         if let Some(folder) = self.query.folder_of(&item.key) {
@@ -68,7 +87,7 @@ impl Draft {
             item.values = None;
         }
         self.bytes += term.len() + item.value_bytes();
-        self.items.push((position, item));
+        self.items.push(PlacedItem { position, item });
     }
 
     /// Records that all positions up to and including `span` have been examined.
@@ -77,8 +96,11 @@ impl Draft {
         self.rest = self.rest.clone().remainder(direction, span.exit(direction));
     }
 
-    pub(super) fn pass_candidate(&mut self, candidate: &Candidate) {
-        self.pass(Span::only(&candidate.position()));
+    /// Records that the keys of `page` up to and including `index` have been examined.
+    pub(super) fn pass_candidate(&mut self, page: &KeyPage, index: usize) {
+        if let Some(position) = page.position(index) {
+            self.pass(Span::only(&position));
+        }
     }
 
     /// Records that all candidates of a page of `query` have been examined.
@@ -99,7 +121,9 @@ impl Draft {
         if self.rest.is_empty() || self.is_too_large() {
             return 0;
         }
-        self.query.limit.saturating_sub(self.items.iter().filter(|(position, _)| !self.rest.contains(position)).count())
+        self.query
+            .limit
+            .saturating_sub(self.items.iter().filter(|placed| !self.rest.contains(placed.position())).count())
     }
 
     pub(super) fn is_too_large(&self) -> bool {
@@ -108,25 +132,27 @@ impl Draft {
 
     /// Sorts the items, and removes those that belong to a later page.
     pub(super) fn trim(&mut self) {
-        self.items.retain(|(position, _)| !self.rest.contains(position));
-        self.items.sort_by(|(one, _), (other, _)| self.query.direction.compare(one, other));
+        self.items.retain(|placed| !self.rest.contains(placed.position()));
+        self.items.sort_by(|one, other| self.query.direction.compare(one.position(), other.position()));
         if self.items.len() <= self.query.limit {
             return;
         }
         self.items.truncate(self.query.limit);
         self.rest = self.positions.clone();
-        if let Some((position, last)) = self.items.last() {
-            self.pass(self.query.folder_of(&last.key).map_or_else(|| Span::only(position), Span::of_prefix));
+        if let Some(last) = self.items.last() {
+            self.pass(
+                self.query.folder_of(&last.item.key).map_or_else(|| Span::only(last.position()), Span::of_prefix),
+            );
         }
     }
 
     pub(super) fn items(&self) -> impl Iterator<Item = &ListItem> {
-        self.items.iter().map(|(_, item)| item)
+        self.items.iter().map(|placed| &placed.item)
     }
 
     /// Removes an item. If it is a witness, the page ends there, because its folder may have another key.
     pub(super) fn remove(&mut self, key: &Key) {
-        self.items.retain(|(_, item)| item.key != *key);
+        self.items.retain(|placed| placed.item.key != *key);
         if self.query.folder_of(key).is_some() {
             self.rest = self.positions.clone();
             self.pass(Span::only(key.as_bytes()));
@@ -136,8 +162,8 @@ impl Draft {
 
     /// Returns the page. The draft must have been trimmed.
     pub(super) fn finish(self) -> ListPage {
-        let mut page = ListPage::default();
-        for (_, item) in self.items {
+        let mut page = ListPage { items: Vec::with_capacity(self.items.len()), ..ListPage::default() };
+        for PlacedItem { item, .. } in self.items {
             match self.query.folder_of(&item.key) {
                 Some(folder) => page.folders.push(Bytes::copy_from_slice(folder)),
                 None => page.items.push(item),

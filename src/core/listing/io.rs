@@ -45,9 +45,6 @@ pub trait ListingIo: Sync {
     /// Returns the strong prefixes of the newest layout.
     fn strong_prefixes(&self) -> Vec<KeyPrefix>;
 
-    /// Returns whether `key` is strong.
-    fn is_strong(&self, key: &Key) -> bool;
-
     /// Returns whether all keys with `prefix` share a partition key.
     fn has_partition_key(&self, prefix: &[u8]) -> bool;
 

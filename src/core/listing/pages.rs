@@ -10,7 +10,7 @@ use crate::replication::{Failure, InteractiveOperation, KeyView, ListCommand, MA
 use bytes::Bytes;
 use dunlin_model::base::Key;
 use dunlin_model::filter::{Matcher, Pointer, order_term};
-use dunlin_store::{Candidate, CopyDetail, CopyRequest, KeyPage, KeyQuery};
+use dunlin_store::{CopyDetail, CopyRequest, KeyPage, KeyQuery};
 use std::sync::Arc;
 
 /// Builds the pages of one listing. A page is a snapshot if all keys of the range are strong and share a partition key.
@@ -162,25 +162,23 @@ impl Pager {
             let absent = examined - draft.items().count();
             let query = draft.next_query(draft.missing().max(absent).min(MAX_PAGE_KEYS));
             let mut page = self.list(io, &query).await?;
-            let copies = Copies::take_from(&mut page);
-            let mut candidates = page.candidates();
+            let mut copies = Copies::take_from(&mut page);
+            let mut index = 0;
             for keys in page.keys.chunks(READ_CONCURRENCY) {
-                let chunk: Vec<Candidate> = candidates.by_ref().take(keys.len()).collect();
-                let mut found = self.read_items(io, keys, &copies).await?.into_iter().peekable();
-                for candidate in &chunk {
-                    if let Some((term, item)) = found.next_if(|(_, item)| item.key == candidate.key) {
+                let mut found = self.read_items(io, keys, &mut copies).await?.into_iter().peekable();
+                for key in keys {
+                    if let Some((term, item)) = found.next_if(|(_, item)| item.key == *key) {
                         draft.add(&term, item);
-                    } else if let Some(folder) = query.folder_of(&candidate.key) {
-                        draft.pass_candidate(candidate);
+                    } else if let Some(folder) = query.folder_of(key) {
+                        draft.pass_candidate(&page, index);
                         self.search_folder(io, draft, folder).await?;
                         if !draft.has_passed(folder) {
                             return Ok(());
                         }
                     }
+                    index += 1;
                 }
-                if let Some(last) = chunk.last() {
-                    draft.pass_candidate(last);
-                }
+                draft.pass_candidate(&page, index - 1);
                 if draft.is_too_large() {
                     return Ok(());
                 }
@@ -205,9 +203,9 @@ impl Pager {
         while !draft.has_passed(folder) && !io.is_page_due() {
             let query = draft.folder_query(folder, limit);
             let mut page = self.list(io, &query).await?;
-            let copies = Copies::take_from(&mut page);
+            let mut copies = Copies::take_from(&mut page);
             for keys in page.keys.chunks(READ_CONCURRENCY) {
-                if let Some((term, witness)) = self.read_items(io, keys, &copies).await?.into_iter().next() {
+                if let Some((term, witness)) = self.read_items(io, keys, &mut copies).await?.into_iter().next() {
                     draft.add(&term, witness);
                     return Ok(());
                 }
@@ -231,13 +229,22 @@ impl Pager {
         &self,
         io: &impl ListingIo,
         keys: &[Key],
-        copies: &Copies,
+        copies: &mut Copies,
     ) -> Result<Vec<(Bytes, ListItem)>, ListingError> {
         let views = read_views(io, keys, copies, self.candidates.known(), self.options).await?;
         let mut items = Vec::with_capacity(views.len());
-        for (term, key, view) in self.confirm(io, views).await? {
+        let mut add = |term, key, view| {
             if let Some(item) = ListItem::new(key, view, &self.format) {
                 items.push((term, item));
+            }
+        };
+        if let Some(matcher) = self.matcher.clone() {
+            for (term, key, view) in self.confirm(io, matcher, views).await? {
+                add(term, key, view);
+            }
+        } else {
+            for (key, view) in views {
+                add(Bytes::new(), key, view);
             }
         }
         Ok(items)
@@ -248,11 +255,9 @@ impl Pager {
     async fn confirm(
         &self,
         io: &impl ListingIo,
+        matcher: Arc<Matcher>,
         views: Vec<(Key, KeyView)>,
     ) -> Result<Vec<(Bytes, Key, KeyView)>, ListingError> {
-        let Some(matcher) = self.matcher.clone() else {
-            return Ok(views.into_iter().map(|(key, view)| (Bytes::new(), key, view)).collect());
-        };
         let field = self.query.order.as_ref().map(|order| order.field.clone());
         io.compute(move |is_due| {
             let confirm = |(key, view)| Some((matching_term(&view, &matcher, field.as_ref(), is_due)?, key, view));

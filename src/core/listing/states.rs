@@ -11,46 +11,51 @@ use std::collections::BTreeMap;
 /// Concurrent reads per listing. Bounds the memory for values in flight and leaves capacity for single-key requests.
 pub(super) const READ_CONCURRENCY: usize = 32;
 
-/// The states that arrived with a page, sorted by key.
+/// The states that arrived with a page: one slot for each of its keys that has not been read yet.
 #[derive(Debug, Default)]
-pub(super) struct Copies(Vec<KeyCopy>);
+pub(super) struct Copies(std::vec::IntoIter<Option<KeyCopy>>);
 
 impl Copies {
     pub(super) fn take_from(page: &mut KeyPage) -> Copies {
-        page.copies.sort_unstable_by(|one, other| one.key.cmp(&other.key));
-        Copies(std::mem::take(&mut page.copies))
-    }
-
-    fn get(&self, key: &Key) -> Option<&KeyCopy> {
-        self.0.get(self.0.binary_search_by(|copy| copy.key.cmp(key)).ok()?)
+        let mut copies = std::mem::take(&mut page.copies);
+        // Usually one replica has sent the whole page, so nothing must be searched or cloned.
+        if copies.iter().map(|copy| &copy.key).eq(&page.keys) {
+            return Copies(copies.into_iter().map(Some).collect::<Vec<_>>().into_iter());
+        }
+        copies.sort_unstable_by(|one, other| one.key.cmp(&other.key));
+        let find = |key| copies.get(copies.binary_search_by(|copy| copy.key.cmp(key)).ok()?).cloned();
+        Copies(page.keys.iter().map(find).collect::<Vec<_>>().into_iter())
     }
 }
 
-/// Returns the views of `keys` in the same order. Reads those concurrently that have no copy.
+/// Returns the views of `keys` in the same order. Reads those concurrently that have no copy. The keys must be the next
+/// ones of the page of `copies`.
 pub(super) async fn read_views(
     io: &impl ListingIo,
     keys: &[Key],
-    copies: &Copies,
+    copies: &mut Copies,
     known: &BTreeMap<Key, Outcome>,
     options: Options,
 ) -> Result<Vec<(Key, KeyView)>, ListingError> {
-    let copies: Vec<_> = keys.iter().map(|key| copies.get(key)).collect();
     let mut reads = Vec::new();
-    for (key, copy) in keys.iter().zip(&copies) {
-        if copy.is_none() {
+    for (index, key) in keys.iter().enumerate() {
+        if !matches!(copies.0.as_slice().get(index), Some(Some(_))) {
             reads.push(read_key(io, key, known, options));
         }
     }
     let mut results = join_all(reads).await.into_iter();
     let mut views = Vec::with_capacity(keys.len());
-    for (key, copy) in keys.iter().zip(copies) {
-        let state = match copy {
-            Some(copy) => copy.state.clone(),
-            None => results.next().ok_or(ListingError::UnexpectedOutcome)??,
+    for key in keys {
+        let copy = match copies.0.next().flatten() {
+            Some(copy) => copy,
+            None => {
+                let state = results.next().ok_or(ListingError::UnexpectedOutcome)??;
+                KeyCopy { key: key.clone(), state, omitted_bytes: 0 }
+            }
         };
-        let mut view = io.view_of(key, state);
-        view.omitted_bytes = copy.map_or(0, |copy| copy.omitted_bytes);
-        views.push((key.clone(), view));
+        let mut view = io.view_of(key, copy.state);
+        view.omitted_bytes = copy.omitted_bytes;
+        views.push((copy.key, view));
     }
     Ok(views)
 }

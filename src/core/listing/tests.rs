@@ -106,7 +106,7 @@ impl ListingIo for FakeNode {
     }
 
     async fn execute(&self, Command { key, options, .. }: Command) -> Outcome {
-        let stored = if self.is_strong(&key) { &self.majority } else { self.states_at(options.r) };
+        let stored = if key.as_bytes().starts_with(b"s") { &self.majority } else { self.states_at(options.r) };
         self.respond(format!("read {key}"), self.pending.get(&key).or(stored.get(&key)))
     }
 
@@ -152,10 +152,6 @@ impl ListingIo for FakeNode {
 
     fn strong_prefixes(&self) -> Vec<KeyPrefix> {
         vec![KeyPrefix::new("s")]
-    }
-
-    fn is_strong(&self, key: &Key) -> bool {
-        key.as_bytes().starts_with(b"s")
     }
 
     fn has_partition_key(&self, prefix: &[u8]) -> bool {

@@ -159,20 +159,32 @@ impl ListingTally {
     /// Merges the responses into the first page of `query`, ending where the shortest response ends. A
     /// listed key has a version on some replica, but only a read can show that it still exists. The page
     /// keeps the entry hashes that a quorum has reported, and the copies with those hashes (agreed-copy rule).
-    pub fn merged(self, query: &KeyQuery) -> KeyPage {
+    pub fn merged(mut self, query: &KeyQuery) -> KeyPage {
         let reach = self.pages.iter().fold(PageEnd::End, |end, page| end.earlier(page.reach.clone(), query.direction));
-        let mut page = KeyPage::select(query, self.pages.iter().flat_map(KeyPage::candidates).collect(), reach);
-        let mut entry_hashes: Vec<u64> = self.pages.iter().flat_map(|page| &page.entry_hashes).copied().collect();
-        entry_hashes.sort_unstable();
-        let quorum = self.rows.iter().map(|row| row.required.min(row.primary_responses())).max().unwrap_or(1);
-        let agreed = entry_hashes.chunk_by(u64::eq).filter(|equal| equal.len() >= quorum);
-        page.entry_hashes = agreed.filter_map(|equal| equal.first().copied()).collect();
+        let mut candidates = Vec::new();
+        for response in &mut self.pages {
+            candidates.extend(response.take_candidates());
+        }
+        let mut page = KeyPage::select(query, candidates, reach);
         if let [only] = self.pages.as_slice() {
             page.revisions = only.revisions.clone();
         }
-        for response in self.pages {
-            page.copies.extend(response.copies);
+        for response in &mut self.pages {
+            page.copies.append(&mut response.copies);
         }
+        let quorum = self.rows.iter().map(|row| row.required.min(row.primary_responses())).max().unwrap_or(1);
+        // Equal pages agree on every key. A replica sends the hash of each of its copies.
+        if self.pages.len() >= quorum
+            && let Some((first, others)) = self.pages.split_first_mut()
+            && others.iter().all(|other| other.entry_hashes == first.entry_hashes)
+        {
+            page.entry_hashes = std::mem::take(&mut first.entry_hashes);
+            return page;
+        }
+        let mut entry_hashes: Vec<u64> = self.pages.iter().flat_map(|page| &page.entry_hashes).copied().collect();
+        entry_hashes.sort_unstable();
+        let agreed = entry_hashes.chunk_by(u64::eq).filter(|equal| equal.len() >= quorum);
+        page.entry_hashes = agreed.filter_map(|equal| equal.first().copied()).collect();
         page.copies
             .retain(|copy| page.entry_hashes.binary_search(&entry_hash(&copy.key, &copy.state.versions)).is_ok());
         page

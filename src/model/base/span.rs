@@ -88,6 +88,14 @@ impl Span {
         }
     }
 
+    /// Returns the part that a reader at `bound` has passed.
+    pub fn before(self, direction: Direction, bound: Bytes) -> Span {
+        match direction {
+            Direction::Ascending => self.remainder(Direction::Descending, bound),
+            Direction::Descending => self.remainder(Direction::Ascending, bound),
+        }
+    }
+
     /// Returns the part that remains for a reader at `bound`.
     pub fn remainder(self, direction: Direction, bound: Bytes) -> Span {
         match direction {

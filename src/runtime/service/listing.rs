@@ -8,7 +8,6 @@ use crate::auth::Authenticator;
 use crate::cluster::clock::ClusterClock;
 use crate::fairness::{FairSemaphore, Permit};
 use bytes::Bytes;
-use dunlin_api::Consistency;
 use dunlin_core::listing::{ListItem, ListPage, ListingError, ListingIo, Pager, RegisterScan};
 use dunlin_core::replication::{Command, Failure, KeyView, ListCommand, Outcome, StrongCommand};
 use dunlin_model::base::{ClusterVersion, Direction, Key, KeyPrefix, WallTime};
@@ -283,10 +282,6 @@ impl ListingIo for PageIo<'_> {
 
     fn strong_prefixes(&self) -> Vec<KeyPrefix> {
         self.node.core.consistency().strong_prefixes()
-    }
-
-    fn is_strong(&self, key: &Key) -> bool {
-        self.node.core.consistency().of(key.as_bytes()) == Consistency::Strong
     }
 
     fn has_partition_key(&self, prefix: &[u8]) -> bool {

@@ -50,17 +50,10 @@ pub(crate) struct NewestCursor<D: Disk> {
 
 impl NewestEntry {
     /// Treats `entry`, which belongs to `segment`, as the only entry of its key.
-    pub(crate) fn of(entry: &KeyEntry, segment: u32) -> Self {
-        let KeyEntry { partition, sequence, kind, entry_hash, content_bytes, .. } = *entry;
-        NewestEntry {
-            key: entry.key.clone(),
-            partition,
-            sequence,
-            kind,
-            location: entry.location(segment),
-            entry_hash,
-            content_bytes,
-        }
+    pub(crate) fn of(entry: KeyEntry, segment: u32) -> Self {
+        let location = entry.location(segment);
+        let KeyEntry { key, partition, sequence, kind, entry_hash, content_bytes, .. } = entry;
+        NewestEntry { key, partition, sequence, kind, location, entry_hash, content_bytes }
     }
 
     /// Removes the first `bytes` of the key of an index entry.
@@ -91,7 +84,7 @@ impl Traversal {
         if !self.span.contains(entry.key.as_bytes()) {
             return None;
         }
-        let entry = NewestEntry::of(entry, segment);
+        let entry = NewestEntry::of(entry.clone(), segment);
         Some(if self.prefix.is_empty() { entry } else { entry.without_prefix(self.prefix.len()) })
     }
 }
@@ -160,7 +153,7 @@ impl<D: Disk> NewestCursor<D> {
         while newest.kind == EntryKind::Hint {
             match self.cursor.peek()? {
                 Some(meta) if self.cursor.key() == self.last => {
-                    newest = NewestEntry::of(&KeyEntry::new(newest.key.as_bytes(), meta), self.cursor.segment());
+                    newest = NewestEntry::of(KeyEntry::new(newest.key.as_bytes(), meta), self.cursor.segment());
                     self.cursor.consume();
                 }
                 _ => break,
@@ -179,7 +172,7 @@ impl<D: Disk> NewestCursor<D> {
                     return Ok(None);
                 }
                 let key = self.cursor.key().get(self.traversal.prefix.len()..).unwrap_or_default();
-                let newest = NewestEntry::of(&KeyEntry::new(key, meta), self.cursor.segment());
+                let newest = NewestEntry::of(KeyEntry::new(key, meta), self.cursor.segment());
                 self.cursor.consume();
                 return Ok(Some(newest));
             }

@@ -5,7 +5,7 @@ use super::page::Selection;
 use crate::key_file::NewestEntry;
 use crate::{Body, Disk, Reader, Record, RecordLocation};
 use dunlin_model::base::Key;
-use dunlin_model::causal::{DotSet, Filled, Versions, bytes_of_all};
+use dunlin_model::causal::{DotSet, Filled, Versions, bytes_of_all, entry_hash};
 use dunlin_model::ring::PartitionId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -51,7 +51,8 @@ pub struct KeyCopy {
     pub omitted_bytes: u64,
 }
 
-/// Returns copies of the keys of `page`, in its order. Omits the records that are unreadable or exceed a limit.
+/// Returns copies of the keys of `page`, in its order. Each has the hash of its entry.
+/// Omits the records that are unreadable or exceed a limit.
 pub(super) fn read_copies<D: Disk>(
     reader: &Reader<D>,
     snapshot: &KeySnapshot,
@@ -66,6 +67,10 @@ pub(super) fn read_copies<D: Disk>(
     let mut bytes = 0;
     reader.read_many(&locations, is_due, |index, Record { partition, body }| {
         let Body::Object { key, object, .. } = body else { return };
+        let hash = entry_hash(&key, &object.versions);
+        let Some(entry) = entries.get(index).filter(|entry| entry.entry_hash == hash) else { return };
+        // Sharing the entry's key leaves one allocation less for another thread to free.
+        let key = entry.key.clone();
         let copy = match request.detail {
             CopyDetail::Summary => summary(key, object.versions),
             CopyDetail::Values => {

@@ -63,18 +63,21 @@ impl KeyPage {
         let keys = query.keys();
         let positions = query.positions();
         let direction = query.direction;
-        candidates.retain(|candidate| {
-            let position = candidate.position();
-            keys.contains(candidate.key.as_bytes())
-                && positions.contains(&position)
-                && reach.covers(direction, &position)
-        });
+        // In key order, `positions` equals `keys`.
+        if query.order.is_some() {
+            candidates.retain(|candidate| keys.contains(candidate.key.as_bytes()));
+        }
+        let covered = match reach.through() {
+            Some(last) => positions.clone().before(direction, Span::only(last).exit(direction)),
+            None => positions.clone(),
+        };
+        candidates.retain(|candidate| covered.contains(&candidate.position()));
         candidates.sort_by(|one, other| compare(direction, (&one.term, &one.key), (&other.term, &other.key)));
         candidates.dedup_by(|next, kept| match query.folder_of(&kept.key) {
             Some(folder) => next.key.as_bytes().starts_with(folder),
-            None => next.term == kept.term && next.key.as_bytes() == kept.key.as_bytes(),
+            None => next.key.as_bytes() == kept.key.as_bytes() && next.term == kept.term,
         });
-        let mut page = KeyPage { reach, ..KeyPage::default() };
+        let mut page = KeyPage { keys: Vec::with_capacity(candidates.len()), reach, ..KeyPage::default() };
         if candidates.len() > query.limit {
             candidates.truncate(query.limit);
             page.reach = candidates.last().map_or(PageEnd::End, |last| PageEnd::at(&last.position()));
@@ -89,10 +92,15 @@ impl KeyPage {
         page
     }
 
-    /// Returns the keys with their terms.
-    pub fn candidates(&self) -> impl Iterator<Item = Candidate> {
-        let terms = self.terms.iter().cloned().chain(std::iter::repeat(Bytes::new()));
-        self.keys.iter().zip(terms).map(|(key, term)| Candidate { term, key: key.clone() })
+    /// Removes the keys, and returns them with their terms.
+    pub fn take_candidates(&mut self) -> impl Iterator<Item = Candidate> {
+        let mut terms = self.terms.drain(..);
+        self.keys.drain(..).map(move |key| Candidate { term: terms.next().unwrap_or_default(), key })
+    }
+
+    /// Returns the position of the key at `index`.
+    pub fn position(&self, index: usize) -> Option<Cow<'_, [u8]>> {
+        Some(position_of(self.terms.get(index).map_or(&[], |term| term), self.keys.get(index)?))
     }
 
     fn push(&mut self, term: Bytes, key: Key) {
@@ -144,6 +152,8 @@ impl Selection {
 
     pub(super) fn into_page(self) -> KeyPage {
         let mut page = KeyPage { reach: self.reach, ..KeyPage::default() };
+        page.keys.reserve(self.entries.len());
+        page.entry_hashes.reserve(self.entries.len());
         for (term, entry) in self.entries {
             page.push(term, entry.key);
             if entry.entry_hash != 0 {
@@ -166,5 +176,8 @@ pub(super) fn position_of<'a>(term: &[u8], key: &'a Key) -> Cow<'a, [u8]> {
 /// Compares two keys with their terms. At the same position, the key with a partition key is first in both directions,
 /// so that it hides the other.
 pub(super) fn compare(direction: Direction, one: (&[u8], &Key), other: (&[u8], &Key)) -> Ordering {
-    direction.compare((one.0, one.1.as_bytes()), (other.0, other.1.as_bytes())).then_with(|| one.1.cmp(other.1))
+    // In key order, this saves a call of `memcmp`.
+    let terms =
+        if one.0.is_empty() && other.0.is_empty() { Ordering::Equal } else { direction.compare(one.0, other.0) };
+    terms.then_with(|| direction.compare(one.1.as_bytes(), other.1.as_bytes())).then_with(|| one.1.cmp(other.1))
 }

@@ -226,6 +226,10 @@ impl NodeIo {
         }
     }
 
+    fn is_strong(&self, key: &Key) -> bool {
+        self.is_strong_prefix(key.as_bytes())
+    }
+
     pub(crate) fn is_strong_prefix(&self, prefix: &[u8]) -> bool {
         self.state().layouts.is_some_and(|layouts| layouts.newest().is_strong(prefix))
     }
@@ -326,10 +330,6 @@ impl ListingIo for NodeIo {
 
     fn strong_prefixes(&self) -> Vec<KeyPrefix> {
         self.state().layouts.map(|layouts| layouts.newest().strong.prefixes.clone()).unwrap_or_default()
-    }
-
-    fn is_strong(&self, key: &Key) -> bool {
-        self.state().layouts.is_some_and(|layouts| layouts.newest().is_strong(key.as_bytes()))
     }
 
     fn has_partition_key(&self, prefix: &[u8]) -> bool {
