@@ -1,0 +1,263 @@
+"""A Django cache backend: `"BACKEND": "dunlin.django.DunlinCache"`. See docs/guide/django.md."""
+
+from __future__ import annotations
+
+import atexit
+import hashlib
+import pickle
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from dataclasses import fields, replace
+from datetime import datetime, timedelta, timezone
+from typing import Any, cast
+from urllib.parse import quote
+
+from asgiref.sync import sync_to_async
+from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
+from django.core.exceptions import ImproperlyConfigured
+
+from . import errors
+from ._client import Client
+from ._connection import DEFAULT_URL
+from ._delivery import Options
+from .values import Compare, Condition, Delete, Entry, Get, Increment, Put, Sibling, Written
+
+__all__ = ["DunlinCache"]
+
+_DEFAULT_PREFIX = "django/"
+
+# These are limits of the server.
+_MAX_KEY_BYTES = 1024
+_MAX_BATCH_VALUE_BYTES = 1 << 20
+_MAX_TTL_SECONDS = 100 * 365 * 24 * 3600
+
+# The protocol is fixed, so that workers with different Python versions can share a cache.
+_PICKLE_PROTOCOL = 5
+
+_WRITTEN_BY_SET = {"operation": "set"}
+"""The metadata of unconditional writes. See `_winner`."""
+
+_clients: dict[str, Client] = {}
+"""One client for each configuration. Django creates a backend for each thread, and under ASGI for each request."""
+
+
+class DunlinCache(BaseCache):
+    """Stores a cache under a key prefix, which can be eventual or strong. Failed requests raise a `DunlinError`.
+
+    `LOCATION` has the URLs of the nodes. `OPTIONS` has `prefix`, arguments of `Client`, and fields of `Options`.
+    """
+
+    def __init__(self, location: str | Sequence[str], params: dict[str, Any]) -> None:
+        super().__init__(params)
+        options = dict(params.get("OPTIONS", {}))
+        prefix = options.pop("prefix", _DEFAULT_PREFIX)
+        # `clear` needs a prefix that no other cache shares, whatever KEY_FUNCTION does with KEY_PREFIX.
+        self._prefix = f"{prefix}{quote(self.key_prefix, safe='')}:"
+        self._db = _shared_client(location or DEFAULT_URL, options)
+
+    def get(self, key: Any, default: Any = None, version: int | None = None) -> Any:
+        stored_key = self._stored_key(key, version)
+        entry = self._db.get(stored_key)
+        if entry.truncated:
+            # `_winner` cannot see large siblings. If they remained, `add` could not fill the key after this miss.
+            self._delete(stored_key)
+            return default
+        return _decode(_winner(entry.siblings)) if entry else default
+
+    def has_key(self, key: Any, version: int | None = None) -> bool:
+        return bool(self._db.head(self._stored_key(key, version)))
+
+    def set(self, key: Any, value: Any, timeout: float | None = DEFAULT_TIMEOUT, version: int | None = None) -> None:
+        stored_key = self._stored_key(key, version)
+        seconds = self.get_backend_timeout(timeout)
+        if seconds == 0:
+            self._delete(stored_key)
+        else:
+            self._db.put(stored_key, _encode(value), metadata=_WRITTEN_BY_SET, ttl=seconds or "none")
+
+    def add(self, key: Any, value: Any, timeout: float | None = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
+        seconds = self.get_backend_timeout(timeout)
+        if seconds == 0:
+            return not self.has_key(key, version)
+        stored_key = self._stored_key(key, version)
+        try:
+            self._db.put(stored_key, _encode(value), ttl=seconds or "none", only_if=Condition.ABSENT)
+        except errors.PreconditionFailed:
+            return False
+        return True
+
+    def touch(self, key: Any, timeout: float | None = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
+        stored_key = self._stored_key(key, version)
+        seconds = self.get_backend_timeout(timeout)
+        if seconds == 0:
+            return self._delete(stored_key)
+
+        def with_new_expiry(siblings: Sequence[Sibling]) -> Sibling:
+            expiry = None if seconds is None else datetime.now(timezone.utc) + timedelta(seconds=seconds)
+            return replace(_winner(siblings), expires_at=expiry, metadata={})
+
+        try:
+            if seconds is not None:
+                with suppress(errors.NotStrong):
+                    self._db.touch(stored_key, seconds)
+                    return True
+            self._db.update(stored_key, with_new_expiry)
+        except (errors.NotFound, errors.ValueOmitted):
+            return False
+        return True
+
+    def incr(self, key: Any, delta: int = 1, version: int | None = None) -> int:
+        stored_key = self._stored_key(key, version)
+        try:
+            if _is_int64(delta):
+                with suppress(errors.NotStrong, errors.NotIncrementable):
+                    return self._increment_on_server(stored_key, delta)
+            return self._increment_by_update(stored_key, delta)
+        except errors.NotFound:
+            raise ValueError(f"Key '{key}' not found") from None
+
+    def delete(self, key: Any, version: int | None = None) -> bool:
+        return self._delete(self._stored_key(key, version))
+
+    # If an operation of a batch fails, these methods repeat it alone, which tries other nodes or raises the error.
+
+    def get_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
+        gets = {key: Get(self._stored_key(key, version)) for key in keys}
+        found = {}
+        for key, result in zip(gets, self._db.batch(gets.values()), strict=True):
+            if not isinstance(result, Entry) or result.truncated:
+                found.update(super().get_many([key], version))
+            elif result:
+                found[key] = _decode(_winner(result.siblings))
+        return found
+
+    def set_many(
+        self, data: dict[Any, Any], timeout: float | None = DEFAULT_TIMEOUT, version: int | None = None
+    ) -> list[Any]:
+        seconds = self.get_backend_timeout(timeout)
+        if seconds == 0:
+            self.delete_many(data, version)
+            return []
+        puts = {}
+        for key, value in data.items():
+            body = _encode(value)
+            if len(body) > _MAX_BATCH_VALUE_BYTES:
+                self.set(key, value, timeout, version)
+            else:
+                puts[key] = Put(self._stored_key(key, version), body, metadata=_WRITTEN_BY_SET, ttl=seconds or "none")
+        for key, result in zip(puts, self._db.batch(puts.values()), strict=True):
+            if not isinstance(result, Written):
+                self.set(key, data[key], timeout, version)
+        return []
+
+    def delete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
+        deletes = {key: Delete(self._stored_key(key, version), only_if=Condition.PRESENT) for key in keys}
+        for key, result in zip(deletes, self._db.batch(deletes.values()), strict=True):
+            if not isinstance(result, Written | errors.PreconditionFailed):
+                self.delete(key, version)
+
+    def clear(self) -> None:
+        """Deletes all versions of the keys with this cache's `prefix` and `KEY_PREFIX`."""
+        self._db.delete_prefix(self._prefix)
+
+    # The inherited forms of these methods are built from `aget` and `aset`, so they are neither atomic nor batched.
+
+    async def aincr(self, key: Any, delta: int = 1, version: int | None = None) -> int:
+        return await sync_to_async(self.incr)(key, delta, version)
+
+    async def ahas_key(self, key: Any, version: int | None = None) -> bool:
+        return await sync_to_async(self.has_key)(key, version)
+
+    async def aget_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
+        return await sync_to_async(self.get_many)(keys, version)
+
+    async def aset_many(
+        self, data: dict[Any, Any], timeout: float | None = DEFAULT_TIMEOUT, version: int | None = None
+    ) -> list[Any]:
+        return await sync_to_async(self.set_many)(data, timeout, version)
+
+    async def adelete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
+        await sync_to_async(self.delete_many)(keys, version)
+
+    def get_backend_timeout(self, timeout: float | None = DEFAULT_TIMEOUT) -> float | None:
+        """Returns the TTL in seconds: 0 for a value that expires at once, and `None` for one that never does."""
+        if timeout is DEFAULT_TIMEOUT:
+            timeout = self.default_timeout
+        if timeout is None or timeout > _MAX_TTL_SECONDS:
+            return None
+        return max(0, timeout)
+
+    def _stored_key(self, key: Any, version: int | None) -> str:
+        # Without escaping, a proxy could normalize a key that contains a URL.
+        name = quote(self.make_and_validate_key(key, version), safe=":", errors="surrogatepass")
+        if len(self._prefix.encode()) + len(name) > _MAX_KEY_BYTES:
+            name = "sha256=" + hashlib.sha256(name.encode()).hexdigest()
+        return self._prefix + name
+
+    def _delete(self, stored_key: str) -> bool:
+        try:
+            self._db.delete(stored_key, only_if=Condition.PRESENT)
+        except errors.PreconditionFailed:
+            return False
+        return True
+
+    def _increment_on_server(self, stored_key: str, delta: int) -> int:
+        once = self._db.with_options(repeat_writes=False)
+        outcome = once.txn([Compare(stored_key, exists=True)], then=[Increment(stored_key, delta)])
+        if not outcome.succeeded:
+            raise errors.NotFound("the key has no value")
+        return cast(int, outcome.results[0])
+
+    def _increment_by_update(self, stored_key: str, delta: int) -> int:
+        total = 0
+
+        def incremented(siblings: Sequence[Sibling]) -> Sibling:
+            nonlocal total
+            total = _decode(_winner(siblings)) + delta
+            return Sibling(_encode(total))
+
+        self._db.update(stored_key, incremented)
+        return total
+
+
+def _shared_client(urls: str | Sequence[str], options: dict[str, Any]) -> Client:
+    configuration = repr((urls, options))
+    if configuration not in _clients:
+        request_names = {field.name for field in fields(Options)}
+        for_requests = {name: value for name, value in options.items() if name in request_names}
+        for_client = {name: value for name, value in options.items() if name not in request_names}
+        try:
+            client = Client(urls, options=Options(**for_requests), **for_client)
+        except (TypeError, ValueError) as error:
+            raise ImproperlyConfigured(f"invalid LOCATION or OPTIONS of a Dunlin cache: {error}") from error
+        # A lock could be inherited by a forked worker. The client that loses a race has no connections yet.
+        if _clients.setdefault(configuration, client) is client:
+            atexit.register(client.close)
+    return _clients[configuration]
+
+
+def _winner(siblings: Sequence[Sibling]) -> Sibling:
+    """Selects one of a key's concurrent values. Raises `NotFound` if there is none.
+
+    A `set` is ordered after a concurrent `add`, `incr` or `touch`, because those depend on the state before it.
+    Otherwise the newest value wins.
+    """
+    if not siblings:
+        raise errors.NotFound("the key has no value")
+    for sibling in siblings:
+        if sibling.metadata == _WRITTEN_BY_SET:
+            return sibling
+    return siblings[0]
+
+
+def _is_int64(value: object) -> bool:
+    return type(value) is int and -(2**63) <= value < 2**63
+
+
+def _encode(value: object) -> bytes:
+    """Stores integers as decimal text, which the server can increment."""
+    return str(value).encode() if _is_int64(value) else pickle.dumps(value, _PICKLE_PROTOCOL)
+
+
+def _decode(sibling: Sibling) -> Any:
+    return pickle.loads(sibling.value) if sibling.value.startswith(pickle.PROTO) else int(sibling.value)

@@ -1,0 +1,127 @@
+"""Tests the properties of the Django cache that Django's own tests do not cover."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+from dev_cluster import Cluster
+from django.core.exceptions import ImproperlyConfigured
+
+from dunlin import Client
+from dunlin.django import DunlinCache
+
+
+@pytest.fixture(params=["eventual/", "strong/"])
+def prefix(request: pytest.FixtureRequest, key: str) -> str:
+    return f"{request.param}{key}/"
+
+
+@pytest.fixture
+def cache(cluster: Cluster, prefix: str) -> DunlinCache:
+    return cache_at(cluster, prefix)
+
+
+def cache_at(cluster: Cluster, prefix: str, key_prefix: str = "") -> DunlinCache:
+    return DunlinCache(cluster.urls, {"OPTIONS": {"prefix": prefix, "timeout": 30}, "KEY_PREFIX": key_prefix})
+
+
+def test_add_and_incr_are_atomic(cache: DunlinCache) -> None:
+    async def increment_in_tasks() -> list[int]:
+        return await asyncio.gather(*(cache.aincr("n") for _ in range(3)))
+
+    with pytest.raises(ValueError, match="not found"):
+        cache.incr("n")
+    with ThreadPoolExecutor(4) as pool:
+        assert sum(pool.map(cache.add, ["n"] * 4, [0] * 4)) == 1
+        assert sorted(pool.map(cache.incr, ["n"] * 6)) == [1, 2, 3, 4, 5, 6]
+    assert sorted(asyncio.run(increment_in_tasks())) == [7, 8, 9]
+    assert cache.incr("n", 2**63 - 1) == cache.get("n") == 2**63 + 8
+
+
+def test_touch_changes_the_expiry_and_incr_keeps_it(cache: DunlinCache, cluster: Cluster, prefix: str) -> None:
+    stored_key = f"{prefix}::1:n"
+    with Client(cluster.urls) as db:
+        cache.set("n", 1, None)
+        assert db.get(stored_key).only.expires_at is None
+        assert cache.touch("n", 600)
+        expiry = db.get(stored_key).only.expires_at
+        assert expiry is not None
+        assert cache.incr("n") == 2
+        assert db.get(stored_key).only.expires_at == expiry
+        assert cache.touch("n", None)
+        assert db.get(stored_key).only.expires_at is None
+    assert not cache.add("n", 3, 0)
+    cache.set("n", 3, 0)
+    assert not cache.touch("n")
+
+
+@pytest.mark.filterwarnings("ignore::django.core.cache.CacheKeyWarning")
+def test_batches_take_any_key_and_large_values(cache: DunlinCache) -> None:
+    data = {"": None, "a//../b?\0\ud800": True, "é" * 999: "1", "é" * 999 + "x": -1, "large": bytes(1 << 20)}
+    assert cache.set_many(data) == []
+    assert cache.get_many([*data, "absent"]) == data
+    assert {key: cache.get(key, "absent") for key in data} == data
+    cache.delete_many([*data, "absent"])
+    assert cache.get_many(data) == {}
+
+
+def test_clear_leaves_other_caches(cache: DunlinCache, cluster: Cluster, prefix: str) -> None:
+    others = [cache_at(cluster, prefix, ":1"), cache_at(cluster, f"{prefix}sessions/")]
+    for each in (cache, *others):
+        each.set("a", "value", version=2)
+    cache.clear()
+    assert [each.has_key("a", version=2) for each in (cache, *others)] == [False, True, True]
+
+
+def test_set_wins_over_a_concurrent_touch(cluster: Cluster, key: str) -> None:
+    cache = cache_at(cluster, key)
+    cache.set("a", "old")
+    cache.touch("a")
+    with Client(cluster.urls) as db:
+        touched = db.get(f"{key}::1:a")
+        cache.set("a", "new")
+        db.put(touched.key, touched.only, context=touched)
+        assert len(db.get(touched.key).siblings) == 2
+    assert cache.get("a") == "new"
+
+
+def test_large_siblings_are_a_miss_that_can_be_filled(cluster: Cluster, key: str) -> None:
+    cache = cache_at(cluster, key)
+    with Client(cluster.urls) as db:
+        absent = db.get(f"{key}::1:a")
+        cache.set("a", bytes(1 << 20))
+        db.put(absent.key, "1", context=absent)
+    assert cache.get("a") is None
+    assert cache.add("a", 2)
+
+
+def test_unknown_option_is_refused() -> None:
+    with pytest.raises(ImproperlyConfigured, match="MAX_ENTRIES"):
+        DunlinCache("", {"OPTIONS": {"MAX_ENTRIES": 10}})
+
+
+def test_forked_worker_shares_a_session_with_the_settings_of_the_guide(cluster: Cluster) -> None:
+    guide = (Path(__file__).parents[3] / "docs/guide/django.md").read_text()
+    settings = "".join(re.findall(r"```python\n(.*?)```", guide, re.DOTALL))
+    for port, url in enumerate(cluster.urls, start=8101):
+        settings = settings.replace(f"http://127.0.0.1:{port}", url)
+    program = """
+import importlib, os
+os.environ["DJANGO_SETTINGS_MODULE"] = "__main__"
+Session = importlib.import_module(SESSION_ENGINE).SessionStore
+session = Session()
+session.create()
+if os.fork() == 0:
+    session["user"] = "ada"
+    session.save()
+else:
+    os.wait()
+    assert Session(session.session_key)["user"] == "ada"
+"""
+    subprocess.run([sys.executable, "-c", settings + program], check=True)
