@@ -356,12 +356,14 @@ impl Workload {
         match outcome {
             Outcome::Read(result) => violations.extend(self.check_read(&pending, &result, now)),
             Outcome::Written(result) => violations.extend(self.check_write(&pending, result, now, on_disks)),
-            Outcome::Listed(_) | Outcome::Explained(..) | Outcome::Strong(_) | Outcome::Changes(_) => {
-                violations.push(Violation {
-                    property: Property::AccurateErrors,
-                    detail: "the response to a single-key request has the wrong kind".into(),
-                })
-            }
+            Outcome::Listed(_)
+            | Outcome::Explained(..)
+            | Outcome::Strong(_)
+            | Outcome::Changes(_)
+            | Outcome::Incremented { .. } => violations.push(Violation {
+                property: Property::AccurateErrors,
+                detail: "the response to a single-key request has the wrong kind".into(),
+            }),
             Outcome::PreconditionFailed { .. } => self.end(&pending, WriteStatus::NotWritten, now),
             Outcome::Failed(failure) if failure.nothing_written() => self.end(&pending, WriteStatus::NotWritten, now),
             Outcome::Failed(_) => self.end(&pending, WriteStatus::Indeterminate, now),

@@ -10,6 +10,7 @@ pub(super) fn outcome_name(outcome: &Outcome) -> &'static str {
         Outcome::Read(read) if read.state.versions.len() > 1 => "two siblings",
         Outcome::Read(_) => "found",
         Outcome::Written(_) => "written",
+        Outcome::Incremented { .. } => "incremented",
         Outcome::Listed(page) if page.reach == PageEnd::End => "last page",
         Outcome::Listed(_) => "page",
         Outcome::PreconditionFailed { .. } => "precondition failed",

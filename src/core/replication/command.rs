@@ -3,7 +3,7 @@
 use super::{Changes, Explain, Explanation, StrongOutcome, TransactionError};
 use bytes::Bytes;
 use dunlin_model::base::{HybridTime, Key, NodeId, WallTime};
-use dunlin_model::causal::{ChunkList, Content, DotSet, Filled, WriteMode, bytes_of};
+use dunlin_model::causal::{ChunkList, Content, DotSet, Filled, WriteMode, bytes_of, has_value};
 use dunlin_model::policy::{Namespace, Quorum};
 use dunlin_store::{KeyPage, KeyQuery};
 use serde::{Deserialize, Serialize};
@@ -28,7 +28,7 @@ pub struct ListCommand {
     pub options: Options,
 }
 
-/// A get, put or delete.
+/// A read or write of one key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operation {
     /// Reads the live versions.
@@ -43,6 +43,40 @@ pub enum Operation {
         /// A precondition, checked against a quorum read before anything is written.
         condition: Condition,
     },
+    /// Writes a convergent counter. Requires cluster version 3 and an eventual key.
+    Counter(CounterOperation),
+}
+
+/// A write of a convergent counter. All but increments need a complete primary. See docs/internals/counters.md.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CounterOperation {
+    /// Adds to the value, and returns [`Outcome::Incremented`]. Fails with [`TransactionError::NotIncrementable`] if the
+    /// key has an ordinary value, or if the sum would be outside the range of an `i64` and no nearer to it.
+    Increment {
+        /// The amount to add.
+        by: i64,
+        /// The time to live in milliseconds. It applies only if the counter has no value.
+        ttl_ms: Option<u64>,
+    },
+    /// Deletes the key and assigns a value in one step. Of concurrent assignments only the newest counts, so this
+    /// operation is safe to repeat.
+    Set {
+        /// The new value.
+        value: i128,
+        /// The time to live in milliseconds.
+        ttl_ms: Option<u64>,
+    },
+    /// Removes the increments and ordinary values that the coordinator reads.
+    Delete {
+        /// The client's context. It has no amounts, so it is a precondition: it must cover the current value.
+        seen: Option<DotSet>,
+        /// A precondition, as for [`Operation::Write`].
+        condition: Condition,
+    },
+    /// Discards expired increments. Replicas start this operation themselves.
+    Expire,
+    /// Removes the marker of a deleted counter (purge rule). Replicas start this operation themselves.
+    Purge,
 }
 
 /// The content of a write, before the coordinator assigns its dot and timestamps.
@@ -106,7 +140,21 @@ impl From<Option<u64>> for NewExpiry {
 impl Operation {
     /// Returns whether this is a write with a precondition.
     pub fn is_conditional(&self) -> bool {
-        matches!(self, Operation::Write { condition, .. } if *condition != Condition::Always)
+        match self {
+            Operation::Write { condition, .. } | Operation::Counter(CounterOperation::Delete { condition, .. }) => {
+                *condition != Condition::Always
+            }
+            Operation::Get | Operation::Counter(_) => false,
+        }
+    }
+
+    /// Returns whether the operation stores a new value, and so may not use the disk reserve.
+    pub fn adds_value(&self) -> bool {
+        matches!(
+            self,
+            Operation::Write { content: Some(_), .. }
+                | Operation::Counter(CounterOperation::Increment { .. } | CounterOperation::Set { .. })
+        )
     }
 }
 
@@ -158,7 +206,7 @@ impl Condition {
     /// Returns whether the condition holds. A key whose versions have all expired counts as absent, even before they
     /// are removed.
     pub fn holds(&self, visible: &Filled, wall: WallTime) -> bool {
-        let lives = || visible.versions.iter().any(|version| version.content.expires_at.is_none_or(|at| at > wall));
+        let lives = || has_value(&visible.versions, wall);
         match self {
             Condition::Always => true,
             Condition::Exists => lives(),
@@ -248,7 +296,7 @@ impl Default for Options {
 /// The result of a command. Every command gets exactly one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// The merged state of a read. If it has no versions, the key was not found.
+    /// The merged state of a read. [`super::KeyView`] turns it into the values that clients see.
     Read(ReadResult),
     /// The write is durable on a quorum.
     Written(WriteResult),
@@ -268,6 +316,13 @@ pub enum Outcome {
     Strong(StrongOutcome),
     /// The result of a [`super::ChangesCommand`].
     Changes(Changes),
+    /// The increment of a convergent counter is durable on a quorum.
+    Incremented {
+        /// The sum of this increment and those that its coordinator has read.
+        value: i128,
+        /// The result of the write. Its expiry time is that of this increment.
+        written: Box<WriteResult>,
+    },
 }
 
 impl Outcome {

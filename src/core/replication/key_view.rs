@@ -1,7 +1,7 @@
 //! The client-visible state of a key, and the context tokens for it.
 
 use dunlin_model::base::{HybridTime, Key, WallTime};
-use dunlin_model::causal::{Actor, Content, Dot, DotSet, Filled, Token, TokenSecret, Version};
+use dunlin_model::causal::{Actor, Content, Counter, Dot, DotSet, Filled, Token, TokenSecret, Version, is_deleted};
 use dunlin_model::policy::Namespace;
 use smallvec::SmallVec;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ pub struct Sibling {
     pub dots: SmallVec<[Dot; 1]>,
 }
 
-/// The state of a key with expired versions hidden and equal versions merged.
+/// The state of a key with expired versions hidden, equal versions merged, and a counter shown as one decimal value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyView {
     /// The siblings, newest first.
@@ -38,15 +38,21 @@ pub struct KeyView {
 
 impl KeyView {
     /// Hides the versions that have expired at `now`, and applies the conflict policy of `namespace`.
-    pub fn new(state: Filled, now: WallTime, namespace: &Namespace) -> KeyView {
+    pub fn new(mut state: Filled, now: WallTime, namespace: &Namespace) -> KeyView {
+        // A deleted counter looks the same before and after its marker is purged.
+        if is_deleted(&state.versions) {
+            state.versions.clear();
+        }
         let live = state.live_dots();
         let live_hash = state.live_hash();
         let all = state.versions.len();
-        let unexpired =
-            state.versions.into_iter().filter(|version| version.content.expires_at.is_none_or(|at| at > now));
-        let mut values: Vec<Sibling> =
-            unexpired.map(|Version { dot, content }| Sibling { dot, content, dots: [dot].into() }).collect();
-        let visible = values.len();
+        let mut values = Vec::from_iter(Sibling::of_counter(&state.versions, now));
+        for Version { dot, content } in state.versions {
+            if !content.is_counter() && !content.has_expired(now) {
+                values.push(Sibling { dot, content, dots: [dot].into() });
+            }
+        }
+        let visible: usize = values.iter().map(|sibling| sibling.dots.len()).sum();
         values.sort_by(|one, other| one.content.merge_key().cmp(&other.content.merge_key()));
         values.dedup_by(|next, kept| {
             let same = next.content.merges_with(&kept.content);
@@ -93,6 +99,14 @@ impl KeyView {
 }
 
 impl Sibling {
+    /// Returns the value of the counter among `versions`, if it has one at `now`.
+    fn of_counter(versions: &[Version], now: WallTime) -> Option<Sibling> {
+        let states = versions.iter().filter(|version| version.content.is_counter());
+        let (written_at, dot) = states.clone().map(|version| (version.content.written_at, version.dot)).max()?;
+        let content = Counter::of(versions)?.visible(written_at, now)?;
+        Some(Sibling { dot, content: Arc::new(content), dots: states.map(|version| version.dot).collect() })
+    }
+
     /// Returns the revision of a strong value, or `None` if the value is eventual or not committed.
     pub fn revision(&self) -> Option<u64> {
         (self.dot.actor == Actor::STRONG).then_some(self.dot.counter)

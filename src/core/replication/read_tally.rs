@@ -75,6 +75,11 @@ impl ReadTally {
         self.responses.contains_key(&node)
     }
 
+    /// Returns the hash of the live dots in the response of `node`.
+    pub fn live_hash_of(&self, node: NodeId) -> Option<u64> {
+        self.responses.get(&node).copied()
+    }
+
     /// Returns the state merged so far.
     pub fn merged(&self) -> &Filled {
         &self.merged

@@ -7,6 +7,7 @@
 //! management" (2014); Preguiça et al., "Dotted version vectors" (2012); `dvvset.erl` in riak_core.
 
 mod chunk_list;
+mod counter;
 mod dot;
 mod dot_set;
 mod entries;
@@ -15,6 +16,7 @@ mod object;
 mod token;
 
 pub use chunk_list::{ChunkList, Part, UploadId};
+pub use counter::{COUNTER_CONTENT_TYPE, Counter, Increment, has_value, is_deleted, searchable_values};
 pub use dot::{Actor, Dot};
 pub use dot_set::DotSet;
 pub use intervals::Intervals;

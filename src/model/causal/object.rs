@@ -33,7 +33,7 @@ pub struct Content {
 
 /// How a version was written, which decides how readers treat its siblings. Ordered from least to most strict.
 ///
-/// Serialized as `true`, `false`, nil or a number, which is shorter than the name of the variant.
+/// Serialized as `true`, `false`, nil, a number or `[]`, which is shorter than the name of the variant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(from = "Option<EncodedMode>", into = "Option<EncodedMode>")]
 pub enum WriteMode {
@@ -45,6 +45,9 @@ pub enum WriteMode {
     Conditional,
     /// Only the expiry of a strong key was changed. Clients still see this earlier revision.
     Touch(u64),
+    /// The value is an encoded [`super::Counter`], which readers join with its siblings. The expiry time only schedules
+    /// its cleanup. Requires cluster version 3.
+    Counter,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -52,6 +55,7 @@ pub enum WriteMode {
 enum EncodedMode {
     IsPlain(bool),
     Touch(u64),
+    Counter([(); 0]),
 }
 
 impl From<Option<EncodedMode>> for WriteMode {
@@ -60,6 +64,7 @@ impl From<Option<EncodedMode>> for WriteMode {
             Some(EncodedMode::IsPlain(true)) => WriteMode::Plain,
             Some(EncodedMode::IsPlain(false)) => WriteMode::WithContext,
             Some(EncodedMode::Touch(revision)) => WriteMode::Touch(revision),
+            Some(EncodedMode::Counter([])) => WriteMode::Counter,
             None => WriteMode::Conditional,
         }
     }
@@ -70,6 +75,7 @@ impl From<WriteMode> for Option<EncodedMode> {
         match mode {
             WriteMode::Plain | WriteMode::WithContext => Some(EncodedMode::IsPlain(mode == WriteMode::Plain)),
             WriteMode::Touch(revision) => Some(EncodedMode::Touch(revision)),
+            WriteMode::Counter => Some(EncodedMode::Counter([])),
             WriteMode::Conditional => None,
         }
     }
@@ -170,6 +176,16 @@ impl Content {
     /// Returns a sort key that is equal for versions that readers merge.
     pub fn merge_key(&self) -> impl Ord {
         (self.mode == WriteMode::Conditional, &self.value, &self.chunks, &self.content_type, &self.metadata)
+    }
+
+    /// Returns whether the version belongs to a convergent counter.
+    pub fn is_counter(&self) -> bool {
+        self.mode == WriteMode::Counter
+    }
+
+    /// Returns whether the expiry time has been reached at `now`.
+    pub fn has_expired(&self, now: WallTime) -> bool {
+        self.expires_at.is_some_and(|at| at <= now)
     }
 
     /// Returns the value, or `None` if it is stored in chunks.

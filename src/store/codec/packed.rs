@@ -23,6 +23,8 @@ const PLAIN: u8 = 8;
 const CONDITIONAL: u8 = 16;
 /// Flag: a partition key follows the key.
 const PARTITIONED: u8 = 32;
+/// Flag: the value is the state of a counter. It excludes [`PLAIN`] and [`CONDITIONAL`].
+const COUNTER: u8 = 64;
 
 /// Part of the on-disk format. It must not change, even if the HTTP default does.
 const DEFAULT_TYPE: &str = "application/octet-stream";
@@ -70,6 +72,7 @@ pub(super) fn pack(record: &Record) -> Option<Vec<u8>> {
             WriteMode::Plain => PLAIN,
             WriteMode::WithContext => 0,
             WriteMode::Conditional => CONDITIONAL,
+            WriteMode::Counter => COUNTER,
             WriteMode::Touch(_) => return None,
         };
     let mut out = Vec::with_capacity(MAX_OTHER_BYTES + key.as_bytes().len() + content.bytes());
@@ -105,6 +108,7 @@ pub(super) fn unpack(mut bytes: &[u8]) -> Option<Record> {
         PLAIN => WriteMode::Plain,
         0 => WriteMode::WithContext,
         CONDITIONAL => WriteMode::Conditional,
+        COUNTER => WriteMode::Counter,
         _ => return None,
     };
     let partition = PartitionId(take_varint(rest)?.try_into().ok()?);
@@ -201,7 +205,7 @@ mod tests {
 
     #[test]
     fn write_mode_takes_one_byte_in_records_that_are_not_packed() {
-        for mode in [WriteMode::Plain, WriteMode::WithContext, WriteMode::Conditional] {
+        for mode in [WriteMode::Plain, WriteMode::WithContext, WriteMode::Conditional, WriteMode::Counter] {
             let bytes = rmp_serde::to_vec(&mode).unwrap();
             assert_eq!((bytes.len(), rmp_serde::from_slice::<WriteMode>(&bytes).unwrap()), (1, mode));
         }

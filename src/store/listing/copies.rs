@@ -108,7 +108,9 @@ fn entries_to_read(page: &Selection, request: CopyRequest) -> Vec<&NewestEntry> 
 
 fn summary(key: Key, mut versions: Versions) -> KeyCopy {
     let mut omitted_bytes = 0;
-    if let [only] = versions.as_mut_slice() {
+    if let [only] = versions.as_mut_slice()
+        && !only.content.is_counter()
+    {
         let content = Arc::make_mut(&mut only.content);
         omitted_bytes = std::mem::take(&mut content.value).len() as u64;
         content.metadata = Vec::new();

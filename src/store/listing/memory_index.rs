@@ -7,6 +7,7 @@ use crate::segment::frame::FramePosition;
 use crate::segment::scan::Window;
 use crate::{Body, Disk, DiskError, ReadError, Reader, Record, RecordLocation, Sequence};
 use dunlin_model::base::{Key, Span};
+use dunlin_model::causal::searchable_values;
 use dunlin_model::filter::{IndexDefinition, scope_of, split_entry};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -165,7 +166,7 @@ impl MemoryIndex {
         self.through = self.through.max(sequence);
         let Body::Object { key, object, .. } = &record.body else { return };
         let mut entries = BTreeSet::new();
-        for term in object.versions.iter().filter_map(|version| definition.term_of(version.content.inline_value()?)) {
+        for term in searchable_values(&object.versions).filter_map(|value| definition.term_of(&value)) {
             entries.insert([&term, key.as_bytes()].concat());
             if let Some(partition_key) = key.partition_key() {
                 entries.insert([&scope_of(partition_key.bytes_in(key.as_bytes())), &*term, key.as_bytes()].concat());

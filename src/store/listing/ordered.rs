@@ -142,7 +142,7 @@ impl<'a, D: Disk> OrderedPage<'a, D> {
             error => ListError::Unreadable(error.to_string()),
         })?;
         for value in self.searcher.matching_values(&record) {
-            if let Some(term) = order_term(self.field, value)
+            if let Some(term) = order_term(self.field, &value)
                 && self.positions.contains(&position_of(&term, &entry.key))
             {
                 self.first.insert(term, entry.clone());

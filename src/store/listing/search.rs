@@ -10,8 +10,10 @@ use crate::merged::Sources;
 use crate::{Body, Disk, Record};
 use bytes::Bytes;
 use dunlin_model::base::{Direction, Span};
+use dunlin_model::causal::searchable_values;
 use dunlin_model::filter::{IndexDefinition, Matcher, scope_of, split_entry};
 use dunlin_model::ring::PartitionId;
+use std::borrow::Cow;
 
 /// An index also has entries for records that were overwritten since. A lookup of one term with more candidates than this
 /// removes those, which costs a seek in the key files. Fewer are cheaper to leave to the coordinator's reads.
@@ -206,8 +208,8 @@ impl<D: Disk> Searcher<'_, D> {
         }
     }
 
-    pub(super) fn matching_values<'r>(&self, record: &'r Record) -> impl Iterator<Item = &'r [u8]> {
-        let values = record.body.versions().iter().filter_map(|version| version.content.inline_value());
+    pub(super) fn matching_values<'r>(&self, record: &'r Record) -> impl Iterator<Item = Cow<'r, [u8]>> {
+        let values = searchable_values(record.body.versions());
         values.filter(|value| self.matcher.matches(value, self.search.is_due) != Some(false))
     }
 }

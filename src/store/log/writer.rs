@@ -10,6 +10,7 @@ use crate::segment::header::{Origin, SEGMENT_HEADER_BYTES, SegmentHeader};
 use crate::segment::identifiers::IdentifierWriter;
 use crate::segment::tail::TailSegment;
 use crate::{Disk, RecordLocation, Sequence};
+use dunlin_model::causal::is_deleted;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -156,7 +157,7 @@ impl<D: Disk> Writer<D> {
         if self.active.as_ref().is_none_or(|active| active.bytes - active.tail.end < total as u32) {
             let purpose = match self.phase {
                 Phase::Recovering => SegmentUse::Maintenance,
-                Phase::Serving if records.iter().all(|encoded| encoded.record.body.versions().is_empty()) => {
+                Phase::Serving if records.iter().all(|encoded| is_deleted(encoded.record.body.versions())) => {
                     SegmentUse::Deletes
                 }
                 Phase::Serving => SegmentUse::Values,

@@ -7,7 +7,8 @@
 use crate::node::context::{Context, CoordinatorTimer, NodeEvent, Work};
 use crate::node::local::LocalStore;
 use crate::replication::{
-    Forwarding, Message, Options, Quorum, ReadReply, ReadRequest, ReadTally, RequestId, Want, WriteId,
+    CounterOperation, Forwarding, Message, Operation, Options, Quorum, ReadReply, ReadRequest, ReadTally, RequestId,
+    Want, WriteId,
 };
 use dunlin_model::base::{Key, NodeId, NodeMap, Nodes, Time};
 use dunlin_model::ring::PartitionId;
@@ -47,6 +48,34 @@ pub(super) enum Dependency {
     LiveDots,
     /// The versions of a majority, for their expiry times.
     Versions,
+    /// The versions of a counter on this quorum. The write can continue with those of fewer replicas.
+    Counter(Quorum),
+    /// The live dots of all owners and the hints of all other nodes (purge rule).
+    AllNodes,
+}
+
+impl Dependency {
+    pub(super) fn of(operation: &Operation, options: &Options) -> Dependency {
+        match operation {
+            Operation::Write { content: Some(content), .. } if content.keeps_expiry() => Dependency::Versions,
+            Operation::Counter(_) if operation.is_conditional() => Dependency::Versions,
+            Operation::Counter(CounterOperation::Purge) => Dependency::AllNodes,
+            Operation::Counter(CounterOperation::Expire) => Dependency::Counter(Quorum::Count(1)),
+            // An increment counts whatever it has read, so it waits for no more distant nodes than its copies need.
+            Operation::Counter(CounterOperation::Increment { .. })
+                if matches!(options.w, Quorum::Count(1) | Quorum::LocalMajority) && options.r != Quorum::Count(1) =>
+            {
+                Dependency::Counter(options.w)
+            }
+            Operation::Counter(_) => Dependency::Counter(options.r),
+            _ if operation.is_conditional() => Dependency::LiveDots,
+            _ => Dependency::Context,
+        }
+    }
+
+    pub(super) fn needs_majority(self) -> bool {
+        !matches!(self, Dependency::Context | Dependency::Counter(_))
+    }
 }
 
 impl ContextRead {
@@ -60,12 +89,20 @@ impl ContextRead {
     ) -> Self {
         let owners = cx.view.owners(partition);
         let layout = owners.layout();
-        let want = if dependency == Dependency::Versions { Want::Values } else { Want::Outline };
+        let want = match dependency {
+            Dependency::Versions | Dependency::Counter(_) => Want::Values,
+            Dependency::Context | Dependency::LiveDots | Dependency::AllNodes => Want::Outline,
+        };
         let r = match (dependency, options.r) {
             (Dependency::Context, Quorum::Count(1) | Quorum::LocalMajority) => options.r,
+            (Dependency::Counter(r @ (Quorum::Count(1) | Quorum::LocalMajority)), _) => r,
+            (Dependency::AllNodes, _) => Quorum::All,
             _ => options.r.at_least_majority(layout.copies()),
         };
-        let members = owners.quorum_members(r, forwarding.zone_or(cx.view.zone()));
+        let members = match dependency {
+            Dependency::AllNodes => cx.view.layouts.members().into_iter().collect(),
+            _ => owners.quorum_members(r, forwarding.zone_or(cx.view.zone())),
+        };
         let own = usize::from(members.contains(&cx.me.node) && store.replica(partition).is_readable());
         let from_peers = |quorum| owners.quorum_size(&members, quorum).unwrap_or(members.len()).saturating_sub(own);
         let mut tally = ReadTally::new(from_peers(r));

@@ -3,6 +3,7 @@
 mod blocking_repair;
 mod context_read;
 mod copies;
+mod counter;
 mod forward;
 mod hybrid_clock;
 mod listing;
@@ -63,13 +64,15 @@ impl Coordinator {
         }
         match command.operation {
             Operation::Get if cx.view.layouts.newest().is_misplaced(&command.key) => cx.fail(origin, Failure::NotReady),
-            Operation::Write { .. } if !cx.view.layouts.is_writable(&command.key) => cx.fail(origin, Failure::NotReady),
+            Operation::Write { .. } | Operation::Counter(_) if !cx.view.layouts.is_writable(&command.key) => {
+                cx.fail(origin, Failure::NotReady)
+            }
             Operation::Get => match Read::start(cx, store, origin, command) {
                 Ok(read) if read.is_finished() => {}
                 Ok(read) => _ = self.reads.insert(read.id(), read),
                 Err(failure) => cx.fail(origin, failure),
             },
-            Operation::Write { .. } => self.start_write(cx, store, origin, command, forwarding),
+            Operation::Write { .. } | Operation::Counter(_) => self.start_write(cx, store, origin, command, forwarding),
         }
     }
 
@@ -97,7 +100,7 @@ impl Coordinator {
             Eligibility::Any => cx.is_replica(partition),
         };
         // Deletes may use the disk reserve; puts may not.
-        let is_put = matches!(command.operation, Operation::Write { content: Some(_), .. });
+        let is_put = command.operation.adds_value();
         if is_put && quorums.iter().any(|quorum| cx.view.lacks_space_among(&quorum.replicas, quorum.required)) {
             return cx.fail(origin, Failure::DiskFull);
         }

@@ -10,16 +10,17 @@
 
 use super::context_read::{ContextProgress, ContextRead, Dependency};
 use super::copies::{Copies, NewVersion};
+use super::counter::{CounterUpdate, CounterWrite};
 use super::hybrid_clock::HybridClock;
 use crate::node::context::{Context, CoordinatorTimer, NodeEvent, Origin};
-use crate::node::local::{Base, Completion, LocalStore, Replica, UpdateError};
+use crate::node::local::{Base, Completion, LocalStore, Replica, UpdateError, sibling_count};
 use crate::replication::{
-    Command, Condition, CopyKind, Failure, Forwarding, NewContent, Operation, Options, Outcome, ReadReply, ReadTally,
-    Sloppiness, TallyRow, WriteId, WriteResult, WriteTally,
+    Command, Condition, CopyKind, CounterOperation, Failure, Forwarding, NewContent, Operation, Options, Outcome,
+    ReadReply, ReadTally, Sloppiness, TallyRow, WriteId, WriteResult, WriteTally,
 };
 use dunlin_model::base::limits::{MAX_SIBLING_BYTES, MAX_SIBLINGS};
 use dunlin_model::base::{HybridTime, Key, NodeId, Time, WallTime, majority};
-use dunlin_model::causal::{Actor, Content, Dot, DotSet, Filled, bytes_of_all};
+use dunlin_model::causal::{Actor, Content, Dot, DotSet, Filled, bytes_of_all, has_value, is_deleted};
 use dunlin_model::policy::Conflicts;
 use dunlin_model::ring::PartitionId;
 use dunlin_store::{Body, DiskSpace, HintBody, PreviousEntry};
@@ -33,8 +34,7 @@ pub(super) struct Write {
     origin: Option<Origin>,
     key: Key,
     partition: PartitionId,
-    /// The new value, or `None` for a delete. Moved into the version when it is created.
-    content: Option<NewContent>,
+    change: Change,
     /// The client's context. Without one, the write supersedes every version that the coordinator sees.
     seen: Option<DotSet>,
     condition: Condition,
@@ -45,6 +45,24 @@ pub(super) struct Write {
     revision: u64,
     copies: Copies,
     phase: Phase,
+    /// The value of the counter, once an increment has been applied.
+    sum: Option<i128>,
+}
+
+#[derive(Debug)]
+enum Change {
+    /// The new value, or `None` for a delete. Moved into the version when it is created.
+    Value(Option<NewContent>),
+    Counter(CounterOperation),
+}
+
+/// A write that has passed its checks, and only lacks its dot.
+struct Draft {
+    content: Option<Arc<Content>>,
+    /// The dots that the write supersedes.
+    seen: DotSet,
+    /// The expiry time that the client is told.
+    expires_at: Option<WallTime>,
 }
 
 #[derive(Debug)]
@@ -70,8 +88,15 @@ impl Write {
         quorums: Vec<TallyRow>,
         forwarding: Forwarding,
     ) -> Option<Write> {
-        let Command { key, operation: Operation::Write { content, seen, condition }, options } = command else {
-            return None;
+        let Command { key, operation, options } = command;
+        let dependency = Dependency::of(&operation, &options);
+        let (change, seen, condition) = match operation {
+            Operation::Get => return None,
+            Operation::Write { content, seen, condition } => (Change::Value(content), seen, condition),
+            Operation::Counter(operation) => match operation.clone() {
+                CounterOperation::Delete { seen, condition } => (Change::Counter(operation), seen, condition),
+                _ => (Change::Counter(operation), None, Condition::Always),
+            },
         };
         let id = WriteId(cx.next_id());
         let partition = cx.partition_of(&key);
@@ -80,13 +105,6 @@ impl Write {
         cx.traces.start(id.0, origin, &options, cx.me.node, cx.now.time);
         let copies =
             Copies::new(cx, id, partition, WriteTally::new(quorums, options.sloppiness.of(options.w)), &options);
-        let dependency = if content.as_ref().is_some_and(NewContent::keeps_expiry) {
-            Dependency::Versions
-        } else if condition == Condition::Always {
-            Dependency::Context
-        } else {
-            Dependency::LiveDots
-        };
         let phase =
             Phase::ReadingContexts(ContextRead::new(cx, store, (id, partition), (&options, dependency), forwarding));
         Some(Write {
@@ -94,7 +112,7 @@ impl Write {
             origin: Some(origin),
             key,
             partition,
-            content,
+            change,
             seen,
             condition,
             dependency,
@@ -103,6 +121,7 @@ impl Write {
             revision: cx.view.layouts.revision,
             copies,
             phase,
+            sum: None,
         })
     }
 
@@ -182,7 +201,7 @@ impl Write {
         cx.timers.cancel(CoordinatorTimer::WriteContexts(self.id));
         // A plain write continues with the contexts it has. A condition can only be checked against a majority.
         let missing = read.missing_for_majority();
-        if self.dependency != Dependency::Context && missing > 0 {
+        if self.dependency.needs_majority() && missing > 0 {
             let required = majority(cx.primaries(self.partition).len());
             return Err(Failure::TooFewReplicas { required, reachable: required.saturating_sub(missing) });
         }
@@ -198,6 +217,11 @@ impl Write {
         } else if self.dependency == Dependency::Versions {
             // The expiry times of a fallback's hints are not in memory.
             return Err(Failure::NotReady);
+        } else if matches!(self.change, Change::Counter(_)) {
+            // A primary may have returned an outdated state of this node's share (own-share rule).
+            contexts = ReadTally::new(0);
+            contexts.count_own(cx.me.node, &store.hints().last_counter(&self.key));
+            Some(Ok(Base::default()))
         } else {
             // A fallback's hints count as one more response, not as its own state. Their values stay on disk, and a
             // state that covered their versions without holding them would erase them.
@@ -230,35 +254,39 @@ impl Write {
         };
         let remote = contexts.merged();
         let visible = own.clone().merge(remote);
-        if !self.condition.holds(&visible, cx.now.wall) {
+        if !self.preconditions_hold(&visible, cx.now.wall) {
             if let Some(origin) = self.origin.take() {
                 cx.respond(origin, Outcome::PreconditionFailed { live_hash: visible.live_hash() });
             }
             self.phase = Phase::Finished;
             return Ok(());
         }
-        // With an outdated layout, this node may not know that the key is strong (no-mixing rule).
-        let seen = self.seen.clone().unwrap_or_else(|| visible.context.clone()).without_actor(Actor::STRONG);
-        check_contexts(cx, replica, &seen, &visible.context)?;
-        check_siblings(self.content.as_ref(), &own, &seen)?;
         let superseded_was_live =
             superseded.is_some_and(|version| remote.has(version.dot) || !remote.context.contains(version.dot));
-        let created = visible.versions.is_empty() && !superseded_was_live;
+        let earlier = own.versions.iter().map(|version| version.content.written_at);
+        let written_at = clock.next(cx.now.wall, earlier.chain(superseded.map(|version| version.written_at)));
+        let created = match self.change {
+            Change::Value(_) => visible.versions.is_empty() && !superseded_was_live,
+            Change::Counter(_) => !has_value(&visible.versions, cx.now.wall),
+        };
+        let Draft { content, seen, expires_at } = match &self.change {
+            Change::Value(_) => self.draft_value(cx, replica, &own, &visible, written_at)?,
+            Change::Counter(operation) => {
+                let replica = store.replica(self.partition);
+                let role = self.copies.role();
+                let write = CounterWrite { cx, key: &self.key, role, replica, visible: &visible, responses: contexts };
+                let update = write.evaluate(operation)?;
+                self.draft_counter(cx, store, update, &visible, written_at)?
+            }
+        };
 
         let dot = store.allocate_dot(cx, self.partition);
-        let earlier = own
-            .versions
-            .iter()
-            .map(|version| version.content.written_at)
-            .chain(superseded.map(|version| version.written_at));
-        let written_at = clock.next(cx.now.wall, earlier);
-        let content = self.take_content(cx, written_at, &visible, &seen);
-        let expires_at = content.as_ref().and_then(|content| content.expires_at);
-        let live = if content.is_some() { DotSet::from(dot) } else { DotSet::EMPTY };
+        let has_content = content.is_some();
         // A bootstrapping replica may hold versions without their full contexts, so it replicates only the new one.
         let alone = if is_complete { None } else { Some(Filled::default().update(&seen, dot, content.clone())) };
         let state = own.update(&seen, dot, content);
-        if state.versions.len() > 1 {
+        let live = if has_content && !is_deleted(&state.versions) { DotSet::from(dot) } else { DotSet::EMPTY };
+        if sibling_count(&state) > 1 {
             cx.emit(NodeEvent::SiblingsCreated);
         }
         // The client's new context covers what this write superseded, but no surviving sibling (write-context rule).
@@ -275,6 +303,58 @@ impl Write {
         Ok(())
     }
 
+    fn preconditions_hold(&self, visible: &Filled, now: WallTime) -> bool {
+        // A context does not tell how much of a counter's newer version the client has seen.
+        if let (Change::Counter(_), Some(seen)) = (&self.change, &self.seen)
+            && has_value(&visible.versions, now)
+            && !visible.live_dots().is_subset(seen)
+        {
+            return false;
+        }
+        self.condition.holds(visible, now)
+    }
+
+    /// Returns the value of a put whose version has not been created yet.
+    fn content(&self) -> Option<&NewContent> {
+        match &self.change {
+            Change::Value(content) => content.as_ref(),
+            Change::Counter(_) => None,
+        }
+    }
+
+    fn draft_value(
+        &mut self,
+        cx: &mut Context,
+        replica: Option<&Replica>,
+        own: &Filled,
+        visible: &Filled,
+        written_at: HybridTime,
+    ) -> Result<Draft, Failure> {
+        // With an outdated layout, this node may not know that the key is strong (no-mixing rule).
+        let seen = self.seen.clone().unwrap_or_else(|| visible.context.clone()).without_actor(Actor::STRONG);
+        check_contexts(cx, replica, &seen, &visible.context)?;
+        check_siblings(self.content(), own, &seen)?;
+        let content = self.take_content(cx, written_at, visible, &seen);
+        Ok(Draft { expires_at: content.as_ref().and_then(|content| content.expires_at), content, seen })
+    }
+
+    fn draft_counter(
+        &mut self,
+        cx: &mut Context,
+        store: &LocalStore,
+        CounterUpdate { state, seen, sum }: CounterUpdate,
+        visible: &Filled,
+        written_at: HybridTime,
+    ) -> Result<Draft, Failure> {
+        check_contexts(cx, store.get(self.partition), &seen, &visible.context)?;
+        if store.space() != DiskSpace::Available && state.value(cx.now.wall).is_some() {
+            return Err(Failure::DiskFull);
+        }
+        self.sum = sum;
+        let content = if state.is_empty() { None } else { Some(Arc::new(state.stored(written_at, cx.now.wall))) };
+        Ok(Draft { content, seen, expires_at: state.expires_at() })
+    }
+
     /// Adds the write timestamp to the new value, and turns its TTL into an absolute expiry time (expiry rule).
     fn take_content(
         &mut self,
@@ -284,7 +364,8 @@ impl Write {
         seen: &DotSet,
     ) -> Option<Arc<Content>> {
         let mode = self.condition.write_mode(self.seen.as_ref());
-        let content = self.content.take()?;
+        let Change::Value(content) = &mut self.change else { return None };
+        let content = content.take()?;
         let mut previous = None;
         if content.keeps_expiry() {
             let conflicts =
@@ -296,14 +377,14 @@ impl Write {
 
     /// Checks that the local store can take the write now.
     fn check_store(&self, cx: &mut Context, store: &LocalStore) -> Result<(), Failure> {
-        if self.content.is_some() && store.space() != DiskSpace::Available {
+        if self.content().is_some() && store.space() != DiskSpace::Available {
             return Err(Failure::DiskFull);
         }
         if self.copies.role() == CopyKind::Hint && !store.hints().has_capacity() {
             cx.emit(NodeEvent::HintRefused);
             return Err(Failure::Overloaded);
         }
-        let may_create = self.content.as_ref().is_none_or(|content| store.may_create(cx, self.partition, content));
+        let may_create = self.content().is_none_or(|content| store.may_create(cx, self.partition, content));
         if may_create && store.may_allocate(cx, self.partition) { Ok(()) } else { Err(Failure::NotReady) }
     }
 
@@ -321,6 +402,9 @@ impl Write {
         if self.copies.role() == CopyKind::Primary {
             let body = store.replica(partition).object_body(self.key.clone(), state, dot.into());
             return store.append_over(cx, partition, body, previous, completion);
+        }
+        if matches!(self.change, Change::Counter(_)) {
+            store.hints_mut().set_last_counter(self.key.clone(), state.clone());
         }
         cx.emit(NodeEvent::FallbackCoordinated);
         let hint = HintBody { targets: self.copies.missing(), key: self.key.clone(), state, dots: dot.into() };
@@ -390,7 +474,11 @@ impl Write {
             let acks = tally.acks();
             let hinted = tally.hinted();
             let replicas = tally.replicas();
-            cx.respond(origin, Outcome::Written(WriteResult { acks, hinted, replicas, ..result }));
+            let written = WriteResult { acks, hinted, replicas, ..result };
+            match self.sum {
+                Some(value) => cx.respond(origin, Outcome::Incremented { value, written: Box::new(written) }),
+                None => cx.respond(origin, Outcome::Written(written)),
+            }
         }
         // A strict write stores no hints. Waiting for a primary that is down would only keep its value in memory.
         if self.origin.is_none()
@@ -438,8 +526,11 @@ impl Write {
     pub(super) fn into_retry(self, now: Time) -> Option<Command> {
         let is_intact = matches!(self.phase, Phase::ReadingContexts(_) | Phase::Loading(_));
         let timeout_ms = self.deadline.since(now).as_millis() as u64;
-        let Write { key, content, seen, condition, options, .. } = self;
-        let operation = Operation::Write { content, seen, condition };
+        let Write { key, change, seen, condition, options, .. } = self;
+        let operation = match change {
+            Change::Value(content) => Operation::Write { content, seen, condition },
+            Change::Counter(operation) => Operation::Counter(operation),
+        };
         (is_intact && timeout_ms >= options.timeout_ms / 2).then_some(Command {
             key,
             operation,

@@ -2,7 +2,7 @@
 
 use super::hint::Hint;
 use dunlin_model::base::{Key, NodeId};
-use dunlin_model::causal::Outline;
+use dunlin_model::causal::{Filled, Outline};
 use dunlin_model::ring::{Layout, PartitionId};
 use dunlin_store::{HintBody, RecordLocation, RecoveredHint, Sequence};
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +19,9 @@ pub(crate) struct HintTable {
     by_key_hash: BTreeSet<(u64, Sequence)>,
     /// Hints that are not durable yet, by append id. A fallback's next write to the same key builds on them.
     pending: BTreeMap<u64, (Key, Outline)>,
+    /// The last state of each counter that this node has written as a fallback. An entry ends with its hint, because the
+    /// counter may then be purged (purge rule).
+    counters: BTreeMap<Key, Filled>,
     usage: Usage,
     /// This shard's share of the node's hint budget.
     limit_bytes: u64,
@@ -103,12 +106,23 @@ impl HintTable {
         durable.chain(pending).fold(Outline::default(), Outline::merge)
     }
 
+    /// Returns the state that this node's next increment of `key` as a fallback builds on (own-share rule).
+    pub(crate) fn last_counter(&self, key: &Key) -> Filled {
+        self.counters.get(key).cloned().unwrap_or_default()
+    }
+
+    /// Remembers the state of a counter whose hint this node is about to append as its coordinator.
+    pub(crate) fn set_last_counter(&mut self, key: Key, state: Filled) {
+        self.counters.insert(key, state);
+    }
+
     pub(super) fn append(&mut self, append: u64, hint: &HintBody) {
         self.pending.insert(append, (hint.key.clone(), hint.state.outline()));
     }
 
     pub(super) fn roll_back(&mut self) {
         self.pending.clear();
+        self.counters.clear();
     }
 
     pub(super) fn commit(
@@ -155,6 +169,9 @@ impl HintTable {
         let Some(hint) = self.hints.get(&sequence) else { return false };
         let delivered = !hint.has_substitute(target);
         if hint.targets().is_empty() {
+            if self.counters.get(hint.key()).is_some_and(|last| last.live_hash() == hint.outline().live_hash()) {
+                self.counters.remove(hint.key());
+            }
             self.usage.subtract(hint);
             self.by_key_hash.remove(&(hint.key().hash64(), sequence));
             self.hints.remove(&sequence);

@@ -23,7 +23,7 @@ pub(crate) use hint::Hint;
 pub(crate) use hint_table::HintTable;
 pub(crate) use operations::{
     Base, Found, HintDelivery, Loaded, LoadedHint, LoadedUpdates, LocalRead, Merge, MergeOrigin, Merged, PeerRead,
-    ReadTag, Update, UpdateError,
+    ReadTag, Update, UpdateError, adds_value, sibling_count,
 };
 pub(crate) use readable::ReadablePartitions;
 pub(crate) use replica::Replica;
@@ -35,7 +35,7 @@ use crate::node::context::{Context, Effect, NodeEvent};
 use crate::replication::{ClockReport, NewContent, WriteId};
 use dunlin_model::base::limits::{MAX_OBJECT_BYTES, MAX_WAITING_PER_KEY};
 use dunlin_model::base::{Key, NodeId};
-use dunlin_model::causal::{Actor, Dot, DotSet, Filled, bytes_of_all};
+use dunlin_model::causal::{Actor, Dot, DotSet, Filled, bytes_of_all, is_deleted};
 use dunlin_model::ring::{Layout, PartitionId};
 use dunlin_store::{
     Body, DiskSpace, PartitionTable, PreviousEntry, Record, RecordLocation, RecordOwner, Recovered, Relocation,
@@ -146,7 +146,7 @@ impl LocalStore {
 
     /// Returns whether a hint with `state` fits. Only the hints of deletes may use the reserve.
     pub(crate) fn has_space_for_hint(&self, state: &Filled) -> bool {
-        self.space == DiskSpace::Available || state.versions.is_empty()
+        self.space == DiskSpace::Available || is_deleted(&state.versions)
     }
 
     pub(crate) fn set_space(&mut self, space: DiskSpace) {
@@ -340,14 +340,14 @@ impl LocalStore {
         if is_unchanged && replica.is_settled() && !origin.completion().is_strong_delete() {
             return Ok(Merged::AlreadyDurable);
         }
-        if self.space == DiskSpace::ReserveOnly && merged.versions.iter().any(|version| !before.has(version.dot)) {
+        if self.space == DiskSpace::ReserveOnly && adds_value(&before, &merged) {
             return Err(UpdateError::NoSpace);
         }
         if bytes_of_all(&merged.versions) > MAX_OBJECT_BYTES {
             cx.emit(NodeEvent::ObjectTooLarge);
             return Err(UpdateError::TooLarge);
         }
-        if merged.versions.len() > before.versions.len().max(1) {
+        if sibling_count(&merged) > sibling_count(&before).max(1) {
             cx.emit(NodeEvent::SiblingsCreated);
         }
         // `before` shares the pending clock's memory. Dropping it first saves a copy when the clock is updated.

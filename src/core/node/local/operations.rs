@@ -7,7 +7,7 @@ use super::version_cache::VersionMeta;
 use crate::node::context::{PageId, SessionId};
 use crate::replication::{HandoffId, KnownState, ReadId, RequestId, Want, WriteId};
 use dunlin_model::base::{Key, NodeId};
-use dunlin_model::causal::{Dot, DotSet, Filled, Object, Outline};
+use dunlin_model::causal::{Dot, DotSet, Filled, Object, Outline, is_deleted};
 use dunlin_model::ring::PartitionId;
 use dunlin_store::{HintBody, PreviousEntry, Sequence};
 
@@ -198,6 +198,16 @@ impl Base {
             self.object.residual = DotSet::EMPTY;
         }
     }
+}
+
+/// Returns whether `after` has a version that `before` lacks, other than the marker of a deleted counter.
+pub(crate) fn adds_value(before: &Filled, after: &Filled) -> bool {
+    after.versions.iter().any(|version| !before.has(version.dot) && !is_deleted(std::slice::from_ref(version)))
+}
+
+/// Returns the number of versions that can conflict. Those of a counter cannot.
+pub(crate) fn sibling_count(state: &Filled) -> usize {
+    state.versions.iter().filter(|version| !version.content.is_counter()).count()
 }
 
 #[cfg(test)]

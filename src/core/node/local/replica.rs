@@ -28,6 +28,7 @@ pub(crate) struct Replica {
     allocated: u64,
     /// The highest dot counter that is durable or may have reached a peer. Only higher dots can be aborted.
     kept: u64,
+    lost_through: u64,
     /// Dots of failed appends that are not yet recorded as aborted (failed-append rule).
     aborted: DotSet,
     versions: VersionCache,
@@ -86,6 +87,11 @@ impl Replica {
     /// Returns the highest dot counter allocated under the current actor.
     pub(crate) fn allocated(&self) -> u64 {
         self.allocated
+    }
+
+    /// Returns the dot counter up to which the pending state may lack writes of the current actor (own-share rule).
+    pub(crate) fn lost_through(&self) -> u64 {
+        self.lost_through
     }
 
     /// Returns how often the clock was reset or dropped in this process. A clock reported before a reset does not
@@ -261,12 +267,16 @@ impl Replica {
     pub(super) fn reset_counter(&mut self) {
         self.allocated = 0;
         self.kept = 0;
+        self.lost_through = 0;
         self.aborted = DotSet::EMPTY;
     }
 
     /// Applies a record to the pending state. `previous` is the durable index entry of the record's key.
     pub(super) fn append(&mut self, body: &Body, previous: PreviousEntry) {
         self.appends += 1;
+        if self.loses_own_writes(body) {
+            self.lost_through = self.allocated;
+        }
         apply_to_vote(&mut self.pending_vote, body);
         let previous = if self.dropping { PreviousEntry::default() } else { previous };
         match body {
@@ -287,6 +297,16 @@ impl Replica {
             }
             Body::Complete => self.completing = true,
             Body::Hint(_) | Body::HintDone { .. } | Body::Vote(_) => {}
+        }
+    }
+
+    /// Returns whether the pending state may lack a write of this node once `body` is appended.
+    fn loses_own_writes(&self, body: &Body) -> bool {
+        match body {
+            Body::Reset { .. } | Body::Drop => true,
+            // A fallback stores its writes only as hints.
+            Body::Hint(hint) => !hint.dots.is_subset(&self.pending_clock),
+            _ => false,
         }
     }
 
@@ -339,6 +359,7 @@ impl Replica {
         if self.corruption == Corruption::Resetting {
             self.corruption = Corruption::Found;
         }
+        self.lost_through = self.allocated;
         self.appends = 0;
         self.dropping = false;
         self.completing = false;

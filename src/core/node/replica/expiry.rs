@@ -7,9 +7,9 @@
 
 use crate::node::context::{AntiEntropyTimer, Context, NodeEvent, Timer};
 use crate::node::local::{Change, Commit, Found, LocalStore, ReadTag, Replica};
-use crate::replication::{Command, Condition, Operation, Options};
+use crate::replication::{Command, Condition, CounterOperation, Operation, Options};
 use dunlin_model::base::{Key, Time, WallTime};
-use dunlin_model::causal::DotSet;
+use dunlin_model::causal::{DotSet, is_deleted};
 use dunlin_model::ring::PartitionId;
 use dunlin_store::DiskSpace;
 use std::collections::{BTreeSet, VecDeque};
@@ -30,6 +30,9 @@ const TAKEOVER_DELAY_MS: u64 = 1_000;
 
 /// Time until a replica checks a key again after an attempt to delete it, in milliseconds.
 const RETRY_DELAY_MS: u64 = 2_000;
+
+/// Maximum time between two attempts to purge the marker of a deleted counter, in milliseconds.
+const MAX_PURGE_RETRY_DELAY_MS: u64 = 600_000;
 
 /// Maximum number of reads and deletes in flight. A client would need more requests in flight to write faster.
 const MAX_IN_FLIGHT: usize = 2_048;
@@ -120,12 +123,23 @@ impl Expiry {
             self.add(due, key.hash64());
             return None;
         }
+        if is_deleted(&state.versions) {
+            // A purge fails for as long as any node is down, so the delay doubles with each attempt.
+            let delay = (cx.now.wall.0 - due.0).clamp(RETRY_DELAY_MS, MAX_PURGE_RETRY_DELAY_MS);
+            self.last_retry = self.last_retry.max(Some(cx.now.wall));
+            self.add(WallTime(cx.now.wall.0.saturating_add(delay)), key.hash64());
+            return Some(counter_command(key, CounterOperation::Purge));
+        }
         self.retry(cx, key.hash64());
         if !self.unswept.is_empty() && cx.now.wall.0 - due.0 > TAKEOVER_DELAY_MS {
             self.sweep_budget += SWEEP_KEYS_PER_EXPIRED;
             cx.timers.set(cx.timers.deadline(Timer::Expiry).min(cx.now.time + BACKLOG_INTERVAL), Timer::Expiry);
         }
         cx.emit(NodeEvent::VersionExpired);
+        if state.versions.iter().any(|version| version.content.is_counter() && version.content.has_expired(cx.now.wall))
+        {
+            return Some(counter_command(key, CounterOperation::Expire));
+        }
         let expired: DotSet = expiring.filter(|(at, _)| *at <= cx.now.wall).map(|(_, dot)| dot).collect();
         let operation = Operation::Write { content: None, seen: Some(expired), condition: Condition::Always };
         Some(Command { key, operation, options: Options::default() })
@@ -227,6 +241,10 @@ impl Expiry {
         }
         false
     }
+}
+
+fn counter_command(key: Key, operation: CounterOperation) -> Command {
+    Command { key, operation: Operation::Counter(operation), options: Options::default() }
 }
 
 /// Returns the time at which this replica deletes a version of `key` that expires at `expires_at`.

@@ -8,7 +8,7 @@ use crate::replication::{
 };
 use bytes::Bytes;
 use dunlin_model::base::{Key, successor};
-use dunlin_model::causal::Filled;
+use dunlin_model::causal::{Filled, is_deleted};
 use dunlin_model::ring::Layout;
 use dunlin_store::KeyQuery;
 use futures_util::future::join_all;
@@ -238,7 +238,11 @@ impl Watch {
     /// Returns the events for the states of the first keys of the batch.
     fn on_states(&mut self, states: Vec<Filled>) -> Vec<WatchEvent> {
         let mut events = Vec::new();
-        for state in states {
+        for mut state in states {
+            // A deleted counter looks the same before and after its marker is purged.
+            if is_deleted(&state.versions) {
+                state.versions.clear();
+            }
             let Some((key, reason)) = self.batch.as_mut().and_then(|batch| batch.keys.pop_front()) else { break };
             let is_needed = reason == Reason::Changed || !state.versions.is_empty();
             if is_needed && self.remember(&key, state.live_hash()) {

@@ -31,6 +31,7 @@ impl QuorumMetrics {
 fn name_of(outcome: &Outcome) -> Option<&'static str> {
     Some(match outcome {
         Outcome::Read(result) if result.hinted > 0 => "by_fallbacks",
+        Outcome::Incremented { written, .. } if written.hinted > 0 => "by_fallbacks",
         Outcome::Written(result) if result.hinted > 0 => "by_fallbacks",
         Outcome::Failed(failure) => match failure {
             Failure::TooFewReplicas { .. } => "too_few_replicas",

@@ -6,13 +6,10 @@ use crate::replication::{
 };
 use dunlin_model::base::limits::MAX_TRANSACTION_BYTES;
 use dunlin_model::base::{HybridTime, Key, KeyPrefix, WallTime};
-use dunlin_model::causal::{Content, DotSet, Filled, Version, WriteMode};
+use dunlin_model::causal::{COUNTER_CONTENT_TYPE, Content, DotSet, Filled, Version, WriteMode};
 use dunlin_model::register::{KeyChange, revision_dot};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-
-/// The content type of a value that an increment creates.
-const COUNTER_CONTENT_TYPE: &str = "text/plain";
 
 /// The values of those keys that have one.
 pub(crate) type Values = BTreeMap<Key, Version>;
@@ -110,7 +107,7 @@ fn holds(comparison: &Comparison, version: Option<&Version>) -> bool {
 }
 
 pub(crate) fn has_expired(version: &Version, wall: WallTime) -> bool {
-    version.content.expires_at.is_some_and(|at| at <= wall)
+    version.content.has_expired(wall)
 }
 
 pub(crate) fn stamp(content: NewContent, before: Option<&Version>, wall: WallTime) -> Arc<Content> {

@@ -72,6 +72,8 @@ impl Coordinator {
                 let result = read_result(request.get(&key).await?.version);
                 Ok(Outcome::Read(ReadResult { responses: majority(replicas), replicas, ..result }))
             }
+            // Only eventual keys can be convergent counters.
+            Operation::Counter(_) => Err(Failure::NotReady),
             // The front end turns a context into a condition once it knows that the key is strong.
             Operation::Write { seen: Some(_), condition: Condition::Always, .. } => Err(Failure::NotReady),
             Operation::Write { content, condition, .. } => {

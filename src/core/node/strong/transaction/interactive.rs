@@ -326,6 +326,7 @@ impl Interactive {
                     .apply(request, key, content.map_or(KeyOperation::Delete, KeyOperation::Put), condition)
                     .await;
             }
+            InteractiveOperation::Key(_, Operation::Counter(_)) => return Err(Failure::NotReady),
             InteractiveOperation::ListWrites(prefix) => return self.list_writes(&prefix),
             InteractiveOperation::ListSizes => return Ok(self.list_sizes()),
             InteractiveOperation::Begin if self.levels.len() >= MAX_TRANSACTION_DEPTH => {

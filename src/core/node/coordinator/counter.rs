@@ -1,0 +1,135 @@
+//! Computes the version that a write of a counter creates. See docs/internals/counters.md.
+
+use crate::node::context::Context;
+use crate::node::local::Replica;
+use crate::replication::{CopyKind, CounterOperation, Failure, NewExpiry, ReadTally, TransactionError};
+use dunlin_model::base::{ClusterVersion, Key, KeyPrefix, WallTime};
+use dunlin_model::causal::{Actor, Counter, Dot, DotSet, Filled, Increment, is_deleted};
+
+/// The inputs of a write of a counter, at the step that allocates its dot.
+pub(super) struct CounterWrite<'a> {
+    pub(super) cx: &'a Context,
+    pub(super) key: &'a Key,
+    pub(super) role: CopyKind,
+    pub(super) replica: &'a Replica,
+    /// On an owner, its pending state merged with `responses`. On a fallback, its own last version.
+    pub(super) visible: &'a Filled,
+    pub(super) responses: &'a ReadTally,
+}
+
+/// The effect of a write of a counter.
+pub(super) struct CounterUpdate {
+    /// The state to store. If it is empty, the write is an ordinary delete.
+    pub(super) state: Counter,
+    /// The versions that `state` supersedes.
+    pub(super) seen: DotSet,
+    /// The counter's new value, if the write is an increment.
+    pub(super) sum: Option<i128>,
+}
+
+impl CounterWrite<'_> {
+    pub(super) fn evaluate(&self, operation: &CounterOperation) -> Result<CounterUpdate, Failure> {
+        let now = self.cx.now.wall;
+        let stored = Counter::of(&self.visible.versions);
+        let exists = stored.is_some();
+        let mut state = stored.unwrap_or_default();
+        if self.cx.view.layouts.newest().cluster_version < ClusterVersion::V3
+            || self.cx.me.actor.epoch() < state.watermark()
+        {
+            return Err(Failure::NotReady);
+        }
+        state.expire(now);
+        if self.has_complete_state() {
+            state.fold(self.replica.pending_clock().gc_watermark());
+        }
+        let mut seen = self.visible.context.clone().without_actor(Actor::STRONG);
+        match *operation {
+            CounterOperation::Increment { by, ttl_ms } => {
+                for version in &self.visible.versions {
+                    let is_malformed = version.content.is_counter() && !exists;
+                    if is_malformed || !(version.content.is_counter() || version.content.has_expired(now)) {
+                        return Err(self.not_incrementable());
+                    }
+                }
+                return self.increment(state, seen, by, NewExpiry::Ttl(ttl_ms).time(now, None));
+            }
+            _ if !self.has_complete_state() => return Err(Failure::NotReady),
+            CounterOperation::Set { value, ttl_ms } => {
+                state.assign(self.dot(), now, value, NewExpiry::Ttl(ttl_ms).time(now, None));
+            }
+            CounterOperation::Delete { .. } if state.is_empty() => {}
+            CounterOperation::Delete { .. } => state.delete(self.dot()),
+            CounterOperation::Expire if exists => seen = self.included_in(&state),
+            CounterOperation::Purge if exists && self.may_purge() => state = Counter::default(),
+            CounterOperation::Expire | CounterOperation::Purge => return Err(Failure::NotReady),
+        }
+        Ok(CounterUpdate { state, seen, sum: None })
+    }
+
+    /// Adds `by` to `state`. `new_expiry` applies if the counter has no value.
+    fn increment(
+        &self,
+        mut state: Counter,
+        seen: DotSet,
+        by: i64,
+        new_expiry: Option<WallTime>,
+    ) -> Result<CounterUpdate, Failure> {
+        let before = state.value(self.cx.now.wall);
+        let expires_at = if before.is_some() { state.expires_at() } else { new_expiry };
+        let before = before.unwrap_or(0);
+        let sum = before.saturating_add(by.into());
+        // Concurrent increments can leave the range together, and clients must be able to bring the value back.
+        if i64::try_from(sum).is_err() && sum.unsigned_abs() >= before.unsigned_abs() {
+            return Err(self.not_incrementable());
+        }
+        // The hint table forgets a fallback's last version whenever it may be outdated.
+        let lost_through = if self.role == CopyKind::Hint { 0 } else { self.replica.lost_through() };
+        let share = state.increment(Increment { dot: self.dot(), by, expires_at, lost_through });
+        if self.has_complete_state() {
+            return Ok(CounterUpdate { state, seen, sum: Some(sum) });
+        }
+        Ok(CounterUpdate { seen: self.included_in(&share), state: share, sum: Some(sum) })
+    }
+
+    /// Returns whether this node has all collected writes of the key, and no purged ones (counter-state rule).
+    fn has_complete_state(&self) -> bool {
+        self.role == CopyKind::Primary
+            && self.cx.is_primary(self.cx.partition_of(self.key))
+            && self.replica.is_readable()
+            && !self.cx.me.actor.is_provisional()
+    }
+
+    /// Returns whether all owners have only the marker, and no other node has a hint for the key (purge rule).
+    fn may_purge(&self) -> bool {
+        let layouts = &self.cx.view.layouts;
+        let owners = self.cx.replicas(self.cx.partition_of(self.key));
+        let marker = self.visible.live_hash();
+        let mut peers = layouts.members().into_iter().filter(|node| *node != self.cx.me.node);
+        layouts.versions.len() == 1
+            && is_deleted(&self.visible.versions)
+            && peers
+                .all(|node| self.responses.live_hash_of(node) == Some(if owners.contains(&node) { marker } else { 0 }))
+    }
+
+    /// Returns the dots of the visible versions that add nothing to `state`.
+    fn included_in(&self, state: &Counter) -> DotSet {
+        let mut dots = DotSet::default();
+        for version in &self.visible.versions {
+            let Some(mut other) = Counter::of(std::slice::from_ref(version)) else { continue };
+            other.expire(self.cx.now.wall);
+            if state.includes(&other) {
+                dots.insert(version.dot);
+            }
+        }
+        dots
+    }
+
+    /// Returns the dot that the write is about to allocate.
+    fn dot(&self) -> Dot {
+        Dot { actor: self.cx.me.actor, counter: self.replica.allocated() + 1 }
+    }
+
+    fn not_incrementable(&self) -> Failure {
+        TransactionError::NotIncrementable(KeyPrefix::new(self.key.as_bytes())).into()
+    }
+}
