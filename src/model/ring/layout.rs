@@ -2,7 +2,7 @@
 
 use super::group::{self, GroupError, ReplicaGroup};
 use super::prefixes::{PartitionKeys, PartitionRuleError, PendingRule};
-use super::record::LayoutRecord;
+use super::record::{self, LayoutRecord};
 use super::spread::Spread;
 use super::{PartitionId, Partitioning, PartitioningError, Placement, StrongKeys};
 use crate::base::limits::{MAX_EPOCH, MAX_STRONG_PREFIXES};
@@ -10,7 +10,6 @@ use crate::base::{ClusterId, ClusterVersion, Key, KeyPrefix, NodeId, Nodes, Vers
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use utoipa::ToSchema;
-use xxhash_rust::xxh3::Xxh3;
 
 /// Maximum number of nodes in a layout. Planning and peer connections both grow quadratically with it.
 pub const MAX_NODES: usize = 512;
@@ -441,41 +440,7 @@ impl Layout {
 
     /// Returns a platform-independent hash of the layout. It reads the whole table, so cache the result.
     pub fn hash(&self) -> u64 {
-        let mut hash = Xxh3::new();
-        let mut number = |value: u64| hash.update(&value.to_le_bytes());
-        number(self.version);
-        number(self.cluster.0 as u64);
-        number((self.cluster.0 >> 64) as u64);
-        number(u64::from(self.partitioning.count()));
-        number(self.replicas as u64);
-        number(self.nodes.len() as u64);
-        for node in &self.nodes {
-            hash_node(&mut hash, node);
-        }
-        for row in self.placement.rows() {
-            hash.update(&(row.len() as u64).to_le_bytes());
-            row.iter().for_each(|id| hash.update(&id.0.to_le_bytes()));
-        }
-        self.dead.iter().chain(&self.departed).chain(&self.fenced).for_each(|id| hash.update(&id.0.to_le_bytes()));
-        if self.epoch > 0 {
-            [self.epoch].iter().chain(&self.actors).for_each(|number| hash.update(&number.to_le_bytes()));
-        }
-        for prefix in &self.strong.prefixes {
-            hash.update(&self.strong.base_revision.to_le_bytes());
-            hash.update(&(prefix.as_bytes().len() as u64).to_le_bytes());
-            hash.update(prefix.as_bytes());
-        }
-        for group in &self.groups {
-            hash.update(&group.index.to_le_bytes());
-            hash.update(&(group.name.len() as u64).to_le_bytes());
-            hash.update(group.name.as_bytes());
-            group.nodes.iter().for_each(|id| hash.update(&id.0.to_le_bytes()));
-        }
-        if self.cluster_version > ClusterVersion::V1 {
-            hash.update(&[self.cluster_version.0]);
-        }
-        self.partition_keys.hash(&mut hash);
-        hash.digest()
+        record::hash(self)
     }
 
     /// Returns the number of copies of each partition: the replication factor, capped at the number of nodes.
@@ -570,16 +535,6 @@ fn check_nodes(nodes: &[LayoutNode], replicas: usize) -> Result<(), LayoutError>
         }
     }
     Ok(())
-}
-
-/// Strings are length-prefixed so that different nodes never produce the same input.
-fn hash_node(hash: &mut Xxh3, node: &LayoutNode) {
-    hash.update(&node.id.0.to_le_bytes());
-    hash.update(&node.capacity.to_le_bytes());
-    for text in [&node.name, &node.zone, &node.address, &node.membership_address] {
-        hash.update(&(text.len() as u64).to_le_bytes());
-        hash.update(text.as_bytes());
-    }
 }
 
 impl std::fmt::Debug for Layout {

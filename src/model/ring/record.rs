@@ -1,10 +1,11 @@
-//! The serialized form of a layout.
+//! The serialized form and the hash of a layout.
 
 use super::layout::{Layout, LayoutError, LayoutNode};
 use super::{PartitionKeys, Partitioning, Placement, ReplicaGroup, StrongKeys};
 use crate::base::{ClusterId, ClusterVersion, NodeId};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
+use xxhash_rust::xxh3::Xxh3;
 
 /// A layout whose rows are stored as compact indices into `nodes`. Converting it back validates it.
 #[derive(Serialize, Deserialize, ToSchema)]
@@ -117,5 +118,53 @@ impl TryFrom<LayoutRecord> for Layout {
         };
         layout.validate()?;
         Ok(layout)
+    }
+}
+
+pub(super) fn hash(layout: &Layout) -> u64 {
+    let mut hash = Xxh3::new();
+    let mut number = |value: u64| hash.update(&value.to_le_bytes());
+    number(layout.version);
+    number(layout.cluster.0 as u64);
+    number((layout.cluster.0 >> 64) as u64);
+    number(u64::from(layout.partitioning.count()));
+    number(layout.replicas as u64);
+    number(layout.nodes.len() as u64);
+    for node in &layout.nodes {
+        hash_node(&mut hash, node);
+    }
+    for row in layout.placement.rows() {
+        hash.update(&(row.len() as u64).to_le_bytes());
+        row.iter().for_each(|id| hash.update(&id.0.to_le_bytes()));
+    }
+    layout.dead.iter().chain(&layout.departed).chain(&layout.fenced).for_each(|id| hash.update(&id.0.to_le_bytes()));
+    if layout.epoch > 0 {
+        [layout.epoch].iter().chain(&layout.actors).for_each(|number| hash.update(&number.to_le_bytes()));
+    }
+    for prefix in &layout.strong.prefixes {
+        hash.update(&layout.strong.base_revision.to_le_bytes());
+        hash.update(&(prefix.as_bytes().len() as u64).to_le_bytes());
+        hash.update(prefix.as_bytes());
+    }
+    for group in &layout.groups {
+        hash.update(&group.index.to_le_bytes());
+        hash.update(&(group.name.len() as u64).to_le_bytes());
+        hash.update(group.name.as_bytes());
+        group.nodes.iter().for_each(|id| hash.update(&id.0.to_le_bytes()));
+    }
+    if layout.cluster_version > ClusterVersion::V1 {
+        hash.update(&[layout.cluster_version.0]);
+    }
+    layout.partition_keys.hash(&mut hash);
+    hash.digest()
+}
+
+/// Strings are length-prefixed so that different nodes never produce the same input.
+fn hash_node(hash: &mut Xxh3, node: &LayoutNode) {
+    hash.update(&node.id.0.to_le_bytes());
+    hash.update(&node.capacity.to_le_bytes());
+    for text in [&node.name, &node.zone, &node.address, &node.membership_address] {
+        hash.update(&(text.len() as u64).to_le_bytes());
+        hash.update(text.as_bytes());
     }
 }
