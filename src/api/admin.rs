@@ -24,8 +24,16 @@ pub enum Consistency {
     Strong,
 }
 
+/// The type of the values in a namespace. Without one, they are arbitrary bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ValueType {
+    /// Eventual keys whose concurrent increments add up.
+    Counter,
+}
+
 /// The settings of a namespace.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub struct NamespaceRequest {
     /// If omitted, it is kept or inherited from a shorter prefix.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -33,6 +41,9 @@ pub struct NamespaceRequest {
     /// The number of segments after the prefix that select the partition of a key. It is permanent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub partition_segments: Option<u8>,
+    /// The type of all values. It is permanent, and also applies to longer prefixes.
+    #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
+    pub value_type: Option<ValueType>,
     /// All other settings.
     #[serde(flatten)]
     pub settings: Namespace,
@@ -73,6 +84,9 @@ pub struct NamespaceInfo {
     /// The number of segments after the prefix that select the partition of a key. It is permanent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub partition_segments: Option<u8>,
+    /// The type of all values. It is permanent, and also applies to longer prefixes.
+    #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
+    pub value_type: Option<ValueType>,
     /// All other settings.
     #[serde(flatten)]
     pub settings: Namespace,
@@ -395,6 +409,7 @@ fn namespace_schema() -> ObjectBuilder {
                 .minimum(Some(1))
                 .maximum(Some(MAX_PARTITION_SEGMENTS)),
         )
+        .property("type", one_of(&["counter"], "Makes all keys with the prefix convergent counters. Permanent"))
         .property("ttl_ms", field(Type::Integer, "Default time to live in milliseconds").minimum(Some(1)))
         .property("r", field(Type::String, "Default read quorum: a number, `one`, `quorum`, `local_quorum` or `all`"))
         .property("w", field(Type::String, "Default write quorum: a number, `one`, `quorum`, `local_quorum` or `all`"))

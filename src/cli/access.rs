@@ -11,7 +11,7 @@ use bytesize::ByteSize;
 use clap::{Args, Subcommand};
 use dunlin_api::{
     Authentication, Consistency, Grant, NamespacePatch, Namespaces, NewToken, TokenRequest, UserInfo, UserRequest,
-    Users,
+    Users, ValueType,
 };
 use dunlin_client::{Method, StatusCode, escaped};
 use dunlin_host::settings::parse_duration;
@@ -22,7 +22,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 use std::time::Duration;
 
-/// Manage per-prefix settings (consistency, partition keys, TTL, quorums, conflicts, compression, indexes, quota)
+/// Manage per-prefix settings (consistency, type, partition keys, TTL, quorums, conflicts, compression, indexes, quota)
 #[derive(Subcommand)]
 pub(super) enum NamespaceCommand {
     /// Change the named settings of a key prefix, and print the result
@@ -89,6 +89,10 @@ pub(super) struct SetNamespace {
     /// [default: unchanged, or that of a shorter prefix]
     #[arg(long, value_parser = consistency_parser())]
     consistency: Option<Consistency>,
+    /// With counter, the keys are eventual counters whose concurrent increments add up. It requires a prefix without
+    /// keys, and is permanent [default: unchanged, or that of a shorter prefix]
+    #[arg(long = "type", value_name = "TYPE", value_parser = named::<ValueType>)]
+    value_type: Option<ValueType>,
     /// Store the keys that share N segments after the prefix in one partition: with chat/ and 1, all keys under
     /// chat/ROOM/. It requires a prefix without keys, and is permanent [default: each key is placed by its whole name]
     #[arg(long, value_name = "N")]
@@ -246,7 +250,7 @@ impl SetNamespace {
             && (Namespace { indexes: None, max_bytes: None, ..outer.settings }) != Namespace::default()
         {
             eprintln!(
-                "the new namespace inherits only the consistency, partition keys, indexes and quota of {:?}",
+                "the new namespace inherits only the consistency, type, partition keys, indexes and quota of {:?}",
                 outer.prefix
             );
         }
@@ -261,6 +265,7 @@ impl SetNamespace {
             ("blind-writes", "blind_writes", json!(self.blind_writes)),
             ("consistency", "consistency", json!(self.consistency)),
             ("partition-segments", "partition_segments", json!(self.partition_segments)),
+            ("type", "type", json!(self.value_type)),
             ("ttl", "ttl_ms", json!(ttl_ms)),
             ("r", "r", json!(self.r)),
             ("w", "w", json!(self.w)),
@@ -354,7 +359,7 @@ impl PasswordArgs {
 const SETTINGS: [&str; 9] =
     ["conflicts", "blind-writes", "ttl", "r", "w", "sloppy", "compression", "index", "max-bytes"];
 
-const NAMESPACE_COLUMNS: [&str; 13] = [
+const NAMESPACE_COLUMNS: [&str; 14] = [
     "prefix",
     "conflicts",
     "blind_writes",
@@ -368,6 +373,7 @@ const NAMESPACE_COLUMNS: [&str; 13] = [
     "used_bytes",
     "max_bytes",
     "partition_segments",
+    "type",
 ];
 const USER_COLUMNS: [&str; 3] = ["name", "grants", "has_password"];
 const TOKEN_COLUMNS: [&str; 6] = ["id", "grants", "created_at", "expires_at", "created_by", "note"];

@@ -8,7 +8,7 @@ use crate::process::shutdown::Signals;
 use crate::process::stdout::print;
 use crate::remote::login::LoginArgs;
 use anyhow::{Result, anyhow};
-use dunlin_api::Consistency;
+use dunlin_api::{Consistency, NamespaceRequest};
 use dunlin_bench::report::{Report, compare, html};
 use dunlin_bench::workload::keys::Distribution;
 use dunlin_bench::workload::operation::{Mix, Operation};
@@ -161,9 +161,12 @@ impl Bench {
         let measuring = async {
             if self.strong || self.partition_key {
                 let consistency = if self.strong { Consistency::Strong } else { Consistency::Eventual };
-                cluster
-                    .create_namespace(plan.load.namespace.prefix(), consistency, self.partition_key.then_some(1))
-                    .await?;
+                let settings = NamespaceRequest {
+                    consistency: Some(consistency),
+                    partition_segments: self.partition_key.then_some(1),
+                    ..NamespaceRequest::default()
+                };
+                cluster.create_namespace(plan.load.namespace.prefix(), &settings).await?;
             }
             self.measure_at(&Client::new(&urls)?, plan).await
         };

@@ -4,7 +4,7 @@ use super::directory::{DevDirectory, DevNode};
 use super::process::Processes;
 use super::{namespace, readiness};
 use anyhow::{Context, Result, anyhow};
-use dunlin_api::Consistency;
+use dunlin_api::NamespaceRequest;
 
 /// A running cluster in a temporary directory.
 pub(crate) struct LocalCluster {
@@ -40,14 +40,9 @@ impl LocalCluster {
     }
 
     /// Creates a namespace, and returns once it is usable.
-    pub(crate) async fn create_namespace(
-        &self,
-        prefix: &str,
-        consistency: Consistency,
-        partition_segments: Option<u8>,
-    ) -> Result<()> {
+    pub(crate) async fn create_namespace(&self, prefix: &str, permanent: &NamespaceRequest) -> Result<()> {
         let node = self.nodes.first().context("the cluster has no nodes")?;
-        namespace::create(node, prefix, consistency, partition_segments).await
+        namespace::create(node, prefix, permanent).await
     }
 
     /// Stops the nodes and removes the directory.

@@ -136,10 +136,10 @@ async fn prepare(client: &dunlin_client::Client, nodes: &[DevNode], consistency:
     readiness::wait(client, nodes).await;
     match (nodes.first(), consistency) {
         (None, _) | (_, Some(Consistency::Eventual)) => Ok(()),
-        (Some(node), Some(Consistency::Strong)) => namespace::create(node, "", Consistency::Strong, None).await,
+        (Some(node), Some(Consistency::Strong)) => namespace::create_strong(node, "").await,
         (Some(node), None) => {
             // The user did not ask for this namespace, so the cluster is still useful without it.
-            if let Err(reason) = namespace::create(node, DEFAULT_STRONG_PREFIX, Consistency::Strong, None).await {
+            if let Err(reason) = namespace::create_strong(node, DEFAULT_STRONG_PREFIX).await {
                 eprintln!("dunlin dev: {reason}");
             }
             Ok(())

@@ -14,13 +14,13 @@ pub(super) const DEFAULT_STRONG_PREFIX: &str = "strong/";
 const MAX_ATTEMPTS: usize = 50;
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Creates a namespace through `node`, and returns once it is usable. Keeps the other settings of an existing one.
-pub(super) async fn create(
-    node: &DevNode,
-    prefix: &str,
-    consistency: Consistency,
-    partition_segments: Option<u8>,
-) -> Result<()> {
+/// Makes a prefix strong, like [`create`].
+pub(super) async fn create_strong(node: &DevNode, prefix: &str) -> Result<()> {
+    create(node, prefix, &NamespaceRequest { consistency: Some(Consistency::Strong), ..Default::default() }).await
+}
+
+/// Gives a namespace the `permanent` settings through `node`, and returns once it is usable. Keeps its other settings.
+pub(super) async fn create(node: &DevNode, prefix: &str, permanent: &NamespaceRequest) -> Result<()> {
     let client = Client::new([node.url()])?;
     let mut reason = String::new();
     for _ in 0..MAX_ATTEMPTS {
@@ -29,7 +29,7 @@ pub(super) async fn create(
         let mut namespaces = listed.into_iter().flat_map(|listed| listed.namespaces);
         let existing = namespaces.find(|namespace| namespace.prefix.as_bytes() == prefix.as_bytes());
         let settings = existing.map(|namespace| namespace.settings).unwrap_or_default();
-        let body = NamespaceRequest { consistency: Some(consistency), partition_segments, settings };
+        let body = NamespaceRequest { settings, ..*permanent };
         let request = Request::raw(Method::PUT, format!("/admin/namespaces/{}", escaped(prefix.as_bytes())));
         let request = authorized(request.json(&body), node);
         let response = client.send(request).await?;

@@ -52,6 +52,9 @@ pub const MAX_OPEN_COMMANDS: usize = 16_384;
 /// Maximum number of strong key prefixes. Every request compares its key with all of them.
 pub const MAX_STRONG_PREFIXES: usize = 256;
 
+/// Maximum number of counter prefixes. Every request compares its key with all of them.
+pub const MAX_COUNTER_PREFIXES: usize = 256;
+
 /// Maximum number of namespaces with partition keys. Every request compares its key with all of them.
 pub const MAX_PARTITION_RULES: usize = 256;
 

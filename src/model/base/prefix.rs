@@ -31,6 +31,11 @@ impl KeyPrefix {
         &self.0
     }
 
+    /// Returns whether a key can have both prefixes.
+    pub fn overlaps(&self, other: &KeyPrefix) -> bool {
+        self.0.starts_with(&other.0) || other.0.starts_with(&self.0)
+    }
+
     /// Returns whether this is the empty prefix, which matches every key.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()

@@ -1,7 +1,7 @@
 //! The layout: a versioned list of nodes with its placement table.
 
 use super::group::{self, GroupError, ReplicaGroup};
-use super::prefixes::{PartitionKeys, PartitionRuleError, PendingRule};
+use super::prefixes::{CounterKeys, CounterKeysError, PartitionKeys, PartitionRuleError, PendingRule};
 use super::record::{self, LayoutRecord};
 use super::spread::Spread;
 use super::{PartitionId, Partitioning, PartitioningError, Placement, StrongKeys};
@@ -54,6 +54,8 @@ pub struct Layout {
     pub cluster_version: ClusterVersion,
     /// The key prefixes that are placed by partition keys.
     pub partition_keys: PartitionKeys,
+    /// The key prefixes of convergent counters.
+    pub counters: CounterKeys,
 }
 
 /// A node's entry in a layout.
@@ -174,6 +176,9 @@ pub enum LayoutError {
     /// A rule for partition keys is invalid.
     #[error(transparent)]
     PartitionRule(#[from] PartitionRuleError),
+    /// A prefix of counters is invalid.
+    #[error(transparent)]
+    Counters(#[from] CounterKeysError),
     /// Two virtual nodes have the same position on the hash ring. This is extremely unlikely with random ids.
     #[error("two nodes collide on the hash ring; give one of them another id")]
     RingCollision,
@@ -237,8 +242,9 @@ impl Layout {
         let fenced = self.fenced.clone();
         let strong = self.strong.clone();
         let partition_keys = self.partition_keys.clone();
+        let counters = self.counters.clone();
         let cluster_version = self.cluster_version;
-        Self { epoch: self.epoch, cluster_version, departed, fenced, strong, partition_keys, ..next }
+        Self { epoch: self.epoch, cluster_version, departed, fenced, strong, partition_keys, counters, ..next }
     }
 
     /// Returns the next version, with the nodes and the placement of `earlier`.
@@ -275,6 +281,13 @@ impl Layout {
         let mut prefixes = self.strong.prefixes.clone();
         prefixes.push(prefix);
         self.with_keys(StrongKeys { prefixes, ..self.strong }, self.partition_keys.clone())
+    }
+
+    /// Returns the next version, in which all keys with `prefix` are convergent counters.
+    pub fn with_counter_prefix(&self, prefix: KeyPrefix) -> Result<Self, LayoutError> {
+        let next = Self { counters: self.counters.with(prefix), ..self.returning_to(self)? };
+        next.validate()?;
+        Ok(next)
     }
 
     /// Returns the next version, which forces the recovery of all registers. New revisions start above `base_revision`,
@@ -376,6 +389,7 @@ impl Layout {
             groups,
             cluster_version: VersionRange::SUPPORTED.newest,
             partition_keys: PartitionKeys::default(),
+            counters: CounterKeys::default(),
         };
         layout.validate()?;
         Ok(layout)
@@ -397,6 +411,7 @@ impl Layout {
             return Err(LayoutError::TooManyStrongPrefixes);
         }
         self.partition_keys.validate(self.cluster_version)?;
+        self.counters.validate(&self.strong, self.cluster_version)?;
         let epoch = self.epoch;
         let actors = self.actors.len();
         if epoch > MAX_EPOCH || (actors > 0 && (epoch == 0 || actors != self.nodes.len())) {

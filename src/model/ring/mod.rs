@@ -32,5 +32,7 @@ pub use layout::{Layout, LayoutError, LayoutNode, MAX_NODES, MAX_REPLICAS};
 pub use partition::{PartitionId, Partitioning, PartitioningError};
 pub use placement::{MAX_FALLBACKS, Placement};
 pub use preference::{Candidate, Role, preference};
-pub use prefixes::{PartitionKeys, PartitionRule, PartitionRuleError, PendingRule, StrongKeys};
+pub use prefixes::{
+    CounterKeys, CounterKeysError, PartitionKeys, PartitionRule, PartitionRuleError, PendingRule, StrongKeys,
+};
 pub use record::LayoutRecord;

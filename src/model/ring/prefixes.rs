@@ -1,7 +1,7 @@
-//! The permanent settings of key prefixes: strong consistency and partition keys.
+//! The permanent settings of key prefixes: strong consistency, counters and partition keys.
 
 use super::{PartitionId, Partitioning};
-use crate::base::limits::{MAX_PARTITION_RULES, MAX_PARTITION_SEGMENTS};
+use crate::base::limits::{MAX_COUNTER_PREFIXES, MAX_PARTITION_RULES, MAX_PARTITION_SEGMENTS};
 use crate::base::{ClusterVersion, Key, KeyPrefix, PartitionKey};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -18,6 +18,35 @@ pub struct StrongKeys {
     pub prefixes: Vec<KeyPrefix>,
     /// All new revisions are above this one. A forced recovery raises it, which starts a new *generation* of registers.
     pub base_revision: u64,
+}
+
+/// The prefixes whose keys are convergent counters. A prefix is never removed. They are part of the layout, so that
+/// concurrent requests cannot make a key both strong and a counter.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct CounterKeys(Vec<KeyPrefix>);
+
+/// Why a namespace cannot have counters.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum CounterKeysError {
+    /// Some keys would be both counters and strong.
+    #[error(
+        "the counter namespace {counter:?} and the strong namespace {strong:?} cannot overlap; choose another prefix. Strong keys support increment without a type"
+    )]
+    Strong {
+        /// The prefix of the counters.
+        counter: KeyPrefix,
+        /// The prefix of the strong keys.
+        strong: KeyPrefix,
+    },
+    /// There are more than [`MAX_COUNTER_PREFIXES`] prefixes.
+    #[error("a cluster can have at most {MAX_COUNTER_PREFIXES} counter namespaces")]
+    TooMany,
+    /// The cluster has this version, whose formats have no counters.
+    #[error(
+        "counters need cluster version 3, but the cluster has version {0}; upgrade all nodes, and run `dunlin cluster upgrade`"
+    )]
+    ClusterVersion(ClusterVersion),
 }
 
 /// The partition keys of a cluster. They are part of the layout, so that all nodes switch a prefix at the same version.
@@ -76,6 +105,46 @@ pub enum PartitionRuleError {
     ClusterVersion(ClusterVersion),
 }
 
+impl CounterKeys {
+    /// Returns the prefixes in the order in which they were added.
+    pub fn prefixes(&self) -> &[KeyPrefix] {
+        &self.0
+    }
+
+    /// Returns whether all keys that start with `bytes` are counters.
+    pub fn covers(&self, bytes: &[u8]) -> bool {
+        self.0.iter().any(|prefix| bytes.starts_with(prefix.as_bytes()))
+    }
+
+    pub(super) fn with(&self, prefix: KeyPrefix) -> Self {
+        let mut next = self.clone();
+        next.0.push(prefix);
+        next
+    }
+
+    pub(super) fn validate(&self, strong: &StrongKeys, version: ClusterVersion) -> Result<(), CounterKeysError> {
+        if self.0.len() > MAX_COUNTER_PREFIXES {
+            return Err(CounterKeysError::TooMany);
+        }
+        if !self.0.is_empty() && version < ClusterVersion::V3 {
+            return Err(CounterKeysError::ClusterVersion(version));
+        }
+        for counter in &self.0 {
+            if let Some(strong) = strong.prefixes.iter().find(|strong| strong.overlaps(counter)) {
+                return Err(CounterKeysError::Strong { counter: counter.clone(), strong: strong.clone() });
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn hash(&self, hash: &mut Xxh3) {
+        for prefix in &self.0 {
+            hash.update(&(prefix.as_bytes().len() as u64).to_le_bytes());
+            hash.update(prefix.as_bytes());
+        }
+    }
+}
+
 impl PartitionRule {
     /// Returns whether the rule applies to all keys that start with `bytes`.
     pub fn covers(&self, bytes: &[u8]) -> bool {
@@ -84,7 +153,7 @@ impl PartitionRule {
 
     /// Returns whether the rule applies to any key with `prefix`.
     pub fn overlaps(&self, prefix: &KeyPrefix) -> bool {
-        self.covers(prefix.as_bytes()) || self.prefix.as_bytes().starts_with(prefix.as_bytes())
+        self.prefix.overlaps(prefix)
     }
 
     /// Returns the length of the partition key of all keys that start with `bytes`, if `bytes` determines it.
@@ -275,6 +344,17 @@ mod tests {
             for next in [layout.change(nodes(2), 1), layout.returning_to(&first), layout.next_for_actor_gc(vec![1])] {
                 assert_eq!(next.unwrap().partition_keys, layout.partition_keys);
             }
+        }
+    }
+
+    #[test]
+    fn counter_prefixes_are_encoded_hashed_and_inherited() {
+        let first = layout(4, 1, nodes(1));
+        let layout = first.with_counter_prefix(KeyPrefix::new("c/")).unwrap();
+        assert_eq!(rmp_serde::from_slice::<Layout>(&rmp_serde::to_vec(&layout).unwrap()).unwrap(), layout);
+        assert_ne!(layout.hash(), Layout { counters: CounterKeys::default(), ..layout.clone() }.hash());
+        for next in [layout.change(nodes(2), 1), layout.returning_to(&first), layout.next_for_actor_gc(vec![1])] {
+            assert!(next.unwrap().counters.covers(b"c/a"));
         }
     }
 

@@ -1,7 +1,7 @@
 //! The serialized form and the hash of a layout.
 
 use super::layout::{Layout, LayoutError, LayoutNode};
-use super::{PartitionKeys, Partitioning, Placement, ReplicaGroup, StrongKeys};
+use super::{CounterKeys, PartitionKeys, Partitioning, Placement, ReplicaGroup, StrongKeys};
 use crate::base::{ClusterId, ClusterVersion, NodeId};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -40,9 +40,13 @@ pub struct LayoutRecord {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u8>)]
     cluster_version: Option<ClusterVersion>,
-    /// Omitted if no namespace has partition keys.
+    /// Omitted if no namespace has partition keys, unless `counters` follows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     partition_keys: Option<PartitionKeys>,
+    /// Omitted if no namespace has counters.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Vec<String>>)]
+    counters: Option<CounterKeys>,
 }
 
 impl From<Layout> for LayoutRecord {
@@ -50,6 +54,7 @@ impl From<Layout> for LayoutRecord {
         let index = |id| layout.index_of(id).and_then(|index| u16::try_from(index).ok());
         // An unknown node gets an index that decoding rejects.
         let rows = layout.placement.rows().map(|row| row.iter().map(|&id| index(id).unwrap_or(u16::MAX)).collect());
+        let counters = Some(layout.counters.clone()).filter(|counters| !counters.prefixes().is_empty());
         let cluster_version = Some(layout.cluster_version).filter(|version| *version != ClusterVersion::V1);
         let fenced = Some(layout.fenced.clone()).filter(|fenced| !fenced.is_empty() || cluster_version.is_some());
         let groups = Some(layout.groups.clone()).filter(|groups| !groups.is_empty() || fenced.is_some());
@@ -70,7 +75,9 @@ impl From<Layout> for LayoutRecord {
             groups,
             fenced,
             cluster_version,
-            partition_keys: Some(layout.partition_keys).filter(|keys| *keys != PartitionKeys::default()),
+            partition_keys: Some(layout.partition_keys)
+                .filter(|keys| *keys != PartitionKeys::default() || counters.is_some()),
+            counters,
         }
     }
 }
@@ -93,6 +100,7 @@ impl TryFrom<LayoutRecord> for Layout {
             fenced,
             cluster_version,
             partition_keys,
+            counters,
         } = record;
         let departed = departed.unwrap_or_default();
         let strong = strong.unwrap_or_default();
@@ -115,6 +123,7 @@ impl TryFrom<LayoutRecord> for Layout {
             fenced: fenced.unwrap_or_default(),
             cluster_version: cluster_version.unwrap_or_default(),
             partition_keys: partition_keys.unwrap_or_default(),
+            counters: counters.unwrap_or_default(),
         };
         layout.validate()?;
         Ok(layout)
@@ -156,6 +165,7 @@ pub(super) fn hash(layout: &Layout) -> u64 {
         hash.update(&[layout.cluster_version.0]);
     }
     layout.partition_keys.hash(&mut hash);
+    layout.counters.hash(&mut hash);
     hash.digest()
 }
 

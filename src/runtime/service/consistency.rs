@@ -1,4 +1,4 @@
-//! Which keys are strong or have partition keys, and how a request reaches them.
+//! Which keys are strong, are counters or have partition keys, and how a request reaches them.
 
 use super::core_handle::CoreHandle;
 use super::error::{ServiceError, failed};
@@ -11,7 +11,7 @@ use dunlin_core::replication::{
     Command, Failure, InteractiveOperation, InteractiveRequest, Outcome, StrongCommand, StrongOperation, TransactionId,
 };
 use dunlin_model::base::{Key, KeyPrefix, WallTime};
-use dunlin_model::ring::{PartitionId, PartitionKeys, PartitionRule, Partitioning};
+use dunlin_model::ring::{CounterKeys, PartitionId, PartitionKeys, PartitionRule, Partitioning};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -19,7 +19,7 @@ use tokio::time::Instant;
 /// How often a request checks whether its keys have finished switching to strong consistency.
 const SWITCH_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The strong prefixes and the partition keys of the node's layouts. Lookups take no lock. Clones share the state.
+/// The permanent settings of the prefixes in the node's layouts. Lookups take no lock. Clones share the state.
 #[derive(Debug, Clone, Default)]
 pub struct ConsistencyMap {
     /// The setting `cluster.consistency`.
@@ -38,6 +38,7 @@ struct Prefixes {
     /// The partition keys of the newest layout.
     partition_keys: PartitionKeys,
     partitioning: Partitioning,
+    counters: CounterKeys,
 }
 
 fn covers(prefixes: &[KeyPrefix], key: &[u8]) -> bool {
@@ -64,6 +65,7 @@ impl ConsistencyMap {
             is_recovering,
             partition_keys: newest.partition_keys.clone(),
             partitioning: newest.partitioning,
+            counters: newest.counters.clone(),
         }));
     }
 
@@ -92,6 +94,16 @@ impl ConsistencyMap {
     /// Returns the consistency of `key`. For a prefix, it is strong only if all keys with that prefix are.
     pub fn of(&self, key: &[u8]) -> Consistency {
         if covers(&self.prefixes.load().strong, key) { Consistency::Strong } else { self.configured }
+    }
+
+    /// Returns whether `key`, or every key with that prefix, is a convergent counter.
+    pub fn is_counter(&self, key: &[u8]) -> bool {
+        self.prefixes.load().counters.covers(key)
+    }
+
+    /// Returns the prefixes that were given the type `counter`.
+    pub fn counter_prefixes(&self) -> Vec<KeyPrefix> {
+        self.prefixes.load().counters.prefixes().to_vec()
     }
 
     /// Returns the prefixes that were made strong.

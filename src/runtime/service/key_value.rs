@@ -134,6 +134,7 @@ impl KeyValueService {
     /// Returns the size of each namespace in bytes, within 500 ms. Omits those whose first measurement takes longer.
     pub async fn namespace_usage(&self) -> BTreeMap<KeyPrefix, u64> {
         let mut prefixes = BTreeSet::from_iter(self.core().consistency().strong_prefixes());
+        prefixes.extend(self.core().consistency().counter_prefixes());
         prefixes.extend(self.core().consistency().partition_rules().into_iter().map(|rule| rule.prefix));
         prefixes.extend(self.authenticator().rules().namespaces.iter().map(|(prefix, _)| prefix.clone()));
         self.quotas.usage(&prefixes).await

@@ -1,4 +1,4 @@
-//! Proposes the layouts that change the strong keys and the partition keys.
+//! Proposes the layouts that change the strong keys, the counters and the partition keys.
 
 use super::error::PrefixAdminError;
 use super::switch::Switch;
@@ -38,7 +38,7 @@ const STEP_TIMEOUT_MS: u64 = 5_000;
 /// Number of keys that are checked after a switch. More keys exist only if strong writes have begun in the meantime.
 const MAX_CHECKED_KEYS: usize = 1_000;
 
-/// Makes prefixes strong, gives them partition keys, and forces recoveries.
+/// Makes prefixes strong, gives them counters or partition keys, and forces recoveries.
 #[derive(Debug)]
 pub(crate) struct PrefixAdmin {
     control: ControlHandle,
@@ -79,7 +79,11 @@ impl PrefixAdmin {
                 _ => pause().await,
             }
         }
-        await_completion(service, prefix, deadline, || switch.is_in(self.view().layouts.oldest())).await?;
+        let version = self.view().layouts.newest().version;
+        // The owners of a key do not check its type again, so gateways must know it too.
+        let is_done =
+            || switch.is_in(self.view().layouts.oldest()) && (!switch.is_counter || self.gateways_have(version));
+        await_completion(service, prefix, deadline, is_done).await?;
         if was_strong || !switch.is_strong {
             return Ok(());
         }
@@ -122,7 +126,8 @@ impl PrefixAdmin {
     /// Makes all keys strong if `cluster.consistency` requires it, retrying until all nodes are up, and then ends
     /// abandoned freezes. Completes only if the keys cannot become strong.
     pub(crate) async fn run(&self, service: &KeyValueService) -> ServeError {
-        let all_strong = Switch { prefix: KeyPrefix::default(), is_strong: true, partition_segments: None };
+        let all_strong =
+            Switch { prefix: KeyPrefix::default(), is_strong: true, is_counter: false, partition_segments: None };
         while self.configured == Consistency::Strong && !self.view().layouts.newest().is_strong(b"") {
             match self.switch(service, &all_strong).await {
                 Ok(()) => tracing::info!("all keys are strong now"),
@@ -132,7 +137,11 @@ impl PrefixAdmin {
                 {
                     return ServeError::Refused("cluster.consistency = strong: the cluster has eventual keys".into());
                 }
-                Err(error @ (PrefixAdminError::NotEmpty(_) | PrefixAdminError::NotDurable)) => {
+                Err(
+                    error @ (PrefixAdminError::NotEmpty(_)
+                    | PrefixAdminError::NotDurable
+                    | PrefixAdminError::Counters(_)),
+                ) => {
                     return ServeError::Refused(format!("cluster.consistency = strong: {error}"));
                 }
                 // The readiness check reports this.
@@ -203,6 +212,14 @@ impl PrefixAdmin {
         } else {
             self.propose(view, newest.with_pending_rule(None)?).await
         }
+    }
+
+    /// Returns whether all reachable nodes outside the layout have adopted this version of it.
+    fn gateways_have(&self, version: u64) -> bool {
+        let cluster = Arc::clone(&self.cluster.borrow());
+        let newest = cluster.view.layouts.newest();
+        let is_gateway = |id| newest.node(id).is_none() && !newest.fenced.contains(&id) && cluster.view.is_up(id);
+        cluster.members.iter().all(|(id, member)| !is_gateway(*id) || member.identity.layout_version >= version)
     }
 
     fn check_durability(&self, view: &View) -> Result<(), PrefixAdminError> {

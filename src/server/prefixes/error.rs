@@ -1,8 +1,8 @@
-//! Errors of the administration of strong keys and partition keys.
+//! Errors of the administration of strong keys, counters and partition keys.
 
 use crate::layouts::service::LayoutServiceError;
 use dunlin_model::base::KeyPrefix;
-use dunlin_model::ring::{LayoutError, PartitionRuleError};
+use dunlin_model::ring::{CounterKeysError, LayoutError, PartitionRuleError};
 use dunlin_runtime::service::ServiceError;
 
 /// The reason that a prefix did not get a permanent setting, or that a recovery failed.
@@ -10,7 +10,7 @@ use dunlin_runtime::service::ServiceError;
 pub(crate) enum PrefixAdminError {
     /// The prefix has this key. Nothing was changed.
     #[error(
-        "only a prefix without keys can become strong or get partition keys, but the key {0:?} exists; choose another prefix, or export and delete its keys first"
+        "only a prefix without keys can become strong, or get a type or partition keys, but the key {0:?} exists; choose another prefix, or export and delete its keys first"
     )]
     NotEmpty(KeyPrefix),
     /// The prefix is strong now, but this key was written before all nodes knew that.
@@ -47,6 +47,9 @@ pub(crate) enum PrefixAdminError {
     /// The prefix cannot have these partition keys. Nothing was changed.
     #[error(transparent)]
     PartitionRule(PartitionRuleError),
+    /// The prefixes of counters would be invalid. Nothing was changed.
+    #[error(transparent)]
+    Counters(CounterKeysError),
     /// The layout could not be committed.
     #[error(transparent)]
     Layout(#[from] LayoutServiceError),
@@ -59,6 +62,7 @@ impl From<LayoutError> for PrefixAdminError {
     fn from(error: LayoutError) -> Self {
         match error {
             LayoutError::PartitionRule(error) => Self::PartitionRule(error),
+            LayoutError::Counters(error) => Self::Counters(error),
             error => LayoutServiceError::Apply(error.into()).into(),
         }
     }

@@ -1,4 +1,4 @@
-//! Administration of the prefixes in the layout: strong consistency, partition keys, and forced recovery.
+//! Administration of the prefixes in the layout: strong consistency, counters, partition keys, and forced recovery.
 //!
 //! Each proposes layouts that move no data, and waits until the last one is the only live version.
 

@@ -1,9 +1,11 @@
 //! `/admin/auth`, `/admin/namespaces`, `/admin/users`, `/admin/tokens` and `/admin/certificates`.
 
 use super::strong;
+use crate::prefixes::Switch;
 use dunlin_api::{
-    Authentication, CertificateInfo, CertificateRequest, Certificates, Code, NamespaceInfo, NamespacePatch,
-    NamespaceRequest, Namespaces, NewToken, Timestamp, TokenInfo, TokenRequest, Tokens, UserInfo, UserRequest, Users,
+    Authentication, CertificateInfo, CertificateRequest, Certificates, Code, Consistency, NamespaceInfo,
+    NamespacePatch, NamespaceRequest, Namespaces, NewToken, Timestamp, TokenInfo, TokenRequest, Tokens, UserInfo,
+    UserRequest, Users, ValueType,
 };
 use dunlin_core::replication::Failure;
 use dunlin_http::audit::with_change;
@@ -36,8 +38,8 @@ pub(super) async fn list_namespaces(request: ApiRequest) -> Response {
 ///
 /// A namespace holds the settings for all keys with a prefix. If several prefixes match a key, only the longest applies.
 ///
-/// `"consistency": "strong"` and `partition_segments` require a prefix without keys, and all nodes must be up. They are
-/// permanent, and also apply to all longer prefixes. The response is sent once the namespace is usable.
+/// `"consistency": "strong"`, `type` and `partition_segments` require a prefix without keys, and all nodes must be up.
+/// They are permanent, and also apply to all longer prefixes. The response is sent once the namespace is usable.
 #[utoipa::path(
     put, path = "/admin/namespaces/{prefix}", tag = "access",
     params(("prefix" = String, Path, description = "Percent-encoded key prefix. Empty for all keys.", example = "logs-")),
@@ -76,12 +78,13 @@ async fn patch_namespace(request: &ApiRequest, mut patch: NamespacePatch) -> Res
         strong::namespace_info(&request.state.service, prefix.clone(), stored)
     };
     // `Namespace` ignores unknown fields so that it can read policies from newer nodes. Here they are likely to be typos.
-    let known = [&Namespace::FIELDS[..], &["consistency", "partition_segments"]].concat();
+    let known = [&Namespace::FIELDS[..], &["consistency", "partition_segments", "type"]].concat();
     if let Some(unknown) = patch.0.keys().find(|name| !known.contains(&name.as_str())) {
         let detail = format!("unknown namespace setting {unknown:?}");
         return Err(Problem::new(Code::ParameterUnknown, detail).allowed(known));
     }
     let partition_segments = strong::take_partition_segments(&request.state.service, &prefix, &mut patch)?;
+    let value_type = strong::take_type(&request.state.service, &prefix, &mut patch)?;
     let NamespaceRequest { consistency, settings, .. } = serde_json::from_value(patch.applied_to(&current().settings))
         .map_err(|error| Problem::new(Code::RequestMalformed, error.to_string()))?;
     // An impossible quorum would make every request in the namespace fail.
@@ -92,12 +95,22 @@ async fn patch_namespace(request: &ApiRequest, mut patch: NamespacePatch) -> Res
     // A switch is permanent, so the settings are validated before it.
     AccessAdmin::check_namespace(&settings)?;
     strong::check_consistency(&request.state.service, &prefix, consistency, &settings)?;
-    strong::switch(request, &prefix, consistency, partition_segments).await?;
+    let switch = Switch {
+        prefix: prefix.clone(),
+        is_strong: consistency == Some(Consistency::Strong),
+        is_counter: value_type == Some(ValueType::Counter),
+        partition_segments,
+    };
+    strong::check_counter_settings(&request.state.service, &switch, &settings)?;
+    strong::switch(request, &switch).await?;
     patch.0.remove("consistency");
     admin(request)?.update_namespace(&prefix, patch.0).await?;
     let info = current();
     let mut change = Map::from_iter([("namespace".into(), json!(prefix)), ("rules".into(), json!(info.settings))]);
     change.extend(consistency.map(|consistency| ("consistency".into(), json!(consistency))));
+    if let Some(value_type) = value_type {
+        change.insert("type".into(), json!(value_type));
+    }
     if let Some(segments) = partition_segments {
         change.insert("partition_segments".into(), json!(segments));
     }

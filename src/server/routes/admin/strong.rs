@@ -1,8 +1,8 @@
-//! The consistency and the partition keys of namespaces, and `POST /admin/recover`.
+//! The consistency, the type and the partition keys of namespaces, and `POST /admin/recover`.
 
 use super::access::parse_json;
 use crate::prefixes::{PrefixAdmin, PrefixAdminError, Switch};
-use dunlin_api::{Code, Consistency, NamespaceInfo, NamespacePatch, Recovered, RecoveryRequest};
+use dunlin_api::{Code, Consistency, NamespaceInfo, NamespacePatch, Recovered, RecoveryRequest, ValueType};
 use dunlin_http::audit::with_change;
 use dunlin_http::protocol::problem::Problem;
 use dunlin_http::protocol::response::{self, Response};
@@ -45,23 +45,32 @@ pub(super) fn namespaces(service: &KeyValueService) -> Vec<NamespaceInfo> {
     for rule in service.core().consistency().partition_rules() {
         all.insert(rule.prefix, Namespace::default());
     }
+    for prefix in service.core().consistency().counter_prefixes() {
+        all.insert(prefix, Namespace::default());
+    }
     all.extend(
         service.authenticator().rules().namespaces.iter().map(|(prefix, settings)| (prefix.clone(), settings.clone())),
     );
     all.into_iter().map(|(prefix, settings)| namespace_info(service, prefix, settings)).collect()
 }
 
-/// Omits the settings that have no effect on a strong prefix. A change that raced with the switch may have stored some.
+/// Omits the settings that have no effect on strong keys or counters. A change that raced with the switch may have stored some.
 pub(super) fn namespace_info(service: &KeyValueService, prefix: KeyPrefix, mut settings: Namespace) -> NamespaceInfo {
     let consistency = Some(service.core().consistency().of(prefix.as_bytes()));
     if consistency == Some(Consistency::Strong) {
         let blind_writes = settings.blind_writes.filter(|policy| *policy != BlindWrites::Sibling);
         settings = Namespace { r: None, w: None, sloppy: None, conflicts: None, blind_writes, ..settings };
     }
+    let mut value_type = None;
+    if service.core().consistency().is_counter(prefix.as_bytes()) {
+        value_type = Some(ValueType::Counter);
+        settings = Namespace { conflicts: None, blind_writes: None, ..settings };
+    }
     let partition_segments = partition_rule(service, &prefix).map(|rule| rule.segments);
     NamespaceInfo {
         prefix,
         partition_segments,
+        value_type,
         consistency: consistency.filter(|found| *found == Consistency::Strong),
         settings,
     }
@@ -86,17 +95,47 @@ pub(super) fn take_partition_segments(
     serde_json::from_value(value).map_err(|_| PrefixAdminError::PartitionRule(PartitionRuleError::Segments))
 }
 
-/// Gives the prefix the requested permanent settings, if any.
-pub(super) async fn switch(
-    request: &ApiRequest,
+/// Removes `type` from `patch`, and returns it. Fails if it is unknown, or would reset the setting.
+pub(super) fn take_type(
+    service: &KeyValueService,
     prefix: &KeyPrefix,
-    consistency: Option<Consistency>,
-    partition_segments: Option<u8>,
+    patch: &mut NamespacePatch,
+) -> Result<Option<ValueType>, Problem> {
+    let Some(value) = patch.0.remove("type") else { return Ok(None) };
+    if value.is_null() && service.core().consistency().is_counter(prefix.as_bytes()) {
+        let detail =
+            format!("the keys of {prefix:?} are counters, which is permanent; store other values under another prefix");
+        return Err(invalid("type", detail));
+    }
+    serde_json::from_value(value).map_err(|_| Problem::invalid_parameter("type", "has an invalid value", &["counter"]))
+}
+
+/// Gives the prefix the requested permanent settings, if any.
+pub(super) async fn switch(request: &ApiRequest, switch: &Switch) -> Result<(), Problem> {
+    if switch.is_strong || switch.is_counter || switch.partition_segments.is_some() {
+        admin(request)?.switch(&request.state.service, switch).await?;
+    }
+    Ok(())
+}
+
+/// Rejects the settings that do not apply to counters, if the prefix has counters after `switch`.
+pub(super) fn check_counter_settings(
+    service: &KeyValueService,
+    switch: &Switch,
+    settings: &Namespace,
 ) -> Result<(), Problem> {
-    let is_strong = consistency == Some(Consistency::Strong);
-    if is_strong || partition_segments.is_some() {
-        let switch = Switch { prefix: prefix.clone(), is_strong, partition_segments };
-        admin(request)?.switch(&request.state.service, &switch).await?;
+    if !switch.is_counter && !service.core().consistency().is_counter(switch.prefix.as_bytes()) {
+        return Ok(());
+    }
+    for (name, is_given) in
+        [("conflicts", settings.conflicts.is_some()), ("blind_writes", settings.blind_writes.is_some())]
+    {
+        if is_given {
+            return Err(invalid(
+                name,
+                format!("the setting {name} does not apply to counters, which have no siblings; unset it"),
+            ));
+        }
     }
     Ok(())
 }
@@ -135,8 +174,14 @@ pub(super) fn check_consistency(
     }
 }
 
-/// Fails if removing the namespace would suggest that its keys become eventual, or lose their partition keys.
+/// Fails if removing the namespace would suggest that its keys become eventual, or lose their type or partition keys.
 pub(super) fn check_removal(service: &KeyValueService, prefix: &KeyPrefix) -> Result<(), Problem> {
+    if service.core().consistency().counter_prefixes().contains(prefix) {
+        let detail = format!(
+            "the namespace {prefix:?} cannot be removed, because its type is permanent; to reset its other settings, use `dunlin namespace set` with --unset"
+        );
+        return Err(invalid("prefix", detail));
+    }
     if partition_rule(service, prefix).is_some() {
         let detail = format!(
             "the namespace {prefix:?} cannot be removed, because its partition keys are permanent; to reset its other settings, use `dunlin namespace set` with --unset"
@@ -189,6 +234,7 @@ impl From<PrefixAdminError> for Problem {
                 Problem::new(Code::ParameterInvalid, detail)
             }
             Error::PartitionRule(_) => invalid("partition_segments", detail),
+            Error::Counters(_) => invalid("type", detail),
             Error::NodesDown(_) => Problem::transient(Code::TooFewReplicas, detail),
             Error::ChangeInProgress => Problem::transient(Code::NotReady, detail),
             Error::Incomplete => Problem::new(Code::OutcomeUnknown, detail).in_doubt(),
