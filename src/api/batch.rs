@@ -73,7 +73,8 @@ pub enum BatchOperation {
         #[serde(skip_serializing_if = "Option::is_none")]
         if_none_match: Option<String>,
     },
-    /// Adds to the decimal signed 64-bit value of a strong key, and returns the new `value`. An absent key counts as 0.
+    /// Adds to the decimal signed 64-bit value of a strong key or a counter, and returns the new `value`. An absent key
+    /// counts as 0.
     #[schema(title = "Increment")]
     Increment {
         /// The key, if it is UTF-8.

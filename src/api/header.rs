@@ -31,6 +31,8 @@ pub const SIBLINGS: HeaderName = HeaderName::from_static("dunlin-siblings");
 pub const TRANSACTION: HeaderName = HeaderName::from_static("dunlin-transaction");
 /// The time to live of the written value.
 pub const TTL: HeaderName = HeaderName::from_static("dunlin-ttl");
+/// `counter` if the key that was read is in a counter namespace.
+pub const TYPE: HeaderName = HeaderName::from_static("dunlin-type");
 
 /// The prefix of the headers that carry user metadata.
 pub const META_PREFIX: &str = "dunlin-meta-";

@@ -79,6 +79,8 @@ pub enum Code {
     Locked,
     /// Transaction conflict.
     TransactionConflict,
+    /// Operation does not apply to the type of the key.
+    WrongType,
     /// Value cannot be incremented.
     NotIncrementable,
     /// Transaction not found.
@@ -223,6 +225,7 @@ impl Code {
             Code::NotStrong => ("not_strong", Status::BAD_REQUEST, "Key is not in a strong namespace"),
             Code::NamespaceNotEmpty => ("namespace_not_empty", Status::CONFLICT, "Namespace has keys"),
             Code::Locked => ("locked", Status::LOCKED, "Key is locked by an exclusive transaction"),
+            Code::WrongType => ("wrong_type", Status::CONFLICT, "Operation does not apply to the type of the key"),
             Code::NotIncrementable => ("not_incrementable", Status::CONFLICT, "Value cannot be incremented"),
             Code::TransactionConflict => ("transaction_conflict", Status::CONFLICT, "Transaction conflict"),
             Code::TransactionNotFound => ("transaction_not_found", Status::NOT_FOUND, "Transaction not found"),

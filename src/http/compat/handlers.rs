@@ -51,6 +51,7 @@ pub(crate) fn routes() -> Vec<Route> {
         Code::QuotaExceeded,
         Code::Locked,
         Code::Siblings,
+        Code::WrongType,
         Code::ValueTooLarge,
     ];
     let locking = &[Code::NotStrong, Code::DiskFull, Code::QuotaExceeded, Code::Locked];

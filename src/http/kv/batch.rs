@@ -1,6 +1,6 @@
 //! `POST /batch`: several operations in one request, each with the result that it would have on its own.
 
-use super::key_response::{KeyResponse, Payload};
+use super::key_response::{KeyResponse, Payload, increment_result};
 use super::parameters::BATCH;
 use super::query::{self, KeyQuery};
 use super::{headers, read};
@@ -223,6 +223,7 @@ pub(crate) fn parse_ttl(ttl: TimeToLive) -> Result<Ttl, Problem> {
 fn result_of(reply: OperationReply<'_>, service: &KeyValueService, budget: &ValueBudget<'_>) -> BatchResult {
     let response = match reply {
         OperationReply::Write(reply) => KeyResponse::of_write(reply.result, reply.condition),
+        OperationReply::Increment(reply) => return increment_result(reply.result),
         OperationReply::Read(reply) => {
             reply.result.map_or_else(KeyResponse::from, |read| read::render(&read, &Accept::default(), service))
         }

@@ -8,7 +8,8 @@ use dunlin_api::header::{ACKS, CONDITION, CONTEXT, EXPIRES_AT, HINTED, META_PREF
 use dunlin_api::{BatchResult, Timestamp};
 use dunlin_model::causal::Content;
 use dunlin_runtime::service::{
-    Acks, ConditionMode, DEFAULT_CONTENT_TYPE, ServiceError, WriteResponse, stored_headers, user_metadata,
+    Acks, ConditionMode, DEFAULT_CONTENT_TYPE, IncrementResponse, ServiceError, WriteResponse, stored_headers,
+    user_metadata,
 };
 use hyper::StatusCode;
 use hyper::header::{ETAG, HeaderName, HeaderValue, LAST_MODIFIED};
@@ -53,6 +54,17 @@ pub(super) enum ResponseToken {
 /// Returns the content type with which a stored value is served.
 pub(super) fn content_type_of(content: &Content) -> &str {
     if content.content_type.is_empty() { DEFAULT_CONTENT_TYPE } else { &content.content_type }
+}
+
+/// Returns the batch result of an increment, without the key.
+pub(super) fn increment_result(result: Result<IncrementResponse, ServiceError>) -> BatchResult {
+    match result {
+        Ok(IncrementResponse { sum, written }) => {
+            let written = KeyResponse::of_write(Ok(written), None).into_batch_result();
+            BatchResult { status: StatusCode::OK.as_u16(), value: Some(sum.to_string()), ..written }
+        }
+        Err(error) => KeyResponse::from(error).into_batch_result(),
+    }
 }
 
 impl KeyResponse {

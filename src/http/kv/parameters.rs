@@ -43,6 +43,7 @@ pub(super) const PUT: Endpoint = per_key(
         TIMEOUT,
         EXPLAIN,
         TTL,
+        RESET,
         LOCK_ID,
         CONTENT_DIGEST,
         CONTEXT,
@@ -91,7 +92,7 @@ pub(super) const LIST: Endpoint = per_key(
 );
 pub(super) const QUERY: Endpoint = per_key("query", Role::Read, &[R, SLOPPY, TIMEOUT, TRANSACTION]);
 pub(super) const BATCH: Endpoint = per_key("batch", Role::Read, &[R, W, SLOPPY, TIMEOUT, TRANSACTION]);
-pub(super) const TXN: Endpoint = per_key("txn", Role::Read, &[TIMEOUT, EXPLAIN]);
+pub(super) const TXN: Endpoint = per_key("txn", Role::Read, &[R, W, SLOPPY, TIMEOUT, EXPLAIN]);
 pub(super) const TRANSACTION_STEP: Endpoint = per_key("transaction", Role::Read, &[TIMEOUT, EXPLAIN]);
 pub(super) const TRANSACTIONS: Endpoint = per_key("transaction", Role::Read, &[TIMEOUT]);
 pub(crate) const UPLOADS: Endpoint = per_key("upload", Role::Write, &[TIMEOUT]);
@@ -126,6 +127,12 @@ const TTL: Parameter = query(
     Value("10m"),
     "Time to live from 1ms to 100 years. A bare number is in seconds. `none` overrides the default of the namespace. \
      `keep` keeps the expiry of the value that the write supersedes.",
+);
+const RESET: Parameter = query(
+    "reset",
+    Kind::Boolean,
+    Value("false"),
+    "Delete a counter and give it the decimal value in the body, in one step. Concurrent increments are added to it.",
 );
 const LOCK_ID: Parameter =
     query("ID", Kind::Text, Value("4f1c"), "Ignored. OpenTofu and Terraform add it while they hold a lock.");

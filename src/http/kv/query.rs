@@ -17,6 +17,7 @@ pub(crate) struct KeyQuery {
     pub(super) selection: Selection,
     pub(super) wait: Option<Duration>,
     pub(super) prefix: Option<Vec<u8>>,
+    pub(super) resets_counter: bool,
 }
 
 impl KeyQuery {
@@ -36,6 +37,7 @@ impl KeyQuery {
             .map_err(|_| Problem::invalid_parameter(name, "is not percent-encoded UTF-8", &["percent-encoded text"]))?;
         match name {
             "ttl" => self.ttl = Some(ttl(name, &value)?),
+            "reset" => self.resets_counter = value.parse().map_err(|_| invalid_value(name, &["true", "false"]))?,
             "ID" => {}
             "wait" => self.wait = Some(Duration::from_millis(duration_ms(name, &value, "s", MAX_WAIT_MS)?)),
             "sibling" | "resolve" if self.selection != Selection::All => {

@@ -11,7 +11,7 @@ const CONDITION_ERRORS: &[Code] = &[Code::ParameterInvalid, Code::TokenInvalid, 
 pub(crate) const QUORUM_ERRORS: &[Code] =
     &[Code::TooFewReplicas, Code::Overloaded, Code::NotReady, Code::OutcomeUnknown];
 pub(crate) const WRITE_ERRORS: &[Code] =
-    &[Code::PreconditionRequired, Code::DiskFull, Code::QuotaExceeded, Code::Locked];
+    &[Code::PreconditionRequired, Code::DiskFull, Code::QuotaExceeded, Code::Locked, Code::WrongType];
 const TRANSACTION_ERRORS: &[Code] = &[
     Code::TransactionConflict,
     Code::NotStrong,
@@ -52,6 +52,7 @@ pub(crate) fn routes() -> Vec<Route> {
                 ETAG,
                 CONSISTENCY,
                 REVISION,
+                TYPE,
                 RESPONSES,
                 HINTED_RESPONSES,
                 MODIFIED,
@@ -117,7 +118,7 @@ pub(crate) fn transaction_routes() -> Vec<Route> {
                 BODY_ERRORS,
                 QUORUM_ERRORS,
                 refusals,
-                &[Code::TransactionTooLarge, Code::NotIncrementable],
+                &[Code::TransactionTooLarge, Code::NotIncrementable, Code::WrongType],
             ])
             .headers(&[EXPLAIN]),
         Route::new(TRANSACTIONS, routes!(transactions::begin_transaction))
@@ -169,6 +170,7 @@ const ETAG: ResponseHeader = header(
     "The context token in quotes, for `If-Match` and `If-None-Match`. With 412 it covers no values.",
 );
 const CONSISTENCY: ResponseHeader = header("Dunlin-Consistency", &[], "`strong` if the key is in a strong namespace");
+const TYPE: ResponseHeader = header("Dunlin-Type", &[], "`counter` if the key is in a counter namespace");
 const REVISION: ResponseHeader = header(
     "Dunlin-Revision",
     &[200, 201, 204, 206, 304, 406, 412],

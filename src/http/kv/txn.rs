@@ -2,7 +2,7 @@
 
 use super::batch::{self, KeyFields, decode};
 use super::explain;
-use super::key_response::KeyResponse;
+use super::key_response::{KeyResponse, increment_result};
 use super::parameters::TXN;
 use super::query::KeyQuery;
 use super::read;
@@ -17,7 +17,8 @@ use dunlin_api::{BatchOperation, BatchResult, Code, MAX_BATCH_OPERATIONS, Txn, T
 use dunlin_core::replication::Comparison;
 use dunlin_model::base::Key;
 use dunlin_runtime::service::{
-    KeyValueService, Operation, OperationReply, RequestOptions, TransactionRequest, TransactionResponse, Transactions,
+    Counters, IncrementResponse, KeyValueService, Operation, OperationReply, Reply, RequestOptions, ServiceError,
+    TransactionRequest, TransactionResponse, Transactions, Update,
 };
 use hyper::StatusCode;
 use serde_json::json;
@@ -26,6 +27,9 @@ use serde_json::json;
 ///
 /// Evaluates the comparisons and executes one branch, all atomically. All keys must be strong, and each is authorized on
 /// its own. Conflicts with other transactions are retried until the timeout.
+///
+/// As an exception, a request that consists of one increment may name a convergent counter. It then has the guarantees
+/// of that counter, and takes `r`, `w` and `sloppy`.
 #[utoipa::path(
     post, path = "/txn", tag = "transactions",
     request_body(content = Txn, example = json!({
@@ -45,16 +49,39 @@ pub(super) async fn run_txn(request: ApiRequest) -> Result<Response, Problem> {
         let detail = format!("each list of a transaction may have at most {max} entries");
         return Err(Problem::new(Code::TransactionTooLarge, detail).limit(max));
     }
-    let comparisons = txn.comparisons.into_iter().enumerate().map(comparison).collect::<Result<_, _>>()?;
+    let comparisons = txn.comparisons.into_iter().enumerate().map(comparison).collect::<Result<Vec<_>, _>>()?;
     let (then_keys, then) = branch("then", txn.then)?;
     let (else_keys, otherwise) = branch("else", txn.otherwise)?;
-    let transactions = Transactions::new(service, &request.caller, &options);
-    let mut response = match transactions.execute(TransactionRequest { comparisons, then, otherwise }).await {
+    let (executed, explanation) = if let [Operation::Update(key, _, Update::Increment(by, ttl))] = then.as_slice()
+        && comparisons.is_empty()
+        && otherwise.is_empty()
+        && service.is_eventual(key)
+    {
+        let mut reply = Counters::new(service, &request.caller).increment(key.clone(), options, *by, *ttl).await;
+        let explanation = reply.explanation.take();
+        (as_transaction(reply), explanation)
+    } else {
+        options.check_strong()?;
+        let transactions = Transactions::new(service, &request.caller, &options);
+        (
+            transactions.execute(TransactionRequest { comparisons, then, otherwise }).await,
+            transactions.into_explanation(),
+        )
+    };
+    let mut response = match executed {
         Ok(executed) => render(if executed.succeeded { then_keys } else { else_keys }, executed, service),
         Err(error) => Problem::from(error).into_response(),
     };
-    explain::set(&mut response, transactions.into_explanation(), service);
+    explain::set(&mut response, explanation, service);
     Ok(response)
+}
+
+/// Unlike in a batch, the failure of the increment is the failure of the request.
+fn as_transaction(reply: Reply<IncrementResponse>) -> Result<TransactionResponse<'static>, ServiceError> {
+    match reply.result {
+        Ok(_) => Ok(TransactionResponse { succeeded: true, replies: vec![OperationReply::Increment(reply)] }),
+        Err(error) => Err(error),
+    }
 }
 
 fn render(keys: Vec<KeyFields>, executed: TransactionResponse<'_>, service: &KeyValueService) -> Response {
@@ -62,6 +89,7 @@ fn render(keys: Vec<KeyFields>, executed: TransactionResponse<'_>, service: &Key
     let results = keys.into_iter().zip(replies).map(|((key, key_b64), reply)| {
         let response = match reply {
             OperationReply::Write(reply) => KeyResponse::of_write(reply.result, reply.condition),
+            OperationReply::Increment(reply) => return BatchResult { key, key_b64, ..increment_result(reply.result) },
             OperationReply::Read(reply) => {
                 reply.result.map_or_else(KeyResponse::from, |read| read::render(&read, &Accept::default(), service))
             }

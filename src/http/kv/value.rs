@@ -15,18 +15,21 @@ use crate::streaming;
 use axum::response::IntoResponse;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use dunlin_api::header::CONSISTENCY;
+use dunlin_api::header::{CONSISTENCY, TYPE};
 use dunlin_api::{Consistency, GeneratedKey, Role, Siblings, text_or_base64};
 use dunlin_model::base::Key;
 use dunlin_runtime::auth::Caller;
 use dunlin_runtime::service::{
-    GetRequest, PreparedPut, ReadResponse, Reply, Ttl, WriteRequest, WriteResponse, stored_header,
+    Counters, GetRequest, PreparedPut, ReadResponse, Reply, Ttl, WriteRequest, WriteResponse, stored_header,
 };
 use dunlin_runtime::watch::get_when_changed;
 use hyper::body::{Body, Incoming};
 use hyper::header::{HeaderValue, LOCATION, RANGE};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
+
+/// Maximum size of the body that resets a counter, which is one number.
+const MAX_RESET_BYTES: usize = 1 << 10;
 
 // These types carry the OpenAPI operations of the handlers that bypass the router.
 pub(super) struct GetValue;
@@ -98,6 +101,9 @@ async fn get_value(state: &HttpState, caller: &Caller, head: &Parts, key: Key) -
             let mut response = read_response(state, head, &read, &accept).await;
             response::set_untrusted(&mut response);
             response::set_revalidate(&mut response);
+            if state.service.is_counter(&read.key) {
+                response::set(&mut response, TYPE, const { HeaderValue::from_static("counter") });
+            }
             // A cache with a fresh response would answer a long poll at once.
             if wait.is_none()
                 && let Some(value) = read::raw_value(&read, &accept)
@@ -154,10 +160,18 @@ async fn put_value(
     key: Key,
     body: &mut Incoming,
 ) -> Result<Response, Problem> {
-    let KeyQuery { options, ttl, .. } = KeyQuery::parse(&PUT, head.uri.query())?;
+    let KeyQuery { options, ttl, resets_counter, .. } = KeyQuery::parse(&PUT, head.uri.query())?;
     let preconditions = headers::preconditions(&head.headers)?;
     let options = headers::in_transaction(options, &head.headers)?;
-    let put = state.service.prepare_put(caller, WriteRequest { key, options, preconditions })?;
+    let request = WriteRequest { key, options, preconditions };
+    if resets_counter {
+        let attributes = headers::attributes(&head.headers, ttl)?;
+        let received = state.read_body(&head.headers, body, MAX_RESET_BYTES).await?;
+        // Boxed so that it does not enlarge the future of other writes.
+        let reply = Box::pin(Counters::new(&state.service, caller).reset(request, attributes, &received.value)).await?;
+        return Ok(write_response(reply, state));
+    }
+    let put = state.service.prepare_put(caller, request)?;
     Ok(write_response(store_body(state, head, put, ttl, body).await?, state))
 }
 

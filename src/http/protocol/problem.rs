@@ -173,10 +173,23 @@ impl From<ServiceError> for Problem {
             ServiceError::UpgradeRequired { parameter, .. } => {
                 Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some(parameter))
             }
+            ServiceError::WriteOfCounter => Problem::new(Code::WrongType, detail).not_applied().not_retryable(),
+            ServiceError::CounterInTransaction => Problem::new(Code::NotStrong, detail).not_applied().not_retryable(),
+            ServiceError::NotCounter(key) => {
+                let command = format!("dunlin namespace set '{}'", suggested_prefix(&key));
+                let remedies = format!(
+                    "use `{command} --type counter` for counters that stay available in a network partition, or \
+                     `{command} --consistency strong` for exact results"
+                );
+                Problem::new(Code::NotStrong, format!("{detail}; {remedies}")).not_applied().not_retryable()
+            }
+            ServiceError::InvalidReset(_) => {
+                Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some("reset".into()))
+            }
             ServiceError::ConditionInBranch => Problem::new(Code::RequestMalformed, detail),
             ServiceError::Quota(QuotaError::Exceeded { .. }) => Problem::new(Code::QuotaExceeded, detail),
-ServiceError::Quota(QuotaError::Unmeasured(_)) => Problem::transient(Code::NotReady, detail),
-ServiceError::ValueTooLarge { limit } => Problem::new(Code::ValueTooLarge, detail).limit(limit),
+            ServiceError::Quota(QuotaError::Unmeasured(_)) => Problem::transient(Code::NotReady, detail),
+            ServiceError::ValueTooLarge { limit } => Problem::new(Code::ValueTooLarge, detail).limit(limit),
             ServiceError::Upload(error) => error.into(),
             ServiceError::PreconditionFailed { .. } => Problem::new(Code::PreconditionFailed, detail).not_applied(),
             ServiceError::Failed { failure, coordinator: None, .. } => failure.into(),
@@ -281,9 +294,7 @@ impl From<TransactionError> for Problem {
             }
             TransactionError::TooManyOpen => return Problem::transient(Code::TooManyRequests, detail),
             TransactionError::NotStrong(key) => {
-                // The change is permanent, so suggest a prefix only if the key has an obvious one.
-                let first = key.as_bytes().split_inclusive(|byte| *byte == b'/').next();
-                let prefix = KeyPrefix::new(first.filter(|first| first.ends_with(b"/")).unwrap_or(b"PREFIX"));
+                let prefix = suggested_prefix(&key);
                 let remedy = format!("create one with `dunlin namespace set '{prefix}' --consistency strong`");
                 Problem::new(Code::NotStrong, format!("{detail}; {remedy}"))
             }
@@ -304,6 +315,12 @@ impl From<TransactionError> for Problem {
         };
         problem.not_applied().not_retryable()
     }
+}
+
+/// Returns the prefix for a permanent setting if the key has an obvious one, and otherwise a placeholder.
+fn suggested_prefix(key: &KeyPrefix) -> KeyPrefix {
+    let first = key.as_bytes().split_inclusive(|byte| *byte == b'/').next();
+    KeyPrefix::new(first.filter(|first| first.ends_with(b"/")).unwrap_or(b"PREFIX"))
 }
 
 fn sibling_limit(limit: usize, unit: &str) -> Problem {

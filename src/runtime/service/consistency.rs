@@ -186,15 +186,15 @@ impl Mode {
         options: &RequestOptions,
     ) -> Result<Mode, ServiceError> {
         let mode = match (options.transaction, core.consistency().of(key.as_bytes())) {
+            (Some(_), _) if core.consistency().is_counter(key.as_bytes()) => {
+                return Err(ServiceError::CounterInTransaction);
+            }
             (Some(id), _) => Mode::Transaction(Session::new(id, caller)),
             (None, Consistency::Strong) => Mode::Strong,
             (None, Consistency::Eventual) => return Ok(Mode::Eventual),
         };
-        let given = [("r", options.r.is_some()), ("w", options.w.is_some()), ("sloppy", options.sloppiness.is_some())];
-        match given.into_iter().find(|(_, is_given)| *is_given) {
-            Some((name, _)) => Err(ServiceError::QuorumOfStrongKey(name)),
-            None => Ok(mode),
-        }
+        options.check_strong()?;
+        Ok(mode)
     }
 
     pub(super) fn consistency(&self) -> Consistency {

@@ -5,7 +5,7 @@ use crate::auth::AccessDenied;
 use crate::usage::QuotaError;
 use dunlin_core::large::UploadError;
 use dunlin_core::replication::Failure;
-use dunlin_model::base::ClusterVersion;
+use dunlin_model::base::{ClusterVersion, KeyPrefix};
 use dunlin_model::causal::TokenError;
 use dunlin_model::filter::PatternError;
 
@@ -33,6 +33,22 @@ pub enum ServiceError {
     /// An operation of a one-shot transaction has a context or a condition.
     #[error("an operation of a transaction cannot have context, if_match or if_none_match; add a comparison to \"if\"")]
     ConditionInBranch,
+    /// The request would store a value or an expiry in a counter.
+    #[error(
+        "the key is a counter; change it with the operation increment in POST /batch or with `dunlin increment`, or delete it. PUT with ?reset=true replaces its sum and its expiry"
+    )]
+    WriteOfCounter,
+    /// A transaction uses a counter.
+    #[error(
+        "a counter is not strong, so it cannot be part of a transaction; use POST /batch, or increment a strong key"
+    )]
+    CounterInTransaction,
+    /// An increment names this eventual key, which is not a counter.
+    #[error("increment needs a counter or a strong key, but {0:?} is neither")]
+    NotCounter(KeyPrefix),
+    /// The reset of a counter is invalid for this reason.
+    #[error("reset {0}")]
+    InvalidReset(&'static str),
     /// The request uses a feature that older nodes may not support. Nothing was written.
     #[error(
         "{parameter}: {feature} requires cluster version {version}; install this release on all nodes, and run \

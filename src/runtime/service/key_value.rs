@@ -3,10 +3,11 @@
 use super::attributes::{Ttl, ValueAttributes};
 use super::consistency::{Mode, expiry_time};
 use super::core_handle::CoreHandle;
+use super::counters::Counters;
 use super::error::{ServiceError, failed};
 use super::listing::{Listing, ListingPermits};
 use super::preconditions::{EntityTags, Preconditions, WriteConditions, WriteKind};
-use super::request::{GetRequest, ListDetail, ListRequest, Operation, WriteRequest};
+use super::request::{GetRequest, ListDetail, ListRequest, Operation, Update, WriteRequest};
 use super::response::{Acks, ConditionMode, OperationReply, ReadResponse, ReadStatus, Reply, WriteResponse};
 use super::spans::CallSpans;
 use super::token_secrets::TokenSecrets;
@@ -20,8 +21,8 @@ use bytes::Bytes;
 use dunlin_api::{Consistency, Role};
 use dunlin_core::listing::{ItemFormat, ListingMode, Pager};
 use dunlin_core::replication::{
-    self, Command, Condition, Explanation, Failure, KeyView, NewContent, NewExpiry, Options, Outcome, Quorum,
-    ReadResult, Sloppiness,
+    self, Command, Condition, CounterOperation, Explanation, Failure, KeyView, NewContent, NewExpiry, Options, Outcome,
+    Quorum, ReadResult, Sloppiness,
 };
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin_model::base::{Key, KeyPrefix, WallTime};
@@ -90,6 +91,7 @@ pub struct PreparedPut<'a> {
 struct PreparedWrite {
     key: Key,
     mode: Mode,
+    is_counter: bool,
     options: Options,
     conditions: WriteConditions,
     default_ttl_ms: Option<u64>,
@@ -148,6 +150,16 @@ impl KeyValueService {
     /// Attaches its partition key to a client's key, if it has one. The methods of the service do that themselves.
     pub fn place(&self, key: Key) -> Key {
         self.core().consistency().place(key)
+    }
+
+    /// Returns whether `key` is in a counter namespace.
+    pub fn is_counter(&self, key: &Key) -> bool {
+        self.core().consistency().is_counter(key.as_bytes())
+    }
+
+    /// Returns whether `key` is outside the strong namespaces.
+    pub fn is_eventual(&self, key: &Key) -> bool {
+        self.core().consistency().of(key.as_bytes()) == Consistency::Eventual
     }
 
     /// Returns the node's authenticator.
@@ -249,6 +261,9 @@ impl KeyValueService {
 
     /// Returns an empty value with `attributes` and the defaults of the key's namespace.
     pub(crate) fn empty_content(&self, key: &Key, attributes: ValueAttributes) -> Result<NewContent, ServiceError> {
+        if self.is_counter(key) {
+            return Err(ServiceError::WriteOfCounter);
+        }
         attributes.into_content(Bytes::new(), self.namespace(key).ttl_ms, self.core())
     }
 
@@ -336,6 +351,9 @@ impl KeyValueService {
                 Operation::Put(request, attributes, value) => {
                     OperationReply::Write(self.put(caller, request, attributes, value).await)
                 }
+                Operation::Update(key, options, Update::Increment(by, ttl)) if self.is_eventual(&key) => {
+                    OperationReply::Increment(Counters::new(self, caller).increment(key, options, by, ttl).await)
+                }
                 Operation::Update(key, options, update) => Transactions::new(self, caller, &options)
                     .update(key, options, update)
                     .await
@@ -368,10 +386,15 @@ impl KeyValueService {
         let WriteRequest { key, options, preconditions } = request;
         let key = self.place(key);
         caller.authorize(Role::Write, key.as_bytes())?;
+        let is_counter = self.is_counter(&key);
+        if is_counter && kind != WriteKind::Delete {
+            return Err(ServiceError::WriteOfCounter);
+        }
         let namespace = self.namespace(&key);
         let verified = preconditions.verify(&self.config.secrets.accepted(), &key)?;
         let mode = Mode::of(self.core(), caller, &key, &options)?;
         let conditions = match mode {
+            Mode::Eventual if is_counter => verified.for_write()?,
             Mode::Eventual => verified.for_write()?.in_namespace(&namespace, kind)?,
             Mode::Strong if namespace.blind_writes == Some(BlindWrites::Reject) => {
                 verified.for_strong_write()?.in_namespace(&namespace, kind)?
@@ -380,7 +403,7 @@ impl KeyValueService {
             Mode::Strong | Mode::Transaction(_) => verified.for_strong_write()?,
         };
         let options = options.for_write(self.config.defaults, &namespace);
-        Ok(PreparedWrite { key, mode, options, conditions, default_ttl_ms: namespace.ttl_ms })
+        Ok(PreparedWrite { key, mode, is_counter, options, conditions, default_ttl_ms: namespace.ttl_ms })
     }
 
     /// Executes a put, or a delete if `content` is `None`.
@@ -436,7 +459,7 @@ impl KeyValueService {
         Some(view.token(&self.config.secrets.signing(), key, std::iter::empty()))
     }
 
-    async fn execute(
+    pub(super) async fn execute(
         &self,
         mode: &Mode,
         key: &Key,
@@ -457,6 +480,10 @@ impl KeyValueService {
 impl PreparedWrite {
     fn take_operation(&mut self, content: Option<NewContent>) -> replication::Operation {
         let WriteConditions { seen, condition } = &mut self.conditions;
+        if self.is_counter {
+            let delete = CounterOperation::Delete { seen: seen.take(), condition: condition.clone() };
+            return replication::Operation::Counter(delete);
+        }
         replication::Operation::Write { content, seen: seen.take(), condition: condition.clone() }
     }
 }

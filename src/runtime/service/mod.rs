@@ -14,6 +14,7 @@ mod access_admin;
 mod attributes;
 mod consistency;
 mod core_handle;
+mod counters;
 mod error;
 mod key_value;
 mod listing;
@@ -32,6 +33,7 @@ pub use attributes::{
 };
 pub use consistency::ConsistencyMap;
 pub use core_handle::{ClientRequest, CoreHandle, CoreRequest, REQUEST_QUEUE_CAPACITY};
+pub use counters::Counters;
 pub use dunlin_core::listing::{ListItem, ListPage, ListedValues};
 pub use dunlin_core::replication::{KeyView, Sibling};
 pub use error::ServiceError;
@@ -39,7 +41,9 @@ pub use key_value::{KeyValueService, PreparedPut, ServiceConfig};
 pub use listing::{Listing, Plan};
 pub use preconditions::{EntityTags, Preconditions};
 pub use request::{GetRequest, ListDetail, ListRequest, Operation, RequestOptions, Selection, Update, WriteRequest};
-pub use response::{Acks, ConditionMode, OperationReply, ReadResponse, ReadStatus, Reply, WriteResponse};
+pub use response::{
+    Acks, ConditionMode, IncrementResponse, OperationReply, ReadResponse, ReadStatus, Reply, WriteResponse,
+};
 pub use token_secrets::TokenSecrets;
 pub use transactions::{
     TransactionRequest, TransactionResponse, TransactionStep, Transactions, abort_revoked_transactions,

@@ -2,6 +2,7 @@
 
 use super::Ttl;
 use super::attributes::ValueAttributes;
+use super::error::ServiceError;
 use super::preconditions::Preconditions;
 use bytes::Bytes;
 use dunlin_core::replication::{Explain, Options, Quorum, Sloppiness, TransactionId};
@@ -73,7 +74,7 @@ pub enum Operation {
     Put(WriteRequest, ValueAttributes, Bytes),
     /// Deletes a key.
     Delete(WriteRequest),
-    /// Changes a strong key depending on its value.
+    /// Changes a strong key or a counter depending on its value.
     Update(Key, RequestOptions, Update),
 }
 
@@ -129,6 +130,15 @@ impl RequestOptions {
             defaults.r = Quorum::LocalMajority;
         }
         self.or(defaults.with_namespace(namespace))
+    }
+
+    /// Fails if an option is set that does not apply to strong keys.
+    pub fn check_strong(&self) -> Result<(), ServiceError> {
+        let given = [("r", self.r.is_some()), ("w", self.w.is_some()), ("sloppy", self.sloppiness.is_some())];
+        match given.into_iter().find(|(_, is_given)| *is_given) {
+            Some((name, _)) => Err(ServiceError::QuorumOfStrongKey(name)),
+            None => Ok(()),
+        }
     }
 
     /// Returns `defaults` with these overrides applied.

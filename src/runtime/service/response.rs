@@ -30,6 +30,8 @@ pub enum OperationReply<'a> {
     Read(Reply<ReadResponse<'a>>),
     /// The reply to a put or delete.
     Write(Reply<WriteResponse>),
+    /// The reply to the increment of an eventual key.
+    Increment(Reply<IncrementResponse>),
 }
 
 /// The guarantee with which the condition of a write was checked.
@@ -67,6 +69,15 @@ pub struct WriteResponse {
     pub expires_at: Option<WallTime>,
     /// The revision of a committed write of a strong key.
     pub revision: Option<u64>,
+}
+
+/// A completed increment of a convergent counter.
+#[derive(Debug)]
+pub struct IncrementResponse {
+    /// The sum of the increments that the coordinator has seen, including this one.
+    pub sum: i128,
+    /// The write.
+    pub written: WriteResponse,
 }
 
 /// A completed read.

@@ -2,6 +2,7 @@
 
 use super::Ttl;
 use super::consistency::{Mode, Session, expiry_time, unexpected};
+use super::counters::MAX_COUNTER_BYTES;
 use super::error::{ServiceError, failed};
 use super::key_value::KeyValueService;
 use super::preconditions::Preconditions;
@@ -24,9 +25,6 @@ use std::time::{Duration, Instant};
 
 /// The minimum default timeout for beginning an exclusive transaction, which may lock its prefix in every partition.
 const EXCLUSIVE_TIMEOUT_MS: u64 = 10_000;
-
-/// The longest value that an increment stores.
-const MAX_COUNTER_BYTES: usize = "-9223372036854775808".len();
 
 /// Executes the transaction requests of one caller.
 #[derive(Debug)]
@@ -93,6 +91,9 @@ impl<'a> Transactions<'a> {
         let otherwise = self.branch(otherwise)?;
         let transaction = Transaction { comparisons, then, otherwise };
         let keys: Vec<&[u8]> = transaction.keys().into_iter().map(Key::as_bytes).collect();
+        if keys.iter().any(|key| self.service.core().consistency().is_counter(key)) {
+            return Err(ServiceError::CounterInTransaction);
+        }
         let timeout_ms = self.await_switch(&keys, self.timeout_ms()).await?;
         let branches = [&transaction.then, &transaction.otherwise];
         let writes: Vec<_> = branches.into_iter().flatten().filter_map(stored_bytes).collect();
@@ -262,6 +263,10 @@ impl<'a> Transactions<'a> {
                         by,
                         ttl_ms: ttl.unwrap_or(Ttl::Keep).of_new_key(self.service.namespace(&key).ttl_ms),
                     },
+                    Update::Touch(_) if self.service.is_counter(&key) => {
+                        self.caller.authorize(Role::Write, key.as_bytes())?;
+                        return Err(ServiceError::WriteOfCounter);
+                    }
                     Update::Touch(ttl_ms) => KeyOperation::Touch(ttl_ms),
                 };
                 (Role::Write, key, Preconditions::default(), operation)

@@ -78,8 +78,10 @@ fn check_data_directory(golden: &Path, version: u64, saved: &Value) {
     expect(201, wait_for("the exclusive transaction to expire", write));
     let rule = Request::raw(Method::PUT, "/admin/namespaces/new/").json(&json!({"partition_segments": 1}));
     if version < 3 {
-        let problem = expect(400, as_root(&node, rule.clone())).problem().unwrap();
-        assert!(problem.detail.contains("dunlin cluster upgrade"), "{problem:?}");
+        for request in [rule.clone(), rule.clone().json(&json!({"type": "counter"}))] {
+            let problem = expect(400, as_root(&node, request)).problem().unwrap();
+            assert!(problem.detail.contains("dunlin cluster upgrade"), "{problem:?}");
+        }
     }
     let newest = VersionRange::SUPPORTED.newest.0;
     for previous in [version, newest.into()] {
