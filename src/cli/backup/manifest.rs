@@ -53,6 +53,10 @@ impl Namespace {
         self.settings.get("consistency").is_some_and(|consistency| consistency == "strong")
     }
 
+    pub(super) fn is_counter(&self) -> bool {
+        self.settings.get("type").is_some_and(|name| name == "counter")
+    }
+
     pub(super) fn partition_rule(&self) -> Option<PartitionRule> {
         let segments = self.settings.get("partition_segments")?.as_u64()?.try_into().ok()?;
         Some(PartitionRule { prefix: self.prefix.clone(), segments })
@@ -60,7 +64,7 @@ impl Namespace {
 
     /// Returns false for a prefix that has only permanent settings, as after `dunlin dev` or an interrupted restore.
     pub(super) fn has_own_settings(&self) -> bool {
-        let is_permanent = |name: &String| matches!(name.as_str(), "consistency" | "partition_segments");
+        let is_permanent = |name: &String| matches!(name.as_str(), "consistency" | "partition_segments" | "type");
         self.settings.is_empty() || !self.settings.keys().all(is_permanent)
     }
 

@@ -20,6 +20,7 @@ use crate::process::escape::Escaped;
 use anyhow::{Result, anyhow, bail};
 use dunlin_api::{ClusterStatus, RecoveryRequest, RestoreRequest, RestoreStatus};
 use dunlin_client::{Method, Request, escaped};
+use dunlin_model::base::KeyPrefix;
 use dunlin_model::ring::PartitionRule;
 use dunlin_runtime::maintenance::restore::Existing;
 use dunlin_runtime::service::StoredCredentials;
@@ -118,10 +119,16 @@ impl VerifiedBackup {
         let needs_recovery = manifest.namespaces.iter().any(Namespace::is_strong)
             && (manifest.prefix.is_none() || !has_keys(session, &[]).await?);
         let rules = missing_partition_rules(session, &manifest.namespaces, &target.namespaces).await?;
+        let counters = missing_counters(session, &manifest, &target.namespaces).await?;
         keep_outer_namespaces(session, &mut manifest.namespaces, &prefix, &target.namespaces).await?;
         let incomplete =
             |error: anyhow::Error| anyhow!("{error}; the restore is incomplete, so run the same command again");
         send_json(session, Method::PUT, "/admin/restore", &RestoreRequest { backup: id }).await?;
+        for prefix in counters {
+            let path = format!("/admin/namespaces/{}", escaped(prefix.as_bytes()));
+            let settings = json!({"type": "counter", "conflicts": null, "blind_writes": null});
+            send_json(session, Method::PATCH, &path, &settings).await.map_err(incomplete)?;
+        }
         restore_namespaces(session, manifest.namespaces, &target.namespaces, existing).await.map_err(incomplete)?;
         // A namespace whose other settings were kept needs its partition keys too.
         for PartitionRule { prefix, segments } in rules {
@@ -198,6 +205,25 @@ async fn missing_partition_rules(
             bail!("{problem}, which needs an empty prefix; delete its keys, or restore into a new cluster");
         }
         missing.push(rule);
+    }
+    Ok(missing)
+}
+
+/// Returns the prefixes that have counters in the backup but not in the cluster. Fails if they cannot get that type.
+async fn missing_counters(session: &Session, backup: &Manifest, present: &[Namespace]) -> Result<Vec<KeyPrefix>> {
+    let mut missing = Vec::new();
+    for Namespace { prefix, .. } in backup.namespaces.iter().filter(|namespace| namespace.is_counter()) {
+        if present.iter().any(|other| other.is_counter() && other.contains(prefix.as_bytes())) {
+            continue;
+        }
+        let problem = format!("nothing was written, because namespace {prefix:?} has counters in the backup");
+        if present.iter().any(|other| other.is_strong() && other.prefix.overlaps(prefix)) {
+            bail!("{problem}, but strong keys in this cluster; restore into a cluster in which it is eventual");
+        }
+        if has_keys(session, prefix.as_bytes()).await? {
+            bail!("{problem}, which need an empty prefix; delete its keys, or restore into a new cluster");
+        }
+        missing.push(prefix.clone());
     }
     Ok(missing)
 }

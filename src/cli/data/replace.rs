@@ -74,9 +74,9 @@ impl KeyWriter<'_> {
     async fn write_all(&self, live: &[&Sibling]) -> Result<Replaced, ReplaceError> {
         let key = self.key;
         if let [newest, _, ..] = live
-            && self.send(|| Request::head(key)).await?.header(header::CONSISTENCY) == Some("strong")
+            && has_one_value(&self.send(|| Request::head(key)).await?)
         {
-            // A strong key has one value, and readers must not see the older ones in passing.
+            // Readers must not see the older values in passing.
             return self.write_first(newest).await.map(|()| Replaced::NewestOnly);
         }
         // Oldest first, so that the order by modification time is preserved.
@@ -108,6 +108,10 @@ impl KeyWriter<'_> {
     async fn write_first(&self, sibling: &Sibling) -> Result<(), ReplaceError> {
         for condition in [IF_NONE_MATCH, IF_MATCH].iter().cycle().take(MAX_CONDITIONAL_WRITES) {
             let response = self.send(|| put(self.key, sibling).header(condition.clone(), "*")).await?;
+            if response.code().is_some_and(|code| code == "wrong_type") {
+                // The key is a counter. Unlike an increment, a reset is safe to repeat.
+                return succeeded(sibling, &self.send(|| put(self.key, sibling).query("reset", "true")).await?);
+            }
             if response.status != StatusCode::PRECONDITION_FAILED {
                 return succeeded(sibling, &response);
             }
@@ -125,6 +129,11 @@ impl KeyWriter<'_> {
         self.has_repeated.fetch_or(attempts > 1, Ordering::Relaxed);
         response.map_err(|error| ReplaceError::Cluster(error.to_string()))
     }
+}
+
+/// Returns whether the key of a read cannot have siblings.
+fn has_one_value(read: &Response) -> bool {
+    read.header(header::CONSISTENCY) == Some("strong") || read.header(header::TYPE) == Some("counter")
 }
 
 fn succeeded(sibling: &Sibling, response: &Response) -> Result<(), ReplaceError> {

@@ -1,7 +1,8 @@
 //! A three-node cluster, and shorthands for the requests of these tests.
 
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
-use crate::support::requests::{expect, keys, with_long_timeout};
+use crate::support::process::{dunlin, wait_for};
+use crate::support::requests::{expect, keys, set_namespace, with_long_timeout};
 use dunlin_client::{Method, Request, Response};
 use serde_json::Value;
 
@@ -13,6 +14,18 @@ pub(super) fn start(more: &[&str]) -> (Cluster, [Node; 3]) {
     let nodes = NAMES.map(|name| cluster.serve(name, more));
     nodes.iter().for_each(|node| node.wait_ready().wait_for_members(&NAMES));
     (cluster, nodes)
+}
+
+/// Sets a namespace, retrying while the nodes are still connecting.
+pub(super) fn set(node: &Node, prefix: &str, settings: &Value) -> Response {
+    let send = || Some(node.send(set_namespace(prefix, settings))).filter(|response| response.status != 503);
+    wait_for("all nodes to be connected", send)
+}
+
+/// Runs a command against `node`, and returns its error message if it fails.
+pub(super) fn run(node: &Node, words: &[&str]) -> Result<(), String> {
+    let output = dunlin().args(words).args(["--url", &node.url()]).output().unwrap();
+    if output.status.success() { Ok(()) } else { Err(String::from_utf8(output.stderr).unwrap()) }
 }
 
 pub(super) fn get(key: &str) -> Request {

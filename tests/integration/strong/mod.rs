@@ -2,6 +2,7 @@
 
 mod backup;
 mod clients;
+mod counters;
 mod dead_ends;
 mod faults;
 mod fixture;

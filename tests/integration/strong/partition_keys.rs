@@ -2,26 +2,14 @@
 
 use super::fixture::*;
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair, make_strong, single_node};
-use crate::support::process::{dunlin, wait_for};
+use crate::support::process::wait_for;
 use crate::support::requests::{expect, expect_problem, set_namespace, with_header};
 use dunlin_client::{Method, Request, Response};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-/// Sets a namespace, retrying while the nodes are still connecting.
-fn set(node: &Node, prefix: &str, settings: &Value) -> Response {
-    let send = || Some(node.send(set_namespace(prefix, settings))).filter(|response| response.status != 503);
-    wait_for("all nodes to be connected", send)
-}
-
 fn one_segment() -> Value {
     json!({"partition_segments": 1})
-}
-
-/// Runs a command against `node`, and returns its error message if it fails.
-fn run(node: &Node, words: &[&str]) -> Result<(), String> {
-    let output = dunlin().args(words).args(["--url", &node.url()]).output().unwrap();
-    if output.status.success() { Ok(()) } else { Err(String::from_utf8(output.stderr).unwrap()) }
 }
 
 /// Returns the partitions in which the node has keys.
