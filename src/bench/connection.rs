@@ -73,8 +73,7 @@ impl Connection {
             }
             Operation::Scan => return self.scan(state, key, number).await,
             Operation::Increment => {
-                // The numbered keys hold random bytes, which cannot be incremented.
-                counter = state.load.named_key("counter");
+                counter = state.load.counter_key(number);
                 Request::Increment { key: &counter }
             }
             Operation::Transaction => return self.transaction(state).await,

@@ -1,5 +1,6 @@
 //! The errors of the load generator.
 
+use crate::workload::COUNTER_PREFIX;
 use dunlin_client::{ClientError, FetchError};
 use std::io;
 
@@ -32,6 +33,9 @@ pub enum BenchError {
     /// The keys have no partition key. This command gives them one.
     #[error("--partition-key needs a namespace: {0}")]
     NoPartitionKey(String),
+    /// The keys to increment are not counters.
+    #[error("increments need --strong, or a namespace: dunlin namespace set {COUNTER_PREFIX} --type counter")]
+    NoCounters,
     /// A read under this prefix failed with this status.
     #[error("cannot read the keys under {0}: status {1}")]
     Unreadable(&'static str, u16),

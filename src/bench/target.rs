@@ -4,7 +4,7 @@ use super::error::BenchError;
 use super::protocol::socket::Connector;
 use super::protocol::{Endpoint, Protocol, Request};
 use super::workload::operation::Operation;
-use super::workload::{Load, Plan, Route};
+use super::workload::{COUNTER_PREFIX, Load, Plan, Route};
 use dunlin_api::{ClusterStatus, KeyPlacement, MemberState, header};
 use dunlin_client::{self as client, Client, ClusterId, FetchError, Placement, Security, Uri};
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -95,15 +95,17 @@ impl Target {
             }
         }
         check_partition_key(client, &plan.load).await?;
+        check_counters(client, plan).await?;
         check_strong(client, &plan.load).await
     }
 
     /// Returns the index of the node that receives this connection's request.
     pub(super) fn node_for(&self, connection: usize, request: Request<'_>) -> usize {
         let placed = match (&self.placement, request) {
-            (Some(placement), Request::Get { key } | Request::Put { key, .. } | Request::Delete { key }) => {
-                placement.primaries(key.as_bytes()).next()
-            }
+            (
+                Some(placement),
+                Request::Get { key } | Request::Put { key, .. } | Request::Delete { key } | Request::Increment { key },
+            ) => placement.primaries(key.as_bytes()).next(),
             _ => None,
         };
         placed.unwrap_or(connection % self.nodes.len().max(1))
@@ -169,6 +171,19 @@ async fn check_partition_key(client: &Client, load: &Load) -> Result<(), BenchEr
         }
     }
     Ok(())
+}
+
+/// Fails if the run increments keys that are not counters.
+async fn check_counters(client: &Client, plan: &Plan) -> Result<(), BenchError> {
+    if !plan.has_counters() {
+        return Ok(());
+    }
+    let response = client.send(client::Request::get(plan.load.counter_key(0).as_bytes())).await?;
+    match response.status.as_u16() {
+        200 | 404 if response.header(header::TYPE) == Some("counter") => Ok(()),
+        200 | 404 | 409 => Err(BenchError::NoCounters),
+        status => Err(BenchError::Unreadable(COUNTER_PREFIX, status)),
+    }
 }
 
 /// Fails if the load needs strong keys and they are not strong. The run would silently measure eventual keys.

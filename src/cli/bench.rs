@@ -8,13 +8,13 @@ use crate::process::shutdown::Signals;
 use crate::process::stdout::print;
 use crate::remote::login::LoginArgs;
 use anyhow::{Result, anyhow};
-use dunlin_api::{Consistency, NamespaceRequest};
+use dunlin_api::{Consistency, NamespaceRequest, ValueType};
 use dunlin_bench::report::{Report, compare, html};
 use dunlin_bench::workload::keys::Distribution;
 use dunlin_bench::workload::operation::{Mix, Operation};
 use dunlin_bench::workload::value::Sizes;
 use dunlin_bench::workload::{
-    Length, Load, Namespace, Pace, Plan, Route, Stage, StagePace, StageRole, TransactionShape, Workload,
+    COUNTER_PREFIX, Length, Load, Namespace, Pace, Plan, Route, Stage, StagePace, StageRole, TransactionShape, Workload,
 };
 use dunlin_client::Client;
 use dunlin_host::process::open_files::OpenFiles;
@@ -168,6 +168,10 @@ impl Bench {
                 };
                 cluster.create_namespace(plan.load.namespace.prefix(), &settings).await?;
             }
+            if plan.has_counters() {
+                let settings = NamespaceRequest { value_type: Some(ValueType::Counter), ..NamespaceRequest::default() };
+                cluster.create_namespace(COUNTER_PREFIX, &settings).await?;
+            }
             self.measure_at(&Client::new(&urls)?, plan).await
         };
         let report = tokio::select! {
@@ -187,9 +191,16 @@ impl Bench {
 
     /// Builds the benchmark plan. Fails if the options conflict.
     fn plan(&self) -> Result<Plan> {
+        let has_many_counters = self.workload.contains(&Workload::Counters);
+        if self.strong && has_many_counters {
+            return Err(usage("convergent counters are not strong; with --strong, use the workload increment"));
+        }
         for (_, mix, _, transaction) in self.loads() {
-            if !self.strong && (mix.has(Operation::Transaction) || mix.has(Operation::Increment)) {
-                return Err(usage("transactions and increments require --strong"));
+            if self.partition_key && !self.strong && mix.has(Operation::Increment) {
+                return Err(usage("increments with --partition-key require --strong"));
+            }
+            if !self.strong && mix.has(Operation::Transaction) {
+                return Err(usage("transactions require --strong"));
             }
             if mix.has(Operation::Transaction) && !(1..=self.keys).contains(&transaction.keys()) {
                 return Err(usage("a transaction must have between 1 and --keys keys"));
@@ -205,7 +216,17 @@ impl Bench {
             timeout: Duration::from_secs_f64(self.timeout),
             seed: self.seed,
         };
-        let mut stages: Vec<Stage> = if self.no_prepare { Vec::new() } else { vec![self.prepare()] };
+        let mut stages = Vec::new();
+        if !self.no_prepare {
+            stages.push(self.prepare());
+            if has_many_counters {
+                stages.push(Stage {
+                    name: "prepare counters".into(),
+                    mix: Mix::only(Operation::Increment),
+                    ..self.prepare()
+                });
+            }
+        }
         for (name, mix, distribution, transaction) in self.loads() {
             stages.extend(self.stages(&name, &mix, distribution, transaction));
         }

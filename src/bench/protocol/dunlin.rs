@@ -51,7 +51,8 @@ fn encode(out: &mut Vec<u8>, Endpoint { headers, query, .. }: &Endpoint, request
         Request::Scan { prefix, start, limit, .. } => {
             write!(out, "GET /kv?prefix={prefix}&start={start}&limit={limit}")?
         }
-        Request::Increment { .. } | Request::Transaction { .. } => write!(out, "POST /txn")?,
+        Request::Increment { .. } => write!(out, "POST /txn{query}")?,
+        Request::Transaction { .. } => write!(out, "POST /txn")?,
     }
     out.extend(b" HTTP/1.1\r\n");
     out.extend(headers);

@@ -10,6 +10,9 @@ use std::fmt::Display;
 use std::time::Duration;
 use value::Sizes;
 
+/// The namespace of the convergent counters.
+pub const COUNTER_PREFIX: &str = "counters/";
+
 /// A complete benchmark run.
 #[derive(Debug, Clone)]
 pub struct Plan {
@@ -172,10 +175,19 @@ pub enum Workload {
     TxnOverlap,
     /// Transactions that write the same 2 keys; needs --strong
     TxnHot,
-    /// 100% increments of one counter; needs --strong
+    /// 100% increments of one key: a convergent counter in counters/, or a strong key with --strong
     Increment,
+    /// 100% increments of convergent counters in counters/, uniform keys
+    Counters,
     /// 100% scans (see --scan-length), uniform keys
     Scan,
+}
+
+impl Plan {
+    /// Returns whether the run needs the namespace [`COUNTER_PREFIX`].
+    pub fn has_counters(&self) -> bool {
+        !self.load.namespace.is_strong && self.stages.iter().any(|stage| stage.mix.has(Operation::Increment))
+    }
 }
 
 impl Namespace {
@@ -201,6 +213,11 @@ impl Load {
     /// Returns the key with this number: the prefix and 16 more bytes.
     pub(super) fn key(&self, number: u64) -> String {
         self.named_key(format_args!("key{number:013}"))
+    }
+
+    /// Returns the key that an increment changes in place of the key with this number, which holds random bytes.
+    pub(super) fn counter_key(&self, number: u64) -> String {
+        if self.namespace.is_strong { self.named_key("counter") } else { format!("{COUNTER_PREFIX}{number:07}") }
     }
 
     /// Returns the key with this name in the namespace, and in its partition key if it has one.
@@ -231,6 +248,7 @@ impl Workload {
             Workload::E => (mix("scan=95,insert=5"), Distribution::Zipf),
             Workload::F => (mix("read=50,read-modify-write=50"), Distribution::Zipf),
             Workload::Cas => (Mix::only(Operation::ReadModifyWrite), Distribution::Uniform),
+            Workload::Counters => (Mix::only(Operation::Increment), Distribution::Uniform),
             Workload::Increment => (Mix::only(Operation::Increment), Distribution::Single),
             Workload::Txn | Workload::TxnRead | Workload::TxnCompare | Workload::TxnOverlap | Workload::TxnHot => {
                 (Mix::only(Operation::Transaction), Distribution::Uniform)
@@ -271,6 +289,7 @@ impl Workload {
             Workload::TxnOverlap => "txn-overlap",
             Workload::TxnHot => "txn-hot",
             Workload::Increment => "increment",
+            Workload::Counters => "counters",
             Workload::Scan => "scan",
         }
     }
@@ -307,6 +326,7 @@ mod tests {
             "txn-overlap transaction=1 uniform",
             "txn-hot transaction=1 uniform",
             "increment increment=1 single",
+            "counters increment=1 uniform",
             "scan scan=1 uniform",
         ];
         assert_eq!(texts, expected);

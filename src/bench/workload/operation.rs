@@ -21,7 +21,7 @@ pub enum Operation {
     Delete,
     /// One-shot transaction that compares, reads and writes existing keys.
     Transaction,
-    /// Atomic increment of one counter that all connections share.
+    /// Increment of a convergent counter, or of one strong key that all connections share.
     Increment,
 }
 
