@@ -52,7 +52,7 @@ const DELETE_BATCH_TIMEOUTS: u32 = 4;
 /// cluster.put(b"greeting", "hello").await?;
 /// assert_eq!(cluster.get(b"greeting").await?.value().unwrap(), "hello");
 /// // Concurrent writes are kept as siblings. `update` replaces the siblings that it read with one merged value.
-/// cluster.update(b"cart", |siblings| siblings.iter().map(|sibling| &sibling.value[..]).collect::<Vec<_>>().concat()).await?;
+/// cluster.update(b"log", |siblings| siblings.iter().map(|sibling| &sibling.value[..]).collect::<Vec<_>>().concat()).await?;
 /// # Ok(())
 /// # }
 /// ```
@@ -243,12 +243,32 @@ impl Cluster {
         }
     }
 
-    /// Atomically adds `by` to the decimal value of a strong key, and returns the sum. An absent key counts as 0, and is
-    /// created with `ttl`. An existing key keeps its expiry.
+    /// Adds `by` to the decimal value of a strong key or a convergent counter, and returns the sum. The sum of a
+    /// convergent counter may lack concurrent increments. An absent key counts as 0, and is created with `ttl`. An
+    /// existing key keeps its expiry.
     ///
-    /// Fails with the code `not_incrementable` if the value or the sum is not a signed 64-bit integer.
+    /// An increment with an unknown outcome is never repeated, even under [`InDoubt::Retry`]. Fails with the code
+    /// `not_incrementable` if the value or the sum is not a signed 64-bit integer.
     pub async fn increment(&self, key: &[u8], by: i64, ttl: Option<Duration>) -> Result<i64, RequestError> {
-        sum(self.apply(increment(key, by, ttl)).await?)
+        self.increment_with(key, by, ttl, &[]).await
+    }
+
+    /// Like [`Cluster::increment`], with any of the query parameters `r`, `w`, `sloppy` and `timeout`. A strong key
+    /// accepts only `timeout`.
+    pub async fn increment_with(
+        &self,
+        key: &[u8],
+        by: i64,
+        ttl: Option<Duration>,
+        parameters: &[(&str, &str)],
+    ) -> Result<i64, RequestError> {
+        let txn = Txn { then: vec![increment(key, by, ttl)], ..Txn::default() };
+        let mut request = Request { key: Some(Bytes::copy_from_slice(key)), ..Request::raw(Method::POST, "/txn") };
+        for (name, value) in parameters {
+            request = request.query(name, value);
+        }
+        let once = self.with_retry_policy(RetryPolicy { in_doubt: InDoubt::Report, ..self.retry });
+        sum(only_result(once.send_txn(request.json(&txn)).await?.results)?)
     }
 
     /// Makes a strong key expire `ttl` from now, and keeps its value and revision. Fails with the code `not_found` if the
@@ -262,7 +282,11 @@ impl Cluster {
     }
 
     pub(super) async fn execute(&self, txn: &Txn) -> Result<TxnResults, RequestError> {
-        match self.send(Request::raw(Method::POST, "/txn").json(txn)).await {
+        self.send_txn(Request::raw(Method::POST, "/txn").json(txn)).await
+    }
+
+    async fn send_txn(&self, request: Request) -> Result<TxnResults, RequestError> {
+        match self.send(request).await {
             // The endpoint is missing. Callers would read its error code as the absence of a key.
             Err(RequestError::Refused(problem)) if problem.status == StatusCode::NOT_FOUND => {
                 Err(RequestError::Unavailable(problem.to_string()))

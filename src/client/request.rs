@@ -171,7 +171,7 @@ impl Request {
     /// Returns false if `response` would look like the value or the absence of the key, but cannot be that. A proxy may
     /// have changed the path, or removed the framing that reveals a truncated value.
     pub(super) fn can_have(&self, response: &Response) -> bool {
-        if self.key.is_none() {
+        if self.key.is_none() || !self.path.starts_with("/kv/") {
             return true;
         }
         if response.status == StatusCode::NOT_FOUND {

@@ -16,7 +16,8 @@ pub enum InDoubt {
     #[default]
     Report,
     /// Send the write again. It may then be applied twice, and overwrite a write made between the two attempts.
-    /// This does not apply to [`Request::post`], which would generate a second key.
+    /// This does not apply to [`Request::post`], which would generate a second key, or to
+    /// [`Cluster::increment`](super::Cluster::increment), which would count twice.
     Retry,
 }
 

@@ -5,6 +5,7 @@ use super::prefix;
 use super::session::Session;
 use crate::process::{escape, terminal};
 use crate::remote::connection::{ConnectionArgs, Nodes};
+use crate::remote::quorum::QuorumArgs;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
@@ -41,18 +42,8 @@ pub enum Exit {
 pub struct Target {
     #[command(flatten)]
     connection: ConnectionArgs,
-    /// Read quorum: 1..N, one, quorum, local_quorum or all. With 1, a write without context reads no other replica first
-    #[arg(long)]
-    pub r: Option<String>,
-    /// Write quorum: 1..N, one, quorum, local_quorum or all
-    #[arg(long)]
-    pub w: Option<String>,
-    /// Allow fallback nodes to replace unreachable replicas: true or false
-    #[arg(long)]
-    pub sloppy: Option<String>,
-    /// Server-side request timeout, e.g. 500ms or 2s
-    #[arg(long)]
-    pub timeout: Option<String>,
+    #[command(flatten)]
+    quorum: QuorumArgs,
     /// Print one line of JSON with the status, context or revision, acknowledgements, and the value or error
     #[arg(long)]
     pub json: bool,
@@ -393,8 +384,8 @@ pub async fn delete(args: &DeleteArgs, output: Output<'_>) -> io::Result<Exit> {
 
 async fn delete_prefix(DeleteArgs { target, yes, .. }: &DeleteArgs, prefix: &[u8]) -> anyhow::Result<u64> {
     anyhow::ensure!(!prefix.is_empty(), "--prefix must not be empty, because that would delete all keys");
-    let session = Session::new(target.connection.clone(), target.timeout.clone())?;
-    let parameters = Vec::from_iter(target.parameters());
+    let session = Session::new(target.connection.clone(), target.quorum.timeout.clone())?;
+    let parameters = Vec::from_iter(target.quorum.parameters());
     let count = prefix::count(&session, prefix, &parameters).await?;
     if count == 0 {
         return Ok(0);
@@ -418,13 +409,8 @@ impl ConditionArgs {
 }
 
 impl Target {
-    fn parameters(&self) -> impl Iterator<Item = (&str, &str)> {
-        let options = [("r", &self.r), ("w", &self.w), ("sloppy", &self.sloppy), ("timeout", &self.timeout)];
-        options.into_iter().filter_map(|(name, value)| Some((name, value.as_deref()?)))
-    }
-
     fn with_options(&self, request: Request) -> Request {
-        self.parameters().fold(request, |request, (name, value)| request.query(name, value))
+        self.quorum.parameters().fold(request, |request, (name, value)| request.query(name, value))
     }
 
     fn nodes(&self) -> Result<Nodes, ClientError> {
@@ -620,7 +606,7 @@ mod tests {
     #[test]
     fn value_may_start_with_a_hyphen() {
         let line = Line::<PutArgs>::parse_from(["put", "k", "-1", "--w", "all"]);
-        assert_eq!((line.args.value, line.args.target.w.as_deref()), (Some("-1".into()), Some("all")));
+        assert_eq!((line.args.value, line.args.target.quorum.w.as_deref()), (Some("-1".into()), Some("all")));
         assert!(Line::<GetArgs>::try_parse_from(["get"]).is_err());
         assert_eq!(
             Line::<DeleteArgs>::parse_from(["delete", "k", "--url", "http://a"]).args.target.connection.url(),

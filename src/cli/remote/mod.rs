@@ -3,4 +3,5 @@
 pub(super) mod admin;
 pub(super) mod connection;
 pub mod login;
+pub(super) mod quorum;
 pub(crate) mod trust;

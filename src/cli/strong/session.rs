@@ -21,7 +21,7 @@ get KEY             print the value of a key
 put KEY VALUE       write a value; quote it if it contains spaces and is not JSON
 post PREFIX VALUE   write a value under a new key that sorts by time, and print the key
 delete KEY          delete a key
-increment KEY [N]   add N or 1 to a strong key, and print the sum; a TTL after N applies if the key is created
+increment KEY [N]   add N or 1 to a strong key or a counter, and print the sum; a TTL after N applies to a new key
 touch KEY TTL       change only the expiry of a strong key
 list [PREFIX]       print the keys with a prefix; also takes --start, --end, --reverse, --limit, --delimiter and --count
 find VALUE          print the keys with a value; also takes those, --prefix, --where and --order-by, like `dunlin find`

@@ -43,7 +43,7 @@ type Line = io::Result<Option<String>>;
 /// Read and write keys at a prompt, with nested transactions
 ///
 /// The commands are get, put, post, delete, increment, touch, list, find, begin, rollback, commit, help and exit.
-/// Transactions, increment and touch need strong keys.
+/// Transactions and touch need strong keys, and increment needs a strong key or a counter.
 ///
 /// If standard input is not a terminal, it is read as a script. The first failed command then ends the script with exit
 /// status 1. So does a transaction that is still open at the end, which is discarded.

@@ -4,18 +4,20 @@ use crate::process::block_on::{block_on, cannot_start};
 use crate::process::exit::ExitStatus;
 use crate::process::stdout::print;
 use crate::remote::connection::ConnectionArgs;
+use crate::remote::quorum::QuorumArgs;
 use anyhow::Result;
 use dunlin_client::RequestError;
 use dunlin_host::settings::parse_duration;
+use dunlin_model::base::limits::MAX_TIMEOUT_MS;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// Add to the decimal value of a strong key, and print the sum
+/// Add to the decimal value of a strong key or a counter, and print the sum
 ///
 /// An absent key counts as 0. The exit status is 3 after a failure, for example if the value or the sum is not a signed
-/// 64-bit integer.
+/// 64-bit integer. An increment with an unknown outcome is not repeated.
 #[derive(clap::Args)]
 pub(crate) struct Increment {
     /// The key
@@ -26,6 +28,8 @@ pub(crate) struct Increment {
     /// Time to live if the key is created, e.g. 10m; an existing key keeps its expiry
     #[arg(long, value_parser = parse_ttl)]
     ttl: Option<Duration>,
+    #[command(flatten)]
+    quorum: QuorumArgs,
     #[command(flatten)]
     connection: ConnectionArgs,
 }
@@ -47,7 +51,15 @@ pub(crate) struct Touch {
 impl Increment {
     pub(crate) fn run(self) -> ExitCode {
         run(async {
-            let sum = self.connection.connect().await?.increment(self.key.as_bytes(), self.by, self.ttl).await?;
+            let mut cluster = self.connection.connect().await?;
+            if self.quorum.timeout.is_some() {
+                // The client must not give up before the node does.
+                let mut policy = cluster.retry_policy();
+                policy.attempt_timeout += Duration::from_millis(MAX_TIMEOUT_MS);
+                cluster = cluster.with_retry_policy(policy);
+            }
+            let parameters = Vec::from_iter(self.quorum.parameters());
+            let sum = cluster.increment_with(self.key.as_bytes(), self.by, self.ttl, &parameters).await?;
             print(&format!("{sum}\n"))
         })
     }

@@ -127,7 +127,10 @@ class AsyncClient(Connection):
         return await self._run(self._operations.delete_prefix(prefix, progress))
 
     async def increment(self, key: str | bytes, by: int = 1, *, ttl: Ttl | None = None) -> int:
-        """Atomically adds to the decimal value of a strong key, and returns the sum. An absent key counts as 0.
+        """Adds to the decimal value of a strong key or a counter, and returns the sum. An absent key counts as 0.
+
+        The sum of a convergent counter may lack concurrent increments. The increment is never repeated after
+        `OutcomeUnknown`, even with `repeat_writes`.
 
         Raises `NotIncrementable` if the value or the sum is not a signed 64-bit integer.
 

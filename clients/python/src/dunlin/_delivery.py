@@ -67,7 +67,7 @@ class Options:
     retry_for: float = 10.0
     """Seconds after which no new attempt starts. 0 disables retries."""
     repeat_writes: bool = False
-    """Retries writes whose outcome is unknown. Such a write may be applied twice and overwrite a newer value."""
+    """Retries writes with an unknown outcome, except increments. They may apply twice and overwrite a newer value."""
 
 
 @dataclass(frozen=True)
@@ -343,7 +343,10 @@ def deliver(request: Request, nodes: Nodes, options: Options, after: float = 0.0
 
 def is_quorum_of_strong_key(problem: Mapping[str, Any]) -> bool:
     """Returns whether an error says that `r`, `w` or `sloppy` was given for a strong key."""
-    return problem.get("parameter") in ("r", "w", "sloppy") and "strong key" in problem.get("detail", "")
+    if problem.get("parameter") not in ("r", "w", "sloppy"):
+        return False
+    # Version 0.1.0 increments only strong keys, so it does not know these parameters for an increment.
+    return "strong key" in problem.get("detail", "") or problem.get("code") == "parameter_unknown"
 
 
 def _refuses_quorum(url: str, request: Request, outcome: Outcome) -> Steps[bool]:

@@ -260,7 +260,8 @@ class Operations:
         body = json.dumps({"ops": items}).encode()
         writes = any(not isinstance(operation, Get) for operation in operations)
         rounds = 1 + len(operations) // BATCH_CONCURRENCY
-        response = yield from self.send("POST", "/batch", body=body, writes=writes, rounds=rounds)
+        sender = self._repeating_no_increment(operations)
+        response = yield from sender.send("POST", "/batch", body=body, writes=writes, rounds=rounds)
         results = []
         for operation, members in zip(operations, response.json()["results"], strict=True):
             result = result_of(operation, members)
@@ -314,8 +315,19 @@ class Operations:
             "else": [*map(batch_item_of, otherwise)],
         }
         writes = any(not isinstance(operation, Get) for operation in (*then, *otherwise))
-        operations = self.with_options(r=None, w=None, sloppy=None)
-        return (yield from operations.send("POST", "/txn", body=json.dumps(txn).encode(), writes=writes))
+        body = json.dumps(txn).encode()
+        # A comparison can make a repetition safe, as with a commit marker.
+        sender = self._repeating_no_increment(otherwise if txn["if"] else then)
+        if len(then) == 1 and isinstance(then[0], Increment) and not txn["if"] and not otherwise:
+            # The key may be a convergent counter, to which the quorums apply.
+            return (yield from sender.send("POST", "/txn", body=body, key=key_bytes(then[0].key)))
+        sender = sender.with_options(r=None, w=None, sloppy=None)
+        return (yield from sender.send("POST", "/txn", body=body, writes=writes))
+
+    def _repeating_no_increment(self, operations: Sequence[Operation]) -> Operations:
+        if any(isinstance(operation, Increment) for operation in operations):
+            return self.with_options(repeat_writes=False)
+        return self
 
     def page(self, listing: Listing) -> Steps[dict[str, Any]]:
         """Fetches the next page of a listing or a query, which may be short or empty."""
@@ -339,6 +351,7 @@ class Operations:
         writes: bool | None = None,
         rounds: int = 1,
         prefix: str | bytes = "",
+        key: bytes | None = None,
     ) -> Steps[Response]:
         """Sends a request with the options' query parameters, as part of the active transaction if there is one."""
         transaction = None if path.startswith("/transactions") else self.active_transaction()
@@ -360,7 +373,7 @@ class Operations:
             body=body,
             results=results,
             writes=method not in ("GET", "HEAD") if writes is None else writes,
-            key=unquote_to_bytes(path.removeprefix("/kv/")) if path.startswith("/kv/") else None,
+            key=unquote_to_bytes(path.removeprefix("/kv/")) if path.startswith("/kv/") else key,
             prefix=key_bytes(prefix),
             preferred=operations.preferred,
         )

@@ -82,7 +82,7 @@ class MethodNotAllowed(InvalidRequest, code="method_not_allowed"):
 
 
 class NotStrong(InvalidRequest, code="not_strong"):
-    """A transaction, lock, increment or touch uses a key outside the strong namespaces."""
+    """A transaction, lock or touch uses an eventual key, or an increment uses an eventual key that is no counter."""
 
 
 class TransactionTooLarge(InvalidRequest, code="transaction_too_large"):
@@ -122,7 +122,11 @@ class LimitExceeded(DunlinError, code="limit_exceeded"):
 
 
 class NamespaceNotEmpty(DunlinError, code="namespace_not_empty"):
-    """A prefix that has keys cannot become strong."""
+    """A prefix that has keys cannot become strong, or get a type or partition keys."""
+
+
+class WrongType(DunlinError, code="wrong_type"):
+    """The key is a counter, which takes only increments and deletes. Nothing was written."""
 
 
 class NotIncrementable(DunlinError, code="not_incrementable"):
