@@ -44,6 +44,22 @@ def test_partition_segments_are_permanent(admin: Console, cluster: Cluster) -> N
     assert {"prefix": "rooms/", "partition_segments": 2} in namespaces
 
 
+def test_counter_is_created_and_incremented(admin: Console, cluster: Cluster) -> None:
+    admin.open("namespaces")
+    admin.button("New namespace").click()
+    admin.dialog.get_by_label("Key prefix").fill("views/")
+    admin.dialog.get_by_label("Type").select_option("counter")
+    admin.dialog.get_by_label("I understand").check()
+    admin.submit("Save")
+    admin.open("keys", key="views/home")
+    admin.button("Increment").click()
+    admin.dialog.get_by_label("Amount").fill("-5")
+    admin.submit("Increment")
+    expect(admin.button("Download")).to_be_visible()
+    expect(admin.button("Edit")).to_have_count(0)
+    assert cluster.request("GET", "/kv/views/home").json() == -5
+
+
 def test_open_transaction_is_listed_and_aborted(admin: Console, cluster: Cluster) -> None:
     begun = cluster.request("POST", "/transactions", {"ttl": "10m", "exclusive": "strong/bank/"}).json()
     admin.open("transactions")

@@ -18,6 +18,7 @@ const WHOLE_VALUE = '""';
 const pathOf = (prefix) => `admin/namespaces/${toPercent(prefix)}`;
 const nameOf = (prefix) => (prefix ? toDisplay(prefix) : 'All keys');
 const indexesOf = ({ indexes = [] }) => indexes.map((pointer) => pointer || WHOLE_VALUE);
+const isPermanent = ({ consistency, type, partition_segments }) => Boolean(consistency || type || partition_segments);
 
 async function load() {
   const { namespaces, used_bytes } = await get('admin/namespaces');
@@ -47,6 +48,7 @@ export function NamespacesPage() {
     Prefix: ({ prefix }) => html`<a class="mono" href=${link('keys', { prefix })}>${nameOf(prefix)}</a>`,
     Consistency: ({ consistency }) =>
       consistency === 'strong' ? html`<${Badge} tone="info">Strong<//>` : html`<${Badge}>Eventual<//>`,
+    Type: ({ type }) => type,
     'Partition segments': ({ partition_segments }) => partition_segments,
     Usage: ({ used, max_bytes }) => {
       const text = Number.isFinite(used) ? size(used) : 'Unknown';
@@ -66,8 +68,7 @@ export function NamespacesPage() {
       namespace.indexes?.length ? indexesOf(namespace).map((pointer) => html`<code>${pointer}</code>${' '}`) : null,
     Actions: (namespace) => html`
       <${Button} onClick=${() => edit(namespace)}>Edit<//>
-      <${Button} kind="destructive" disabled=${namespace.consistency === 'strong' || 'partition_segments' in namespace}
-        onClick=${() => remove(namespace)}>Remove<//>`,
+      <${Button} kind="destructive" disabled=${isPermanent(namespace)} onClick=${() => remove(namespace)}>Remove<//>`,
   };
   return html`
     <${PageHeader} title="Namespaces"
@@ -88,6 +89,7 @@ function NamespaceForm({ namespace, all, onSaved }) {
   const old = namespace ?? {};
   const wasStrong = old.consistency === 'strong';
   const [consistency, setConsistency] = useState(old.consistency ?? '');
+  const [type, setType] = useState(old.type ?? '');
   const hadSegments = 'partition_segments' in old;
   const [segments, setSegments] = useState(old.partition_segments ?? '');
 
@@ -101,6 +103,7 @@ function NamespaceForm({ namespace, all, onSaved }) {
     const wanted = {
       ...Object.fromEntries(TEXT_SETTINGS.map((name) => [name, settings[name] || null])),
       consistency: consistency || null,
+      type: type || null,
       partition_segments: segments === '' ? null : Number(segments),
       ttl_ms: parseDuration(ttl) ?? null,
       max_bytes: quota ? Number(quota) : null,
@@ -138,6 +141,19 @@ function NamespaceForm({ namespace, all, onSaved }) {
           Strong consistency needs a prefix without keys, and also applies to all longer prefixes.
           <label class="check"><input type="checkbox" required />I understand that this cannot be undone</label>
         <//>`}
+      <${Field} label="Type">
+        <${Select} name="type" disabled=${wasStrong || 'type' in old} value=${type}
+          onInput=${(event) => setType(event.target.value)}
+          options=${[
+            ['', 'Any value, unless inside a counter namespace'],
+            ['counter', 'Counter'],
+          ]} />
+      <//>
+      ${type && !old.type && html`
+        <${Notice} tone="warning">
+          A type needs a prefix without keys, and also applies to all longer prefixes.
+          <label class="check"><input type="checkbox" required />I understand that the type is permanent</label>
+        <//>`}
       <${Field} label="Partition segments" name="segments" pattern="[0-9]+" placeholder="None" disabled=${hadSegments}
         hint="With the prefix chat/ and 1, all keys under chat/ROOM/ are stored in one partition."
         value=${segments} onInput=${(event) => setSegments(event.target.value)} />
@@ -149,11 +165,11 @@ function NamespaceForm({ namespace, all, onSaved }) {
       ${consistency !== 'strong' && html`
         <div class="field-row">${quorum('Read quorum', 'r')}${quorum('Write quorum', 'w')}</div>
         <div class="field-row">
-          ${select('Conflicts', 'conflicts', ['auto', 'siblings', 'newest'])}
+          ${!type && select('Conflicts', 'conflicts', ['auto', 'siblings', 'newest'])}
           ${select('Sloppy quorums', 'sloppy', ['true', 'false'])}
         </div>`}
       <div class="field-row">
-        ${select('Plain writes', 'blind_writes', ['overwrite', 'sibling', 'reject'])}
+        ${!type && select('Plain writes', 'blind_writes', ['overwrite', 'sibling', 'reject'])}
         ${select('Compression', 'compression', ['none', 'lz4', 'zstd'])}
       </div>
       <${Field} label="Default TTL" name="ttl" pattern=${DURATION_PATTERN} placeholder="None"

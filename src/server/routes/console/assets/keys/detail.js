@@ -2,12 +2,12 @@
 
 import { can } from '../lib/api.js';
 import { toDisplay } from '../lib/bytes.js';
-import { confirm, openDialog, reportingErrors, toast } from '../lib/dialogs.js';
+import { confirm, Dialog, openDialog, reportingErrors, toast } from '../lib/dialogs.js';
 import { counted } from '../lib/format.js';
 import { html, useResource } from '../lib/view.js';
-import { Badge, Button, Card, Empty, Facts, Icon, Loaded, Notice, Time } from '../lib/widgets.js';
+import { Badge, Button, Card, Empty, Facts, Field, Icon, Loaded, Notice, Time } from '../lib/widgets.js';
 import { Editor } from './editor.js';
-import { deleteKey, download, fitsInPath, keepSibling, readReplicas } from './store.js';
+import { deleteKey, download, fitsInPath, incrementKey, keepSibling, readReplicas } from './store.js';
 import { asText, Value } from './value.js';
 
 /** A request trace lists at most this many versions of a replica. */
@@ -21,7 +21,8 @@ export function KeyDetail({ entryKey, resource, backLink, nodes, onChange }) {
       <header>
         <a class="button quiet back" href=${backLink} aria-label="Back to the list"><${Icon} name="back" /></a>
         <h2 class="mono">${toDisplay(entryKey)}</h2>
-        ${entry?.siblings.length > 0 && html`<${KeyActions} entry=${entry} onChange=${onChange} />`}
+        ${(entry?.siblings.length > 0 || entry?.isCounter) &&
+          html`<${KeyActions} entry=${entry} onChange=${onChange} />`}
       </header>
       <${Loaded} resource=${resource}>${() => html`<${Values} entry=${entry} onChange=${onChange} />`}<//>
     </section>
@@ -50,11 +51,24 @@ function Download({ entry: { key }, sibling }) {
   return html`<${Button} onClick=${reportingErrors(() => download(key, sibling, name))}>Download<//>`;
 }
 
+function IncrementForm({ entry: { key }, onChange }) {
+  async function save({ by }) {
+    await incrementKey(key, Number(by)).finally(onChange);
+    toast(`Incremented ${toDisplay(key)}`);
+  }
+  return html`
+    <${Dialog} title="Increment ${toDisplay(key)}" action="Increment" onSubmit=${save}>
+      <${Field} label="Amount" name="by" required pattern="-?[0-9]{1,15}" defaultValue="1"
+        hint="A negative number decrements the counter." />
+    <//>`;
+}
+
 function KeyActions({ entry, onChange }) {
   const { key, siblings } = entry;
   const only = siblings.length === 1 ? siblings[0] : null;
   const isText = asText(only?.bytes) !== null;
   const values = only ? 'value' : `${siblings.length} values`;
+  const increment = () => openDialog(html`<${IncrementForm} entry=${entry} onChange=${onChange} />`);
   const remove = () =>
     confirm({
       title: 'Delete this key?',
@@ -66,9 +80,10 @@ function KeyActions({ entry, onChange }) {
     <div class="actions">
       ${!can('write', key) && html`<${Badge}>Read-only<//>`}
       ${only && html`<${Download} entry=${entry} sibling=${only} />`}
-      ${only && can('write', key) && html`
+      ${entry.isCounter && can('write', key) && html`<${Button} onClick=${increment}>Increment<//>`}
+      ${only && !entry.isCounter && can('write', key) && html`
         <${Button} onClick=${() => edit(entry, only, onChange)}>${isText ? 'Edit' : 'Replace'}<//>`}
-      ${can('write', key) && html`<${Button} kind="destructive" onClick=${remove}>Delete<//>`}
+      ${siblings.length > 0 && can('write', key) && html`<${Button} kind="destructive" onClick=${remove}>Delete<//>`}
     </div>`;
 }
 
@@ -127,6 +142,7 @@ function SiblingFacts({ entry, sibling }) {
     'Written by': sibling.node,
     Expires: sibling.expires_at ? html`<${Time} value=${sibling.expires_at} />` : 'Never',
     Consistency: entry && (entry.isStrong || entry.revision ? 'Strong' : 'Eventual'),
+    Type: entry?.isCounter ? 'Counter' : undefined,
     Revision: entry?.revision,
     ...sibling.headers,
     ...Object.fromEntries(metadata),

@@ -23,9 +23,9 @@ export const fitsInPath = (key) => key !== '.' && key !== '..';
 const pathOf = (key, parameters = {}) => `kv/${toPercent(key)}${queryOf(parameters)}`;
 
 /**
- * Returns `{key, context, revision, isStrong, siblings}`. A key without a value has no siblings. A sibling has the
- * fields of the API, and its value as `bytes` unless it is too large for the response. A sibling that `context` does
- * not cover has its own `context`.
+ * Returns `{key, context, revision, isStrong, isCounter, siblings}`. A key without a value has no siblings. A sibling
+ * has the fields of the API, and its value as `bytes` unless it is too large for the response. A sibling that
+ * `context` does not cover has its own `context`.
  */
 export async function readKey(key) {
   const withBytes = (sibling) => ({ ...sibling, bytes: fromField(sibling, 'value') });
@@ -38,8 +38,9 @@ export async function readKey(key) {
   const response = await request('GET', pathOf(key), { headers: { Accept: SIBLINGS_JSON } });
   const { context, siblings, truncated } = await response.json();
   const isStrong = response.headers.get('Dunlin-Consistency') === 'strong';
+  const isCounter = response.headers.get('Dunlin-Type') === 'counter';
   const revision = response.headers.get('Dunlin-Revision');
-  const entry = { key, context, revision, isStrong, siblings: siblings.map(withBytes) };
+  const entry = { key, context, revision, isStrong, isCounter, siblings: siblings.map(withBytes) };
   return truncated ? withAllContexts(entry) : entry;
 }
 
@@ -100,6 +101,9 @@ async function runInBatch(op, key, fields) {
   } = await send('POST', 'batch', { ops: [{ op, key_b64: btoa(key), ...fields }] });
   if (result.status >= 300) throw new ApiError({ ...result.problem, status: result.status });
 }
+
+/** Adds the safe integer `by` to a counter. */
+export const incrementKey = (key, by) => runInBatch('increment', key, { by });
 
 /**
  * Writes a `Blob`. `base` is the result of `readKey` that the write replaces, or undefined for a new key. Fails with
