@@ -22,6 +22,12 @@ fn data_modelling_examples_print_what_the_guide_says() {
 }
 
 #[test]
+fn counter_examples_print_what_the_guide_says() {
+    let cluster = Cluster::start(1, raise_timeout);
+    assert_eq!(run_examples(include_str!("../../docs/guide/counters.md"), &cluster.urls[0]), 10);
+}
+
+#[test]
 fn command_line_lists_ranges_and_posts_in_a_namespace_that_rejects_blind_writes() {
     let cluster = Cluster::start_with_strong_namespace(1, raise_timeout);
     let script = r#"```sh
