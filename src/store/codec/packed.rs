@@ -182,6 +182,14 @@ mod tests {
     }
 
     #[test]
+    fn counter_differs_only_in_its_flag() {
+        let counter = record(|object, _| content(object).mode = WriteMode::Counter);
+        let bytes = [b"\xc1\x40", &USUAL[2..]].concat();
+        assert_eq!(pack(&counter).as_ref(), Some(&bytes));
+        assert_eq!(unpack(&bytes), Some(counter));
+    }
+
+    #[test]
     fn unusual_records_are_not_packed() {
         let other = Dot { counter: 302, ..DOT };
         for unusual in [

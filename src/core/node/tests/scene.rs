@@ -5,8 +5,8 @@ use crate::node::{
     Effect, Input, Node, NodeConfig, NodeEvent, NodeOptions, NodeStatus, PartitionReport, StoreResponse,
 };
 use crate::replication::{
-    Command, Condition, Failure, ListCommand, Message, NewContent, Operation, Options, Outcome, StrongCommand,
-    StrongOperation, WriteResult,
+    Command, Condition, CounterOperation, Failure, ListCommand, Message, NewContent, Operation, Options, Outcome,
+    StrongCommand, StrongOperation, WriteResult,
 };
 use dunlin_model::base::{ClusterId, Key, NodeId, Now, Time, WallTime};
 use dunlin_model::causal::{Actor, DotSet, entry_hash};
@@ -807,6 +807,11 @@ pub(super) fn put_sibling(key: &'static str, value: bytes::Bytes) -> Command {
 /// Returns a delete without a context or condition.
 pub(super) fn delete(key: &'static str) -> Command {
     write(key, None)
+}
+
+/// Returns an increment of a convergent counter, without a TTL.
+pub(super) fn increment(key: &'static str, by: i64) -> Command {
+    Command { operation: Operation::Counter(CounterOperation::Increment { by, ttl_ms: None }), ..get(key) }
 }
 
 fn write(key: &'static str, content: Option<NewContent>) -> Command {

@@ -3,6 +3,7 @@
 mod chunks;
 mod conditions;
 mod confirmation;
+mod counters;
 mod explain;
 mod forwards;
 mod listings;

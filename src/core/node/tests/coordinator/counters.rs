@@ -1,0 +1,199 @@
+//! Convergent counters count each increment once, and deletes remove only what they have seen.
+
+use crate::node::Input;
+use crate::node::tests::scene::{CommandExt, Scene, failure, get, increment, put, written};
+use crate::replication::{
+    Command, Condition, CounterOperation, Failure, KeyView, Operation, Outcome, Quorum, TransactionError,
+};
+use dunlin_model::base::{NodeId, WallTime};
+use dunlin_model::causal::{Counter, DotSet, Filled, searchable_values};
+use dunlin_model::policy::Namespace;
+use dunlin_store::DiskSpace;
+
+fn command(operation: CounterOperation) -> Command {
+    Command { operation: Operation::Counter(operation), ..get("k") }
+}
+
+fn delete(seen: Option<DotSet>) -> Command {
+    command(CounterOperation::Delete { seen, condition: Condition::Always })
+}
+
+fn sum(outcome: Outcome) -> i128 {
+    let Outcome::Incremented { value, .. } = outcome else { panic!("expected an increment: {outcome:?}") };
+    value
+}
+
+/// Runs a write on a node that reaches no peer.
+fn run_alone(scene: &mut Scene, at: NodeId, command: Command) -> Outcome {
+    let request = scene.command(at, command.with(|options| options.w = Quorum::Count(1)));
+    scene.flush(at);
+    scene.settle_without(&[at]);
+    scene.outcome(request).expect("the write needs no peer")
+}
+
+fn state(scene: &mut Scene) -> Filled {
+    let outcome = scene.run(scene.primaries()[0], get("k").with(|options| options.r = Quorum::All));
+    let Outcome::Read(read) = outcome else { panic!("expected a successful read: {outcome:?}") };
+    read.state
+}
+
+/// Returns the values that a client sees, including expired increments that are still stored.
+fn visible(scene: &mut Scene) -> Vec<bytes::Bytes> {
+    let view = KeyView::new(state(scene), WallTime(0), &Namespace::default());
+    view.values.iter().map(|sibling| sibling.content.value.clone()).collect()
+}
+
+fn pass_seconds(scene: &mut Scene, seconds: u64, cut_off: &[NodeId]) {
+    for _ in 0..seconds * 2 {
+        scene.wait(500);
+        scene.settle_without(cut_off);
+    }
+}
+
+fn keys(scene: &mut Scene) -> [usize; 3] {
+    scene.primaries().map(|node| scene.report(node).keys)
+}
+
+#[test]
+fn sequential_increments_count_up_even_on_a_stale_coordinator() {
+    let mut scene = Scene::of(4);
+    let [a, _, c] = scene.primaries();
+    let [forwarder] = scene.fallbacks();
+    assert_eq!(sum(scene.run(forwarder, increment("k", 1))), 1);
+    scene.down(a, c);
+    scene.down(forwarder, c);
+    assert_eq!(sum(scene.run(a, increment("k", 1))), 2);
+    assert_eq!(sum(scene.run(c, increment("k", 1))), 3);
+}
+
+#[test]
+fn concurrent_increments_are_one_value_with_one_share_per_coordinator() {
+    let mut scene = Scene::of(3);
+    for node in scene.primaries().repeat(30) {
+        scene.command(node, increment("k", 1).with(|options| options.w = Quorum::Count(1)));
+    }
+    scene.settle();
+    assert_eq!(visible(&mut scene), ["90"]);
+    let versions = state(&mut scene).versions;
+    assert_eq!(Counter::of(&versions).unwrap().shares(), 3);
+    assert_eq!(Vec::from_iter(searchable_values(&versions)), [b"90".as_slice()]);
+}
+
+#[test]
+fn increment_on_a_replica_that_missed_the_delete_is_all_that_remains() {
+    let mut scene = Scene::of(3);
+    let [a, _, c] = scene.primaries();
+    scene.run(c, increment("k", 10));
+    scene.down(a, c);
+    written(scene.run(a, delete(None)));
+    pass_seconds(&mut scene, 30, &[c]);
+    assert_eq!(sum(run_alone(&mut scene, c, increment("k", 1))), 11);
+    scene.up(a, c);
+    assert_eq!(visible(&mut scene), ["1"]);
+}
+
+#[test]
+fn full_nodes_delete_a_counter_and_purge_its_marker() {
+    let mut scene = Scene::of(4);
+    let [a, ..] = scene.primaries();
+    scene.run(a, increment("k", 0));
+    assert_eq!(visible(&mut scene), ["0"]);
+    for node in scene.primaries() {
+        scene.feed(node, Input::Space(DiskSpace::ReserveOnly));
+    }
+    assert_eq!(failure(Some(scene.run(a, increment("k", 1)))), Failure::DiskFull);
+    assert!(!written(scene.run(a, delete(None))).created);
+    assert!(visible(&mut scene).is_empty());
+    assert_eq!(keys(&mut scene), [1; 3]);
+    pass_seconds(&mut scene, 15, &[]);
+    assert_eq!(keys(&mut scene), [0; 3]);
+}
+
+#[test]
+fn delete_with_an_outdated_context_is_refused() {
+    let mut scene = Scene::of(3);
+    let [a, ..] = scene.primaries();
+    scene.run(a, increment("k", 1));
+    let outdated = state(&mut scene).context;
+    scene.run(a, increment("k", 1));
+    assert!(matches!(scene.run(a, delete(Some(outdated))), Outcome::PreconditionFailed { .. }));
+    let current = state(&mut scene).context;
+    written(scene.run(a, delete(Some(current))));
+    assert_eq!(sum(scene.run(a, increment("k", 5))), 5);
+}
+
+#[test]
+fn increment_whose_local_append_failed_is_not_overwritten_by_the_next() {
+    let mut scene = Scene::of(3);
+    let [a, ..] = scene.primaries();
+    scene.run(a, increment("k", 1));
+    let request = scene.command(a, increment("k", 10).with(|options| options.r = Quorum::Count(1)));
+    scene.fail_appends(a);
+    scene.settle();
+    assert_eq!(sum(scene.outcome(request).unwrap()), 11);
+    assert_eq!(sum(run_alone(&mut scene, a, increment("k", 100))), 101);
+    assert_eq!(visible(&mut scene), ["111"]);
+}
+
+#[test]
+fn fallback_adds_one_share_per_outage() {
+    let mut scene = Scene::of(4);
+    let [fallback] = scene.fallbacks();
+    for _ in 0..2 {
+        for node in scene.primaries() {
+            scene.down(fallback, node);
+        }
+        for expected in 1..=20 {
+            assert_eq!(sum(run_alone(&mut scene, fallback, increment("k", 1))), expected);
+        }
+        for node in scene.primaries() {
+            scene.up(fallback, node);
+        }
+        pass_seconds(&mut scene, 3, &[]);
+    }
+    assert_eq!(visible(&mut scene), ["40"]);
+    let versions = state(&mut scene).versions;
+    assert_eq!(versions.len(), 2);
+    assert_eq!(Counter::of(&versions).unwrap().shares(), 2);
+}
+
+#[test]
+fn increments_keep_the_expiry_that_they_see() {
+    let mut scene = Scene::of(3);
+    let [a, b, c] = scene.primaries();
+    let expiring = |by, ttl_ms| command(CounterOperation::Increment { by, ttl_ms: Some(ttl_ms) });
+    run_alone(&mut scene, c, expiring(100, 8_000));
+    run_alone(&mut scene, a, expiring(1, 1_000));
+    assert_eq!(visible(&mut scene), ["101"]);
+    scene.run(b, expiring(10, 900_000));
+    pass_seconds(&mut scene, 4, &[]);
+    assert_eq!(visible(&mut scene), ["110"]);
+    pass_seconds(&mut scene, 8, &[]);
+    assert_eq!(keys(&mut scene), [0; 3]);
+}
+
+#[test]
+fn overflow_is_refused_unless_it_is_concurrent() {
+    let mut scene = Scene::of(3);
+    let [a, b, _] = scene.primaries();
+    for node in [a, b] {
+        run_alone(&mut scene, node, increment("k", i64::MAX));
+    }
+    assert_eq!(visible(&mut scene), ["18446744073709551614"]);
+    let refused = failure(Some(scene.run(a, increment("k", 1))));
+    assert!(matches!(refused, Failure::Transaction(TransactionError::NotIncrementable(_))));
+    assert_eq!(sum(scene.run(a, increment("k", -4))), 18_446_744_073_709_551_610);
+}
+
+#[test]
+fn concurrent_assignments_replace_an_ordinary_value_and_count_once() {
+    let mut scene = Scene::of(3);
+    let [a, ..] = scene.primaries();
+    scene.run(a, put("k", "text"));
+    assert!(matches!(failure(Some(scene.run(a, increment("k", 1)))), Failure::Transaction(_)));
+    for node in scene.primaries() {
+        scene.command(node, command(CounterOperation::Set { value: 7, ttl_ms: None }));
+    }
+    scene.settle();
+    assert_eq!(visible(&mut scene), ["7"]);
+}
