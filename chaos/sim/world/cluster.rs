@@ -360,7 +360,9 @@ impl World {
             Effect::ResyncStarted { shard, rollback } => {
                 target.send_control(cx, ControlInput::Runs(RunInput::ResyncStarted { shard, rollback }));
             }
-            Effect::ActorGcNeeded { .. } => target.send_control(cx, ControlInput::ActorGcNeeded),
+            Effect::ActorGcNeeded { watermark, .. } => {
+                target.send_control(cx, ControlInput::ActorGcNeeded { watermark })
+            }
             Effect::Event(event) => cx.count(&format!("{event:?}")),
         }
     }

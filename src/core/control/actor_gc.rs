@@ -53,11 +53,18 @@ impl ActorGcProposer {
         Self { mode, quiet: None }
     }
 
-    /// Proposes a round if one can complete now and the cluster has been quiet. Called while clocks are large.
-    pub(super) fn propose_if_due(&mut self, now: Time, view: &View, members: &MemberTable) -> LayoutInput {
+    /// Proposes a round if one can complete now and the cluster has been quiet. Called while a shard needs a round,
+    /// with the lowest GC watermark of its partitions.
+    pub(super) fn propose_if_due(
+        &mut self,
+        now: Time,
+        view: &View,
+        members: &MemberTable,
+        watermark: u64,
+    ) -> LayoutInput {
         let newest = view.layouts.newest();
         let position = newest.nodes.iter().position(|node| node.id == view.me);
-        let actors = actors_of(newest, members).filter(|actors| is_round_useful(view, actors));
+        let actors = actors_of(newest, members).filter(|actors| is_round_useful(view, actors, watermark));
         let (ActorGcMode::Automatic, Some(position), Some(actors)) = (self.mode, position, actors) else {
             self.quiet = None;
             return LayoutInput::Tick;
@@ -90,14 +97,14 @@ fn actors_of(layout: &Layout, members: &MemberTable) -> Option<Vec<Actor>> {
 }
 
 /// Returns whether a new round can complete, and would achieve more than the last one still can.
-fn is_round_useful(view: &View, actors: &[Actor]) -> bool {
+fn is_round_useful(view: &View, actors: &[Actor], watermark: u64) -> bool {
     let layouts = &view.layouts;
     let newest = view.layouts.newest();
     let is_kept =
         |(before, now): (&u64, &Actor)| [Actor(*before), Actor(*before).successor(newest.epoch)].contains(now);
     let is_uninterrupted = !newest.actors.is_empty() && newest.actors.iter().zip(actors).all(is_kept);
     // A node with a provisional actor is bootstrapping, and would keep two layouts live until it has finished.
-    !is_uninterrupted
+    (!is_uninterrupted || watermark >= newest.epoch)
         && !actors.iter().any(|actor| actor.is_provisional())
         && newest.nodes.iter().all(|node| view.is_up(node.id))
         && layouts.versions.len() == 1

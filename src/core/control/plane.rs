@@ -124,8 +124,11 @@ pub enum ControlInput {
         /// The version of the actor GC layout.
         version: u64,
     },
-    /// A shard's clocks contain many dead actors. Starts actor GC in [`ActorGcMode::Automatic`].
-    ActorGcNeeded,
+    /// A shard's clocks or counters contain many dead actors. Starts actor GC in [`ActorGcMode::Automatic`].
+    ActorGcNeeded {
+        /// The lowest GC watermark of the shard's partitions.
+        watermark: u64,
+    },
     /// The store has switched to a new actor, which must be gossiped.
     ActorRotated {
         /// The new actor.
@@ -318,8 +321,8 @@ impl Control {
                 self.rotated_actor = Some(actor);
                 self.update_identity(now, effects);
             }
-            ControlInput::ActorGcNeeded => {
-                to_layouts = self.actor_gc.propose_if_due(now.time, &self.view, self.detector.members())
+            ControlInput::ActorGcNeeded { watermark } => {
+                to_layouts = self.actor_gc.propose_if_due(now.time, &self.view, self.detector.members(), watermark)
             }
             ControlInput::StartActorGc => to_layouts = self.actor_gc.propose(&self.view, self.detector.members()),
         }

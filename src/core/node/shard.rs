@@ -337,15 +337,12 @@ impl Shard {
         let Self { cx, store, .. } = self;
         self.source.on_commit(cx, commit);
         self.handoff.on_commit(cx, store, commit);
+        self.actor_gc.on_commit(cx, store, commit);
         self.expiry.on_commit(cx, commit);
         self.change_log.on_commit(cx, commit);
         self.sessions.on_commit(cx, store);
         if matches!(commit.change, Change::Metadata) {
             Strong::on_metadata_change(cx);
-        }
-        if matches!((&commit.change, commit.completion), (Change::Metadata, Completion::None)) {
-            // The record may have completed the last replica.
-            self.actor_gc.check_epoch(cx, store);
         }
         match commit.completion {
             Completion::Vote(caller, phase) => strong::on_vote_durable(cx, store, commit.partition, caller, phase),

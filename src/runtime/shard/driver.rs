@@ -263,7 +263,7 @@ impl ShardDriver {
             Effect::ResyncStarted { shard, rollback } => {
                 control.report(ControlInput::Runs(RunInput::ResyncStarted { shard, rollback }));
             }
-            Effect::ActorGcNeeded { .. } => control.report(ControlInput::ActorGcNeeded),
+            Effect::ActorGcNeeded { watermark, .. } => control.report(ControlInput::ActorGcNeeded { watermark }),
             Effect::Event(event) => {
                 self.context.metrics.count_event(event);
                 if matches!(event, NodeEvent::DiskStalled | NodeEvent::DiskRecovered) {

@@ -15,12 +15,12 @@ mod residuals;
 
 use crate::control::ActorGcMode;
 use crate::node::context::{Context, Effect, NodeEvent, QueryId};
-use crate::node::local::{Completion, Found, LocalStore, Replica};
+use crate::node::local::{Change, Commit, Completion, Found, LocalStore, Replica};
 use crate::node::rebalance::Rebalance;
 use crate::replication::{AntiEntropyMessage, ClockEntry, ClockNeed, ClockReport, StoreReply};
 use barrier::Barrier;
 use dunlin_model::base::NodeId;
-use dunlin_model::causal::{Actor, DotSet};
+use dunlin_model::causal::{Actor, Counter, DotSet, bytes_of_all};
 use dunlin_model::ring::{Layout, PartitionId};
 use dunlin_store::Body;
 use provisional::EpochEstimate;
@@ -33,6 +33,9 @@ const MAX_COMPARED: usize = 64;
 /// GC is requested when a clock has this many more entries than the cluster has nodes. A context token with that many
 /// entries is a third full.
 pub(crate) const MAX_DEAD_ENTRIES: usize = 16;
+
+/// A smaller counter never starts a round, so its writes need not be decoded.
+const MIN_LARGE_COUNTER_BYTES: usize = 512;
 
 /// One shard's progress in collecting dead actors.
 #[derive(Debug, Default)]
@@ -47,6 +50,8 @@ pub(crate) struct ActorGc {
     epoch: EpochEstimate,
     /// Whether some clock had many dead actors when the clocks were last measured.
     is_needed: bool,
+    /// The watermark that counters with many shares need for their next fold, until all partitions have it.
+    wanted_watermark: Option<u64>,
 }
 
 /// Owners with their actor, boot id and number of clock resets. If any of these changes, the owner may have lost data.
@@ -77,8 +82,35 @@ impl ActorGc {
             self.query_owners(cx, store, epoch);
         }
         self.check_epoch(cx, store);
-        if self.is_needed {
-            cx.push(Effect::ActorGcNeeded { shard: cx.me.shard });
+        self.request_round(cx, store);
+    }
+
+    fn request_round(&mut self, cx: &mut Context, store: &LocalStore) {
+        if !self.is_needed && self.wanted_watermark.is_none() {
+            return;
+        }
+        let watermark_of = |partition| store.get(partition).map_or(0, |replica| replica.table().clock.gc_watermark());
+        let Some(watermark) = cx.owned_partitions().into_iter().map(watermark_of).min() else { return };
+        self.wanted_watermark = self.wanted_watermark.filter(|wanted| *wanted > watermark);
+        if self.is_needed || self.wanted_watermark.is_some() {
+            cx.push(Effect::ActorGcNeeded { shard: cx.me.shard, watermark });
+        }
+    }
+
+    pub(crate) fn on_commit(&mut self, cx: &Context, store: &LocalStore, commit: &Commit) {
+        if matches!((&commit.change, commit.completion), (Change::Metadata, Completion::None)) {
+            // The record may have completed the last replica.
+            self.check_epoch(cx, store);
+        }
+        // A counter can have many shares although the clocks are small: folds lag by one round, and an actor can have
+        // several shares.
+        if let Change::Stored { object, .. } = &commit.change
+            && bytes_of_all(&object.versions) >= MIN_LARGE_COUNTER_BYTES
+            && let Some(counter) = Counter::of(&object.versions)
+            && counter.foldable_shares() > 2 * (cx.view.layout().nodes.len() + MAX_DEAD_ENTRIES)
+        {
+            let watermark = counter.watermark().min(cx.view.layouts.newest().epoch);
+            self.wanted_watermark = self.wanted_watermark.max(Some(watermark + 1));
         }
     }
 
@@ -120,7 +152,7 @@ impl ActorGc {
     }
 
     /// Requests the other owners' clocks for partitions that are not collected yet, preferring those that agreed last
-    /// round.
+    /// round, and then those with large clocks, because a restart may cut the collection short.
     fn query_owners(&mut self, cx: &mut Context, store: &mut LocalStore, epoch: u64) {
         let mut partitions = cx.owned_partitions();
         partitions.retain(|partition| {
@@ -128,6 +160,8 @@ impl ActorGc {
             replica.is_healthy() && replica.pending_clock().gc_watermark() < epoch
         });
         cx.random.shuffle(&mut partitions);
+        partitions
+            .sort_by_cached_key(|partition| store.replica(*partition).table().clock.iter().count() < MAX_DEAD_ENTRIES);
         partitions.sort_by_key(|partition| !self.agreed_before.contains_key(partition));
         partitions.truncate(MAX_COMPARED);
         let mut by_peer: BTreeMap<NodeId, Vec<ClockEntry>> = BTreeMap::new();

@@ -96,10 +96,12 @@ pub enum Effect {
         /// The number in [`crate::control::StoreCheck::RolledBack`].
         rollback: u32,
     },
-    /// Reports that a partition clock is large enough to justify actor GC. Repeated while that holds.
+    /// Reports that a partition clock or a counter is large enough to justify actor GC. Repeated while that holds.
     ActorGcNeeded {
         /// The reporting shard.
         shard: usize,
+        /// The lowest GC watermark of the shard's partitions.
+        watermark: u64,
     },
     /// Responds to a client. Produced exactly once per command.
     Respond {

@@ -1,6 +1,6 @@
 //! Actor GC, and the conditions that must block it.
 
-use super::scene::{CommandExt, PARTITION, Packet, Scene, delete, failure, get, put, values, written};
+use super::scene::{CommandExt, PARTITION, Packet, Scene, delete, failure, get, increment, put, values, written};
 use crate::control::LiveLayouts;
 use crate::node::NodeEvent;
 use crate::replication::{
@@ -8,8 +8,8 @@ use crate::replication::{
     StrongMessage, StrongRequest, WriteId,
 };
 use dunlin_model::base::limits::MAX_EPOCH;
-use dunlin_model::base::{Key, NodeId};
-use dunlin_model::causal::{Actor, Dot, DotSet, Filled};
+use dunlin_model::base::{Key, NodeId, WallTime};
+use dunlin_model::causal::{Actor, Counter, Dot, DotSet, Filled};
 use dunlin_model::register::RegisterBallot;
 use dunlin_model::ring::Layout;
 use std::sync::Arc;
@@ -21,8 +21,12 @@ struct GcScene {
 }
 
 impl GcScene {
-    fn of(mut scene: Scene) -> Self {
+    fn of(scene: Scene) -> Self {
         let before = scene.first_layout();
+        Self::after(scene, &before)
+    }
+
+    fn after(mut scene: Scene, before: &Layout) -> Self {
         let actors = before.nodes.iter().map(|node| scene.actor(node.id).0).collect();
         let layout = Arc::new(before.next_for_actor_gc(actors).unwrap());
         Self { scene, layout }
@@ -42,7 +46,7 @@ impl GcScene {
 
     /// Runs the collection to completion.
     fn collect(&mut self) {
-        for closed in [1, 2] {
+        for closed in [self.layout.version - 1, self.layout.version] {
             self.set_layouts(closed);
             self.scene.anti_entropy();
         }
@@ -75,6 +79,32 @@ fn dead_actors_are_removed_from_every_clock() {
     assert_eq!(new.context.iter().count(), 2, "one entry for the GC watermark and one for the write");
     scene.settle();
     assert_eq!(values(&scene.run(c, get("k").with(|o| o.r = Quorum::All))), ["3"]);
+}
+
+#[test]
+fn counter_with_many_shares_requests_rounds_until_they_are_folded() {
+    let mut scene = Scene::of(3);
+    let [a, ..] = scene.primaries();
+    for _ in 0..50 {
+        scene.run(a, increment("k", 1));
+        scene.restart_with_new_actor(a);
+    }
+    let mut gc = GcScene::of(scene);
+    for needs_round in [true, false] {
+        gc.collect();
+        for node in gc.nodes() {
+            gc.scene.command(node, increment("k", 1));
+        }
+        gc.scene.anti_entropy();
+        let before = gc.scene.gc_requests(a);
+        gc.scene.anti_entropy();
+        assert_eq!(gc.scene.gc_requests(a) > before, needs_round);
+        gc = GcScene::after(gc.scene, &gc.layout);
+    }
+    let Outcome::Read(read) = gc.scene.run(a, get("k")) else { panic!("the read failed") };
+    let counter = Counter::of(&read.state.versions).unwrap();
+    assert_eq!(counter.value(WallTime(0)), Some(56));
+    assert_eq!(counter.shares(), 6);
 }
 
 /// Other nodes would treat further dots of its old actor as collected.

@@ -74,6 +74,11 @@ impl Counter {
         self.shares.len()
     }
 
+    /// Returns the number of shares that later rounds of actor GC can fold.
+    pub fn foldable_shares(&self) -> usize {
+        self.shares.keys().filter(|id| !id.actor.is_provisional()).count()
+    }
+
     /// Returns the highest GC watermark that a writer has had. Actors of older epochs must not write the counter.
     pub fn watermark(&self) -> u64 {
         self.watermark
