@@ -31,7 +31,7 @@ pub use records::{RECORDS, segments};
 pub use recovery::RECOVERY;
 pub use requests::REQUESTS;
 pub use settings::SETTINGS;
-pub use support::messages::{messages, page_messages};
+pub use support::messages::{counter_messages, messages, page_messages};
 pub use token::TOKEN;
 pub use values::VALUES;
 

@@ -3,7 +3,9 @@
 use super::Target;
 use super::frames::message;
 use crate::support::memory::within;
-use crate::support::messages::{STRONG_PREFIX, key, layouts, messages, page_messages, positions, strong_key};
+use crate::support::messages::{
+    STRONG_PREFIX, counter_messages, key, layouts, messages, page_messages, positions, strong_key,
+};
 use crate::support::pieces::{joined, pieces};
 use dunlin_core::control::{ClusterTime, Confirmation, LiveLayouts, OwnerTable, PeerState, StoreCheck, View};
 use dunlin_core::node::{Effect, Input, Node, NodeConfig, NodeOptions, StoreResponse};
@@ -201,8 +203,12 @@ impl TestNode {
 
 /// Returns each kind of message alone, and sequences of several messages.
 fn seeds() -> Vec<(String, Vec<u8>)> {
-    let encoded: Vec<Vec<u8>> =
-        messages().iter().chain(&page_messages()).map(|message| rmp_serde::to_vec(message).unwrap()).collect();
+    let encoded: Vec<Vec<u8>> = messages()
+        .iter()
+        .chain(&page_messages())
+        .chain(&counter_messages())
+        .map(|message| rmp_serde::to_vec(message).unwrap())
+        .collect();
     let rows = encoded.chunks(MAX_MESSAGES).map(joined).collect::<Vec<_>>();
     let rows = rows.into_iter().enumerate().map(|(number, bytes)| (format!("row-{number}"), bytes));
     let single = encoded.iter().cloned().enumerate().map(|(number, bytes)| (format!("message-{number:02}"), bytes));

@@ -182,6 +182,7 @@ fn messages_and_records_of_every_version_match_their_golden_files() {
         };
         assert_golden(version, "frames", hostile::messages().into_iter().enumerate().map(frame));
         if version >= ClusterVersion::V3 {
+            assert_golden(version, "counters", hostile::counter_messages().into_iter().enumerate().map(frame));
             assert_golden(version, "pages", hostile::page_messages().into_iter().enumerate().map(frame));
         }
         assert_golden(version, "records", hostile::segments(version));

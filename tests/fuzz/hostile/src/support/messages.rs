@@ -4,16 +4,18 @@ use bytes::Bytes;
 use dunlin_core::node::WatchCursor;
 use dunlin_core::replication::{
     AntiEntropyMessage, Ballot, CallKind, CallResult, CallRound, ClientLoad, ClockEntry, ClockNeed, ClockReport,
-    Command, Comparison, Condition, Explain, Explanation, Failure, Forwarding, Hold, InteractiveOperation,
-    InteractiveRequest, KeyOperation, KeyReport, KnownState, LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate,
-    ListMessage, LogPosition, Message, NewContent, NodePosition, Operation, Options, Outcome, PolicyMessage, Positions,
-    PullRequest, PullResponse, PulledObject, ReadId, ReadReply, ReadRequest, ReadResult, RecordStep, Refusal,
-    ReplicaCall, ReplicateRequest, ReportMessage, RequestId, Run, RunReport, Step, StepResult, StoreReply,
-    StrongMessage, StrongOutcome, StrongRequest, StrongResponse, TimeMessage, Transaction, TransactionId,
-    UnstoredSummary, VoteReport, VoterCoverage, Wait, Want, WatchMessage, WriteId, WriteResult,
+    Command, Comparison, Condition, CounterOperation, Explain, Explanation, Failure, Forwarding, Hold,
+    InteractiveOperation, InteractiveRequest, KeyOperation, KeyReport, KnownState, LayoutDigest, LayoutMessage,
+    LayoutTracker, LayoutUpdate, ListMessage, LogPosition, Message, NewContent, NodePosition, Operation, Options,
+    Outcome, PolicyMessage, Positions, PullRequest, PullResponse, PulledObject, ReadId, ReadReply, ReadRequest,
+    ReadResult, RecordStep, Refusal, ReplicaCall, ReplicateRequest, ReportMessage, RequestId, Run, RunReport, Step,
+    StepResult, StoreReply, StrongMessage, StrongOutcome, StrongRequest, StrongResponse, TimeMessage, Transaction,
+    TransactionId, UnstoredSummary, VoteReport, VoterCoverage, Wait, Want, WatchMessage, WriteId, WriteResult,
 };
 use dunlin_model::base::{ClusterId, ClusterVersion, HybridTime, Key, KeyPrefix, NodeId, WallTime};
-use dunlin_model::causal::{Actor, ChunkList, Content, Dot, DotSet, Filled, Part, UploadId, Version, WriteMode};
+use dunlin_model::causal::{
+    Actor, ChunkList, Content, Counter, Dot, DotSet, Filled, Increment, Part, UploadId, Version, WriteMode,
+};
 use dunlin_model::filter::{Filter, Operator, ValueCondition};
 use dunlin_model::policy::Policies;
 use dunlin_model::register::{
@@ -462,4 +464,40 @@ fn anti_entropy_messages() -> Vec<Message> {
             }),
         ),
     ]
+}
+
+/// Returns the messages about convergent counters, which need cluster version 3.
+pub fn counter_messages() -> Vec<Message> {
+    let mut counter = Counter::default();
+    counter.assign(dot(1, 1), WallTime(5), -7, None);
+    for epoch in 0..2 {
+        let dot = Dot { actor: Actor::from_random(epoch, 1), counter: 2 };
+        counter.increment(Increment { dot, by: 300, expires_at: Some(WallTime(1 << 41)), lost_through: 0 });
+        counter.fold(epoch + 1);
+    }
+    let written_at = HybridTime(1 << 40);
+    let version = Version { dot: dot(1, 5), content: counter.stored(written_at, WallTime(5)).into() };
+    let state = Filled { versions: [version].into(), context: dots() };
+    let copy = ReplicateRequest { request: None, key: key("c"), state, dots: dots(), hint_for: Vec::new(), layout: 1 };
+    let written = Box::new(WriteResult {
+        created: true,
+        context: dots(),
+        live: dot(1, 5).into(),
+        acks: 2,
+        replicas: 3,
+        hinted: 0,
+        written_at,
+        expires_at: None,
+    });
+    let outcome = Outcome::Incremented { value: -3, written };
+    let mut messages = vec![Message::Replicate(copy), Message::ForwardResponse { request: 1, outcome }];
+    for operation in [
+        CounterOperation::Increment { by: -3, ttl_ms: Some(9) },
+        CounterOperation::Set { value: i128::MAX, ttl_ms: None },
+        CounterOperation::Delete { seen: Some(dots()), condition: Condition::Exists },
+    ] {
+        let command = Command { key: key("c"), operation: Operation::Counter(operation), options: Options::default() };
+        messages.push(Message::Forward { request: 1, command: command.into(), forwarding: Forwarding::default() });
+    }
+    messages
 }
