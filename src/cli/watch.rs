@@ -1,4 +1,4 @@
-//! `dunlin watch`: prints the changes of the keys with a prefix.
+//! `dunlin watch`: prints the changes of the keys with some prefixes.
 
 use super::process::block_on::{block_on, cannot_start};
 use super::process::shutdown::Signals;
@@ -22,9 +22,9 @@ use std::os::unix::ffi::OsStrExt;
 /// If its node fails, the command continues at another one. It runs until it is interrupted.
 #[derive(clap::Args)]
 pub(crate) struct WatchCommand {
-    /// Watch only keys with this prefix
-    #[arg(default_value = "", hide_default_value = true)]
-    prefix: OsString,
+    /// Watch only keys with one of these prefixes
+    #[arg(value_name = "PREFIX", default_value = "", hide_default_value = true)]
+    prefixes: Vec<OsString>,
     /// Print the existing keys first
     #[arg(long)]
     initial: bool,
@@ -59,7 +59,8 @@ impl WatchCommand {
         };
         let options = WatchOptions { values: !self.keys_only, initial: self.initial, after: None };
         let cluster = self.connection.connect().await?;
-        let mut watch = Watch::start(&cluster, self.prefix.as_bytes(), options).await.map_err(failed)?;
+        let prefixes: Vec<&[u8]> = self.prefixes.iter().map(|prefix| prefix.as_bytes()).collect();
+        let mut watch = Watch::start_all(&cluster, &prefixes, options).await.map_err(failed)?;
         loop {
             let event = watch.next().await.map_err(failed)?;
             let line = if self.json { json_of(event).to_string() } else { self.text_of(&event) };

@@ -1,4 +1,4 @@
-//! A watch of a prefix that resumes at another node after a failure.
+//! A watch of prefixes that resumes at another node after a failure.
 
 use super::cluster::Cluster;
 use super::connection::{ClientError, MAX_RESPONSE_BYTES, ResponseBody};
@@ -24,7 +24,7 @@ pub struct WatchOptions {
     pub values: bool,
     /// Whether the watch starts with a put for each existing key.
     pub initial: bool,
-    /// The [`Watch::cursor`] of an earlier watch of the same prefix. The watch resumes there and ignores `initial`.
+    /// The [`Watch::cursor`] of an earlier watch of the same prefixes. The watch resumes there and ignores `initial`.
     pub after: Option<String>,
 }
 
@@ -51,7 +51,7 @@ pub enum WatchEvent {
     Reset,
 }
 
-/// The changes of the keys with one prefix.
+/// The changes of the keys with one or more prefixes.
 ///
 /// A map to which all events are applied ends with the contents of the store. Rapid changes of a key may be merged, and
 /// events may repeat.
@@ -95,7 +95,28 @@ struct Connection {
 impl Watch {
     /// Connects to a node. Fails like [`Cluster::send`].
     pub async fn start(cluster: &Cluster, prefix: &[u8], options: WatchOptions) -> Result<Watch, RequestError> {
-        let request = Request::raw(Method::GET, "/watch").query_bytes("prefix", prefix);
+        Watch::start_all(cluster, &[prefix], options).await
+    }
+
+    /// Like [`Self::start`], for 1 to 64 prefixes on one connection. They may overlap.
+    pub async fn start_all(
+        cluster: &Cluster,
+        prefixes: &[&[u8]],
+        options: WatchOptions,
+    ) -> Result<Watch, RequestError> {
+        // A request without a prefix would watch all keys.
+        if prefixes.is_empty() {
+            let detail = "a watch needs at least one prefix".into();
+            return Err(RequestError::Refused(Problem {
+                status: StatusCode::BAD_REQUEST,
+                code: "parameter_invalid".into(),
+                detail,
+            }));
+        }
+        let mut request = Request::raw(Method::GET, "/watch");
+        for prefix in prefixes {
+            request = request.query_bytes("prefix", prefix);
+        }
         let request =
             request.query("values", &options.values.to_string()).query("initial", &options.initial.to_string());
         let mut watch = Watch { cluster: cluster.clone(), request, cursor: options.after, connection: None };

@@ -45,7 +45,7 @@ class Handler(BaseHTTPRequestHandler):
 
     def read(self) -> None:
         nodes = self.server.nodes
-        self.respond({"/readyz": nodes.readiness, "/watch": nodes.watch_status}.get(self.path.rstrip("?"), 200))
+        self.respond({"/readyz": nodes.readiness, "/watch": nodes.watch_status}.get(self.path.split("?")[0], 200))
 
     def crash_after_write(self) -> None:
         self.server.nodes.body_started.set()
@@ -107,14 +107,16 @@ def test_resumed_event_source_gets_an_empty_stream_instead_of_a_transient_error(
     resumed = {**new, "Last-Event-ID": "cursor"}
 
     def assert_empty_stream() -> None:
-        response = proxy.send("GET", "/watch", headers=resumed)
-        assert (response.status, response.body) == (200, b"retry: 1000\n")
-        assert response.headers["Content-Type"] == "text/event-stream"
+        for path, headers in [("/watch", resumed), ("/watch?prefix=a&cursor=c", new)]:
+            response = proxy.send("GET", path, headers=headers)
+            assert (response.status, response.body) == (200, b"retry: 1000\n")
+            assert response.headers["Content-Type"] == "text/event-stream"
 
     nodes.watch_status = 403
     assert proxy.send("GET", "/watch", headers=resumed).status == 403
     nodes.watch_status = 503
     assert proxy.send("GET", "/watch", headers=new).status == 503
+    assert proxy.send("GET", "/watch?cursor=&prefix=a", headers=new).status == 503
     assert_empty_stream()
     nodes.watch_status = None
     assert_empty_stream()

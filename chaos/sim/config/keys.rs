@@ -1,7 +1,7 @@
 //! The names and the placement of the keys that clients use.
 
 use super::run_config::RunConfig;
-use dunlin_model::base::{Key, KeyPrefix};
+use dunlin_model::base::{Key, KeyPrefix, Random};
 use dunlin_model::ring::{PartitionKeys, PartitionRule, Partitioning};
 
 /// The prefix of all strong keys.
@@ -35,4 +35,17 @@ pub(crate) fn eventual_key(config: &RunConfig, index: usize, salt: u64) -> Key {
 /// Returns a strong key. Two of three are in [`STRONG_GROUP`].
 pub(crate) fn strong_key(config: &RunConfig, index: usize) -> Key {
     placed_key(config, &format!("{STRONG_PREFIX}{}/{index}", [0, 0, 1][index % 3]))
+}
+
+/// Draws all keys, one group, or several prefixes that overlap and have eventual and strong keys.
+pub(super) fn draw_watched_prefixes(config: &RunConfig, random: &mut Random) -> &'static [&'static str] {
+    let is_within_groups = config.partition_keys && random.chance(0.7);
+    let has_several = random.chance(0.5);
+    match (is_within_groups, has_several) {
+        (true, true) => &[STRONG_GROUP, EVENTUAL_GROUP, "key-2/", "key-0/1"],
+        (true, false) if config.strong.is_some() => &[STRONG_GROUP],
+        (true, false) => &[EVENTUAL_GROUP],
+        (false, true) => &[STRONG_GROUP, "key-0", "key-2", "key-3", "key-0"],
+        (false, false) => &[""],
+    }
 }

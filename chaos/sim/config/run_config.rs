@@ -1,7 +1,7 @@
 //! The configuration that a seed selects: a cluster, a workload, and a subset of faults with their rates.
 
 use super::fault::Fault;
-use super::keys::{EVENTUAL_GROUP, STRONG_GROUP};
+use super::keys::draw_watched_prefixes;
 use crate::oracle::FRAME_BYTES;
 use dunlin_core::control::ActorGcMode;
 use dunlin_core::node::NodeConfig;
@@ -132,8 +132,8 @@ pub struct RunConfig {
     pub listings: f64,
     /// The number of watchers.
     pub watchers: usize,
-    /// The prefix of the first watcher and of every second one after it. The others watch all keys.
-    pub watched_prefix: &'static str,
+    /// The prefixes of the first watcher and of every second one after it. The others watch all keys.
+    pub watched_prefixes: &'static [&'static str],
     /// Whether the namespaces of all workloads have partition keys from the start.
     pub partition_keys: bool,
     /// Share of the quorums that are drawn at random instead of being a majority.
@@ -218,7 +218,7 @@ impl RunConfig {
             listings: 0.0,
             zones: 1,
             watchers: 0,
-            watched_prefix: "",
+            watched_prefixes: &[""],
             partition_keys: false,
             // Differs from `NONE`, so that the run does not count as fault-free and requests may fail.
             network: NetworkFaults { delay: Duration::from_millis(1), ..NetworkFaults::NONE },
@@ -266,7 +266,7 @@ impl RunConfig {
             expiring: 0.0,
             listings: 0.0,
             watchers: 0,
-            watched_prefix: "",
+            watched_prefixes: &[""],
             partition_keys: false,
             other_quorums: pick(random, &[0.0, 0.0, 0.2, 0.6]),
             zones: pick(&mut sites, &[1, 2, 2, 3]),
@@ -329,9 +329,7 @@ impl RunConfig {
         let has_restarts = self.faults.contains(&Fault::Crash) && self.durability != Durability::Memory;
         self.mixed_versions = self.detection == Detection::Real && has_restarts && fork.chance(0.7);
         self.partition_keys = !self.mixed_versions && fork.chance(0.5);
-        if self.partition_keys && fork.chance(0.7) {
-            self.watched_prefix = if self.strong.is_some() { STRONG_GROUP } else { EVENTUAL_GROUP };
-        }
+        self.watched_prefixes = draw_watched_prefixes(self, &mut fork);
     }
 
     /// Limits the links to about a hundred values per second in half of the runs with faults and serialized messages.

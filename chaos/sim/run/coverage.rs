@@ -12,7 +12,7 @@ const EXPECTED: &[(u64, &[&str])] = &[
     (100, &["listing: completed", "listing: read from one replica", "listing: quorum read", "listing: query matched"]),
     (500, &["listing: page repeated", "listing: unstored keys merged", "listing: transaction committed"]),
     (500, &["listing: reversed", "listing: page is a snapshot", "listing: transaction within a partition key"]),
-    (500, &["listing: within a partition key", "watch: events within a group"]),
+    (500, &["listing: within a partition key", "watch: events within a group", "watch: events of several prefixes"]),
     (10_000, &["listing: expiry validated"]),
     (500, &["snapshot: completed", "snapshot: key copied again", "snapshot: pause Committed"]),
     (2_500, &["snapshot: pause Interrupted", "snapshot: changes missed"]),

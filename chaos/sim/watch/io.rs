@@ -8,9 +8,18 @@ use dunlin_model::causal::DotSet;
 use dunlin_store::KeyQuery;
 use std::collections::BTreeMap;
 
+/// Returns the union of [`read_prefix`] for all `prefixes`.
+pub(super) async fn read_store(io: &impl WatchIo, prefixes: &[&'static str]) -> Option<BTreeMap<Bytes, DotSet>> {
+    let mut store = BTreeMap::new();
+    for prefix in prefixes {
+        store.extend(read_prefix(io, Bytes::from(*prefix)).await?);
+    }
+    Some(store)
+}
+
 /// Returns the live dots of all keys with `prefix` by an ordinary listing and ordinary reads, or `None` if one of
 /// these requests fails.
-pub(super) async fn read_store(io: &impl WatchIo, prefix: Bytes) -> Option<BTreeMap<Bytes, DotSet>> {
+async fn read_prefix(io: &impl WatchIo, prefix: Bytes) -> Option<BTreeMap<Bytes, DotSet>> {
     let options = Options { sloppiness: Sloppiness::Strict, ..Options::default() };
     let mut store = BTreeMap::new();
     let mut next = Some(Bytes::new());

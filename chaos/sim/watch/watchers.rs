@@ -7,7 +7,7 @@ use crate::engine::{Context, Event, Mailbox, ProcessEvent};
 use crate::node::Nodes;
 use bytes::Bytes;
 use dunlin_core::node::{Input, Watch, WatchCursor, WatchEvent, WatchRequest, WatchStart};
-use dunlin_core::replication::{Failure, Outcome};
+use dunlin_core::replication::{Failure, Outcome, WatchedPrefixes};
 use dunlin_model::causal::DotSet;
 use dunlin_store::Durability;
 use std::collections::BTreeMap;
@@ -58,8 +58,8 @@ struct Call {
 
 type CallResult = (Watch, Result<Vec<WatchEvent>, Failure>, Option<BTreeMap<Bytes, DotSet>>);
 
-fn prefix_of(cx: &Context, watcher: usize) -> &'static [u8] {
-    if watcher.is_multiple_of(2) { cx.config().watched_prefix.as_bytes() } else { b"" }
+fn prefixes_of(cx: &Context, watcher: usize) -> &'static [&'static str] {
+    if watcher.is_multiple_of(2) { cx.config().watched_prefixes } else { &[""] }
 }
 
 impl Watcher {
@@ -89,11 +89,12 @@ impl Watchers {
     pub(crate) fn start_call(&mut self, cx: &mut Context, nodes: &Nodes, index: usize) {
         let watcher = &mut self.all[index];
         let running: Vec<usize> = nodes.iter().filter(|node| node.is_running()).map(|node| node.index()).collect();
-        let prefix = prefix_of(cx, index);
+        let prefixes = prefixes_of(cx, index);
         let connect = || {
-            let cursor = watcher.cursor.as_ref().map(|text| WatchCursor::decode(text.as_bytes(), prefix));
+            let watched = WatchedPrefixes::new(prefixes.iter().copied());
+            let cursor = watcher.cursor.as_ref().map(|text| WatchCursor::decode(text.as_bytes(), &watched));
             let start = cursor.map_or(WatchStart::ExistingKeys, |cursor| WatchStart::After(cursor.expect("valid id")));
-            Some((*cx.random().pick(&running)?, Watch::new(prefix.into(), start)))
+            Some((*cx.random().pick(&running)?, Watch::new(watched, start)))
         };
         let Some((node, mut watch)) = watcher.idle.take().or_else(connect) else {
             return Self::schedule_connection(cx, index);
@@ -104,7 +105,7 @@ impl Watchers {
         let future = Box::pin(async move {
             let events = watch.next(&io, WAIT_MS).await;
             let is_quiet = events.as_ref().is_ok_and(Vec::is_empty);
-            let store = if is_comparing && is_quiet { read_store(&io, prefix.into()).await } else { None };
+            let store = if is_comparing && is_quiet { read_store(&io, prefixes).await } else { None };
             (watch, events, store)
         });
         watcher.call = Some(Call { node, mailbox, future });
@@ -184,11 +185,14 @@ impl Watchers {
                 cx.fail(Property::Watch, detail);
             }
         }
-        let prefix = prefix_of(cx, index);
-        if !prefix.is_empty() && !events.is_empty() {
+        let prefixes = prefixes_of(cx, index);
+        if prefixes.len() > 1 && !events.is_empty() {
+            cx.count("watch: events of several prefixes");
+        }
+        if prefixes.iter().all(|prefix| prefix.ends_with('/')) && !events.is_empty() {
             cx.count("watch: events within a group");
         }
-        watcher.cursor = watch.cursor().map(|cursor| cursor.encode(prefix));
+        watcher.cursor = watch.cursor().map(|cursor| cursor.encode(watch.prefixes()));
         watcher.store = store;
         if watcher.has_converged() {
             return;

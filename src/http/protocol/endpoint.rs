@@ -4,6 +4,7 @@ use super::path::percent_decoded;
 use super::problem::Problem;
 use dunlin_api::{Code, Role};
 use hyper::header::HeaderName;
+use hyper::http::request::Parts;
 
 /// The access rule, metrics label and parameters of a route.
 #[derive(Debug, Clone, Copy)]
@@ -78,6 +79,8 @@ pub enum Kind {
     OneOf(&'static [&'static str]),
     /// Any text.
     Text,
+    /// Any text, in a query parameter that may occur up to this many times.
+    RepeatedText(usize),
 }
 
 /// A valid value for a parameter. The integration tests send every example to a real cluster.
@@ -104,6 +107,16 @@ pub const KEY: Parameter = Parameter {
     example: Example::Value("greeting"),
     description: "1 to 1024 arbitrary bytes, percent-encoded. `/` does not need to be escaped.",
 };
+
+/// Returns the undecoded values of the query parameter `name`, for decisions outside the handler that validates the query.
+pub(crate) fn query_values<'a>(head: &'a Parts, name: &'a str) -> impl Iterator<Item = &'a str> {
+    query_pairs(head.uri.query()).filter(move |(other, _)| *other == name).map(|(_, value)| value)
+}
+
+fn query_pairs(query: Option<&str>) -> impl Iterator<Item = (&str, &str)> {
+    let pairs = query.unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
+    pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")))
+}
 
 impl Endpoint {
     /// Returns an endpoint that takes no parameters and is not specific to a key.
@@ -133,27 +146,38 @@ impl Endpoint {
     }
 
     /// Calls `visit` with the name and the value of each query parameter, decoded as an HTML form (URL Standard, section
-    /// 5.1): `+` is a space, and `%XX` is any byte. Fails on an unknown or repeated name and on a malformed escape.
+    /// 5.1): `+` is a space, and `%XX` is any byte. Fails on an unknown name, on one that occurs too often, and on a
+    /// malformed escape.
     pub fn visit_query(
         &self,
         query: Option<&str>,
         mut visit: impl FnMut(&'static str, Vec<u8>) -> Result<(), Problem>,
     ) -> Result<(), Problem> {
         let mut seen = Vec::new();
-        for pair in query.unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
-            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+        for (name, value) in query_pairs(query) {
             let decoded = percent_decoded(name).unwrap_or_default();
             let known = self.query_names().find(|known| known.as_bytes() == decoded);
             let name = known.ok_or_else(|| self.unknown_parameter(name))?;
-            if seen.contains(&name) {
-                return Err(Problem::invalid_parameter(name, "is repeated", &["once"]));
-            }
             seen.push(name);
+            self.check_occurrences(name, seen.iter().filter(|earlier| **earlier == name).count())?;
             let malformed =
                 || Problem::invalid_parameter(name, "has a malformed percent escape", &["%XX for any byte"]);
             visit(name, percent_decoded(&value.replace('+', " ")).ok_or_else(malformed)?)?;
         }
         Ok(())
+    }
+
+    fn check_occurrences(&self, name: &str, count: usize) -> Result<(), Problem> {
+        if count == 1 {
+            return Ok(());
+        }
+        match self.parameters.iter().find(|parameter| parameter.name == name).map(|parameter| parameter.kind) {
+            Some(Kind::RepeatedText(max)) if count <= max => Ok(()),
+            Some(Kind::RepeatedText(max)) => {
+                Err(Problem::invalid_parameter(name, "is repeated too often", &[&format!("{max} times")]).limit(max))
+            }
+            _ => Err(Problem::invalid_parameter(name, "is repeated", &["once"])),
+        }
     }
 
     fn unknown_parameter(&self, name: &str) -> Problem {

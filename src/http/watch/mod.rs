@@ -1,4 +1,4 @@
-//! `GET /watch`: the changes of a prefix as Server-Sent Events.
+//! `GET /watch`: the changes of prefixes as Server-Sent Events.
 
 mod events;
 mod route;

@@ -1,16 +1,16 @@
 //! The routes `GET /watch` and `GET /admin/changes`, and their parameters.
 
 use super::events::EventBody;
-use crate::protocol::endpoint::{Endpoint, Example, Kind, Location, Parameter, Scope};
+use crate::protocol::endpoint::{Endpoint, Example, Kind, Location, Parameter, Scope, query_values};
 use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
 use crate::routing::{ApiRequest, Route};
 use axum::body::Body;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
 use dunlin_api::{ChangedKeys, Code, Role};
 use dunlin_core::node::{WatchCursor, WatchStart, changed_keys};
+use dunlin_core::replication::{MAX_WATCHED_PREFIXES, WatchedPrefixes};
 use dunlin_model::base::limits::MAX_KEY_BYTES;
 use dunlin_runtime::service::{ListDetail, ServiceError};
 use dunlin_runtime::watch::{EventStream, StreamRequest};
@@ -23,7 +23,7 @@ const WATCH: Endpoint = Endpoint {
     operation: "watch",
     role: Role::Read,
     scope: Scope::PerKey,
-    parameters: &[PREFIX, VALUES, INITIAL, LAST_EVENT_ID],
+    parameters: &[PREFIXES, VALUES, INITIAL, CURSOR, LAST_EVENT_ID],
 };
 
 const CHANGES: Endpoint =
@@ -31,6 +31,13 @@ const CHANGES: Endpoint =
 
 const PREFIX: Parameter =
     query("prefix", Kind::Text, "greet", "Watch only keys with this prefix: up to 1024 bytes, form-encoded");
+const PREFIXES: Parameter = Parameter {
+    kind: Kind::RepeatedText(MAX_WATCHED_PREFIXES),
+    description: "Watch only keys with this prefix: up to 1024 bytes, form-encoded. Repeat it for several prefixes.",
+    ..PREFIX
+};
+const CURSOR: Parameter =
+    query("cursor", Kind::Text, "", "Like `Last-Event-ID`, for a new `EventSource`. The header takes precedence.");
 const VALUES: Parameter = query("values", Kind::Boolean, "true", "Include values and context tokens");
 const INITIAL: Parameter = query("initial", Kind::Boolean, "true", "Start with a `put` event for each existing key");
 const LAST_EVENT_ID: Parameter = Parameter {
@@ -39,7 +46,7 @@ const LAST_EVENT_ID: Parameter = Parameter {
         "Last-Event-ID",
         Kind::Text,
         "",
-        "The last `id` of an earlier stream with the same prefix, from any node. The stream resumes there and ignores `initial`.",
+        "The last `id` of an earlier stream with the same prefixes, from any node. The stream resumes there and ignores `initial`.",
     )
 };
 
@@ -85,7 +92,7 @@ pub(crate) fn keep_reconnecting(head: &Parts, response: &mut Response) {
     if is_transient
         && head.uri.path() == "/watch"
         && head.headers.get(ACCEPT).is_some_and(|accept| accept == EVENT_STREAM)
-        && head.headers.get("last-event-id").is_some_and(|id| !id.is_empty())
+        && (last_event_id(head).is_some() || query_values(head, CURSOR.name).any(|id| !id.is_empty()))
     {
         *response = event_stream(RECONNECT.into());
     }
@@ -107,38 +114,51 @@ fn event_stream(body: Body) -> Response {
     (status = 200, description = "The keys, and the id for the next request", body = ChangedKeys),
 ))]
 async fn list_changes(request: ApiRequest) -> Result<Response, Problem> {
-    let StreamRequest { prefix, start, .. } = parse(&CHANGES, &request.head)?;
+    let StreamRequest { prefixes, start, .. } = parse(&CHANGES, &request.head)?;
+    let prefix = prefixes.as_slice().first().cloned().unwrap_or_default();
     let after = if let WatchStart::After(cursor) = start { Some(cursor) } else { None };
-    let (keys, cursor) = changed_keys(&request.state.watches, prefix.clone(), after)
+    let (keys, cursor) = changed_keys(&request.state.watches, prefix, after)
         .await
         .map_err(|failure| ServiceError::Failed { failure, coordinator: None, context: None })?;
     let keys_b64 = keys.map(|keys| keys.iter().map(|key| STANDARD.encode(key.as_bytes())).collect());
-    Ok(response::json(StatusCode::OK, &ChangedKeys { keys_b64, id: cursor.encode(&prefix) }))
+    Ok(response::json(StatusCode::OK, &ChangedKeys { keys_b64, id: cursor.encode(&prefixes) }))
 }
 
 fn parse(endpoint: &Endpoint, head: &Parts) -> Result<StreamRequest, Problem> {
-    let mut request = StreamRequest { prefix: Bytes::new(), detail: ListDetail::Summary, start: WatchStart::Changes };
+    let mut prefixes = Vec::new();
+    let mut detail = ListDetail::Summary;
+    let mut start = WatchStart::Changes;
+    let mut cursor = Vec::new();
     endpoint.visit_query(head.uri.query(), |name, bytes| {
         let invalid = |reason, allowed: &[&str]| Problem::invalid_parameter(name, reason, allowed);
         match (name, bytes.as_slice()) {
             ("prefix", _) if bytes.len() > MAX_KEY_BYTES => {
                 return Err(invalid("exceeds the maximum key length", &["0..1024 bytes"]));
             }
-            ("prefix", _) => request.prefix = bytes.into(),
-            ("values", b"true") => request.detail = ListDetail::Values,
-            ("initial", b"true") => request.start = WatchStart::ExistingKeys,
+            ("prefix", _) => prefixes.push(bytes),
+            ("cursor", _) => cursor = bytes,
+            ("values", b"true") => detail = ListDetail::Values,
+            ("initial", b"true") => start = WatchStart::ExistingKeys,
             (_, b"false") => {}
             _ => return Err(invalid("has an invalid value", &["true", "false"])),
         }
         Ok(())
     })?;
+    let prefixes = WatchedPrefixes::new(prefixes);
+    // An `EventSource` reconnects with its original URL, so the header is newer than the parameter.
+    let (name, id) = match last_event_id(head) {
+        Some(id) => (LAST_EVENT_ID.name, id),
+        None => (CURSOR.name, cursor.as_slice()),
+    };
     // An empty id is ignored, so that a client's loop needs no special case for the first connection.
-    if let Some(id) = head.headers.get("last-event-id").filter(|id| !id.is_empty()) {
-        let cursor = WatchCursor::decode(id.as_bytes(), &request.prefix).ok_or_else(|| {
-            let allowed = ["the `id` of an event"];
-            Problem::invalid_parameter(LAST_EVENT_ID.name, "is not from a watch of this prefix", &allowed)
-        })?;
-        request.start = WatchStart::After(cursor);
+    if !id.is_empty() {
+        let invalid =
+            || Problem::invalid_parameter(name, "is not from a watch of the same prefixes", &["the `id` of an event"]);
+        start = WatchStart::After(WatchCursor::decode(id, &prefixes).ok_or_else(invalid)?);
     }
-    Ok(request)
+    Ok(StreamRequest { prefixes, detail, start })
+}
+
+fn last_event_id(head: &Parts) -> Option<&[u8]> {
+    Some(head.headers.get("last-event-id")?.as_bytes()).filter(|id| !id.is_empty())
 }

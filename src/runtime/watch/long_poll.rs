@@ -3,6 +3,7 @@
 use crate::auth::Caller;
 use crate::service::{GetRequest, KeyValueService, ReadResponse, ReadStatus, Reply};
 use dunlin_core::replication::{ChangesCommand, Outcome, Positions, Wait, WatchedKeys};
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
@@ -69,7 +70,7 @@ async fn await_change(
     let timeout_ms = timeout.as_millis() as u64 + 1;
     match service
         .core()
-        .changes(ChangesCommand { keys, after, wait: Wait::ForChange, timeout_ms, get_quorum: None })
+        .changes(ChangesCommand { keys, after, wait: Wait::ForChange, timeout_ms, get_quorums: BTreeMap::new() })
         .await
     {
         Outcome::Changes(changes) => Some(changes.positions),

@@ -1,13 +1,12 @@
-//! An authorized watch of a prefix, with its events in the form of listing items.
+//! An authorized watch of prefixes, with its events in the form of listing items.
 
 use super::node_io::NodeIo;
-use crate::auth::Caller;
+use crate::auth::{AccessDenied, Caller};
 use crate::service::{KeyValueService, ListDetail, ListItem, ListRequest, Listing, ServiceError};
 use crate::telemetry::metrics::ActiveWatcher;
-use bytes::Bytes;
 use dunlin_api::Role;
 use dunlin_core::node::{Watch, WatchEvent, WatchStart};
-use dunlin_core::replication::Failure;
+use dunlin_core::replication::{Failure, WatchedPrefixes};
 use dunlin_model::base::Key;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -25,8 +24,8 @@ const MAX_FAILURE_TIME: Duration = Duration::from_secs(15);
 /// The parameters of a watch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StreamRequest {
-    /// The prefix of the watched keys.
-    pub prefix: Bytes,
+    /// The prefixes of the watched keys.
+    pub prefixes: WatchedPrefixes,
     /// Whether events include values.
     pub detail: ListDetail,
     /// The first events.
@@ -52,32 +51,32 @@ pub struct EventStream {
     watch: Watch,
     io: NodeIo,
     caller: Caller,
-    prefix: Bytes,
-    /// Converts states to items. It never fetches a page.
+    /// Converts the states of any keys to items. It never fetches a page.
     listing: Listing,
     failing_since: Option<Instant>,
     _counted: ActiveWatcher,
 }
 
 impl EventStream {
-    /// Creates a watch without contacting other nodes. Requires the `read` role for the whole prefix.
+    /// Creates a watch without contacting other nodes. Requires the `read` role for each whole prefix.
     pub fn new(
         service: &KeyValueService,
         io: NodeIo,
         caller: Caller,
         request: StreamRequest,
     ) -> Result<EventStream, ServiceError> {
-        let StreamRequest { prefix, detail, start } = request;
-        let listing =
-            service.list(&caller, &ListRequest { prefix: prefix.clone(), detail, ..ListRequest::default() })?;
-        let watch = Watch::new(prefix.clone(), start).with_get_options(service.read_defaults(&prefix));
+        let StreamRequest { prefixes, detail, start } = request;
+        authorize(&caller, &prefixes)?;
+        let prefix = prefixes.as_slice().first().cloned().unwrap_or_default();
+        let listing = service.list(&caller, &ListRequest { prefix, detail, ..ListRequest::default() })?;
+        let watch = Watch::new(prefixes, start).with_get_options(|prefix| service.read_defaults(prefix));
         let _counted = service.metrics().watches().start();
-        Ok(EventStream { watch, io, caller, prefix, listing, failing_since: None, _counted })
+        Ok(EventStream { watch, io, caller, listing, failing_since: None, _counted })
     }
 
     /// Returns the cursor that covers all events so far, or `None` if the watch is not established yet.
     pub fn cursor(&self) -> Option<String> {
-        self.watch.cursor().map(|cursor| cursor.encode(&self.prefix))
+        self.watch.cursor().map(|cursor| cursor.encode(self.watch.prefixes()))
     }
 
     /// Returns the next events. The result is empty at least every few seconds if nothing changes.
@@ -86,7 +85,7 @@ impl EventStream {
     /// progress for 15 seconds.
     pub async fn next(&mut self, service: &KeyValueService) -> Result<Vec<Event>, ServiceError> {
         let result = self.watch.next(&self.io, HEARTBEAT_INTERVAL_MS).await;
-        service.authenticator().resolve(self.caller.credential(), service.now()).authorize(Role::Read, &self.prefix)?;
+        authorize(&service.authenticator().resolve(self.caller.credential(), service.now()), self.watch.prefixes())?;
         let events = match result {
             Ok(events) => events,
             Err(failure) => return self.on_failure(failure).await,
@@ -115,4 +114,8 @@ impl EventStream {
             WatchEvent::Reset => Event::Reset,
         }
     }
+}
+
+fn authorize(caller: &Caller, prefixes: &WatchedPrefixes) -> Result<(), AccessDenied> {
+    prefixes.as_slice().iter().try_for_each(|prefix| caller.authorize(Role::Read, prefix))
 }

@@ -123,6 +123,9 @@ fn parameter(parameter: &Parameter) -> Value {
         Kind::Ttl => json!({"type": "string", "pattern": "^([0-9]+(ms|s|m|h|d)?|none|keep)$"}),
         Kind::Integer(min, max) => json!({"type": "integer", "minimum": min, "maximum": max}),
         Kind::OneOf(values) => json!({"type": "string", "enum": values}),
+        Kind::RepeatedText(max) => {
+            json!({"oneOf": [{"type": "string"}, {"type": "array", "items": {"type": "string"}, "maxItems": max}]})
+        }
         Kind::Text => json!({"type": "string"}),
     };
     let required = matches!(location, Location::Path | Location::RequiredQuery);

@@ -4,4 +4,5 @@ mod faults;
 mod fixture;
 mod limits;
 mod partition_keys;
+mod prefixes;
 mod streams;

@@ -10,7 +10,7 @@ use crate::run::simulation::{STARTUP_TIME, Simulation};
 use crate::workload::{JobError, NodeIo};
 use dunlin_core::listing::{ItemFormat, ListingMode, Pager};
 use dunlin_core::node::{Watch, WatchEvent, WatchStart};
-use dunlin_core::replication::{Options, OtherWriters};
+use dunlin_core::replication::{Options, OtherWriters, WatchedPrefixes};
 use dunlin_model::base::Random;
 use dunlin_model::filter::Filter;
 use dunlin_store::KeyQuery;
@@ -145,7 +145,7 @@ async fn count_keys(node: &NodeIo, request: Request, prefix: &'static str) -> Re
             Ok(found)
         }
         Request::Watch => {
-            let mut watch = Watch::new(prefix.into(), WatchStart::ExistingKeys);
+            let mut watch = Watch::new(WatchedPrefixes::new([prefix]), WatchStart::ExistingKeys);
             let mut events = Vec::new();
             while !events.contains(&WatchEvent::Synced) {
                 events.extend(watch.next(node, Options::default().timeout_ms).await.map_err(JobError::Failed)?);

@@ -47,7 +47,7 @@ fn config(random: &mut Random) -> RunConfig {
         operations: 0,
         expiring: 0.0,
         watchers: pick(random, &[0, 0, 0, 1, 2]),
-        watched_prefix: FIRST_GROUP,
+        watched_prefixes: &[FIRST_GROUP],
         segment_bytes: pick(random, &[4 << 10, 8 << 10, 256 << 10]),
         flush_delay: Duration::from_millis(pick(random, &[1, 5, 20])),
         network: NetworkFaults {

@@ -20,7 +20,7 @@ from ._lock import Lock
 from ._strong import Reruns, Transaction
 from ._translation import entry_of_item, listed
 from ._update import Update
-from ._watch import Event, Watch
+from ._watch import Event, Prefixes, Watch
 from .values import (
     Compare,
     Condition,
@@ -392,16 +392,17 @@ class AsyncClient(Connection):
         return Page(items, prefixes, listing.cursor)
 
     async def watch(
-        self, prefix: str | bytes = "", *, values: bool = True, initial: bool = False, after: str | None = None
+        self, prefix: Prefixes = "", *, values: bool = True, initial: bool = False, after: str | None = None
     ) -> AsyncGenerator[Event, None]:
         """Yields the changes of the keys with a prefix without end, and continues at another node if one fails.
 
         A dictionary to which all events are applied ends with the contents of the store. Rapid changes of a key may be
         merged, and events may repeat. The watch starts with the iteration; its first `synced` event marks that point.
 
+        prefix: one prefix, or a list of up to 64 that share a connection.
         values: whether puts have an `entry`.
         initial: whether to start with a put for each existing key.
-        after: the `cursor` of an event, to resume an earlier watch of the same prefix.
+        after: the `cursor` of an event, to resume an earlier watch of the same prefixes.
         """
         await self._check_nodes()
         watch = Watch(self._operations.nodes, self._operations.options, prefix, values, initial, after)

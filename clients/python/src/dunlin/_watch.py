@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from typing import Any, Literal
 from urllib.parse import quote
@@ -17,6 +18,9 @@ MAX_SILENCE_SECONDS = 15.0
 
 RECONNECT_SECONDS = 0.1
 """Mean pause before a watch reconnects. It is random, so that the watchers of a node do not all arrive at once."""
+
+Prefixes = str | bytes | Iterable[str | bytes]
+"""One prefix, or several."""
 
 
 @dataclass(frozen=True)
@@ -39,11 +43,15 @@ class Watch:
     """One watch across its connections."""
 
     def __init__(
-        self, nodes: Nodes, options: Options, prefix: str | bytes, values: bool, initial: bool, after: str | None
+        self, nodes: Nodes, options: Options, prefix: Prefixes, values: bool, initial: bool, after: str | None
     ) -> None:
         self._nodes, self._options, self._cursor = nodes, options, after or ""
         flags = f"values={str(values).lower()}&initial={str(initial).lower()}"
-        self._path = f"/watch?prefix={quote(key_bytes(prefix), safe='')}&{flags}"
+        prefixes = [prefix] if isinstance(prefix, str | bytes) else list(prefix)
+        if not prefixes:
+            raise ValueError('a watch needs at least one prefix: "" matches all keys')
+        query = "&".join(f"prefix={quote(key_bytes(each), safe='')}" for each in prefixes)
+        self._path = f"/watch?{query}&{flags}"
         self._received = bytearray()
         self._steps: Steps[Response] = self._deliver(0.0)
         self._is_connected = False

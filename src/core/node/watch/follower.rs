@@ -2,7 +2,7 @@
 
 use super::change_log::{ChangeLog, delivery};
 use super::entries::MAX_LOG_BYTES;
-use super::scope::ScopeNodes;
+use super::scope::{ScopeNodes, overlaps_strong_keys};
 use super::source::{Source, Status};
 use crate::control::View;
 use crate::node::context::Effect;
@@ -11,7 +11,7 @@ use crate::replication::{
     WatchScope, WatchedKeys,
 };
 use dunlin_model::base::{Key, NodeId, Time};
-use dunlin_model::ring::Layout;
+use dunlin_model::ring::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -225,14 +225,12 @@ impl Follower {
         }
         let delay = POLL_DELAY_PER_REQUEST * self.waiting.len() as u32;
         self.timers.insert((if delay < MIN_POLL_DELAY { cx.now } else { cx.now + delay }, Timer::Poll(from)));
-        // Most requests watch none of the keys. One binary search each moves them past the new entries.
+        // Most requests watch none of the keys. One binary search per prefix moves them past the new entries.
         let is_continuous = first.log == old_end.log && first.offset <= old_end.offset && is_same_status;
         keys.sort_unstable();
         let mut affected = Vec::new();
         for (request, (ChangesCommand { keys: watched, after, wait, .. }, _)) in &mut self.waiting {
-            let lowest = keys.get(keys.partition_point(|key| key.as_bytes() < watched.as_bytes()));
-            let is_unaffected =
-                is_continuous && *wait != Wait::ForBarrier && !lowest.is_some_and(|key| watched.contains(key));
+            let is_unaffected = is_continuous && *wait != Wait::ForBarrier && !watched.contains_any(&keys);
             match after {
                 Some(after) if is_unaffected => {
                     // The id of the log identifies the position. A request that does not follow the log has none.
@@ -282,7 +280,7 @@ impl Follower {
         Ok(unreachable)
     }
 
-    /// Returns `owners` if they have their majorities, and otherwise one of them if that is allowed (single-replica rule).
+    /// Returns `owners` if they have their majorities, and otherwise single replicas if that is allowed (single-replica rule).
     fn reachable_scope<'a>(
         &self,
         cx: &FollowerContext<'_>,
@@ -292,15 +290,12 @@ impl Follower {
     ) -> Result<ScopeNodes<'a>, Failure> {
         let unreachable = self.unreachable(cx, &owners)?;
         let Err(failure) = owners.check_quorums(&unreachable) else { return Ok(owners) };
-        let previous = command.after.as_ref().map(|after| after.scope);
+        let previous = command.after.as_ref().map(|after| &after.scope);
         // If the majority returns in time, the watch needs no reset.
-        let may_return = previous == Some(owners.scope()) && cx.now < deadline;
-        match command.get_quorum {
-            Some(quorum) if !may_return && !has_strong_keys(cx.view.layouts.newest(), &command.keys) => {
-                owners.single_replica(&unreachable, quorum, previous).ok_or(failure)
-            }
-            _ => Err(failure),
+        if previous == Some(owners.scope()) && cx.now < deadline {
+            return Err(failure);
         }
+        owners.with_single_replicas(&unreachable, command).ok_or(failure)
     }
 
     /// Returns whether `after` has the positions of the nodes of `scope`, and they have owned the keys ever since
@@ -308,11 +303,12 @@ impl Follower {
     fn is_comparable(&self, cx: &FollowerContext<'_>, scope: &ScopeNodes<'_>, after: &Positions) -> bool {
         let since = match scope.scope() {
             WatchScope::Cluster => &self.owners_since,
-            WatchScope::Partition(partition) | WatchScope::Replica(partition, _) => {
-                self.partition_owners_since.get(partition.0 as usize).unwrap_or(&self.owners_since)
+            WatchScope::Partitions(partitions) => {
+                let since = |partition: &PartitionId| self.partition_owners_since.get(partition.0 as usize);
+                partitions.keys().filter_map(since).max().unwrap_or(&self.owners_since)
             }
         };
-        after.scope == scope.scope()
+        after.scope == *scope.scope()
             && after.nodes.len() == scope.nodes().len()
             && (*since..=cx.view.layout().version).contains(&after.layout)
     }
@@ -329,9 +325,12 @@ impl Follower {
         let sources: Vec<_> = scope.nodes().iter().filter_map(|node| self.sources.get_key_value(node)).collect();
         let changes = |keys, nodes, extent| Changes {
             keys,
-            positions: Positions { layout: cx.view.layout().version, nodes, scope: scope.scope() },
+            positions: Positions { layout: cx.view.layout().version, nodes, scope: scope.scope().clone() },
             extent,
-            has_strong_keys: has_strong_keys(cx.view.layouts.oldest(), &command.keys),
+            has_strong_keys: command
+                .keys
+                .prefixes()
+                .any(|prefix| overlaps_strong_keys(cx.view.layouts.oldest(), prefix)),
             layout: Arc::clone(cx.view.layouts.newest()),
         };
         if let Some(after) = &command.after
@@ -367,10 +366,4 @@ impl Follower {
         let present = sources.iter().map(|(_, source)| NodePosition { next: source.end(), has_gap: false });
         Ok(changes(Vec::new(), present.collect(), ChangesExtent::Unknown))
     }
-}
-
-fn has_strong_keys(layout: &Layout, watched: &WatchedKeys) -> bool {
-    layout.strong.prefixes.iter().any(|strong| {
-        strong.as_bytes().starts_with(watched.as_bytes()) || watched.as_bytes().starts_with(strong.as_bytes())
-    })
 }

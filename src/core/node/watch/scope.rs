@@ -1,10 +1,10 @@
 //! The change logs that one watch follows, and the quorums among their nodes.
 
 use crate::control::View;
-use crate::replication::{Failure, GetQuorum, WatchScope, WatchedKeys};
+use crate::replication::{ChangesCommand, Failure, GetQuorum, WatchScope, WatchedKeys};
 use dunlin_model::base::NodeId;
-use dunlin_model::ring::PartitionId;
-use std::collections::BTreeSet;
+use dunlin_model::ring::{Layout, PartitionId};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The nodes of a [`WatchScope`] in one view.
 pub(super) struct ScopeNodes<'a> {
@@ -22,29 +22,60 @@ struct Tally {
     unreliable: usize,
 }
 
+impl Tally {
+    fn lacks_quorum(&self) -> bool {
+        self.replicas - self.unreliable < self.quorum
+    }
+}
+
+/// Returns whether some keys with `prefix` are strong.
+pub(super) fn overlaps_strong_keys(layout: &Layout, prefix: &[u8]) -> bool {
+    layout
+        .strong
+        .prefixes
+        .iter()
+        .any(|strong| strong.as_bytes().starts_with(prefix) || prefix.starts_with(strong.as_bytes()))
+}
+
+/// Returns the replicas that a watch follows for one entry of [`WatchScope::Partitions`].
+fn followed<'a>(layout: &'a Layout, partition: PartitionId, single: Option<&'a NodeId>) -> &'a [NodeId] {
+    single.map_or(layout.primaries(partition), std::slice::from_ref)
+}
+
 impl<'a> ScopeNodes<'a> {
     /// Returns the owners of `keys`.
     pub(super) fn of_keys(view: &'a View, keys: &WatchedKeys) -> Self {
-        let partition = match (view.layouts.partition_of_prefix(keys.as_bytes()), keys) {
-            (None, WatchedKeys::Key(key)) => Some(view.layout().partitioning.of(key)),
-            (partition, _) => partition,
-        };
-        Self::new(view, partition.map_or(WatchScope::Cluster, WatchScope::Partition))
+        let mut partitions = BTreeMap::new();
+        for prefix in keys.prefixes() {
+            let partition = match (view.layouts.partition_of_prefix(prefix), keys) {
+                (Some(partition), _) => partition,
+                (None, WatchedKeys::Key(key)) => view.layout().partitioning.of(key),
+                (None, WatchedKeys::Prefixes(_)) => return Self::new(view, WatchScope::Cluster),
+            };
+            partitions.insert(partition, None);
+        }
+        Self::new(view, WatchScope::Partitions(partitions))
     }
 
-    pub(super) fn new(view: &'a View, scope: WatchScope) -> Self {
-        let mut nodes = match scope {
-            WatchScope::Cluster => view.layout().nodes.iter().map(|node| node.id).collect(),
-            WatchScope::Partition(partition) => view.layout().primaries(partition).to_vec(),
-            WatchScope::Replica(_, node) => vec![node],
-        };
+    fn new(view: &'a View, scope: WatchScope) -> Self {
+        let mut nodes = Vec::new();
+        match &scope {
+            WatchScope::Cluster => nodes.extend(view.layout().nodes.iter().map(|node| node.id)),
+            WatchScope::Partitions(partitions) => {
+                for (partition, single) in partitions {
+                    nodes.extend_from_slice(followed(view.layout(), *partition, single.as_ref()));
+                }
+                nodes.sort_unstable();
+                nodes.dedup();
+            }
+        }
         // Earlier cursors then have too many positions, and reset. Their reads may have used only fenced nodes.
         nodes.retain(|node| !view.layouts.is_fenced(*node));
         ScopeNodes { view, scope, nodes }
     }
 
-    pub(super) fn scope(&self) -> WatchScope {
-        self.scope
+    pub(super) fn scope(&self) -> &WatchScope {
+        &self.scope
     }
 
     /// Returns the nodes in the order of a cursor's positions.
@@ -54,7 +85,7 @@ impl<'a> ScopeNodes<'a> {
 
     /// Fails if some partition has no quorum without the `unreachable` nodes.
     pub(super) fn check_quorums(&self, unreachable: &BTreeSet<NodeId>) -> Result<(), Failure> {
-        match self.find(unreachable, |tally| tally.replicas - tally.unreliable < tally.quorum) {
+        match self.find(unreachable, Tally::lacks_quorum) {
             Some(Tally { replicas, quorum, unreliable }) => {
                 Err(Failure::TooFewReplicas { required: quorum, reachable: replicas - unreliable })
             }
@@ -67,19 +98,42 @@ impl<'a> ScopeNodes<'a> {
         self.find(unreliable, |tally| tally.unreliable >= tally.quorum).is_some()
     }
 
-    /// Returns one reachable replica of a partition, if a GET would reach `quorum` (single-replica rule). Keeps
-    /// the replica of the `previous` scope if possible.
-    pub(super) fn single_replica(
+    /// Returns the scope with one replica for each partition that lacks its majority, or `None` if the single-replica rule
+    /// does not allow that for one of their prefixes.
+    pub(super) fn with_single_replicas(
         &self,
         unreachable: &BTreeSet<NodeId>,
-        quorum: GetQuorum,
-        previous: Option<WatchScope>,
+        command: &ChangesCommand,
     ) -> Option<Self> {
-        let WatchScope::Partition(partition) = self.scope else { return None };
+        let WatchScope::Partitions(mut partitions) = self.scope.clone() else { return None };
+        for prefix in command.keys.prefixes() {
+            let partition = self.view.layouts.partition_of_prefix(prefix)?;
+            if !self.tally(partition, self.view.layout().primaries(partition), unreachable).lacks_quorum() {
+                continue;
+            }
+            if overlaps_strong_keys(self.view.layouts.newest(), prefix) {
+                return None;
+            }
+            let previous = command.after.as_ref().and_then(|after| after.scope.single_replica(partition));
+            let replica = self.single_replica(partition, unreachable, *command.get_quorums.get(prefix)?, previous)?;
+            partitions.insert(partition, Some(replica));
+        }
+        Some(Self::new(self.view, WatchScope::Partitions(partitions)))
+    }
+
+    /// Returns one reachable replica of `partition`, if a GET would reach `quorum`. Keeps the `previous` one if possible.
+    fn single_replica(
+        &self,
+        partition: PartitionId,
+        unreachable: &BTreeSet<NodeId>,
+        quorum: GetQuorum,
+        previous: Option<NodeId>,
+    ) -> Option<NodeId> {
         let owners = self.view.owners(partition);
         let mut members = owners.quorum_members(quorum.r, self.view.zone());
         let required = owners.quorum_size(&members, quorum.r).ok()?;
-        members.retain(|node| self.nodes.contains(node) && !unreachable.contains(node));
+        let primaries = self.view.layout().primaries(partition);
+        members.retain(|node| primaries.contains(node) && self.nodes.contains(node) && !unreachable.contains(node));
         let mut reachable = members.len();
         if quorum.is_sloppy {
             reachable += owners.layout().fallbacks(partition).iter().filter(|node| self.view.is_up(**node)).count();
@@ -87,29 +141,31 @@ impl<'a> ScopeNodes<'a> {
         if reachable < required {
             return None;
         }
-        let replica = match previous {
-            Some(WatchScope::Replica(_, replica)) if members.contains(&replica) => replica,
-            _ => *members.first()?,
-        };
-        Some(Self::new(self.view, WatchScope::Replica(partition, replica)))
+        match previous {
+            Some(replica) if members.contains(&replica) => Some(replica),
+            _ => members.first().copied(),
+        }
     }
 
     /// Returns the tally of the first partition for which `is_failing` holds.
     fn find(&self, unreliable: &BTreeSet<NodeId>, is_failing: impl Fn(&Tally) -> bool) -> Option<Tally> {
         let layout = self.view.layout();
-        let tally = match self.scope {
+        match &self.scope {
             // A minority of the replicas affects no partition, so the scan is usually unnecessary.
             WatchScope::Cluster if 2 * unreliable.len() < layout.copies() && self.nodes.len() == layout.nodes.len() => {
-                return None;
+                None
             }
             WatchScope::Cluster => {
                 let tally_of = |partition| self.tally(partition, layout.primaries(partition), unreliable);
-                return layout.partitioning.all().map(tally_of).find(is_failing);
+                layout.partitioning.all().map(tally_of).find(is_failing)
             }
-            WatchScope::Partition(partition) => self.tally(partition, layout.primaries(partition), unreliable),
-            WatchScope::Replica(partition, node) => self.tally(partition, &[node], unreliable),
-        };
-        Some(tally).filter(is_failing)
+            WatchScope::Partitions(partitions) => partitions
+                .iter()
+                .map(|(partition, single)| {
+                    self.tally(*partition, followed(layout, *partition, single.as_ref()), unreliable)
+                })
+                .find(is_failing),
+        }
     }
 
     fn tally(&self, partition: PartitionId, replicas: &[NodeId], unreliable: &BTreeSet<NodeId>) -> Tally {

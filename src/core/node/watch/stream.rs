@@ -1,13 +1,14 @@
 //! One watch: turns changed and existing keys into events.
 
 use super::cursor::WatchCursor;
+use super::scope::overlaps_strong_keys;
 use crate::replication::{
     Changes, ChangesCommand, ChangesExtent, Command, Failure, GetQuorum, ListCommand, MAX_PAGE_KEYS, Operation,
     Options, Outcome, Positions, Quorum, ReadRepair, Sloppiness, StrongCommand, StrongOperation, StrongOutcome, Wait,
-    WatchScope, WatchedKeys,
+    WatchedKeys, WatchedPrefixes,
 };
 use bytes::Bytes;
-use dunlin_model::base::{Key, successor};
+use dunlin_model::base::{Key, NodeId, successor};
 use dunlin_model::causal::{Filled, is_deleted};
 use dunlin_model::ring::Layout;
 use dunlin_store::KeyQuery;
@@ -47,7 +48,7 @@ pub enum WatchStart {
     Changes,
     /// With the existing keys.
     ExistingKeys,
-    /// Where an earlier watch of the same prefix stopped, possibly at another node.
+    /// Where an earlier watch of the same prefixes stopped, possibly at another node.
     After(WatchCursor),
 }
 
@@ -62,12 +63,12 @@ pub enum WatchEvent {
     Reset,
 }
 
-/// A watch of one prefix. It makes progress only while its watcher calls [`Watch::next`].
+/// A watch of one or more prefixes. It makes progress only while its watcher calls [`Watch::next`].
 #[derive(Debug)]
 pub struct Watch {
-    prefix: Bytes,
-    /// See [`ChangesCommand::get_quorum`].
-    get_quorum: Option<GetQuorum>,
+    prefixes: WatchedPrefixes,
+    /// See [`ChangesCommand::get_quorums`].
+    get_quorums: BTreeMap<Bytes, GetQuorum>,
     /// Covers the events returned so far. `None` until the watch is established.
     cursor: Option<WatchCursor>,
     starts_with_existing_keys: bool,
@@ -84,6 +85,7 @@ struct Batch {
     /// The cursor once all keys are read.
     cursor: WatchCursor,
     extent: ChangesExtent,
+    layout: Arc<Layout>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -94,13 +96,11 @@ enum Reason {
 }
 
 /// Returns the options with which a watch reads and lists (monotonic-read rule).
-fn options(scope: WatchScope) -> Options {
+fn options(single_replica: Option<NodeId>) -> Options {
     let strict = Options { sloppiness: Sloppiness::Strict, ..Options::default() };
-    match scope {
-        WatchScope::Cluster | WatchScope::Partition(_) => Options { read_repair: ReadRepair::Blocking, ..strict },
-        WatchScope::Replica(_, node) => {
-            Options { r: Quorum::Count(1), read_repair: ReadRepair::SingleReplica(node), ..strict }
-        }
+    match single_replica {
+        None => Options { read_repair: ReadRepair::Blocking, ..strict },
+        Some(node) => Options { r: Quorum::Count(1), read_repair: ReadRepair::SingleReplica(node), ..strict },
     }
 }
 
@@ -114,26 +114,38 @@ fn failure_of(outcome: Outcome) -> Failure {
 impl Batch {
     /// Places the keys, and removes duplicates. Two concurrent reads of one key could complete in the wrong order
     /// (monotonic-read rule).
-    fn placed_by(mut self, layout: &Layout) -> Batch {
+    fn placed(mut self) -> Batch {
         let mut seen = BTreeSet::new();
         for (key, reason) in std::mem::take(&mut self.keys) {
-            let key = layout.place(key);
+            let key = self.layout.place(key);
             if seen.insert(key.clone()) {
                 self.keys.push_back((key, reason));
             }
         }
         self
     }
+
+    fn read_of(&self, key: &Key) -> Command {
+        let single_replica = self.cursor.positions.scope.single_replica(self.layout.partitioning.of(key));
+        Command { key: key.clone(), operation: Operation::Get, options: options(single_replica) }
+    }
+
+    fn listing_of(&self, prefix: Bytes, from: Bytes) -> ListCommand {
+        let partition = self.layout.partition_keys.partition_of(&prefix, self.layout.partitioning);
+        let single_replica = partition.and_then(|partition| self.cursor.positions.scope.single_replica(partition));
+        let query = KeyQuery { prefix, from, limit: MAX_PAGE_KEYS, ..KeyQuery::default() };
+        ListCommand { query, options: options(single_replica) }
+    }
 }
 
 impl Watch {
-    /// Creates a watch of the keys with `prefix`.
-    pub fn new(prefix: Bytes, start: WatchStart) -> Watch {
+    /// Creates a watch of the keys with one of `prefixes`.
+    pub fn new(prefixes: WatchedPrefixes, start: WatchStart) -> Watch {
         let starts_with_existing_keys = start == WatchStart::ExistingKeys;
         let cursor = if let WatchStart::After(cursor) = start { Some(cursor) } else { None };
         Watch {
-            prefix,
-            get_quorum: None,
+            prefixes,
+            get_quorums: BTreeMap::new(),
             cursor,
             starts_with_existing_keys,
             batch: None,
@@ -142,10 +154,20 @@ impl Watch {
         }
     }
 
-    /// Lets a watch within one partition key continue without a majority while a GET with `options` does.
-    pub fn with_get_options(self, options: Options) -> Watch {
-        let is_sloppy = options.sloppiness.of(options.r) == Sloppiness::Sloppy;
-        Watch { get_quorum: Some(GetQuorum { r: options.r, is_sloppy }), ..self }
+    /// Lets a watch within partition keys continue without a majority while a GET does. `options_of` returns the options of
+    /// a GET under a prefix.
+    pub fn with_get_options(mut self, options_of: impl Fn(&[u8]) -> Options) -> Watch {
+        for prefix in self.prefixes.as_slice() {
+            let options = options_of(prefix);
+            let is_sloppy = options.sloppiness.of(options.r) == Sloppiness::Sloppy;
+            self.get_quorums.insert(prefix.clone(), GetQuorum { r: options.r, is_sloppy });
+        }
+        self
+    }
+
+    /// Returns the watched prefixes.
+    pub fn prefixes(&self) -> &WatchedPrefixes {
+        &self.prefixes
     }
 
     /// Returns the cursor for a watcher that has applied all events so far, or `None` before the first successful call
@@ -165,13 +187,10 @@ impl Watch {
             if changes.extent == ChangesExtent::Unknown {
                 return Ok(self.restart(changes.positions));
             }
-            let layout = Arc::clone(&changes.layout);
-            self.batch = Some(self.batch_of(io, changes).await?.placed_by(&layout));
+            self.batch = Some(self.batch_of(io, changes).await?.placed());
         }
         let Some(batch) = &self.batch else { return Ok(Vec::new()) };
-        let options = options(batch.cursor.positions.scope);
-        let keys = batch.keys.iter().take(MAX_READS);
-        let commands = keys.map(|(key, _)| Command { key: key.clone(), operation: Operation::Get, options });
+        let commands = batch.keys.iter().take(MAX_READS).map(|(key, _)| batch.read_of(key));
         let reads: Vec<_> = commands.map(|command| io.execute(WatchRequest::Read(command))).collect();
         let mut states = Vec::new();
         for outcome in join_all(reads).await {
@@ -193,11 +212,11 @@ impl Watch {
             if self.is_synced { (Wait::ForChange, wait_ms) } else { (Wait::No, Options::default().timeout_ms) };
         let after = self.cursor.as_ref().map(|cursor| cursor.positions.clone());
         let command = ChangesCommand {
-            keys: WatchedKeys::Prefix(self.prefix.clone()),
+            keys: WatchedKeys::Prefixes(self.prefixes.clone()),
             after,
             wait,
             timeout_ms,
-            get_quorum: self.get_quorum,
+            get_quorums: self.get_quorums.clone(),
         };
         request_changes(io, command).await
     }
@@ -215,22 +234,24 @@ impl Watch {
     /// Combines the changes with the next page of existing keys. Taking both in turn keeps a long listing from falling
     /// behind the change logs.
     async fn batch_of(&self, io: &impl WatchIo, changes: Changes) -> Result<Batch, Failure> {
-        let Changes { keys, positions, extent, has_strong_keys, .. } = changes;
-        let options = options(positions.scope);
+        let Changes { keys, positions, extent, has_strong_keys, layout } = changes;
         let keys = keys.into_iter().map(|key| (key, Reason::Changed)).collect();
-        let mut batch = Batch { keys, cursor: WatchCursor { positions, listing: None }, extent };
+        let mut batch = Batch { keys, cursor: WatchCursor { positions, listing: None }, extent, layout };
         let Some(from) = self.cursor.as_ref().and_then(|cursor| cursor.listing.clone()) else { return Ok(batch) };
+        let [prefix, later @ ..] = self.prefixes.at_or_after(&from) else { return Ok(batch) };
         // An acknowledged write of a strong key may not be stored yet. It must precede `Synced`.
-        if has_strong_keys && from.is_empty() {
-            let unstored = unstored_keys(io, self.prefix.clone()).await?;
+        if has_strong_keys && from <= *prefix && overlaps_strong_keys(&batch.layout, prefix) {
+            let unstored = unstored_keys(io, prefix.clone()).await?;
             batch.keys.extend(unstored.into_iter().map(|key| (key, Reason::Listed)));
         }
-        let query = KeyQuery { prefix: self.prefix.clone(), from, limit: MAX_PAGE_KEYS, ..KeyQuery::default() };
-        let page = match io.execute(WatchRequest::List(ListCommand { query, options })).await {
+        let page = match io.execute(WatchRequest::List(batch.listing_of(prefix.clone(), from))).await {
             Outcome::Listed(page) => page,
             other => return Err(failure_of(other)),
         };
-        batch.cursor.listing = page.reach.through().map(successor);
+        batch.cursor.listing = match page.reach.through() {
+            Some(last) => Some(successor(last)),
+            None => later.first().cloned(),
+        };
         batch.keys.extend(page.keys.into_iter().map(|key| (key, Reason::Listed)));
         Ok(batch)
     }
@@ -281,10 +302,16 @@ pub async fn changed_keys(
     after: Option<WatchCursor>,
 ) -> Result<(Option<BTreeSet<Key>>, WatchCursor), Failure> {
     let changes = |after, wait| {
-        let keys = WatchedKeys::Prefix(prefix.clone());
+        let keys = WatchedKeys::Prefixes(WatchedPrefixes::new([prefix.clone()]));
         request_changes(
             io,
-            ChangesCommand { keys, after, wait, timeout_ms: Options::default().timeout_ms, get_quorum: None },
+            ChangesCommand {
+                keys,
+                after,
+                wait,
+                timeout_ms: Options::default().timeout_ms,
+                get_quorums: BTreeMap::new(),
+            },
         )
     };
     let has_strong_keys = changes(None, Wait::No).await?.has_strong_keys;

@@ -6,7 +6,7 @@ use crate::control::{LayoutReplicator, LayoutState, LayoutTimings, LiveLayouts, 
 use crate::node::Effect;
 use crate::replication::{
     Changes, ChangesCommand, ChangesExtent, Failure, GetQuorum, LogPosition, Message, NodePosition, Outcome, Positions,
-    Quorum, StrongOutcome, Wait, WatchMessage, WatchScope, WatchedKeys,
+    Quorum, StrongOutcome, Wait, WatchMessage, WatchScope, WatchedKeys, WatchedPrefixes,
 };
 use dunlin_model::base::{ClusterId, Key, KeyPrefix, NodeId, Random, Time};
 use dunlin_model::ring::{Layout, LayoutNode, PartitionKeys, PartitionRule, Partitioning};
@@ -22,6 +22,7 @@ struct Harness {
     logs: Vec<ChangeLog>,
     responses: Vec<Outcome>,
     prefix: &'static str,
+    other_prefixes: Vec<&'static str>,
     get_quorum: Option<GetQuorum>,
 }
 
@@ -78,6 +79,7 @@ impl Harness {
             logs,
             responses: Vec::new(),
             prefix: "a",
+            other_prefixes: Vec::new(),
             get_quorum: None,
         }
     }
@@ -130,8 +132,12 @@ impl Harness {
     }
 
     fn start(&mut self, after: Option<&Changes>, wait: Wait) {
-        let (keys, after) = (WatchedKeys::Prefix(self.prefix.into()), after.map(|changes| changes.positions.clone()));
-        let command = ChangesCommand { keys, after, wait, timeout_ms: 2_000, get_quorum: self.get_quorum };
+        let prefixes = WatchedPrefixes::new(self.other_prefixes.iter().copied().chain([self.prefix]));
+        let get_quorums =
+            prefixes.as_slice().iter().filter_map(|prefix| Some((prefix.clone(), self.get_quorum?))).collect();
+        let after = after.map(|changes| changes.positions.clone());
+        let command =
+            ChangesCommand { keys: WatchedKeys::Prefixes(prefixes), after, wait, timeout_ms: 2_000, get_quorums };
         self.run(|follower, cx| follower.start(cx, 1, command));
     }
 
@@ -234,10 +240,14 @@ fn follower_and_log_stop_when_nobody_watches() {
 fn cursor_is_rejected_if_truncated_or_for_another_prefix() {
     let cursor =
         WatchCursor { positions: Positions { nodes: vec![Default::default()], ..no_positions() }, listing: None };
-    let text = cursor.encode(b"a");
-    assert_eq!(WatchCursor::decode(text.as_bytes(), b"a"), Some(cursor));
-    assert_eq!(WatchCursor::decode(text.as_bytes(), b"b"), None);
-    assert!((0..text.len()).all(|length| WatchCursor::decode(&text.as_bytes()[..length], b"a").is_none()));
+    let text = cursor.encode(&WatchedPrefixes::new(["a"]));
+    assert_eq!(WatchCursor::decode(text.as_bytes(), &WatchedPrefixes::new(["a"])), Some(cursor));
+    assert_eq!(WatchCursor::decode(text.as_bytes(), &WatchedPrefixes::new(["b"])), None);
+    assert_eq!(WatchCursor::decode(text.as_bytes(), &WatchedPrefixes::new(["a", "b"])), None);
+    assert!(
+        (0..text.len())
+            .all(|length| WatchCursor::decode(&text.as_bytes()[..length], &WatchedPrefixes::new(["a"])).is_none())
+    );
 }
 
 #[test]
@@ -292,8 +302,8 @@ fn cursor_encoding_is_stable() {
         positions: Positions { layout: 3, nodes, scope: WatchScope::Cluster },
         listing: Some("p/k".into()),
     };
-    assert_eq!(cursor.encode(b"p/"), text);
-    assert_eq!(WatchCursor::decode(text.as_bytes(), b"p/"), Some(cursor));
+    assert_eq!(cursor.encode(&WatchedPrefixes::new(["p/"])), text);
+    assert_eq!(WatchCursor::decode(text.as_bytes(), &WatchedPrefixes::new(["p/"])), Some(cursor));
 }
 
 #[test]
@@ -343,7 +353,8 @@ fn watch_follows_a_single_replica_between_two_resets_if_a_get_needs_no_majority(
     }
     let single = harness.response();
     assert_eq!(harness.responses, [Outcome::Failed(Failure::TooFewReplicas { required: 2, reachable: 1 })]);
-    assert!(matches!(single.positions.scope, WatchScope::Replica(_, node) if node == owners[0]));
+    let partition = harness.view.layouts.partition_of_prefix(b"chat/a/").unwrap();
+    assert_eq!(single.positions.scope, WatchScope::Partitions([(partition, Some(owners[0]))].into()));
     assert_eq!(single.extent, ChangesExtent::Unknown);
     harness.write(owners[0].0 as usize - 1, "chat/a/1");
     assert_eq!(harness.changes(Some(&single)).keys, [key("chat/a/1")]);
@@ -366,4 +377,30 @@ fn watch_resets_once_and_continues_without_fenced_nodes() {
     assert_eq!(reset.extent, ChangesExtent::Unknown);
     harness.write(0, "a1");
     assert_eq!(harness.changes(Some(&reset)).keys, [key("a1")]);
+}
+
+#[test]
+fn watch_of_several_partition_keys_follows_their_owners_and_falls_back_for_each_partition() {
+    let (mut harness, owners) = Harness::of_partition_key();
+    let partition_of = |prefix: &str| harness.view.layouts.partition_of_prefix(prefix.as_bytes()).unwrap();
+    let owners_of = |prefix: &str| harness.view.layout().primaries(partition_of(prefix)).to_vec();
+    let candidates = ["chat/b/", "chat/c/", "chat/d/", "chat/e/", "chat/f/", "chat/g/"];
+    let other = candidates.into_iter().find(|prefix| !owners_of(prefix).contains(&owners[2])).unwrap();
+    let other_owners = owners_of(other);
+    let fallback = [(partition_of("chat/a/"), Some(owners[0])), (partition_of(other), None)];
+    harness.other_prefixes = vec![other];
+
+    let start = harness.changes(None);
+    for (log, node) in harness.logs.iter().zip((1..).map(NodeId)) {
+        assert_eq!(log.end().is_some(), owners.contains(&node) || other_owners.contains(&node));
+    }
+    harness.start(Some(&start), Wait::ForChange);
+    harness.write(other_owners[0].0 as usize - 1, "chat/aa/1");
+    assert_eq!(harness.responses, []);
+    harness.write(other_owners[0].0 as usize - 1, other);
+    assert_eq!(harness.response().keys, [key(other)]);
+
+    harness.view.peers.retain(|node, _| !owners[1..].contains(node));
+    harness.get_quorum = Some(GetQuorum { r: Quorum::Majority, is_sloppy: true });
+    assert_eq!(harness.changes(None).positions.scope, WatchScope::Partitions(fallback.into()));
 }

@@ -1,31 +1,35 @@
 //! The requests and messages with which a watch learns which keys have changed. See docs/internals/watch.md.
 
+mod prefixes;
+
+pub use prefixes::{MAX_WATCHED_PREFIXES, WatchedPrefixes};
+
 use bytes::Bytes;
 use dunlin_model::base::{Key, NodeId};
 use dunlin_model::policy::Quorum;
 use dunlin_model::ring::{Layout, PartitionId};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The keys that a watch covers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WatchedKeys {
-    /// All keys with this prefix, which may be empty.
-    Prefix(Bytes),
+    /// All keys with one of these prefixes.
+    Prefixes(WatchedPrefixes),
     /// One key.
     Key(Key),
 }
 
 /// The nodes whose change logs a watch follows.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum WatchScope {
     /// All nodes.
     #[default]
     Cluster,
-    /// The owners of the partition that has all watched keys.
-    Partition(PartitionId),
-    /// One of those owners, because a majority is unreachable (single-replica rule).
-    Replica(PartitionId, NodeId),
+    /// The owners of the partitions that have all watched keys. A partition whose majority is unreachable names the one
+    /// owner that the watch follows instead (single-replica rule).
+    Partitions(BTreeMap<PartitionId, Option<NodeId>>),
 }
 
 /// A position in the change log of one node. The default belongs to no log.
@@ -51,7 +55,7 @@ pub struct NodePosition {
 pub struct Positions {
     /// The layout version that reads use.
     pub layout: u64,
-    /// One position for each node of the scope that is not fenced, in that layout's order.
+    /// One position for each node of the scope that is not fenced: in that layout's order for the cluster, and otherwise by id.
     pub nodes: Vec<NodePosition>,
     /// The nodes that the positions belong to. A watch with another scope resets.
     #[serde(default, skip_serializing_if = "WatchScope::is_cluster")]
@@ -80,9 +84,9 @@ pub struct ChangesCommand {
     pub wait: Wait,
     /// The timeout in milliseconds. The request fails if a watched partition then lacks a majority of its owners.
     pub timeout_ms: u64,
-    /// The quorum of a GET of the keys. If such a GET needs no majority, neither does a request for the eventual keys of
-    /// one partition (single-replica rule). `None` always requires a majority.
-    pub get_quorum: Option<GetQuorum>,
+    /// The quorum of a GET under each prefix. If such a GET needs no majority, neither does a request for the eventual keys
+    /// of partition keys (single-replica rule). A prefix without an entry always requires a majority.
+    pub get_quorums: BTreeMap<Bytes, GetQuorum>,
 }
 
 /// The responses that a GET needs.
@@ -146,24 +150,41 @@ pub enum WatchMessage {
 }
 
 impl WatchScope {
+    /// Returns the only replica from which the watch reads `partition`, or `None` if it reads a majority.
+    pub fn single_replica(&self, partition: PartitionId) -> Option<NodeId> {
+        match self {
+            WatchScope::Cluster => None,
+            WatchScope::Partitions(partitions) => *partitions.get(&partition)?,
+        }
+    }
+
     fn is_cluster(&self) -> bool {
         *self == WatchScope::Cluster
     }
 }
 
 impl WatchedKeys {
-    /// Returns the prefix or the key. No watched key sorts before it.
-    pub fn as_bytes(&self) -> &[u8] {
-        match self {
-            WatchedKeys::Prefix(prefix) => prefix,
-            WatchedKeys::Key(key) => key.as_bytes(),
-        }
+    /// Returns the prefixes, or the key.
+    pub fn prefixes(&self) -> impl Iterator<Item = &[u8]> {
+        let (prefixes, key): (&[Bytes], _) = match self {
+            WatchedKeys::Prefixes(prefixes) => (prefixes.as_slice(), None),
+            WatchedKeys::Key(key) => (&[], Some(key.as_bytes())),
+        };
+        prefixes.iter().map(Bytes::as_ref).chain(key)
+    }
+
+    /// Returns whether one of the `sorted` keys is watched.
+    pub fn contains_any(&self, sorted: &[Key]) -> bool {
+        self.prefixes().any(|prefix| {
+            let lowest = sorted.get(sorted.partition_point(|key| key.as_bytes() < prefix));
+            lowest.is_some_and(|key| self.contains(key))
+        })
     }
 
     /// Returns whether `key` is watched.
     pub fn contains(&self, key: &Key) -> bool {
         match self {
-            WatchedKeys::Prefix(prefix) => key.as_bytes().starts_with(prefix),
+            WatchedKeys::Prefixes(prefixes) => prefixes.covers(key.as_bytes()),
             WatchedKeys::Key(watched) => key.as_bytes() == watched.as_bytes(),
         }
     }

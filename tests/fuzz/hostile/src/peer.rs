@@ -11,7 +11,7 @@ use dunlin_core::control::{ClusterTime, Confirmation, LiveLayouts, OwnerTable, P
 use dunlin_core::node::{Effect, Input, Node, NodeConfig, NodeOptions, StoreResponse};
 use dunlin_core::replication::{
     ChangesCommand, Command, Condition, Message, NewContent, Operation, Options, Positions, Quorum, StrongCommand,
-    StrongMessage, StrongOperation, Wait, WatchMessage, WatchedKeys,
+    StrongMessage, StrongOperation, Wait, WatchMessage, WatchedKeys, WatchedPrefixes,
 };
 use dunlin_model::base::{Key, KeyPrefix, NodeId, Now, Time, WallTime};
 use dunlin_model::causal::Actor;
@@ -132,8 +132,8 @@ impl TestNode {
 
     fn watch(&mut self, after: Option<Positions>) {
         self.requests += 1;
-        let (keys, timeout_ms) = (WatchedKeys::Prefix("".into()), Options::default().timeout_ms);
-        let command = ChangesCommand { keys, after, wait: Wait::ForChange, timeout_ms, get_quorum: None }.into();
+        let (keys, timeout_ms) = (WatchedKeys::Prefixes(WatchedPrefixes::new([""])), Options::default().timeout_ms);
+        let command = ChangesCommand { keys, after, wait: Wait::ForChange, timeout_ms, get_quorums: [].into() }.into();
         self.handle(Input::Changes { request: self.requests, command });
     }
 

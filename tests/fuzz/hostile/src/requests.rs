@@ -60,7 +60,7 @@ fn templates() -> Vec<Template> {
         template("query", "POST /query", None, query),
         template("list", "GET /kv?{input}", None, "value=%7B%7D&start=a&limit=2"),
         template("read", "GET /kv/a?{input}", None, "wait=1s&resolve=newest&explain=true"),
-        template("watch", "GET /watch?{input}", None, "prefix=a%2F&values=true&initial=true"),
+        template("watch", "GET /watch?{input}", None, "prefix=a%2F&prefix=b&values=true&initial=true&cursor="),
         template(
             "resume",
             "GET /watch?prefix=k",

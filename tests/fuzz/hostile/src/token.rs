@@ -4,7 +4,7 @@
 use super::Target;
 use crate::support::messages::{cursor, key, transaction_id};
 use dunlin_core::node::WatchCursor;
-use dunlin_core::replication::TransactionId;
+use dunlin_core::replication::{TransactionId, WatchedPrefixes};
 use dunlin_model::base::Key;
 use dunlin_model::base::limits::MAX_SIBLINGS;
 use dunlin_model::causal::{Actor, Dot, DotSet, MAX_TOKEN_BYTES, Token, TokenSecret, UploadId};
@@ -31,8 +31,11 @@ fn check(bytes: &[u8]) {
 
 /// A fuzzer rarely finds the checksum, which any client can compute, so the input is also tried as a cursor's fields.
 fn check_cursor(bytes: &[u8]) {
-    for cursor in WatchCursor::decode(bytes, b"k").into_iter().chain(rmp_serde::from_slice::<WatchCursor>(bytes).ok()) {
-        assert_eq!(WatchCursor::decode(cursor.encode(b"k").as_bytes(), b"k"), Some(cursor));
+    let prefixes = WatchedPrefixes::new(["k"]);
+    for cursor in
+        WatchCursor::decode(bytes, &prefixes).into_iter().chain(rmp_serde::from_slice::<WatchCursor>(bytes).ok())
+    {
+        assert_eq!(WatchCursor::decode(cursor.encode(&prefixes).as_bytes(), &prefixes), Some(cursor));
     }
 }
 
@@ -72,7 +75,7 @@ fn seeds() -> Vec<(String, Vec<u8>)> {
         ("ours".into(), signed(1)),
         ("ours-before".into(), signed(2)),
         ("foreign".into(), signed(3)),
-        ("cursor".into(), cursor().encode(b"k").into_bytes()),
+        ("cursor".into(), cursor().encode(&WatchedPrefixes::new(["k"])).into_bytes()),
         ("cursor-fields".into(), rmp_serde::to_vec(&cursor()).unwrap()),
         ("transaction-id".into(), transaction_id().to_string().into_bytes()),
         ("upload-id".into(), UploadId(0xabc).to_string().into_bytes()),
