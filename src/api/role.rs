@@ -1,9 +1,14 @@
-//! Roles and grants.
+//! Roles, grants, and their delegation by scoped tokens.
 
+use super::batch::TimeToLive;
+use super::timestamp::Timestamp;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use dunlin_model::policy::{KeyPrefix, PrefixError};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
+use std::time::Duration;
 use utoipa::ToSchema;
 
 /// A level of access. Each role includes the preceding ones.
@@ -35,6 +40,41 @@ pub struct Grant {
     pub prefix: KeyPrefix,
 }
 
+/// The permissions and the lifetime of a new scoped token.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ScopedTokenRequest {
+    /// The prefixes of the keys, without percent-encoding. Either this or `prefix_b64` is required.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub prefix: Option<Prefixes>,
+    /// The prefixes in base64.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub prefix_b64: Option<Prefixes>,
+    /// `read` or `write`.
+    pub role: Role,
+    /// The lifetime, at most 30 days.
+    pub ttl: TimeToLive,
+}
+
+/// One prefix, or 1 to 64 prefixes with at most 2,048 bytes in all.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(untagged)]
+pub enum Prefixes {
+    /// One prefix.
+    One(String),
+    /// A list of prefixes.
+    Several(Vec<String>),
+}
+
+/// A new scoped token.
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct ScopedToken {
+    /// The value to send as `Authorization: Bearer` or `?access_token=`. It needs no escaping.
+    pub token: String,
+    /// The end of the lifetime. The token ends earlier if the credential of its creator does.
+    pub expires_at: Timestamp,
+}
+
 /// The reason that a text is not a [`Grant`].
 #[derive(Debug, thiserror::Error)]
 pub enum GrantError {
@@ -47,6 +87,29 @@ pub enum GrantError {
     /// The admin role was given a prefix.
     #[error("the admin role applies to the whole cluster and cannot have a prefix")]
     AdminWithPrefix,
+}
+
+impl ScopedTokenRequest {
+    /// Creates the request for prefixes of arbitrary bytes.
+    pub fn new(prefixes: &[&[u8]], role: Role, ttl: Duration) -> ScopedTokenRequest {
+        let encoded = Prefixes::Several(prefixes.iter().map(|prefix| STANDARD.encode(prefix)).collect());
+        ScopedTokenRequest {
+            prefix: None,
+            prefix_b64: Some(encoded),
+            role,
+            ttl: format!("{}ms", ttl.as_millis()).into(),
+        }
+    }
+}
+
+impl Prefixes {
+    /// Returns the prefixes as a list.
+    pub fn into_vec(self) -> Vec<String> {
+        match self {
+            Prefixes::One(prefix) => vec![prefix],
+            Prefixes::Several(prefixes) => prefixes,
+        }
+    }
 }
 
 impl Role {

@@ -10,8 +10,8 @@ use anyhow::{Result, anyhow};
 use bytesize::ByteSize;
 use clap::{Args, Subcommand};
 use dunlin_api::{
-    Authentication, Consistency, Grant, NamespacePatch, Namespaces, NewToken, TokenRequest, UserInfo, UserRequest,
-    Users, ValueType,
+    Authentication, Consistency, Grant, NamespacePatch, Namespaces, NewToken, ScopedToken, ScopedTokenRequest,
+    TokenRequest, UserInfo, UserRequest, Users, ValueType,
 };
 use dunlin_client::{Method, StatusCode, escaped};
 use dunlin_host::settings::parse_duration;
@@ -68,6 +68,10 @@ pub(super) enum UserCommand {
 pub(super) enum TokenCommand {
     /// Create a token and print it; it cannot be shown again
     Create(CreateToken),
+    /// Create a scoped token for a browser or a link, and print it
+    ///
+    /// The token is not stored, and ends with the credential that runs this command. It needs no admin.
+    Scoped(CreateScopedToken),
     /// List all tokens, without their secrets
     List(Listed),
     /// Revoke a token
@@ -193,6 +197,18 @@ pub(super) struct CreateToken {
     /// Description of the token's purpose
     #[arg(long, default_value = "")]
     note: String,
+    #[command(flatten)]
+    admin: AdminArgs,
+}
+
+#[derive(Args)]
+pub(super) struct CreateScopedToken {
+    /// Role to grant: read or write, with a percent-encoded key prefix, e.g. write:cart/ada/. Repeatable with the same role
+    #[arg(long = "role", required = true, value_name = "ROLE[:PREFIX]")]
+    roles: Vec<Grant>,
+    /// Lifetime of the token, at most 30d
+    #[arg(long, alias = "ttl", value_parser = duration, default_value = "1h")]
+    expires: Duration,
     #[command(flatten)]
     admin: AdminArgs,
 }
@@ -332,6 +348,16 @@ impl TokenCommand {
                 let ttl_ms = expires.map(|expires| u64::try_from(expires.as_millis()).unwrap_or(u64::MAX));
                 let request = TokenRequest { grants: roles, ttl_ms, note };
                 let token: NewToken = admin.request(Method::POST, "/admin/tokens", Some(json!(request).to_string()))?;
+                admin.show(&token, &format!("{}\n", token.token))
+            }
+            Self::Scoped(CreateScopedToken { roles, expires, admin }) => {
+                let role = match roles.as_slice() {
+                    [first, others @ ..] if others.iter().all(|other| other.role == first.role) => first.role,
+                    _ => return Err(usage("a scoped token has the same role for all its prefixes".to_owned())),
+                };
+                let prefixes: Vec<&[u8]> = roles.iter().map(|grant| grant.prefix.as_bytes()).collect();
+                let body = json!(ScopedTokenRequest::new(&prefixes, role, expires)).to_string();
+                let token: ScopedToken = admin.request(Method::POST, "/auth/scoped-tokens", Some(body))?;
                 admin.show(&token, &format!("{}\n", token.token))
             }
             Self::List(Listed { admin }) => {

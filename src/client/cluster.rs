@@ -12,8 +12,8 @@ use super::security::Security;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use dunlin_api::{
-    BatchOperation, BatchResult, BatchResults, Item, MAX_BATCH_OPERATIONS, Page, SIBLINGS_JSON, Siblings, Txn,
-    TxnResults,
+    BatchOperation, BatchResult, BatchResults, Item, MAX_BATCH_OPERATIONS, Page, Role, SIBLINGS_JSON, ScopedToken,
+    ScopedTokenRequest, Siblings, Txn, TxnResults,
 };
 use dunlin_model::base::ClusterId;
 use hyper::header::ACCEPT;
@@ -275,6 +275,20 @@ impl Cluster {
     /// key has no value.
     pub async fn touch(&self, key: &[u8], ttl: Duration) -> Result<(), RequestError> {
         self.apply(touch(key, ttl)).await.map(drop)
+    }
+
+    /// Returns a scoped token, which has `role` (read or write) for 1 to 64 `prefixes`. It ends after `ttl` (at most 30
+    /// days), or with the credential of this client. Fails with the code `forbidden` if this client lacks the role.
+    pub async fn create_scoped_token(
+        &self,
+        prefixes: &[&[u8]],
+        role: Role,
+        ttl: Duration,
+    ) -> Result<ScopedToken, RequestError> {
+        let body = ScopedTokenRequest::new(prefixes, role, ttl);
+        // The request stores nothing, so it is safe to repeat.
+        let cluster = self.with_retry_policy(RetryPolicy { in_doubt: InDoubt::Retry, ..self.retry_policy() });
+        Ok(cluster.send(Request::raw(Method::POST, "/auth/scoped-tokens").json(&body)).await?.parse()?)
     }
 
     pub(super) async fn apply(&self, operation: BatchOperation) -> Result<BatchResult, RequestError> {

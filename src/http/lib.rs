@@ -10,6 +10,7 @@
 //! - `routing`: builds the axum router from a list of routes.
 //! - `middleware`: authentication, authorization and cross-site checks.
 //! - `kv`, `uploads`, `watch`, `compat`: the handlers of the data routes.
+//! - `scoped_tokens`: the route that creates scoped tokens.
 //! - `streaming`: large values and byte ranges in request and response bodies.
 //! - `protocol`: parsing of paths, queries and bodies, and construction of responses.
 //!
@@ -24,6 +25,7 @@ mod middleware;
 mod peer;
 pub mod protocol;
 pub mod routing;
+mod scoped_tokens;
 mod server;
 mod state;
 mod streaming;

@@ -22,6 +22,7 @@ ENDPOINTS = {
     "/cluster/nodes": {"GET", "HEAD"},
     "/cluster/history": {"GET", "HEAD"},
     "/cluster/events": {"GET", "HEAD"},
+    "/auth/scoped-tokens": {"POST"},
     "/whoami": {"GET", "HEAD"},
     "/openapi.json": {"GET", "HEAD"},
     "/docs": {"GET", "HEAD"},

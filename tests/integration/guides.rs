@@ -65,9 +65,10 @@ fn strong_consistency_examples_print_what_the_guide_says() {
 }
 
 #[test]
-fn watch_examples_print_what_the_guide_says() {
+fn watch_and_browser_examples_print_what_the_guides_say() {
     let cluster = Cluster::start(1, raise_timeout);
     assert!(run_examples(include_str!("../../docs/guide/watch.md"), &cluster.urls[0]) >= 4);
+    assert_eq!(run_examples(include_str!("../../docs/guide/browsers.md"), &cluster.urls[0]), 3);
 }
 
 /// `tests/black_box.sh recipes` also runs the later recipes, which need other programs.

@@ -73,3 +73,17 @@ def test_watch_raises_errors_of_its_first_connection(watch: Open, cluster: Clust
         next(watch(cluster.urls, after="garbage"))
     with pytest.raises(errors.Unreachable):
         next(watch(["http://127.0.0.1:1"], options=Options(retry_for=0)))
+
+
+def test_visitor_watches_several_prefixes_with_a_scoped_token(cluster: Cluster) -> None:
+    with Client(cluster.urls) as backend:
+        token = backend.create_scoped_token("visitor/", role="write", ttl=3600)
+    with Client(cluster.urls, token=token) as db:
+        for name in "abc":
+            db.put(f"visitor/{name}", "v")
+        with closing(db.watch(["visitor/c", b"visitor/a"], initial=True)) as events:
+            assert {next(events).key, next(events).key} == {"visitor/a", "visitor/c"}
+        with pytest.raises(errors.Forbidden):
+            next(db.watch(["visitor/a", "other/"]))
+        with pytest.raises(ValueError, match="at least one prefix"):
+            next(db.watch([]))

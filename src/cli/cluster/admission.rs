@@ -26,7 +26,7 @@ pub(crate) enum AdmissionCommand {
     Revoked(AdminArgs),
     /// Let a removed or revoked node, and any copy of its disk, connect again
     Readmit(NodeArgs),
-    /// Replace the CA and the context token secret without restarts, and end all tickets
+    /// Replace the CA and the context token secret without restarts, and end all tickets and scoped tokens
     Rotate(AdminArgs),
 }
 
@@ -54,7 +54,10 @@ impl AdmissionCommand {
                     true => "rotated the CA; each issuer writes its new ca.pem and ca-key.pem to its data directory",
                     false => "the CA is unchanged because nodes set tls.self_issued; replace it in their shared files",
                 };
-                admin.show(&rotated, &format!("rotated the context token secret and ended all tickets\n{authority}\n"))
+                admin.show(
+                    &rotated,
+                    &format!("rotated the context token secret and ended all tickets and scoped tokens\n{authority}\n"),
+                )
             }
         }
     }

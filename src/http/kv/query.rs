@@ -2,7 +2,7 @@
 
 use crate::protocol::endpoint::Endpoint;
 use crate::protocol::problem::Problem;
-use dunlin_api::Limit;
+use dunlin_api::{Limit, TimeToLive};
 use dunlin_core::replication::{Explain, Quorum, Sloppiness};
 use dunlin_model::base::limits::MAX_TIMEOUT_MS;
 use dunlin_runtime::service::{MAX_TTL_MS, RequestOptions, Selection, Ttl};
@@ -75,6 +75,14 @@ pub(super) fn ttl(name: &str, value: &str) -> Result<Ttl, Problem> {
         "none" => Ok(Ttl::Unlimited),
         "keep" => Ok(Ttl::Keep),
         _ => duration_ms(name, value, "s", MAX_TTL_MS).map(Ttl::Millis),
+    }
+}
+
+/// Parses the `ttl` of a transaction or a scoped token, which must be a duration of at most `max_ms` milliseconds.
+pub(crate) fn lifetime_ms(ttl: TimeToLive, max_ms: u64) -> Result<u64, Problem> {
+    match ttl {
+        TimeToLive::Seconds(seconds) => duration_ms("ttl", &seconds.0.to_string(), "s", max_ms),
+        TimeToLive::Text(text) => duration_ms("ttl", text.0.trim(), "s", max_ms),
     }
 }
 

@@ -3,15 +3,14 @@
 use super::batch::decode;
 use super::explain;
 use super::parameters::{TRANSACTION_STEP, TRANSACTIONS};
-use super::query::{KeyQuery, duration_ms};
+use super::query::{KeyQuery, lifetime_ms};
 use crate::protocol::path;
 use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
 use crate::routing::ApiRequest;
 use axum::response::IntoResponse;
 use dunlin_api::{
-    BeginRequest, Begun, Code, Depth, OpenTransactions, PrefetchKey, TimeToLive, Timestamp, TransactionInfo,
-    text_or_base64,
+    BeginRequest, Begun, Code, Depth, OpenTransactions, PrefetchKey, Timestamp, TransactionInfo, text_or_base64,
 };
 use dunlin_core::replication::{OpenTransaction, OtherWriters, TransactionId};
 use dunlin_model::base::KeyPrefix;
@@ -44,8 +43,7 @@ pub(super) async fn begin_transaction(request: ApiRequest) -> Result<Response, P
     let BeginRequest { ttl, exclusive, exclusive_b64, pause_writers, prefetch } = settings(&request).await?;
     let ttl_ms = match ttl {
         None => DEFAULT_TTL_MS,
-        Some(TimeToLive::Seconds(seconds)) => duration_ms("ttl", &seconds.0.to_string(), "s", MAX_TTL_MS)?,
-        Some(TimeToLive::Text(text)) => duration_ms("ttl", text.0.trim(), "s", MAX_TTL_MS)?,
+        Some(ttl) => lifetime_ms(ttl, MAX_TTL_MS)?,
     };
     let is_exclusive = exclusive.is_some() || exclusive_b64.is_some();
     let prefix = is_exclusive.then(|| decode("exclusive", exclusive, exclusive_b64)).transpose();

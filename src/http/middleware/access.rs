@@ -4,19 +4,21 @@ use super::cors;
 use super::host::check_host;
 use crate::connections;
 use crate::peer::Peer;
-use crate::protocol::endpoint::{Endpoint, Scope};
+use crate::protocol::endpoint::{ACCESS_TOKEN, Endpoint, Scope, query_values};
 use crate::protocol::problem::Problem;
 use crate::protocol::request_headers;
+use crate::protocol::response::{self, Response};
 use crate::state::HttpState;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use dunlin_api::header::CLUSTER;
 use dunlin_api::{Code, Role};
 use dunlin_model::base::Tenant;
-use dunlin_runtime::auth::{Caller, Credentials};
+use dunlin_runtime::auth::{Caller, Credentials, SCOPED_TOKEN_PREFIX};
 use dunlin_runtime::fairness::set_tenant;
 use dunlin_runtime::service::AccessAdmin;
-use hyper::header::{AUTHORIZATION, HOST, HeaderMap, HeaderValue, ORIGIN};
+use hyper::StatusCode;
+use hyper::header::{AUTHORIZATION, CACHE_CONTROL, HOST, HeaderValue, ORIGIN, REFERRER_POLICY, WWW_AUTHENTICATE};
 use hyper::http::request::Parts;
 
 /// Identifies the caller, records it in the connection, and decides whether the request may reach its handler.
@@ -43,7 +45,7 @@ async fn decide(state: &HttpState, endpoint: &Endpoint, head: &Parts, peer: &Pee
         let detail = "the node is shutting down and did not process the request; retry on another node";
         return (Caller::Unauthenticated, Err(Problem::transient(Code::NotReady, detail)));
     }
-    match authenticate(state, &head.headers, peer).await {
+    match authenticate(state, head, peer).await {
         Ok(Caller::Unauthenticated) if endpoint.scope == Scope::CredentialsInBody => (Caller::Unauthenticated, Ok(())),
         Ok(caller) if endpoint.scope != Scope::AllKeys && caller.has_role(endpoint.role) => (caller, Ok(())),
         Ok(caller) => {
@@ -89,13 +91,56 @@ fn check_origin(head: &Parts) -> Result<(), Problem> {
     Err(Problem::new(Code::Forbidden, detail))
 }
 
-async fn authenticate(state: &HttpState, headers: &HeaderMap, peer: &Peer) -> Result<Caller, Problem> {
+/// Adapts a response to the way in which its request has presented credentials.
+pub(crate) fn set_headers(head: &Parts, response: &mut Response) {
+    // A `Basic` challenge makes a browser show its own login dialog, which a page that has tokens or a form does not want.
+    if response.status() == StatusCode::UNAUTHORIZED
+        && (head.headers.contains_key("x-requested-with") || !matches!(scoped_token(head), Ok(None)))
+    {
+        response::set(response, WWW_AUTHENTICATE, "Bearer realm=\"dunlin\"");
+    }
+    if query_values(head, ACCESS_TOKEN).next().is_some() {
+        // A cache would keep the token as part of the URL, and could serve the response after the token has ended.
+        response::set(response, CACHE_CONTROL, "private, no-store, no-transform");
+        response::set(response, REFERRER_POLICY, "no-referrer");
+    }
+}
+
+/// Returns the scoped token in the query or in `Authorization`. Fails if the query has any other kind of credential.
+fn scoped_token(head: &Parts) -> Result<Option<&str>, Problem> {
+    let header = head.headers.get(AUTHORIZATION).map(scheme_and_value);
+    let mut in_query = query_values(head, ACCESS_TOKEN);
+    let Some(token) = in_query.next() else {
+        return Ok(match header {
+            Some((scheme, token))
+                if scheme.eq_ignore_ascii_case("bearer") && token.starts_with(SCOPED_TOKEN_PREFIX) =>
+            {
+                Some(token)
+            }
+            _ => None,
+        });
+    };
+    if header.is_some() || in_query.next().is_some() {
+        let allowed = ["one access_token parameter or one Authorization header"];
+        return Err(Problem::invalid_parameter(ACCESS_TOKEN, "is not the only credential", &allowed));
+    }
+    if !token.starts_with(SCOPED_TOKEN_PREFIX) {
+        let detail = "access_token accepts only tokens from POST /auth/scoped-tokens; send others in Authorization";
+        return Err(Problem::unauthenticated(detail));
+    }
+    Ok(Some(token))
+}
+
+async fn authenticate(state: &HttpState, head: &Parts, peer: &Peer) -> Result<Caller, Problem> {
+    if let Some(token) = scoped_token(head)? {
+        return Ok(state.service.authenticate_scoped_token(token)?);
+    }
     let authenticator = state.service.authenticator();
     if authenticator.is_open() {
         return Ok(Caller::Unrestricted);
     }
     let decoded;
-    let credentials = match headers.get(AUTHORIZATION).map(scheme_and_value) {
+    let credentials = match head.headers.get(AUTHORIZATION).map(scheme_and_value) {
         None => Credentials { certificate: peer.certificate.as_ref(), ..Credentials::default() },
         Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => {
             Credentials { bearer: Some(token), ..Credentials::default() }

@@ -3,8 +3,12 @@
 use super::path::percent_decoded;
 use super::problem::Problem;
 use dunlin_api::{Code, Role};
+use dunlin_runtime::auth::BearerToken;
 use hyper::header::HeaderName;
 use hyper::http::request::Parts;
+
+/// The query parameter that carries a scoped token (RFC 6750, section 2.3). Every endpoint accepts it.
+pub const ACCESS_TOKEN: &str = "access_token";
 
 /// The access rule, metrics label and parameters of a route.
 #[derive(Debug, Clone, Copy)]
@@ -147,14 +151,14 @@ impl Endpoint {
 
     /// Calls `visit` with the name and the value of each query parameter, decoded as an HTML form (URL Standard, section
     /// 5.1): `+` is a space, and `%XX` is any byte. Fails on an unknown name, on one that occurs too often, and on a
-    /// malformed escape.
+    /// malformed escape. Skips [`ACCESS_TOKEN`].
     pub fn visit_query(
         &self,
         query: Option<&str>,
         mut visit: impl FnMut(&'static str, Vec<u8>) -> Result<(), Problem>,
     ) -> Result<(), Problem> {
         let mut seen = Vec::new();
-        for (name, value) in query_pairs(query) {
+        for (name, value) in query_pairs(query).filter(|(name, _)| *name != ACCESS_TOKEN) {
             let decoded = percent_decoded(name).unwrap_or_default();
             let known = self.query_names().find(|known| known.as_bytes() == decoded);
             let name = known.ok_or_else(|| self.unknown_parameter(name))?;
@@ -181,10 +185,12 @@ impl Endpoint {
     }
 
     fn unknown_parameter(&self, name: &str) -> Problem {
+        // A client that escapes the `=` before a token makes it part of the name.
+        let name = BearerToken::redact(name).unwrap_or_else(|| name.to_owned());
         let names: Vec<&str> = self.query_names().collect();
         let list = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
         Problem::new(Code::ParameterUnknown, format!("unknown parameter {name:?}; allowed: {list}"))
-            .with(|details| details.parameter = Some(name.into()))
+            .with(|details| details.parameter = Some(name))
             .allowed(names)
     }
 }

@@ -10,20 +10,27 @@ use crate::protocol::endpoint::Endpoint;
 use crate::protocol::response::{self, Response};
 use crate::routing::{Api, Route, SharedBody};
 use crate::state::HttpState;
-use crate::{compat, connections, kv, uploads, watch};
+use crate::{compat, connections, kv, scoped_tokens, uploads, watch};
 use axum::response::IntoResponse;
 use dunlin_api::Role;
 use dunlin_api::header::{CLUSTER, NODE};
 use hyper::body::{Body, Incoming};
-use hyper::header::{CONNECTION, TRANSFER_ENCODING, WWW_AUTHENTICATE};
+use hyper::header::{CONNECTION, TRANSFER_ENCODING};
 use hyper::http::request::Parts;
 use hyper::{Request, StatusCode};
 use std::sync::Arc;
 use std::time::Instant;
 
-/// Returns the routes that read and write keys.
+/// Returns the routes that read and write keys, and the one that delegates access to them.
 pub fn routes() -> Vec<Route> {
-    let groups = [kv::routes(), kv::transaction_routes(), uploads::routes(), watch::routes(), compat::routes()];
+    let groups = [
+        kv::routes(),
+        kv::transaction_routes(),
+        uploads::routes(),
+        watch::routes(),
+        compat::routes(),
+        scoped_tokens::routes(),
+    ];
     groups.into_iter().flatten().collect()
 }
 
@@ -58,10 +65,7 @@ async fn respond(api: &Api, state: &Arc<HttpState>, request: Request<Incoming>, 
     if head.headers.contains_key(TRANSFER_ENCODING) || state.is_draining() {
         response::set(&mut response, CONNECTION, "close");
     }
-    // A `Basic` challenge makes a browser show its own login dialog, which a script with a login form does not want.
-    if response.status() == StatusCode::UNAUTHORIZED && head.headers.contains_key("x-requested-with") {
-        response::set(&mut response, WWW_AUTHENTICATE, "Bearer realm=\"dunlin\"");
-    }
+    access::set_headers(&head, &mut response);
     cors::set_headers(&state.allowed_origins, &head, &mut response);
     let operation = endpoint.map_or("other", |endpoint| endpoint.operation);
     #[cfg(feature = "otlp")]

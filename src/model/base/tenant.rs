@@ -30,8 +30,10 @@ impl Tenant {
     /// All clients without valid credentials.
     pub const UNAUTHENTICATED: Tenant = Tenant(2);
 
-    /// Returns the tenant of the caller with this name.
+    /// Returns the tenant of the caller with this name. The part after a colon, which identifies one of its scoped tokens,
+    /// is ignored.
     pub fn named(name: &str) -> Tenant {
+        let name = name.split_once(':').map_or(name, |(creator, _)| creator);
         Tenant(xxh3_64(name.as_bytes()))
     }
 }

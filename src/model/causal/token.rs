@@ -50,6 +50,11 @@ impl TokenSecret {
         Self(blake3::derive_key("dunlin 1 rotated context token secret", &[&self.0, salt.as_bytes()].concat()))
     }
 
+    /// Derives the key that signs scoped tokens. Context tokens reveal nothing about it.
+    pub fn scoped_token_key(&self, salt: &[u8; 32]) -> [u8; 32] {
+        blake3::derive_key("dunlin 1 scoped token key", &[self.0, *salt].concat())
+    }
+
     /// Creates a secret from its raw bytes.
     pub fn new(bytes: [u8; 32]) -> Self {
         Self(bytes)

@@ -248,6 +248,28 @@ impl PeerRules {
         (signing, accepted)
     }
 
+    /// Returns the salt of the key that signs scoped tokens. It changes with every rotation, and after every revocation.
+    pub fn signing_salt(policies: &Policies) -> [u8; 32] {
+        let mut hasher = blake3::Hasher::new();
+        for (_, salt) in policies.with_prefix("salt/").chain(policies.with_prefix("revocation-salt/")) {
+            hasher.update(salt.as_bytes());
+        }
+        hasher.finalize().into()
+    }
+
+    /// Returns the revoked nodes whose disks may still have the current [`Self::signing_salt`].
+    pub fn unsalted_revocations(&self, policies: &Policies) -> Vec<NodeId> {
+        let is_unsalted = |node: &NodeId| {
+            policies.version(&format!("revocation-salt/{node}")) < policies.version(&Self::revocation_name(*node))
+        };
+        self.revoked.keys().copied().filter(is_unsalted).collect()
+    }
+
+    /// Returns the change that replaces [`Self::signing_salt`] after the revocation of `node`. `salt` must be random.
+    pub fn salt_revocation(node: NodeId, salt: [u8; 32]) -> PolicyChange {
+        change("revocation-salt", node, Some(blake3::Hash::from(salt).to_string()))
+    }
+
     /// Returns the change that lets a revoked node connect again.
     pub fn readmit(node: NodeId) -> PolicyChange {
         change("revoked", node, None::<Revocation>)

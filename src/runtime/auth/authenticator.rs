@@ -1,14 +1,16 @@
 //! Verifies the credentials of clients.
 
-use super::caller::{ANONYMOUS, AccessDenied, Caller, RulesFreshness, split_credential};
+use super::caller::{ANONYMOUS, AccessDenied, Caller, NODE_ADMIN, RulesFreshness, SCOPED_PROOF, split_credential};
 use super::password::{LoginOrigin, PasswordCheck, PasswordVerifierCache};
 use super::rules::{AccessRules, User};
+use super::scoped_token::{Claims, Delegation};
 use super::token::BearerToken;
 use arc_swap::{ArcSwap, Guard};
 use dunlin_api::{Grant, Role};
 use dunlin_core::large::UploadOwner;
 use dunlin_host::tls::client_certificate::ClientCertificate;
 use dunlin_model::base::{Key, WallTime};
+use dunlin_model::causal::TokenSecret;
 use dunlin_model::policy::{KeyPrefix, Policies};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,9 +18,6 @@ use std::time::Duration;
 
 /// How often a node checks the credentials of the requests and transactions in progress.
 pub const ACCESS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The name of the holder of a node's own admin token.
-const NODE_ADMIN: &str = "node admin token";
 
 /// Holds a node's current access rules and authenticates clients against them. Shared by all threads; reading the rules
 /// takes no lock.
@@ -132,6 +131,10 @@ impl Authenticator {
         }
     }
 
+    fn admin_id(&self) -> Option<&str> {
+        self.admin.as_ref().map(BearerToken::id)
+    }
+
     fn allows_anonymous(&self, rules: &AccessRules) -> bool {
         self.anonymous_access == AnonymousAccess::Allowed && !rules.requires_authentication
     }
@@ -156,7 +159,7 @@ impl Authenticator {
         self.anonymous_access
     }
 
-    /// Returns whether every client has all permissions, regardless of its credentials.
+    /// Returns whether every client has all permissions, unless it presents a scoped token.
     pub fn is_open(&self) -> bool {
         // The flag must be read before the rules, because the rules are published before the flag is set.
         self.freshness() == RulesFreshness::Synchronized && self.allows_anonymous(&self.rules.load())
@@ -210,6 +213,45 @@ impl Authenticator {
         })
     }
 
+    /// Returns a scoped token for access that `caller` must have.
+    pub fn sign_scoped_token(
+        &self,
+        secret: &TokenSecret,
+        caller: &Caller,
+        delegation: Delegation,
+        now: WallTime,
+    ) -> Result<String, AccessDenied> {
+        // The caller is checked after the rules are loaded, so that an old password cannot get a token of the new one.
+        let rules = self.rules.load();
+        let current = self.resolve(caller.credential(), now);
+        for prefix in &delegation.prefixes {
+            current.authorize(delegation.role, prefix)?;
+        }
+        Ok(Claims::new(&rules, caller.credential(), self.admin_id(), delegation, now)?.sign(&rules, secret))
+    }
+
+    /// Identifies the holder of a scoped token, which is limited to its grant even while authentication is off.
+    pub fn authenticate_scoped_token<'a>(
+        &self,
+        secrets: impl IntoIterator<Item = &'a TokenSecret>,
+        token: &str,
+        now: WallTime,
+    ) -> Result<Caller, AuthError> {
+        let freshness = self.freshness();
+        let is_unsynchronized = freshness == RulesFreshness::PossiblyStale;
+        let rejection = if is_unsynchronized { AuthError::NotSynchronized } else { AuthError::InvalidCredentials };
+        let rules = self.rules.load();
+        let claims = Claims::verify(&rules, secrets, token).ok_or(rejection)?;
+        if claims.is_anonymous() && (is_unsynchronized || !self.allows_anonymous(&rules)) {
+            return Err(rejection);
+        }
+        if claims.is_from_other_admin_token(self.admin_id()) {
+            return Err(AuthError::InvalidCredentials);
+        }
+        let grants = claims.grants(&rules, now).ok_or(rejection)?;
+        Ok(Caller::authenticated(claims.to_credential(), grants, freshness))
+    }
+
     /// Returns the holder of a [`Caller::credential`] with its current grants. The result is unauthenticated if the token
     /// or certificate has been revoked or has expired, if the user was removed or has another password, or if anonymous
     /// access has ended.
@@ -218,6 +260,9 @@ impl Authenticator {
         let rules = self.rules.load();
         let (name, proof) = split_credential(credential);
         let grants = match name.split_once(' ') {
+            _ if proof.starts_with(SCOPED_PROOF) => {
+                Claims::from_credential(credential).and_then(|claims| claims.grants(&rules, now))
+            }
             Some(("user", name)) => {
                 let is_current = |user: &&User| match proof.split_once(' ') {
                     Some(("password", salt)) => user.password.as_ref().is_some_and(|stored| stored.salt() == salt),

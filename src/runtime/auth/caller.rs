@@ -8,6 +8,12 @@ use std::sync::Arc;
 /// The name of the clients of a cluster whose authentication is off.
 pub(super) const ANONYMOUS: &str = "anonymous";
 
+/// The name of the holder of a node's own admin token.
+pub(super) const NODE_ADMIN: &str = "node admin token";
+
+/// Starts the second part of the [`Caller::credential`] of a scoped token.
+pub(super) const SCOPED_PROOF: &str = "scoped ";
+
 /// The sender of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Caller {
@@ -56,6 +62,12 @@ pub enum AccessDenied {
     /// The caller sent no credentials.
     #[error("authentication is required: send a bearer token, a user name and password, or a client certificate")]
     Unauthenticated,
+    /// The caller's kind of credential cannot create scoped tokens.
+    #[error(
+        "this credential cannot create scoped tokens; use a password, a token from `dunlin token create`, or a client \
+         certificate that `dunlin certs list` shows"
+    )]
+    CannotDelegate,
     /// The caller lacks the role.
     #[error("{caller} does not have the {} role{scope}", role.name())]
     Forbidden {
@@ -132,9 +144,19 @@ impl Caller {
         }
     }
 
-    /// Returns the name for logs and error messages, such as `user alice` or `token 4f1c9a7be2d05836`.
+    /// Returns the name for logs and error messages, such as `user alice` or `token 4f1c9a7be2d05836`. It also identifies the
+    /// owner of a transaction, so each scoped token has its own, such as `user alice:scoped 07c3d1e5a9b2f648`.
     pub fn name(&self) -> &str {
-        split_credential(self.credential()).0
+        let credential = self.credential();
+        match credential.rsplit_once(' ') {
+            Some((name, _claims)) if self.is_scoped() => name,
+            _ => split_credential(credential).0,
+        }
+    }
+
+    /// Returns whether the caller has presented a scoped token.
+    pub fn is_scoped(&self) -> bool {
+        split_credential(self.credential()).1.starts_with(SCOPED_PROOF)
     }
 
     /// Returns text that identifies the caller's credential on all nodes, and contains no secret. It consists of the name
@@ -147,7 +169,7 @@ impl Caller {
         }
     }
 
-    /// Returns the tenant to which the caller's requests are charged.
+    /// Returns the tenant to which the caller's requests are charged. A scoped token has that of its creator.
     pub fn tenant(&self) -> Tenant {
         match self {
             Caller::Unrestricted | Caller::Unsynchronized => Tenant::SYSTEM,

@@ -1,4 +1,4 @@
-//! Authentication and authorization: roles, users, passwords and bearer tokens (docs/guide/security.md).
+//! Authentication and authorization: roles, users, passwords, bearer tokens and scoped tokens (docs/guide/security.md).
 //!
 //! ```text
 //!  replicated Policies --publish--> AccessRules (immutable snapshot) <--lock-free load per request-- Authenticator
@@ -12,6 +12,9 @@ mod caller;
 mod compression;
 mod password;
 mod rules;
+mod scoped_token;
+#[cfg(test)]
+mod scoped_token_tests;
 mod setup;
 mod token;
 
@@ -25,5 +28,6 @@ pub(super) use rules::{
     policy_of_user,
 };
 pub use rules::{AccessRules, Certificate, Token, User};
+pub use scoped_token::{Delegation, SCOPED_TOKEN_PREFIX};
 pub use setup::{create_authenticator, write_admin_token};
 pub use token::BearerToken;

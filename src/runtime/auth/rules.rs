@@ -53,6 +53,8 @@ pub struct AccessRules {
     policies: Policies,
     /// The certificates (PEM) of the cluster's current CAs, once its CA has been rotated.
     authorities: Option<String>,
+    /// See [`PeerRules::signing_salt`].
+    signing_salt: [u8; 32],
 }
 
 /// A user, who authenticates with a password or with a client certificate that has the user's name.
@@ -149,6 +151,7 @@ impl AccessRules {
             restoring: policies.get(RESTORE_POLICY).map(str::to_owned),
             has_quotas,
             policies: policies.clone(),
+            signing_salt: PeerRules::signing_salt(policies),
             authorities: peers.generation().map(|_| peers.authorities().into_values().collect()),
         };
         for (name, entry) in policies.differences(&self.policies) {
@@ -209,6 +212,16 @@ impl AccessRules {
         }
     }
 
+    /// Returns the version at which a policy was last created, replaced or removed. From cluster version 3 on, a change of a
+    /// user keeps it.
+    pub(super) fn creation_of(&self, policy: &str) -> Option<PolicyVersion> {
+        self.policies.version(policy)
+    }
+
+    pub(super) fn signing_salt(&self) -> &[u8; 32] {
+        &self.signing_salt
+    }
+
     /// Returns whether a policy with this name exists, even if it could not be parsed.
     pub(crate) fn has_policy(&self, policy: &str) -> bool {
         self.policies.get(policy).is_some()
@@ -266,7 +279,7 @@ fn parse_user(name: &str, entry: &PolicyEntry) -> Option<User> {
 }
 
 /// Returns grants that allow exactly what both lists allow.
-fn intersection(grants: &[Grant], others: &[Grant]) -> Vec<Grant> {
+pub(super) fn intersection(grants: &[Grant], others: &[Grant]) -> Vec<Grant> {
     let mut common: Vec<Grant> = Vec::new();
     for (inner, outer) in [(grants, others), (others, grants)] {
         for Grant { role, prefix } in inner {

@@ -148,6 +148,7 @@ impl LargeValues {
     ) -> Result<Upload<ClusterStore>, ServiceError> {
         let upload = Upload::open(self.store.with_timeout(timeout_ms), id).await?;
         caller.authorize(Role::Write, upload.settings().key.as_bytes())?;
+        check_owner(caller, upload.settings())?;
         Ok(upload)
     }
 
@@ -174,6 +175,7 @@ impl LargeValues {
         match Upload::find(self.store.clone(), id).await? {
             UploadState::Open(upload) => {
                 let put = prepare(upload.settings().key.clone())?;
+                check_owner(put.caller(), upload.settings())?;
                 let mut attributes = upload.settings().attributes.clone();
                 if let Some(ttl) = ttl {
                     attributes.expiry = put.expiry(ttl)?;
@@ -307,4 +309,12 @@ impl LargeValues {
         let limit = self.max_value_bytes;
         if bytes > limit as u64 { Err(ServiceError::ValueTooLarge { limit }) } else { Ok(()) }
     }
+}
+
+/// Hides an upload from all scoped tokens except the one that began it.
+fn check_owner(caller: &Caller, upload: &UploadSettings) -> Result<(), UploadError> {
+    if caller.is_scoped() && caller.credential() != upload.owner.credential {
+        return Err(UploadError::NotFound);
+    }
+    Ok(())
 }

@@ -1,6 +1,6 @@
 //! Get, put, delete, list and batch.
 
-use super::attributes::{Ttl, ValueAttributes};
+use super::attributes::{Ttl, ValueAttributes, has_version};
 use super::consistency::{Mode, expiry_time};
 use super::core_handle::CoreHandle;
 use super::counters::Counters;
@@ -12,7 +12,7 @@ use super::response::{Acks, ConditionMode, OperationReply, ReadResponse, ReadSta
 use super::spans::CallSpans;
 use super::token_secrets::TokenSecrets;
 use super::transactions::Transactions;
-use crate::auth::{Authenticator, Caller};
+use crate::auth::{AuthError, Authenticator, Caller, Delegation};
 use crate::cluster::clock::ClusterClock;
 use crate::fairness::FairSemaphore;
 use crate::telemetry::metrics::Metrics;
@@ -25,7 +25,7 @@ use dunlin_core::replication::{
     Quorum, ReadResult, Sloppiness,
 };
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
-use dunlin_model::base::{Key, KeyPrefix, WallTime};
+use dunlin_model::base::{ClusterVersion, Key, KeyPrefix, WallTime};
 use dunlin_model::causal::{DotSet, Token};
 use dunlin_model::policy::{BlindWrites, Namespace};
 use futures_util::stream::{self, StreamExt};
@@ -280,6 +280,25 @@ impl KeyValueService {
             Ok(write) => self.write(write, None).await,
             Err(error) => error.into(),
         }
+    }
+
+    /// Returns a scoped token for access that `caller` must have. Requires cluster version 3.
+    pub fn create_scoped_token(&self, caller: &Caller, delegation: Delegation) -> Result<String, ServiceError> {
+        let version = ClusterVersion::V3;
+        if !has_version(self.core(), version) {
+            return Err(ServiceError::UpgradeRequired {
+                parameter: "prefix".into(),
+                feature: "a scoped token",
+                version,
+            });
+        }
+        let secret = self.config.secrets.unsalted_signing();
+        Ok(self.authenticator().sign_scoped_token(&secret, caller, delegation, self.now())?)
+    }
+
+    /// Identifies the holder of a scoped token.
+    pub fn authenticate_scoped_token(&self, token: &str) -> Result<Caller, AuthError> {
+        self.authenticator().authenticate_scoped_token(self.config.secrets.unsalted(), token, self.now())
     }
 
     /// Starts a listing. It counts toward `max_listings` only while it builds a page. Requires the `read` role for

@@ -1,4 +1,4 @@
-//! The secrets that sign and verify context tokens.
+//! The secrets that sign and verify context tokens and scoped tokens.
 
 use arc_swap::{ArcSwap, Guard};
 use dunlin_model::causal::TokenSecret;
@@ -9,6 +9,7 @@ use std::sync::Arc;
 pub struct TokenSecrets {
     configured: (TokenSecret, Option<TokenSecret>),
     signing: Arc<ArcSwap<TokenSecret>>,
+    unsalted_signing: Arc<ArcSwap<TokenSecret>>,
     accepted: Arc<ArcSwap<Vec<TokenSecret>>>,
 }
 
@@ -16,8 +17,12 @@ impl TokenSecrets {
     /// Signs new tokens with `signing`, and also accepts tokens signed with `previous`.
     pub fn new(signing: TokenSecret, previous: Option<TokenSecret>) -> TokenSecrets {
         let configured = (signing.clone(), previous);
-        let secrets =
-            TokenSecrets { configured, signing: Arc::new(ArcSwap::from_pointee(signing)), accepted: Arc::default() };
+        let secrets = TokenSecrets {
+            configured,
+            unsalted_signing: Arc::new(ArcSwap::from_pointee(signing.clone())),
+            signing: Arc::new(ArcSwap::from_pointee(signing)),
+            accepted: Arc::default(),
+        };
         secrets.set_salts(0, None, &[None]);
         secrets
     }
@@ -27,15 +32,26 @@ impl TokenSecrets {
     pub fn set_salts(&self, position: usize, signing: Option<&str>, accepted: &[Option<&str>]) {
         let derive = |secret: &TokenSecret, salt: Option<&str>| salt.map_or(secret.clone(), |salt| secret.salted(salt));
         let (current, previous) = &self.configured;
-        let all = std::iter::once(current)
-            .chain(previous)
-            .flat_map(|secret| accepted.iter().map(move |salt| derive(secret, *salt)));
+        let all = self.unsalted().flat_map(|secret| accepted.iter().map(move |salt| derive(secret, *salt)));
         self.accepted.store(Arc::new(all.collect()));
         let signer = match previous {
             Some(previous) if position == 1 => previous,
             _ => current,
         };
         self.signing.store(Arc::new(derive(signer, signing)));
+        self.unsalted_signing.store(Arc::new(signer.clone()));
+    }
+
+    /// Returns the configured secret that all nodes accept. Scoped tokens use it with their own salt, because a rotation
+    /// must end them at once.
+    pub(super) fn unsalted_signing(&self) -> Arc<TokenSecret> {
+        self.unsalted_signing.load_full()
+    }
+
+    /// Returns all configured secrets.
+    pub(super) fn unsalted(&self) -> impl Iterator<Item = &TokenSecret> {
+        let (current, previous) = &self.configured;
+        std::iter::once(current).chain(previous)
     }
 
     /// Returns the secret that signs new tokens.

@@ -30,6 +30,10 @@ const WRITE_INTERVAL: Duration = Duration::from_millis(50);
 /// Delay before a failed write is retried, for example on a full disk.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
+/// The time from a revocation to the new key for scoped tokens. All peers must have disconnected the revoked node by then,
+/// or it would receive the new salt.
+const SALT_DELAY: Duration = Duration::from_secs(1);
+
 /// How long a revoked node keeps running, so that `cluster apply --wait` can read the result from it.
 const EXIT_DELAY: Duration = Duration::from_secs(2);
 
@@ -45,6 +49,18 @@ pub(crate) struct AdmissionTask {
     pub(crate) clock: ClusterClock,
 }
 
+/// Returns a salt for each revocation that has been `unsalted` for [`SALT_DELAY`].
+fn due_salts(unsalted: &[NodeId], since: &mut BTreeMap<NodeId, Instant>) -> Vec<PolicyChange> {
+    since.retain(|node, _| unsalted.contains(node));
+    let mut changes = Vec::new();
+    for node in unsalted {
+        if since.entry(*node).or_insert_with(Instant::now).elapsed() >= SALT_DELAY {
+            changes.push(PeerRules::salt_revocation(*node, rand::random()));
+        }
+    }
+    changes
+}
+
 impl AdmissionTask {
     /// Applies the saved secrets, and then runs in the background until the control thread exits.
     pub(crate) fn start(self) {
@@ -57,6 +73,7 @@ impl AdmissionTask {
         let mut parsed = Arc::default();
         let mut rules = PeerRules::default();
         let mut due_since = BTreeMap::new();
+        let mut unsalted_since = BTreeMap::new();
         let mut retry_at = Instant::now();
         loop {
             let snapshot = Arc::clone(&cluster.borrow_and_update());
@@ -75,6 +92,7 @@ impl AdmissionTask {
             changes.extend(self.ended_tickets(&rules, snapshot.view.me));
             if self.service.authenticator.is_synchronized() {
                 changes.extend(self.service.authenticator.rules().unsaved_authentication());
+                changes.extend(due_salts(&rules.unsalted_revocations(&snapshot.policies), &mut unsalted_since));
             }
             changes.extend(self.settings_changes(&snapshot));
             if self.is_current(&snapshot.view) && successor(&rules, &snapshot) == Some(snapshot.view.me) {

@@ -4,7 +4,7 @@
 //! response headers, links and the HEAD variant of each GET.
 
 use dunlin_api::{Code, DeletedKey, ProblemDetails, Siblings};
-use dunlin_http::protocol::endpoint::{Example, Kind, Location, Parameter};
+use dunlin_http::protocol::endpoint::{ACCESS_TOKEN, Example, Kind, Location, Parameter};
 use dunlin_http::routing::{ResponseHeader, Route};
 use dunlin_model::base::limits::MAX_KEY_BYTES;
 use serde_json::{Map, Value, json};
@@ -54,7 +54,7 @@ const COMMON_HEADERS: &[ResponseHeader] = &[
         (name = "access", description = "Namespaces, users and tokens"),
         (name = "docs", description = "API documentation"),
     ),
-    security((), ("token" = []), ("password" = []), ("certificate" = []))
+    security((), ("token" = []), ("password" = []), ("certificate" = []), ("scoped_token" = []))
 )]
 struct Base;
 
@@ -75,7 +75,8 @@ pub(super) fn document(routes: &[Route]) -> Value {
     if let Some(components) = document.get_mut("components") {
         tighten(components);
         let schemes = json!({
-            "token": {"type": "http", "scheme": "bearer", "description": "A token from `dunlin token create`"},
+            "token": {"type": "http", "scheme": "bearer", "description": "A token from `dunlin token create`, or a scoped token"},
+            "scoped_token": {"type": "apiKey", "in": "query", "name": ACCESS_TOKEN, "description": "A scoped token"},
             "password": {"type": "http", "scheme": "basic", "description": "A user from `dunlin user add`"},
             "certificate": {"type": "mutualTLS", "description": "A client certificate signed by `tls.http_client_ca`"},
         });

@@ -59,8 +59,12 @@ fn assert_ticket_ended(home: &Path, ticket: &str) {
 #[test]
 fn removed_node_is_refused_until_it_is_readmitted() {
     let (cluster, [a, b, c]) = three_nodes();
+    let token = run(&c, "token scoped --role read");
+    let visit = || a.send(Request::raw(Method::GET, "/whoami").query("access_token", &token)).status;
+    assert_eq!(visit(), 200);
     run(&c, "cluster apply --wait --remove c");
     assert_exits(c);
+    wait_for("the end of the removed node's signing key", || (visit() == 401).then_some(()));
     run(&a, "cluster apply --wait --remove c");
     run(&a, "put k secret");
     let c = cluster.serve("c", &[]);

@@ -5,4 +5,5 @@ mod fixture;
 mod limits;
 mod partition_keys;
 mod prefixes;
+mod scoped_tokens;
 mod streams;

@@ -7,7 +7,7 @@ import time
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
-from typing import Any, BinaryIO, TypeVar, cast, overload
+from typing import Any, BinaryIO, Literal, TypeVar, cast, overload
 
 import httpx
 
@@ -520,6 +520,13 @@ class AsyncClient(Connection):
             await self._drive(lock._release(error), is_limited=False)
             raise
         await self._drive(lock._release(None), is_limited=False)
+
+    async def create_scoped_token(self, prefix: Prefixes, *, role: Literal["read", "write"], ttl: Ttl) -> str:
+        """Returns a token for a browser or a link, which has `role` for one prefix or a list of up to 64.
+
+        It ends after `ttl` (at most 30 days), or with the credential of this client, which must have that role.
+        """
+        return await self._run(self._operations.create_scoped_token(prefix, role, ttl))
 
     async def close(self) -> None:
         """Closes the connection pools of this process, which clients from `with_options` share."""

@@ -8,7 +8,7 @@ import time
 from collections.abc import Generator, Iterator, Callable, Iterable, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
-from typing import Any, BinaryIO, TypeVar, cast, overload
+from typing import Any, BinaryIO, Literal, TypeVar, cast, overload
 
 import httpx
 
@@ -521,6 +521,13 @@ class Client(Connection):
             self._drive(lock._release(error), is_limited=False)
             raise
         self._drive(lock._release(None), is_limited=False)
+
+    def create_scoped_token(self, prefix: Prefixes, *, role: Literal["read", "write"], ttl: Ttl) -> str:
+        """Returns a token for a browser or a link, which has `role` for one prefix or a list of up to 64.
+
+        It ends after `ttl` (at most 30 days), or with the credential of this client, which must have that role.
+        """
+        return self._run(self._operations.create_scoped_token(prefix, role, ttl))
 
     def close(self) -> None:
         """Closes the connection pools of this process, which clients from `with_options` share."""

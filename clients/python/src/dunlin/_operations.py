@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import json
 import re
 import time
@@ -41,6 +42,7 @@ from ._translation import (
     sibling_of_response,
     written,
 )
+from ._watch import Prefixes, prefix_list
 from .values import (
     Compare,
     Condition,
@@ -53,6 +55,7 @@ from .values import (
     Put,
     Result,
     Touch,
+    Ttl,
     TxnResult,
     Written,
     key_bytes,
@@ -339,6 +342,14 @@ class Operations:
         page = response.json()
         listing.advance(page)
         return page
+
+    def create_scoped_token(self, prefix: Prefixes, role: str, ttl: Ttl) -> Steps[str]:
+        """Creates a scoped token. The request stores nothing, and is not part of a transaction."""
+        encoded = [base64.b64encode(each).decode() for each in prefix_list(prefix)]
+        body = json.dumps({"prefix_b64": encoded, "role": role, "ttl": milliseconds(ttl)}).encode()
+        request = Request("POST", "/auth/scoped-tokens", self.options.timeout, body=body, results=frozenset({201}))
+        response = yield from deliver(request, self.nodes, self.options, self.delay)
+        return str(response.json()["token"])
 
     def send(
         self,

@@ -23,6 +23,14 @@ Prefixes = str | bytes | Iterable[str | bytes]
 """One prefix, or several."""
 
 
+def prefix_list(prefix: Prefixes) -> list[bytes]:
+    """Returns the bytes of each prefix. Raises `ValueError` if there is none."""
+    prefixes = [prefix] if isinstance(prefix, str | bytes) else list(prefix)
+    if not prefixes:
+        raise ValueError('at least one prefix is required: "" matches all keys')
+    return [key_bytes(each) for each in prefixes]
+
+
 @dataclass(frozen=True)
 class Event:
     """An instruction for the caller's copy of the watched keys."""
@@ -47,10 +55,7 @@ class Watch:
     ) -> None:
         self._nodes, self._options, self._cursor = nodes, options, after or ""
         flags = f"values={str(values).lower()}&initial={str(initial).lower()}"
-        prefixes = [prefix] if isinstance(prefix, str | bytes) else list(prefix)
-        if not prefixes:
-            raise ValueError('a watch needs at least one prefix: "" matches all keys')
-        query = "&".join(f"prefix={quote(key_bytes(each), safe='')}" for each in prefixes)
+        query = "&".join(f"prefix={quote(each, safe='')}" for each in prefix_list(prefix))
         self._path = f"/watch?{query}&{flags}"
         self._received = bytearray()
         self._steps: Steps[Response] = self._deliver(0.0)

@@ -74,7 +74,7 @@ fn totals(requests: &[RequestCounts], metrics: &Metrics) -> Activity {
     for RequestCounts { operation, errors, latency } in requests {
         let total = match operation.as_str() {
             // These include the console's own polling, and watches, which wait.
-            "admin" | "cluster" | "console" | "docs" | "health" | "metrics" | "other" | "watch" => {
+            "admin" | "auth" | "cluster" | "console" | "docs" | "health" | "metrics" | "other" | "watch" => {
                 continue;
             }
             "get" | "head" | "list" | "query" => &mut totals.reads,

@@ -15,6 +15,7 @@ mod policies;
 mod records;
 mod recovery;
 mod requests;
+mod scoped_token;
 mod settings;
 mod support;
 mod token;
@@ -30,6 +31,7 @@ pub use policies::POLICIES;
 pub use records::{RECORDS, segments};
 pub use recovery::RECOVERY;
 pub use requests::REQUESTS;
+pub use scoped_token::SCOPED_TOKEN;
 pub use settings::SETTINGS;
 pub use support::messages::{counter_messages, messages, page_messages};
 pub use token::TOKEN;
@@ -48,6 +50,18 @@ pub struct Target {
 
 /// All fuzz targets.
 pub const TARGETS: &[&Target] = &[
-    &FRAMES, &GOSSIP, &HTTP, &KEY_PATH, &LAYOUTS, &PEER, &POLICIES, &RECORDS, &RECOVERY, &REQUESTS, &SETTINGS, &TOKEN,
+    &FRAMES,
+    &GOSSIP,
+    &HTTP,
+    &KEY_PATH,
+    &LAYOUTS,
+    &PEER,
+    &POLICIES,
+    &RECORDS,
+    &RECOVERY,
+    &REQUESTS,
+    &SCOPED_TOKEN,
+    &SETTINGS,
+    &TOKEN,
     &VALUES,
 ];

@@ -141,6 +141,11 @@ fn requests_target_passes() {
 }
 
 #[test]
+fn scoped_token_target_passes() {
+    assert_passes(&hostile::SCOPED_TOKEN, 200);
+}
+
+#[test]
 fn settings_target_passes() {
     assert_passes(&hostile::SETTINGS, 500);
 }

@@ -1,0 +1,167 @@
+//! Scoped tokens: signed delegations of a role for some prefixes, which no node stores. See docs/internals/policies.md.
+
+use super::caller::{ANONYMOUS, AccessDenied, NODE_ADMIN, SCOPED_PROOF, split_credential};
+use super::rules::{AUTHENTICATION_DISABLED, AccessRules, intersection, policy_of_token, policy_of_user};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
+use dunlin_api::{Grant, Role};
+use dunlin_model::base::{KeyPrefix, WallTime};
+use dunlin_model::causal::TokenSecret;
+use serde::{Deserialize, Serialize};
+
+/// The start of every scoped token. It has the form of a bearer token's id, so `BearerToken::redact` covers both kinds.
+pub const SCOPED_TOKEN_PREFIX: &str = "dunlin_scoped_";
+
+/// The access that a scoped token gives.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Delegation {
+    /// `Read` or `Write`.
+    pub role: Role,
+    /// The prefixes for which the token has the role.
+    pub prefixes: Vec<Bytes>,
+    /// The time from which the token is rejected.
+    pub expires_at: WallTime,
+}
+
+/// The contents of a scoped token. Its holder can read them.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Claims {
+    /// Random. Separates the transactions and uploads of tokens with the same creator.
+    id: u64,
+    /// The name of the user or token that created this one.
+    creator: String,
+    /// The fingerprint of the user's certificate, or the id of the node's admin token. `None` for other credentials.
+    credential_id: Option<String>,
+    /// [`Creator::digest`] when the token was created.
+    creator_digest: u64,
+    delegation: Delegation,
+}
+
+/// The current state of the credential that has created a scoped token.
+struct Creator {
+    grants: Vec<Grant>,
+    /// Changes when the credential or the signing key is replaced, but not with the grants.
+    digest: u64,
+}
+
+impl Claims {
+    /// Delegates from the holder of a `Caller::credential`. `admin_id` is the id of this node's admin token.
+    ///
+    /// Fails for a scoped token, and for an unrecorded certificate, whose end other nodes cannot tell.
+    pub(super) fn new(
+        rules: &AccessRules,
+        credential: &str,
+        admin_id: Option<&str>,
+        delegation: Delegation,
+        now: WallTime,
+    ) -> Result<Claims, AccessDenied> {
+        let (name, proof) = split_credential(credential);
+        if proof.starts_with(SCOPED_PROOF) {
+            return Err(AccessDenied::CannotDelegate);
+        }
+        let credential_id = if name == NODE_ADMIN { admin_id } else { proof.strip_prefix("certificate ") };
+        let creator = Creator::find(rules, name, credential_id, now).ok_or(AccessDenied::CannotDelegate)?;
+        Ok(Claims {
+            id: rand::random(),
+            creator: name.to_owned(),
+            credential_id: credential_id.map(str::to_owned),
+            creator_digest: creator.digest,
+            delegation,
+        })
+    }
+
+    /// Returns the token: its prefix, and base64url of the claims and their MAC. Never log it.
+    pub(super) fn sign(&self, rules: &AccessRules, secret: &TokenSecret) -> String {
+        let mut bytes = encode(self);
+        bytes.extend_from_slice(mac(rules, secret, &bytes).as_bytes());
+        format!("{SCOPED_TOKEN_PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
+    }
+
+    /// Returns the claims of a token that one of `secrets` has signed. They are parsed only after that check.
+    pub(super) fn verify<'a>(
+        rules: &AccessRules,
+        secrets: impl IntoIterator<Item = &'a TokenSecret>,
+        token: &str,
+    ) -> Option<Claims> {
+        let bytes = URL_SAFE_NO_PAD.decode(token.strip_prefix(SCOPED_TOKEN_PREFIX)?).ok()?;
+        let (claims, given) = bytes.split_last_chunk::<{ blake3::OUT_LEN }>()?;
+        // `blake3::Hash` compares in constant time.
+        if !secrets.into_iter().any(|secret| mac(rules, secret, claims) == *given) {
+            return None;
+        }
+        rmp_serde::from_slice(claims).ok()
+    }
+
+    /// Returns the `Caller::credential` of the token's holder: `CREATOR:scoped ID CLAIMS`. It lacks the MAC.
+    pub(super) fn to_credential(&self) -> String {
+        format!("{}:{SCOPED_PROOF}{:016x} {}", self.creator, self.id, URL_SAFE_NO_PAD.encode(encode(self)))
+    }
+
+    /// Parses the result of [`Self::to_credential`].
+    pub(super) fn from_credential(credential: &str) -> Option<Claims> {
+        let (_, claims) = credential.rsplit_once(' ')?;
+        rmp_serde::from_slice(&URL_SAFE_NO_PAD.decode(claims).ok()?).ok()
+    }
+
+    /// Returns whether the token was created while authentication was off.
+    pub(super) fn is_anonymous(&self) -> bool {
+        self.creator == ANONYMOUS
+    }
+
+    /// Returns whether the creator is the admin token of another node, or of an earlier process.
+    pub(super) fn is_from_other_admin_token(&self, admin_id: Option<&str>) -> bool {
+        self.creator == NODE_ADMIN && self.credential_id.as_deref() != admin_id
+    }
+
+    /// Returns the permissions that both the token and its creator have, or `None` if the token has ended.
+    pub(super) fn grants(&self, rules: &AccessRules, now: WallTime) -> Option<Vec<Grant>> {
+        let creator = Creator::find(rules, &self.creator, self.credential_id.as_deref(), now)?;
+        let Delegation { role, prefixes, expires_at } = &self.delegation;
+        if now >= *expires_at || creator.digest != self.creator_digest {
+            return None;
+        }
+        // Even a leaked signing key must not give the admin role.
+        let role = Role::Write.min(*role);
+        let own: Vec<Grant> =
+            prefixes.iter().map(|prefix| Grant { role, prefix: KeyPrefix::new(prefix.to_vec()) }).collect();
+        Some(intersection(&own, &creator.grants))
+    }
+}
+
+impl Creator {
+    /// Returns `None` if the credential has ended, or is not in the policies.
+    fn find(rules: &AccessRules, name: &str, credential_id: Option<&str>, now: WallTime) -> Option<Creator> {
+        let all_keys = || vec![Grant { role: Role::Write, prefix: KeyPrefix::default() }];
+        let (created, grants, proof) = match name.split_once(' ') {
+            Some(("user", name)) => {
+                let user = rules.users.get(name)?;
+                let proof = match credential_id {
+                    Some(id) if user.accepts(rules.certificates.get(id)?, now) => id,
+                    Some(_) => return None,
+                    None => user.password.as_ref()?.salt(),
+                };
+                (rules.creation_of(&policy_of_user(name)), user.grants.clone(), proof)
+            }
+            Some(("token", id)) => {
+                let token = rules.tokens.get(id).filter(|token| token.expires_at.is_none_or(|at| now < at))?;
+                (rules.creation_of(&policy_of_token(id)), token.grants.clone(), token.hash.as_str())
+            }
+            None if name == ANONYMOUS && !rules.requires_authentication => {
+                (rules.creation_of(AUTHENTICATION_DISABLED), all_keys(), "")
+            }
+            _ if name == NODE_ADMIN => (None, all_keys(), credential_id?),
+            _ => return None,
+        };
+        let hash = blake3::keyed_hash(rules.signing_salt(), &encode(&(created, proof)));
+        Some(Creator { grants, digest: u64::from_le_bytes(*hash.as_bytes().first_chunk()?) })
+    }
+}
+
+fn mac(rules: &AccessRules, secret: &TokenSecret, claims: &[u8]) -> blake3::Hash {
+    blake3::keyed_hash(&secret.scoped_token_key(rules.signing_salt()), claims)
+}
+
+fn encode(value: &impl Serialize) -> Vec<u8> {
+    rmp_serde::to_vec(value).expect("integers, text and grantable roles serialize into a vector")
+}

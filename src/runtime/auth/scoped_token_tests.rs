@@ -1,0 +1,146 @@
+//! Tests of the permissions and the end of scoped tokens.
+
+use super::*;
+use dunlin_model::base::{ClusterVersion, NodeId, Tenant, WallTime};
+use dunlin_model::causal::TokenSecret;
+use dunlin_model::policy::{PeerRules, Policies, PolicyChange, PolicyEdit, Revocation};
+use serde_json::{Value, json};
+
+const NOW: WallTime = WallTime(10);
+const EXPIRY: WallTime = WallTime(100);
+const PASSWORD: &str = "user ada:password salt";
+const CERTIFICATE: &str = "user ada:certificate f";
+const TOKEN: &str = "token t";
+
+/// The policies of a cluster. Every call uses a new authenticator, as another node or a restarted one would.
+#[derive(Default)]
+struct Cluster(Policies);
+
+fn secret() -> TokenSecret {
+    TokenSecret::new([1; 32])
+}
+
+impl Cluster {
+    fn with_credentials() -> Cluster {
+        let mut cluster = Cluster::default();
+        cluster.add_credentials();
+        cluster
+    }
+
+    fn add_credentials(&mut self) {
+        let grants = json!([{"role": "write", "prefix": "a/"}]);
+        self.update("user/ada", &json!({"password": "$salt$hash", "grants": grants}));
+        self.update("certificate/f", &json!({"user": "ada", "created_at": 1, "expires_at": 50, "revoked": false}));
+        self.update("token/t", &json!({"hash": "", "grants": grants, "created_at": 1, "expires_at": 60}));
+    }
+
+    fn update(&mut self, name: &str, fields: &Value) {
+        let edit = PolicyEdit::Upsert(fields.as_object().unwrap().clone());
+        self.0 = self.0.edited(NOW, NodeId(1), ClusterVersion::V3, &[(name.into(), edit)]).unwrap();
+    }
+
+    fn write(&mut self, changes: impl IntoIterator<Item = PolicyChange>) {
+        for (name, value) in changes {
+            self.0.write(NOW, NodeId(1), &name, value).unwrap();
+        }
+    }
+
+    fn node(&self) -> Authenticator {
+        Authenticator::new(&self.0, AnonymousAccess::Allowed, None)
+    }
+
+    fn create(&self, credential: &str, grant: &str) -> Result<String, AccessDenied> {
+        let creator = self.node().resolve(credential, NOW);
+        let dunlin_api::Grant { role, prefix } = grant.parse().unwrap();
+        let delegation = Delegation { role, prefixes: vec![prefix.as_bytes().to_vec().into()], expires_at: EXPIRY };
+        self.node().sign_scoped_token(&secret(), &creator, delegation, NOW)
+    }
+
+    fn tokens(&self) -> [String; 3] {
+        [PASSWORD, CERTIFICATE, TOKEN].map(|credential| self.create(credential, "write:a/b/").unwrap())
+    }
+
+    fn holder(&self, token: &str, now: WallTime) -> Option<Caller> {
+        self.node().authenticate_scoped_token([&secret()], token, now).ok()
+    }
+
+    fn accepts(&self, tokens: &[String; 3], now: WallTime) -> [bool; 3] {
+        tokens.each_ref().map(|token| self.holder(token, now).is_some())
+    }
+}
+
+#[test]
+fn token_has_the_share_and_at_most_the_current_grants_of_its_creator() {
+    let mut cluster = Cluster::with_credentials();
+    assert!(matches!(cluster.create(PASSWORD, "read:a"), Err(AccessDenied::Forbidden { .. })));
+    let [token, ..] = cluster.tokens();
+    let holder = cluster.holder(&token, NOW).unwrap();
+    assert_eq!([holder.tenant(), Tenant::named(holder.name())], [Tenant::named("user ada"); 2]);
+    for credential in [holder.credential(), "user ada:certificate unlisted"] {
+        assert_eq!(cluster.create(credential, "read:a/b/"), Err(AccessDenied::CannotDelegate));
+    }
+    for (role, prefix, expected) in [("admin", "", "write:a/b/"), ("read", "a/b/c", "read:a/b/c")] {
+        cluster.update("user/ada", &json!({"grants": [{"role": role, "prefix": prefix}]}));
+        let current = cluster.holder(&token, NOW).unwrap();
+        assert_eq!(current.grants().unwrap(), [expected.parse().unwrap()]);
+        assert_eq!(cluster.node().resolve(holder.credential(), NOW), current);
+    }
+}
+
+#[test]
+fn token_ends_with_the_credential_that_created_it() {
+    let mut cluster = Cluster::with_credentials();
+    let tokens = cluster.tokens();
+    assert_eq!(cluster.accepts(&tokens, WallTime(50)), [true, false, true]);
+    assert_eq!(cluster.accepts(&tokens, WallTime(60)), [true, false, false]);
+    assert_eq!(cluster.accepts(&tokens, EXPIRY), [false; 3]);
+    cluster.update("user/ada", &json!({"password": "$other$hash"}));
+    assert_eq!(cluster.accepts(&tokens, NOW), [false, true, true]);
+    cluster.update("certificate/f", &json!({"revoked": true}));
+    assert_eq!(cluster.accepts(&tokens, NOW), [false, false, true]);
+    cluster.write(["user/ada", "token/t"].map(|name| (name.into(), None)));
+    cluster.add_credentials();
+    assert_eq!(cluster.accepts(&tokens, NOW), [false; 3], "identical credentials revive no token");
+}
+
+#[test]
+fn anonymous_token_is_valid_only_where_and_while_anonymous_clients_are() {
+    let mut cluster = Cluster::default();
+    let token = cluster.create("anonymous", "read:a/").unwrap();
+    assert_eq!(cluster.holder(&token, NOW).unwrap().grants().unwrap(), ["read:a/".parse().unwrap()]);
+    let nodes = [Authenticator::new(&cluster.0, AnonymousAccess::Denied, None), cluster.node().unsynchronized()];
+    let errors = nodes.map(|node| node.authenticate_scoped_token([&secret()], &token, NOW).unwrap_err());
+    assert_eq!(errors, [AuthError::InvalidCredentials, AuthError::NotSynchronized]);
+    cluster.add_credentials();
+    assert_eq!(cluster.holder(&token, NOW), None);
+    cluster.write([(AUTHENTICATION_DISABLED.into(), Some("true".into()))]);
+    assert_eq!(cluster.holder(&token, NOW), None);
+}
+
+#[test]
+fn rotation_and_each_revocation_of_a_node_end_all_tokens() {
+    let mut cluster = Cluster::with_credentials();
+    let tokens = cluster.tokens();
+    let watcher = cluster.holder(&tokens[0], NOW).unwrap();
+    cluster.write(PeerRules::default().rotate(NOW, [0; 32]));
+    assert_eq!(cluster.accepts(&tokens, NOW), [false; 3]);
+    assert!(cluster.node().confirm(&watcher, NOW).is_err());
+    for salt in [1, 2] {
+        let tokens = cluster.tokens();
+        cluster.write(PeerRules::default().revoke(NodeId(2), Revocation::Removed));
+        assert_eq!(PeerRules::of(&cluster.0).unsalted_revocations(&cluster.0), [NodeId(2)]);
+        cluster.write([PeerRules::salt_revocation(NodeId(2), [salt; 32])]);
+        assert_eq!(PeerRules::of(&cluster.0).unsalted_revocations(&cluster.0), []);
+        assert_eq!(cluster.accepts(&tokens, NOW), [false; 3]);
+    }
+}
+
+#[test]
+fn token_from_an_admin_token_is_valid_only_in_the_same_process() {
+    let start = || Authenticator::new(&Policies::default(), AnonymousAccess::Denied, Some(BearerToken::generate()));
+    let node = start();
+    let delegation = Delegation { role: dunlin_api::Role::Read, prefixes: vec!["a".into()], expires_at: EXPIRY };
+    let token = node.sign_scoped_token(&secret(), &node.resolve("node admin token", NOW), delegation, NOW).unwrap();
+    let accepted = [node, start()].map(|node| node.authenticate_scoped_token([&secret()], &token, NOW).is_ok());
+    assert_eq!(accepted, [true, false]);
+}

@@ -1,0 +1,75 @@
+//! The watches and other requests of browsers, with scoped tokens from another node.
+
+use super::fixture::Stream;
+use crate::support::dev_cluster::Cluster;
+use crate::support::process::wait_for;
+use crate::support::requests::{expect, with_header};
+use dunlin_client::{Method, Request, Response};
+use serde_json::{Value, json};
+
+fn post(path: &str, body: &Value) -> Request {
+    Request::raw(Method::POST, path).json(body)
+}
+
+fn bearer(token: &str, request: Request) -> Request {
+    with_header(request, "authorization", &format!("Bearer {token}"))
+}
+
+#[track_caller]
+fn created(response: Response, field: &str) -> String {
+    expect(201, response).json().unwrap()[field].as_str().unwrap().to_owned()
+}
+
+#[test]
+fn visitors_are_confined_and_separated_until_their_creator_is_revoked() {
+    let directory = tempfile::tempdir().unwrap();
+    let cluster =
+        Cluster::start(2, |dev| _ = dev.arg("--data").arg(directory.path()).env("DUNLIN_DEFAULTS_TIMEOUT", "60s"));
+    let new_token = |role| post("/admin/tokens", &json!({"grants": [{"role": role}]})).at(0);
+    let admin = created(cluster.send(new_token("admin")), "token");
+    let backend = created(cluster.send(bearer(&admin, new_token("write"))), "token");
+    let create = |token: &str, role: &str, ttl: Value| {
+        let body = json!({"prefix": ["a%/", "z/"], "role": role, "ttl": ttl});
+        cluster.send(bearer(token, post("/auth/scoped-tokens", &body).at(0)))
+    };
+    let [ada, eve] = [json!("1h"), json!(3600)].map(|ttl| created(create(&backend, "write", ttl), "token"));
+    for (role, ttl) in [("admin", "1h"), ("read", "none"), ("read", "0"), ("read", "31d")] {
+        expect(400, create(&admin, role, json!(ttl)));
+    }
+    expect(403, create(&ada, "read", json!(1)));
+
+    let visit = |token: &str, request: Request| cluster.send(request.query("access_token", token).at(1));
+    wait_for("the creator to replicate", || (visit(&ada, Request::get(b"a%/k")).status == 404).then_some(()));
+    let watch = |query: &str| Stream::open(&cluster.urls[1], &format!("{query}&access_token={ada}"), &[]);
+    assert_eq!(watch("prefix=a%25/&prefix=b").status(), 403);
+    let mut stream = watch("prefix=z/&prefix=a%25/k");
+    expect(201, visit(&ada, with_header(Request::put(b"a%/k", "v"), "cache-control", "public, max-age=600")));
+    stream.until("put", "a%/k");
+    let link = expect(200, visit(&ada, Request::get(b"a%/k")));
+    assert_eq!(link.header("cache-control"), Some("private, no-store, no-transform"));
+    assert_eq!(link.header("referrer-policy"), Some("no-referrer"));
+    expect(403, visit(&ada, Request::get(ada.as_bytes())));
+    expect(401, visit(&backend, Request::get(b"a%/k")));
+    expect(400, visit(&ada, bearer(&backend, Request::get(b"a%/k"))));
+
+    for (path, body) in [("/transactions", json!({"ttl": "1h"})), ("/uploads", json!({"key": "a%/k"}))] {
+        let id = created(visit(&ada, post(path, &body)), "id");
+        let listed = expect(200, visit(&eve, Request::raw(Method::GET, "/transactions")));
+        assert_eq!(listed.json().unwrap()["transactions"], json!([]));
+        let abort = Request::raw(Method::DELETE, format!("{path}/{id}"));
+        expect(404, visit(&eve, abort.clone()));
+        assert!(visit(&ada, abort).status.is_success());
+    }
+
+    let path = format!("/admin/tokens/{}", backend.split('_').nth(1).unwrap());
+    expect(204, cluster.send(bearer(&admin, Request::raw(Method::DELETE, path).at(0))));
+    assert!(stream.next().is_none());
+    let ended = expect(401, visit(&ada, Request::get(b"a%/k")));
+    assert_eq!(ended.header("www-authenticate"), Some("Bearer realm=\"dunlin\""));
+    let log = wait_for("the audit entry", || {
+        std::fs::read_to_string(directory.path().join("node2/log"))
+            .ok()
+            .filter(|log| log.contains("/kv/dunlin_scoped_"))
+    });
+    assert!(!log.contains(&ada[ada.len() - 20..]) && !log.contains(&backend), "{log}");
+}
