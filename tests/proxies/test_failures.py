@@ -126,3 +126,11 @@ def test_resumed_event_source_gets_an_empty_stream_instead_of_a_transient_error(
     assert_empty_stream()
     assert json.loads(proxy.send("PUT", "/kv/k", "v").body)["code"] == "not_ready"
     assert nodes.writes == []
+
+
+def test_failed_request_leaves_no_token_in_the_log(
+    capfd: pytest.CaptureFixture[str], proxy: Proxy, nodes: Nodes
+) -> None:
+    nodes.watch_status = None
+    assert proxy.send("GET", "/watch?access_token=secret").status == 502
+    assert "secret" not in "".join(capfd.readouterr())
