@@ -292,7 +292,9 @@ impl Follower {
         let Err(failure) = owners.check_quorums(&unreachable) else { return Ok(owners) };
         let previous = command.after.as_ref().map(|after| &after.scope);
         // If the majority returns in time, the watch needs no reset.
-        if previous == Some(owners.scope()) && cx.now < deadline {
+        let mut lost = unreachable.clone();
+        lost.retain(|node| !self.sources.get(node).is_some_and(|source| source.may_return(cx.now)));
+        if previous == Some(owners.scope()) && cx.now < deadline && owners.check_quorums(&lost).is_ok() {
             return Err(failure);
         }
         owners.with_single_replicas(&unreachable, command).ok_or(failure)

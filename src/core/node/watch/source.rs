@@ -11,6 +11,9 @@ const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// A node is unreachable if it has not responded for this long.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// How long after its last response an unreachable node may still delay the switch to a single replica, which costs two resets.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(4);
+
 /// The follower stops polling a node and frees its copy when no request has needed it for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -47,6 +50,10 @@ impl Source {
 
     pub(super) fn is_needed(&self, now: Time) -> bool {
         now.since(self.last_needed) < IDLE_TIMEOUT
+    }
+
+    pub(super) fn may_return(&self, now: Time) -> bool {
+        now.since(self.last_response) < RETURN_TIMEOUT
     }
 
     pub(super) fn status(&self, now: Time) -> Status {

@@ -404,3 +404,16 @@ fn watch_of_several_partition_keys_follows_their_owners_and_falls_back_for_each_
     harness.get_quorum = Some(GetQuorum { r: Quorum::Majority, is_sloppy: true });
     assert_eq!(harness.changes(None).positions.scope, WatchScope::Partitions(fallback.into()));
 }
+
+#[test]
+fn watch_waits_only_for_owners_that_have_responded_recently() {
+    let (mut harness, owners) = Harness::of_partition_key();
+    harness.get_quorum = Some(GetQuorum { r: Quorum::Majority, is_sloppy: true });
+    let start = harness.changes(None);
+    harness.view.peers.retain(|node, _| !owners[1..].contains(node));
+    harness.advance(Duration::from_secs(3));
+    harness.start(Some(&start), Wait::ForChange);
+    assert_eq!(harness.responses, []);
+    harness.advance(Duration::from_secs(1));
+    assert_eq!(harness.response().extent, ChangesExtent::Unknown);
+}
