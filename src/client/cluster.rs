@@ -248,7 +248,8 @@ impl Cluster {
     /// existing key keeps its expiry.
     ///
     /// An increment with an unknown outcome is never repeated, even under [`InDoubt::Retry`]. Fails with the code
-    /// `not_incrementable` if the value or the sum is not a signed 64-bit integer.
+    /// `not_incrementable` if the value or the sum is not a signed 64-bit integer. If concurrent increments have left
+    /// that range, one that does not bring the sum back into it can be applied but reported as an unknown outcome.
     pub async fn increment(&self, key: &[u8], by: i64, ttl: Option<Duration>) -> Result<i64, RequestError> {
         self.increment_with(key, by, ttl, &[]).await
     }

@@ -16,6 +16,9 @@ use dunlin_model::base::{Key, KeyPrefix};
 /// The longest value that an increment stores. A quota is charged this much until its next measurement.
 pub(super) const MAX_COUNTER_BYTES: usize = "-9223372036854775808".len();
 
+/// The largest magnitude of a reset. A backup can have a sum beyond 64 bits, but concurrent increments must not wrap it.
+const MAX_RESET_VALUE: u128 = 10u128.pow(30) - 1;
+
 /// Executes the counter requests of one caller. They require the `write` role.
 #[derive(Debug)]
 pub struct Counters<'a> {
@@ -68,8 +71,9 @@ impl<'a> Counters<'a> {
         let NewExpiry::Ttl(ttl_ms) = content.expiry else {
             return Err(ServiceError::InvalidReset("cannot keep the expiry"));
         };
-        let Some(value) = str::from_utf8(value).ok().and_then(|text| text.trim().parse().ok()) else {
-            return Err(ServiceError::InvalidReset("of a counter needs a decimal integer as the value"));
+        let parsed = str::from_utf8(value).ok().and_then(|text| text.trim().parse::<i128>().ok());
+        let Some(value) = parsed.filter(|value| value.unsigned_abs() <= MAX_RESET_VALUE) else {
+            return Err(ServiceError::InvalidReset("of a counter needs a decimal integer of at most 30 digits"));
         };
         let convert = |outcome| match outcome {
             Outcome::Written(written) => {

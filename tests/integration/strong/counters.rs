@@ -96,7 +96,8 @@ fn refusals_name_the_remedy_and_change_nothing() {
     for write in [json!({"op": "put", "key": "c/n", "value": "1"}), json!({"op": "touch", "key": "c/n", "ttl": 1})] {
         assert_eq!(result(&node, batch(&write))["problem"]["code"], "wrong_type");
     }
-    for reset in [put("c/n", "x"), put("plain/n", "1"), with_header(put("c/n", "1"), "if-match", "*")] {
+    let huge = put("c/n", &i128::MAX.to_string());
+    for reset in [put("c/n", "x"), huge, put("plain/n", "1"), with_header(put("c/n", "1"), "if-match", "*")] {
         expect_problem(400, "parameter_invalid", node.send(reset.query("reset", "true")));
     }
     let decrement = json!({"op": "increment", "key": "c/n", "by": -1});
