@@ -1,7 +1,7 @@
 //! Sends every example in the OpenAPI document to a real cluster, and validates the responses against the document.
 
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair, make_strong};
-use crate::support::requests::expect;
+use crate::support::requests::{expect, set_namespace};
 use dunlin_client::{Method, Request, Response};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName};
 use serde_json::{Value, json};
@@ -272,6 +272,7 @@ fn every_example_succeeds_and_every_response_matches_the_document() {
     nodes.iter().for_each(|node| node.wait_ready().wait_for_members(&NAMES));
     let [node, _peers @ ..] = nodes;
     expect(200, make_strong(&node, "strong/"));
+    expect(200, node.send(set_namespace("views/", &json!({"type": "counter"}))));
     // One example creates a user, after which requests need credentials.
     let admin = std::fs::read_to_string(cluster.home().join("node1/data/admin-token")).unwrap();
     let authorization = format!("Bearer {}", admin.trim());
@@ -319,7 +320,10 @@ fn every_example_succeeds_and_every_response_matches_the_document() {
                 assert!(linked.contains(&link), "{link} has neither an example nor a link that supplies it");
                 continue;
             };
-            let request = request_for(&token);
+            let mut request = request_for(&token);
+            if operation.path == "/txn" && ["r", "w", "sloppy"].contains(&name) {
+                request = request.json(&json!({"then": [{"op": "increment", "key": "views/home"}]}));
+            }
             explorer.send_checked(&operation, with(request, parameter["in"].as_str().unwrap(), name, &text(example)));
         }
     }
