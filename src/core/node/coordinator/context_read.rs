@@ -23,6 +23,8 @@ pub(super) struct ContextRead {
     majority: usize,
     /// The primaries not queried yet, in reverse order of preference.
     candidates: Nodes,
+    /// The owners that a purge queries once all other nodes have responded, because a hint may move to an owner meanwhile.
+    deferred: Nodes,
     /// The primaries that have not responded yet, with the time of the request.
     in_flight: NodeMap<Time>,
     /// The layout version that reads used when the write started.
@@ -118,6 +120,10 @@ impl ContextRead {
         let mut candidates = if tally.is_enough() { Nodes::new() } else { cx.nearest_peers(&members, Work::Read) };
         candidates.retain(|node| !tally.has(*node));
         candidates.reverse();
+        let mut deferred = Nodes::new();
+        if dependency == Dependency::AllNodes {
+            (deferred, candidates) = candidates.into_iter().partition(|node| owners.all().contains(node));
+        }
         let timeout_ms = options.timeout_ms;
         Self {
             write,
@@ -125,6 +131,7 @@ impl ContextRead {
             tally,
             majority: from_peers(Quorum::Majority),
             candidates,
+            deferred,
             in_flight: NodeMap::default(),
             layout: layout.version,
             timeout_ms,
@@ -138,6 +145,10 @@ impl ContextRead {
 
     /// Queries up to `count` more primaries.
     fn query(&mut self, cx: &mut Context, key: &Key, count: usize) -> ContextProgress {
+        if self.candidates.is_empty() && self.in_flight.is_empty() && !self.deferred.is_empty() {
+            self.candidates = std::mem::take(&mut self.deferred);
+            return self.query(cx, key, self.candidates.len());
+        }
         let to: Nodes = self.candidates.drain(self.candidates.len().saturating_sub(count)..).collect();
         if to.is_empty() {
             return if self.in_flight.is_empty() { ContextProgress::Done } else { ContextProgress::Waiting };

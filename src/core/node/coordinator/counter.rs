@@ -6,6 +6,9 @@ use crate::replication::{CopyKind, CounterOperation, Failure, NewExpiry, ReadTal
 use dunlin_model::base::{ClusterVersion, Key, KeyPrefix, WallTime};
 use dunlin_model::causal::{Actor, Counter, Dot, DotSet, Filled, Increment, is_deleted};
 
+/// While the cluster time is unconfirmed, a counter keeps its expired shares unless it has more shares than this.
+const MAX_UNCONFIRMED_SHARES: usize = 64;
+
 /// The inputs of a write of a counter, at the step that allocates its dot.
 pub(super) struct CounterWrite<'a> {
     pub(super) cx: &'a Context,
@@ -38,7 +41,10 @@ impl CounterWrite<'_> {
         {
             return Err(Failure::NotReady);
         }
-        state.expire(now);
+        // One fast clock must not discard the increments of all nodes (expiry rule).
+        let may_expire = self.cx.view.time.is_confirmed(self.cx.now.time) || state.shares() > MAX_UNCONFIRMED_SHARES;
+        let expired_until = if may_expire { now } else { WallTime(0) };
+        state.expire(expired_until);
         if self.has_complete_state() {
             state.fold(self.replica.pending_clock().gc_watermark());
         }
@@ -51,29 +57,39 @@ impl CounterWrite<'_> {
                         return Err(self.not_incrementable());
                     }
                 }
-                return self.increment(state, seen, by, NewExpiry::Ttl(ttl_ms).time(now, None));
+                let (share, sum) = self.increment(&mut state, by, NewExpiry::Ttl(ttl_ms).time(now, None))?;
+                if !self.has_complete_state() {
+                    seen = self.included_in(&share, expired_until);
+                    state = share;
+                }
+                return Ok(CounterUpdate { state, seen, sum: Some(sum) });
             }
             _ if !self.has_complete_state() => return Err(Failure::NotReady),
             CounterOperation::Set { value, ttl_ms } => {
                 state.assign(self.dot(), now, value, NewExpiry::Ttl(ttl_ms).time(now, None));
             }
+            // The client may have seen increments whose amounts only another primary knows.
+            CounterOperation::Delete { seen: Some(ref token), .. }
+                if !token.clone().without_actor(Actor::STRONG).is_subset(&seen) =>
+            {
+                return Err(Failure::NotReady);
+            }
             CounterOperation::Delete { .. } if state.is_empty() => {}
             CounterOperation::Delete { .. } => state.delete(self.dot()),
-            CounterOperation::Expire if exists => seen = self.included_in(&state),
+            CounterOperation::Expire if exists => seen = self.included_in(&state, expired_until),
             CounterOperation::Purge if exists && self.may_purge() => state = Counter::default(),
             CounterOperation::Expire | CounterOperation::Purge => return Err(Failure::NotReady),
         }
         Ok(CounterUpdate { state, seen, sum: None })
     }
 
-    /// Adds `by` to `state`. `new_expiry` applies if the counter has no value.
+    /// Adds `by` to `state`, and returns the changed share and the new value. `new_expiry` applies if the counter has no value.
     fn increment(
         &self,
-        mut state: Counter,
-        seen: DotSet,
+        state: &mut Counter,
         by: i64,
         new_expiry: Option<WallTime>,
-    ) -> Result<CounterUpdate, Failure> {
+    ) -> Result<(Counter, i128), Failure> {
         let before = state.value(self.cx.now.wall);
         let expires_at = if before.is_some() { state.expires_at() } else { new_expiry };
         let before = before.unwrap_or(0);
@@ -84,11 +100,7 @@ impl CounterWrite<'_> {
         }
         // The hint table forgets a fallback's last version whenever it may be outdated.
         let lost_through = if self.role == CopyKind::Hint { 0 } else { self.replica.lost_through() };
-        let share = state.increment(Increment { dot: self.dot(), by, expires_at, lost_through });
-        if self.has_complete_state() {
-            return Ok(CounterUpdate { state, seen, sum: Some(sum) });
-        }
-        Ok(CounterUpdate { seen: self.included_in(&share), state: share, sum: Some(sum) })
+        Ok((state.increment(Increment { dot: self.dot(), by, expires_at, lost_through }), sum))
     }
 
     /// Returns whether this node has all collected writes of the key, and no purged ones (counter-state rule).
@@ -112,11 +124,11 @@ impl CounterWrite<'_> {
     }
 
     /// Returns the dots of the visible versions that add nothing to `state`.
-    fn included_in(&self, state: &Counter) -> DotSet {
+    fn included_in(&self, state: &Counter, expired_until: WallTime) -> DotSet {
         let mut dots = DotSet::default();
         for version in &self.visible.versions {
             let Some(mut other) = Counter::of(std::slice::from_ref(version)) else { continue };
-            other.expire(self.cx.now.wall);
+            other.expire(expired_until);
             if state.includes(&other) {
                 dots.insert(version.dot);
             }

@@ -12,7 +12,7 @@ pub(super) struct Amount {
     pub(super) expires_at: WallTime,
 }
 
-/// The sum of a share's increments up to the dot counter `through`.
+/// The sum of a share's increments up to the position `through`. An increment's position is twice its dot counter.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Total {
     through: u64,
@@ -54,7 +54,13 @@ impl Share {
     }
 
     pub(super) fn add(&mut self, dot: Dot, by: i64, expires_at: WallTime) {
-        self.added = Total { through: dot.counter, sum: self.added.sum.wrapping_add(by.into()) };
+        let through = dot.counter.saturating_mul(2);
+        if expires_at != self.expires_at {
+            // A node with a faster clock may have expired increments that `added` lacks. A delete that has seen them
+            // must not subtract them from the new total.
+            self.removed.through = through.saturating_sub(1);
+        }
+        self.added = Total { through, sum: self.added.sum.wrapping_add(by.into()) };
         self.expires_at = expires_at;
     }
 

@@ -235,3 +235,22 @@ fn only_the_newest_assignment_counts() {
     one.join(&other);
     assert_eq!(one.value(WallTime(60)), None);
 }
+
+#[test]
+fn late_delete_of_expired_increments_does_not_change_a_reused_share() {
+    let increment = |counter, by, at| Increment {
+        dot: Dot { counter, ..dot(1) },
+        by,
+        expires_at: Some(WallTime(at)),
+        lost_through: 0,
+    };
+    let mut later = Counter::default();
+    later.increment(increment(1, 1, 50));
+    let mut earlier = later.clone();
+    later.increment(increment(2, 10, 50));
+    later.delete(dot(2));
+    earlier.delete(dot(3));
+    earlier.increment(increment(3, 100, 90));
+    earlier.join(&later);
+    assert_eq!(earlier.value(WallTime(50)), Some(100));
+}

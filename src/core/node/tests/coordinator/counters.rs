@@ -1,11 +1,12 @@
 //! Convergent counters count each increment once, and deletes remove only what they have seen.
 
+use crate::control::{ClusterTime, View};
 use crate::node::Input;
 use crate::node::tests::scene::{CommandExt, Scene, failure, get, increment, put, written};
 use crate::replication::{
     Command, Condition, CounterOperation, Failure, KeyView, Operation, Outcome, Quorum, TransactionError,
 };
-use dunlin_model::base::{NodeId, WallTime};
+use dunlin_model::base::{NodeId, Time, WallTime};
 use dunlin_model::causal::{Counter, DotSet, Filled, searchable_values};
 use dunlin_model::policy::Namespace;
 use dunlin_store::DiskSpace;
@@ -196,4 +197,38 @@ fn concurrent_assignments_replace_an_ordinary_value_and_count_once() {
     }
     scene.settle();
     assert_eq!(visible(&mut scene), ["7"]);
+}
+
+#[test]
+fn stale_primary_passes_on_a_delete_whose_client_has_seen_more() {
+    let mut scene = Scene::of(3);
+    let [a, b, _] = scene.primaries();
+    let Outcome::Incremented { written: seen, .. } = run_alone(&mut scene, b, increment("k", 10)) else { panic!() };
+    written(scene.run(a, delete(Some(seen.context)).with(|options| options.r = Quorum::Count(1))));
+    assert!(visible(&mut scene).is_empty());
+}
+
+#[test]
+fn purge_queries_the_owners_after_the_nodes_that_may_hold_hints() {
+    let mut scene = Scene::of(4);
+    let [a, ..] = scene.primaries();
+    let [fallback] = scene.fallbacks();
+    scene.run(a, increment("k", 1));
+    scene.run(a, delete(None));
+    scene.command(a, command(CounterOperation::Purge));
+    assert_eq!(scene.recipients(a), [fallback]);
+    scene.settle();
+    assert_eq!(keys(&mut scene), [0; 3]);
+}
+
+#[test]
+fn increment_under_an_unconfirmed_clock_discards_no_share() {
+    let mut scene = Scene::of(3);
+    let [a, ..] = scene.primaries();
+    scene.run(a, command(CounterOperation::Increment { by: 10, ttl_ms: Some(1_000) }));
+    let time = ClusterTime { confirmed_until: Time(0), ..ClusterTime::default() };
+    scene.feed(a, Input::View(View { time, ..View::clone(&scene.view(a, &[])) }.into()));
+    scene.set_wall_clock(WallTime(1 << 44));
+    assert_eq!(sum(scene.run(a, increment("k", 1))), 1);
+    assert_eq!(visible(&mut scene), ["11"]);
 }
