@@ -51,7 +51,7 @@ pub struct Query {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub count: Option<bool>,
     /// A JSON Pointer to an indexed field that orders the keys. Keys without it are omitted. Excludes `delimiter`.
-    #[schema(pattern = "^(/([^~/]|~[01])*)*$")]
+    #[schema(pattern = "^(#|(/([^~/]|~[01])*)*)$")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub order_by: Option<String>,
     /// The `next` field of the previous page.
@@ -81,7 +81,7 @@ pub struct Query {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, ToSchema)]
 pub struct QueryCondition {
     /// A JSON Pointer such as `/city`. Without it, the whole value is compared as a string.
-    #[schema(pattern = "^(/([^~/]|~[01])*)*$")]
+    #[schema(pattern = "^(#|(/([^~/]|~[01])*)*)$")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub field: Option<String>,
     /// Equal to this JSON value.

@@ -78,7 +78,7 @@ impl Conditions {
                 let reason = format!("the operand has more than {MAX_OPERAND_DEPTH} levels of arrays and objects");
                 return Err(invalid_at(&field_path, reason).limit(MAX_OPERAND_DEPTH));
             }
-            self.parsed.push(ValueCondition { field: field.clone(), operator, operand });
+            self.parsed.push(ValueCondition { field: field.clone().map(Pointer::for_condition), operator, operand });
             self.field_paths.push(field_path);
         }
         Ok(())

@@ -4,6 +4,7 @@
 //! hash of the partition key, so that the entries of one partition key are adjacent.
 
 use super::json::{FIRST_TYPE, Json};
+use super::pointer::WHOLE_DOCUMENT;
 use super::term::{MAX_INDEX_TERM_BYTES, SortKey, index_term_bytes};
 use super::{Filter, Operator, Pointer, ValueCondition};
 use crate::base::limits::{MAX_ENTRY_KEY_BYTES, MAX_KEY_BYTES};
@@ -100,11 +101,13 @@ fn comparisons(filter: &Filter) -> Vec<(&str, Operator, SortKey)> {
         comparisons.push(("", Operator::Eq, SortKey::of_string(value)));
     }
     for ValueCondition { field, operator, operand } in &filter.conditions {
-        let field = field.as_ref().map(Pointer::as_str);
         // In a condition the empty pointer is the whole value as JSON, but its index has the bytes.
-        if field != Some("") {
-            comparisons.push((field.unwrap_or_default(), *operator, SortKey::of(&Json::of_operand(operand))));
-        }
+        let field = match field.as_ref().map(Pointer::as_str) {
+            None => "",
+            Some("") => WHOLE_DOCUMENT,
+            Some(field) => field,
+        };
+        comparisons.push((field, *operator, SortKey::of(&Json::of_operand(operand))));
     }
     comparisons
 }

@@ -10,6 +10,10 @@ pub const MAX_POINTER_BYTES: usize = 512;
 /// Maximum number of steps in a pointer.
 pub const MAX_POINTER_DEPTH: usize = 32;
 
+/// The whole document, as a URI fragment. An index or an order on it uses the JSON value, whereas the empty pointer uses
+/// the bytes.
+pub(super) const WHOLE_DOCUMENT: &str = "#";
+
 /// The path of a field in a JSON document, such as `/address/city`. The empty pointer is the whole document.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
@@ -43,6 +47,15 @@ impl Pointer {
         &self.text
     }
 
+    /// Returns the equivalent pointer for a condition, in the form that nodes of all cluster versions accept.
+    #[must_use]
+    pub fn for_condition(mut self) -> Pointer {
+        if self.text == WHOLE_DOCUMENT {
+            self.text.clear();
+        }
+        self
+    }
+
     /// Returns the field, or `None` if the document lacks it. Of two members with the same name, the last one counts.
     pub(super) fn select(&self, document: &[u8]) -> Result<Option<Json>, NotJson> {
         let mut tokens = Tokens::of_document(document).ok_or(NotJson)?;
@@ -57,7 +70,7 @@ impl TryFrom<String> for Pointer {
         if text.len() > MAX_POINTER_BYTES || text.matches('/').count() > MAX_POINTER_DEPTH {
             return Err(PointerError::TooLong);
         }
-        if !text.is_empty() && !text.starts_with('/') {
+        if !text.is_empty() && text != WHOLE_DOCUMENT && !text.starts_with('/') {
             return Err(PointerError::NoLeadingSlash);
         }
         let is_escape = |offset: usize| matches!(text.as_bytes().get(offset + 1), Some(b'0' | b'1'));

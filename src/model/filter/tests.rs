@@ -119,6 +119,17 @@ fn holds(document: &str, field: &str, operator: &str, operand: &str) -> bool {
 }
 
 #[test]
+fn whole_document_orders_and_indexes_counters_as_numbers() {
+    let whole = pointer("#");
+    assert!(["-10", "-3", "9", "20", "100"].map(|value| order_term(&whole, value.as_bytes()).unwrap()).is_sorted());
+    assert_eq!(whole.clone().for_condition(), pointer(""));
+    let indexes = [IndexDefinition::new(KeyPrefix::default(), whole)];
+    let (index, lookup) = IndexDefinition::choose(&indexes, b"", &filter(Some(""), "eq", json!(20))).unwrap();
+    assert_eq!(index.term_of(b"20").map(Lookup::Term), Some(lookup));
+    assert_eq!(IndexDefinition::choose(&indexes, b"", &filter(None, "eq", json!("20"))), None);
+}
+
+#[test]
 fn positions_sort_like_their_values() {
     let mut ascending: Vec<String> =
         "null false true -1e127 -1e126 -1e125 -1.55 -1.5 -1e-127 -1e-128 -1e-129 0 1e-129 1e-128 \
