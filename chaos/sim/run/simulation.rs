@@ -326,7 +326,7 @@ impl Simulation {
             seed,
             trace_hash: cx.trace().hash(),
             events: cx.trace().events(),
-            succeeded: clients.workload().succeeded(),
+            succeeded: clients.succeeded(),
             last_events: if cx.has_failed() { cx.trace().last_lines() } else { Vec::new() },
             config: format!("{:#?}", cx.config()),
             violations: cx.violations().to_vec(),

@@ -8,7 +8,7 @@ fn listings_agree_with_a_sorted_map() {
     let mut counters = Counters::default();
     for seed in 0..sweep::size(1, 60) {
         let report = ranges(seed, Verbosity::Quiet);
-        assert!(report.passed(), "{report}");
+        assert!(report.passed() && report.succeeded > 0, "{report}");
         counters.merge(&report.counters);
     }
     let expect = |event: &str| {

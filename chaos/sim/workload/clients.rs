@@ -58,6 +58,7 @@ pub(crate) struct Clients {
     /// Responses received after the random workload has ended, for the final checks and for scenarios.
     responses: BTreeMap<u64, Outcome>,
     last_request: u64,
+    succeeded: u64,
 }
 
 impl Clients {
@@ -77,7 +78,13 @@ impl Clients {
             probe: None,
             responses: BTreeMap::new(),
             last_request: 0,
+            succeeded: 0,
         }
+    }
+
+    /// Returns the number of requests that did not fail, including those of listings and scripts.
+    pub(crate) fn succeeded(&self) -> u64 {
+        self.succeeded
     }
 
     pub(crate) fn workload(&self) -> &Workload {
@@ -331,6 +338,9 @@ impl Clients {
     /// Checks a response from `node` and schedules the client's next request.
     pub(crate) fn receive(&mut self, cx: &mut Context, nodes: &Nodes, node: usize, request: u64, mut outcome: Outcome) {
         cx.record(node, outcome_name(&outcome), request, 0);
+        if !matches!(outcome, Outcome::Failed(_)) {
+            self.succeeded += 1;
+        }
         if chunked::is_call(request) {
             if let Some(chunked) = &mut self.chunked {
                 chunked.on_outcome(cx, node, request, outcome);
