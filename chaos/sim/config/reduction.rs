@@ -1,7 +1,8 @@
 //! Restrictions that make the run of a seed smaller, for debugging and shrinking.
 
 use super::fault::Fault;
-use super::run_config::{Encoding, NetworkFaults, RunConfig, Survivors};
+use super::network::NetworkFaults;
+use super::run_config::{Encoding, RunConfig, Survivors};
 use dunlin_core::control::ActorGcMode;
 use dunlin_core::node::NodeConfig;
 use dunlin_model::base::Random;
