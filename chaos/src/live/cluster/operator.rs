@@ -35,6 +35,13 @@ impl Operator {
         self.run(&mut command).await.map(|_| ())
     }
 
+    /// Makes `prefix` a namespace of convergent counters through the node at `url`.
+    pub(crate) async fn make_counters(&self, url: &str, prefix: &str) -> Result<(), String> {
+        let mut command = Command::new(&self.binary);
+        command.args(["namespace", "set", prefix, "--type", "counter", "--url", url]);
+        self.run(&mut command).await.map(|_| ())
+    }
+
     /// Replaces the certificate of the node `name` with a new one.
     pub(crate) async fn renew_certificate(&self, name: &str) -> Result<(), String> {
         let mut command = Command::new(&self.binary);

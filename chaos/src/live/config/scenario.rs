@@ -104,6 +104,9 @@ pub enum Scenario {
     /// Watch keys during a kill, a partition, a pause, a restart of all nodes and (with 4 or more nodes) layout changes:
     /// after each, the maps of all watchers equal the store
     Watch,
+    /// Increment convergent counters through all nodes during kills, a wiped disk, a layout change and a partition: both
+    /// sides accept increments, and each acknowledged increment counts exactly once
+    Counters,
     /// Add far more clients than the nodes can serve: excess requests get 503, throughput stays above 80 %
     Overload,
     /// Let one user attack each shared resource for --cut, then revoke it: no request of another user fails
@@ -144,12 +147,12 @@ impl Scenario {
     /// Returns whether the scenario needs the network proxy.
     pub(crate) fn disturbs_links(self) -> bool {
         use Scenario::{BadNetwork, Bridge, Clogged, Flapping, Lossy, OneWay, Partition, Ring, SlowLink};
-        use Scenario::{Bank, Everything, Hints, LayoutFaults, Register, Soak, Watch};
+        use Scenario::{Bank, Counters, Everything, Hints, LayoutFaults, Register, Soak, Watch};
         let by_links =
             matches!(self, Partition | OneWay | Flapping | Bridge | Ring | SlowLink | Clogged | Lossy | BadNetwork);
         by_links
             || self.sites().is_some()
-            || matches!(self, Hints | LayoutFaults | Register | Bank | Watch | Soak | Everything)
+            || matches!(self, Hints | LayoutFaults | Register | Bank | Watch | Counters | Soak | Everything)
     }
 
     /// Returns how many of the nodes have a faulty clock. These run the harness executable, not the binary under test.
@@ -205,7 +208,9 @@ impl Scenario {
             Scenario::Outage | Scenario::HotKey | Scenario::Soak | Scenario::DiskFull => Strictness::SmallShare,
             Scenario::SlowLink | Scenario::Clogged => Strictness::SteadyLatency,
             Scenario::SlowCpu | Scenario::SlowDisk | Scenario::IdleConnections => Strictness::SteadyLatency,
-            Scenario::Watch | Scenario::DiskReserve | Scenario::Syscalls => Strictness::AnyFailures,
+            Scenario::Counters | Scenario::Watch | Scenario::DiskReserve | Scenario::Syscalls => {
+                Strictness::AnyFailures
+            }
             Scenario::Overload => Strictness::Refusals,
             // The availability guarantee does not cover partial partitions.
             Scenario::Bridge | Scenario::Ring => Strictness::AnyFailures,
@@ -217,7 +222,7 @@ impl Scenario {
 
     /// Returns whether the scenario corrupts or deletes a node's data.
     pub(crate) fn disks(self) -> Disks {
-        if matches!(self, Scenario::Rot | Scenario::Truncation | Scenario::Wipe) {
+        if matches!(self, Scenario::Rot | Scenario::Truncation | Scenario::Wipe | Scenario::Counters) {
             Disks::Corrupted
         } else {
             Disks::Intact

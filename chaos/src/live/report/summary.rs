@@ -55,6 +55,8 @@ pub struct Report {
     pub(crate) registers: RegisterReport,
     /// Results of the clients of strong keys. `None` if the scenario has none.
     pub(crate) strong: Option<StrongReport>,
+    /// The number of convergent counters that the scenario has created.
+    pub(crate) counter_keys: u64,
     /// Injected corruption and its repair. `None` if the scenario corrupts nothing.
     pub(crate) rot: Option<CorruptionReport>,
     /// Layout changes. `None` if the scenario measures none.

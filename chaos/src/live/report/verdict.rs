@@ -236,8 +236,10 @@ fn records(report: &Report) -> Vec<String> {
     }
     // The last convergence check ran after all writes, so it must count every key. The keys of attacks are not tracked.
     let last = report.convergence.last().filter(|last| last.ms.is_some() && report.attacks.is_empty());
-    let min_keys =
-        puts.acknowledged + report.registers.live_keys + report.strong.as_ref().map_or(0, |strong| strong.live_keys);
+    let min_keys = puts.acknowledged
+        + report.registers.live_keys
+        + report.counter_keys
+        + report.strong.as_ref().map_or(0, |strong| strong.live_keys);
     if let Some(last) = last
         && !(min_keys..=min_keys + puts.in_doubt).contains(&last.keys)
     {

@@ -3,7 +3,7 @@
 //! Every scenario heals its faults and ends by reading back all data. The names and descriptions are in [`Scenario`].
 
 mod clients;
-mod clocks;
+mod counters;
 mod disk_reserve;
 mod disks;
 mod everything;
@@ -38,6 +38,7 @@ pub(crate) async fn run(scenario: Scenario, options: &Options) -> Result<Report,
         Scenario::DiskReserve => return disk_reserve::run(options).await,
         Scenario::Syscalls => return syscalls::run(options).await,
         Scenario::Upgrade => upgrade::adjust(options)?,
+        Scenario::Counters => counters::adjust(options),
         _ => options.clone(),
     };
     // Each client may keep a connection to every node. A failure to open one would count against the cluster.
@@ -69,7 +70,7 @@ async fn play(scenario: Scenario, options: &Options, harness: &mut Harness) -> R
         Scenario::Pause => processes::pause(harness).await,
         Scenario::SlowCpu => processes::slow_cpu(harness).await,
         Scenario::LongAbsence => processes::long_absence(harness).await,
-        Scenario::Clocks => clocks::clocks(harness).await,
+        Scenario::Clocks => processes::clocks(harness).await,
         Scenario::RollingRestart => processes::rolling_restart(harness).await,
         Scenario::Upgrade => {
             let faults = async |harness: &mut Harness, _: &_| upgrade::upgrade(harness, options).await;
@@ -98,6 +99,7 @@ async fn play(scenario: Scenario, options: &Options, harness: &mut Harness) -> R
         Scenario::LayoutFaults => layouts::layout_faults(harness).await,
         Scenario::TwoOperators => layouts::two_operators(harness).await,
         Scenario::Watch => watch::watch(harness).await,
+        Scenario::Counters => counters::counters(harness).await,
         Scenario::Overload => overload::overload(harness).await,
         Scenario::HostileUser => hostile_user::hostile_user(harness).await,
         Scenario::HotKey => clients::hot_key(harness).await,

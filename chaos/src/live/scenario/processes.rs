@@ -1,5 +1,6 @@
-//! Scenarios that kill, pause, throttle or restart nodes.
+//! Scenarios that kill, pause, throttle or restart nodes, also with faulty clocks.
 
+use crate::live::cluster::clock::WrongClock;
 use crate::live::cluster::link::Link;
 use crate::live::faults::{admin, hints, network, process, slowness};
 use crate::live::harness::{Fraction, Harness};
@@ -157,5 +158,20 @@ pub(super) async fn hints(harness: &mut Harness) -> Result<(), String> {
     process::kill(harness, &[holder])?;
     network::heal(harness)?;
     let restarted_ms = process::restart(harness, &[holder])?;
+    harness.finish_and_verify(restarted_ms).await
+}
+
+/// Every node starts with a clock fault. One node is killed and restarted with a newly drawn clock fault, so its clock
+/// may disagree with the timestamps in its files.
+pub(super) async fn clocks(harness: &mut Harness) -> Result<(), String> {
+    harness.run_baseline().await;
+    sleep(harness.fault_duration() / 2).await;
+    let victim = harness.any_node();
+    process::kill(harness, &[victim])?;
+    let clock = *harness.random.pick(&WrongClock::ALL).ok_or("no clock faults are defined")?;
+    harness.cluster.nodes[victim].set_clock(clock);
+    harness.log_event(&format!("the killed node's clock is now {clock:?}"));
+    sleep(harness.fault_duration() / 2).await;
+    let restarted_ms = process::restart(harness, &[victim])?;
     harness.finish_and_verify(restarted_ms).await
 }

@@ -1,5 +1,6 @@
 //! The clients that generate load, and the records of what they observed.
 
+pub(crate) mod counters;
 pub(crate) mod hint_monitor;
 pub(crate) mod history;
 pub(crate) mod idle;
