@@ -49,7 +49,8 @@ pub use machine::{
 };
 pub use oracle::{WriteId, WriteSet, value_of, write_of};
 pub use run::{
-    ChurnReport, ClockSize, Cost, Report, RestartReport, ScalingReport, Shrunk, actor_churn, memory_restarts,
-    missing_coverage, partition_key_costs, ranges, run, run_reduced, scaling, shrink, takeover,
+    ChurnReport, ClockSize, Cost, CounterSizes, Report, RestartReport, ScalingReport, Shrunk, actor_churn,
+    counter_sizes, memory_restarts, missing_coverage, partition_key_costs, partitioned_updates, ranges, run,
+    run_reduced, scaling, shrink, takeover,
 };
 pub use scenario::{Scenario, ScenarioError, example_steps};

@@ -42,6 +42,9 @@ pub(crate) struct SimCommand {
     /// Run only the seeds that write values in chunks
     #[arg(long)]
     chunked: bool,
+    /// Run only the seeds that use convergent counters
+    #[arg(long)]
+    counters: bool,
     /// Disable all faults
     #[arg(long)]
     no_faults: bool,
@@ -97,7 +100,7 @@ const REDUCING_OPTIONS: [&str; 8] =
     ["no_faults", "without", "nodes", "clients", "keys", "operations", "duration_ms", "schedule"];
 
 /// The other options that do not apply to scenarios, takeovers and ranges.
-const RANDOM_RUN_OPTIONS: [&str; 5] = ["layout_changes", "actor_gc", "memory", "chunked", "shrink"];
+const RANDOM_RUN_OPTIONS: [&str; 6] = ["layout_changes", "actor_gc", "memory", "chunked", "counters", "shrink"];
 
 /// The combined results of all seeds.
 struct Summary {
@@ -186,7 +189,12 @@ impl SimCommand {
 
     /// Returns whether all seeds run without restrictions, which the coverage assertions require.
     fn is_unrestricted(&self) -> bool {
-        let selects = self.layout_changes || self.actor_gc || self.memory || self.chunked || self.scenario.is_some();
+        let selects = self.layout_changes
+            || self.actor_gc
+            || self.memory
+            || self.chunked
+            || self.counters
+            || self.scenario.is_some();
         !selects && !self.takeover && !self.ranges && self.reduction() == Reduction::default()
     }
 
@@ -196,6 +204,7 @@ impl SimCommand {
             && (!self.actor_gc || config.actor_gc_requests.is_some())
             && (!self.memory || config.durability == Durability::Memory)
             && (!self.chunked || config.chunked.is_some())
+            && (!self.counters || config.counters > 0)
     }
 
     fn run_seed(&self, seed: u64, scenario: Option<&Scenario>) -> Report {

@@ -9,6 +9,7 @@ pub fn check_quorum(outcome: &Outcome, [w, r]: [Quorum; 2], sloppiness: Sloppine
     let (got, requested, hinted, replicas) = match outcome {
         Outcome::Read(read) => (read.responses, r, read.hinted, read.replicas),
         Outcome::Written(written) => (written.acks, w, written.hinted, written.replicas),
+        Outcome::Incremented { written, .. } => (written.acks, w, written.hinted, written.replicas),
         _ => return Vec::new(),
     };
     let wanted = match requested {

@@ -59,6 +59,8 @@ pub enum Part {
     Transactions,
     /// Uploads, chunked values and their collection.
     ChunkedValues,
+    /// Convergent counters.
+    Counters,
     /// Compaction and the log's background jobs.
     Compaction,
     /// Scrubbing of sealed segments.
@@ -104,6 +106,7 @@ impl Part {
             Part::Strong,
             Part::Transactions,
             Part::ChunkedValues,
+            Part::Counters,
             Part::Compaction,
             Part::Scrub,
             Part::Listings,
@@ -151,6 +154,7 @@ impl Part {
                 }
             }
             Part::ChunkedValues => config.chunked = None,
+            Part::Counters => config.counters = 0,
             Part::Compaction => config.compaction = None,
             Part::Scrub => config.scrub = None,
             Part::Listings => config.listings = 0.0,
@@ -215,6 +219,7 @@ impl Reduction {
         config.initial_nodes = config.initial_nodes.min(config.nodes);
         config.clients = capped(config.clients, self.clients);
         config.keys = capped(config.keys, self.keys);
+        config.counters = capped(config.counters, self.keys);
         config.operations = capped(config.operations, self.operations);
         if let Some(longest) = self.duration_ms {
             config.max_safety_phase = config.max_safety_phase.min(Duration::from_millis(longest as u64));

@@ -3,7 +3,7 @@
 use super::fault::Fault;
 use super::keys::draw_watched_prefixes;
 use super::network::NetworkFaults;
-use crate::oracle::FRAME_BYTES;
+use crate::oracle::{FRAME_BYTES, MAX_INCREMENTS};
 use dunlin_core::control::ActorGcMode;
 use dunlin_core::node::NodeConfig;
 use dunlin_model::base::Random;
@@ -91,6 +91,8 @@ pub struct RunConfig {
     pub shards: usize,
     /// The number of keys that clients use.
     pub keys: usize,
+    /// The number of convergent counters that the same clients use, with about as many requests again.
+    pub counters: usize,
     /// The skew of the key distribution. Zero is uniform, and higher values favor the first keys.
     pub skew: f64,
     /// The number of clients. Each has at most one request in flight.
@@ -197,6 +199,7 @@ impl RunConfig {
             replicas,
             max_replicas: replicas,
             replica_groups: false,
+            counters: 0,
             racing: false,
             listings: 0.0,
             zones: 1,
@@ -241,6 +244,7 @@ impl RunConfig {
             clients: pick(random, &[1, 2, 3, 5, 8, 12]),
             operations: pick(random, &[100, 200, 300, 400]),
             think_time: Duration::from_millis(pick(random, &[20, 100, 500, 2_000])),
+            counters: 0,
             racing: false,
             strict: pick(random, &[0.0, 0.3, 1.0, 1.0]),
             plain: pick(random, &[0.0, 0.0, 0.1, 0.5, 1.0]),
@@ -311,8 +315,18 @@ impl RunConfig {
         self.checks_progress = self.survivors == Survivors::All && fork.chance(0.5);
         let has_restarts = self.faults.contains(&Fault::Crash) && self.durability != Durability::Memory;
         self.mixed_versions = self.detection == Detection::Real && has_restarts && fork.chance(0.7);
+        self.draw_counters(&mut fork.clone().fork());
         self.partition_keys = !self.mixed_versions && fork.chance(0.5);
         self.watched_prefixes = draw_watched_prefixes(self, &mut fork);
+    }
+
+    /// Adds counters to a quarter of the runs, and to half of those that request actor GC, which folds need. There are
+    /// just enough counters for their increments to last through the run.
+    fn draw_counters(&mut self, random: &mut Random) {
+        if random.chance(if self.actor_gc_requests.is_some() { 0.5 } else { 0.25 }) {
+            self.counters = (self.operations * 2 / 3).div_ceil(MAX_INCREMENTS);
+            self.mixed_versions = false;
+        }
     }
 
     /// Limits the links to about a hundred values per second in half of the runs with faults and serialized messages.

@@ -123,6 +123,11 @@ impl Oracle {
         }
     }
 
+    /// Replaces the earliest time at which the value of `id` can expire.
+    pub fn set_expiry(&mut self, id: WriteId, expires: Option<Time>) {
+        self.writes[id.0 as usize].expires = expires;
+    }
+
     /// Records that the acknowledged plain write `id` supersedes `victim`, according to its response.
     pub fn claim(&mut self, id: WriteId, victim: WriteId) {
         if let Seen::Claimed(seen) = &mut self.writes[id.0 as usize].seen {
@@ -133,7 +138,7 @@ impl Oracle {
     /// Records that the plain write `id` may or may not supersede `victim`.
     ///
     /// This happens if `id` supersedes an unacknowledged put that superseded `victim`, and clock resets have erased
-    /// that fact from all disks (clock-reset rule).
+    /// that fact from all disks (clock-reset rule), and if `id` deletes a counter.
     pub fn may_supersede(&mut self, id: WriteId, victim: WriteId) {
         self.maybe_superseded.entry(id).or_default().insert(victim);
     }

@@ -4,10 +4,12 @@
 //! writes that a plain write supersedes, and the writes that remain after a majority is lost.
 
 mod history;
+mod sums;
 mod value;
 mod write_set;
 
 pub use history::{Oracle, Remains, Seen, Write, WriteKind, WriteStatus};
+pub(crate) use sums::{Increments, MAX_INCREMENTS};
 pub(crate) use value::FRAME_BYTES;
 pub use value::{value_of, write_of};
 pub use write_set::{WriteId, WriteSet};

@@ -109,7 +109,7 @@ pub(super) fn wait_until_stable(simulation: &mut Simulation) {
     }
 }
 
-fn replace_disk(simulation: &mut Simulation, node: usize) {
+pub(super) fn replace_disk(simulation: &mut Simulation, node: usize) {
     let world = &mut simulation.world;
     world.record_disk_loss();
     world.kill(node);
@@ -138,7 +138,7 @@ fn replace_node(simulation: &mut Simulation) {
     wait_until_stable(simulation);
 }
 
-fn collect_actors(simulation: &mut Simulation) {
+pub(super) fn collect_actors(simulation: &mut Simulation) {
     let epoch = simulation.world.nodes.newest_layout().epoch + 1;
     simulation.world.send_control(0, ControlInput::StartActorGc);
     let end = simulation.now() + TIMEOUT;

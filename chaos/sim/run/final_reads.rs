@@ -25,23 +25,21 @@ pub(super) const EXPIRY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Reads every key at every living node, from all replicas or, if nodes stay down, from a majority.
 ///
-/// Returns (key, node, response) for each read.
-pub(super) fn read_all_keys(simulation: &mut Simulation) -> Vec<(usize, usize, Option<Outcome>)> {
+/// Returns (key, node, request id) for each read.
+pub(super) fn read_all_keys(simulation: &mut Simulation) -> Vec<(usize, usize, u64)> {
     let world = &mut simulation.world;
     (0..world.nodes.len()).for_each(|node| world.detect(node));
     let r = if world.nodes.missing().is_empty() { Quorum::All } else { Quorum::Majority };
     let mut reads = Vec::new();
-    for key in 0..world.cx.config().keys {
+    for key in 0..world.clients.oracle().keys() {
         for node in world.nodes.living() {
-            let request = world.clients.send_scripted(&mut world.cx, &world.nodes[node], |workload, request, now| {
-                workload.final_read(key, r, request, now)
-            });
+            let request = world.clients.send_final_read(&mut world.cx, &world.nodes[node], key, r);
             reads.push((key, node, request));
         }
     }
     let until = simulation.now() + MAX_WAIT;
     while simulation.step(until) && !simulation.world.clients.is_idle() {}
-    reads.into_iter().map(|(key, node, request)| (key, node, simulation.world.clients.take_response(request))).collect()
+    reads
 }
 
 /// Checks that all nodes return the same values for each key, and that the history explains these values.
@@ -51,9 +49,13 @@ pub(super) fn check_values(simulation: &mut Simulation) {
     if simulation.has_failed() {
         return;
     }
+    let (reads, counter_reads) =
+        reads.split_at(reads.partition_point(|(key, ..)| *key < simulation.world.cx.config().keys));
+    check_counters(&mut simulation.world, counter_reads);
     let World { cx, clients, .. } = &mut simulation.world;
     let mut first_reads = BTreeMap::new();
-    for (key, node, response) in reads {
+    for &(key, node, request) in reads {
+        let response = clients.take_response(request);
         let Some(Outcome::Read(result)) = response else {
             cx.fail(
                 Property::Availability,
@@ -89,6 +91,24 @@ pub(super) fn check_values(simulation: &mut Simulation) {
     }
     for (key, (_, live, context)) in &first_reads {
         cx.report(check_dots(clients.oracle(), *key, &clients.workload().lineage(*key), live, context));
+    }
+}
+
+/// Checks that each counter has the same increments at all nodes, and that only deleted and expired ones are missing.
+fn check_counters(World { cx, clients, .. }: &mut World, reads: &[(usize, usize, u64)]) {
+    let oracle = clients.oracle();
+    let mut first_values = BTreeMap::new();
+    for &(key, node, request) in reads {
+        let Some(included) = clients.counters().final_value(request) else {
+            return cx.fail(Property::Availability, format!("the final read of counter {key} at node {node} failed"));
+        };
+        cx.report(check_lost(oracle, key, included));
+        cx.report(check_resurrected_at_end(oracle, key, included));
+        let lasting: WriteSet = included.iter().filter(|id| oracle.write(*id).expires.is_none()).collect();
+        let first = first_values.entry(key).or_insert(lasting.clone());
+        if *first != lasting {
+            cx.fail(Property::Convergence, format!("counter {key} includes {first:?}, but {lasting:?} at node {node}"));
+        }
     }
 }
 

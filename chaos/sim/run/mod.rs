@@ -2,6 +2,7 @@
 
 mod actor_churn;
 mod convergence;
+mod counters;
 mod coverage;
 mod final_reads;
 mod lasting_faults;
@@ -15,6 +16,7 @@ mod simulation;
 mod takeover;
 
 pub use actor_churn::{ChurnReport, ClockSize, actor_churn};
+pub use counters::{CounterSizes, counter_sizes, partitioned_updates};
 pub use coverage::missing_coverage;
 pub use memory_restarts::{RestartReport, memory_restarts};
 pub use ranges::{partition_key_costs, ranges};

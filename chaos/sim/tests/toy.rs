@@ -507,6 +507,7 @@ mod tests {
     fn supported_features() -> Reduction {
         let lost = [Fault::DiskLoss, Fault::Corruption, Fault::SyncError].map(Part::Fault);
         let without = [
+            Part::Counters,
             Part::Listings,
             Part::Watchers,
             Part::Zones,

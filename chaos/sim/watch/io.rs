@@ -4,7 +4,7 @@ use crate::engine::Mailbox;
 use bytes::Bytes;
 use dunlin_core::node::{WatchIo, WatchRequest};
 use dunlin_core::replication::{Command, ListCommand, MAX_PAGE_KEYS, Operation, Options, Outcome, Sloppiness};
-use dunlin_model::causal::DotSet;
+use dunlin_model::causal::{DotSet, is_deleted};
 use dunlin_store::KeyQuery;
 use std::collections::BTreeMap;
 
@@ -31,7 +31,7 @@ async fn read_prefix(io: &impl WatchIo, prefix: Bytes) -> Option<BTreeMap<Bytes,
         for key in page.keys {
             let command = Command { key: key.clone(), operation: Operation::Get, options };
             let Outcome::Read(read) = io.execute(WatchRequest::Read(command)).await else { return None };
-            if !read.state.versions.is_empty() {
+            if !is_deleted(&read.state.versions) {
                 store.insert(Bytes::copy_from_slice(key.as_bytes()), read.state.live_dots());
             }
         }

@@ -44,6 +44,10 @@ impl WatchedMap {
                 highest.is_some_and(|highest| dot.counter <= highest && !old.has(dot))
             }
             _ if self.revisions.contains_key(key) => false,
+            // The event of a deleted counter hides its versions. They reappear beside a concurrent increment.
+            _ if old.versions.is_empty() && state.versions.iter().any(|version| version.content.is_counter()) => {
+                new.live_dots().is_subset(&old.context)
+            }
             _ => {
                 new.versions.iter().any(|version| old.context.contains(version.dot) && !old.has(version.dot))
                     || old.versions.iter().any(|version| !new.context.contains(version.dot))

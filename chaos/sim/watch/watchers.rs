@@ -35,6 +35,8 @@ pub(crate) struct Watchers {
     last_request: u64,
     /// Whether the cluster has converged, so that the maps must become equal to the store.
     is_comparing: bool,
+    /// The events since the last call of [`Watchers::take_events`].
+    events: Vec<WatchEvent>,
 }
 
 #[derive(Default)]
@@ -71,7 +73,13 @@ impl Watcher {
 impl Watchers {
     pub(crate) fn new(count: usize) -> Watchers {
         let all = std::iter::repeat_with(Watcher::default).take(count).collect();
-        Watchers { all, requests: BTreeMap::new(), last_request: FIRST_REQUEST, is_comparing: false }
+        Watchers {
+            all,
+            requests: BTreeMap::new(),
+            last_request: FIRST_REQUEST,
+            is_comparing: false,
+            events: Vec::new(),
+        }
     }
 
     /// Returns whether a watcher has sent this request.
@@ -120,6 +128,10 @@ impl Watchers {
             call.mailbox.deliver(number, outcome);
         }
         self.poll(cx, nodes, index);
+    }
+
+    pub(crate) fn take_events(&mut self) -> Vec<WatchEvent> {
+        std::mem::take(&mut self.events)
     }
 
     /// Disconnects the watchers of a node whose process has exited.
@@ -194,6 +206,7 @@ impl Watchers {
         }
         watcher.cursor = watch.cursor().map(|cursor| cursor.encode(watch.prefixes()));
         watcher.store = store;
+        self.events.extend(events);
         if watcher.has_converged() {
             return;
         }

@@ -4,6 +4,7 @@ use super::bulk::ClusterIo;
 use super::bulk_readers::{BulkReaders, strong_reads};
 use super::chunked::{self, ChunkedClients};
 use super::copies::DurableCopies;
+use super::counters::CounterClients;
 use super::executions::Executions;
 use super::generator::{ClientRequest, HARNESS, Workload};
 use super::outcomes::outcome_name;
@@ -14,10 +15,10 @@ use crate::checkers::{InFlightRequests, MajorityLoss, RequestStatus, Violation, 
 use crate::config::{RunConfig, strong_key};
 use crate::engine::{Context, Event, Phase, ProcessEvent};
 use crate::node::{Nodes, SimNode};
-use crate::oracle::Oracle;
+use crate::oracle::{Oracle, WriteId};
 use dunlin_core::control::View;
-use dunlin_core::node::{Effect, Input};
-use dunlin_core::replication::{Command, Outcome};
+use dunlin_core::node::{Effect, Input, WatchEvent};
+use dunlin_core::replication::{Command, Outcome, Quorum};
 use dunlin_model::base::{Key, NodeId, Random, Time};
 use dunlin_model::causal::DotSet;
 use dunlin_model::ring::{PartitionId, Partitioning};
@@ -44,6 +45,7 @@ pub(crate) struct Clients {
     /// The clients of strong keys. Their indices follow those of the other clients.
     strong: Option<StrongClients>,
     chunked: Option<ChunkedClients>,
+    counters: CounterClients,
     bulk: BulkReaders,
     cluster_restores: usize,
     partitioning: Partitioning,
@@ -67,6 +69,7 @@ impl Clients {
             workload,
             chunked: config.chunked.map(|settings| ChunkedClients::new(settings, random.clone().fork())),
             bulk: BulkReaders::new(random.clone().fork().fork().fork()),
+            counters: CounterClients::new(config, random.clone().fork().fork()),
             strong: StrongClients::new(config, random),
             cluster_restores: 0,
             partitioning,
@@ -93,6 +96,10 @@ impl Clients {
 
     pub(crate) fn workload_mut(&mut self) -> &mut Workload {
         &mut self.workload
+    }
+
+    pub(crate) fn counters(&self) -> &CounterClients {
+        &self.counters
     }
 
     pub(crate) fn oracle(&self) -> &Oracle {
@@ -135,7 +142,11 @@ impl Clients {
         let next = match self.strong.as_mut().filter(|_| client >= cx.config().clients) {
             Some(strong) => strong.next(client, request, cx.now()),
             None => {
-                self.workload.next(client, node.view().and_then(|view| view.zone().parse().ok()), request, cx.now())
+                let zone = node.view().and_then(|view| view.zone().parse().ok());
+                match self.counters.next(cx, self.workload.oracle_mut(), client, zone, request) {
+                    Some(command) => ClientRequest::Command(command),
+                    None => self.workload.next(client, zone, request, cx.now()),
+                }
             }
         };
         self.send_request(cx, node, request, next);
@@ -165,6 +176,7 @@ impl Clients {
     fn run_bulk_readers(&mut self, cx: &mut Context, nodes: &Nodes) {
         for observation in self.bulk.poll(cx, nodes, &self.avoided) {
             cx.report(observation.check_eventual(self.oracle(), self.workload.keys(), cx.now()));
+            self.counters.check_listing(cx, self.oracle(), &observation);
             if let Some(strong) = &mut self.strong {
                 for transaction in strong_reads(cx.config(), &observation, strong.keys_in_use(), cx.now()) {
                     strong.record(transaction);
@@ -183,6 +195,30 @@ impl Clients {
             self.send_request(cx, node, request, next);
         }
         request
+    }
+
+    /// Sends a final read of an eventual key, which may be a counter. Returns the request's id.
+    pub(crate) fn send_final_read(&mut self, cx: &mut Context, node: &SimNode, key: usize, r: Quorum) -> u64 {
+        let request = self.next_request();
+        let command = if key < cx.config().keys {
+            self.workload.final_read(key, r, request, cx.now())
+        } else {
+            self.counters.final_read(key, r, request, cx.now())
+        };
+        self.send_request(cx, node, request, ClientRequest::Command(command));
+        request
+    }
+
+    /// Checks the counters in the events that a watcher has received from `node`.
+    pub(crate) fn check_watched(&self, cx: &mut Context, node: &SimNode, events: Vec<WatchEvent>) {
+        for event in events {
+            if let WatchEvent::Changed(key, state) = event
+                && let Some(key) = self.counters.index_of(&key)
+            {
+                cx.count("counter: watched");
+                self.counters.check_state(cx, self.oracle(), key, state, node.cluster_time(cx.now()).wall);
+            }
+        }
     }
 
     /// Returns the indices of the strong keys in use.
@@ -298,7 +334,7 @@ impl Clients {
 
     /// Must be called before `node` handles an input.
     pub(crate) fn observe_input(&mut self, now: Time, node: NodeId, input: &Input) {
-        let write = if let Input::Command { request, .. } = input { self.workload.write_of(*request) } else { None };
+        let write = if let Input::Command { request, .. } = input { self.write_of(*request) } else { None };
         self.executions.on_input(now, node, input, write);
     }
 
@@ -317,6 +353,10 @@ impl Clients {
         self.responses.remove(&request)
     }
 
+    fn write_of(&self, request: u64) -> Option<WriteId> {
+        self.workload.write_of(request).or(self.counters.write_of(request))
+    }
+
     fn has_ended(&self, cx: &Context) -> bool {
         self.workload.is_exhausted() || cx.phase() == Phase::Liveness
     }
@@ -329,7 +369,7 @@ impl Clients {
     fn send(&mut self, cx: &mut Context, node: &SimNode, request: u64, timeout_ms: u64, input: Input) {
         let deadline = cx.now().max(node.paused_until()) + Duration::from_millis(timeout_ms) + RESPONSE_MARGIN;
         self.in_flight.sent(request, node.index(), deadline);
-        let write = self.workload.write_of(request).map_or(u64::MAX, |write| u64::from(write.0));
+        let write = self.write_of(request).map_or(u64::MAX, |write| u64::from(write.0));
         cx.record(node.index(), "request", request, write);
         cx.schedule(deadline, Event::RequestDeadline { request });
         node.after(cx, Duration::ZERO, ProcessEvent::Request(Box::new(input)));
@@ -368,15 +408,18 @@ impl Clients {
             }
             return;
         }
+        self.check_copies(cx, request, &outcome);
+        if self.counters.key_of(request).is_some() {
+            let wall = nodes[node].cluster_time(cx.now()).wall;
+            let client = self.counters.check_response(cx, self.workload.oracle_mut(), request, outcome, wall);
+            return Self::resume(cx, client);
+        }
         if let Outcome::Listed(page) = &mut outcome {
+            page.keys.retain(|key| self.counters.index_of(key).is_none());
             let has_prefix = |key: &Key, prefix: &str| key.as_bytes().starts_with(prefix.as_bytes());
             page.keys.retain(|key| {
                 !has_prefix(key, STRONG_PREFIX) && !has_prefix(key, PROBE_PREFIX) && !chunked::is_key(key)
             });
-        }
-        if let (Outcome::Written(written), Some(key)) = (&outcome, self.workload.key_of(request)) {
-            let durable_on = self.copies.count(self.partitioning.of(key), &written.live);
-            cx.report(durable_on.and_then(|nodes| check_durable(written.acks, nodes)));
         }
         if self.has_ended(cx) {
             self.responses.insert(request, outcome.clone());
@@ -387,8 +430,26 @@ impl Clients {
         };
         let (client, violations) = self.workload.check_response(request, outcome, cx.now(), &on_disks);
         cx.report(violations);
+        Self::resume(cx, client);
+    }
+
+    /// Schedules the next request of the client whose request has ended, unless the simulator itself had sent it.
+    fn resume(cx: &mut Context, client: Option<usize>) {
         if let Some(client) = client.filter(|client| *client != HARNESS) {
             Self::schedule_next(cx, client);
+        }
+    }
+
+    /// Checks that an acknowledged write is durable on as many nodes as its response says.
+    fn check_copies(&self, cx: &mut Context, request: u64, outcome: &Outcome) {
+        let written = match outcome {
+            Outcome::Written(written) => written,
+            Outcome::Incremented { written, .. } => written.as_ref(),
+            _ => return,
+        };
+        if let Some(key) = self.workload.key_of(request).or(self.counters.key_of(request)) {
+            let durable_on = self.copies.count(self.partitioning.of(key), &written.live);
+            cx.report(durable_on.and_then(|nodes| check_durable(written.acks, nodes)));
         }
     }
 
@@ -415,11 +476,9 @@ impl Clients {
                 continue;
             }
             let strong = self.strong.as_mut().and_then(|strong| strong.on_outcome(request, None, cx.now()));
-            if let Some(client) =
-                strong.or_else(|| self.workload.abandoned(request, cx.now())).filter(|client| *client != HARNESS)
-            {
-                Self::schedule_next(cx, client);
-            }
+            let counter = self.counters.abandoned(self.workload.oracle_mut(), request, cx.now());
+            let ordinary = self.workload.abandoned(request, cx.now());
+            Self::resume(cx, strong.or(counter).or(ordinary));
         }
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dunlin_core::node::{Effect, Input};
-use dunlin_core::replication::{Command, Message, Operation};
+use dunlin_core::replication::{Command, CounterOperation, Message, Operation};
 use dunlin_model::base::{Key, NodeId, Time};
 use dunlin_model::causal::{Actor, Dot};
 use dunlin_model::ring::PartitionId;
@@ -82,7 +82,7 @@ impl Executions {
                 oracle.record_execution(put, now);
             }
         }
-        if versions.iter().all(|version| version.dot != dot) {
+        if versions.iter().all(|version| version.dot != dot || version.content.is_counter()) {
             self.deletes_of(node, key).into_iter().for_each(|delete| oracle.record_execution(delete, now));
         }
         true
@@ -94,5 +94,8 @@ impl Executions {
 }
 
 fn is_plain_delete(command: &Command) -> bool {
-    matches!(command.operation, Operation::Write { content: None, seen: None, .. })
+    matches!(
+        command.operation,
+        Operation::Write { content: None, seen: None, .. } | Operation::Counter(CounterOperation::Delete { .. })
+    )
 }

@@ -43,7 +43,7 @@ const MAX_TTL_MS: u64 = 10_000;
 pub(super) const HARNESS: usize = usize::MAX;
 
 /// The options of the final requests.
-const FINAL_OPTIONS: Options = Options {
+pub(super) const FINAL_OPTIONS: Options = Options {
     r: Quorum::Majority,
     w: Quorum::Majority,
     sloppiness: Sloppiness::Strict,
@@ -130,7 +130,7 @@ impl Workload {
             pages,
             causal: CausalHistory::default(),
             // With the largest N, two quorums whose sum exceeds it overlap in every layout.
-            oracle: Oracle::new(config.keys, replicas.max(config.max_replicas)),
+            oracle: Oracle::new(config.keys + config.counters, replicas.max(config.max_replicas)),
             remaining: config.operations,
             succeeded: 0,
             fenced: BTreeMap::new(),

@@ -6,6 +6,7 @@ mod causal_history;
 mod chunked;
 mod clients;
 mod copies;
+mod counters;
 mod executions;
 mod generator;
 mod outcomes;

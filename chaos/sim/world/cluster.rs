@@ -348,6 +348,7 @@ impl World {
             }
             Effect::Respond { request, outcome } if Watchers::owns(request) => {
                 self.watchers.receive(cx, &self.nodes, request, outcome);
+                self.clients.check_watched(cx, &self.nodes[node], self.watchers.take_events());
             }
             Effect::Respond { request, outcome } => {
                 self.clients.receive(cx, &self.nodes, node, request, outcome.split_explanation().0);

@@ -79,6 +79,11 @@ impl Counter {
         self.shares.keys().filter(|id| !id.actor.is_provisional()).count()
     }
 
+    /// Returns whether a part of the value comes from shares that are folded.
+    pub fn has_folded_shares(&self) -> bool {
+        !self.folded.is_empty()
+    }
+
     /// Returns the highest GC watermark that a writer has had. Actors of older epochs must not write the counter.
     pub fn watermark(&self) -> u64 {
         self.watermark
