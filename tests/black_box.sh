@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # Tests a built `dunlin` binary from outside.
 #
-# Usage: tests/black_box.sh [conformance] [openapi] [python-client] [console] [proxies] [typescript] [recipes] [walkthrough]     (default: all)
+# Usage: tests/black_box.sh [conformance] [openapi] [python-client] [console] [example] [proxies] [typescript] [recipes] [walkthrough]     (default: all)
 #
 # Needs Python 3 and a package index, and installs its tools in target/python.
-# The console, proxies and typescript suites need Chromium on the PATH or in CHROMIUM. As root on Debian, they install it.
+# The console, example, proxies and typescript suites need Chromium on the PATH or in CHROMIUM. As root on Debian, they install it.
 # The proxies suite also needs nginx and HAProxy, and installs them in the same way.
 # The argument `tools` only installs these programs, and needs no binary.
 # The recipes suite needs ccache and OpenTofu on the PATH, or micromamba to install them.
@@ -99,6 +99,12 @@ run() (
         "$tools/ruff" check --quiet tests/console
         "$tools/python" -m pytest --quiet tests/console
         ;;
+    example)
+        prepare_browser
+        "$tools/ruff" check --quiet tests/example
+        (cd docs/examples/shopping-list && "$tools/ruff" check --quiet --config ../../../clients/python/pyproject.toml)
+        "$tools/python" -m pytest --quiet tests/example
+        ;;
     proxies)
         prepare_browser
         prepare_proxies
@@ -133,7 +139,7 @@ run() (
     esac
 )
 
-[ $# -gt 0 ] || set -- conformance openapi python-client console proxies typescript recipes walkthrough
+[ $# -gt 0 ] || set -- conformance openapi python-client console example proxies typescript recipes walkthrough
 for suite in "$@"; do
     printf '==> %s\n' "$suite"
     run "$suite"

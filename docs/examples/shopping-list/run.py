@@ -1,0 +1,100 @@
+#!/usr/bin/env python3
+"""Starts a three-node cluster and the shopping list. Press Ctrl-C to stop both.
+
+DUNLIN_BINARY selects the binary. Without it, Cargo builds one.
+"""
+
+import argparse
+import os
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from contextlib import contextmanager, suppress
+from functools import partial
+from http.server import ThreadingHTTPServer
+from pathlib import Path
+from urllib.error import HTTPError
+
+from backend import Backend, call
+
+PROPAGATION_SECONDS = 60
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--port", type=int, default=8100, help="the port of the page; 0 picks a free one")
+    parser.add_argument("--data", help="keep the cluster in this directory instead of a temporary one")
+    options = parser.parse_args()
+    try:
+        server = ThreadingHTTPServer(("127.0.0.1", options.port), None)
+    except OSError as error:
+        sys.exit(f"cannot listen on port {options.port}: {error}; choose another --port")
+
+    with server, tempfile.TemporaryDirectory() as temporary:
+        data = Path(options.data or temporary).resolve()
+        with cluster(data, server.server_port) as nodes:
+            token = configure(nodes[0], (data / "node1/data/admin-token").read_text().strip())
+            for node in nodes:
+                await_token(node, token)
+            server.RequestHandlerClass = partial(Backend, nodes, token)
+            print(f"The shopping list is at http://127.0.0.1:{server.server_port}/", flush=True)
+            print(f"To lose the majority: kill $(cat {data}/node[23]/pid)", flush=True)
+            server.serve_forever()
+
+
+@contextmanager
+def cluster(data, page_port):
+    """Runs `dunlin dev`, and yields the URLs of its nodes."""
+    if "DUNLIN_BINARY" in os.environ:
+        command = [os.environ["DUNLIN_BINARY"]]
+    else:
+        root = Path(__file__).resolve().parents[3]
+        subprocess.run(["cargo", "build"], cwd=root, check=True)
+        command = [root / os.environ.get("CARGO_TARGET_DIR", "target") / "debug/dunlin"]
+    command += ["dev", "--data", data, "--http-port", "0", "--partitions", "16", "--exit-with-parent"]
+    env = {**os.environ, "DUNLIN_NODE_ALLOWED_ORIGINS": f"http://127.0.0.1:{page_port},http://localhost:{page_port}"}
+    with tempfile.TemporaryFile("w+") as log:
+        dev = subprocess.Popen(command, env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True)
+        try:
+            ready = dev.stdout.readline()
+            if not ready:
+                log.seek(0)
+                sys.exit(log.read())
+            yield ready.split()[1:]
+        finally:
+            # This closes the standard input, which stops the cluster.
+            dev.communicate()
+
+
+def configure(node, admin_token):
+    """Creates the namespaces, and returns a token for the backend."""
+    admin = partial(call, node, admin_token)
+    # With quorums of 1, a node that is cut off from the others still serves its visitors.
+    settings = {"partition_segments": 1, "r": "1", "w": "1"}
+    admin("PUT", "/admin/namespaces/lists/", {**settings, "conflicts": "newest"})
+    admin("PUT", "/admin/namespaces/quantities/", {**settings, "type": "counter"})
+    # The first token turns authentication on, and must be an admin's.
+    admin("POST", "/admin/tokens", {"grants": [{"role": "admin"}]})
+    grants = [{"role": "write", "prefix": "lists/"}, {"role": "write", "prefix": "quantities/"}]
+    return admin("POST", "/admin/tokens", {"grants": grants})["token"]
+
+
+def await_token(node, token):
+    """Waits until a node has received a new token."""
+    deadline = time.monotonic() + PROPAGATION_SECONDS
+    while True:
+        try:
+            call(node, token, "GET", "/whoami")
+            return
+        except HTTPError as error:
+            if error.code != 401 or time.monotonic() > deadline:
+                raise
+        time.sleep(0.1)
+
+
+if __name__ == "__main__":
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    with suppress(KeyboardInterrupt):
+        main()
