@@ -73,7 +73,7 @@ impl Sides {
         let remover = simulation.world.nodes.index_of(replica).ok_or("a replica is not a node")?;
         let mut others: Vec<usize> = (0..nodes).filter(|node| *node != remover).collect();
         if seed.is_multiple_of(2) {
-            others.retain(|node| node % 2 != remover % 2);
+            others.retain(|node| layout.nodes[*node].zone != layout.nodes[remover].zone);
             return Ok(Sides { simulation, quorum: Quorum::LocalMajority, remover, others });
         }
         random.shuffle(&mut others);
