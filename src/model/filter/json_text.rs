@@ -101,6 +101,16 @@ impl<'a> Tokens<'a> {
         serde_json::from_str(text).ok().map(|IgnoredAny| Tokens(text.trim_ascii()))
     }
 
+    /// Starts at a text that is known to be valid.
+    pub(super) fn of_valid(text: &'a str) -> Self {
+        Tokens(text)
+    }
+
+    /// Returns the text that has not been consumed.
+    pub(super) fn rest(&self) -> &'a str {
+        self.0
+    }
+
     /// Consumes a bracket, a string with its quotes, or another scalar. The result is empty at the end of the text.
     pub(super) fn token(&mut self) -> &'a str {
         self.skip_separators();
@@ -146,7 +156,7 @@ impl<'a> Tokens<'a> {
     }
 
     /// Consumes one value, and returns its text.
-    fn value(&mut self) -> &'a str {
+    pub(super) fn value(&mut self) -> &'a str {
         self.skip_separators();
         let start = self.0;
         self.skip_value();

@@ -2,12 +2,16 @@
 //!
 //! A [`Filter`] is plain data that nodes send to each other. A [`Matcher`] is its compiled form. An index stores one
 //! term per value, in the order of the values, so that a comparison can be answered without reading other values.
+//!
+//! A [`Patch`] changes a JSON value. It parses and compares JSON as a filter does.
 
 mod condition;
 mod index;
 mod json;
 mod json_text;
+mod json_tree;
 mod matcher;
+mod patch;
 mod pattern;
 mod pointer;
 mod term;
@@ -19,5 +23,6 @@ pub use index::{IndexDefinition, Lookup, scope_of, split_entry};
 pub use json::MAX_OPERAND_DEPTH;
 pub use json_text::{JsonText, without_byte_order_mark};
 pub use matcher::{Matcher, PatternError, PatternErrorKind};
+pub use patch::{Patch, PatchError, PatchFormat, quote_patches};
 pub use pointer::{MAX_POINTER_BYTES, MAX_POINTER_DEPTH, Pointer, PointerError};
 pub use term::{entries_at, order_term, positions_of_tie, tie_of};

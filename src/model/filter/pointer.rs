@@ -70,12 +70,8 @@ impl TryFrom<String> for Pointer {
         if text.len() > MAX_POINTER_BYTES || text.matches('/').count() > MAX_POINTER_DEPTH {
             return Err(PointerError::TooLong);
         }
-        if !text.is_empty() && text != WHOLE_DOCUMENT && !text.starts_with('/') {
-            return Err(PointerError::NoLeadingSlash);
-        }
-        let is_escape = |offset: usize| matches!(text.as_bytes().get(offset + 1), Some(b'0' | b'1'));
-        if let Some((offset, _)) = text.match_indices('~').find(|(offset, _)| !is_escape(*offset)) {
-            return Err(PointerError::InvalidEscape(offset));
+        if text != WHOLE_DOCUMENT {
+            check_syntax(&text)?;
         }
         let steps = text.split('/').skip(1).map(|step| step.replace("~1", "/").replace("~0", "~")).collect();
         Ok(Pointer { text, steps })
@@ -86,6 +82,18 @@ impl From<Pointer> for String {
     fn from(pointer: Pointer) -> String {
         pointer.text
     }
+}
+
+/// Checks a pointer of any length.
+pub(super) fn check_syntax(text: &str) -> Result<(), PointerError> {
+    if !text.is_empty() && !text.starts_with('/') {
+        return Err(PointerError::NoLeadingSlash);
+    }
+    let is_escape = |offset: usize| matches!(text.as_bytes().get(offset + 1), Some(b'0' | b'1'));
+    if let Some((offset, _)) = text.match_indices('~').find(|(offset, _)| !is_escape(*offset)) {
+        return Err(PointerError::InvalidEscape(offset));
+    }
+    Ok(())
 }
 
 /// Consumes one value, and returns the position of the field that `steps` lead to.
