@@ -45,7 +45,7 @@ groups:
       - alert: DunlinSlow
         expr: |
           histogram_quantile(0.99,
-            sum by (le, operation) (rate(dunlin_http_request_duration_seconds_bucket{operation=~"get|put|delete"}[5m]))) > 0.5
+            sum by (le, operation) (rate(dunlin_http_request_duration_seconds_bucket{operation=~"get|put|patch|delete"}[5m]))) > 0.5
         for: 10m
         labels: {severity: warning}
         annotations:

@@ -102,6 +102,35 @@ pub enum BatchOperation {
         /// The new time to live, counted from now.
         ttl: TimeToLive,
     },
+    /// Changes a JSON value, and returns the new `value`.
+    #[schema(title = "Patch")]
+    Patch {
+        /// The key, if it is UTF-8.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        key: Option<String>,
+        /// Replaces `key` with base64, for bytes that are not UTF-8.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        key_b64: Option<String>,
+        /// The patch: an object, an array, or a string with its JSON text.
+        #[serde(alias = "patch", skip_serializing_if = "Option::is_none")]
+        #[schema(value_type = Option<Value>)]
+        value: Option<String>,
+        /// Replaces `value` with the base64 of the JSON text.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        value_b64: Option<String>,
+        /// The media type of the patch. By default, an object is a JSON Merge Patch, and an array is a JSON Patch.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        content_type: Option<String>,
+        /// The new time to live. By default, the value keeps its expiry.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        ttl: Option<TimeToLive>,
+        /// As the `If-Match` header.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        if_match: Option<String>,
+        /// As the `If-None-Match` header.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        if_none_match: Option<String>,
+    },
     /// Deletes a key.
     #[schema(title = "Delete")]
     Delete {
@@ -194,7 +223,7 @@ pub struct BatchResult {
     /// Replaces `value` with base64, for bytes that are not UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value_b64: Option<String>,
-    /// True if the value is omitted because it is larger than 1 MiB. Read it with a GET.
+    /// True if the value is omitted because it is larger than 1 MiB, or did not fit after a patch. Read it with a GET.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub truncated: Option<bool>,
     /// Size of the omitted value in bytes.

@@ -29,6 +29,8 @@ pub enum Code {
     DigestMismatch,
     /// Content coding is not supported.
     EncodingUnsupported,
+    /// Media type is not that of a patch.
+    MediaTypeUnsupported,
     /// Expectation is not supported.
     ExpectationFailed,
     /// Request body timed out.
@@ -83,6 +85,10 @@ pub enum Code {
     WrongType,
     /// Value cannot be incremented.
     NotIncrementable,
+    /// Patch does not apply to the value.
+    PatchFailed,
+    /// Test of a patch has failed.
+    TestFailed,
     /// Transaction not found.
     TransactionNotFound,
     /// Transaction is too large.
@@ -189,6 +195,7 @@ impl Code {
             Code::TokenInvalid => ("token_invalid", Status::BAD_REQUEST, "Invalid context token"),
             Code::RequestMalformed => ("request_malformed", Status::BAD_REQUEST, "Malformed request body"),
             Code::DigestMismatch => ("digest_mismatch", Status::BAD_REQUEST, "Body does not match its digest"),
+            Code::MediaTypeUnsupported => ("media_type_unsupported", Status::UNSUPPORTED_MEDIA_TYPE, "Not a patch"),
             Code::EncodingUnsupported => {
                 ("encoding_unsupported", Status::UNSUPPORTED_MEDIA_TYPE, "Content coding is not supported")
             }
@@ -228,6 +235,8 @@ impl Code {
             Code::WrongType => ("wrong_type", Status::CONFLICT, "Operation does not apply to the type of the key"),
             Code::NotIncrementable => ("not_incrementable", Status::CONFLICT, "Value cannot be incremented"),
             Code::TransactionConflict => ("transaction_conflict", Status::CONFLICT, "Transaction conflict"),
+            Code::PatchFailed => ("patch_failed", Status::CONFLICT, "Patch does not apply to the value"),
+            Code::TestFailed => ("test_failed", Status::CONFLICT, "Test of a patch has failed"),
             Code::TransactionNotFound => ("transaction_not_found", Status::NOT_FOUND, "Transaction not found"),
             Code::TransactionTooLarge => {
                 ("transaction_too_large", Status::PAYLOAD_TOO_LARGE, "Transaction is too large")

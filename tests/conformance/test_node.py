@@ -7,7 +7,7 @@ import pytest
 from node import Node
 
 ENDPOINTS = {
-    "/kv/some-key": {"GET", "HEAD", "PUT", "DELETE"},
+    "/kv/some-key": {"GET", "HEAD", "PUT", "PATCH", "DELETE"},
     "/kv": {"GET", "HEAD", "POST"},
     "/livez": {"GET", "HEAD"},
     "/readyz": {"GET", "HEAD"},

@@ -26,7 +26,9 @@ type AllUntyped = {
 /** The parts that can be any JSON or any bytes. */
 type FreeForm =
   | `${"put_value" | "post_value" | "put_part"}.body`
-  | "get_value.data"
+  | `${"get_value" | "patch_value"}.data`
+  | "patch_value.body"
+  | `${"run_batch.body.ops" | `run_txn.body.${"then" | "else"}`}.value`
   | `${"export_credentials.data" | "complete_restore.body"}.${string}.${string}`
   | `compat_${"lock" | "unlock"}.${"body" | "error"}.${string}`
   | `query_keys.body.where.${"eq" | "ne" | "contains"}`

@@ -4,6 +4,7 @@ use super::{Changes, Explain, Explanation, StrongOutcome, TransactionError};
 use bytes::Bytes;
 use dunlin_model::base::{HybridTime, Key, NodeId, WallTime};
 use dunlin_model::causal::{ChunkList, Content, DotSet, Filled, WriteMode, bytes_of, has_value};
+use dunlin_model::filter::{Patch, PatchError};
 use dunlin_model::policy::{Namespace, Quorum};
 use dunlin_store::{KeyPage, KeyQuery};
 use serde::{Deserialize, Serialize};
@@ -45,6 +46,9 @@ pub enum Operation {
     },
     /// Writes a convergent counter. Requires cluster version 3 and an eventual key.
     Counter(CounterOperation),
+    /// Changes the JSON value of the key if the condition holds. The outcome is that of reading the new version, with the
+    /// durable copies as `responses`. Requires cluster version 3.
+    Patch(ContentPatch, Condition),
 }
 
 /// A write of a convergent counter. All but increments need a complete primary. See docs/internals/counters.md.
@@ -77,6 +81,17 @@ pub enum CounterOperation {
     Expire,
     /// Removes the marker of a deleted counter (purge rule). Replicas start this operation themselves.
     Purge,
+}
+
+/// A write whose content is computed from the current value.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ContentPatch {
+    /// The change of the value.
+    pub patch: Patch,
+    /// When the new value expires.
+    pub expiry: NewExpiry,
+    /// The maximum size of the new value in bytes.
+    pub max_bytes: usize,
 }
 
 /// The content of a write, before the coordinator assigns its dot and timestamps.
@@ -138,12 +153,13 @@ impl From<Option<u64>> for NewExpiry {
 }
 
 impl Operation {
-    /// Returns whether this is a write with a precondition.
+    /// Returns whether this is a write with a precondition. A patch requires that the value which it reads is current.
     pub fn is_conditional(&self) -> bool {
         match self {
             Operation::Write { condition, .. } | Operation::Counter(CounterOperation::Delete { condition, .. }) => {
                 *condition != Condition::Always
             }
+            Operation::Patch(..) => true,
             Operation::Get | Operation::Counter(_) => false,
         }
     }
@@ -153,8 +169,33 @@ impl Operation {
         matches!(
             self,
             Operation::Write { content: Some(_), .. }
+                | Operation::Patch(..)
                 | Operation::Counter(CounterOperation::Increment { .. } | CounterOperation::Set { .. })
         )
+    }
+}
+
+impl ContentPatch {
+    /// Returns the patched value of `key` with the attributes of `current`. Fails with [`TransactionError::Patch`].
+    pub fn apply(&self, key: &Key, current: Option<&Content>) -> Result<NewContent, TransactionError> {
+        let refused = |error| TransactionError::of_patch(key, error);
+        let current = current.ok_or_else(|| refused(PatchError::Absent))?;
+        if current.metadata.iter().any(|(name, _)| name == ":content-encoding") {
+            return Err(refused(PatchError::Encoded));
+        }
+        let too_large = || refused(PatchError::TooLarge(self.max_bytes));
+        let value = self.patch.apply(current.inline_value().ok_or_else(too_large)?).map_err(refused)?;
+        if value.len() > self.max_bytes {
+            return Err(too_large());
+        }
+        Ok(NewContent {
+            // Caches count only the length of a value, so it must have no spare capacity.
+            value: value.into_bytes().into_boxed_slice().into(),
+            content_type: current.content_type.clone(),
+            metadata: current.metadata.clone(),
+            expiry: self.expiry,
+            chunks: None,
+        })
     }
 }
 
@@ -427,6 +468,11 @@ impl From<TransactionError> for Failure {
 }
 
 impl Failure {
+    /// Returns whether a patch has found no value.
+    pub fn is_absent_key(&self) -> bool {
+        matches!(self, Failure::Transaction(TransactionError::Patch(_, error)) if **error == PatchError::Absent)
+    }
+
     /// Returns whether it is certain that nothing was written, so that another coordinator may be tried (forward-once
     /// rule).
     pub fn nothing_written(&self) -> bool {

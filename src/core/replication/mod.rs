@@ -25,8 +25,8 @@ pub use anti_entropy_message::{
     AntiEntropyMessage, ClockEntry, ClockNeed, ClockReport, PullRequest, PullResponse, PulledObject,
 };
 pub use command::{
-    Command, Condition, CounterOperation, Failure, IfAbsent, ListCommand, NewContent, NewExpiry, Operation, Options,
-    Outcome, ReadRepair, ReadResult, Sloppiness, WriteResult,
+    Command, Condition, ContentPatch, CounterOperation, Failure, IfAbsent, ListCommand, NewContent, NewExpiry,
+    Operation, Options, Outcome, ReadRepair, ReadResult, Sloppiness, WriteResult,
 };
 pub use dunlin_model::policy::Quorum;
 pub use explanation::{CallKind, CallResult, CallRound, Explain, Explanation, ReplicaCall};

@@ -1,11 +1,12 @@
 //! Client requests for transactions on strong keys, and their outcomes.
 
 use super::command::Condition;
-use super::{Explain, NewContent, Operation, Outcome};
+use super::{ContentPatch, Explain, NewContent, Operation, Outcome};
 use bytes::Bytes;
 use dunlin_model::base::limits::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_KEYS, MAX_TRANSACTION_VALUE_BYTES};
 use dunlin_model::base::{Key, KeyPrefix, NodeId, WallTime};
 use dunlin_model::causal::DotSet;
+use dunlin_model::filter::PatchError;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -155,6 +156,8 @@ pub enum KeyOperation {
     /// Sets the TTL in milliseconds, or removes it. The key keeps its revision. For an absent key, the outcome is that of
     /// reading it.
     Touch(Option<u64>),
+    /// Changes a JSON value. The outcome is that of reading the new value. Requires cluster version 3.
+    Patch(ContentPatch),
 }
 
 /// Identifies an interactive transaction, and the process that holds it in memory. Displayed as 48 hex digits.
@@ -302,6 +305,15 @@ pub enum TransactionError {
     /// At the commit, the user no longer has write access to a key that the transaction has written.
     #[error("the caller no longer has the write role for all written keys, so the transaction was aborted")]
     Forbidden,
+    /// A patch does not apply to the value of this strong or eventual key.
+    #[error("cannot patch \"{0}\", so nothing was written: {1}")]
+    Patch(KeyPrefix, Box<PatchError>),
+}
+
+impl TransactionError {
+    pub(crate) fn of_patch(key: &Key, error: PatchError) -> TransactionError {
+        TransactionError::Patch(KeyPrefix::new(key.as_bytes()), Box::new(error))
+    }
 }
 
 impl Transaction {
@@ -320,10 +332,18 @@ impl Transaction {
         self.operations().filter(|(_, operation)| *operation != KeyOperation::Get).map(|(key, _)| key).collect()
     }
 
-    /// Returns the keys that either branch may touch. A touch stores the key's value again.
+    /// Returns the keys that either branch may touch or patch. Both store the key's whole value again.
     pub(crate) fn touched_keys(&self) -> BTreeSet<&Key> {
         self.operations()
-            .filter(|(_, operation)| matches!(operation, KeyOperation::Touch(_)))
+            .filter(|(_, operation)| matches!(operation, KeyOperation::Touch(_) | KeyOperation::Patch(_)))
+            .map(|(key, _)| key)
+            .collect()
+    }
+
+    /// Returns the keys whose values can grow to the maximum size, because a patch copies parts of them.
+    pub fn copying_keys(&self) -> BTreeSet<&Key> {
+        self.operations()
+            .filter(|(_, operation)| matches!(operation, KeyOperation::Patch(change) if change.patch.has_copy()))
             .map(|(key, _)| key)
             .collect()
     }
@@ -354,13 +374,14 @@ impl StrongOutcome {
 }
 
 impl KeyOperation {
-    /// Returns an upper bound in bytes on the new value that the operation stores, or `None` if it stores none.
+    /// Returns an upper bound in bytes on the new data that the operation stores, or `None` if it stores no value.
     pub fn new_bytes(&self) -> Option<usize> {
         match self {
             KeyOperation::Get | KeyOperation::Delete => None,
             KeyOperation::Put(content) => Some(content.bytes()),
             KeyOperation::Increment { .. } => Some(MAX_ATTRIBUTE_BYTES),
             KeyOperation::Touch(_) => Some(0),
+            KeyOperation::Patch(change) => Some(change.patch.bytes()),
         }
     }
 }

@@ -5,7 +5,6 @@ use super::parameters::BATCH;
 use super::query::{self, KeyQuery};
 use super::{headers, read};
 use crate::limits::MAX_BATCH_BYTES;
-use crate::protocol::accept::Accept;
 use crate::protocol::path;
 use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
@@ -13,12 +12,15 @@ use crate::routing::ApiRequest;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use dunlin_api::{Batch, BatchOperation, BatchResult, BatchResults, Code, MAX_BATCH_OPERATIONS, TimeToLive};
+use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
+use dunlin_model::filter::{Patch, PatchFormat, quote_patches};
 use dunlin_runtime::fairness::{FairSemaphore, Permit};
 use dunlin_runtime::service::{
-    GetRequest, KeyValueService, Operation, OperationReply, Preconditions, RequestOptions, Selection, StoredHeaders,
-    Ttl, Update, ValueAttributes, WriteRequest,
+    GetRequest, KeyValueService, Operation, OperationReply, Preconditions, RequestOptions, Selection, ServiceError,
+    StoredHeaders, Ttl, Update, ValueAttributes, WriteRequest,
 };
 use hyper::StatusCode;
+use serde::de::DeserializeOwned;
 use serde_json::json;
 use std::sync::{Mutex, PoisonError};
 
@@ -80,7 +82,7 @@ pub(super) async fn run_batch(request: ApiRequest) -> Result<Response, Problem> 
     let options =
         headers::in_transaction(KeyQuery::parse(&BATCH, request.head.uri.query())?.options, &request.head.headers)?;
     let received = request.read_body(MAX_BATCH_BYTES).await?;
-    let batch: Batch = serde_json::from_slice(&received.value).map_err(|error| malformed(&error.to_string()))?;
+    let batch: Batch = parse_body(&received.value).map_err(|error| malformed(&error.to_string()))?;
     let max = MAX_BATCH_OPERATIONS;
     if batch.ops.len() > max {
         return Err(
@@ -106,11 +108,17 @@ pub(super) async fn run_batch(request: ApiRequest) -> Result<Response, Problem> 
     Ok(response)
 }
 
+/// Parses a batch or a transaction. Only a body in which a patch is not a string needs a second pass.
+pub(super) fn parse_body<T: DeserializeOwned>(body: &[u8]) -> serde_json::Result<T> {
+    serde_json::from_slice(body).or_else(|error| serde_json::from_str(&quote_patches(body).ok_or(error)?))
+}
+
 fn malformed(reason: &str) -> Problem {
     let allowed = json!({"ops": [
         {"op": "put", "key": "or key_b64", "value": "or value_b64", "...": "content_type, ttl, metadata, headers, context, if_match, if_none_match"},
         {"op": "get", "key": "or key_b64"},
         {"op": "delete", "key": "or key_b64", "...": "context, if_match, if_none_match"},
+        {"op": "patch", "key": "or key_b64", "value": "an object or an array", "...": "content_type, ttl, if_match, if_none_match"},
         {"op": "increment", "key": "or key_b64", "...": "by, ttl"},
         {"op": "touch", "key": "or key_b64", "ttl": "10m"},
     ]});
@@ -124,6 +132,7 @@ pub(super) fn parse(
 ) -> Result<(KeyFields, Result<Operation, Problem>), FieldError> {
     let (BatchOperation::Get { key, key_b64 }
     | BatchOperation::Put { key, key_b64, .. }
+    | BatchOperation::Patch { key, key_b64, .. }
     | BatchOperation::Delete { key, key_b64, .. }
     | BatchOperation::Increment { key, key_b64, .. }
     | BatchOperation::Touch { key, key_b64, .. }) = &operation;
@@ -146,6 +155,14 @@ pub(super) fn parse(
             let preconditions = preconditions(context, if_match, if_none_match)?;
             Ok(Operation::Delete(WriteRequest { key, options, preconditions }))
         }),
+        BatchOperation::Patch { value, value_b64, content_type, ttl, if_match, if_none_match, .. } => {
+            let text = decode("value", value, value_b64)?;
+            key.and_then(|key| {
+                let request =
+                    WriteRequest { key, options, preconditions: preconditions(None, if_match, if_none_match)? };
+                Ok(Operation::Patch(request, patch(content_type.as_deref(), text)?, ttl.map(parse_ttl).transpose()?))
+            })
+        }
         BatchOperation::Put {
             value,
             value_b64,
@@ -203,6 +220,17 @@ fn preconditions(
     })
 }
 
+fn patch(content_type: Option<&str>, text: Vec<u8>) -> Result<Patch, Problem> {
+    if text.len() > MAX_INLINE_VALUE_BYTES {
+        return Err(ServiceError::ValueTooLarge { limit: MAX_INLINE_VALUE_BYTES }.into());
+    }
+    let format = match content_type {
+        Some(content_type) => headers::patch_format(content_type)?,
+        None => PatchFormat::infer(&text),
+    };
+    Ok(Patch::new(format, text.into())?)
+}
+
 fn touch(ttl: TimeToLive) -> Result<Update, Problem> {
     match parse_ttl(ttl)? {
         Ttl::Millis(ttl_ms) => Ok(Update::Touch(Some(ttl_ms))),
@@ -219,14 +247,12 @@ pub(crate) fn parse_ttl(ttl: TimeToLive) -> Result<Ttl, Problem> {
     query::ttl("ttl", text.trim())
 }
 
-/// Encodes a reply. If its values do not fit into `budget`, the result is a 503 instead.
+/// Encodes a reply. If its values do not fit into `budget`, the result of a read is a 503 instead.
 fn result_of(reply: OperationReply<'_>, service: &KeyValueService, budget: &ValueBudget<'_>) -> BatchResult {
     let response = match reply {
         OperationReply::Write(reply) => KeyResponse::of_write(reply.result, reply.condition),
         OperationReply::Increment(reply) => return increment_result(reply.result),
-        OperationReply::Read(reply) => {
-            reply.result.map_or_else(KeyResponse::from, |read| read::render(&read, &Accept::default(), service))
-        }
+        OperationReply::Read(reply) => read::render_reply(reply, service),
     };
     let bytes = match &response.payload {
         Payload::Value(content) => content.value.len(),
@@ -237,5 +263,12 @@ fn result_of(reply: OperationReply<'_>, service: &KeyValueService, budget: &Valu
         }
         _ => 0,
     };
-    budget.reserve(bytes).map_or_else(KeyResponse::from, |()| response).into_batch_result()
+    match budget.reserve(bytes) {
+        Ok(()) => response.into_batch_result(),
+        // A value with a condition is that of a patch. It has been applied, so the client must not repeat it.
+        Err(_) if response.condition.is_some() => {
+            BatchResult { value: None, truncated: Some(true), size: Some(bytes as u64), ..response.into_batch_result() }
+        }
+        Err(problem) => KeyResponse::from(problem).into_batch_result(),
+    }
 }

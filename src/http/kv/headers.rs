@@ -6,6 +6,7 @@ use dunlin_api::Code;
 use dunlin_api::header::{CONTEXT, META_PREFIX, STORED, TRANSACTION, TTL};
 use dunlin_core::replication::TransactionId;
 use dunlin_model::base::WallTime;
+use dunlin_model::filter::PatchFormat;
 use dunlin_runtime::service::{
     AttributeError, EntityTags, MAX_CONTENT_TYPE_BYTES, MAX_METADATA_BYTES, Preconditions, RequestOptions,
     StoredHeaders, Ttl, ValueAttributes,
@@ -59,6 +60,17 @@ pub(super) fn entity_tags(name: &str, list: &str) -> Result<EntityTags, Problem>
 
 /// Parses the headers that describe a new value. `query_ttl` is the `ttl` parameter, which excludes `Dunlin-TTL`.
 pub(super) fn attributes(headers: &HeaderMap, query_ttl: Option<Ttl>) -> Result<ValueAttributes, Problem> {
+    let ttl = ttl(headers, query_ttl)?;
+    let content_type = headers.get(CONTENT_TYPE).map(text);
+    let metadata = collect(headers, |name| name.as_str().strip_prefix(META_PREFIX));
+    let stored = collect(headers, |name| STORED.contains(name).then_some(name.as_str()));
+    let attributes = ValueAttributes::new(content_type.as_deref(), metadata, ttl)
+        .map_err(|error| invalid_attribute(error, "Content-Type", "Dunlin-Meta"))?;
+    Ok(attributes.with_headers(StoredHeaders::new(stored)?))
+}
+
+/// Returns the time to live from the `ttl` parameter or from `Dunlin-TTL`.
+pub(super) fn ttl(headers: &HeaderMap, query_ttl: Option<Ttl>) -> Result<Option<Ttl>, Problem> {
     let mut ttl = query_ttl;
     for value in headers.get_all(TTL) {
         if ttl.is_some() {
@@ -67,12 +79,16 @@ pub(super) fn attributes(headers: &HeaderMap, query_ttl: Option<Ttl>) -> Result<
         }
         ttl = Some(query::ttl("Dunlin-TTL", text(value).trim())?);
     }
-    let content_type = headers.get(CONTENT_TYPE).map(text);
-    let metadata = collect(headers, |name| name.as_str().strip_prefix(META_PREFIX));
-    let stored = collect(headers, |name| STORED.contains(name).then_some(name.as_str()));
-    let attributes = ValueAttributes::new(content_type.as_deref(), metadata, ttl)
-        .map_err(|error| invalid_attribute(error, "Content-Type", "Dunlin-Meta"))?;
-    Ok(attributes.with_headers(StoredHeaders::new(stored)?))
+    Ok(ttl)
+}
+
+/// Returns the format of a patch with this content type, or fails with 415.
+pub(super) fn patch_format(content_type: &str) -> Result<PatchFormat, Problem> {
+    PatchFormat::of_content_type(content_type).ok_or_else(|| {
+        let allowed = PatchFormat::ALL.map(PatchFormat::media_type);
+        let detail = format!("the content type of a patch must be {}", allowed.join(" or "));
+        Problem::new(Code::MediaTypeUnsupported, detail).allowed(allowed)
+    })
 }
 
 /// Adds the transaction that `Dunlin-Transaction` names to `options`. An invalid id is an error, because the request

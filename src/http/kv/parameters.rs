@@ -58,6 +58,11 @@ pub(super) const PUT: Endpoint = per_key(
         TRANSACTION,
     ],
 );
+pub(super) const PATCH: Endpoint = per_key(
+    "patch",
+    Role::Write,
+    &[KEY, R, W, SLOPPY, TIMEOUT, EXPLAIN, TTL, IF_MATCH, IF_NONE_MATCH, TTL_HEADER, TRANSACTION],
+);
 pub(super) const DELETE: Endpoint = per_key(
     "delete",
     Role::Write,

@@ -7,7 +7,7 @@ use crate::protocol::problem::Problem;
 use crate::protocol::response::to_json;
 use crate::protocol::values::{ValueEncoding, siblings_of};
 use dunlin_api::{Code, SIBLINGS_JSON, Siblings, Timestamp};
-use dunlin_runtime::service::{KeyValueService, ReadResponse, ReadStatus, Selection, Sibling};
+use dunlin_runtime::service::{KeyValueService, ReadResponse, ReadStatus, Reply, Selection, Sibling};
 use hyper::StatusCode;
 
 /// Maximum total size of the values in a 409 response, in bytes. It is small because clients read an error body in full
@@ -32,6 +32,12 @@ pub(super) fn render(read: &ReadResponse<'_>, accept: &Accept, service: &KeyValu
         },
     };
     KeyResponse { acks: read.acks.counted(), revision: read.revision(), ..response }
+}
+
+/// Returns the response to an operation that yields a value, regardless of the `Accept` header.
+pub(super) fn render_reply(reply: Reply<ReadResponse<'_>>, service: &KeyValueService) -> KeyResponse {
+    let response = reply.result.map_or_else(KeyResponse::from, |read| render(&read, &Accept::default(), service));
+    KeyResponse { condition: reply.condition, ..response }
 }
 
 /// Returns the value that an unconditional read sends as the whole body, if there is one.

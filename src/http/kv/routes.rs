@@ -1,6 +1,6 @@
 //! The key-value routes, with their error codes and response headers.
 
-use super::parameters::{BATCH, DELETE, GET, LIST, POST, PUT, QUERY, TRANSACTION_STEP, TRANSACTIONS, TXN};
+use super::parameters::{BATCH, DELETE, GET, LIST, PATCH, POST, PUT, QUERY, TRANSACTION_STEP, TRANSACTIONS, TXN};
 use super::{batch, list, transactions, txn, value};
 use crate::protocol::accept::NDJSON;
 use crate::routing::{BODY_ERRORS, KEY_ERRORS, ResponseHeader, Route};
@@ -21,6 +21,7 @@ const TRANSACTION_ERRORS: &[Code] = &[
 ];
 const READ_ERRORS: &[Code] =
     &[Code::NotFound, Code::NotAcceptable, Code::Siblings, Code::RangeNotSatisfiable, Code::ValueIncomplete];
+const PATCH_ERRORS: &[Code] = &[Code::MediaTypeUnsupported, Code::NotFound, Code::PatchFailed, Code::TestFailed];
 const STEP_ERRORS: &[Code] = &[
     Code::TooFewReplicas,
     Code::TransactionConflict,
@@ -79,6 +80,7 @@ pub(crate) fn routes() -> Vec<Route> {
                 &[Code::Siblings],
             ])
             .headers(WRITE_HEADERS),
+        patch_route(),
         Route::unrouted::<value::DeleteValue>(DELETE)
             .errors(&[KEY_ERRORS, CONDITION_ERRORS, QUORUM_ERRORS, WRITE_ERRORS, TRANSACTION_ERRORS])
             .headers(&[CONTEXT, ETAG, CONSISTENCY, REVISION, COPIES, HINTED_COPIES, WRITTEN_AT, CONDITION, EXPLAIN]),
@@ -109,6 +111,29 @@ pub(crate) fn routes() -> Vec<Route> {
     ]
 }
 
+fn patch_route() -> Route {
+    Route::unrouted::<value::PatchValue>(PATCH)
+        .errors(&[KEY_ERRORS, CONDITION_ERRORS, BODY_ERRORS, QUORUM_ERRORS, WRITE_ERRORS, TRANSACTION_ERRORS])
+        .errors(&[PATCH_ERRORS, &[Code::Siblings]])
+        .headers(&[
+            CONTEXT,
+            ETAG,
+            CONSISTENCY,
+            REVISION,
+            COPIES,
+            HINTED_COPIES,
+            WRITTEN_AT,
+            EXPIRES_AT,
+            METADATA,
+            CACHE_CONTROL,
+            CONTENT_DISPOSITION,
+            CONTENT_LANGUAGE,
+            CONDITION,
+            EXPLAIN,
+            ACCEPT_PATCH,
+        ])
+}
+
 pub(crate) fn transaction_routes() -> Vec<Route> {
     let refusals = &[Code::ParameterInvalid, Code::NotStrong, Code::Locked, Code::DiskFull, Code::QuotaExceeded];
     vec![
@@ -118,6 +143,7 @@ pub(crate) fn transaction_routes() -> Vec<Route> {
                 BODY_ERRORS,
                 QUORUM_ERRORS,
                 refusals,
+                PATCH_ERRORS,
                 &[Code::TransactionTooLarge, Code::NotIncrementable, Code::WrongType],
             ])
             .headers(&[EXPLAIN]),
@@ -157,7 +183,7 @@ pub(crate) const WRITE_HEADERS: &[ResponseHeader] =
 const READ: &[u16] = &[200, 206, 304, 404, 406, 409, 412];
 
 /// The statuses of a successful write.
-const WRITTEN: &[u16] = &[201, 204];
+const WRITTEN: &[u16] = &[200, 201, 204];
 
 const CONTEXT: ResponseHeader = header(
     "Dunlin-Context",
@@ -205,7 +231,7 @@ const CONTENT_RANGE: ResponseHeader =
     header("Content-Range", &[206, 416], "The bytes in the response, and the size of the value");
 const CONDITION: ResponseHeader = header(
     "Dunlin-Condition",
-    &[201, 204, 400, 404, 409, 412, 413, 423, 429, 503, 504, 507],
+    &[200, 201, 204, 400, 404, 409, 412, 413, 423, 429, 503, 504, 507],
     "How the condition was checked. With `best-effort`, racing writes have one winner while the cluster is healthy. During a fault several can succeed, and become siblings.",
 );
 const EXPLAIN: ResponseHeader = header(
@@ -218,6 +244,7 @@ const LOCATION: ResponseHeader = header(
     &[201, 504],
     "Path of the new key. After a 504, read it to find out whether the write was applied.",
 );
+const ACCEPT_PATCH: ResponseHeader = header("Accept-Patch", &[415], "The media types of patches");
 const NEXT: ResponseHeader =
     header("Dunlin-Next", &[200], "For NDJSON with `limit`: the cursor for the next page. Absent on the last page.");
 

@@ -7,7 +7,6 @@ use super::parameters::TXN;
 use super::query::KeyQuery;
 use super::read;
 use crate::limits::MAX_BATCH_BYTES;
-use crate::protocol::accept::Accept;
 use crate::protocol::path;
 use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
@@ -43,7 +42,7 @@ pub(super) async fn run_txn(request: ApiRequest) -> Result<Response, Problem> {
     let service = &request.state.service;
     let options = KeyQuery::parse(&TXN, request.head.uri.query())?.options;
     let received = request.read_body(MAX_BATCH_BYTES).await?;
-    let txn: Txn = serde_json::from_slice(&received.value).map_err(|error| malformed(&error.to_string()))?;
+    let txn: Txn = batch::parse_body(&received.value).map_err(|error| malformed(&error.to_string()))?;
     let max = MAX_BATCH_OPERATIONS;
     if txn.comparisons.len().max(txn.then.len()).max(txn.otherwise.len()) > max {
         let detail = format!("each list of a transaction may have at most {max} entries");
@@ -90,9 +89,7 @@ fn render(keys: Vec<KeyFields>, executed: TransactionResponse<'_>, service: &Key
         let response = match reply {
             OperationReply::Write(reply) => KeyResponse::of_write(reply.result, reply.condition),
             OperationReply::Increment(reply) => return BatchResult { key, key_b64, ..increment_result(reply.result) },
-            OperationReply::Read(reply) => {
-                reply.result.map_or_else(KeyResponse::from, |read| read::render(&read, &Accept::default(), service))
-            }
+            OperationReply::Read(reply) => read::render_reply(reply, service),
         };
         BatchResult { key, key_b64, ..response.into_batch_result() }
     });
@@ -104,7 +101,7 @@ fn render(keys: Vec<KeyFields>, executed: TransactionResponse<'_>, service: &Key
 fn malformed(reason: &str) -> Problem {
     let allowed = json!({
         "if": [{"key": "or key_b64", "...": "one of value, value_b64, revision, exists"}],
-        "then": [{"op": "get, put, delete, increment or touch", "key": "or key_b64", "...": "for put: value or value_b64, content_type, ttl, metadata"}],
+        "then": [{"op": "get, put, patch, delete, increment or touch", "key": "or key_b64", "...": "for put: value or value_b64, content_type, ttl, metadata"}],
         "else": "like then",
     });
     Problem::new(Code::RequestMalformed, format!("invalid transaction: {reason}")).allowed(allowed)

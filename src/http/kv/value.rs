@@ -1,7 +1,7 @@
-//! GET, HEAD, PUT and DELETE of `/kv/<key>`, and `POST /kv`.
+//! GET, HEAD, PUT, PATCH and DELETE of `/kv/<key>`, and `POST /kv`.
 
 use super::key_response::{KeyResponse, Payload};
-use super::parameters::{DELETE, GET, HEAD, LONG_POLL, POST, PUT};
+use super::parameters::{DELETE, GET, HEAD, LONG_POLL, PATCH, POST, PUT};
 use super::query::KeyQuery;
 use super::{explain, headers, read};
 use crate::protocol::accept::{self, Accept};
@@ -18,13 +18,14 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use dunlin_api::header::{CONSISTENCY, TYPE};
 use dunlin_api::{Consistency, GeneratedKey, Role, Siblings, text_or_base64};
 use dunlin_model::base::Key;
+use dunlin_model::filter::Patch;
 use dunlin_runtime::auth::Caller;
 use dunlin_runtime::service::{
     Counters, GetRequest, PreparedPut, ReadResponse, Reply, Ttl, WriteRequest, WriteResponse, stored_header,
 };
 use dunlin_runtime::watch::get_when_changed;
 use hyper::body::{Body, Incoming};
-use hyper::header::{HeaderValue, LOCATION, RANGE};
+use hyper::header::{CONTENT_TYPE, HeaderValue, LOCATION, RANGE};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
 
@@ -34,6 +35,7 @@ const MAX_RESET_BYTES: usize = 1 << 10;
 // These types carry the OpenAPI operations of the handlers that bypass the router.
 pub(super) struct GetValue;
 pub(super) struct PutValue;
+pub(super) struct PatchValue;
 pub(super) struct DeleteValue;
 
 /// Returns the endpoint of a request for `/kv/<key>`, or `None` if the method is not allowed.
@@ -44,6 +46,7 @@ pub(crate) fn key_endpoint(head: &Parts) -> Option<Endpoint> {
         Method::GET => Some(GET),
         Method::HEAD => Some(HEAD),
         Method::PUT => Some(PUT),
+        Method::PATCH => Some(PATCH),
         Method::DELETE => Some(DELETE),
         _ => None,
     }
@@ -60,6 +63,8 @@ pub(crate) async fn handle_key(
     let key = path::decode_key(raw_key)?;
     match head.method {
         Method::PUT => put_value(state, caller, head, key, body).await,
+        // Boxed so that it does not enlarge the future of other requests.
+        Method::PATCH => Box::pin(patch_value(state, caller, head, key, body)).await,
         Method::DELETE => {
             state.expect_no_body(&head.headers, body).await?;
             delete_value(state, caller, head, key).await
@@ -191,6 +196,45 @@ async fn store_body(
     // `received` holds its share of the body budget until the write completes.
     let received = state.read_body(&head.headers, body, inline_bytes).await?;
     Ok(put.execute(attributes, received.value.clone()).await)
+}
+
+/// Change a part of a JSON value
+///
+/// Applies a JSON Merge Patch (RFC 7396) or a JSON Patch (RFC 6902) to a value of up to 1 MiB. The value keeps its content
+/// type and metadata, and its expiry unless `ttl` is given. Repeating the request after a 504 can apply the patch twice.
+#[utoipa::path(
+    patch, path = "/kv/{key}", impl_for = PatchValue,
+    request_body(content(
+        (Value = "application/merge-patch+json", example = json!({"language": "en"})),
+        (Vec<Object> = "application/json-patch+json", example = json!([{"op": "add", "path": "/language", "value": "en"}])),
+    )),
+    responses((status = 200, description = "The new value with its stored content type", content(("*/*")))),
+)]
+async fn patch_value(
+    state: &HttpState,
+    caller: &Caller,
+    head: &Parts,
+    key: Key,
+    body: &mut Incoming,
+) -> Result<Response, Problem> {
+    let KeyQuery { options, ttl, .. } = KeyQuery::parse(&PATCH, head.uri.query())?;
+    // A caller without access must not use the body budget.
+    caller.authorize(Role::Write, key.as_bytes())?;
+    let content_type = head.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    let format = headers::patch_format(content_type.unwrap_or_default())?;
+    let ttl = headers::ttl(&head.headers, ttl)?;
+    let preconditions = headers::preconditions(&head.headers)?;
+    let options = headers::in_transaction(options, &head.headers)?;
+    let received = state.read_body(&head.headers, body, state.limits.max_inline_value_bytes()).await?;
+    let patch = Patch::new(format, received.value.clone())?;
+    let mut reply = state.service.patch(caller, WriteRequest { key, options, preconditions }, patch, ttl).await?;
+    let consistency = reply.consistency;
+    let explanation = reply.explanation.take();
+    let mut response = read::render_reply(reply, &state.service).into_response();
+    response::set_untrusted(&mut response);
+    set_consistency(&mut response, consistency);
+    explain::set(&mut response, explanation, &state.service);
+    Ok(response)
 }
 
 /// Delete a key

@@ -9,12 +9,13 @@ use dunlin_model::base::KeyPrefix;
 use dunlin_model::base::limits::{
     MAX_TRANSACTION_BYTES, MAX_TRANSACTION_DEPTH, MAX_TRANSACTION_KEYS, MAX_TRANSACTION_VALUE_BYTES, MAX_UPLOAD_PARTS,
 };
+use dunlin_model::filter::{PatchError, PatchFormat};
 use dunlin_model::policy::PolicyError;
 use dunlin_runtime::auth::{AccessDenied, AuthError};
 use dunlin_runtime::service::{AccessError, HeaderError, ServiceError};
 use dunlin_runtime::usage::QuotaError;
 use hyper::StatusCode;
-use hyper::header::{ACCEPT_ENCODING, RETRY_AFTER, WWW_AUTHENTICATE};
+use hyper::header::{ACCEPT_ENCODING, HeaderName, RETRY_AFTER, WWW_AUTHENTICATE};
 use serde_json::{Value, json};
 
 /// The `WWW-Authenticate` header of a 401.
@@ -115,6 +116,10 @@ impl IntoResponse for Problem {
             response::with_body(self.status(), "application/problem+json", response::to_json(&self.details));
         match self.status() {
             StatusCode::UNAUTHORIZED => response::set(&mut response, WWW_AUTHENTICATE, CHALLENGE),
+            StatusCode::UNSUPPORTED_MEDIA_TYPE if self.code == Code::MediaTypeUnsupported => {
+                let accepted = PatchFormat::ALL.map(PatchFormat::media_type).join(", ");
+                response::set(&mut response, HeaderName::from_static("accept-patch"), accepted);
+            }
             StatusCode::UNSUPPORTED_MEDIA_TYPE => response::set(&mut response, ACCEPT_ENCODING, "identity"),
             StatusCode::LOCKED | StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => {
                 response::set(&mut response, RETRY_AFTER, RETRY_AFTER_SECONDS);
@@ -301,6 +306,7 @@ impl From<TransactionError> for Problem {
             }
             TransactionError::Unreachable => return Problem::transient(Code::TooFewReplicas, detail),
             TransactionError::NotIncrementable(_) => Problem::new(Code::NotIncrementable, detail),
+            TransactionError::Patch(_, error) => Problem::from(*error).with(|details| details.detail = detail),
             TransactionError::Conflict => Problem::new(Code::TransactionConflict, detail),
             TransactionError::NotFound => Problem::new(Code::TransactionNotFound, detail),
             TransactionError::Forbidden => {
@@ -322,6 +328,23 @@ impl From<TransactionError> for Problem {
 fn suggested_prefix(key: &KeyPrefix) -> KeyPrefix {
     let first = key.as_bytes().split_inclusive(|byte| *byte == b'/').next();
     KeyPrefix::new(first.filter(|first| first.ends_with(b"/")).unwrap_or(b"PREFIX"))
+}
+
+impl From<PatchError> for Problem {
+    fn from(error: PatchError) -> Problem {
+        let detail = error.to_string();
+        match error {
+            PatchError::Invalid(_) => Problem::new(Code::RequestMalformed, detail),
+            PatchError::Absent => Problem::new(Code::NotFound, detail),
+            PatchError::Siblings => Problem::new(Code::Siblings, detail),
+            PatchError::NotJson | PatchError::Encoded | PatchError::PathMissing(_) => {
+                Problem::new(Code::PatchFailed, detail)
+            }
+            PatchError::TestFailed(_) => Problem::new(Code::TestFailed, detail),
+            PatchError::TooLarge(limit) => Problem::new(Code::ValueTooLarge, detail).limit(limit),
+            PatchError::TooExpensive => Problem::new(Code::ValueTooLarge, detail),
+        }
+    }
 }
 
 fn sibling_limit(limit: usize, unit: &str) -> Problem {

@@ -6,9 +6,10 @@ use super::core_handle::CoreHandle;
 use super::error::ServiceError;
 use bytes::Bytes;
 use dunlin_api::header::{NO_CACHING, STORED};
-use dunlin_core::replication::{IfAbsent, NewContent, NewExpiry};
+use dunlin_core::replication::{ContentPatch, IfAbsent, NewContent, NewExpiry};
 use dunlin_model::base::ClusterVersion;
 use dunlin_model::causal::Content;
+use dunlin_model::filter::Patch;
 use std::collections::BTreeMap;
 
 /// Maximum length of a content type in bytes. The content type is stored in every record.
@@ -151,6 +152,20 @@ impl ValueAttributes {
         };
         Ok(NewContent { value, content_type, metadata, expiry, chunks: None })
     }
+}
+
+/// Converts a patch for the core. Without `ttl` the value keeps its expiry. Fails if older nodes could not decode it.
+pub(super) fn content_patch(
+    patch: Patch,
+    ttl: Option<Ttl>,
+    max_bytes: usize,
+    core: &CoreHandle,
+) -> Result<ContentPatch, ServiceError> {
+    let version = ClusterVersion::V3;
+    if !has_version(core, version) {
+        return Err(ServiceError::UpgradeRequired { parameter: "patch".into(), feature: "a partial update", version });
+    }
+    Ok(ContentPatch { patch, expiry: ttl.unwrap_or(Ttl::Keep).expiry(None, core)?, max_bytes })
 }
 
 /// The reason that a header cannot be stored.

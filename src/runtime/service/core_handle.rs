@@ -150,7 +150,7 @@ impl CoreHandle {
         }
         let lost = match command.operation {
             Operation::Get => Self::read_lost,
-            Operation::Write { .. } | Operation::Counter(_) => Self::write_lost,
+            Operation::Write { .. } | Operation::Counter(_) | Operation::Patch(..) => Self::write_lost,
         };
         self.submit(self.sharding.of_key(&command.key), command.options, ClientRequest::Command(command), lost).await
     }

@@ -1,6 +1,6 @@
-//! Get, put, delete, list and batch.
+//! Get, put, patch, delete, list and batch.
 
-use super::attributes::{Ttl, ValueAttributes, has_version};
+use super::attributes::{Ttl, ValueAttributes, content_patch, has_version};
 use super::consistency::{Mode, expiry_time};
 use super::core_handle::CoreHandle;
 use super::counters::Counters;
@@ -27,6 +27,7 @@ use dunlin_core::replication::{
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin_model::base::{ClusterVersion, Key, KeyPrefix, WallTime};
 use dunlin_model::causal::{DotSet, Token};
+use dunlin_model::filter::Patch;
 use dunlin_model::policy::{BlindWrites, Namespace};
 use futures_util::stream::{self, StreamExt};
 use std::collections::{BTreeMap, BTreeSet};
@@ -274,6 +275,31 @@ impl KeyValueService {
         token.is_ok_and(|token| token.live_hash == read.view.live_hash) && !read.view.hides_expired
     }
 
+    /// Changes a JSON value, and returns the new one. Requires the `write` role, which includes `read`. Returns `Err` if
+    /// the patch does not reach the core.
+    pub async fn patch(
+        &self,
+        caller: &Caller,
+        request: WriteRequest,
+        patch: Patch,
+        ttl: Option<Ttl>,
+    ) -> Result<Reply<ReadResponse<'_>>, ServiceError> {
+        let PreparedWrite { key, mode, options, conditions, .. } =
+            self.prepare_write(caller, request, WriteKind::Patch)?;
+        let copying = if patch.has_copy() { BTreeSet::from([&key]) } else { BTreeSet::new() };
+        let _charges = self.quotas.charge_copying(caller, &[(&key, patch.bytes())], &copying).await?;
+        let patch = content_patch(patch, ttl, self.max_inline_value_bytes(), self.core())?;
+        let operation = replication::Operation::Patch(patch, conditions.condition);
+        let (outcome, explanation) = self.execute(&mode, &key, operation, options).await;
+        self.config.metrics.count_quorum("write", &outcome);
+        let result = match outcome {
+            Outcome::Read(read) => Ok(ReadResponse::of_operation(key.clone(), read, &self.config.secrets)),
+            outcome => Err(self.write_error(&key, outcome)),
+        };
+        let consistency = mode.consistency();
+        Ok(Reply { result, consistency, condition: Some(ConditionMode::of(consistency)), explanation })
+    }
+
     /// Deletes a key. Deleting a key without a value succeeds. Requires the `write` role.
     pub async fn delete(&self, caller: &Caller, request: WriteRequest) -> Reply<WriteResponse> {
         match self.prepare_write(caller, request, WriteKind::Delete) {
@@ -377,6 +403,9 @@ impl KeyValueService {
                     .update(key, options, update)
                     .await
                     .unwrap_or_else(|error| OperationReply::Write(error.into())),
+                Operation::Patch(request, patch, ttl) => {
+                    OperationReply::Read(self.patch(caller, request, patch, ttl).await.unwrap_or_else(Reply::from))
+                }
                 Operation::Delete(request) => OperationReply::Write(self.delete(caller, request).await),
             };
             results.push((index, convert(reply)));
@@ -443,29 +472,33 @@ impl KeyValueService {
         let is_put = kind == WriteKind::Put;
         let secret = &self.config.secrets.signing();
         let consistency = mode.consistency();
-        let checked = (conditions.condition != Condition::Always).then_some(match consistency {
-            Consistency::Eventual => ConditionMode::BestEffort,
-            Consistency::Strong => ConditionMode::Linearizable,
-        });
+        let checked = (conditions.condition != Condition::Always).then_some(ConditionMode::of(consistency));
         self.config.metrics.count_quorum("write", &outcome);
         let result = match outcome {
             Outcome::Written(mut result) => {
                 result.created &= is_put;
                 Ok(WriteResponse::new(result, secret, &key))
             }
-            Outcome::PreconditionFailed { live_hash } => {
-                let etag = Token { context: DotSet::EMPTY, live_hash }.sign(secret, &key, &DotSet::EMPTY);
-                Err(ServiceError::PreconditionFailed { etag })
-            }
             Outcome::Failed(failure @ (Failure::TooManySiblings { .. } | Failure::SiblingsTooLarge { .. })) => {
                 // Boxed to keep this rare path out of the future of every write.
                 let context = Box::pin(self.context_without_siblings(&key, options)).await;
                 Err(failed(failure, self.core(), context))
             }
-            Outcome::Failed(failure) => Err(failed(failure, self.core(), None)),
-            _ => Err(ServiceError::UnexpectedOutcome { in_doubt: true }),
+            outcome => Err(self.write_error(&key, outcome)),
         };
         Reply { result, consistency, condition: checked, explanation }
+    }
+
+    fn write_error(&self, key: &Key, outcome: Outcome) -> ServiceError {
+        let secret = &self.config.secrets.signing();
+        let token = |live_hash| Token { context: DotSet::EMPTY, live_hash }.sign(secret, key, &DotSet::EMPTY);
+        match outcome {
+            Outcome::PreconditionFailed { live_hash } => ServiceError::PreconditionFailed { etag: token(live_hash) },
+            // The context tells clients that the key is absent, and not the endpoint.
+            Outcome::Failed(failure) if failure.is_absent_key() => failed(failure, self.core(), Some(token(0))),
+            Outcome::Failed(failure) => failed(failure, self.core(), None),
+            _ => ServiceError::UnexpectedOutcome { in_doubt: true },
+        }
     }
 
     /// Reads the key and returns a token that covers none of its siblings, or `None` if the read fails.

@@ -50,6 +50,8 @@ pub(super) enum WriteKind {
     Put,
     /// A put of a generated key, which cannot overwrite a value.
     Post,
+    /// A patch, which is never blind because it builds on the current value.
+    Patch,
     Delete,
 }
 

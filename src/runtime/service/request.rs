@@ -7,7 +7,7 @@ use super::preconditions::Preconditions;
 use bytes::Bytes;
 use dunlin_core::replication::{Explain, Options, Quorum, Sloppiness, TransactionId};
 use dunlin_model::base::{Direction, Key};
-use dunlin_model::filter::{Filter, Pointer};
+use dunlin_model::filter::{Filter, Patch, Pointer};
 use dunlin_model::policy::{Conflicts, Namespace, Namespaces};
 use dunlin_store::{FieldOrder, KeyQuery};
 use std::sync::Arc;
@@ -72,6 +72,8 @@ pub enum Operation {
     Get(GetRequest),
     /// Stores a value with its attributes.
     Put(WriteRequest, ValueAttributes, Bytes),
+    /// Changes a JSON value. Without a TTL, the value keeps its expiry.
+    Patch(WriteRequest, Patch, Option<Ttl>),
     /// Deletes a key.
     Delete(WriteRequest),
     /// Changes a strong key or a counter depending on its value.
@@ -195,7 +197,7 @@ impl Operation {
         match self {
             Operation::Get(request) => &request.key,
             Operation::Update(key, ..) => key,
-            Operation::Put(request, ..) | Operation::Delete(request) => &request.key,
+            Operation::Put(request, ..) | Operation::Patch(request, ..) | Operation::Delete(request) => &request.key,
         }
     }
 }

@@ -5,9 +5,10 @@ use super::preconditions::VerifiedPreconditions;
 use super::request::Selection;
 use super::token_secrets::TokenSecrets;
 use dunlin_api::Consistency;
-use dunlin_core::replication::{Explanation, KeyView, Sibling, WriteResult};
+use dunlin_core::replication::{Explanation, KeyView, ReadResult, Sibling, WriteResult};
 use dunlin_model::base::{Key, WallTime};
 use dunlin_model::causal::{Actor, Token, TokenSecret};
+use dunlin_model::policy::Namespace;
 use std::fmt;
 
 /// The result of a request for one key, with diagnostics that accompany both success and failure.
@@ -26,7 +27,7 @@ pub struct Reply<T> {
 /// The reply to one operation of a batch.
 #[derive(Debug)]
 pub enum OperationReply<'a> {
-    /// The reply to a get.
+    /// The reply to an operation that returns a value.
     Read(Reply<ReadResponse<'a>>),
     /// The reply to a put or delete.
     Write(Reply<WriteResponse>),
@@ -120,6 +121,13 @@ impl<T> From<ServiceError> for Reply<T> {
 }
 
 impl ConditionMode {
+    pub(super) fn of(consistency: Consistency) -> ConditionMode {
+        match consistency {
+            Consistency::Eventual => ConditionMode::BestEffort,
+            Consistency::Strong => ConditionMode::Linearizable,
+        }
+    }
+
     /// Returns the name of the mode in the API.
     pub fn name(self) -> &'static str {
         match self {
@@ -156,7 +164,14 @@ impl WriteResponse {
     }
 }
 
-impl ReadResponse<'_> {
+impl<'a> ReadResponse<'a> {
+    /// Wraps the result of a patch or of an operation in a transaction. The core has already evaluated its expiry.
+    pub(super) fn of_operation(key: Key, read: ReadResult, secrets: &'a TokenSecrets) -> Self {
+        let view = KeyView::new(read.state, WallTime(0), &Namespace::default());
+        let acks = Acks { count: read.responses, replicas: read.replicas, hinted: read.hinted };
+        ReadResponse { key, status: ReadStatus::Ok, selection: Selection::All, view, acks, secrets }
+    }
+
     /// Returns the revision of a strong key's value, unless the value is absent or not committed.
     pub fn revision(&self) -> Option<u64> {
         self.view.values.first()?.revision()

@@ -1,20 +1,21 @@
 //! One-shot and interactive transactions on strong keys.
 
 use super::Ttl;
-use super::consistency::{Mode, Session, expiry_time, unexpected};
+use super::attributes::content_patch;
+use super::consistency::{Mode, Session, unexpected};
 use super::counters::MAX_COUNTER_BYTES;
 use super::error::{ServiceError, failed};
 use super::key_value::KeyValueService;
 use super::preconditions::Preconditions;
-use super::request::{Operation, RequestOptions, Selection, Update};
-use super::response::{Acks, OperationReply, ReadResponse, ReadStatus, Reply, WriteResponse};
+use super::request::{Operation, RequestOptions, Update};
+use super::response::{OperationReply, ReadResponse, Reply, WriteResponse};
 use super::spans::CallSpans;
 use crate::auth::{ACCESS_CHECK_INTERVAL, Caller};
 use crate::usage::Charge;
 use dunlin_api::{Consistency, Role};
 use dunlin_core::replication::{
-    Comparison, Explain, Explanation, Failure, InteractiveOperation, InteractiveRequest, KeyOperation, KeyView,
-    OpenTransaction, OtherWriters, Outcome, StrongCommand, StrongOperation, StrongOutcome, Transaction, TransactionId,
+    Comparison, Explain, Explanation, Failure, InteractiveOperation, InteractiveRequest, KeyOperation, OpenTransaction,
+    OtherWriters, Outcome, StrongCommand, StrongOperation, StrongOutcome, Transaction, TransactionId,
 };
 use dunlin_model::base::limits::MAX_TIMEOUT_MS;
 use dunlin_model::base::{Key, KeyPrefix};
@@ -97,7 +98,7 @@ impl<'a> Transactions<'a> {
         let timeout_ms = self.await_switch(&keys, self.timeout_ms()).await?;
         let branches = [&transaction.then, &transaction.otherwise];
         let writes: Vec<_> = branches.into_iter().flatten().filter_map(stored_bytes).collect();
-        let _charges = self.service.quotas().charge(self.caller, &writes).await?;
+        let _charges = self.service.quotas().charge_copying(self.caller, &writes, &transaction.copying_keys()).await?;
         let [then, otherwise] = branches.map(|branch| branch.iter().map(|(key, _)| key.clone()).collect::<Vec<_>>());
         let outcome = self.run(StrongOperation::Execute(transaction), timeout_ms).await;
         self.service.metrics().count_quorum("transaction", &outcome);
@@ -271,6 +272,10 @@ impl<'a> Transactions<'a> {
                 };
                 (Role::Write, key, Preconditions::default(), operation)
             }
+            Operation::Patch(write, patch, ttl) => {
+                let patch = content_patch(patch, ttl, self.service.max_inline_value_bytes(), self.service.core())?;
+                (Role::Write, write.key, write.preconditions, KeyOperation::Patch(patch))
+            }
             Operation::Put(put, attributes, value) => {
                 let limit = self.service.max_inline_value_bytes();
                 if value.len() > limit {
@@ -295,10 +300,7 @@ impl<'a> Transactions<'a> {
         let secrets = &service.config().secrets;
         let result = match outcome {
             Outcome::Read(read) => {
-                let view = KeyView::new(read.state, expiry_time(consistency, service.now()), &service.namespace(&key));
-                let acks = Acks { count: read.responses, replicas: read.replicas, hinted: read.hinted };
-                let result =
-                    Ok(ReadResponse { key, status: ReadStatus::Ok, selection: Selection::All, view, acks, secrets });
+                let result = Ok(ReadResponse::of_operation(key, read, secrets));
                 return OperationReply::Read(Reply { result, consistency, condition: None, explanation: None });
             }
             Outcome::Written(mut written) => {
@@ -317,6 +319,7 @@ impl<'a> Transactions<'a> {
 fn stored_bytes((key, operation): &(Key, KeyOperation)) -> Option<(&Key, usize)> {
     match operation {
         KeyOperation::Put(content) => Some((key, content.bytes())),
+        KeyOperation::Patch(change) => Some((key, change.patch.bytes())),
         KeyOperation::Increment { .. } => Some((key, MAX_COUNTER_BYTES)),
         KeyOperation::Get | KeyOperation::Delete | KeyOperation::Touch(_) => None,
     }

@@ -61,6 +61,9 @@ impl RequestCosts {
             ClientRequest::Command(Command { operation: Operation::Write { content, .. }, .. }) => {
                 1 + content.as_ref().map_or(0, |content| content.value.len() / unit)
             }
+            ClientRequest::Command(Command { operation: Operation::Patch(change, _), .. }) => {
+                1 + change.patch.bytes() / unit + read_slots
+            }
             ClientRequest::Command(_) => 1 + read_slots,
             ClientRequest::List(_) | ClientRequest::Changes(_) => MULTI_KEY_SLOTS,
             ClientRequest::Strong(command) => match &command.operation {

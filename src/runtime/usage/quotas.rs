@@ -5,6 +5,7 @@ use crate::auth::{Authenticator, Caller};
 use crate::fairness::lock;
 use dunlin_api::Role;
 use dunlin_core::usage::PartitionBytes;
+use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin_model::base::{Key, KeyPrefix};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -95,10 +96,23 @@ impl Quotas {
 
     /// Charges writes of the given sizes in bytes to every namespace that contains their keys and has a quota.
     pub(crate) async fn charge(&self, caller: &Caller, writes: &[(&Key, usize)]) -> Result<Vec<Charge>, QuotaError> {
+        self.charge_copying(caller, writes, &BTreeSet::new()).await
+    }
+
+    /// Like [`Self::charge`], but the values of the keys in `copying` can grow to the maximum size. That growth delays
+    /// later writes until it is measured, and never causes a refusal.
+    pub(crate) async fn charge_copying(
+        &self,
+        caller: &Caller,
+        writes: &[(&Key, usize)],
+        copying: &BTreeSet<&Key>,
+    ) -> Result<Vec<Charge>, QuotaError> {
         let mut charges = Vec::new();
         // All requests take the namespaces in the same order, so they cannot deadlock.
         for ((prefix, limit), bytes) in self.bytes_by_quota(caller, writes) {
             let Some(account) = self.account(&prefix) else { continue };
+            let growing = copying.iter().filter(|key| key.as_bytes().starts_with(prefix.as_bytes())).count();
+            let bytes = bytes + limit.saturating_sub(bytes).min((growing * MAX_INLINE_VALUE_BYTES) as u64);
             let charged = Box::pin(timeout(CHARGE_TIMEOUT, account.charge(limit, bytes))).await;
             charges.push(charged.map_err(|_| QuotaError::Unmeasured(prefix))??);
         }

@@ -233,6 +233,9 @@ impl Explorer {
             if request.path == "/query" {
                 request = request.body(r#"{"prefix": "strong/linked", "value": "x"}"#);
             }
+            if target.method == "patch" {
+                expect(204, self.send(with(Request::put(b"strong/linked", "{}"), "header", "dunlin-transaction", &id)));
+            }
             self.send_checked(target, request);
         }
         assert_eq!(self.send(Request::raw(Method::DELETE, format!("/transactions/{id}"))).status, 204);
@@ -289,6 +292,9 @@ fn every_example_succeeds_and_every_response_matches_the_document() {
     let operations = operations(&explorer.document);
     assert!(operations.len() > 30);
     for operation in operations {
+        if (operation.method, operation.path) == ("patch", "/kv/{key}") {
+            assert!(explorer.send(Request::put(b"greeting", "{}")).status.is_success());
+        }
         let request_for = |token: &str| match operation.path.starts_with("/transactions/") {
             true => operation.example(&explorer.begin("")),
             false if operation.path.starts_with("/uploads/") => operation.example(&explorer.begin_upload()),

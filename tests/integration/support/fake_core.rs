@@ -85,10 +85,21 @@ impl FakeCore {
     }
 
     fn execute(&mut self, Command { key, operation, .. }: Command, now: WallTime) -> Outcome {
-        let state = self.objects.entry(key).or_default();
+        let state = self.objects.entry(key.clone()).or_default();
         let (content, seen, condition) = match operation {
             Operation::Get => {
                 return Outcome::Read(ReadResult { state: state.clone(), responses: 2, replicas: 3, hinted: 0 });
+            }
+            Operation::Patch(patch, condition) => {
+                let content = match patch.apply(&key, state.versions.last().map(|version| &*version.content)) {
+                    Ok(content) => Some(content),
+                    Err(error) => return Outcome::Failed(error.into()),
+                };
+                let command = |operation| Command { key: key.clone(), operation, options: Default::default() };
+                return match self.execute(command(Operation::Write { content, seen: None, condition }), now) {
+                    Outcome::Written(_) => self.execute(command(Operation::Get), now),
+                    refused => refused,
+                };
             }
             Operation::Write { condition, .. } if !condition.holds(state, now) => {
                 return Outcome::PreconditionFailed { live_hash: state.live_hash() };

@@ -48,7 +48,7 @@ pub(super) enum Dependency {
     Context,
     /// The live dots of a majority, for a condition.
     LiveDots,
-    /// The versions of a majority, for their expiry times.
+    /// The versions of a majority, for their expiry times or values.
     Versions,
     /// The versions of a counter on this quorum. The write can continue with those of fewer replicas.
     Counter(Quorum),
@@ -60,6 +60,7 @@ impl Dependency {
     pub(super) fn of(operation: &Operation, options: &Options) -> Dependency {
         match operation {
             Operation::Write { content: Some(content), .. } if content.keeps_expiry() => Dependency::Versions,
+            Operation::Patch(..) => Dependency::Versions,
             Operation::Counter(_) if operation.is_conditional() => Dependency::Versions,
             Operation::Counter(CounterOperation::Purge) => Dependency::AllNodes,
             Operation::Counter(CounterOperation::Expire) => Dependency::Counter(Quorum::Count(1)),

@@ -10,6 +10,7 @@ mod listing;
 mod quorum;
 mod read;
 mod read_repair;
+mod superseded;
 mod write;
 
 pub(crate) use listing::{ListingContext, Listings};
@@ -64,7 +65,9 @@ impl Coordinator {
         }
         match command.operation {
             Operation::Get if cx.view.layouts.newest().is_misplaced(&command.key) => cx.fail(origin, Failure::NotReady),
-            Operation::Write { .. } | Operation::Counter(_) if !cx.view.layouts.is_writable(&command.key) => {
+            Operation::Write { .. } | Operation::Counter(_) | Operation::Patch(..)
+                if !cx.view.layouts.is_writable(&command.key) =>
+            {
                 cx.fail(origin, Failure::NotReady)
             }
             Operation::Get => match Read::start(cx, store, origin, command) {
@@ -72,7 +75,9 @@ impl Coordinator {
                 Ok(read) => _ = self.reads.insert(read.id(), read),
                 Err(failure) => cx.fail(origin, failure),
             },
-            Operation::Write { .. } | Operation::Counter(_) => self.start_write(cx, store, origin, command, forwarding),
+            Operation::Write { .. } | Operation::Counter(_) | Operation::Patch(..) => {
+                self.start_write(cx, store, origin, command, forwarding)
+            }
         }
     }
 

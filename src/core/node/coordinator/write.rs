@@ -12,16 +12,15 @@ use super::context_read::{ContextProgress, ContextRead, Dependency};
 use super::copies::{Copies, NewVersion};
 use super::counter::{CounterUpdate, CounterWrite};
 use super::hybrid_clock::HybridClock;
+use super::superseded::{check_contexts, check_siblings, expiry_source, patched_content};
 use crate::node::context::{Context, CoordinatorTimer, NodeEvent, Origin};
 use crate::node::local::{Base, Completion, LocalStore, Replica, UpdateError, sibling_count};
 use crate::replication::{
-    Command, Condition, CopyKind, CounterOperation, Failure, Forwarding, NewContent, Operation, Options, Outcome,
-    ReadReply, ReadTally, Sloppiness, TallyRow, WriteId, WriteResult, WriteTally,
+    Command, Condition, ContentPatch, CopyKind, CounterOperation, Failure, Forwarding, NewContent, Operation, Options,
+    Outcome, ReadReply, ReadResult, ReadTally, Sloppiness, TallyRow, WriteId, WriteResult, WriteTally,
 };
-use dunlin_model::base::limits::{MAX_SIBLING_BYTES, MAX_SIBLINGS};
 use dunlin_model::base::{HybridTime, Key, NodeId, Time, WallTime, majority};
-use dunlin_model::causal::{Actor, Content, Dot, DotSet, Filled, bytes_of_all, has_value, is_deleted};
-use dunlin_model::policy::Conflicts;
+use dunlin_model::causal::{Actor, Content, Dot, DotSet, Filled, has_value, is_deleted};
 use dunlin_model::ring::PartitionId;
 use dunlin_store::{Body, DiskSpace, HintBody, PreviousEntry};
 use std::sync::Arc;
@@ -54,6 +53,7 @@ enum Change {
     /// The new value, or `None` for a delete. Moved into the version when it is created.
     Value(Option<NewContent>),
     Counter(CounterOperation),
+    Patch(ContentPatch),
 }
 
 /// A write that has passed its checks, and only lacks its dot.
@@ -93,6 +93,7 @@ impl Write {
         let (change, seen, condition) = match operation {
             Operation::Get => return None,
             Operation::Write { content, seen, condition } => (Change::Value(content), seen, condition),
+            Operation::Patch(patch, condition) => (Change::Patch(patch), None, condition),
             Operation::Counter(operation) => match operation.clone() {
                 CounterOperation::Delete { seen, condition } => (Change::Counter(operation), seen, condition),
                 _ => (Change::Counter(operation), None, Condition::Always),
@@ -266,11 +267,12 @@ impl Write {
         let earlier = own.versions.iter().map(|version| version.content.written_at);
         let written_at = clock.next(cx.now.wall, earlier.chain(superseded.map(|version| version.written_at)));
         let created = match self.change {
-            Change::Value(_) => visible.versions.is_empty() && !superseded_was_live,
+            Change::Value(_) | Change::Patch(_) => visible.versions.is_empty() && !superseded_was_live,
             Change::Counter(_) => !has_value(&visible.versions, cx.now.wall),
         };
         let Draft { content, seen, expires_at } = match &self.change {
             Change::Value(_) => self.draft_value(cx, replica, &own, &visible, written_at)?,
+            Change::Patch(patch) => self.draft_patch(cx, replica, patch, &visible, written_at)?,
             Change::Counter(operation) => {
                 let replica = store.replica(self.partition);
                 let role = self.copies.role();
@@ -318,7 +320,7 @@ impl Write {
     fn content(&self) -> Option<&NewContent> {
         match &self.change {
             Change::Value(content) => content.as_ref(),
-            Change::Counter(_) => None,
+            Change::Counter(_) | Change::Patch(_) => None,
         }
     }
 
@@ -336,6 +338,20 @@ impl Write {
         check_siblings(self.content(), own, &seen)?;
         let content = self.take_content(cx, written_at, visible, &seen);
         Ok(Draft { expires_at: content.as_ref().and_then(|content| content.expires_at), content, seen })
+    }
+
+    fn draft_patch(
+        &self,
+        cx: &mut Context,
+        replica: Option<&Replica>,
+        patch: &ContentPatch,
+        visible: &Filled,
+        written_at: HybridTime,
+    ) -> Result<Draft, Failure> {
+        let seen = visible.context.clone().without_actor(Actor::STRONG);
+        check_contexts(cx, replica, &seen, &visible.context)?;
+        let content = patched_content(cx, &self.key, patch, visible, written_at)?;
+        Ok(Draft { expires_at: content.expires_at, content: Some(Arc::new(content)), seen })
     }
 
     fn draft_counter(
@@ -377,7 +393,7 @@ impl Write {
 
     /// Checks that the local store can take the write now.
     fn check_store(&self, cx: &mut Context, store: &LocalStore) -> Result<(), Failure> {
-        if self.content().is_some() && store.space() != DiskSpace::Available {
+        if matches!(self.change, Change::Value(Some(_)) | Change::Patch(_)) && store.space() != DiskSpace::Available {
             return Err(Failure::DiskFull);
         }
         if self.copies.role() == CopyKind::Hint && !store.hints().has_capacity() {
@@ -460,10 +476,10 @@ impl Write {
 
     /// Responds once W copies are durable, and finishes once no primary is left without a copy or hint.
     pub(super) fn check_quorum(&mut self, cx: &mut Context) {
-        let result = match &mut self.phase {
-            Phase::Replicating(_, result) => result,
+        let (version, result) = match &mut self.phase {
+            Phase::Replicating(version, result) => (version, result),
             // A slow local disk must not fail a write that has enough other copies.
-            Phase::Appending(_, result) if self.copies.is_late() => result,
+            Phase::Appending(version, result) if self.copies.is_late() => (version, result),
             _ => return,
         };
         let tally = self.copies.tally();
@@ -477,6 +493,12 @@ impl Write {
             let written = WriteResult { acks, hinted, replicas, ..result };
             match self.sum {
                 Some(value) => cx.respond(origin, Outcome::Incremented { value, written: Box::new(written) }),
+                None if matches!(self.change, Change::Patch(_)) => {
+                    let versions =
+                        version.state.versions.iter().filter(|own| own.dot == version.dot).cloned().collect();
+                    let state = Filled { versions, context: written.context };
+                    cx.respond(origin, Outcome::Read(ReadResult { state, responses: acks, replicas, hinted }));
+                }
                 None => cx.respond(origin, Outcome::Written(written)),
             }
         }
@@ -529,6 +551,7 @@ impl Write {
         let Write { key, change, seen, condition, options, .. } = self;
         let operation = match change {
             Change::Value(content) => Operation::Write { content, seen, condition },
+            Change::Patch(patch) => Operation::Patch(patch, condition),
             Change::Counter(operation) => Operation::Counter(operation),
         };
         (is_intact && timeout_ms >= options.timeout_ms / 2).then_some(Command {
@@ -537,48 +560,4 @@ impl Write {
             options: Options { timeout_ms, ..options },
         })
     }
-}
-
-/// Returns the version whose expiry a write with the context `seen` keeps. Of the values that a read returns and the write
-/// supersedes, it is the last to expire, so that merging siblings never shortens the life of their data. An outdated
-/// context may cover none of them, and their successors then decide.
-fn expiry_source<'a>(visible: &'a Filled, seen: &DotSet, wall: WallTime, conflicts: Conflicts) -> Option<&'a Content> {
-    let expiry = |content: &Content| content.expires_at.unwrap_or(WallTime(u64::MAX));
-    let mut values = Vec::from_iter(visible.versions.iter().filter(|version| expiry(&version.content) > wall));
-    if conflicts.newest_wins(values.iter().map(|version| version.content.mode)) {
-        let newest = *values.iter().max_by_key(|version| (version.content.written_at, version.dot))?;
-        values.retain(|version| version.dot == newest.dot || version.content.merges_with(&newest.content));
-    }
-    let last = values.into_iter().max_by_key(|version| (seen.contains(version.dot), expiry(&version.content)))?;
-    Some(&last.content)
-}
-
-/// Rejects a write whose contexts show that the cluster or this node's store has been rolled back.
-fn check_contexts(cx: &mut Context, replica: Option<&Replica>, seen: &DotSet, visible: &DotSet) -> Result<(), Failure> {
-    // A GC watermark above the current epoch predates a cluster restore, and would supersede unread versions.
-    let epoch = cx.view.layouts.newest().epoch.min(cx.me.actor.epoch());
-    if seen.gc_watermark() > epoch {
-        return Err(Failure::NotReady);
-    }
-    // If a dot of this actor is above its counter, the next dot may have been used before (unique-dot rule).
-    let allocated = replica.map_or(0, Replica::allocated);
-    if [visible, seen].iter().any(|context| context.of(cx.me.actor).is_some_and(|own| own.highest() > allocated)) {
-        cx.emit(NodeEvent::CounterBehind);
-        return Err(Failure::NotReady);
-    }
-    Ok(())
-}
-
-/// Rejects a put that would leave too many or too large siblings (sibling-limit rule). A delete always passes, and so
-/// does a plain put, which supersedes all of `own`.
-fn check_siblings(content: Option<&NewContent>, own: &Filled, seen: &DotSet) -> Result<(), Failure> {
-    let Some(content) = content else { return Ok(()) };
-    let surviving = || own.versions.iter().filter(|version| !seen.contains(version.dot));
-    if surviving().count() >= MAX_SIBLINGS {
-        return Err(Failure::TooManySiblings { limit: MAX_SIBLINGS });
-    }
-    if surviving().next().is_some() && content.bytes() + bytes_of_all(surviving()) > MAX_SIBLING_BYTES {
-        return Err(Failure::SiblingsTooLarge { limit: MAX_SIBLING_BYTES });
-    }
-    Ok(())
 }

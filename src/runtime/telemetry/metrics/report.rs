@@ -78,7 +78,7 @@ fn totals(requests: &[RequestCounts], metrics: &Metrics) -> Activity {
                 continue;
             }
             "get" | "head" | "list" | "query" => &mut totals.reads,
-            "put" | "post" | "delete" | "upload" => &mut totals.writes,
+            "put" | "post" | "patch" | "delete" | "upload" => &mut totals.writes,
             _ => &mut totals.other,
         };
         *total += latency.iter().sum::<u64>() as f64;

@@ -47,6 +47,7 @@ fn templates() -> Vec<Template> {
     let batch = r#"{"ops": [{"op": "put", "key": "a", "value": "1", "metadata": {"b": "c"}, "if_match": "*"}]}"#;
     let query = r#"{"prefix": "a", "limit": 5, "values": true, "where": [{"field": "/n", "ge": 1, "lt": 2.5},
         {"field": "/tags", "contains": "x", "ne": [[{"a": null}]]}, {"matches": "^.+n"}]}"#;
+    let patch = r#"[{"op": "test", "path": "/n", "value": 1.0}, {"op": "copy", "from": "/n", "path": "/tags/0"}]"#;
     let upload = r#"{"key": "a", "content_type": "text/plain", "ttl": 5, "metadata": {"b": "c"}}"#;
     let pair =
         r#"{"key": "b", "value": "\u00e4", "finish_value": true, "user": {"user_id": "c", "password_hash": "d"}}"#;
@@ -57,6 +58,13 @@ fn templates() -> Vec<Template> {
         template("step", "POST /transactions/{input}", None, &format!("{id}/commit?timeout=1s")),
         template("transaction", "GET /kv/a", Some("dunlin-transaction: {input}"), &id),
         template("batch", "POST /batch", None, batch),
+        template(
+            "merge-patch",
+            "PATCH /kv/a",
+            Some("content-type: application/merge-patch+json"),
+            r#"{"n": {"m": null}}"#,
+        ),
+        template("json-patch", "PATCH /kv/a", Some("content-type: application/json-patch+json"), patch),
         template("query", "POST /query", None, query),
         template("list", "GET /kv?{input}", None, "value=%7B%7D&start=a&limit=2"),
         template("read", "GET /kv/a?{input}", None, "wait=1s&resolve=newest&explain=true"),

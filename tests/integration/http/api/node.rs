@@ -72,11 +72,11 @@ fn failure_reports_whether_the_write_is_in_doubt() {
 fn unknown_method_is_405_and_unknown_path_is_404() {
     with_api(async |api| {
         for (method, path, allow) in [
-            (Method::POST, "/kv/k", "GET, HEAD, PUT, DELETE"),
-            (Method::PATCH, "/kv/k", "GET, HEAD, PUT, DELETE"),
-            (Method::OPTIONS, "/kv/k", "GET, HEAD, PUT, DELETE"),
+            (Method::POST, "/kv/k", "GET, HEAD, PUT, PATCH, DELETE"),
+            (Method::TRACE, "/kv/k", "GET, HEAD, PUT, PATCH, DELETE"),
+            (Method::OPTIONS, "/kv/k", "GET, HEAD, PUT, PATCH, DELETE"),
             (Method::PUT, "/kv", "GET, HEAD, POST"),
-            (Method::from_bytes(b"get").unwrap(), "/kv/k", "GET, HEAD, PUT, DELETE"),
+            (Method::from_bytes(b"get").unwrap(), "/kv/k", "GET, HEAD, PUT, PATCH, DELETE"),
             (Method::GET, "/admin/namespaces/", "PUT, PATCH, DELETE"),
             (Method::POST, "/livez", "GET, HEAD"),
             (Method::DELETE, "/cluster", "GET, HEAD"),

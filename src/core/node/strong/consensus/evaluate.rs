@@ -33,10 +33,17 @@ pub(crate) fn evaluate(
             results.push(Outcome::Read(read_result(before)));
             continue;
         };
+        if let (KeyOperation::Patch(_), Some(old), Some(new)) = (operation, &before, &content) {
+            // Each patch parses and returns a whole value, so the limit must also end the work.
+            read_bytes += old.content.value.len().max(new.value.len());
+            if read_bytes > MAX_TRANSACTION_BYTES {
+                return Err(TransactionError::TooManyBytes);
+            }
+        }
         let change =
             KeyChange { revision: earlier.map_or_else(|| next_revision(key), |change| change.revision), content };
         results.push(match operation {
-            KeyOperation::Increment { .. } => Outcome::Read(read_result(change.version())),
+            KeyOperation::Increment { .. } | KeyOperation::Patch(_) => Outcome::Read(read_result(change.version())),
             _ => Outcome::Written(write_result(before.as_ref(), &change, wall)),
         });
         changes.insert(key.clone(), change);
@@ -59,6 +66,9 @@ pub(crate) fn content_after(
         (KeyOperation::Get, _) | (KeyOperation::Touch(_), None) => return Ok(None),
         (KeyOperation::Delete, _) => return Ok(Some(None)),
         (KeyOperation::Put(content), _) => stamp(content.clone(), before, wall),
+        (KeyOperation::Patch(patch), _) => {
+            stamp(patch.apply(key, before.map(|version| &*version.content))?, before, wall)
+        }
         (KeyOperation::Increment { by, ttl_ms }, None) => {
             let value = by.to_string().into();
             let content_type = COUNTER_CONTENT_TYPE.into();

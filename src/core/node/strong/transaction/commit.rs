@@ -13,6 +13,7 @@ use crate::node::strong::consensus::evaluate::{Values, evaluate};
 use crate::node::strong::consensus::executor::Io;
 use crate::node::strong::consensus::request::{Request, as_unwritten};
 use crate::replication::{Failure, Opening, RecordStep, Step, StepResult, TransactionError};
+use dunlin_model::base::limits::MAX_TRANSACTION_VALUE_BYTES;
 use dunlin_model::base::{Key, KeyPrefix, Time};
 use dunlin_model::register::{Attempt, Decision, TransactionRecord};
 use dunlin_model::ring::PartitionId;
@@ -248,6 +249,7 @@ impl Locked {
     fn count_fitting(&self, members: &[Member]) -> usize {
         let mut bytes = 0;
         let mut touched = BTreeSet::new();
+        let mut copying = BTreeSet::new();
         for (index, transaction) in members.iter().map(Member::transaction).enumerate() {
             bytes += transaction.new_bytes().unwrap_or_default();
             for key in transaction.touched_keys() {
@@ -255,7 +257,8 @@ impl Locked {
                     bytes += self.values.get(key).map_or(0, |version| version.content.bytes());
                 }
             }
-            if index > 0 && bytes > MAX_BATCH_BYTES {
+            copying.extend(transaction.copying_keys());
+            if index > 0 && bytes + copying.len() * MAX_TRANSACTION_VALUE_BYTES > MAX_BATCH_BYTES {
                 return index;
             }
         }

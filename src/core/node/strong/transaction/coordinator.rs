@@ -11,8 +11,8 @@ use crate::node::strong::consensus::evaluate::read_result;
 use crate::node::strong::consensus::executor::lock;
 use crate::node::strong::consensus::request::{Request, as_write_failure};
 use crate::replication::{
-    Comparison, Condition, Failure, KeyOperation, NewContent, Operation, Outcome, ReadResult, Step, StepResult,
-    StrongRequest, StrongResponse, Transaction, TransactionError, WriteResult,
+    Comparison, Condition, ContentPatch, Failure, KeyOperation, NewContent, Operation, Outcome, ReadResult, Step,
+    StepResult, StrongOutcome, StrongRequest, StrongResponse, Transaction, TransactionError, WriteResult,
 };
 use dunlin_model::base::limits::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_KEYS, MAX_TRANSACTION_VALUE_BYTES};
 use dunlin_model::base::{Key, NodeId, Time, majority};
@@ -74,6 +74,7 @@ impl Coordinator {
             }
             // Only eventual keys can be convergent counters.
             Operation::Counter(_) => Err(Failure::NotReady),
+            Operation::Patch(patch, condition) => self.patch(request, key, patch, condition).boxed().await,
             // The front end turns a context into a condition once it knows that the key is strong.
             Operation::Write { seen: Some(_), condition: Condition::Always, .. } => Err(Failure::NotReady),
             Operation::Write { content, condition, .. } => {
@@ -99,15 +100,31 @@ impl Coordinator {
         if let StepResult::Written(outcome) = result {
             return Ok(outcome);
         }
-        let transaction = Arc::new(Transaction {
-            comparisons: vec![(key.clone(), Comparison::Condition(condition))],
-            then: vec![(key.clone(), content.map_or(KeyOperation::Delete, KeyOperation::Put))],
-            otherwise: vec![(key, KeyOperation::Get)],
-        });
+        let operation = content.map_or(KeyOperation::Delete, KeyOperation::Put);
+        let transaction = Arc::new(conditional_write(key, operation, condition));
         let replicas = request.io().view().layout().copies();
         match self.forward(request, &transaction).boxed().await?.into_results().pop() {
             Some(Outcome::Written(written)) => {
                 Ok(Outcome::Written(WriteResult { acks: majority(replicas), replicas, ..written }))
+            }
+            Some(Outcome::Read(read)) => Ok(Outcome::PreconditionFailed { live_hash: read.state.live_hash() }),
+            _ => Err(Failure::OutcomeUnknown { required: 0, acks: 0, coordinator: None }),
+        }
+    }
+
+    async fn patch(
+        &self,
+        request: &Request,
+        key: Key,
+        patch: ContentPatch,
+        condition: Condition,
+    ) -> Result<Outcome, Failure> {
+        let executed = self.execute(request, conditional_write(key, KeyOperation::Patch(patch), condition)).await?;
+        let is_written = matches!(executed, StrongOutcome::Executed { succeeded: true, .. });
+        let replicas = request.io().view().layout().copies();
+        match executed.into_results().pop() {
+            Some(Outcome::Read(read)) if is_written => {
+                Ok(Outcome::Read(ReadResult { responses: majority(replicas), replicas, ..read }))
             }
             Some(Outcome::Read(read)) => Ok(Outcome::PreconditionFailed { live_hash: read.state.live_hash() }),
             _ => Err(Failure::OutcomeUnknown { required: 0, acks: 0, coordinator: None }),
@@ -240,6 +257,15 @@ impl Coordinator {
     }
 }
 
+/// Returns a transaction that applies `operation` if the condition holds, and otherwise reads the key.
+fn conditional_write(key: Key, operation: KeyOperation, condition: Condition) -> Transaction {
+    Transaction {
+        comparisons: vec![(key.clone(), Comparison::Condition(condition))],
+        then: vec![(key.clone(), operation)],
+        otherwise: vec![(key, KeyOperation::Get)],
+    }
+}
+
 /// Executes a transaction whose keys are all in `partition`, without locks.
 async fn execute_in_step(request: &Request, partition: PartitionId, transaction: &Transaction) -> Executed {
     let mut retry = 0;
@@ -282,7 +308,9 @@ fn check(request: &Request, transaction: &Transaction) -> Result<(), Failure> {
     if contents(transaction).any(|content| content.value.len() > MAX_TRANSACTION_VALUE_BYTES) {
         return Err(TransactionError::ValueTooLarge.into());
     }
-    if contents(transaction).map(|content| content.value.len()).sum::<usize>() > MAX_TRANSACTION_BYTES {
+    if contents(transaction).map(|content| content.value.len()).sum::<usize>() + patch_bytes(transaction)
+        > MAX_TRANSACTION_BYTES
+    {
         return Err(TransactionError::TooManyBytes.into());
     }
     keys.into_iter().try_for_each(|key| request.check_key(key))?;
@@ -301,11 +329,20 @@ fn contents(transaction: &Transaction) -> impl Iterator<Item = &NewContent> {
     })
 }
 
+fn patch_bytes(transaction: &Transaction) -> usize {
+    let sizes = transaction.operations().map(|(_, operation)| match operation {
+        KeyOperation::Patch(change) => change.patch.bytes(),
+        _ => 0,
+    });
+    sizes.sum()
+}
+
 /// Returns whether a transaction may be sent to a peer. Its size limit excludes metadata and compared values.
 fn fits_in_message(transaction: &Transaction) -> bool {
     let compared = transaction.comparisons.iter().map(|(_, comparison)| match comparison {
         Comparison::Value(value) => value.len(),
         _ => 0,
     });
-    compared.chain(contents(transaction).map(NewContent::bytes)).sum::<usize>() <= MAX_TRANSACTION_BYTES
+    let bytes: usize = compared.chain(contents(transaction).map(NewContent::bytes)).sum();
+    bytes + patch_bytes(transaction) <= MAX_TRANSACTION_BYTES
 }

@@ -204,7 +204,7 @@ fn expiry_after(operations: &[KeyOperation], if_absent: IfAbsent) -> NewExpiry {
                 let ttl_ms = *ttl_ms;
                 expiry = Some(if is_deleted { NewExpiry::Ttl(ttl_ms) } else { NewExpiry::Keep(IfAbsent { ttl_ms }) });
             }
-            KeyOperation::Increment { .. } | KeyOperation::Get => {}
+            KeyOperation::Increment { .. } | KeyOperation::Get | KeyOperation::Patch(_) => {}
         }
     }
     expiry.unwrap_or(NewExpiry::Ttl(if_absent.ttl_ms))
@@ -327,6 +327,9 @@ impl Interactive {
                     .await;
             }
             InteractiveOperation::Key(_, Operation::Counter(_)) => return Err(Failure::NotReady),
+            InteractiveOperation::Key(key, Operation::Patch(patch, condition)) => {
+                return self.apply(request, key, KeyOperation::Patch(patch), condition).await;
+            }
             InteractiveOperation::ListWrites(prefix) => return self.list_writes(&prefix),
             InteractiveOperation::ListSizes => return Ok(self.list_sizes()),
             InteractiveOperation::Begin if self.levels.len() >= MAX_TRANSACTION_DEPTH => {
@@ -368,7 +371,7 @@ impl Interactive {
         if self.summary.keys >= MAX_TRANSACTION_KEYS && !self.keys().contains(&key) {
             return Err(TransactionError::TooManyKeys.into());
         }
-        let replaces = matches!(operation, KeyOperation::Put(_) | KeyOperation::Delete);
+        let mut replaces = matches!(operation, KeyOperation::Put(_) | KeyOperation::Delete);
         // An unconditional write reads the key only to report whether it is new, so that read is not validated.
         let before = match condition {
             Condition::Always if replaces => self.peek(request, &key).await?,
@@ -376,6 +379,12 @@ impl Interactive {
         };
         if let Some(failed) = check_condition(&condition, before.clone()) {
             return Ok(failed);
+        }
+        let returns_value = matches!(operation, KeyOperation::Increment { .. } | KeyOperation::Patch(_));
+        // The commit validates the read, so it needs only the result of a patch.
+        if let KeyOperation::Patch(patch) = &operation {
+            operation = KeyOperation::Put(patch.apply(&key, before.as_ref().map(|version| &*version.content))?);
+            replaces = true;
         }
         let wall = self.io.now().wall;
         let Some(content) = content_after(&key, &operation, before.as_ref(), wall)? else {
@@ -395,7 +404,7 @@ impl Interactive {
             _ => Dot { actor: Actor::UNCOMMITTED, counter: self.writes },
         };
         let version = content.clone().map(|content| Version { dot, content });
-        let outcome = if matches!(operation, KeyOperation::Increment { .. }) {
+        let outcome = if returns_value {
             Outcome::Read(read_result(version.clone()))
         } else {
             let live = if version.is_some() { dot.into() } else { DotSet::EMPTY };

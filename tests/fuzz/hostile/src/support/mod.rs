@@ -3,4 +3,5 @@
 pub(crate) mod conversation;
 pub(crate) mod memory;
 pub(crate) mod messages;
+pub(crate) mod patches;
 pub(crate) mod pieces;

@@ -1,0 +1,83 @@
+//! How a write depends on the versions that it supersedes.
+
+use crate::node::context::{Context, NodeEvent};
+use crate::node::local::Replica;
+use crate::replication::{ContentPatch, Failure, KeyView, NewContent, TransactionError};
+use dunlin_model::base::limits::{MAX_SIBLING_BYTES, MAX_SIBLINGS};
+use dunlin_model::base::{HybridTime, Key, WallTime};
+use dunlin_model::causal::{Content, DotSet, Filled, WriteMode, bytes_of_all};
+use dunlin_model::filter::PatchError;
+use dunlin_model::policy::Conflicts;
+
+/// Applies a patch to the value that a read of `visible` would return. The result is conditional, so that readers never
+/// merge it with a concurrent patch.
+pub(super) fn patched_content(
+    cx: &Context,
+    key: &Key,
+    patch: &ContentPatch,
+    visible: &Filled,
+    written_at: HybridTime,
+) -> Result<Content, TransactionError> {
+    let namespace = cx.view.namespaces.longest_match(key.as_bytes()).cloned().unwrap_or_default();
+    let view = KeyView::new(visible.clone(), cx.now.wall, &namespace);
+    if view.values.len() > 1 && !view.newest_wins {
+        return Err(TransactionError::of_patch(key, PatchError::Siblings));
+    }
+    let current = view.values.first().map(|newest| &*newest.content);
+    let content = patch.apply(key, current)?.stamp(written_at, cx.now.wall, current);
+    Ok(Content { mode: WriteMode::Conditional, ..content })
+}
+
+/// Returns the version whose expiry a write with the context `seen` keeps. Of the values that a read returns and the write
+/// supersedes, it is the last to expire, so that merging siblings never shortens the life of their data. An outdated
+/// context may cover none of them, and their successors then decide.
+pub(super) fn expiry_source<'a>(
+    visible: &'a Filled,
+    seen: &DotSet,
+    wall: WallTime,
+    conflicts: Conflicts,
+) -> Option<&'a Content> {
+    let expiry = |content: &Content| content.expires_at.unwrap_or(WallTime(u64::MAX));
+    let mut values = Vec::from_iter(visible.versions.iter().filter(|version| expiry(&version.content) > wall));
+    if conflicts.newest_wins(values.iter().map(|version| version.content.mode)) {
+        let newest = *values.iter().max_by_key(|version| (version.content.written_at, version.dot))?;
+        values.retain(|version| version.dot == newest.dot || version.content.merges_with(&newest.content));
+    }
+    let last = values.into_iter().max_by_key(|version| (seen.contains(version.dot), expiry(&version.content)))?;
+    Some(&last.content)
+}
+
+/// Rejects a write whose contexts show that the cluster or this node's store has been rolled back.
+pub(super) fn check_contexts(
+    cx: &mut Context,
+    replica: Option<&Replica>,
+    seen: &DotSet,
+    visible: &DotSet,
+) -> Result<(), Failure> {
+    // A GC watermark above the current epoch predates a cluster restore, and would supersede unread versions.
+    let epoch = cx.view.layouts.newest().epoch.min(cx.me.actor.epoch());
+    if seen.gc_watermark() > epoch {
+        return Err(Failure::NotReady);
+    }
+    // If a dot of this actor is above its counter, the next dot may have been used before (unique-dot rule).
+    let allocated = replica.map_or(0, Replica::allocated);
+    if [visible, seen].iter().any(|context| context.of(cx.me.actor).is_some_and(|own| own.highest() > allocated)) {
+        cx.emit(NodeEvent::CounterBehind);
+        return Err(Failure::NotReady);
+    }
+    Ok(())
+}
+
+/// Rejects a put that would leave too many or too large siblings (sibling-limit rule). A delete always passes, and so
+/// does a plain put, which supersedes all of `own`.
+pub(super) fn check_siblings(content: Option<&NewContent>, own: &Filled, seen: &DotSet) -> Result<(), Failure> {
+    let Some(content) = content else { return Ok(()) };
+    let surviving = || own.versions.iter().filter(|version| !seen.contains(version.dot));
+    if surviving().count() >= MAX_SIBLINGS {
+        return Err(Failure::TooManySiblings { limit: MAX_SIBLINGS });
+    }
+    if surviving().next().is_some() && content.bytes() + bytes_of_all(surviving()) > MAX_SIBLING_BYTES {
+        return Err(Failure::SiblingsTooLarge { limit: MAX_SIBLING_BYTES });
+    }
+    Ok(())
+}
