@@ -36,7 +36,7 @@ use std::process::ExitCode;
 
 /// Commands that exit with status 3 on a usage error, because their status 2 means "siblings".
 const DATA_COMMANDS: &[&str] =
-    &["put", "post", "get", "delete", "increment", "touch", "list", "find", "export", "import"];
+    &["put", "post", "patch", "get", "delete", "increment", "touch", "list", "find", "export", "import"];
 
 /// Shown at the end of `dunlin --help`.
 const FIRST_STEPS: &str = "Quick start: run `dunlin serve` for one durable node or `dunlin dev` for three temporary ones. Then, \
@@ -55,6 +55,7 @@ enum Command {
     Dev(dev::Dev),
     Put(kv::PutArgs),
     Post(kv::PostArgs),
+    Patch(kv::PatchArgs),
     Get(kv::GetArgs),
     Delete(kv::DeleteArgs),
     Increment(strong::Increment),
@@ -113,6 +114,7 @@ pub fn run(words: impl IntoIterator<Item = OsString>, clock: WallClock) -> ExitC
         Command::Token(command) => command.run(),
         Command::Put(args) => return data::put(&args),
         Command::Post(args) => return data::post(&args),
+        Command::Patch(args) => return data::patch(&args),
         Command::Get(args) => return data::get(&args),
         Command::Delete(args) => return data::delete(&args),
         Command::Increment(increment) => return increment.run(),

@@ -158,6 +158,14 @@ impl Cluster {
         Ok(self.send(Request::post(prefix, value)).await?.generated_key()?)
     }
 
+    /// Changes a JSON value of up to 1 MiB, and returns the new value. See [`Request::patch`] for the formats. The value
+    /// keeps its attributes and its expiry. A patch with an unknown outcome is never repeated.
+    ///
+    /// Fails with the code `not_found`, `siblings`, `patch_failed` or `test_failed` if the patch does not apply.
+    pub async fn patch(&self, key: &[u8], patch: impl Into<Bytes>) -> Result<Bytes, RequestError> {
+        Ok(self.send(Request::patch(key, patch)).await?.body)
+    }
+
     /// Deletes the key's current values.
     pub async fn delete(&self, key: &[u8]) -> Result<(), RequestError> {
         self.send(Request::delete(key)).await.map(drop)

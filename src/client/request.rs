@@ -2,7 +2,10 @@
 
 use bytes::Bytes;
 use dunlin_api::{GeneratedKey, ProblemDetails, bytes_of, header};
-use hyper::header::{AsHeaderName, CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue, TRANSFER_ENCODING};
+use dunlin_model::filter::PatchFormat;
+use hyper::header::{
+    AsHeaderName, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, TRANSFER_ENCODING,
+};
 use hyper::{Method, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use serde::Serialize;
@@ -92,6 +95,13 @@ impl Request {
         Self::of_key(Method::PUT, key).body(value)
     }
 
+    /// Creates a request that changes a JSON value. `patch` is JSON text: an object is a JSON Merge Patch (RFC 7396), and
+    /// an array is a JSON Patch (RFC 6902).
+    pub fn patch(key: &[u8], patch: impl Into<Bytes>) -> Request {
+        let patch = patch.into();
+        Self::of_key(Method::PATCH, key).header(CONTENT_TYPE, PatchFormat::infer(&patch).media_type()).body(patch)
+    }
+
     /// Creates a request that writes a value under `prefix` and a UUIDv7. See [`Response::generated_key`].
     pub fn post(prefix: &[u8], value: impl Into<Bytes>) -> Request {
         Self::raw(Method::POST, "/kv").query_bytes("prefix", prefix).body(value).routed_by(prefix)
@@ -103,6 +113,10 @@ impl Request {
 
     pub(super) fn generates_key(&self) -> bool {
         self.method == Method::POST && self.path.split('?').next() == Some("/kv")
+    }
+
+    pub(super) fn patches_key(&self) -> bool {
+        self.method == Method::PATCH && self.path.starts_with("/kv/")
     }
 
     fn of_key(method: Method, key: &[u8]) -> Request {

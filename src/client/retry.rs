@@ -16,8 +16,8 @@ pub enum InDoubt {
     #[default]
     Report,
     /// Send the write again. It may then be applied twice, and overwrite a write made between the two attempts.
-    /// This does not apply to [`Request::post`], which would generate a second key, or to
-    /// [`Cluster::increment`](super::Cluster::increment), which would count twice.
+    /// This does not apply to [`Request::post`], which would generate a second key, or to [`Request::patch`] and
+    /// [`Cluster::increment`](super::Cluster::increment), which are not idempotent.
     Retry,
 }
 
@@ -43,7 +43,7 @@ pub(super) enum Step {
 
 impl RetryState {
     pub(super) fn new(request: &Request, in_doubt: InDoubt) -> RetryState {
-        let in_doubt = if request.generates_key() { InDoubt::Report } else { in_doubt };
+        let in_doubt = if request.generates_key() || request.patches_key() { InDoubt::Report } else { in_doubt };
         RetryState { is_write: !request.is_read(), in_doubt, may_have_applied: false, retry_after: Duration::ZERO }
     }
 
@@ -190,7 +190,8 @@ mod tests {
     }
 
     #[test]
-    fn post_is_never_repeated_after_an_unknown_outcome() {
+    fn post_and_patch_are_never_repeated_after_an_unknown_outcome() {
+        assert_eq!(steps(&Request::patch(b"k", "{}"), InDoubt::Retry, vec![response(503), broken()]), "retry unknown");
         assert_eq!(steps(&Request::post(b"a/", "v"), InDoubt::Retry, vec![response(503), broken()]), "retry unknown");
     }
 

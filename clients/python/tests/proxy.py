@@ -54,7 +54,7 @@ def proxy(respond: Callable[[Call], Reply]) -> Iterator[Proxy]:
                 self.end_headers()
                 self.wfile.write(reply.body)
 
-        do_HEAD = do_PUT = do_POST = do_DELETE = do_GET
+        do_HEAD = do_PUT = do_PATCH = do_POST = do_DELETE = do_GET
 
     with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
         state.url = f"http://127.0.0.1:{server.server_port}"

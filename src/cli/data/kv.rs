@@ -1,4 +1,4 @@
-//! `dunlin put`, `post`, `get` and `delete`.
+//! `dunlin put`, `post`, `patch`, `get` and `delete`.
 
 use super::files::{self, Sender, TransferError};
 use super::prefix;
@@ -113,6 +113,25 @@ pub(crate) struct PostArgs {
     /// Time to live, e.g. 10m, 1h or 7d, or none to override the namespace's default
     #[arg(long)]
     ttl: Option<String>,
+}
+
+/// Change a part of a JSON value, and print the new value
+///
+/// Exit status: 0 success, 1 not found, 2 siblings, 3 a failed test or any other failure.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct PatchArgs {
+    /// Key, taken literally (no percent-decoding)
+    key: OsString,
+    #[command(flatten)]
+    target: Target,
+    /// An object (JSON Merge Patch) or an array (JSON Patch); omit it or pass - to read from standard input
+    patch: Option<OsString>,
+    /// New time to live, e.g. 10m, 1h or 7d, or none [default: keep the expiry]
+    #[arg(long)]
+    ttl: Option<String>,
+    /// Fail if the key has changed since the response with this context, which --json prints
+    #[arg(long, value_name = "CONTEXT", allow_hyphen_values = true)]
+    if_match: Option<String>,
 }
 
 /// Print the value of a key
@@ -252,11 +271,7 @@ async fn put_whole(args: &PutArgs, value: Vec<u8>, output: Output<'_>) -> io::Re
 
 /// Writes a value under a generated key, and prints the key. Returns `Err` if local I/O fails.
 pub(super) async fn post(args: &PostArgs, input: &mut dyn Read, output: Output<'_>) -> io::Result<Exit> {
-    let mut value = Vec::new();
-    match &args.value {
-        Some(given) if given != "-" => value.extend(given.as_bytes()),
-        _ => _ = input.read_to_end(&mut value)?,
-    }
+    let value = argument_or_input(args.value.as_ref(), input)?;
     let target = &args.target;
     let mut request = with(Request::post(args.prefix.as_bytes(), value), "ttl", args.ttl.as_deref());
     if let Some(content_type) = &args.content_type {
@@ -269,6 +284,23 @@ pub(super) async fn post(args: &PostArgs, input: &mut dyn Read, output: Output<'
         }
         response => target.report(response, output),
     }
+}
+
+/// Applies a patch, and prints the new value. Returns `Err` if local I/O fails.
+pub(super) async fn patch(args: &PatchArgs, input: &mut dyn Read, output: Output<'_>) -> io::Result<Exit> {
+    let request = Request::patch(args.key.as_bytes(), argument_or_input(args.patch.as_ref(), input)?);
+    let condition = ConditionArgs { if_absent: false, if_present: false, if_match: args.if_match.clone() };
+    let request = with(condition.add_to(request), "ttl", args.ttl.as_deref());
+    args.target.finish(args.target.with_options(request), output).await
+}
+
+fn argument_or_input(argument: Option<&OsString>, input: &mut dyn Read) -> io::Result<Vec<u8>> {
+    let mut value = Vec::new();
+    match argument {
+        Some(given) if given != "-" => value.extend(given.as_bytes()),
+        _ => _ = input.read_to_end(&mut value)?,
+    }
+    Ok(value)
 }
 
 /// Reads a value and writes its raw bytes to stdout. Returns `Err` only if writing the output fails.
@@ -473,7 +505,7 @@ fn finish(response: Result<Response, ClientError>, output: Output<'_>) -> io::Re
     }
     let ProblemDetails { title, detail, siblings, .. } = response.problem().unwrap_or_default();
     let _ = writeln!(stderr, "dunlin: {}: {title}: {}", response.status.as_u16(), escape::line(detail));
-    if response.status == StatusCode::CONFLICT {
+    if exit_of(&response) == Exit::Siblings {
         for sibling in siblings.iter().flatten() {
             let _ = writeln!(stderr, "{}", escape::line(summary(sibling)));
         }
@@ -494,7 +526,7 @@ fn exit_of(response: &Response) -> Exit {
     match response.status {
         // The 404 of an upload or an endpoint has no context.
         StatusCode::NOT_FOUND if response.context().is_some() => Exit::NotFound,
-        StatusCode::CONFLICT => Exit::Siblings,
+        StatusCode::CONFLICT if response.code().as_deref() == Some("siblings") => Exit::Siblings,
         status if status.is_success() => Exit::Done,
         _ => Exit::Failed,
     }

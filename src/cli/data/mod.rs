@@ -1,4 +1,4 @@
-//! The commands that read and write keys: `put`, `post`, `get`, `delete`, `list`, `find`, `export` and `import`.
+//! The commands that read and write keys: `put`, `post`, `patch`, `get`, `delete`, `list`, `find`, `export` and `import`.
 //!
 //! They have their own exit statuses, defined by [`Exit`]. This file connects them to the standard streams.
 
@@ -37,6 +37,13 @@ pub(super) fn put(args: &PutArgs) -> ExitCode {
 pub(super) fn post(args: &kv::PostArgs) -> ExitCode {
     let (mut stdout, mut stderr) = streams();
     run(kv::post(args, &mut io::stdin(), Output { stdout: &mut stdout, stderr: &mut stderr }))
+}
+
+/// Runs `dunlin patch`.
+pub(super) fn patch(args: &kv::PatchArgs) -> ExitCode {
+    let (mut escaped, mut stderr) = streams();
+    let stdout: &mut dyn Write = if escaped.0.is_terminal() { &mut escaped } else { &mut escaped.0 };
+    run(kv::patch(args, &mut io::stdin(), Output { stdout, stderr: &mut stderr }))
 }
 
 /// Runs `dunlin get`.

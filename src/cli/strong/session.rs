@@ -20,6 +20,7 @@ const HELP: &str = "\
 get KEY             print the value of a key
 put KEY VALUE       write a value; quote it if it contains spaces and is not JSON
 post PREFIX VALUE   write a value under a new key that sorts by time, and print the key
+patch KEY JSON      apply a JSON Merge Patch (an object) or a JSON Patch (an array), and print the new value
 delete KEY          delete a key
 increment KEY [N]   add N or 1 to a strong key or a counter, and print the sum; a TTL after N applies to a new key
 touch KEY TTL       change only the expiry of a strong key
@@ -97,6 +98,10 @@ impl Session {
             }
             ["put" | "post", _, _, ..] => {
                 Err(CommandError::Usage("quote a value that contains spaces and is not valid JSON"))
+            }
+            ["patch", key, patch] => {
+                let response = self.send(Request::patch(key.as_bytes(), (*patch).to_owned())).await?;
+                Ok(escape::line(&response.body) + "\n")
             }
             ["delete", key] => self.send(Request::delete(key.as_bytes())).await.map(|_| "ok\n".into()),
             ["increment", key] => self.increment(key, "1", None).await,

@@ -22,6 +22,7 @@ const COMMANDS: &[&str] = &[
     "get",
     "put",
     "post",
+    "patch",
     "delete",
     "increment",
     "touch",
@@ -42,7 +43,7 @@ type Line = io::Result<Option<String>>;
 
 /// Read and write keys at a prompt, with nested transactions
 ///
-/// The commands are get, put, post, delete, increment, touch, list, find, begin, rollback, commit, help and exit.
+/// The commands are get, put, post, patch, delete, increment, touch, list, find, begin, rollback, commit, help and exit.
 /// Transactions and touch need strong keys, and increment needs a strong key or a counter.
 ///
 /// If standard input is not a terminal, it is read as a script. The first failed command then ends the script with exit

@@ -192,6 +192,11 @@ impl Transaction {
         Ok(self.send(Request::post(prefix, value)).await?.generated_key()?)
     }
 
+    /// Like [`Cluster::patch`], at the commit. It counts as a read of the key.
+    pub async fn patch(&self, key: &[u8], patch: impl Into<Bytes>) -> Result<Bytes, RequestError> {
+        Ok(self.send(Request::patch(key, patch)).await?.body)
+    }
+
     /// Deletes a key at the commit.
     pub async fn delete(&self, key: &[u8]) -> Result<(), RequestError> {
         self.send(Request::delete(key)).await.map(drop)

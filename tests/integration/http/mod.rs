@@ -10,5 +10,6 @@ mod host_names;
 mod isolation;
 mod leaks;
 mod openapi;
+mod patches;
 #[cfg(feature = "otlp")]
 mod traces;

@@ -33,6 +33,8 @@ from .values import (
     Merge,
     Operation,
     Page,
+    Patch,
+    PatchDocument,
     Put,
     PutTtl,
     Result,
@@ -137,6 +139,25 @@ class AsyncClient(Connection):
         ttl: the time to live if the key is created. An existing key keeps its expiry.
         """
         return cast(int, await self._run(self._operations.apply(Increment(key, by, ttl))))
+
+    async def patch(
+        self,
+        key: str | bytes,
+        patch: PatchDocument,
+        *,
+        ttl: PutTtl | None = None,
+        only_if: Condition | Seen | None = None,
+    ) -> Entry:
+        """Changes a part of a JSON value of up to 1 MiB, and returns the new value.
+
+        Raises `NotFound`, `SiblingsFound` or `PatchFailed` if the patch does not apply. A patch with an unknown outcome
+        is never repeated.
+
+        patch: a dict with the members to set, and `None` for those to remove; or a list of JSON Patch operations.
+        ttl: the new time to live. By default, the value keeps its expiry.
+        only_if: as for `put`.
+        """
+        return await self._run(self._operations.patch(Patch(key, patch, ttl, only_if)))
 
     async def touch(self, key: str | bytes, ttl: Ttl) -> Written:
         """Makes a strong key expire `ttl` from now, and keeps its value and revision. Raises `NotFound` if absent."""

@@ -34,6 +34,8 @@ from .values import (
     Merge,
     Operation,
     Page,
+    Patch,
+    PatchDocument,
     Put,
     PutTtl,
     Result,
@@ -139,6 +141,25 @@ class Client(Connection):
         """
         return cast(int, self._run(self._operations.apply(Increment(key, by, ttl))))
 
+    def patch(
+        self,
+        key: str | bytes,
+        patch: PatchDocument,
+        *,
+        ttl: PutTtl | None = None,
+        only_if: Condition | Seen | None = None,
+    ) -> Entry:
+        """Changes a part of a JSON value of up to 1 MiB, and returns the new value.
+
+        Raises `NotFound`, `SiblingsFound` or `PatchFailed` if the patch does not apply. A patch with an unknown outcome
+        is never repeated.
+
+        patch: a dict with the members to set, and `None` for those to remove; or a list of JSON Patch operations.
+        ttl: the new time to live. By default, the value keeps its expiry.
+        only_if: as for `put`.
+        """
+        return self._run(self._operations.patch(Patch(key, patch, ttl, only_if)))
+
     def touch(self, key: str | bytes, ttl: Ttl) -> Written:
         """Makes a strong key expire `ttl` from now, and keeps its value and revision. Raises `NotFound` if absent."""
         return cast(Written, self._run(self._operations.apply(Touch(key, ttl))))
@@ -191,9 +212,7 @@ class Client(Connection):
         ttl: PutTtl | None = None,
     ) -> Upload:
         """Starts a value that is sent in parts. Another process can continue the upload within 24 idle hours."""
-        return self._run(
-            Uploads(self._operations).begin(Put(key, b"", content_type, metadata, ttl, headers=headers))
-        )
+        return self._run(Uploads(self._operations).begin(Put(key, b"", content_type, metadata, ttl, headers=headers)))
 
     def put_part(self, upload: Upload, number: int, data: bytes) -> None:
         """Stores or replaces part `number` (1 to 10,000). Parts may be sent in any order and concurrently."""

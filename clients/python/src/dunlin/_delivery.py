@@ -67,7 +67,7 @@ class Options:
     retry_for: float = 10.0
     """Seconds after which no new attempt starts. 0 disables retries."""
     repeat_writes: bool = False
-    """Retries writes with an unknown outcome, except increments. They may apply twice and overwrite a newer value."""
+    """Retries writes with an unknown outcome, except increments and patches. A retry may overwrite a newer value."""
 
 
 @dataclass(frozen=True)

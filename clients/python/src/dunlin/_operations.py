@@ -35,11 +35,13 @@ from ._translation import (
     entry_of,
     key_of,
     milliseconds,
+    patch_text,
     path_of,
     put_attributes,
     result_of,
     revision_of,
     sibling_of_response,
+    ttl_field,
     written,
 )
 from ._watch import Prefixes, prefix_list
@@ -52,6 +54,7 @@ from .values import (
     Head,
     Increment,
     Operation,
+    Patch,
     Put,
     Result,
     Touch,
@@ -197,6 +200,16 @@ class Operations:
         # Nodes of version 0.1.0 send no body. A proxy may make the location absolute. Random keys contain no slash.
         return written(response.headers["location"].rpartition("/")[2], response)
 
+    def patch(self, patch: Patch) -> Steps[Entry]:
+        """Changes a JSON value."""
+        body = patch_text(patch)
+        kind = "merge" if body.lstrip().startswith(b"{") else "json"
+        headers = {"content-type": f"application/{kind}-patch+json", **conditions(patch)}
+        once = self.with_options(repeat_writes=False)
+        response = yield from once.send("PATCH", path_of(patch.key), ttl_field(patch.ttl), headers, body)
+        siblings = (sibling_of_response(response),)
+        return Entry(key_text(patch.key), context_of(response), siblings, revision=revision_of(response))
+
     def delete(self, delete: Delete) -> Steps[Written]:
         """Deletes a key."""
         headers = conditions(delete)
@@ -253,7 +266,7 @@ class Operations:
                     for index, result in zip(refused, repeated, strict=True):
                         results[index] = result
         except errors.DunlinError as error:
-            if any(isinstance(result, Written | int | errors.OutcomeUnknown) for result in results):
+            if any(map(_may_have_written, operations, results)):
                 raise errors.OutcomeUnknown(f"a part of the batch has run, and the rest failed: {error}") from error
             raise
         self._record_reads(key_bytes(result.key) for result in results if isinstance(result, Entry))
@@ -263,7 +276,7 @@ class Operations:
         body = json.dumps({"ops": items}).encode()
         writes = any(not isinstance(operation, Get) for operation in operations)
         rounds = 1 + len(operations) // BATCH_CONCURRENCY
-        sender = self._repeating_no_increment(operations)
+        sender = self._repeating_only_idempotent(operations)
         response = yield from sender.send("POST", "/batch", body=body, writes=writes, rounds=rounds)
         results = []
         for operation, members in zip(operations, response.json()["results"], strict=True):
@@ -320,15 +333,15 @@ class Operations:
         writes = any(not isinstance(operation, Get) for operation in (*then, *otherwise))
         body = json.dumps(txn).encode()
         # A comparison can make a repetition safe, as with a commit marker.
-        sender = self._repeating_no_increment(otherwise if txn["if"] else then)
+        sender = self._repeating_only_idempotent(otherwise if txn["if"] else then)
         if len(then) == 1 and isinstance(then[0], Increment) and not txn["if"] and not otherwise:
             # The key may be a convergent counter, to which the quorums apply.
             return (yield from sender.send("POST", "/txn", body=body, key=key_bytes(then[0].key)))
         sender = sender.with_options(r=None, w=None, sloppy=None)
         return (yield from sender.send("POST", "/txn", body=body, writes=writes))
 
-    def _repeating_no_increment(self, operations: Sequence[Operation]) -> Operations:
-        if any(isinstance(operation, Increment) for operation in operations):
+    def _repeating_only_idempotent(self, operations: Sequence[Operation]) -> Operations:
+        if any(isinstance(operation, Increment | Patch) for operation in operations):
             return self.with_options(repeat_writes=False)
         return self
 
@@ -415,6 +428,12 @@ def _check_headers_stored(put: Put, response: Response) -> None:
         raise errors.DunlinError(f"{response.url} has stored the value without its headers: upgrade the cluster")
 
 
+def _may_have_written(operation: Operation, result: Result) -> bool:
+    if isinstance(result, errors.DunlinError):
+        return isinstance(result, errors.OutcomeUnknown)
+    return not isinstance(operation, Get)
+
+
 def _is_quorum_refused(result: Result) -> bool:
     return isinstance(result, errors.DunlinError) and is_quorum_of_strong_key(result.members)
 
@@ -425,6 +444,8 @@ def _split_batch(operations: Sequence[Operation]) -> Iterable[list[Operation]]:
     size = 0
     for operation in operations:
         more = len(body_of(operation.value)) if isinstance(operation, Put) else 0
+        if isinstance(operation, Patch):
+            more = len(patch_text(operation))
         if part and (len(part) == BATCH_OPERATIONS or size + more > BATCH_VALUE_BYTES):
             yield part
             part, size = [], 0

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import json
 from collections.abc import Mapping
 from datetime import datetime, timedelta, timezone
 from email.utils import parsedate_to_datetime
@@ -21,7 +22,9 @@ from .values import (
     Listed,
     Omitted,
     Operation,
+    Patch,
     Put,
+    PutTtl,
     Result,
     Seen,
     Sibling,
@@ -90,11 +93,24 @@ def put_attributes(put: Put) -> tuple[dict[str, str], dict[str, str]]:
         check_type(f"headers[{name!r}]", text, str, "str")
         headers[name.lower()] = text
     ttl = put.ttl
-    if isinstance(ttl, str) and ttl in ("keep", "none"):
-        return headers, {"ttl": ttl}
     if ttl is None and attributes.expires_at is not None:
         ttl = attributes.expires_at - datetime.now(timezone.utc)
-    return headers, {} if ttl is None else {"ttl": milliseconds(ttl)}
+    return headers, ttl_field(ttl)
+
+
+def ttl_field(ttl: PutTtl | None) -> dict[str, str]:
+    """Encodes a time to live as a query parameter or a JSON field."""
+    if isinstance(ttl, str) and ttl in ("keep", "none"):
+        return {"ttl": ttl}
+    return {} if ttl is None else {"ttl": milliseconds(ttl)}
+
+
+def patch_text(patch: Patch) -> bytes:
+    """Returns the JSON text of a patch."""
+    if isinstance(patch.patch, str | bytes):
+        return body_of(patch.patch)
+    check_type("the patch", patch.patch, (dict, list), "a dict, a list, or JSON text")
+    return json.dumps(patch.patch, allow_nan=False, separators=(",", ":")).encode()
 
 
 def attribute_fields(put: Put) -> dict[str, Any]:
@@ -112,10 +128,10 @@ def _stored_headers(headers: Mapping[str, str]) -> dict[str, str]:
     return {name: headers[name] for name in STORED_HEADERS if name in headers}
 
 
-def conditions(write: Put | Delete) -> dict[str, str]:
+def conditions(write: Put | Patch | Delete) -> dict[str, str]:
     """Returns the context and precondition headers of a write."""
     headers = {}
-    if write.context is not None:
+    if not isinstance(write, Patch) and write.context is not None:
         check_type("context", write.context, (str, Seen), "an Entry or its context")
         headers["dunlin-context"] = write.context if isinstance(write.context, str) else write.context.context
     if write.only_if is Condition.ABSENT:
@@ -130,7 +146,8 @@ def conditions(write: Put | Delete) -> dict[str, str]:
 
 def batch_item_of(operation: Operation) -> dict[str, Any]:
     """Encodes an operation for a batch request."""
-    check_type("an operation", operation, (Get, Put, Delete, Increment, Touch), "Get, Put, Delete, Increment or Touch")
+    kinds = (Get, Put, Patch, Delete, Increment, Touch)
+    check_type("an operation", operation, kinds, "Get, Put, Patch, Delete, Increment or Touch")
     item: dict[str, Any] = bytes_field("key", operation.key)
     if isinstance(operation, Get):
         return {"op": "get", **item}
@@ -145,6 +162,8 @@ def batch_item_of(operation: Operation) -> dict[str, Any]:
     item |= {members[name]: text for name, text in headers.items() if name in members}
     if isinstance(operation, Delete):
         return {"op": "delete", **item}
+    if isinstance(operation, Patch):
+        return {"op": "patch", **item, **ttl_field(operation.ttl), "value_b64": _base64(patch_text(operation))}
     item |= attribute_fields(operation)
     return {"op": "put", **item, "value_b64": _base64(body_of(operation.value))}
 
@@ -234,6 +253,8 @@ def result_of(operation: Operation, members: Mapping[str, Any]) -> Result:
         return entry_of(problem)
     if status >= 400:
         return errors.from_answer(status, problem)
+    if isinstance(operation, Patch):
+        return entry_of({**members, "siblings": [members]})
     if isinstance(operation, Increment):
         return int(members["value"])
     names = ["context", "acks", "hinted", "expires_at", "revision"]

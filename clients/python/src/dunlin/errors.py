@@ -93,6 +93,10 @@ class DigestMismatch(InvalidRequest, code="digest_mismatch"):
     """The body of the request differs from its digest header. Nothing was written."""
 
 
+class MediaTypeUnsupported(InvalidRequest, code="media_type_unsupported"):
+    """The content type of a patch is not that of a JSON Merge Patch or a JSON Patch."""
+
+
 class EncodingUnsupported(InvalidRequest, code="encoding_unsupported"):
     """The request has a `Content-Encoding`, but its body is not a value."""
 
@@ -135,6 +139,14 @@ class NotIncrementable(DunlinError, code="not_incrementable"):
 
 class TransactionConflict(DunlinError, code="transaction_conflict"):
     """A key changed after the transaction had read it. Nothing was written, so run the transaction again."""
+
+
+class PatchFailed(DunlinError, code="patch_failed"):
+    """The value is not JSON, or lacks a path that the patch needs. Nothing was written."""
+
+
+class PatchTestFailed(PatchFailed, code="test_failed"):
+    """A `test` operation of a JSON Patch has found another value. Nothing was written."""
 
 
 class TransactionNotFound(DunlinError, code="transaction_not_found"):

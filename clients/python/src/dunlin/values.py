@@ -86,6 +86,9 @@ Ttl: TypeAlias = float | timedelta
 PutTtl: TypeAlias = Ttl | Literal["keep", "none"]
 """A time to live, "keep" for the expiry of the superseded value, or "none" to override the namespace's default."""
 
+PatchDocument: TypeAlias = dict[str, Any] | list[dict[str, Any]] | str | bytes
+"""A JSON Merge Patch (RFC 7396) as a dict, a JSON Patch (RFC 6902) as a list, or the JSON text of either."""
+
 Merge: TypeAlias = Callable[[tuple[Sibling, ...]], Value]
 """A function that merges a key's values into one."""
 
@@ -232,6 +235,16 @@ class Put:
 
 
 @dataclass(frozen=True)
+class Patch:
+    """A change of a JSON value in a batch. See `Client.patch` for the fields."""
+
+    key: str | bytes
+    patch: PatchDocument
+    ttl: PutTtl | None = None
+    only_if: Condition | Seen | None = None
+
+
+@dataclass(frozen=True)
 class Delete:
     """A delete in a batch. See `Client.delete` for the fields."""
 
@@ -257,11 +270,11 @@ class Touch:
     ttl: Ttl
 
 
-Operation: TypeAlias = Get | Put | Delete | Increment | Touch
+Operation: TypeAlias = Get | Put | Patch | Delete | Increment | Touch
 """An operation in a batch."""
 
 Result: TypeAlias = Entry | int | Written | errors.DunlinError
-"""The result of a batch operation: an `Entry` for a get, the sum for an increment, else `Written`; or an error."""
+"""The result in a batch: an `Entry` for a get or a patch, the sum for an increment, else `Written`; or an error."""
 
 
 @dataclass(frozen=True)
