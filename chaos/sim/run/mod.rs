@@ -19,7 +19,7 @@ pub use actor_churn::{ChurnReport, ClockSize, actor_churn};
 pub use counters::{CounterSizes, counter_sizes, partitioned_updates};
 pub use coverage::missing_coverage;
 pub use memory_restarts::{RestartReport, memory_restarts};
-pub use ranges::{partition_key_costs, ranges};
+pub use ranges::{partition_key_costs, patches, ranges};
 pub use report::Report;
 pub use scaling::{Cost, ScalingReport, scaling};
 pub use shrink::{Shrunk, shrink};

@@ -8,6 +8,7 @@ mod crash;
 mod detector;
 mod golden;
 mod memory;
+mod patches;
 mod placement;
 mod ranges;
 mod scaling;

@@ -1,9 +1,11 @@
-//! Runs that test ranges and partition keys.
+//! Runs that test ranges, partition keys and patches on one table.
 
 mod locality;
+mod patches;
 mod script;
 mod stages;
 mod switch;
 
 pub use locality::partition_key_costs;
+pub use patches::patches;
 pub use stages::ranges;

@@ -35,7 +35,7 @@ pub fn ranges(seed: u64, verbosity: Verbosity) -> Report {
 }
 
 /// Draws a configuration whose faults lose no data and keep the order of siblings, so that the model has no exceptions.
-fn config(random: &mut Random) -> RunConfig {
+pub(super) fn config(random: &mut Random) -> RunConfig {
     use Fault::{ClockJump, Corruption, DiskLoss, SyncError};
     let (nodes, replicas) = pick(random, &[(1, 1), (3, 2), (3, 3), (3, 3), (4, 3), (4, 3), (5, 3), (5, 5)]);
     let faults = Fault::ALL.into_iter().filter(|fault| !matches!(fault, ClockJump | Corruption | DiskLoss | SyncError));
@@ -99,7 +99,7 @@ fn run_stages(simulation: &mut Simulation) -> Option<()> {
     })
 }
 
-fn create_namespace(simulation: &mut Simulation) -> Option<()> {
+pub(super) fn create_namespace(simulation: &mut Simulation) -> Option<()> {
     let random = simulation.world.cx.random();
     let becomes_strong = random.chance(0.5);
     let has_partition_keys = random.chance(0.7);

@@ -173,6 +173,10 @@ impl NodeIo {
         &self.cluster
     }
 
+    pub(crate) fn has_exited(&self) -> bool {
+        !self.cluster.is_running(self.process)
+    }
+
     fn state(&self) -> ProcessState {
         self.cluster.lock().running.get(&self.process).cloned().unwrap_or_default()
     }

@@ -1,0 +1,120 @@
+//! Clients that append unique numbers to a JSON array, which shows every lost or repeated patch.
+
+use super::script::run_script;
+use super::stages::{config, create_namespace};
+use crate::checkers::{Property, Violation};
+use crate::config::RunConfig;
+use crate::engine::{Counters, Verbosity};
+use crate::machine::DunlinMachine;
+use crate::run::simulation::{STARTUP_TIME, Simulation};
+use crate::workload::{ClusterIo, FIRST_GROUP, strict};
+use dunlin_core::listing::{ListingError, ListingIo};
+use dunlin_core::replication::{Command, Condition, ContentPatch, Failure, NewContent, Operation, Options, Outcome};
+use dunlin_model::base::{Key, Random};
+use dunlin_model::filter::{Patch, PatchFormat};
+use futures_util::future::join_all;
+use std::time::Duration;
+
+const CLIENTS: usize = 64;
+
+/// The number of keys that are patched under faults, one after another. A key with siblings accepts no more patches.
+const FAULTY_KEYS: usize = 4;
+
+/// Under faults, the clients start at this interval.
+const INTERVAL: Duration = Duration::from_millis(50);
+
+/// Runs one seed on an eventual or a strong table. Returns the counters of the run, or its violations.
+pub fn patches(seed: u64) -> Result<Counters, Vec<Violation>> {
+    let mut random = Random::from_seed(seed);
+    let config = RunConfig { watchers: 0, ..config(&mut random) };
+    let mut simulation = Simulation::new(config, random, &DunlinMachine::build, Verbosity::Quiet);
+    if run_stages(&mut simulation).is_none() || simulation.has_failed() {
+        return Err(simulation.world.cx.violations().to_vec());
+    }
+    Ok(simulation.into_report(seed, String::new()).counters)
+}
+
+fn run_stages(simulation: &mut Simulation) -> Option<()> {
+    simulation.start_nodes();
+    simulation.run_for(STARTUP_TIME);
+    create_namespace(simulation)?;
+    simulation.start_activity();
+    let mut races = Vec::new();
+    for number in 0..FAULTY_KEYS {
+        races.push(race(simulation, number, INTERVAL)?);
+    }
+    simulation.heal();
+    simulation.converge();
+    for (key, outcomes) in races {
+        if check(simulation, key, &outcomes)? > 1 {
+            simulation.world.cx.count("patches: siblings");
+        }
+    }
+    let (key, outcomes) = race(simulation, FAULTY_KEYS, Duration::ZERO)?;
+    let values = check(simulation, key, &outcomes)?;
+    let failure = outcomes.iter().find(|outcome| !matches!(outcome, Outcome::Read(_)));
+    if values != 1 || failure.is_some() {
+        simulation.world.cx.fail(Property::Availability, format!("without faults: {values} values, {failure:?}"));
+    }
+    Some(())
+}
+
+/// Creates a key, to which each client appends its index. Returns the key and the outcome of each client.
+fn race(simulation: &mut Simulation, number: usize, interval: Duration) -> Option<(Key, Vec<Outcome>)> {
+    run_script(simulation, "patching", async move |cluster| {
+        let key = create(&cluster, &format!("{FIRST_GROUP}{number}")).await;
+        let outcomes = join_all((0..CLIENTS).map(|client| append(&cluster, &key, client, interval))).await;
+        Ok((key, outcomes))
+    })
+}
+
+async fn create(cluster: &ClusterIo, name: &str) -> Key {
+    let content = Some(NewContent { value: "[]".into(), ..NewContent::default() });
+    let put = Operation::Write { content, seen: None, condition: Condition::Absent };
+    let created = cluster.until_success(async |node| {
+        let key = node.key(name.as_bytes());
+        match node.execute(Command { key: key.clone(), operation: put.clone(), options: strict() }).await {
+            Outcome::Failed(failure) => Err(ListingError::Failed(failure)),
+            _ => Ok(key),
+        }
+    });
+    created.await
+}
+
+async fn append(cluster: &ClusterIo, key: &Key, client: usize, interval: Duration) -> Outcome {
+    cluster.sleep(interval * client as u32).await;
+    let Ok(node) = cluster.connect_to_any() else { return Outcome::Failed(Failure::NotReady) };
+    let text = format!(r#"[{{"op": "add", "path": "/-", "value": {client}}}]"#);
+    let patch = Patch::new(PatchFormat::Json, text.into()).expect("the patch is valid");
+    let patch = ContentPatch { patch, expiry: None.into(), max_bytes: usize::MAX };
+    let operation = Operation::Patch(patch, Condition::Always);
+    match node.execute(Command { key: key.clone(), operation, options: Options::default() }).await {
+        Outcome::Failed(Failure::NotReady) if node.has_exited() => {
+            Outcome::Failed(Failure::OutcomeUnknown { required: 0, acks: 0, coordinator: None })
+        }
+        outcome => outcome,
+    }
+}
+
+/// Compares the final values with the outcomes, and returns the number of values.
+fn check(simulation: &mut Simulation, key: Key, outcomes: &[Outcome]) -> Option<usize> {
+    let state = run_script(simulation, "reading", async move |cluster| {
+        Ok(cluster.until_success(async |node| node.get(&key, strict()).await).await)
+    })?;
+    let values = Vec::from_iter(state.versions.iter().map(|version| String::from_utf8_lossy(&version.content.value)));
+    for (client, outcome) in outcomes.iter().enumerate() {
+        let count = |value: &str| value.split(['[', ',', ']']).filter(|item| item.parse() == Ok(client)).count();
+        let found = values.iter().map(|value| count(value)).max().unwrap_or_default();
+        let (name, allowed) = match outcome {
+            Outcome::Failed(failure) if failure.nothing_written() => ("refused", 0..=0),
+            Outcome::Failed(_) => ("unknown", 0..=1),
+            _ => ("acknowledged", 1..=1),
+        };
+        simulation.world.cx.count(&format!("patches: {name}"));
+        if !allowed.contains(&found) {
+            let detail = format!("the patch {client} occurs {found} times in {values:?} after {outcome:?}");
+            simulation.world.cx.fail(Property::Durability, detail);
+        }
+    }
+    Some(values.len())
+}
