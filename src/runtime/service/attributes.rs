@@ -87,14 +87,7 @@ impl Ttl {
         if self != Ttl::Keep {
             return Ok(NewExpiry::Ttl(ttl_ms));
         }
-        let version = ClusterVersion::V3;
-        if !has_version(core, version) {
-            return Err(ServiceError::UpgradeRequired {
-                parameter: "ttl".into(),
-                feature: "keeping the expiry",
-                version,
-            });
-        }
+        require_version(core, ClusterVersion::V3, "ttl", "keeping the expiry")?;
         Ok(NewExpiry::Keep(IfAbsent { ttl_ms }))
     }
 }
@@ -161,10 +154,7 @@ pub(super) fn content_patch(
     max_bytes: usize,
     core: &CoreHandle,
 ) -> Result<ContentPatch, ServiceError> {
-    let version = ClusterVersion::V3;
-    if !has_version(core, version) {
-        return Err(ServiceError::UpgradeRequired { parameter: "patch".into(), feature: "a partial update", version });
-    }
+    require_version(core, ClusterVersion::V3, "patch", "a partial update")?;
     Ok(ContentPatch { patch, expiry: ttl.unwrap_or(Ttl::Keep).expiry(None, core)?, max_bytes })
 }
 
@@ -258,6 +248,19 @@ pub fn stored_header<'a>(content: &'a Content, name: &str) -> Option<&'a str> {
 /// Returns whether the cluster version has reached `version` (version rule).
 pub(super) fn has_version(core: &CoreHandle, version: ClusterVersion) -> bool {
     ClusterVersion(core.status().cluster_version) >= version
+}
+
+/// Refuses the `feature` that `parameter` selects, unless the cluster version has reached `version`.
+pub(super) fn require_version(
+    core: &CoreHandle,
+    version: ClusterVersion,
+    parameter: &str,
+    feature: &'static str,
+) -> Result<(), ServiceError> {
+    if !has_version(core, version) {
+        return Err(ServiceError::UpgradeRequired { parameter: parameter.into(), feature, version });
+    }
+    Ok(())
 }
 
 fn normalize_metadata(metadata: BTreeMap<String, String>) -> Result<Vec<(String, String)>, AttributeError> {

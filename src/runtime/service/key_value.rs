@@ -1,6 +1,6 @@
 //! Get, put, patch, delete, list and batch.
 
-use super::attributes::{Ttl, ValueAttributes, content_patch, has_version};
+use super::attributes::{Ttl, ValueAttributes, content_patch, require_version};
 use super::consistency::{Mode, expiry_time};
 use super::core_handle::CoreHandle;
 use super::counters::Counters;
@@ -310,14 +310,7 @@ impl KeyValueService {
 
     /// Returns a scoped token for access that `caller` must have. Requires cluster version 3.
     pub fn create_scoped_token(&self, caller: &Caller, delegation: Delegation) -> Result<String, ServiceError> {
-        let version = ClusterVersion::V3;
-        if !has_version(self.core(), version) {
-            return Err(ServiceError::UpgradeRequired {
-                parameter: "prefix".into(),
-                feature: "a scoped token",
-                version,
-            });
-        }
+        require_version(self.core(), ClusterVersion::V3, "prefix", "a scoped token")?;
         let secret = self.config.secrets.unsalted_signing();
         Ok(self.authenticator().sign_scoped_token(&secret, caller, delegation, self.now())?)
     }
