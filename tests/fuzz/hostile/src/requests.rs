@@ -7,8 +7,8 @@ use super::Target;
 use crate::frames::message;
 use crate::http::check_response;
 use crate::support::conversation::{Transcript, converse, converse_again};
-use crate::support::messages::{cursor, key, transaction_id};
-use dunlin_core::replication::{Forwarding, ListMessage, Message};
+use crate::support::messages::{cursor, transaction_id};
+use dunlin_core::replication::{Forwarding, ListMessage, Message, WatchedPrefixes};
 use httparse::{EMPTY_HEADER, Status};
 use serde_json::Value;
 
@@ -73,7 +73,7 @@ fn templates() -> Vec<Template> {
             "resume",
             "GET /watch?prefix=k",
             Some("last-event-id: {input}"),
-            &cursor().encode(key("k").as_bytes()),
+            &cursor().encode(&WatchedPrefixes::new(["k"])),
         ),
         template("range", "GET /kv/a", Some("range: {input}"), "bytes=2-5"),
         template(

@@ -20,8 +20,10 @@ fn delete(seen: Option<DotSet>) -> Command {
 }
 
 fn sum(outcome: Outcome) -> i128 {
-    let Outcome::Incremented { value, .. } = outcome else { panic!("expected an increment: {outcome:?}") };
-    value
+    match outcome {
+        Outcome::Incremented { value, .. } => value,
+        other => panic!("expected an increment: {other:?}"),
+    }
 }
 
 /// Runs a write on a node that reaches no peer.
