@@ -50,6 +50,8 @@ struct TrackedCounter {
     deletes: f64,
     /// Share of the increments that have a TTL.
     expiring: f64,
+    /// Share of the requests that need only one node. They let the replicas diverge, and fallbacks coordinate.
+    single_replica: f64,
     /// The ETag and the increments of the last read, unless the counter has been written since.
     last_read: Option<(u64, WriteSet)>,
     /// The counter gets no writes before this time, so that its delete can be purged.
@@ -76,6 +78,7 @@ impl CounterClients {
                 increments: Increments::default(),
                 deletes: pick(&mut random, &[0.0, config.deletes / 2.0]),
                 expiring: pick(&mut random, &[0.0, config.expiring, config.expiring.ceil()]),
+                single_replica: pick(&mut random, &[0.0, 0.3, 0.8]),
                 last_read: None,
                 idle_until: Time::default(),
             };
@@ -113,7 +116,10 @@ impl CounterClients {
         }
         let config = cx.config();
         let key = config.keys + self.random.below(config.counters as u64) as usize;
-        let options = draw_options(config, config.replicas, &mut self.random);
+        let mut options = draw_options(config, config.replicas, &mut self.random);
+        if self.random.chance(self.counters[&key].single_replica) {
+            options = Options { r: Quorum::Count(1), w: Quorum::Count(1), sloppiness: Sloppiness::Sloppy, ..options };
+        }
         let mut pending = PendingRequest { client, key, write: None, ttl_ms: None, options, zone, begun: cx.now() };
         let operation = self.draw_write(config, oracle, &mut pending).map_or(Operation::Get, Operation::Counter);
         self.open.insert(request, pending);
