@@ -15,8 +15,9 @@ use std::time::Duration;
 
 const NODES: usize = 3;
 
-/// The time from the recovery of a node to the next restart. Actor GC starts only while all nodes stay up.
+/// The time from the recovery of a node to the next restart. A restart interrupts actor GC, and so prevents folds.
 const UPTIME: Duration = Duration::from_secs(5);
+const IN_MEMORY_UPTIME: Duration = Duration::from_secs(12);
 
 /// The bytes of all versions of a counter after each round, in which every node increments it once.
 #[derive(Debug, Clone, Default)]
@@ -56,7 +57,7 @@ pub fn counter_sizes(durability: Durability, rounds: usize) -> Result<CounterSiz
             simulation.world.restart(node);
         }
         wait_until_stable(&mut simulation);
-        simulation.run_for(UPTIME);
+        simulation.run_for(if durability == Durability::Memory { IN_MEMORY_UPTIME } else { UPTIME });
         sizes.with_restarts.push(run_round(&mut simulation, round)?);
     }
     Ok(sizes)
