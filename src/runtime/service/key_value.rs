@@ -327,8 +327,13 @@ impl KeyValueService {
         let permits = self.listing_permits.clone();
         let ServiceConfig { core, secrets, clock, authenticator, defaults, .. } = &self.config;
         let rules = authenticator.rules();
-        let query = request.to_query();
+        let mut query = request.to_query();
         let shared = query.shared_prefix();
+        if let Some(order) = &mut query.order
+            && core.consistency().is_counter(&shared)
+        {
+            order.field = order.field.clone().for_counters();
+        }
         let is_strict = request.options.sloppiness == Some(Sloppiness::Strict);
         let defaults = match rules.namespaces.longest_match(&shared) {
             // Within one partition key, a listing must be as available as a read, unless its client needs all keys.

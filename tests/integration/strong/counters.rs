@@ -67,6 +67,8 @@ fn check_reads([a, b, _]: &[Node; 3]) {
         assert_eq!(a.send(list(prefix).query("values", "true")).json().unwrap()["items"][0]["value"], "30");
         assert_eq!(listed_keys(a.send(list(prefix).query("value", "30"))), ["c/g/n"]);
     }
+    let ranking = post("/query", &json!({"prefix": "c/", "order_by": ""}));
+    assert!(expect(400, a.send(ranking)).problem().unwrap().detail.contains("--index '#'"));
     let if_changed = || with_header(get("c/g/n"), "if-none-match", read.header("etag").unwrap());
     expect(304, b.send(if_changed()));
     std::thread::scope(|scope| {
