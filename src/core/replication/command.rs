@@ -77,7 +77,7 @@ pub enum CounterOperation {
         /// A precondition, as for [`Operation::Write`].
         condition: Condition,
     },
-    /// Discards expired increments. Replicas start this operation themselves.
+    /// Discards expired increments, and folds old shares. Replicas start this operation themselves.
     Expire,
     /// Removes the marker of a deleted counter (purge rule). Replicas start this operation themselves.
     Purge,

@@ -107,7 +107,7 @@ impl ActorGc {
         if let Change::Stored { object, .. } = &commit.change
             && bytes_of_all(&object.versions) >= MIN_LARGE_COUNTER_BYTES
             && let Some(counter) = Counter::of(&object.versions)
-            && counter.foldable_shares() > 2 * (cx.view.layout().nodes.len() + MAX_DEAD_ENTRIES)
+            && counter.needs_fold()
         {
             let watermark = counter.watermark().min(cx.view.layouts.newest().epoch);
             self.wanted_watermark = self.wanted_watermark.max(Some(watermark + 1));

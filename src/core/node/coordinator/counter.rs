@@ -76,6 +76,10 @@ impl CounterWrite<'_> {
             }
             CounterOperation::Delete { .. } if state.is_empty() => {}
             CounterOperation::Delete { .. } => state.delete(self.dot()),
+            // A new version with the same state would only wake the watchers.
+            CounterOperation::Expire if state.needs_fold() && self.is_unchanged(&state) => {
+                return Err(Failure::NotReady);
+            }
             CounterOperation::Expire if exists => seen = self.included_in(&state, expired_until),
             CounterOperation::Purge if exists && self.may_purge() => state = Counter::default(),
             CounterOperation::Expire | CounterOperation::Purge => return Err(Failure::NotReady),
@@ -101,6 +105,10 @@ impl CounterWrite<'_> {
         // The hint table forgets a fallback's last version whenever it may be outdated.
         let lost_through = if self.role == CopyKind::Hint { 0 } else { self.replica.lost_through() };
         Ok((state.increment(Increment { dot: self.dot(), by, expires_at, lost_through }), sum))
+    }
+
+    fn is_unchanged(&self, state: &Counter) -> bool {
+        Counter::of(&self.visible.versions).as_ref() == Some(state)
     }
 
     /// Returns whether this node has all collected writes of the key, and no purged ones (counter-state rule).

@@ -9,7 +9,7 @@ use crate::node::context::{AntiEntropyTimer, Context, NodeEvent, Timer};
 use crate::node::local::{Change, Commit, Found, LocalStore, ReadTag, Replica};
 use crate::replication::{Command, Condition, CounterOperation, Operation, Options};
 use dunlin_model::base::{Key, Time, WallTime};
-use dunlin_model::causal::{DotSet, is_deleted};
+use dunlin_model::causal::{Counter, DotSet, is_deleted};
 use dunlin_model::ring::PartitionId;
 use dunlin_store::DiskSpace;
 use std::collections::{BTreeSet, VecDeque};
@@ -31,8 +31,8 @@ const TAKEOVER_DELAY_MS: u64 = 1_000;
 /// Time until a replica checks a key again after an attempt to delete it, in milliseconds.
 const RETRY_DELAY_MS: u64 = 2_000;
 
-/// Maximum time between two attempts to purge the marker of a deleted counter, in milliseconds.
-const MAX_PURGE_RETRY_DELAY_MS: u64 = 600_000;
+/// Maximum time between two attempts to purge or fold a counter, in milliseconds.
+const MAX_COUNTER_RETRY_DELAY_MS: u64 = 600_000;
 
 /// Maximum number of reads and deletes in flight. A client would need more requests in flight to write faster.
 const MAX_IN_FLIGHT: usize = 2_048;
@@ -123,12 +123,14 @@ impl Expiry {
             self.add(due, key.hash64());
             return None;
         }
-        if is_deleted(&state.versions) {
-            // A purge fails for as long as any node is down, so the delay doubles with each attempt.
-            let delay = (cx.now.wall.0 - due.0).clamp(RETRY_DELAY_MS, MAX_PURGE_RETRY_DELAY_MS);
+        let is_marker = is_deleted(&state.versions);
+        if is_marker || Counter::of(&state.versions).is_some_and(|counter| counter.needs_fold()) {
+            // A purge or a fold fails for as long as any node is down, so the delay doubles with each attempt.
+            let delay = (cx.now.wall.0 - due.0).clamp(RETRY_DELAY_MS, MAX_COUNTER_RETRY_DELAY_MS);
             self.last_retry = self.last_retry.max(Some(cx.now.wall));
             self.add(WallTime(cx.now.wall.0.saturating_add(delay)), key.hash64());
-            return Some(counter_command(key, CounterOperation::Purge));
+            let operation = if is_marker { CounterOperation::Purge } else { CounterOperation::Expire };
+            return Some(counter_command(key, operation));
         }
         self.retry(cx, key.hash64());
         if !self.unswept.is_empty() && cx.now.wall.0 - due.0 > TAKEOVER_DELAY_MS {

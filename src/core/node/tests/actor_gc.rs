@@ -107,6 +107,33 @@ fn counter_with_many_shares_requests_rounds_until_they_are_folded() {
     assert_eq!(counter.shares(), 6);
 }
 
+#[test]
+fn counter_with_many_shares_is_folded_without_further_increments() {
+    let mut scene = Scene::of(3);
+    let [a, ..] = scene.primaries();
+    for _ in 0..50 {
+        scene.run(a, increment("k", 1));
+        scene.restart_with_new_actor(a);
+    }
+    let versions_after = |scene: &mut Scene, seconds| {
+        for _ in 0..seconds {
+            scene.wait(1_000);
+            scene.settle();
+        }
+        let Outcome::Read(read) = scene.run(a, get("k")) else { panic!("the read failed") };
+        read.state.versions
+    };
+    assert_eq!(versions_after(&mut scene, 0), versions_after(&mut scene, 15), "nothing is written before actor GC");
+    let mut gc = GcScene::of(scene);
+    for shares in [50, 0] {
+        gc.collect();
+        let counter = Counter::of(&versions_after(&mut gc.scene, 40)).unwrap();
+        assert_eq!(counter.shares(), shares);
+        assert_eq!(counter.value(WallTime(0)), Some(50));
+        gc = GcScene::after(gc.scene, &gc.layout);
+    }
+}
+
 /// Other nodes would treat further dots of its old actor as collected.
 #[test]
 fn node_drains_only_after_rotating_to_the_new_epoch() {

@@ -11,8 +11,11 @@ use std::collections::BTreeMap;
 /// The content type of a counter's decimal value.
 pub const COUNTER_CONTENT_TYPE: &str = "text/plain";
 
-/// Time from a delete to the first attempt to purge its marker, in milliseconds.
-const PURGE_DELAY_MS: u64 = 10_000;
+/// Time from a write to the first attempt to purge its marker or fold its shares, in milliseconds.
+const CLEANUP_DELAY_MS: u64 = 10_000;
+
+/// A counter with more shares than this requests actor GC, and is folded without waiting for a client's write.
+const MAX_FOLDABLE_SHARES: usize = 48;
 
 /// The expiry time of amounts that have no TTL.
 const NEVER: WallTime = WallTime(u64::MAX);
@@ -74,9 +77,9 @@ impl Counter {
         self.shares.len()
     }
 
-    /// Returns the number of shares that later rounds of actor GC can fold.
-    pub fn foldable_shares(&self) -> usize {
-        self.shares.keys().filter(|id| !id.actor.is_provisional()).count()
+    /// Returns whether the counter has many shares that later rounds of actor GC can fold.
+    pub fn needs_fold(&self) -> bool {
+        self.shares.keys().filter(|id| !id.actor.is_provisional()).count() > MAX_FOLDABLE_SHARES
     }
 
     /// Returns whether a part of the value comes from shares that are folded.
@@ -182,10 +185,13 @@ impl Counter {
     }
 
     /// Returns the content that stores this state. Its expiry time is that of the next cleanup: when the first amount
-    /// expires or, if all are deleted, when the marker may be purged.
+    /// expires, or when the marker may be purged or the shares folded.
     pub fn stored(&self, written_at: HybridTime, now: WallTime) -> Content {
-        let first_expiry = self.amounts().map(|amount| amount.expires_at).min();
-        let cleanup = first_expiry.unwrap_or(WallTime(now.0.saturating_add(PURGE_DELAY_MS)));
+        let soon = WallTime(now.0.saturating_add(CLEANUP_DELAY_MS));
+        let mut cleanup = self.amounts().map(|amount| amount.expires_at).min().unwrap_or(soon);
+        if self.needs_fold() {
+            cleanup = cleanup.min(soon);
+        }
         content(self.encode(), "", written_at, (cleanup != NEVER).then_some(cleanup))
     }
 
