@@ -35,7 +35,10 @@ _MAX_TTL_SECONDS = 100 * 365 * 24 * 3600
 _PICKLE_PROTOCOL = 5
 
 _WRITTEN_BY_SET = {"operation": "set"}
-"""The metadata of unconditional writes. See `_winner`."""
+"""The metadata of the values of `set`. See `_winner`."""
+
+_SET_CONDITIONS = (Condition.ABSENT, Condition.PRESENT) * 4
+"""The attempts of `set`. More than two are needed only if the key is deleted meanwhile."""
 
 _clients: dict[str, Client] = {}
 """One client for each configuration. Django creates a backend for each thread, and under ASGI for each request."""
@@ -53,6 +56,7 @@ class DunlinCache(BaseCache):
         prefix = options.pop("prefix", _DEFAULT_PREFIX)
         # `clear` needs a prefix that no other cache shares, whatever KEY_FUNCTION does with KEY_PREFIX.
         self._prefix = f"{prefix}{quote(self.key_prefix, safe='')}:"
+        self._repeats_writes = options.get("repeat_writes", False)
         self._db = _shared_client(location or DEFAULT_URL, options)
 
     def get(self, key: Any, default: Any = None, version: int | None = None) -> Any:
@@ -73,7 +77,7 @@ class DunlinCache(BaseCache):
         if seconds == 0:
             self._delete(stored_key)
         else:
-            self._db.put(stored_key, _encode(value), metadata=_WRITTEN_BY_SET, ttl=seconds or "none")
+            self._put(stored_key, _encode(value), seconds)
 
     def add(self, key: Any, value: Any, timeout: float | None = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
         seconds = self.get_backend_timeout(timeout)
@@ -145,9 +149,13 @@ class DunlinCache(BaseCache):
                 self.set(key, value, timeout, version)
             else:
                 puts[key] = Put(self._stored_key(key, version), body, metadata=_WRITTEN_BY_SET, ttl=seconds or "none")
-        for key, result in zip(puts, self._db.batch(puts.values()), strict=True):
-            if not isinstance(result, Written):
-                self.set(key, data[key], timeout, version)
+        for condition in (Condition.ABSENT, Condition.PRESENT):
+            results = self._db.batch([replace(put, only_if=condition) for put in puts.values()])
+            for key, result in zip(list(puts), results, strict=True):
+                if isinstance(result, Written):
+                    del puts[key]
+        for key in puts:
+            self.set(key, data[key], timeout, version)
         return []
 
     def delete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
@@ -193,6 +201,25 @@ class DunlinCache(BaseCache):
         if len(self._prefix.encode()) + len(name) > _MAX_KEY_BYTES:
             name = "sha256=" + hashlib.sha256(name.encode()).hexdigest()
         return self._prefix + name
+
+    def _put(self, stored_key: str, body: bytes, seconds: float | None) -> None:
+        # Only a conditional write is ordered with `add`, `incr` and `touch`. A plain one could leave their value as a
+        # sibling, which would reappear when the new value expires.
+        once = self._db.with_options(retry_for=0)
+        for condition in _SET_CONDITIONS:
+            try:
+                once.put(stored_key, body, metadata=_WRITTEN_BY_SET, ttl=seconds or "none", only_if=condition)
+                return
+            except errors.PreconditionFailed:
+                continue
+            except errors.Unavailable:
+                break
+            except errors.OutcomeUnknown:
+                if not self._repeats_writes:
+                    raise
+                break
+        # A plain write needs no majority.
+        self._db.put(stored_key, body, metadata=_WRITTEN_BY_SET, ttl=seconds or "none")
 
     def _delete(self, stored_key: str) -> bool:
         try:
