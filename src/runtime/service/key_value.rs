@@ -448,7 +448,7 @@ impl KeyValueService {
             // A transaction validates its reads, so its writes are not blind.
             Mode::Strong | Mode::Transaction(_) => verified.for_strong_write()?,
         };
-        let options = options.for_write(self.config.defaults, &namespace);
+        let options = options.for_caller(caller, self.config.defaults).for_write(self.config.defaults, &namespace);
         Ok(PreparedWrite { key, mode, is_counter, options, conditions, default_ttl_ms: namespace.ttl_ms })
     }
 

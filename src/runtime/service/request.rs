@@ -4,6 +4,7 @@ use super::Ttl;
 use super::attributes::ValueAttributes;
 use super::error::ServiceError;
 use super::preconditions::Preconditions;
+use crate::auth::Caller;
 use bytes::Bytes;
 use dunlin_core::replication::{Explain, Options, Quorum, Sloppiness, TransactionId};
 use dunlin_model::base::{Direction, Key};
@@ -125,6 +126,17 @@ pub enum ListDetail {
 }
 
 impl RequestOptions {
+    /// Raises the timeout of a scoped token to the default. A write with a short timeout aborts the snapshots of backups and
+    /// listings, which a visitor must not be able to do.
+    pub(super) fn for_caller(mut self, caller: &Caller, defaults: Options) -> RequestOptions {
+        if let Some(timeout_ms) = &mut self.timeout_ms
+            && caller.is_scoped()
+        {
+            *timeout_ms = defaults.timeout_ms.max(*timeout_ms);
+        }
+        self
+    }
+
     /// Returns the options of a write. A write to a local quorum also reads its context from one, unless the request
     /// or the namespace chooses `r`. Otherwise it would still wait for another zone.
     pub(super) fn for_write(self, mut defaults: Options, namespace: &Namespace) -> Options {

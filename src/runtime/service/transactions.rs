@@ -73,6 +73,7 @@ pub enum TransactionStep {
 impl<'a> Transactions<'a> {
     /// Creates the API for one request of `caller`. Only the options `timeout_ms` and `explain` apply.
     pub fn new(service: &'a KeyValueService, caller: &'a Caller, options: &RequestOptions) -> Self {
+        let options = options.for_caller(caller, service.config().defaults);
         let timeout_ms = options.timeout_ms;
         let explain = options.explain.unwrap_or_default();
         Transactions { service, caller, timeout_ms, explain, explanation: OnceLock::new() }

@@ -45,6 +45,7 @@ fn visitors_are_confined_and_separated_until_their_creator_is_revoked() {
     let mut stream = watch("prefix=z/&prefix=a%25/k");
     expect(201, visit(&ada, with_header(Request::put(b"a%/k", "v"), "cache-control", "public, max-age=600")));
     stream.until("put", "a%/k");
+    expect(201, visit(&ada, Request::put(b"a%/hasty", vec![0; 100_000]).query("timeout", "1ms")));
     let link = expect(200, visit(&ada, Request::get(b"a%/k")));
     assert_eq!(link.header("cache-control"), Some("private, no-store, no-transform"));
     assert_eq!(link.header("referrer-policy"), Some("no-referrer"));
