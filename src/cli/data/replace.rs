@@ -109,8 +109,10 @@ impl KeyWriter<'_> {
         for condition in [IF_NONE_MATCH, IF_MATCH].iter().cycle().take(MAX_CONDITIONAL_WRITES) {
             let response = self.send(|| put(self.key, sibling).header(condition.clone(), "*")).await?;
             if response.code().is_some_and(|code| code == "wrong_type") {
-                // The key is a counter. Unlike an increment, a reset is safe to repeat.
-                return succeeded(sibling, &self.send(|| put(self.key, sibling).query("reset", "true")).await?);
+                // The key is a counter. Unlike an increment, a reset is safe to repeat. It reads all reachable replicas,
+                // whatever the namespace says, because the increments that it misses would count twice.
+                let reset = || put(self.key, sibling).query("reset", "true").query("r", "all");
+                return succeeded(sibling, &self.send(reset).await?);
             }
             if response.status != StatusCode::PRECONDITION_FAILED {
                 return succeeded(sibling, &response);

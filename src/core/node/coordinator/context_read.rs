@@ -70,6 +70,12 @@ impl Dependency {
             {
                 Dependency::Counter(options.w)
             }
+            // Increments that an assignment has not read are added to it, although a restored value may include them.
+            Operation::Counter(CounterOperation::Set { .. })
+                if !matches!(options.r, Quorum::Count(1) | Quorum::LocalMajority) =>
+            {
+                Dependency::Versions
+            }
             Operation::Counter(_) => Dependency::Counter(options.r),
             _ if operation.is_conditional() => Dependency::LiveDots,
             _ => Dependency::Context,

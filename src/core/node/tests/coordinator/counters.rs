@@ -234,3 +234,18 @@ fn increment_under_an_unconfirmed_clock_discards_no_share() {
     assert_eq!(sum(scene.run(a, increment("k", 1))), 1);
     assert_eq!(visible(&mut scene), ["11"]);
 }
+
+#[test]
+fn assignment_needs_a_majority_but_not_all_replicas() {
+    let mut scene = Scene::of(3);
+    let [a, b, c] = scene.primaries();
+    let restore = || command(CounterOperation::Set { value: 10, ttl_ms: None }).with(|options| options.r = Quorum::All);
+    run_alone(&mut scene, b, increment("k", 10));
+    scene.down(a, b);
+    scene.down(a, c);
+    assert!(matches!(failure(Some(run_alone(&mut scene, a, restore()))), Failure::TooFewReplicas { .. }));
+    scene.up(a, b);
+    written(scene.run(a, restore()));
+    scene.up(a, c);
+    assert_eq!(visible(&mut scene), ["10"]);
+}
