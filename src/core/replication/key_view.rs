@@ -26,7 +26,7 @@ pub struct KeyView {
     pub values: Vec<Sibling>,
     /// The hash of all live dots, including those of expired versions.
     pub live_hash: u64,
-    /// Whether any version is hidden because it has expired (expiry rule).
+    /// Whether any version, or a part of a counter, is hidden because it has expired (expiry rule).
     pub hides_expired: bool,
     /// Whether the conflict policy lets the newest sibling stand for all of them.
     pub newest_wins: bool,
@@ -46,6 +46,7 @@ impl KeyView {
         let live = state.live_dots();
         let live_hash = state.live_hash();
         let all = state.versions.len();
+        let is_partly_expired = Counter::of(&state.versions).is_some_and(|counter| counter.has_expired_part(now));
         let mut values = Vec::from_iter(Sibling::of_counter(&state.versions, now));
         for Version { dot, content } in state.versions {
             if !content.is_counter() && !content.has_expired(now) {
@@ -67,7 +68,7 @@ impl KeyView {
         KeyView {
             values,
             live_hash,
-            hides_expired: visible < all,
+            hides_expired: visible < all || is_partly_expired,
             newest_wins,
             omitted_bytes: 0,
             context: state.context,

@@ -67,6 +67,11 @@ impl Counter {
         self.amounts().filter(|amount| amount.expires_at > now).map(|amount| amount.sum).reduce(i128::wrapping_add)
     }
 
+    /// Returns whether the state still has an amount that has expired at `now`.
+    pub fn has_expired_part(&self, now: WallTime) -> bool {
+        self.amounts().any(|amount| amount.expires_at <= now)
+    }
+
     /// Returns when the last part of the value expires.
     pub fn expires_at(&self) -> Option<WallTime> {
         self.amounts().map(|amount| amount.expires_at).max().filter(|at| *at != NEVER)

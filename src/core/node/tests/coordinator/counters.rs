@@ -168,6 +168,9 @@ fn increments_keep_the_expiry_that_they_see() {
     run_alone(&mut scene, c, expiring(100, 8_000));
     run_alone(&mut scene, a, expiring(1, 1_000));
     assert_eq!(visible(&mut scene), ["101"]);
+    let both = state(&mut scene);
+    let first_expiry = both.versions.iter().filter_map(|version| version.content.expires_at).min().unwrap();
+    assert!(KeyView::new(both, first_expiry, &Namespace::default()).hides_expired);
     scene.run(b, expiring(10, 900_000));
     pass_seconds(&mut scene, 4, &[]);
     assert_eq!(visible(&mut scene), ["110"]);
