@@ -203,10 +203,10 @@ impl<'a> ReadResponse<'a> {
     /// Changes the status to [`ReadStatus::NotModified`] if the key's only value was written before `time`.
     ///
     /// The write time is not rounded down to seconds like `Last-Modified`, because the client may have an earlier value
-    /// from the same second. Write times do not show when a sibling arrived or expired.
+    /// from the same second. Write times do not show when a sibling or an increment arrived or expired.
     pub fn apply_modified_since(&mut self, time: WallTime) {
         let [value] = self.selected() else { return };
-        let is_alone = self.view.values.len() == 1 && !self.view.hides_expired;
+        let is_alone = self.view.values.len() == 1 && !self.view.hides_expired && !value.content.is_counter();
         if self.status == ReadStatus::Ok && is_alone && value.content.written_at.wall() < time {
             self.status = ReadStatus::NotModified { context: self.context([]) };
         }
