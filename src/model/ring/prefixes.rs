@@ -55,6 +55,7 @@ pub struct PartitionKeys {
     /// The rules in effect. Their prefixes do not overlap, and a rule is never removed.
     rules: Vec<PartitionRule>,
     /// The rule that takes effect if its prefix proves to be empty.
+    #[schema(required)]
     pending: Option<PendingRule>,
     /// New revisions of keys with a partition key are above this one (revision-floor rule).
     #[serde(default)]
