@@ -608,7 +608,7 @@ mod tests {
 
     #[test]
     fn siblings_are_listed_on_stderr() {
-        let body = r#"{"title":"t","detail":"d","siblings":[{"id":"a-1","size":3,"node":null,
+        let body = r#"{"code":"siblings","title":"t","detail":"d","siblings":[{"id":"a-1","size":3,"node":null,
             "modified":"2026-01-01T00:00:00.000Z","content_type":"a/b"}]}"#;
         let (exit, stdout, stderr) = finished(409, body);
         assert_eq!((exit.code(), stdout.as_str()), (2, ""));
