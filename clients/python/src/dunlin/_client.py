@@ -212,7 +212,9 @@ class Client(Connection):
         ttl: PutTtl | None = None,
     ) -> Upload:
         """Starts a value that is sent in parts. Another process can continue the upload within 24 idle hours."""
-        return self._run(Uploads(self._operations).begin(Put(key, b"", content_type, metadata, ttl, headers=headers)))
+        return self._run(
+            Uploads(self._operations).begin(Put(key, b"", content_type, metadata, ttl, headers=headers))
+        )
 
     def put_part(self, upload: Upload, number: int, data: bytes) -> None:
         """Stores or replaces part `number` (1 to 10,000). Parts may be sent in any order and concurrently."""
