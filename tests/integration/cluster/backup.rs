@@ -15,8 +15,6 @@ const VALUE_BYTES: usize = 16 << 10;
 fn start(home: &Path, nodes: usize) -> Cluster {
     Cluster::start(nodes, |dev| {
         dev.arg("--data").arg(home).env("DUNLIN_STORAGE_SEGMENT_BYTES", "1MiB");
-        // A busy machine must not make the node shed a request.
-        dev.env("DUNLIN_DEFAULTS_TIMEOUT", "20s");
     })
 }
 
