@@ -7,9 +7,13 @@ use dunlin_client::Request;
 use dunlin_core::replication::MAX_WATCHED_PREFIXES;
 use serde_json::json;
 
+/// Returns the keys in sorted order. A watch promises no order: a strong key that is stored after its commit can arrive
+/// as a change between two pages of the initial listing.
 fn keys_until_synced(stream: &mut Stream) -> Vec<String> {
     let events = std::iter::from_fn(|| stream.next()).take_while(|event| event.name != "synced");
-    events.map(|event| event.data["key"].as_str().unwrap().to_owned()).collect()
+    let mut keys: Vec<String> = events.map(|event| event.data["key"].as_str().unwrap().to_owned()).collect();
+    keys.sort();
+    keys
 }
 
 #[test]
