@@ -2,7 +2,7 @@
 
 use super::log_queue::{FlushResult, LogQueue};
 use crate::machine::{JOB_COMMITTED, JOB_DONE, JobStep, Process};
-use dunlin_core::control::{Control, ControlEffect, ControlInput};
+use dunlin_core::control::{AppendedRecords, Control, ControlEffect, ControlInput};
 use dunlin_core::node::{Effect, Input};
 use dunlin_model::base::{NodeId, Now, Random, Time};
 use dunlin_model::ring::PartitionId;
@@ -19,6 +19,8 @@ pub(crate) struct Driver {
     control_tick: Timer,
     /// The connections last reported to the control plane.
     links: Option<BTreeMap<NodeId, u64>>,
+    /// The durable records that the control plane has not been passed yet.
+    appended: Option<AppendedRecords>,
     /// The free space last reported to the core.
     space: DiskSpace,
     /// The last step of the compaction in progress.
@@ -61,6 +63,7 @@ impl Driver {
             control,
             control_tick: Timer(Time::NEVER),
             links: None,
+            appended: None,
             space: DiskSpace::Available,
             compaction_step: None,
             scrub_step: None,
@@ -87,6 +90,10 @@ impl Driver {
 
     pub(super) fn has_unstored_writes(&self) -> bool {
         self.log.has_unstored_writes()
+    }
+
+    pub(crate) fn appended(&mut self) -> &mut Option<AppendedRecords> {
+        &mut self.appended
     }
 
     pub(crate) fn tick(&mut self) -> &mut Timer {

@@ -357,6 +357,11 @@ impl World {
             Effect::Bootstrapped { shard, revision, version } => {
                 target.send_control(cx, ControlInput::Bootstrapped { shard, revision, version });
             }
+            Effect::Durable { partition, sequence } => {
+                if let Some(driver) = target.driver_mut() {
+                    driver.appended().get_or_insert_default().add(partition, sequence);
+                }
+            }
             Effect::Closed { shard, version } => target.send_control(cx, ControlInput::Closed { shard, version }),
             Effect::ResyncStarted { shard, rollback } => {
                 target.send_control(cx, ControlInput::Runs(RunInput::ResyncStarted { shard, rollback }));
@@ -394,12 +399,12 @@ impl World {
     }
 
     fn flushed(&mut self, node: usize, responses: StoreResponses) {
-        if let Some((_, _, StoreResponse::Appended { sequence, .. })) = responses.last() {
-            self.control(node, ControlInput::Runs(RunInput::Appended(sequence.0)));
-        }
         for (shard, id, response) in responses {
             self.cx.record(node, "stored", id, shard as u64);
             self.feed(node, Input::Store { shard, id, response });
+        }
+        if let Some(records) = self.nodes[node].driver_mut().and_then(|driver| driver.appended().take()) {
+            self.control(node, ControlInput::Runs(RunInput::Appended(records)));
         }
         let rejected = self.nodes[node].driver_mut().map(|driver| driver.log().take_rejected());
         for (shard, id) in rejected.unwrap_or_default() {

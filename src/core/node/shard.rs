@@ -316,6 +316,7 @@ impl Shard {
         let loaded = match response {
             StoreResponse::Appended { location, sequence } => {
                 if let Some(commit) = self.store.on_appended(&mut self.cx, id, location, sequence) {
+                    self.cx.push(Effect::Durable { partition: commit.partition, sequence });
                     self.on_commit(&commit);
                 }
                 return;

@@ -1,9 +1,10 @@
 //! The channel from shard drivers and admin requests to the control thread.
 
-use dunlin_core::control::{ApplyError, ControlInput, RunInput, TransferMode};
+use dunlin_core::control::{AppendedRecords, ApplyError, ControlInput, RunInput, TransferMode};
 use dunlin_model::policy::{PolicyChange, PolicyEdit, PolicyError};
-use dunlin_model::ring::Layout;
-use std::sync::Arc;
+use dunlin_model::ring::{Layout, PartitionId};
+use dunlin_store::Sequence;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -50,7 +51,9 @@ pub struct ControlHandle {
     messages: mpsc::Sender<ControlRequest>,
     /// Unbounded because each shard reports a revision only once, so a report must not be dropped. Reports are rare.
     reports: mpsc::UnboundedSender<ControlInput>,
-    log_position: watch::Sender<u64>,
+    /// The records that the control thread has not taken yet. `log_position` signals the first of them.
+    appended: Arc<Mutex<Option<AppendedRecords>>>,
+    log_position: watch::Sender<()>,
 }
 
 /// The receiving side, owned by the control thread.
@@ -58,7 +61,8 @@ pub struct ControlHandle {
 pub struct ControlInbox {
     messages: mpsc::Receiver<ControlRequest>,
     reports: mpsc::UnboundedReceiver<ControlInput>,
-    log_position: watch::Receiver<u64>,
+    appended: Arc<Mutex<Option<AppendedRecords>>>,
+    log_position: watch::Receiver<()>,
     next_log_position: Option<Instant>,
 }
 
@@ -66,9 +70,11 @@ pub struct ControlInbox {
 pub fn control_channel() -> (ControlHandle, ControlInbox) {
     let (to_messages, messages) = mpsc::channel(MAX_WAITING_MESSAGES);
     let (to_reports, reports) = mpsc::unbounded_channel();
-    let (to_log_position, log_position) = watch::channel(0);
-    let handle = ControlHandle { messages: to_messages, reports: to_reports, log_position: to_log_position };
-    (handle, ControlInbox { messages, reports, log_position, next_log_position: None })
+    let (to_log_position, log_position) = watch::channel(());
+    let appended = Arc::default();
+    let inbox =
+        ControlInbox { messages, reports, appended: Arc::clone(&appended), log_position, next_log_position: None };
+    (ControlHandle { messages: to_messages, reports: to_reports, appended, log_position: to_log_position }, inbox)
 }
 
 impl ControlHandle {
@@ -84,9 +90,16 @@ impl ControlHandle {
         let _ = self.reports.send(input);
     }
 
-    /// Reports that the log has acknowledged the record with this sequence number.
-    pub(crate) fn appended(&self, sequence: u64) {
-        self.log_position.send_modify(|highest| *highest = sequence.max(*highest));
+    /// Reports that the log has acknowledged these records.
+    pub(crate) fn appended(&self, records: impl Iterator<Item = (PartitionId, Sequence)>) {
+        let mut pending = self.appended.lock().unwrap_or_else(PoisonError::into_inner);
+        if pending.is_none() {
+            self.log_position.send_replace(());
+        }
+        let pending = pending.get_or_insert_default();
+        for (partition, sequence) in records {
+            pending.add(partition, sequence);
+        }
     }
 
     /// Pauses or resumes data transfers. Returns `None` if the control thread has exited.
@@ -126,10 +139,10 @@ impl ControlInbox {
             }
             self.log_position.changed().await.ok()?;
             self.next_log_position = Some(Instant::now() + LOG_POSITION_INTERVAL);
-            Some(*self.log_position.borrow_and_update())
+            self.appended.lock().unwrap_or_else(PoisonError::into_inner).take()
         };
         tokio::select! {
-            Some(sequence) = log_position => Some(ControlRequest::Input(ControlInput::Runs(RunInput::Appended(sequence)))),
+            Some(records) = log_position => Some(ControlRequest::Input(ControlInput::Runs(RunInput::Appended(records)))),
             Some(report) = self.reports.recv() => Some(ControlRequest::Input(report)),
             Some(message) = self.messages.recv() => Some(message),
             else => None,

@@ -17,11 +17,13 @@ use crate::storage::flusher::FlushResponse;
 use crate::storage::handle::{StorageEvent, StorageHandle};
 use crate::transport::Received;
 use dunlin_core::control::{ControlInput, PolicyInput, RunInput, View};
-use dunlin_core::node::{Effect, Input, Node, NodeEvent, StoreResponse};
+use dunlin_core::node::{Effect, Input, Node, NodeEvent};
 use dunlin_core::replication::{Failure, Message, Outcome, StrongMessage, StrongRequest, StrongResponse};
 use dunlin_host::process::error::ServeError;
 use dunlin_model::base::Time;
 use dunlin_model::causal::Actor;
+use dunlin_model::ring::PartitionId;
+use dunlin_store::Sequence;
 use futures_util::future::LocalBoxFuture;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -59,6 +61,8 @@ pub struct ShardDriver {
     is_bootstrapping: bool,
     /// A buffer that is reused between turns.
     effects: Vec<Effect>,
+    /// The records that have become durable in this turn.
+    durable: Vec<(PartitionId, Sequence)>,
 }
 
 /// The sources of a shard's inputs.
@@ -112,6 +116,7 @@ impl ShardDriver {
             partitions_changed: true,
             is_bootstrapping: false,
             effects: Vec::new(),
+            durable: Vec::new(),
         }
     }
 
@@ -231,6 +236,9 @@ impl ShardDriver {
             }
         }
         self.storage.flush();
+        if !self.durable.is_empty() {
+            self.context.control.appended(self.durable.drain(..));
+        }
         if self.context.memory.as_ref().is_some_and(MemoryMeter::is_due) {
             self.report_memory();
         }
@@ -259,6 +267,7 @@ impl ShardDriver {
             Effect::Bootstrapped { shard, revision, version } => {
                 control.report(ControlInput::Bootstrapped { shard, revision, version });
             }
+            Effect::Durable { partition, sequence } => self.durable.push((partition, sequence)),
             Effect::Closed { shard, version } => control.report(ControlInput::Closed { shard, version }),
             Effect::ResyncStarted { shard, rollback } => {
                 control.report(ControlInput::Runs(RunInput::ResyncStarted { shard, rollback }));
@@ -283,9 +292,6 @@ impl ShardDriver {
     fn on_storage_event(&mut self, event: StorageEvent, inputs: &mut Vec<Input>) -> Result<(), DriverExit> {
         match event {
             StorageEvent::Flushed(FlushResponse::Completed(results)) => {
-                if let Some((_, _, StoreResponse::Appended { sequence, .. })) = results.last() {
-                    self.context.control.appended(sequence.0);
-                }
                 inputs.extend(results.into_iter().map(|(shard, id, response)| Input::Store { shard, id, response }));
             }
             StorageEvent::Flushed(FlushResponse::ActorRotated(actor)) => {

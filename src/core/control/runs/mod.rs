@@ -4,6 +4,7 @@
 //! `RunTracker` exchanges it with the peers. See docs/internals/rollback.md. The tracker also keeps a removed node
 //! from exchanging data (removal rule).
 
+mod announcer;
 mod history;
 mod removal;
 mod tracker;
@@ -11,6 +12,7 @@ mod tracker;
 #[cfg(test)]
 mod tests;
 
+pub use announcer::AppendedRecords;
 pub use history::RunHistory;
 pub use removal::Removal;
 pub use tracker::{ModeConflict, RunInput, StoreCheck};

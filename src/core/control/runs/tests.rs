@@ -1,13 +1,15 @@
-//! Tests of three trackers connected by a network without delay.
+//! Tests of trackers connected by a network without delay.
 
+use super::announcer::MIN_RECIPIENTS;
 use super::history::MAX_ENDED_RUNS;
 use super::tracker::REPORT_TIMEOUT;
-use super::{Removal, RunEffect, RunHistory, RunInput, RunTracker, StoreCheck};
+use super::{AppendedRecords, Removal, RunEffect, RunHistory, RunInput, RunTracker, StoreCheck};
 use crate::control::{LayoutFreshness, LiveLayouts};
 use crate::replication::{Run, RunReport};
 use dunlin_model::base::{ClusterId, NodeId, Time, WallTime};
 use dunlin_model::policy::{PeerRules, Policies};
-use dunlin_model::ring::{Layout, LayoutNode, Partitioning};
+use dunlin_model::ring::{Layout, LayoutNode, PartitionId, Partitioning};
+use dunlin_store::{DiskSpace, Sequence};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +17,7 @@ use std::time::Duration;
 const A: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);
 const C: NodeId = NodeId(3);
+const PARTITION: PartitionId = PartitionId(0);
 const STEP: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Default)]
@@ -36,18 +39,26 @@ struct Cluster {
 impl Cluster {
     /// Creates a cluster in which no node has run yet.
     fn stopped() -> Self {
-        let node = |NodeId(id)| LayoutNode::numbered(id);
-        let layout = Layout::first(ClusterId(1), Partitioning::new(4).unwrap(), 3, [A, B, C].map(node).into());
+        Self::stopped_of(3)
+    }
+
+    fn stopped_of(size: u64) -> Self {
+        let nodes = (1..=size).map(LayoutNode::numbered).collect();
+        let layout = Layout::first(ClusterId(1), Partitioning::new(4).unwrap(), 3, nodes);
         let single = LiveLayouts::single(Arc::new(layout.unwrap()));
         // The tracker waits for this mark after a rollback, and ignores it otherwise.
         let layouts = LiveLayouts { freshness: LayoutFreshness::Unknown, ..single };
-        let disks = [A, B, C].map(|node| (node, Disk::default())).into();
+        let disks = (1..=size).map(|node| (NodeId(node), Disk::default())).collect();
         Self { layouts, disks, running: BTreeMap::new(), now: Time(1), boots: 0, detected: Vec::new() }
     }
 
     fn new() -> Self {
-        let mut cluster = Self::stopped();
-        [A, B, C].into_iter().for_each(|node| cluster.start(node));
+        Self::of(3)
+    }
+
+    fn of(size: u64) -> Self {
+        let mut cluster = Self::stopped_of(size);
+        (1..=size).map(NodeId).for_each(|node| cluster.start(node));
         cluster
     }
 
@@ -95,13 +106,15 @@ impl Cluster {
         let end = self.now + duration;
         while self.now < end {
             self.now = self.now + STEP;
-            [A, B, C].into_iter().for_each(|node| self.input(node, RunInput::Tick));
+            (1..=self.disks.len() as u64).for_each(|node| self.input(NodeId(node), RunInput::Tick));
         }
     }
 
     fn append(&mut self, node: NodeId) {
         self.disks.get_mut(&node).unwrap().log += 1;
-        self.input(node, RunInput::Appended(self.disks[&node].log));
+        let mut records = AppendedRecords::default();
+        records.add(PARTITION, Sequence(self.disks[&node].log));
+        self.input(node, RunInput::Appended(records));
         self.pass(Duration::from_secs(1));
     }
 
@@ -109,6 +122,16 @@ impl Cluster {
         self.kill(node);
         self.disks.insert(node, snapshot);
         self.start(node);
+    }
+
+    fn primaries(&self) -> [NodeId; 3] {
+        self.layouts.newest().primaries(PARTITION).try_into().unwrap()
+    }
+
+    /// Returns the number of peers that have saved a position of `node` after its first.
+    fn informed_peers(&self, node: NodeId) -> usize {
+        let records = self.disks.values().filter_map(|disk| disk.history.of_peer(node));
+        records.filter(|run| run.position != Run::default().position).count()
     }
 
     fn check(&self, node: NodeId) -> StoreCheck {
@@ -163,6 +186,54 @@ fn lost_layout_state_is_detected_although_the_log_is_unchanged() {
     cluster.input(A, RunInput::LayoutsSaved);
     cluster.roll_back(A, snapshot);
     assert_eq!(cluster.detected, [A]);
+}
+
+#[test]
+fn one_write_is_announced_to_few_peers_and_later_writes_reach_the_others() {
+    let mut cluster = Cluster::of(12);
+    let [writer, ..] = cluster.primaries();
+    cluster.append(writer);
+    assert_eq!(cluster.informed_peers(writer), MIN_RECIPIENTS);
+    (0..4).for_each(|_| cluster.append(writer));
+    assert_eq!(cluster.informed_peers(writer), 11);
+}
+
+#[test]
+fn layout_state_and_full_disk_are_announced_to_all_peers() {
+    let mut cluster = Cluster::of(12);
+    cluster.input(A, RunInput::LayoutsSaved);
+    cluster.input(B, RunInput::Space(DiskSpace::ReserveOnly));
+    (0..6).for_each(|_| cluster.append(B));
+    assert_eq!(cluster.informed_peers(A), 11);
+    assert!(cluster.running.values().all(|(_, tracker)| tracker.full_nodes(cluster.now).contains(&B)));
+}
+
+#[test]
+fn any_node_with_a_copy_of_the_lost_write_reveals_the_rollback() {
+    // Earlier writes change which other peers get the announcement.
+    for (holder, earlier_writes) in [(0, 0), (0, 1), (1, 0), (1, 1)] {
+        let mut cluster = Cluster::of(12);
+        let [writer, replica, down] = cluster.primaries();
+        let survivor = [replica, cluster.layouts.newest().fallbacks(PARTITION)[0]][holder];
+        cluster.kill(down);
+        (0..earlier_writes).for_each(|_| cluster.append(writer));
+        let snapshot = cluster.disks[&writer].clone();
+        cluster.append(writer);
+        (1..=12).map(NodeId).filter(|node| *node != survivor).for_each(|node| cluster.kill(node));
+        cluster.roll_back(writer, snapshot);
+        assert_eq!(cluster.detected, [writer]);
+    }
+}
+
+#[test]
+fn rollback_is_detected_while_the_other_replicas_are_down() {
+    let mut cluster = Cluster::of(12);
+    let [writer, second, third] = cluster.primaries();
+    let snapshot = cluster.disks[&writer].clone();
+    cluster.append(writer);
+    [second, third].into_iter().for_each(|node| cluster.kill(node));
+    cluster.roll_back(writer, snapshot);
+    assert_eq!(cluster.detected, [writer]);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Exchanges runs with the peers, and decides whether this node's disk may be trusted.
 
+use super::announcer::{Announcer, AppendedRecords};
 use super::history::RunHistory;
 use super::removal::{ReadmissionCheck, Removal};
 use crate::control::layouts::{LayoutFreshness, LiveLayouts};
@@ -16,16 +17,7 @@ pub(super) const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between requests to a connected peer that does not admit this node yet.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Minimum interval between two announcements of a new position to up to [`PEERS_PER_INTERVAL`] peers. A rollback is
-/// detected only if the disk lacks a position that was announced.
-const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(100);
-
-/// With more peers, announcements become proportionally rarer, which bounds the message rate.
-const PEERS_PER_INTERVAL: usize = 16;
-
-/// A full node repeats its report at this interval. Peers believe it for the longer time, because the report that ends
-/// the state may be lost.
-const FULL_INTERVAL: Duration = Duration::from_secs(1);
+/// Peers count a node as full for this long after its last report, because the report that ends the state may be lost.
 const FULL_LEASE: Duration = Duration::from_secs(4);
 
 /// Minimum interval between two saves that only advance the positions of peers.
@@ -75,8 +67,8 @@ pub enum RunInput {
         /// The report.
         report: RunReport,
     },
-    /// The log has acknowledged the record with this sequence number. The driver may skip all but the highest.
-    Appended(u64),
+    /// The log has acknowledged these records.
+    Appended(AppendedRecords),
     /// The last [`crate::control::ControlEffect::PersistRuns`] is durable.
     Persisted,
     /// All replicas of a shard are durably marked as bootstrapping.
@@ -123,12 +115,9 @@ pub(crate) struct RunTracker {
     readmission: Option<ReadmissionCheck>,
     /// The position that peers may record. It is durable, so a restart finds at least this position.
     durable: DiskPosition,
-    is_full: bool,
-    /// The last position and value of `is_full` that were sent to all peers.
-    announced: (DiskPosition, bool),
+    announcer: Announcer,
     /// The number of reports sent.
     serial: u64,
-    next_announcement: Time,
     next_retry: Time,
     saves: Saves,
 }
@@ -232,10 +221,8 @@ impl RunTracker {
             rollbacks: 0,
             readmission: None,
             durable: history.current().position,
-            is_full: false,
-            announced: (history.current().position, false),
+            announcer: Announcer::new(me),
             serial: 0,
-            next_announcement: Time(0),
             next_retry: Time(0),
             saves: Saves::default(),
             history,
@@ -307,17 +294,7 @@ impl RunTracker {
     /// Returns the nodes that refuse puts for lack of space, which may include this one.
     pub(crate) fn full_nodes(&self, now: Time) -> BTreeSet<NodeId> {
         let peers = self.links.iter().filter(|(_, link)| now < link.full_until).map(|(peer, _)| *peer);
-        peers.chain(self.is_full.then_some(self.me)).collect()
-    }
-
-    fn announce_at(&self) -> Time {
-        if (self.durable, self.is_full) != self.announced {
-            self.next_announcement
-        } else if self.is_full {
-            self.next_announcement + FULL_INTERVAL
-        } else {
-            Time::NEVER
-        }
+        peers.chain(self.announcer.is_full().then_some(self.me)).collect()
     }
 
     fn admits(&self, peer: NodeId) -> bool {
@@ -326,7 +303,7 @@ impl RunTracker {
 
     pub(crate) fn deadline(&self) -> Time {
         let retry = if self.links.values().all(|link| link.admits) { Time::NEVER } else { self.next_retry };
-        retry.min(self.announce_at()).min(self.startup.deadline()).min(self.saves.deadline())
+        retry.min(self.announcer.deadline()).min(self.startup.deadline()).min(self.saves.deadline())
     }
 
     /// Handles one input and all expired timers.
@@ -338,13 +315,11 @@ impl RunTracker {
         let was_confirmed = self.check() == StoreCheck::Confirmed;
         let mut recipients = self.apply(now, input, layouts, &mut effects);
         self.advance(now, layouts);
-        let is_announcing = now >= self.announce_at();
-        if is_announcing {
-            let intervals = self.links.len().div_ceil(PEERS_PER_INTERVAL).max(1) as u32;
-            self.announced = (self.durable, self.is_full);
-            self.next_announcement = now + ANNOUNCE_INTERVAL * intervals;
+        if now >= self.announcer.deadline() {
+            let peers = self.connected();
+            recipients.extend(self.announcer.announce(now, self.me, peers, layouts));
         }
-        if is_announcing || was_confirmed != (self.check() == StoreCheck::Confirmed) {
+        if was_confirmed != (self.check() == StoreCheck::Confirmed) {
             recipients.extend(self.links.keys().copied());
         }
         let mut requested = BTreeSet::new();
@@ -375,13 +350,23 @@ impl RunTracker {
             RunInput::Links(links) => self.on_links(now, links),
             // A log in memory is empty after every start and bootstraps anyway, so that is no rollback.
             RunInput::Appended(_) if self.durability == Durability::Memory => {}
-            RunInput::Appended(sequence) => self.durable.log = self.durable.log.max(sequence),
-            RunInput::Space(space) => self.is_full = space != DiskSpace::Available,
+            RunInput::Appended(records) => {
+                self.durable.log = self.durable.log.max(records.last_sequence());
+                self.announcer.on_appended(records);
+            }
+            RunInput::Space(space) => self.announcer.on_space(space),
             RunInput::LayoutsSaved => {
                 self.history.position_mut().layouts += 1;
                 self.saves.request(now);
             }
-            RunInput::Persisted => self.durable.layouts = self.saves.in_flight.take().unwrap_or(self.durable.layouts),
+            RunInput::Persisted => {
+                if let Some(saves) = self.saves.in_flight.take()
+                    && saves != self.durable.layouts
+                {
+                    self.durable.layouts = saves;
+                    self.announcer.on_layouts_saved();
+                }
+            }
             RunInput::ResyncStarted { shard, rollback } => {
                 let shards = self.rollback.as_mut().and_then(|rollback| rollback.shards.as_mut());
                 if let Some(shards) = shards
@@ -511,7 +496,7 @@ impl RunTracker {
             admits: self.admits(peer),
             unreachable,
             is_confirmed: self.check() == StoreCheck::Confirmed,
-            is_full: self.is_full,
+            is_full: self.announcer.is_full(),
             durability: self.durability,
             wants_response: false,
         })

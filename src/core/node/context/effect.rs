@@ -4,7 +4,7 @@ use crate::replication::{Message, Outcome};
 use dunlin_model::base::Nodes;
 use dunlin_model::causal::Actor;
 use dunlin_model::ring::PartitionId;
-use dunlin_store::{KeyQuery, Record, RecordLocation};
+use dunlin_store::{KeyQuery, Record, RecordLocation, Sequence};
 
 /// An action that the driver must perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,6 +28,14 @@ pub enum Effect {
         id: u64,
         /// The record to append.
         record: Record,
+    },
+    /// Reports that a record is durable. The driver passes it to the control plane in
+    /// [`crate::control::RunInput::Appended`], and may collect records for some milliseconds first (rollback rule).
+    Durable {
+        /// The record's partition.
+        partition: PartitionId,
+        /// The record's position in the log.
+        sequence: Sequence,
     },
     /// Reads a record. The driver completes it with exactly one `Input::Store`, in any order.
     Read {

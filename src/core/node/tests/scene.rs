@@ -370,6 +370,7 @@ impl Scene {
             Effect::Read { shard, id, location, .. } => test_node.reads.push_back((shard, id, location)),
             Effect::RotateActor { actor } => test_node.rotations.push(actor),
             Effect::Closed { version, .. } => test_node.closed.push(version),
+            Effect::Durable { .. } => {}
             Effect::ResyncStarted { rollback, .. } => test_node.resyncs.push(rollback),
             Effect::ActorGcNeeded { .. } => test_node.gc_requests += 1,
             Effect::List { id, query, partitions } => test_node.lists.push_back((id, query, partitions)),
