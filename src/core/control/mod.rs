@@ -23,6 +23,7 @@ mod plane;
 mod policies;
 mod round_trips;
 mod runs;
+mod time_rounds;
 mod time_sync;
 mod upgrade;
 mod view;

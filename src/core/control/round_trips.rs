@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dunlin_model::base::NodeId;
 
-/// Number of samples per peer. They cover about half a minute.
+/// Number of samples per peer. They cover about half a minute with up to 9 nodes, and seven minutes with 100.
 const SAMPLES: usize = 16;
 
 /// Estimates are rounded to this many milliseconds, so that equally distant peers share the load.

@@ -5,13 +5,14 @@
 //! clocks are represented as offsets from the local monotonic clock, in milliseconds.
 
 use super::cluster_time::{ClusterTime, MAX_SKEW_MS, offset_of, wall_at};
+use super::time_rounds::TimeRounds;
 use super::view::{PeerState, View};
 use crate::replication::TimeMessage;
 use dunlin_model::base::{NodeId, Now, Time};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Time between two measurements of a peer.
+/// Time between two rounds of measurements.
 const INTERVAL: Duration = Duration::from_secs(2);
 
 /// A slower response is ignored, because it says little about the peer's clock.
@@ -34,6 +35,9 @@ const RESOLUTION_MS: u64 = 25;
 #[derive(Debug, Default)]
 pub(super) struct TimeSync {
     samples: BTreeMap<NodeId, Sample>,
+    rounds: TimeRounds,
+    /// Whether the last round left out a peer that is up.
+    has_skipped_peers: bool,
     next_round: Time,
     /// When the node stops waiting for measurements. Set by the first update.
     wait_until: Option<Time>,
@@ -73,8 +77,15 @@ impl TimeSync {
         }
         let wait_until = *self.wait_until.get_or_insert(now + STARTUP_WAIT);
         self.next_round = if now < wait_until { wait_until.min(now + INTERVAL) } else { now + INTERVAL };
-        let up = view.peers.iter().filter(|(_, state)| matches!(state, PeerState::Up { .. }));
-        Some((up.map(|(node, _)| *node).collect(), TimeMessage::Request { sent_at: now.0 }))
+        let mut up = Vec::new();
+        for (node, state) in &view.peers {
+            if let PeerState::Up { boot_id } = state {
+                up.push((*node, *boot_id));
+            }
+        }
+        let peers = self.rounds.next(now, view.me, &up);
+        self.has_skipped_peers = peers.len() < up.len();
+        Some((peers, TimeMessage::Request { sent_at: now.0 }))
     }
 
     /// Handles a message, and returns the response if it is a request. `now` is the uncorrected time.
@@ -97,7 +108,14 @@ impl TimeSync {
             // keeps a slow response from looking like a wrong clock.
             let expected = offset_of(time.correct(now).wall, now.time);
             let offset = |wall| expected.clamp(offset_of(wall, now.time), offset_of(wall, sent_at));
-            self.samples.insert(from, Sample { taken_at: now.time, wall: offset(wall), cluster: cluster.map(offset) });
+            let sample = Sample { taken_at: now.time, wall: offset(wall), cluster: cluster.map(offset) };
+            let earlier = self.samples.insert(from, sample);
+            // After a jump of the local monotonic clock, or of many wall clocks, the other samples are wrong too.
+            if self.has_skipped_peers && earlier.is_some_and(|earlier| earlier.wall.abs_diff(sample.wall) > MAX_SKEW_MS)
+            {
+                self.rounds = TimeRounds::default();
+                self.measure_now(now.time);
+            }
             self.samples.retain(|_, sample| now.time.since(sample.taken_at) <= MAX_AGE);
         }
         None
@@ -163,7 +181,9 @@ fn differs_noticeably(old: &ClusterTime, new: &ClusterTime) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunlin_model::base::WallTime;
+    use crate::control::{LayoutReplicator, LayoutState, LayoutTimings};
+    use dunlin_model::base::{ClusterId, Random, WallTime};
+    use dunlin_model::ring::{Layout, LayoutNode, Partitioning};
 
     const HOUR: i64 = 3_600_000;
 
@@ -310,6 +330,30 @@ mod tests {
         cluster.hosts.iter_mut().for_each(|host| host.skew_ms = 0);
         cluster.round();
         assert_eq!(cluster.errors(), [0, 0]);
+    }
+
+    #[test]
+    fn node_of_a_large_cluster_stays_confirmed_with_small_rounds_and_measures_all_peers_after_a_jump() {
+        let layout = Layout::first(ClusterId(1), Partitioning::new(1).unwrap(), 1, vec![LayoutNode::numbered(1)]);
+        let state = LayoutState::new(layout.unwrap().into());
+        let layouts = LayoutReplicator::new(NodeId(0), LayoutTimings::default(), state, Random::from_seed(1));
+        let peers = (1..100).map(|node| (NodeId(node), PeerState::Up { boot_id: 1 })).collect();
+        let view = View { peers, ..View::initial(NodeId(0), &layouts) };
+        let measure_due = |cluster: &mut Cluster| {
+            let now = cluster.now(0).time;
+            let (peers, _) = cluster.hosts[0].sync.start_round(now, &view)?;
+            peers.iter().for_each(|peer| cluster.measure(0, peer.0 as usize, Duration::ZERO));
+            Some(peers.len())
+        };
+        let mut cluster = Cluster::of(&[0; 100]);
+        for round in 0..50 {
+            assert_eq!(measure_due(&mut cluster), Some(if round < 3 { 99 } else { 8 }));
+            assert!(cluster.is_confirmed(0) && cluster.hosts[0].time.skews_ms.len() == 100);
+            cluster.elapsed = cluster.elapsed + INTERVAL;
+        }
+        cluster.hosts[0].jump = Duration::from_secs(10);
+        assert_eq!([(); 3].map(|()| measure_due(&mut cluster)), [Some(8), Some(99), None]);
+        assert_eq!(cluster.errors()[0], 0);
     }
 
     #[test]
