@@ -3,12 +3,15 @@
 //! The first primary that is up collects the uploads of a partition. It keeps nothing on disk, so a restart only delays it.
 
 use super::completion::Completions;
-use super::entry::{Entry, UploadSettings, upload_prefix};
+use super::entry::{Entry, UploadSettings, partition_bounds, upload_prefix};
 use super::objects::{self, Attempts, ObjectStore, UploadError, apply, decode, newest, read, write};
 use crate::replication::{Command, Condition, Failure, Operation, Quorum};
+use bytes::Bytes;
 use dunlin_model::base::limits::MAX_TIMEOUT_MS;
-use dunlin_model::base::{Key, Keyspace, Time, WallTime};
+use dunlin_model::base::{Key, Keyspace, Time, WallTime, successor};
 use dunlin_model::causal::{Filled, UploadId};
+use dunlin_model::ring::{PartitionId, Partitioning};
+use dunlin_store::KeyQuery;
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -38,7 +41,16 @@ pub struct Collector<S> {
     waiting: BTreeMap<UploadId, Waiting>,
 }
 
-/// The result of one pass over all uploads.
+/// The part of the cluster in which a pass looks for uploads.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum PassScope {
+    /// These partitions. The pass involves only their replicas.
+    Partitions(Partitioning, Vec<PartitionId>),
+    /// All partitions, with a listing that needs a majority in each of them.
+    Cluster,
+}
+
+/// The result of one pass.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Pass {
     /// Number of uploads for which this node is responsible.
@@ -49,7 +61,7 @@ pub struct Pass {
     pub deleted: u64,
     /// Number of uploads with garbage that must wait for their grace period.
     pub waiting: usize,
-    /// Number of uploads that could not be examined, typically because a primary is down.
+    /// Number of listings that failed and of uploads that could not be examined, typically because a primary is down.
     pub failed: u64,
 }
 
@@ -108,18 +120,51 @@ impl<S: ObjectStore> Collector<S> {
         Collector { store, grace, waiting: BTreeMap::new() }
     }
 
-    /// Examines each upload for which this node is responsible. Fails if the uploads cannot be listed.
-    pub async fn pass(&mut self) -> Result<Pass, UploadError> {
+    /// Examines each upload in `scope` for which this node is responsible.
+    pub async fn pass(&mut self, scope: &PassScope) -> Pass {
         let mut pass = Pass::default();
-        let mut after = None;
+        let mut visited = BTreeSet::new();
+        let mut is_complete = true;
+        for query in self.queries(scope) {
+            if self.scan(query, &mut pass, &mut visited).await.is_err() {
+                pass.failed += 1;
+                is_complete = false;
+            }
+        }
+        if is_complete {
+            self.waiting.retain(|id, _| visited.contains(id));
+        }
+        Pass { waiting: self.waiting.len(), ..pass }
+    }
+
+    fn queries(&self, scope: &PassScope) -> Vec<KeyQuery> {
+        let all = KeyQuery { prefix: Keyspace::Uploads.prefix(&[]).into(), limit: PAGE_KEYS, ..KeyQuery::default() };
+        let PassScope::Partitions(partitioning, partitions) = scope else { return vec![all] };
+        let mut queries = Vec::new();
+        for partition in partitions {
+            let (start, end) = partition_bounds(*partitioning, *partition);
+            if self.store.collection_duty(&start).is_some() {
+                let from = Bytes::copy_from_slice(start.as_bytes());
+                queries.push(KeyQuery { from, end: Bytes::copy_from_slice(end.as_bytes()), ..all.clone() });
+            }
+        }
+        queries
+    }
+
+    /// Examines the uploads that `query` lists, and adds those that are waiting to `visited`. Fails if a listing fails.
+    async fn scan(
+        &mut self,
+        mut query: KeyQuery,
+        pass: &mut Pass,
+        visited: &mut BTreeSet<UploadId>,
+    ) -> Result<(), UploadError> {
         let mut found = Vec::new();
-        let mut waiting = BTreeMap::new();
         loop {
-            let page = objects::list(&self.store, Keyspace::Uploads.prefix(&[]), after, PAGE_KEYS).await?;
+            let page = objects::list_page(&self.store, query.clone()).await?;
             for key in &page.keys {
                 self.add_found(&mut found, key);
             }
-            after = page.reach.through().map(last_of_part);
+            let after = page.reach.through().map(last_of_part);
             // The last upload may continue on the next page.
             let unfinished = if after.is_some() { found.pop() } else { None };
             for uploads in found.chunks(CONCURRENCY) {
@@ -142,14 +187,14 @@ impl<S: ObjectStore> Collector<S> {
                         Ok(Progress::Waiting(until)) => _ = self.waiting.insert(*id, until),
                         Err(_) => pass.failed += 1,
                     }
-                    waiting.extend(self.waiting.get(id).map(|until| (*id, *until)));
+                    if self.waiting.contains_key(id) {
+                        visited.insert(*id);
+                    }
                 }
             }
             found = unfinished.into_iter().collect();
-            if after.is_none() {
-                self.waiting = waiting;
-                return Ok(Pass { waiting: self.waiting.len(), ..pass });
-            }
+            let Some(after) = after else { return Ok(()) };
+            query.from = successor(&after);
         }
     }
 

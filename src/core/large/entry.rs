@@ -4,6 +4,7 @@ use crate::replication::{NewContent, WriteResult};
 use dunlin_model::base::{Key, Keyspace, WallTime};
 use dunlin_model::causal::{UploadId, Version};
 use dunlin_model::policy::PolicyVersion;
+use dunlin_model::ring::{PartitionId, Partitioning};
 use serde::{Deserialize, Serialize};
 use std::num::NonZeroU32;
 
@@ -125,6 +126,15 @@ pub(super) fn upload_prefix(upload: UploadId) -> Vec<u8> {
     Keyspace::Uploads.prefix(&upload.0.to_be_bytes())
 }
 
+/// Returns two keys of `partition` that no upload uses, and between which are the keys of all its uploads.
+pub(super) fn partition_bounds(partitioning: Partitioning, partition: PartitionId) -> (Key, Key) {
+    let width = Partitioning::MAX_COUNT / partitioning.count();
+    let first = partition.0 * width;
+    let last_id = u128::from(first + width - 1) << (u128::BITS - u16::BITS) | u128::MAX >> u16::BITS;
+    let end = [&last_id.to_be_bytes()[..], &[u8::MAX]].concat();
+    (Keyspace::Uploads.key(&(first as u16).to_be_bytes()), Keyspace::Uploads.key(&end))
+}
+
 /// Returns the prefix of the [`Entry::Part`] keys of an upload.
 pub(super) fn parts_prefix(upload: UploadId) -> Vec<u8> {
     [upload_prefix(upload), vec![PART]].concat()
@@ -133,7 +143,29 @@ pub(super) fn parts_prefix(upload: UploadId) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunlin_model::ring::Partitioning;
+    use dunlin_store::KeyQuery;
+
+    #[test]
+    fn listings_of_an_upload_and_of_a_partition_need_only_that_partition() {
+        let all = KeyQuery { prefix: Keyspace::Uploads.prefix(&[]).into(), ..KeyQuery::default() };
+        for partitioning in [2, 1024, Partitioning::MAX_COUNT].map(|count| Partitioning::new(count).unwrap()) {
+            for upload in [0, u128::MAX >> 1, 1 << 127, u128::MAX].map(UploadId) {
+                let key = Entry::Chunk { part: u64::MAX, index: 0 }.key(upload);
+                let partition = partitioning.of(&key);
+                let (start, end) = partition_bounds(partitioning, partition);
+                assert!(start < Entry::Open.key(upload) && key < end);
+                let [from, end] = [start, end].map(|bound| bytes::Bytes::copy_from_slice(bound.as_bytes()));
+                let open_ended = KeyQuery { from, ..all.clone() };
+                assert_eq!(open_ended.internal_partition(partitioning), None);
+                let parts = KeyQuery { prefix: parts_prefix(upload).into(), ..all.clone() };
+                for query in [KeyQuery { end, ..open_ended }, parts] {
+                    assert_eq!(query.internal_partition(partitioning), Some(partition));
+                }
+            }
+            let [from, end] = [0, u128::MAX].map(|id| bytes::Bytes::from(upload_prefix(UploadId(id))));
+            assert_eq!(KeyQuery { from, end, ..all.clone() }.internal_partition(partitioning), None);
+        }
+    }
 
     #[test]
     fn entries_round_trip_in_order_and_share_the_partition_of_their_key() {

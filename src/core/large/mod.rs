@@ -22,7 +22,7 @@ mod reader;
 mod upload;
 mod writer;
 
-pub use collector::{Collector, Pass};
+pub use collector::{Collector, Pass, PassScope};
 pub(crate) use entry::has_result;
 pub use entry::{Entry, UploadOwner, UploadSettings};
 pub use named::NamedUpload;

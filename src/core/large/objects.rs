@@ -194,7 +194,10 @@ pub(super) async fn list(
     limit: usize,
 ) -> Result<KeyPage, UploadError> {
     let from = after.as_deref().map(successor).unwrap_or_default();
-    let query = KeyQuery { prefix: prefix.into(), from, limit, ..KeyQuery::default() };
+    list_page(store, KeyQuery { prefix: prefix.into(), from, limit, ..KeyQuery::default() }).await
+}
+
+pub(super) async fn list_page(store: &impl ObjectStore, query: KeyQuery) -> Result<KeyPage, UploadError> {
     match store.list(ListCommand { query, options: options(Quorum::Majority) }).await {
         Outcome::Listed(page) => Ok(page),
         Outcome::Failed(failure) => Err(failure.into()),

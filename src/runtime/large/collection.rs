@@ -42,22 +42,11 @@ pub(super) async fn run(store: ClusterStore, grace: Duration, metrics: Arc<Metri
             earlier = (Instant::now(), free_bytes());
         }
         triggers = store.collection_triggers();
-        let pass = if triggers.0 > 0 || store.is_reclaiming() { collector.pass().await } else { Ok(Pass::default()) };
-        idle_pause = Duration::ZERO;
-        match pass {
-            Ok(Pass { uploads, active, deleted, waiting, failed }) => {
-                has_active = active > 0;
-                metrics.collected_objects.inc_by(deleted);
-                metrics.collection_failures.inc_by(failed);
-                metrics.uploads_awaiting_collection.set(waiting as i64);
-                if deleted == 0 {
-                    idle_pause = IDLE_PAUSE_PER_UPLOAD * uploads;
-                }
-            }
-            Err(error) => {
-                tracing::debug!(%error, "cannot list the uploads");
-                metrics.collection_failures.inc();
-            }
-        }
+        let Pass { uploads, active, deleted, waiting, failed } = collector.pass(&store.collection_scope()).await;
+        has_active = active > 0 || (has_active && failed > 0);
+        metrics.collected_objects.inc_by(deleted);
+        metrics.collection_failures.inc_by(failed);
+        metrics.uploads_awaiting_collection.set(waiting as i64);
+        idle_pause = if deleted == 0 { IDLE_PAUSE_PER_UPLOAD * uploads } else { Duration::ZERO };
     }
 }

@@ -5,9 +5,10 @@ use crate::cluster::clock::ClusterClock;
 use crate::fairness::lock;
 use crate::service::CoreHandle;
 use dunlin_api::{Consistency, MemberState};
-use dunlin_core::large::{CollectionDuty, Entry, ObjectStore};
+use dunlin_core::large::{CollectionDuty, Entry, ObjectStore, PassScope};
 use dunlin_core::replication::{Command, ListCommand, Operation, Outcome};
 use dunlin_model::base::{Key, Now};
+use dunlin_model::ring::{PartitionId, Partitioning};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -77,6 +78,18 @@ impl ClusterStore {
         (status.local_partitions.iter().map(|partition| partition.internal_keys).sum(), down.count())
     }
 
+    /// Returns the partitions in which this node stores internal keys, or the whole cluster if space is needed.
+    pub(super) fn collection_scope(&self) -> PassScope {
+        let status = self.core.status();
+        let stored = status.local_partitions.iter().filter(|local| local.internal_keys > 0);
+        let partitions: Vec<_> = stored.map(|local| PartitionId(local.partition)).collect();
+        // A full node may have refused all objects of a partition that it must collect.
+        if self.is_reclaiming() || (self.needs_space() && !partitions.is_empty()) {
+            return PassScope::Cluster;
+        }
+        PassScope::Partitions(Partitioning::new(status.partitions).unwrap_or_default(), partitions)
+    }
+
     pub(super) fn needs_space(&self) -> bool {
         self.is_reclaiming() || !self.core.status().full_nodes.is_empty()
     }
@@ -86,7 +99,7 @@ impl ClusterStore {
     }
 
     /// Returns whether this node collects in all partitions, because no other node knows that space is needed.
-    pub(super) fn is_reclaiming(&self) -> bool {
+    fn is_reclaiming(&self) -> bool {
         lock(&self.refused_at).is_some_and(|at| at.elapsed() < RECLAIM_TIME)
     }
 }

@@ -5,8 +5,10 @@
 
 use super::CopyRequest;
 use bytes::Bytes;
+use dunlin_model::base::limits::MAX_KEY_BYTES;
 use dunlin_model::base::{Direction, Key, Span, Tenant};
 use dunlin_model::filter::{Filter, IndexDefinition, Lookup, Pointer};
+use dunlin_model::ring::{PartitionId, Partitioning};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -66,6 +68,19 @@ impl KeyQuery {
             length += 1;
         }
         if length > self.prefix.len() && start < end { start.slice(..length) } else { self.prefix.clone() }
+    }
+
+    /// Returns the partition of all keys, if they are internal keys of one partition.
+    pub fn internal_partition(&self, partitioning: Partitioning) -> Option<PartitionId> {
+        if self.prefix.len() <= MAX_KEY_BYTES {
+            return None;
+        }
+        // The two bytes after that of the keyspace select the partition, so its keys are adjacent.
+        let partition_of =
+            |bound: &[u8]| Some(partitioning.of(&Key::from_stored(bound.get(..MAX_KEY_BYTES + 3)?).ok()?));
+        let Span { start, end } = self.keys();
+        let first = partition_of(&start)?;
+        if partition_of(&end)? == first { Some(first) } else { None }
     }
 
     /// Returns the span of the positions.

@@ -4,7 +4,8 @@ use super::task::{Output, SimStore};
 use crate::config::ChunkedWorkload;
 use bytes::Bytes;
 use dunlin_core::large::{
-    ChunkRanges, Collector, Entry, ObjectStore, Upload, UploadError, UploadOwner, UploadSettings, UploadState,
+    ChunkRanges, Collector, Entry, ObjectStore, PassScope, Upload, UploadError, UploadOwner, UploadSettings,
+    UploadState,
 };
 use dunlin_core::replication::{
     Command, Condition, ListCommand, NewContent, Operation, Options, Outcome, Quorum, Sloppiness,
@@ -177,7 +178,13 @@ pub(super) async fn collect(store: SimStore, grace: Duration) {
     let mut collector = Collector::new(store.clone(), grace);
     loop {
         store.sleep(Duration::from_millis(store.below(MAX_COLLECTOR_PAUSE_MS))).await;
-        if collector.pass().await.is_ok_and(|pass| pass.deleted > 0) {
+        let partitioning = store.partitioning();
+        let scope = if store.chance(0.5) {
+            PassScope::Cluster
+        } else {
+            PassScope::Partitions(partitioning, partitioning.all().collect())
+        };
+        if collector.pass(&scope).await.deleted > 0 {
             store.output(Output::Count("chunked: garbage deleted"));
         }
     }

@@ -5,6 +5,7 @@ use dunlin_core::control::View;
 use dunlin_core::large::{CollectionDuty, ObjectStore};
 use dunlin_core::replication::{Command, Failure, ListCommand, Operation, Outcome};
 use dunlin_model::base::{Key, Now, Random};
+use dunlin_model::ring::Partitioning;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -104,6 +105,10 @@ impl SimStore {
 
     pub(super) fn fail(&self, detail: String) {
         self.output(Output::Violation(Violation::new(Property::WholeValues, detail)));
+    }
+
+    pub(super) fn partitioning(&self) -> Partitioning {
+        lock(&self.0).view.layout().partitioning
     }
 
     /// Returns a random number below `bound`.

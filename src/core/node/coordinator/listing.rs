@@ -246,6 +246,7 @@ impl Listings {
         let ListCommand { mut query, options } = command;
         let layout = cx.view.layout();
         let only = cx.view.layouts.partition_of_prefix(&query.shared_prefix());
+        let only = only.or_else(|| query.internal_partition(layout.partitioning));
         let tally = match tally_for(cx.view, only, &options) {
             Ok(tally) => tally,
             Err(failure) => return cx.fail(request, failure),
