@@ -70,6 +70,7 @@ pub use listing::{
 pub use log::Log;
 pub use log::directory::AppendError;
 pub use log::jobs::Job;
+pub use log::pending::{PendingRecord, RecordEncoder};
 #[cfg(test)]
 pub(crate) use memory::tests::FaultyDisk;
 pub use memory::{MemoryDisk, MemoryFile};

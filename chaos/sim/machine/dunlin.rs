@@ -394,7 +394,9 @@ impl Process for DunlinProcess {
 
     fn append(&mut self, records: &[Record]) -> AppendResult {
         self.log_job.catch_up(&mut self.log);
-        match self.log.append(records) {
+        let encoder = self.log.encoder();
+        let records = Vec::from_iter(records.iter().map(|record| encoder.encode(record.clone())));
+        match self.log.append_pending(&records) {
             Ok(locations) => AppendResult::Durable(locations),
             Err(AppendError::Full) => AppendResult::Full,
             Err(AppendError::Poisoned(_)) => AppendResult::Poisoned,

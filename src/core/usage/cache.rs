@@ -60,7 +60,7 @@ pub struct UsageCache(Mutex<Ranges>);
 
 impl UsageCache {
     /// Removes the ranges that `records` change. Call it after appending them, and before acknowledging them.
-    pub fn invalidate(&self, records: &[Record]) {
+    pub fn invalidate<'a>(&self, records: impl IntoIterator<Item = &'a Record>) {
         let mut ranges = self.lock();
         for record in records {
             match &record.body {

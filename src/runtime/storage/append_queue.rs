@@ -26,7 +26,7 @@ impl AppendQueue {
 
     /// Buffers an append, and flushes the buffer if it is full.
     pub(super) fn push(&mut self, append: Append) {
-        self.bytes += value_bytes(&append.record);
+        self.bytes += value_bytes(append.record.record());
         self.waiting.push(append);
         if self.waiting.len() >= MAX_PENDING_RECORDS || self.bytes >= MAX_PENDING_BYTES {
             self.flush();
@@ -71,7 +71,7 @@ mod tests {
         };
         let object = Object { versions: [Version { dot, content: content.into() }].into(), residual: DotSet::EMPTY };
         let body = Body::Object { key: Key::new("k").unwrap(), object, dots: DotSet::from(dot) };
-        Append { shard: 0, id, record: Record { partition: PartitionId(0), body } }
+        Append { shard: 0, id, record: Record { partition: PartitionId(0), body }.into() }
     }
 
     /// Returns the append ids of each received request. Other kinds of request give an empty list.

@@ -11,7 +11,7 @@ use crate::telemetry::metrics::Metrics;
 use dunlin_core::node::StoreResponse;
 use dunlin_core::usage::UsageCache;
 use dunlin_model::causal::Actor;
-use dunlin_store::{AppendError, DiskError, Log, Record};
+use dunlin_store::{AppendError, DiskError, Log, PendingRecord, Record};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -47,7 +47,7 @@ pub(crate) enum FlushRequest {
 pub(crate) struct Append {
     pub(crate) shard: usize,
     pub(crate) id: u64,
-    pub(crate) record: Record,
+    pub(crate) record: PendingRecord,
 }
 
 /// A message from the flusher to a shard driver.
@@ -130,7 +130,7 @@ struct Flusher {
 struct Batch {
     /// The shard and append id of each entry in `records`.
     owners: Vec<(usize, u64)>,
-    records: Vec<Record>,
+    records: Vec<PendingRecord>,
     bytes: usize,
     refused: Vec<(usize, u64, StoreResponse)>,
     barrier: Option<Barrier>,
@@ -245,7 +245,7 @@ impl Flusher {
             return batch.refused.push((shard, id, StoreResponse::AppendFailed));
         }
         batch.owners.push((shard, id));
-        batch.bytes += value_bytes(&record);
+        batch.bytes += value_bytes(record.record());
         batch.records.push(record);
     }
 
@@ -279,9 +279,9 @@ impl Flusher {
             self.jobs.poll(&mut self.log)?;
         }
         let begun = Instant::now();
-        match self.log.append(&batch.records) {
+        match self.log.append_pending(&batch.records) {
             Ok(places) => {
-                self.usage.invalidate(&batch.records);
+                self.usage.invalidate(batch.records.iter().map(PendingRecord::record));
                 self.metrics.flushed(batch.records.len(), begun.elapsed());
                 let owned = batch.owners.into_iter().zip(places);
                 let appended =
@@ -424,7 +424,7 @@ mod tests {
         fn append(&mut self, numbers: std::ops::Range<u64>, length: usize) {
             let mut open = 0;
             for id in numbers {
-                let append = Append { shard: 0, id, record: record(id, length) };
+                let append = Append { shard: 0, id, record: record(id, length).into() };
                 self.requests.send(FlushRequest::Appends(vec![append])).unwrap();
                 open += 1;
             }

@@ -11,7 +11,7 @@ use crate::telemetry::metrics::Metrics;
 use dunlin_core::node::{Reuse, StoreResponse};
 use dunlin_model::causal::Actor;
 use dunlin_model::ring::PartitionId;
-use dunlin_store::{KeyQuery, Log, Reader, Record, RecordLocation};
+use dunlin_store::{KeyQuery, Log, Reader, Record, RecordEncoder, RecordLocation};
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
@@ -20,6 +20,8 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 ///
 /// Errors in sending to the flusher are ignored, because [`Self::recv`] reports why it has exited.
 pub(crate) struct StorageHandle {
+    /// `None` on a node with one shard, where the flusher has more time to encode records than the shard.
+    encoder: Option<RecordEncoder>,
     appends: AppendQueue,
     flushed: UnboundedReceiver<FlushResponse>,
     reads: ReadPool,
@@ -48,6 +50,7 @@ impl StorageHandle {
         metrics: &Arc<Metrics>,
     ) -> std::io::Result<(Vec<Self>, Sender<FlushRequest>)> {
         let (senders, receivers): (Vec<_>, Vec<_>) = (0..shards).map(|_| unbounded_channel()).unzip();
+        let encoder = (shards > 1).then(|| log.encoder());
         let flusher = flusher::start(log, Arc::clone(finder.usage()), senders, memory, Arc::clone(metrics))?;
         let mut listings = Some(ListingPool::start(finder, &flusher)?);
         let mut handles = Vec::with_capacity(shards);
@@ -56,13 +59,17 @@ impl StorageHandle {
             let cache = RecordCache::new(cache_bytes / shards as u64, Arc::clone(metrics));
             let reads = ReadPool::start(reader.clone(), cache, shards)?;
             let appends = AppendQueue::new(flusher.clone());
-            handles.push(Self { appends, flushed, reads, listings: listings.take() });
+            handles.push(Self { encoder: encoder.clone(), appends, flushed, reads, listings: listings.take() });
         }
         Ok((handles, flusher))
     }
 
     /// Buffers an append until the next [`Self::flush`].
     pub(crate) fn append(&mut self, shard: usize, id: u64, record: Record) {
+        let record = match &self.encoder {
+            Some(encoder) => encoder.encode(record),
+            None => record.into(),
+        };
         self.appends.push(Append { shard, id, record });
     }
 

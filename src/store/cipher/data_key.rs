@@ -1,12 +1,15 @@
 //! Encryption and decryption with one data key, and key wrapping.
 
 use super::SecretKey;
-use crate::format::limits::TAG_BYTES;
+use crate::format::limits::{NONCE_BYTES, TAG_BYTES};
 use aes_gcm_siv::aead::AeadInOut;
 use aes_gcm_siv::{Aes256GcmSiv, KeyInit, Nonce, Tag};
 
 /// Key derivation contexts. Each use has its own subkey, so equal nonces in different kinds of file are harmless.
 const FRAMES: &str = "dunlin 2026-11 frames of segments";
+const PAYLOADS: &str = "dunlin 2027-01 payloads with stored nonces";
+const POSITIONS: &str = "dunlin 2027-01 positions of payloads";
+const FIRST_NONCE: &str = "dunlin 2027-01 first stored nonce";
 const KEY_FILES: &str = "dunlin 2026-11 blocks of key files";
 const FILTERS: &str = "dunlin 2026-11 filters of key files";
 const WRAPPING: &str = "dunlin 2026-11 wrapped data keys";
@@ -15,6 +18,8 @@ const ARCHIVES: &str = "dunlin 2026-12 blocks of cluster backups";
 /// The subkeys derived from one data key.
 pub(crate) struct DataKey {
     frames: Aes256GcmSiv,
+    payloads: Aes256GcmSiv,
+    positions: [u8; 32],
     key_files: Aes256GcmSiv,
     filters: [u8; 32],
 }
@@ -30,10 +35,18 @@ pub(crate) struct CipherPosition<'a> {
     pub(crate) associated_data: &'a [u8],
 }
 
+impl CipherPosition<'_> {
+    fn of_stored_nonce(nonce: u64) -> Self {
+        CipherPosition { generation: nonce, offset: 0, associated_data: &[] }
+    }
+}
+
 impl DataKey {
     pub(super) fn new(secret: &SecretKey) -> DataKey {
         DataKey {
             frames: cipher(FRAMES, secret),
+            payloads: cipher(PAYLOADS, secret),
+            positions: blake3::derive_key(POSITIONS, secret.bytes()),
             key_files: cipher(KEY_FILES, secret),
             filters: blake3::derive_key(FILTERS, secret.bytes()),
         }
@@ -47,6 +60,38 @@ impl DataKey {
     /// Decrypts a frame's payload, which ends with its tag. Returns `None` if authentication fails.
     pub(crate) fn decrypt_frame(&self, cipher_position: CipherPosition<'_>, payload: &[u8]) -> Option<Vec<u8>> {
         decrypt(&self.frames, cipher_position, payload)
+    }
+
+    /// Encrypts a payload whose position is not known yet, and appends the authentication tag and `nonce`.
+    pub(crate) fn encrypt_payload(&self, nonce: u64, payload: &mut Vec<u8>) {
+        let tag = encrypt(&self.payloads, CipherPosition::of_stored_nonce(nonce), payload);
+        payload.reserve_exact(TAG_BYTES + NONCE_BYTES);
+        payload.extend(tag);
+        payload.extend(nonce.to_le_bytes());
+    }
+
+    /// Returns the MAC that binds a result of [`Self::encrypt_payload`] to its position. It covers only the payload's tag
+    /// and nonce, which authenticate the rest, so its cost does not depend on the payload's size.
+    pub(crate) fn position_tag(&self, cipher_position: CipherPosition<'_>, payload: &[u8]) -> [u8; TAG_BYTES] {
+        let (_, tag_and_nonce) = payload.split_at(payload.len().saturating_sub(TAG_BYTES + NONCE_BYTES));
+        let mut hasher = blake3::Hasher::new_keyed(&self.positions);
+        hasher.update(&nonce(cipher_position)).update(cipher_position.associated_data).update(tag_and_nonce);
+        let mut tag = [0; TAG_BYTES];
+        hasher.finalize_xof().fill(&mut tag);
+        tag
+    }
+
+    /// Decrypts a result of [`Self::encrypt_payload`] that is followed by its position tag. Returns `None` if
+    /// authentication fails.
+    pub(crate) fn decrypt_payload(&self, cipher_position: CipherPosition<'_>, payload: &[u8]) -> Option<Vec<u8>> {
+        let (payload, found) = payload.split_last_chunk::<TAG_BYTES>()?;
+        let expected = self.position_tag(cipher_position, payload);
+        // `Hash` has twice the size of a tag, and compares in constant time.
+        if blake3::Hash::from_slice([expected; 2].as_flattened()).ok()? != *[*found; 2].as_flattened() {
+            return None;
+        }
+        let (ciphertext, nonce) = payload.split_last_chunk::<NONCE_BYTES>()?;
+        decrypt(&self.payloads, CipherPosition::of_stored_nonce(u64::from_le_bytes(*nonce)), ciphertext)
     }
 
     /// Encrypts a part of a key file in place and appends the authentication tag.
@@ -103,6 +148,11 @@ pub(super) fn unwrap(master: &SecretKey, number: u8, wrapped: &[u8]) -> Option<S
     let cipher_position = CipherPosition { generation: 0, offset: 0, associated_data: &[number] };
     let bytes = decrypt(&cipher(WRAPPING, master), cipher_position, wrapped)?;
     bytes.try_into().ok().map(SecretKey::new)
+}
+
+/// Derives a random starting point for stored nonces that reveals nothing about `random`.
+pub(super) fn first_nonce(random: &SecretKey) -> u64 {
+    blake3::derive_key(FIRST_NONCE, random.bytes()).first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes))
 }
 
 fn cipher(purpose: &str, secret: &SecretKey) -> Aes256GcmSiv {

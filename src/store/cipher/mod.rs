@@ -7,8 +7,8 @@
 //! A data key is durable in the `keys` file before anything is encrypted with it. Every ciphertext is bound to its
 //! position, so modified or moved data fails authentication.
 //!
-//! The cipher is AES-256-GCM-SIV (RFC 8452). Nonces are derived from the position and are not stored. Writing a
-//! position twice reveals only whether the contents were equal.
+//! The cipher is AES-256-GCM-SIV (RFC 8452). Nonces are derived from the position, except that an appended record stores
+//! its own. A repeated nonce reveals only whether the contents were equal.
 
 mod data_key;
 mod file;
@@ -30,6 +30,7 @@ pub(crate) use votes::{decrypt_votes, encrypt_votes};
 pub struct Encryption {
     /// The operator's master keys. The first one wraps all data keys; the others only unwrap keys after a rotation.
     pub master_keys: Vec<SecretKey>,
-    /// A randomly generated key, used if the store needs a new data key.
+    /// A key that is randomly generated at each start. It seeds the stored nonces, and is used if the store needs a new
+    /// data key.
     pub fresh_data_key: SecretKey,
 }

@@ -1,12 +1,13 @@
 //! The key ring: all data keys of a directory, and their rotation.
 
-use super::data_key::{unwrap, wrap};
+use super::data_key::{first_nonce, unwrap, wrap};
 use super::file::{self, COPIES, WrappedKey};
 use super::{DataKey, Encryption, SecretKey};
 use crate::{Disk, DiskError, OpenError};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The data keys of a directory. Empty if encryption is off.
 #[derive(Default)]
@@ -14,6 +15,7 @@ pub(crate) struct DataKeys {
     keys: BTreeMap<u8, Arc<DataKey>>,
     /// The keys as stored in the `keys` file, oldest first.
     wrapped: Vec<WrappedKey>,
+    next_nonce: AtomicU64,
 }
 
 /// The data key of one segment and its key file.
@@ -78,6 +80,7 @@ impl DataKeys {
         else {
             return Ok(ring);
         };
+        ring.next_nonce = first_nonce(&encryption.fresh_data_key).into();
         file::remove_unfinished(disk)?;
         let wrapped_before = ring.wrapped.iter().all(|key| unwrap(master, key.number, &key.wrapped).is_some());
         if ring.wrapped.is_empty() || !wrapped_before {
@@ -105,6 +108,11 @@ impl DataKeys {
     /// Returns the number of the key for new data, or 0 if encryption is off.
     pub(crate) fn current(&self) -> u8 {
         self.wrapped.last().map_or(0, |key| key.number)
+    }
+
+    /// Returns a nonce to store with a payload. Each process counts from a random value.
+    pub(crate) fn next_nonce(&self) -> u64 {
+        self.next_nonce.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Returns data key `number`.

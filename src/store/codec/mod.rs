@@ -20,7 +20,7 @@ pub use rules::{CompressionChoice, CompressionRules};
 use crate::cipher::{CipherPosition, DataKeys, SegmentKey};
 use crate::format::limits::{MAX_PAYLOAD_BYTES, MAX_RECORD_BYTES, TAG_BYTES};
 use crate::{Encryption, Record};
-use dunlin_model::base::{Key, NodeVersions};
+use dunlin_model::base::{ClusterVersion, Key, NodeVersions};
 
 use std::sync::Arc;
 
@@ -56,7 +56,7 @@ pub(crate) struct Codec {
     versions: NodeVersions,
 }
 
-/// A serialized and possibly compressed payload. It is encrypted later, once its position is known.
+/// A serialized and possibly compressed payload. Unless it has a stored nonce, it is encrypted once its position is known.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Stored {
     pub(crate) encoding: Encoding,
@@ -109,14 +109,28 @@ impl Codec {
         self.stored(self.compression.of(record.body.key()), plain)
     }
 
-    /// Encrypts a payload in place and returns the authentication tag.
+    /// Encrypts a result of [`Self::encode`] if the cluster version allows that before its position is known.
+    pub(crate) fn encrypt_with_stored_nonce(&self, payload: &mut Stored) {
+        if self.versions.written() >= ClusterVersion::V3
+            && let Some(key) = self.keys.get(payload.encoding.data_key)
+        {
+            key.encrypt_payload(self.keys.next_nonce(), &mut payload.bytes);
+            payload.encoding.has_stored_nonce = true;
+        }
+    }
+
+    /// Encrypts a payload in place unless it is already encrypted. Returns the tag that binds it to its position.
     pub(crate) fn encrypt(
         &self,
         encoding: Encoding,
         cipher_position: CipherPosition<'_>,
         payload: &mut [u8],
     ) -> Option<[u8; TAG_BYTES]> {
-        self.keys.get(encoding.data_key).map(|key| key.encrypt_frame(cipher_position, payload))
+        let key = self.keys.get(encoding.data_key)?;
+        if encoding.has_stored_nonce {
+            return Some(key.position_tag(cipher_position, payload));
+        }
+        Some(key.encrypt_frame(cipher_position, payload))
     }
 
     /// Authenticates and decrypts a payload.
@@ -127,6 +141,9 @@ impl Codec {
         payload: &[u8],
     ) -> Result<Vec<u8>, Undecodable> {
         let key = self.keys.get(encoding.data_key).ok_or(Undecodable::NoKey)?;
+        if encoding.has_stored_nonce {
+            return key.decrypt_payload(cipher_position, payload).ok_or(Undecodable::NotAuthentic);
+        }
         key.decrypt_frame(cipher_position, payload).ok_or(Undecodable::NotAuthentic)
     }
 
@@ -147,7 +164,7 @@ impl Codec {
             found if wanted == found || wanted == Compression::None => None,
             found => Some(self.stored(wanted, decompressed(found, &payload)?)),
         };
-        let encoding = Encoding { data_key: self.keys.current(), ..encoding };
+        let encoding = Encoding { data_key: self.keys.current(), has_stored_nonce: false, ..encoding };
         Ok(converted
             .filter(|converted| converted.bytes.len() <= payload.len())
             .unwrap_or(Stored { encoding, bytes: payload }))
@@ -161,7 +178,7 @@ impl Codec {
 
     fn stored(&self, compression: Compression, plain: Vec<u8>) -> Stored {
         let (compression, bytes) = compressed(compression, plain);
-        Stored { encoding: Encoding { compression, data_key: self.keys.current() }, bytes }
+        Stored { encoding: Encoding { compression, data_key: self.keys.current(), has_stored_nonce: false }, bytes }
     }
 }
 

@@ -57,7 +57,7 @@ proptest! {
     ) {
         let plain = decompress(compression, &bytes, 1000);
         prop_assert!(plain.is_none_or(|plain| plain.len() <= 1000));
-        let record = codec(Compression::None).decode(Encoding { compression, data_key: 0 }, &bytes);
+        let record = codec(Compression::None).decode(Encoding { compression, data_key: 0, has_stored_nonce: false }, &bytes);
         // A few short byte strings are valid records without fields.
         if let Ok(record) = record {
             let Stored { encoding, bytes } = codec(Compression::None).encode(&record);

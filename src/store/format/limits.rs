@@ -15,7 +15,10 @@ pub(crate) const MAX_PAYLOAD_BYTES: usize = MAX_FRAME_BYTES - FRAME_HEADER_BYTES
 
 /// Maximum size of an encoded record. Leaves room to store the record uncompressed and encrypted if the settings
 /// change.
-pub(crate) const MAX_RECORD_BYTES: usize = MAX_PAYLOAD_BYTES - TAG_BYTES;
+pub(crate) const MAX_RECORD_BYTES: usize = MAX_PAYLOAD_BYTES - 2 * TAG_BYTES - NONCE_BYTES;
 
 /// Size of the authentication tag that encryption appends.
 pub(crate) const TAG_BYTES: usize = 16;
+
+/// Size of the nonce in a payload that was encrypted before its position was known.
+pub(crate) const NONCE_BYTES: usize = 8;

@@ -18,6 +18,7 @@ mod compactions;
 pub(crate) mod directory;
 pub(crate) mod jobs;
 pub(crate) mod manifest;
+pub(crate) mod pending;
 mod seal;
 #[cfg(test)]
 mod tests;
@@ -34,6 +35,7 @@ use directory::{AppendError, LogDirectory};
 use dunlin_model::causal::Actor;
 use jobs::{Job, JobScheduler, MAX_UNSEALED};
 use manifest::ManifestStore;
+use pending::{PendingRecord, RecordEncoder};
 use writer::Writer;
 
 /// The single writer of a data directory.
@@ -57,7 +59,23 @@ impl<D: Disk> Log<D> {
     /// The caller should run background jobs (see [`Log::next_job`]). Otherwise an append that starts a new segment
     /// runs them itself when too many segments are waiting to be sealed.
     pub fn append(&mut self, records: &[Record]) -> Result<Vec<(RecordLocation, Sequence)>, AppendError> {
-        let encoded = EncodedRecord::all_after(self.directory.reader().codec(), self.writer.last(), records);
+        self.append_pending(&Vec::from_iter(records.iter().cloned().map(PendingRecord::from)))
+    }
+
+    /// Returns the encoder for the records of [`Log::append_pending`].
+    pub fn encoder(&self) -> RecordEncoder {
+        RecordEncoder::new(self.directory.reader().codec().clone())
+    }
+
+    /// Like [`Log::append`], for records that this log's [encoder](Log::encoder) may have encoded.
+    pub fn append_pending(
+        &mut self,
+        records: &[PendingRecord],
+    ) -> Result<Vec<(RecordLocation, Sequence)>, AppendError> {
+        let codec = self.directory.reader().codec();
+        let numbered = records.iter().zip(self.writer.last().0 + 1..);
+        let encoded: Vec<EncodedRecord<'_>> =
+            numbered.map(|(record, sequence)| record.encoded(codec, Sequence(sequence))).collect();
         let before = self.writer.active_segment();
         let locations = self.writer.write(&mut self.directory, &mut self.manifest, &encoded)?;
         if self.manifest.current().durability == Durability::Fsync {

@@ -1,5 +1,6 @@
 //! Frames, the on-disk form of records: a checksummed header followed by a payload.
 
+use super::checksum::PartialChecksum;
 use crate::cipher::CipherPosition;
 use crate::codec::{Codec, Encoding, Stored, Undecodable};
 use crate::format::bytes::{u32_at, u64_at};
@@ -12,6 +13,9 @@ use std::borrow::Cow;
 /// excluded.
 const BOUND_FROM: usize = 8;
 const ASSOCIATED_DATA_BYTES: usize = 4 + FRAME_HEADER_BYTES - BOUND_FROM;
+
+/// Checksumming a shorter payload together with its header is faster than preparing a [`PartialChecksum`].
+const MIN_PARTIAL_CHECKSUM_BYTES: usize = 4 << 10;
 
 /// The current format version.
 const FORMAT: u8 = 1;
@@ -42,7 +46,15 @@ pub(crate) struct FrameHeader {
 pub(crate) struct EncodedRecord<'a> {
     pub(crate) sequence: Sequence,
     pub(crate) record: &'a Record,
-    payload: Stored,
+    payload: Cow<'a, Payload>,
+}
+
+/// The part of a frame that does not depend on its position or its sequence number.
+#[derive(Debug, Clone)]
+pub(crate) struct Payload {
+    stored: Stored,
+    checksum: Option<PartialChecksum>,
+    is_too_long: bool,
 }
 
 /// A frame with a valid checksum.
@@ -106,10 +118,28 @@ impl FrameHeader {
     }
 }
 
+impl Payload {
+    /// Serializes, compresses, encrypts and checksums `record`, as far as that is possible without a position.
+    pub(crate) fn of(codec: &Codec, record: &Record) -> Self {
+        let mut stored = codec.encode(record);
+        let is_too_long = stored.bytes.len() > MAX_RECORD_BYTES;
+        codec.encrypt_with_stored_nonce(&mut stored);
+        let is_final = stored.encoding.data_key == 0 || stored.encoding.has_stored_nonce;
+        let is_long = stored.bytes.len() >= MIN_PARTIAL_CHECKSUM_BYTES;
+        let checksum = (is_final && is_long).then(|| PartialChecksum::of(&stored.bytes));
+        Payload { stored, checksum, is_too_long }
+    }
+}
+
 impl<'a> EncodedRecord<'a> {
+    /// Assigns a sequence number to a record and its payload.
+    pub(crate) fn new(sequence: Sequence, record: &'a Record, payload: &'a Payload) -> Self {
+        EncodedRecord { sequence, record, payload: Cow::Borrowed(payload) }
+    }
+
     /// Encodes `record` for the given sequence number.
     pub(crate) fn of(codec: &Codec, sequence: Sequence, record: &'a Record) -> Self {
-        EncodedRecord { sequence, record, payload: codec.encode(record) }
+        EncodedRecord { sequence, record, payload: Cow::Owned(Payload::of(codec, record)) }
     }
 
     /// Encodes `records` with consecutive sequence numbers after `last`.
@@ -122,12 +152,12 @@ impl<'a> EncodedRecord<'a> {
 
     /// Returns the size of the record's frame.
     pub(crate) fn frame_bytes(&self) -> usize {
-        frame_bytes(self.payload.stored_bytes())
+        frame_bytes(self.payload.stored.stored_bytes())
     }
 
     /// Returns whether the record exceeds [`MAX_RECORD_BYTES`].
     pub(crate) fn is_too_long(&self) -> bool {
-        self.payload.bytes.len() > MAX_RECORD_BYTES
+        self.payload.is_too_long
     }
 
     /// Appends the frame to `out` and returns its location.
@@ -138,7 +168,8 @@ impl<'a> EncodedRecord<'a> {
         position: FramePosition,
         durable_before: Sequence,
     ) -> RecordLocation {
-        put_frame(codec, out, position, (kind_of(&self.record.body), self.sequence, durable_before), &self.payload)
+        let header = (kind_of(&self.record.body), self.sequence, durable_before);
+        put_frame(codec, out, position, header, &self.payload.stored, self.payload.checksum)
     }
 }
 
@@ -152,7 +183,7 @@ pub(crate) fn put_copy(
     payload: &Stored,
 ) -> RecordLocation {
     let before = Sequence(header.sequence.0.saturating_sub(1));
-    put_frame(codec, out, position, (header.kind, header.sequence, before), payload)
+    put_frame(codec, out, position, (header.kind, header.sequence, before), payload, None)
 }
 
 fn put_frame(
@@ -161,6 +192,7 @@ fn put_frame(
     position: FramePosition,
     (kind, sequence, durable_before): (u8, Sequence, Sequence),
     payload: &Stored,
+    partial: Option<PartialChecksum>,
 ) -> RecordLocation {
     let Stored { encoding, bytes } = payload;
     let start = out.len();
@@ -178,12 +210,19 @@ fn put_frame(
     }
     out.resize(start + length, 0);
     let frame = out.get_mut(start..).unwrap_or_default();
-    let checksum = checksum(position, frame).to_le_bytes();
-    frame.iter_mut().skip(4).zip(checksum).for_each(|(to, from)| *to = from);
+    let checksum = match partial {
+        Some(partial) => {
+            let (header, rest) = frame.split_at(FRAME_HEADER_BYTES);
+            let (_, tag_and_padding) = rest.split_at(bytes.len());
+            crc32c::crc32c_append(partial.append_to(checksum(position, header)), tag_and_padding)
+        }
+        None => checksum(position, frame),
+    };
+    frame.iter_mut().skip(4).zip(checksum.to_le_bytes()).for_each(|(to, from)| *to = from);
     RecordLocation { segment: position.segment, offset: position.offset, length: length as u32 }
 }
 
-/// Encrypts the payload of the last frame in `out`, which begins at `start`, and appends the authentication tag.
+/// Completes the encryption of the last frame in `out`, which begins at `start`, and appends the authentication tag.
 fn encrypt(codec: &Codec, encoding: Encoding, position: FramePosition, out: &mut Vec<u8>, start: usize) {
     let Some((header, payload)) = out.get_mut(start..).and_then(|frame| frame.split_at_mut_checked(FRAME_HEADER_BYTES))
     else {
@@ -272,6 +311,7 @@ mod tests {
     use super::*;
     use crate::cipher::DataKeys;
     use crate::{Compression, Encryption, MemoryDisk, SecretKey};
+    use dunlin_model::base::{ClusterVersion, NodeVersions};
     use dunlin_model::causal::{Actor, Dot};
     use dunlin_model::ring::PartitionId;
     use std::collections::BTreeSet;
@@ -315,12 +355,50 @@ mod tests {
         }
     }
 
+    /// Returns the codec of a process whose random data key consists of the byte `random`.
+    fn encrypting(disk: &MemoryDisk, random: u8, version: ClusterVersion) -> Codec {
+        let encryption =
+            Encryption { master_keys: vec![SecretKey::new([1; 32])], fresh_data_key: SecretKey::new([random; 32]) };
+        let keys = DataKeys::open(disk, Some(&encryption), &BTreeSet::new()).unwrap();
+        Codec::new(Arc::new(Compression::Lz4), keys).with_versions(NodeVersions::at(version))
+    }
+
+    #[test]
+    fn long_payload_is_encrypted_and_checksummed_without_a_position_from_version_3() {
+        let mut random = dunlin_model::base::Random::from_seed(1);
+        let dots = (0..999).map(|_| Dot { actor: Actor(random.u64()), counter: 1 }).collect();
+        let record = Record { partition: PartitionId(5), body: Body::Join { dots } };
+        let disk = MemoryDisk::default();
+        for (codec, expected) in [
+            (codec(Compression::None), (false, true)),
+            (encrypting(&disk, 2, ClusterVersion::V2), (false, false)),
+            (encrypting(&disk, 2, ClusterVersion::V3), (true, true)),
+        ] {
+            let payload = Payload::of(&codec, &record);
+            assert_eq!((payload.stored.encoding.has_stored_nonce, payload.checksum.is_some()), expected);
+            let mut bytes = Vec::new();
+            EncodedRecord::new(Sequence(4), &record, &payload).put(&codec, &mut bytes, POSITION, Sequence(2));
+            assert_eq!(verify(POSITION, &bytes).unwrap().record(&codec).as_ref(), Ok(&record));
+        }
+    }
+
+    #[test]
+    fn equal_records_have_different_ciphertexts_within_and_across_processes() {
+        let (record, _) = frame_ref(Compression::None);
+        let disk = MemoryDisk::default();
+        let [first, second] = [2, 3].map(|random| encrypting(&disk, random, ClusterVersion::V3));
+        let starts = [&first, &first, &second].map(|codec| Payload::of(codec, &record).stored.bytes[..16].to_vec());
+        assert_eq!(BTreeSet::from(starts).len(), 3);
+    }
+
     #[test]
     fn decryption_fails_for_modified_or_moved_frame() {
-        let encryption =
-            Encryption { master_keys: vec![SecretKey::new([1; 32])], fresh_data_key: SecretKey::new([2; 32]) };
-        let keys = DataKeys::open(&MemoryDisk::default(), Some(&encryption), &BTreeSet::new()).unwrap();
-        let codec = Codec::new(Arc::new(Compression::Lz4), keys);
+        check_authentication(ClusterVersion::V2);
+        check_authentication(ClusterVersion::V3);
+    }
+
+    fn check_authentication(version: ClusterVersion) {
+        let codec = encrypting(&MemoryDisk::default(), 2, version);
         let (record, plain) = frame_ref(Compression::None);
         let mut bytes = Vec::new();
         EncodedRecord::of(&codec, Sequence(4), &record).put(&codec, &mut bytes, POSITION, Sequence(2));

@@ -1,5 +1,6 @@
 //! Segment files, which hold the log's records: a header followed by checksummed frames.
 
+mod checksum;
 pub(crate) mod frame;
 pub(crate) mod header;
 pub(crate) mod identifiers;
