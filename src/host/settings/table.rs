@@ -212,7 +212,8 @@ settings! {
         "Lower it on machines with little memory. Raise it for many concurrent downloads of large values."
         /// The maximum number of listing pages that are built at once, each of which may hold 40 MiB of values. Further
         /// listings wait for up to their timeout and are then refused (503). A listing that is waiting for its client
-        /// does not count. Listings within one partition key have a second limit of this size.
+        /// does not count. Listings within one partition key have a second limit of this size. Both limits apply once for
+        /// every four shards, rounded up.
         max_listings: u32 = "16", Bounds::between(1, 10_000);
         "Raise it if many clients list keys at once and there is enough memory."
         /// The time limit for a client to send the request headers. It is also the idle timeout between requests.

@@ -93,6 +93,10 @@ impl CoreHandle {
         &self.activity
     }
 
+    pub(super) fn shards(&self) -> usize {
+        self.sharding.shards()
+    }
+
     pub(crate) fn sampler(&self) -> &RequestSampler {
         &self.sampler
     }

@@ -103,7 +103,7 @@ impl KeyValueService {
     pub fn new(config: ServiceConfig) -> KeyValueService {
         KeyValueService {
             quotas: Arc::new(Quotas::new(Arc::clone(&config.authenticator), config.usage.clone())),
-            listing_permits: ListingPermits::new(config.max_listings),
+            listing_permits: ListingPermits::new(config.max_listings, config.core.shards()),
             transaction_begins: Notify::new(),
             batch_permits: FairSemaphore::new(MAX_BATCH_OPERATIONS_IN_PROGRESS),
             config,

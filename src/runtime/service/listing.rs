@@ -22,8 +22,11 @@ use tokio::sync::oneshot;
 /// While all permits are in use, a page ends after this long, so that long timeouts do not delay other listings.
 const CONTENDED_PAGE_TIME: Duration = Duration::from_millis(500);
 
-/// Maximum number of threads that compile or evaluate regular expressions for the listings that a node coordinates.
-const MAX_PATTERN_THREADS: usize = 2;
+/// A node uses one thread per shard, but at least this many, for the regular expressions of the listings that it coordinates.
+const MIN_PATTERN_THREADS: usize = 2;
+
+/// `limits.max_listings` applies once for every this many shards.
+const SHARDS_PER_LISTING_LIMIT: usize = 4;
 
 /// Attempts per page of a streamed listing. Together with [`RETRY_DELAY`] this is long enough for a node to restart.
 const MAX_ATTEMPTS: u32 = 5;
@@ -67,11 +70,12 @@ pub(super) struct ListingPermits {
 }
 
 impl ListingPermits {
-    pub(super) fn new(max_listings: usize) -> Self {
+    pub(super) fn new(max_listings: usize, shards: usize) -> Self {
+        let max_listings = max_listings * shards.div_ceil(SHARDS_PER_LISTING_LIMIT);
         Self {
             pages: FairSemaphore::new(max_listings),
             partition_pages: FairSemaphore::new(max_listings),
-            patterns: FairSemaphore::new(MAX_PATTERN_THREADS),
+            patterns: FairSemaphore::new(shards.max(MIN_PATTERN_THREADS)),
         }
     }
 }

@@ -6,15 +6,16 @@
 use super::backend::NodeDisk;
 use super::batch_yield::{BatchYield, timed_yield};
 use super::log_jobs::LogJobs;
+use super::shared_snapshot::SharedSnapshot;
 use crate::memory::MemoryBudget;
 use crate::telemetry::metrics::Metrics;
 use dunlin_core::node::StoreResponse;
 use dunlin_core::usage::UsageCache;
 use dunlin_model::causal::Actor;
-use dunlin_store::{AppendError, DiskError, Log, PendingRecord, Record};
+use dunlin_store::{AppendError, DiskError, KeySnapshot, Log, PendingRecord, Record};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender, channel};
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc::UnboundedSender;
 
@@ -36,6 +37,8 @@ pub(crate) enum FlushRequest {
     Resume { shard: usize },
     /// Switches to this actor.
     RotateActor(Actor),
+    /// Takes a snapshot of the keys after the current batch, and shares it with later listings.
+    Snapshot(SyncSender<Arc<KeySnapshot>>),
     /// Runs a closure between two batches.
     WithLog(LogWork),
     /// Closes the log cleanly and exits.
@@ -85,9 +88,10 @@ const MAX_COMPACTION_WAIT: Duration = Duration::from_secs(1);
 
 /// Starts the flusher thread with one response channel per shard. The thread exits after `Close` or once the first
 /// shard's driver has exited.
-pub(crate) fn start(
+pub(super) fn start(
     log: Log<NodeDisk>,
     usage: Arc<UsageCache>,
+    snapshot: SharedSnapshot,
     results: Vec<UnboundedSender<FlushResponse>>,
     memory: Option<Arc<MemoryBudget>>,
     metrics: Arc<Metrics>,
@@ -98,6 +102,7 @@ pub(crate) fn start(
     let flusher = Flusher {
         log,
         usage,
+        snapshot,
         jobs,
         requests,
         deferred: VecDeque::new(),
@@ -113,6 +118,7 @@ pub(crate) fn start(
 struct Flusher {
     log: Log<NodeDisk>,
     usage: Arc<UsageCache>,
+    snapshot: SharedSnapshot,
     jobs: LogJobs,
     requests: Receiver<FlushRequest>,
     /// Requests that were received while appends waited for compaction. They precede those in `requests`.
@@ -133,6 +139,8 @@ struct Batch {
     records: Vec<PendingRecord>,
     bytes: usize,
     refused: Vec<(usize, u64, StoreResponse)>,
+    /// At most one for each listing thread.
+    snapshot_requests: Vec<SyncSender<Arc<KeySnapshot>>>,
     barrier: Option<Barrier>,
 }
 
@@ -186,6 +194,7 @@ impl Flusher {
                 Ok(FlushRequest::WithLog(work)) => {
                     self.execute(Batch { barrier: Some(Barrier::WithLog(work)), ..Batch::default() })?;
                 }
+                Ok(FlushRequest::Snapshot(response)) => self.send_snapshot(&[response]),
                 Ok(request) => self.deferred.push_back(request),
                 Err(RecvTimeoutError::Timeout) => self.poll_jobs()?,
                 Err(RecvTimeoutError::Disconnected) => return Err(Exit::Stopped),
@@ -228,6 +237,7 @@ impl Flusher {
                 FlushRequest::Resume { shard } => {
                     self.failing.remove(&shard);
                 }
+                FlushRequest::Snapshot(response) => batch.snapshot_requests.push(response),
                 FlushRequest::RotateActor(actor) => batch.barrier = Some(Barrier::RotateActor(actor)),
                 FlushRequest::WithLog(work) => batch.barrier = Some(Barrier::WithLog(work)),
                 FlushRequest::Close => batch.barrier = Some(Barrier::Close),
@@ -251,13 +261,16 @@ impl Flusher {
 
     fn execute(&mut self, mut batch: Batch) -> Result<(), Exit> {
         let refused = std::mem::take(&mut batch.refused);
+        let snapshot_requests = std::mem::take(&mut batch.snapshot_requests);
         let last = batch.barrier.take();
         let mut done = self.flush(batch).or_else(|error| self.poisoned(&error))?;
         done.extend(refused);
         self.shards.send_results(done)?;
+        self.send_snapshot(&snapshot_requests);
         // The results are sent first, so that a caller that queries a shard after the barrier finds them applied.
         match last {
             Some(Barrier::WithLog(work)) => {
+                self.snapshot.clear();
                 work(&mut self.log);
                 if let Some(error) = self.log.failure() {
                     return self.poisoned(&AppendError::Poisoned(error.clone()));
@@ -278,6 +291,7 @@ impl Flusher {
             self.jobs.wait(&mut self.log)?;
             self.jobs.poll(&mut self.log)?;
         }
+        self.snapshot.clear();
         let begun = Instant::now();
         match self.log.append_pending(&batch.records) {
             Ok(places) => {
@@ -293,6 +307,18 @@ impl Flusher {
                 Ok(batch.owners.into_iter().map(|(shard, id)| (shard, id, StoreResponse::AppendFailed)).collect())
             }
             Err(error) => Err(error),
+        }
+    }
+
+    fn send_snapshot(&self, requests: &[SyncSender<Arc<KeySnapshot>>]) {
+        if requests.is_empty() {
+            return;
+        }
+        let snapshot = Arc::new(self.log.key_snapshot());
+        self.snapshot.set(Arc::clone(&snapshot));
+        for response in requests {
+            // Fails only if the listing thread has exited.
+            let _ = response.send(Arc::clone(&snapshot));
         }
     }
 
@@ -393,6 +419,7 @@ mod tests {
         directory: tempfile::TempDir,
         requests: Sender<FlushRequest>,
         flushed: UnboundedReceiver<FlushResponse>,
+        snapshot: SharedSnapshot,
     }
 
     fn opened(directory: &tempfile::TempDir, segment_bytes: u32) -> Opened<NodeDisk> {
@@ -412,10 +439,12 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let log = opened(&directory, segment_bytes).log;
         let (results, flushed) = unbounded_channel();
+        let snapshot = SharedSnapshot::default();
         Harness {
             directory,
-            requests: start(log, Arc::default(), vec![results], None, Arc::default()).unwrap(),
+            requests: start(log, Arc::default(), snapshot.clone(), vec![results], None, Arc::default()).unwrap(),
             flushed,
+            snapshot,
         }
     }
 
@@ -491,9 +520,19 @@ mod tests {
     fn flusher_exits_when_the_driver_is_dropped_during_a_job() {
         let mut harness = harness(1 << 16);
         harness.append(0..400, 300);
-        let Harness { directory, requests, mut flushed } = harness;
+        let Harness { directory, requests, mut flushed, .. } = harness;
         drop(requests);
         assert!(std::iter::from_fn(|| flushed.blocking_recv()).all(|last| matches!(last, FlushResponse::Completed(_))));
         drop(directory);
+    }
+
+    #[test]
+    fn snapshot_is_shared_until_the_next_append() {
+        let mut harness = harness(1 << 16);
+        let (response, responses) = std::sync::mpsc::sync_channel(1);
+        harness.requests.send(FlushRequest::Snapshot(response)).unwrap();
+        assert!(Arc::ptr_eq(&responses.recv().unwrap(), &harness.snapshot.get().unwrap()));
+        harness.append(0..1, 300);
+        assert!(harness.snapshot.get().is_none());
     }
 }

@@ -3,9 +3,10 @@
 use super::append_queue::AppendQueue;
 use super::backend::NodeDisk;
 use super::flusher::{self, Append, CloseError, FlushRequest, FlushResponse};
-use super::listing_pool::{CompletedPage, ListingPool, NodeFinder};
+use super::listing_pool::{CompletedPage, ListingPool, ListingThreads, NodeFinder};
 use super::read_pool::{CompletedRead, ReadPool};
 use super::record_cache::RecordCache;
+use super::shared_snapshot::SharedSnapshot;
 use crate::memory::MemoryBudget;
 use crate::telemetry::metrics::Metrics;
 use dunlin_core::node::{Reuse, StoreResponse};
@@ -25,8 +26,7 @@ pub(crate) struct StorageHandle {
     appends: AppendQueue,
     flushed: UnboundedReceiver<FlushResponse>,
     reads: ReadPool,
-    /// Only the first shard lists keys.
-    listings: Option<ListingPool>,
+    listings: ListingPool,
 }
 
 /// A result from one of the storage threads.
@@ -51,15 +51,18 @@ impl StorageHandle {
     ) -> std::io::Result<(Vec<Self>, Sender<FlushRequest>)> {
         let (senders, receivers): (Vec<_>, Vec<_>) = (0..shards).map(|_| unbounded_channel()).unzip();
         let encoder = (shards > 1).then(|| log.encoder());
-        let flusher = flusher::start(log, Arc::clone(finder.usage()), senders, memory, Arc::clone(metrics))?;
-        let mut listings = Some(ListingPool::start(finder, &flusher)?);
+        let snapshot = SharedSnapshot::default();
+        let flusher =
+            flusher::start(log, Arc::clone(finder.usage()), snapshot.clone(), senders, memory, Arc::clone(metrics))?;
+        let listing_threads = Arc::new(ListingThreads::start(finder, &flusher, &snapshot, shards)?);
         let mut handles = Vec::with_capacity(shards);
         for flushed in receivers {
             // Each key belongs to one shard, so the shards do not need to share a cache.
             let cache = RecordCache::new(cache_bytes / shards as u64, Arc::clone(metrics));
             let reads = ReadPool::start(reader.clone(), cache, shards)?;
             let appends = AppendQueue::new(flusher.clone());
-            handles.push(Self { encoder: encoder.clone(), appends, flushed, reads, listings: listings.take() });
+            let listings = ListingPool::new(Arc::clone(finder), Arc::clone(&listing_threads));
+            handles.push(Self { encoder: encoder.clone(), appends, flushed, reads, listings });
         }
         Ok((handles, flusher))
     }
@@ -101,9 +104,7 @@ impl StorageHandle {
 
     /// Starts building a page of keys.
     pub(crate) fn list(&self, id: u64, query: KeyQuery, partitions: Vec<PartitionId>) {
-        if let Some(listings) = &self.listings {
-            listings.begin(id, query, partitions);
-        }
+        self.listings.begin(id, query, partitions);
     }
 
     /// Keeps the record cache `bytes` below its configured size, as far as possible.
@@ -113,16 +114,10 @@ impl StorageHandle {
 
     /// Waits for the next event. Cancel-safe.
     pub(crate) async fn recv(&mut self) -> StorageEvent {
-        let page = async {
-            match &mut self.listings {
-                Some(listings) => listings.recv().await,
-                None => std::future::pending().await,
-            }
-        };
         tokio::select! {
             flushed = self.flushed.recv() => flushed.map_or(StorageEvent::FlusherExited, StorageEvent::Flushed),
             read = self.reads.recv() => StorageEvent::Read(read),
-            page = page => StorageEvent::Listed(page),
+            page = self.listings.recv() => StorageEvent::Listed(page),
         }
     }
 
@@ -138,7 +133,7 @@ impl StorageHandle {
 
     /// Returns the next finished page without waiting.
     pub(crate) fn try_recv_page(&mut self) -> Option<StorageEvent> {
-        self.listings.as_mut()?.try_recv().map(StorageEvent::Listed)
+        self.listings.try_recv().map(StorageEvent::Listed)
     }
 
     /// Closes the log after all earlier appends. Returns an error if the log is poisoned, and `None` if the flusher

@@ -3,11 +3,12 @@
 //! Each page is built from a snapshot that the flusher takes between two batches, so it includes every acknowledged
 //! append.
 //!
-//! A tenant's scans of values have one thread of their own, and so do its filters with regular expressions and its reads of
-//! index ranges. However many there are, they neither delay listings and lookups of a term nor take more than those cores.
+//! Scans of values, filters with regular expressions and reads of index ranges each have threads of their own, so that
+//! listings and lookups of a term never queue behind them. The number of threads follows the number of shards.
 
 use super::backend::NodeDisk;
 use super::flusher::FlushRequest;
+use super::shared_snapshot::SharedSnapshot;
 use crate::fairness::lock;
 use dunlin_core::usage::UsageCache;
 use dunlin_model::base::Tenant;
@@ -23,7 +24,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 /// With two threads, one can merge keys while the other waits for the disk or the flusher.
-const THREADS: usize = 2;
+const MIN_LISTING_THREADS: usize = 2;
 
 /// Maximum attempts per page. A page is retried when compaction removes one of its segments, which is rare because a
 /// page takes only milliseconds.
@@ -54,17 +55,24 @@ struct Request {
     /// Sorted.
     partitions: Vec<PartitionId>,
     indexes: Vec<IndexDefinition>,
+    response: UnboundedSender<CompletedPage>,
 }
 
-/// A handle to the listing threads. They exit when it is dropped.
+/// One shard's connection to the listing threads.
 pub(crate) struct ListingPool {
     finder: Arc<NodeFinder>,
+    threads: Arc<ListingThreads>,
+    sender: UnboundedSender<CompletedPage>,
+    responses: UnboundedReceiver<CompletedPage>,
+}
+
+/// A handle to the listing threads of a node. They exit when it is dropped.
+pub(super) struct ListingThreads {
     listings: Arc<Queue>,
     /// Reads of a range of an index, which cannot always end within a time slice.
     ranges: Arc<Queue>,
     scans: Arc<Queue>,
     pattern_scans: Arc<Queue>,
-    responses: UnboundedReceiver<CompletedPage>,
 }
 
 #[derive(Clone)]
@@ -72,9 +80,9 @@ struct Worker {
     finder: Arc<NodeFinder>,
     flusher: Sender<FlushRequest>,
     queue: Arc<Queue>,
-    responses: UnboundedSender<CompletedPage>,
+    shared_snapshot: SharedSnapshot,
     /// The last snapshot, and when it was requested. It also serves the requests that were queued before then.
-    snapshot: Option<(Instant, KeySnapshot)>,
+    snapshot: Option<(Instant, Arc<KeySnapshot>)>,
 }
 
 /// Serves the tenants in rotation. It has one thread more than a tenant may use, because some work cannot be interrupted.
@@ -129,7 +137,7 @@ impl Queue {
     }
 }
 
-impl Drop for ListingPool {
+impl Drop for ListingThreads {
     fn drop(&mut self) {
         for queue in [&self.listings, &self.ranges, &self.scans, &self.pattern_scans] {
             lock(&queue.state).is_closed = true;
@@ -161,17 +169,21 @@ impl NodeFinder {
     }
 }
 
-impl ListingPool {
-    /// Starts the listing threads.
-    pub(crate) fn start(finder: &Arc<NodeFinder>, flusher: &Sender<FlushRequest>) -> std::io::Result<ListingPool> {
-        let (sender, responses) = unbounded_channel();
+impl ListingThreads {
+    /// Starts the threads for a node with `shards` shards.
+    pub(super) fn start(
+        finder: &Arc<NodeFinder>,
+        flusher: &Sender<FlushRequest>,
+        snapshot: &SharedSnapshot,
+        shards: usize,
+    ) -> std::io::Result<Self> {
         let start_queue = |name: &str, threads: usize| {
             let queue = Arc::new(Queue { threads_per_tenant: threads, ..Queue::default() });
             let worker = Worker {
                 finder: Arc::clone(finder),
                 flusher: flusher.clone(),
                 queue: Arc::clone(&queue),
-                responses: sender.clone(),
+                shared_snapshot: snapshot.clone(),
                 snapshot: None,
             };
             for (number, worker) in std::iter::repeat_n(worker, threads + 1).enumerate() {
@@ -179,14 +191,20 @@ impl ListingPool {
             }
             std::io::Result::Ok(queue)
         };
-        Ok(ListingPool {
-            finder: Arc::clone(finder),
-            listings: start_queue("listings", THREADS)?,
-            ranges: start_queue("ranges", 1)?,
-            scans: start_queue("scans", 1)?,
-            pattern_scans: start_queue("patterns", 1)?,
-            responses,
+        let scan_threads = shards.saturating_sub(1).max(1);
+        Ok(ListingThreads {
+            listings: start_queue("listings", shards.max(MIN_LISTING_THREADS))?,
+            ranges: start_queue("ranges", scan_threads)?,
+            scans: start_queue("scans", scan_threads)?,
+            pattern_scans: start_queue("patterns", scan_threads)?,
         })
+    }
+}
+
+impl ListingPool {
+    pub(super) fn new(finder: Arc<NodeFinder>, threads: Arc<ListingThreads>) -> Self {
+        let (sender, responses) = unbounded_channel();
+        ListingPool { finder, threads, sender, responses }
     }
 
     /// Starts building a page. [`Self::recv`] returns the result.
@@ -194,17 +212,24 @@ impl ListingPool {
         partitions.sort_unstable();
         let indexes = if query.examines_values() { self.finder.definitions() } else { Vec::new() };
         let queue = if query.filter.as_ref().is_some_and(|filter| filter.has_pattern()) {
-            &self.pattern_scans
+            &self.threads.pattern_scans
         } else if !query.examines_values() {
-            &self.listings
+            &self.threads.listings
         } else {
             match query.lookup(&indexes) {
-                Some((_, Lookup::Term(_))) => &self.listings,
-                Some((_, Lookup::Range(_))) => &self.ranges,
-                None => &self.scans,
+                Some((_, Lookup::Term(_))) => &self.threads.listings,
+                Some((_, Lookup::Range(_))) => &self.threads.ranges,
+                None => &self.threads.scans,
             }
         };
-        queue.push(Request { queued_at: Instant::now(), id, query, partitions, indexes });
+        queue.push(Request {
+            queued_at: Instant::now(),
+            id,
+            query,
+            partitions,
+            indexes,
+            response: self.sender.clone(),
+        });
     }
 
     /// Waits for the next finished page, forever if none is pending. Cancel-safe.
@@ -229,10 +254,19 @@ impl Worker {
             if lock(&self.queue.state).waiting.is_empty() {
                 self.snapshot = None;
             }
-            if self.responses.send((request.id, page)).is_err() {
-                return;
-            }
+            // The shard may already have exited.
+            let _ = request.response.send((request.id, page));
         }
+    }
+
+    /// Returns a snapshot with every acknowledged append, or `None` if the flusher has exited.
+    fn current_snapshot(&self) -> Option<Arc<KeySnapshot>> {
+        if let Some(snapshot) = self.shared_snapshot.get() {
+            return Some(snapshot);
+        }
+        let (response, responses) = sync_channel(1);
+        self.flusher.send(FlushRequest::Snapshot(response)).ok()?;
+        responses.recv().ok()
     }
 
     fn page(&mut self, Request { queued_at, query, partitions, indexes, .. }: &Request) -> Option<KeyPage> {
@@ -240,7 +274,7 @@ impl Worker {
         for _ in 0..MAX_ATTEMPTS {
             if self.snapshot.as_ref().is_none_or(|(requested_at, _)| requested_at <= queued_at) {
                 let requested_at = Instant::now();
-                self.snapshot = Some((requested_at, key_snapshot(&self.flusher)?));
+                self.snapshot = Some((requested_at, self.current_snapshot()?));
             }
             let (_, snapshot) = self.snapshot.as_ref()?;
             // The slice starts at the first key, so that a slow start does not reduce the page to one key.
@@ -248,7 +282,10 @@ impl Worker {
             let is_due = || started.get_or_init(Instant::now).elapsed() >= TIME_SLICE;
             match self.finder.keys.page(snapshot, Search { query, wanted: &wanted, indexes, is_due: &is_due }) {
                 Ok(page) => return Some(page),
-                Err(ListError::Stale) => self.snapshot = None,
+                Err(ListError::Stale) => {
+                    self.snapshot = None;
+                    self.shared_snapshot.clear();
+                }
                 Err(error) => {
                     tracing::error!(%error, "cannot list keys");
                     return None;

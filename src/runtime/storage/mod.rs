@@ -19,4 +19,5 @@ mod log_jobs;
 mod node_disk;
 pub(crate) mod read_pool;
 pub(crate) mod record_cache;
+mod shared_snapshot;
 pub(crate) mod space_monitor;
