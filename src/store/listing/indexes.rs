@@ -49,6 +49,54 @@ struct State<D: Disk> {
     postponed: BTreeMap<IndexId, u32>,
     /// The files that were needed when the directory was last cleaned. `None` before the first time.
     cleaned_for: Option<BTreeSet<FileName>>,
+    inventory: Option<Inventory>,
+}
+
+/// The index files of one set of segments and definitions. While these are unchanged, an update visits only missing files.
+struct Inventory {
+    sealed: Arc<[SealedSegment]>,
+    definitions: Vec<IndexDefinition>,
+    missing: BTreeSet<IndexId>,
+    file_bytes: u64,
+}
+
+impl Inventory {
+    fn status(&self) -> IndexStatus {
+        IndexStatus { missing_files: self.missing.len(), file_bytes: self.file_bytes, ..IndexStatus::default() }
+    }
+
+    fn is_segment_incomplete(&self, segment: u32) -> bool {
+        self.missing.range((segment, 0)..=(segment, u64::MAX)).next().is_some()
+    }
+}
+
+impl<D: Disk> State<D> {
+    fn known_inventory(&self, snapshot: &KeySnapshot, definitions: &[IndexDefinition]) -> Option<&Inventory> {
+        let known = self.inventory.as_ref()?;
+        (Arc::ptr_eq(&known.sealed, &snapshot.sealed) && known.definitions == definitions).then_some(known)
+    }
+
+    fn new_inventory(&self, snapshot: &KeySnapshot, definitions: &[IndexDefinition]) -> Inventory {
+        let mut missing = BTreeSet::new();
+        let mut file_bytes = 0;
+        for id in definitions.iter().map(IndexDefinition::id) {
+            for sealed in snapshot.sealed.iter() {
+                match self.files.get(&(sealed.segment, id)) {
+                    Some((_, file)) => file_bytes += file.summary().bytes,
+                    None => _ = missing.insert((sealed.segment, id)),
+                }
+            }
+        }
+        Inventory { sealed: Arc::clone(&snapshot.sealed), definitions: definitions.to_vec(), missing, file_bytes }
+    }
+
+    /// Returns the unsealed segments, and the sealed ones that may lack a file, oldest first.
+    fn segments_to_update<'a>(&self, snapshot: &'a KeySnapshot) -> Vec<Segment<'a>> {
+        let Some(inventory) = &self.inventory else { return snapshot.segments().collect() };
+        let sealed: &[SealedSegment] = if inventory.missing.is_empty() { &[] } else { &snapshot.sealed };
+        let incomplete = sealed.iter().filter(|sealed| inventory.is_segment_incomplete(sealed.segment));
+        incomplete.map(Segment::Sealed).chain(snapshot.with_unsealed(&[])).collect()
+    }
 }
 
 /// The parts of one index that cover a snapshot.
@@ -101,8 +149,13 @@ fn name_of(sealed: &SealedSegment, definition: &IndexDefinition) -> FileName {
 
 impl<D: Disk> Indexes<D> {
     pub(super) fn new(disk: Arc<D>) -> Self {
-        let state =
-            State { files: BTreeMap::new(), in_memory: BTreeMap::new(), postponed: BTreeMap::new(), cleaned_for: None };
+        let state = State {
+            files: BTreeMap::new(),
+            in_memory: BTreeMap::new(),
+            postponed: BTreeMap::new(),
+            cleaned_for: None,
+            inventory: None,
+        };
         Indexes { disk, state: Mutex::new(state) }
     }
 
@@ -141,6 +194,7 @@ impl<D: Disk> Indexes<D> {
     /// Deletes the index file that caused `error`, if any, so that the next update rebuilds it.
     pub(super) fn discard_corrupt(&self, definition_id: u64, error: &KeyFileError) {
         let mut state = self.lock();
+        state.inventory = None;
         state.files.retain(|id, (name, _)| {
             let is_corrupt = match error {
                 KeyFileError::Disk(error) => error.is_corruption() && error.file.ends_with(&name.0),
@@ -162,13 +216,19 @@ impl<D: Disk> Indexes<D> {
         reserve_bytes: u64,
     ) -> IndexStatus {
         let mut status = IndexStatus::default();
-        if let Err(error) = self.remove_obsolete(source.snapshot, definitions) {
+        self.lock().postponed.retain(|_, updates| {
+            *updates -= 1;
+            *updates > 0
+        });
+        if let Err(error) = self.update_inventory(source.snapshot, definitions) {
             status.errors.push(format!("cannot delete obsolete index files: {error}"));
         }
-        self.open_files(source.snapshot, definitions);
         // Start with the newest segment, whose index is in memory and only needs to be written.
-        let segments: Vec<Segment<'_>> = source.snapshot.segments().collect();
+        let segments = self.lock().segments_to_update(source.snapshot);
         for segment in segments.into_iter().rev() {
+            if status.written_files > 0 {
+                break;
+            }
             for definition in definitions {
                 let id = (segment.number(), definition.id());
                 let updated = match segment {
@@ -191,16 +251,23 @@ impl<D: Disk> Indexes<D> {
     /// Counts the open and the missing files.
     pub(super) fn status(&self, snapshot: &KeySnapshot, definitions: &[IndexDefinition]) -> IndexStatus {
         let state = self.lock();
-        let mut status = IndexStatus::default();
-        for id in definitions.iter().map(IndexDefinition::id) {
-            for sealed in snapshot.sealed.iter() {
-                match state.files.get(&(sealed.segment, id)) {
-                    Some((_, file)) => status.file_bytes += file.summary().bytes,
-                    None => status.missing_files += 1,
-                }
-            }
+        match state.known_inventory(snapshot, definitions) {
+            Some(inventory) => inventory.status(),
+            None => state.new_inventory(snapshot, definitions).status(),
         }
-        status
+    }
+
+    /// Deletes obsolete indexes and opens existing files, if the segments or the definitions have changed.
+    fn update_inventory(&self, snapshot: &KeySnapshot, definitions: &[IndexDefinition]) -> Result<(), DiskError> {
+        if self.lock().known_inventory(snapshot, definitions).is_some() {
+            return Ok(());
+        }
+        self.lock().inventory = None;
+        self.open_files(snapshot, definitions);
+        self.remove_obsolete(snapshot, definitions)?;
+        let mut state = self.lock();
+        state.inventory = Some(state.new_inventory(snapshot, definitions));
+        Ok(())
     }
 
     /// Opens the files that an earlier process has written.
@@ -226,6 +293,11 @@ impl<D: Disk> Indexes<D> {
         let file = KeyFile::open_index(self.disk.clone(), sealed.segment, stamp, segment_key)?;
         let id = (sealed.segment, definition.id());
         let mut state = self.lock();
+        if let Some(inventory) = &mut state.inventory
+            && inventory.missing.remove(&id)
+        {
+            inventory.file_bytes += file.summary().bytes;
+        }
         state.files.insert(id, (name_of(sealed, definition), file));
         state.in_memory.remove(&id);
         Ok(())
@@ -324,7 +396,7 @@ impl<D: Disk> Indexes<D> {
         }
     }
 
-    /// Discards the indexes of compacted segments and of removed definitions, and counts down the postponed ones.
+    /// Discards the indexes of compacted segments and of removed definitions.
     fn remove_obsolete(&self, snapshot: &KeySnapshot, definitions: &[IndexDefinition]) -> Result<(), DiskError> {
         let mut ids = BTreeSet::new();
         let mut names = BTreeSet::new();
@@ -335,10 +407,6 @@ impl<D: Disk> Indexes<D> {
         let mut state = self.lock();
         state.files.retain(|_, (name, _)| names.contains(name));
         state.in_memory.retain(|id, _| ids.contains(id));
-        state.postponed.retain(|_, updates| {
-            *updates -= 1;
-            *updates > 0
-        });
         if state.cleaned_for.as_ref() == Some(&names) {
             return Ok(());
         }

@@ -47,8 +47,8 @@ struct Segments<F> {
     /// The number of files opened so far, used as the LRU clock. It advances only when a file is opened, so most reads
     /// do not write to shared memory.
     open_count: u64,
-    /// The number of files currently open.
-    open_files: usize,
+    /// The segments with an open file, each after its [`Registered::queued`].
+    open_files: BTreeSet<(u64, u32)>,
     max_open_files: usize,
 }
 
@@ -57,6 +57,8 @@ struct Registered<F> {
     file: Option<Arc<F>>,
     /// The value of [`Segments::open_count`] at the last use.
     used: AtomicU64,
+    /// The value of `used` when the segment was last added to [`Segments::open_files`].
+    queued: u64,
 }
 
 /// The state of the marker file that makes the next recovery verify every record.
@@ -83,7 +85,7 @@ impl<D: Disk> Reader<D> {
             resolved: BTreeMap::new(),
             registered: BTreeMap::new(),
             open_count: 0,
-            open_files: 0,
+            open_files: BTreeSet::new(),
             max_open_files: DEFAULT_OPEN_SEGMENTS,
         };
         Reader { disk, codec, segments: Arc::new(RwLock::new(segments)) }
@@ -298,7 +300,7 @@ impl<D: Disk> Reader<D> {
     pub(crate) fn register(&self, segment: u32, generation: u64, file: Option<Arc<D::File>>) {
         let mut segments = self.write_lock();
         segments.forget(segment);
-        segments.registered.insert(segment, Registered { generation, file: None, used: AtomicU64::new(0) });
+        segments.registered.insert(segment, Registered { generation, file: None, used: AtomicU64::new(0), queued: 0 });
         if let Some(file) = file {
             segments.cache_file(segment, file);
         }
@@ -385,9 +387,8 @@ impl<F> Segments<F> {
     }
 
     fn forget(&mut self, segment: u32) {
-        let file = self.registered.remove(&segment).and_then(|registered| registered.file);
-        if file.is_some() {
-            self.open_files -= 1;
+        if let Some(registered) = self.registered.remove(&segment) {
+            self.open_files.remove(&(registered.queued, segment));
         }
     }
 
@@ -397,18 +398,25 @@ impl<F> Segments<F> {
         self.open_count += 1;
         *registered.used.get_mut() = self.open_count;
         if registered.file.replace(file).is_none() {
-            self.open_files += 1;
+            registered.queued = self.open_count;
+            self.open_files.insert((registered.queued, segment));
         }
-        while self.open_files > self.max_open_files {
+        while self.open_files.len() > self.max_open_files {
             self.close_oldest();
         }
     }
 
+    /// Closes the least recently used file. Reads do not reorder the queue, so that they need no exclusive lock.
     fn close_oldest(&mut self) {
-        let open = self.registered.values_mut().filter(|registered| registered.file.is_some());
-        if let Some(oldest) = open.min_by_key(|registered| registered.used.load(Ordering::Relaxed)) {
-            oldest.file = None;
-            self.open_files -= 1;
+        while let Some((queued, segment)) = self.open_files.pop_first()
+            && let Some(registered) = self.registered.get_mut(&segment)
+        {
+            registered.queued = *registered.used.get_mut();
+            if registered.queued == queued {
+                registered.file = None;
+                return;
+            }
+            self.open_files.insert((registered.queued, segment));
         }
     }
 }
@@ -443,6 +451,6 @@ mod tests {
         assert_eq!(read(&[1, 4]), [1, 3, 4]);
         reader.set_max_open_segments(1);
         assert_eq!(read(&[5]), [5]);
-        assert_eq!(reader.read_lock().open_files, 1);
+        assert_eq!(reader.read_lock().open_files.len(), 1);
     }
 }
