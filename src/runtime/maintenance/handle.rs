@@ -7,6 +7,7 @@ use crate::storage::backend::NodeDisk;
 use crate::storage::flusher::FlushRequest;
 use dunlin_core::node::{Input, Sharding};
 use dunlin_store::{Log, RecordRef};
+use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, sync_channel};
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -61,18 +62,24 @@ impl MaintenanceHandle {
     /// Returns whether each record is live. Returns an empty list if a driver has exited, in which case all must be
     /// treated as live.
     pub(crate) fn check_live(&self, queries: &[RecordRef]) -> Vec<bool> {
-        let mut current = vec![true; queries.len()];
+        let mut by_shard: BTreeMap<usize, (Vec<usize>, Vec<RecordRef>)> = BTreeMap::new();
+        for (at, query) in queries.iter().enumerate() {
+            let (indices, own) = by_shard.entry(self.shards.sharding.of(query.partition)).or_default();
+            indices.push(at);
+            own.push(query.clone());
+        }
+        // All requests are sent first, so that the shards work at the same time.
+        let mut pending = Vec::new();
         for (shard, driver) in self.shards.drivers.iter().enumerate() {
-            let own = |at: &usize| queries.get(*at).is_some_and(|q| self.shards.sharding.of(q.partition) == shard);
-            let indices: Vec<usize> = (0..queries.len()).filter(own).collect();
-            let own: Vec<RecordRef> = indices.iter().filter_map(|at| queries.get(*at).cloned()).collect();
+            let Some((indices, own)) = by_shard.remove(&shard) else { continue };
             let (response, responses) = std::sync::mpsc::channel();
-            if own.is_empty() {
-                continue;
-            }
             if driver.blocking_send(MaintenanceRequest::CheckLive(own, response)).is_err() {
                 return Vec::new();
             }
+            pending.push((indices, responses));
+        }
+        let mut current = vec![true; queries.len()];
+        for (indices, responses) in pending {
             let Ok(responses) = responses.recv() else { return Vec::new() };
             for (at, response) in indices.into_iter().zip(responses) {
                 if let Some(slot) = current.get_mut(at) {
