@@ -88,7 +88,7 @@ impl Run {
         let elapsed = scheduler.began().elapsed();
         drop(progress);
         self.keys = state.keys.borrow().count();
-        let usage = StageUsage::between(before, self.servers.snapshot());
+        let usage = StageUsage::between(&before, &self.servers.snapshot());
         let report = StageReport::new(stage, &state.stats.borrow(), pace, elapsed, usage);
         if pace == Pace::Closed && stage.role == StageRole::Measure {
             self.peak = report.per_second;

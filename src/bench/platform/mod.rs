@@ -1,9 +1,9 @@
 //! The operating system calls of the load generator that only Linux has, and their portable fallbacks.
 
 #[cfg(target_os = "linux")]
-pub(super) use linux::{FineTimer, listening_processes, processor, usage};
+pub(super) use linux::{FineTimer, listening_processes, processor, thread_cpu_nanos, usage};
 #[cfg(not(target_os = "linux"))]
-pub(super) use portable::{FineTimer, listening_processes, processor, usage};
+pub(super) use portable::{FineTimer, listening_processes, processor, thread_cpu_nanos, usage};
 
 /// The resource usage of a process.
 #[derive(Debug, Clone, Copy, Default)]
@@ -23,7 +23,7 @@ mod linux {
     use rustix::time::{
         Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create, timerfd_settime,
     };
-    use std::collections::BTreeSet;
+    use std::collections::{BTreeMap, BTreeSet};
     use std::io;
     use std::time::Duration;
     use tokio::io::AsyncReadExt;
@@ -51,6 +51,13 @@ mod linux {
         let status = process.status().ok()?;
         let cpu_seconds = (stat.utime + stat.stime) as f64 / procfs::ticks_per_second() as f64;
         Some(Usage { cpu_seconds, anonymous_bytes: status.rssanon.or(status.vmrss)? << 10 })
+    }
+
+    /// Returns the CPU time of each thread of a process, by thread id. Omits threads that cannot be inspected.
+    pub(crate) fn thread_cpu_nanos(pid: u32) -> BTreeMap<i32, u64> {
+        let threads = Process::new(pid.cast_signed()).and_then(|process| process.tasks());
+        let threads = threads.into_iter().flatten().flatten();
+        threads.filter_map(|thread| Some((thread.tid, thread.schedstat().ok()?.sum_exec_runtime))).collect()
     }
 
     /// Returns the model of the processor.
@@ -83,7 +90,7 @@ mod linux {
 #[cfg_attr(target_os = "linux", expect(dead_code, reason = "on Linux, only the timer is tested"))]
 mod portable {
     use crate::platform::Usage;
-    use std::collections::BTreeSet;
+    use std::collections::{BTreeMap, BTreeSet};
     use std::io;
     use std::time::{Duration, Instant};
 
@@ -96,6 +103,10 @@ mod portable {
 
     pub(crate) fn usage(_pid: u32) -> Option<Usage> {
         None
+    }
+
+    pub(crate) fn thread_cpu_nanos(_pid: u32) -> BTreeMap<i32, u64> {
+        BTreeMap::new()
     }
 
     pub(crate) fn processor() -> Option<String> {

@@ -82,6 +82,8 @@ pub(crate) struct StageReport {
     /// Total CPU time of the measured nodes per successful request.
     pub(crate) server_cpu_us_per_request: Option<f64>,
     pub(crate) server_anonymous_bytes: Option<u64>,
+    /// The largest share of one thread in its node's CPU time, from 0 to 1.
+    pub(crate) busiest_thread_share: Option<f64>,
     /// CPU time of the load generator per successful request.
     pub(crate) own_cpu_us_per_request: f64,
     pub(crate) each_second: Vec<Second>,
@@ -151,6 +153,7 @@ impl StageReport {
             lateness: stats.lateness.as_ref().map(Percentiles::of),
             server_cpu_us_per_request: usage.server_cpu_seconds.map(each),
             server_anonymous_bytes: usage.server_anonymous_bytes,
+            busiest_thread_share: usage.busiest_thread_share,
             own_cpu_us_per_request: each(usage.own_cpu_seconds),
             each_second: stats.seconds.clone(),
             curve: curve(&all),
@@ -171,6 +174,9 @@ impl StageReport {
             let _ = write!(line, "   server cpu {microseconds:.1} us");
         }
         let _ = write!(line, "   client cpu {:.1} us", self.own_cpu_us_per_request);
+        if let Some(share) = self.busiest_thread_share {
+            let _ = write!(line, "   busiest thread {:.1}%", share * 100.0);
+        }
         if self.misses > 0 {
             let _ = write!(line, "   misses {}", self.misses);
         }
@@ -268,6 +274,7 @@ mod tests {
             lateness: None,
             server_cpu_us_per_request: Some(30.0),
             server_anonymous_bytes: None,
+            busiest_thread_share: None,
             own_cpu_us_per_request: 5.0,
             each_second: vec![Second { done: 10, failed: 1, p50_us: 100, p99_us: 300 }],
             curve: vec![(50.0, 100.0), (100.0, 300.0)],
