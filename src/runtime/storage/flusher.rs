@@ -168,9 +168,10 @@ impl Flusher {
             going = self.next().and_then(|first| {
                 if matches!(first, FlushRequest::Appends(_)) {
                     self.await_compaction()?;
+                    batch_yield.offer(timed_yield);
                 }
-                batch_yield.offer(timed_yield);
                 let batch = self.gather(first);
+                batch_yield.observe_batch(batch.owners.iter().map(|(shard, _)| *shard));
                 self.execute(batch)
             });
         }
