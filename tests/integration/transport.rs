@@ -1,5 +1,7 @@
 //! Tests of the data transport and the detector endpoint over loopback: delivery, authentication and reconnection.
 
+mod shards;
+
 use crate::support::process::runtime;
 use bytes::Bytes;
 use dunlin_core::replication::{AntiEntropyMessage, ClockEntry, Message, ReplicateRequest, RequestId, WriteId};

@@ -1,6 +1,12 @@
 //! The calls that only Linux has.
 
 use super::{Platform, Portable, ProcessIds, ProcessInfo};
+use nix::libc::{
+    BPF_A, BPF_ABS, BPF_ALU, BPF_B, BPF_IMM, BPF_IND, BPF_JEQ, BPF_JMP, BPF_JSET, BPF_K, BPF_LD, BPF_LDX, BPF_MOD,
+    BPF_RET, BPF_W, sock_filter, sock_fprog,
+};
+use nix::sys::socket::setsockopt;
+use nix::sys::socket::sockopt::{AttachReusePortCbpf, UdpGroSegment};
 use procfs::process::{Process, all_processes};
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::{Errno, ReadWriteFlags, preadv2};
@@ -8,6 +14,7 @@ use rustix::process::{getpid, set_child_subreaper};
 use socket2::Socket;
 use std::fs::File;
 use std::io::{self, IoSliceMut};
+use std::net::UdpSocket;
 
 pub(super) struct Linux;
 
@@ -28,6 +35,26 @@ impl Platform for Linux {
 
     fn limit_unsent(&self, listener: &Socket, bytes: u32) -> io::Result<()> {
         listener.set_tcp_notsent_lowat(bytes).or_else(|_| Portable.limit_unsent(listener, bytes))
+    }
+
+    fn steer_quic_packets(&self, first: &UdpSocket, marker: [u8; 4], sockets: u8) -> io::Result<()> {
+        let attach = |program: &mut [sock_filter]| {
+            let program = sock_fprog { len: program.len() as u16, filter: program.as_mut_ptr() };
+            setsockopt(first, AttachReusePortCbpf, &program)
+        };
+        // Linux rejects an empty program. A sandbox that ignores the option would deliver packets to arbitrary sockets.
+        if attach(&mut []).is_ok() {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
+        Ok(attach(&mut steering_program(marker, sockets))?)
+    }
+
+    fn disable_receive_offload(&self, socket: &UdpSocket) -> io::Result<()> {
+        match setsockopt(socket, UdpGroSegment, &false) {
+            // Kernels before 5.0 have no GRO for UDP.
+            Err(nix::Error::ENOPROTOOPT) => Ok(()),
+            result => Ok(result?),
+        }
     }
 
     fn boot_id(&self) -> u64 {
@@ -62,4 +89,28 @@ impl Platform for Linux {
     fn open_descriptors(&self) -> Option<u64> {
         Some(Process::myself().ok()?.fd_count().ok()? as u64)
     }
+}
+
+/// Returns the classic BPF program of [`Platform::steer_quic_packets`]. Its input is the UDP payload, whose layout is
+/// that of RFC 8999. A load beyond the end of a packet returns socket 0.
+fn steering_program(marker: [u8; 4], sockets: u8) -> [sock_filter; 10] {
+    const LONG_HEADER_BIT: u32 = 0x80;
+    const SHORT_HEADER_ID_OFFSET: u32 = 1;
+    const LONG_HEADER_ID_OFFSET: u32 = 6;
+    let statement = |code: u32, k| sock_filter { code: code as u16, jt: 0, jf: 0, k };
+    let skip_unless = |test: u32, k, skipped| sock_filter { jf: skipped, ..statement(BPF_JMP | test | BPF_K, k) };
+    [
+        // Load the offset of the destination connection id into the index register.
+        statement(BPF_LDX | BPF_IMM, SHORT_HEADER_ID_OFFSET),
+        statement(BPF_LD | BPF_B | BPF_ABS, 0),
+        skip_unless(BPF_JSET, LONG_HEADER_BIT, 1),
+        statement(BPF_LDX | BPF_IMM, LONG_HEADER_ID_OFFSET),
+        // If the id starts with the marker, its next byte selects the socket.
+        statement(BPF_LD | BPF_W | BPF_IND, 0),
+        skip_unless(BPF_JEQ, u32::from_be_bytes(marker), 3),
+        statement(BPF_LD | BPF_B | BPF_IND, marker.len() as u32),
+        statement(BPF_ALU | BPF_MOD | BPF_K, sockets.into()),
+        statement(BPF_RET | BPF_A, 0),
+        statement(BPF_RET | BPF_K, 0),
+    ]
 }

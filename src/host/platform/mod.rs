@@ -13,6 +13,7 @@ mod portable;
 use socket2::Socket;
 use std::fs::File;
 use std::io;
+use std::net::UdpSocket;
 use std::sync::LazyLock;
 
 /// If this environment variable is set, a process on Linux uses the portable defaults. It exists for testing them.
@@ -37,6 +38,20 @@ pub trait Platform: Sync {
     fn limit_unsent(&self, listener: &Socket, bytes: u32) -> io::Result<()> {
         // The send buffer also holds data that is in flight, so it needs more room.
         listener.set_send_buffer_size(2 * bytes as usize)
+    }
+
+    /// Chooses the socket for each QUIC packet among the `sockets` sockets that share the port of `first`, numbered in
+    /// the order of binding. If the destination connection id starts with `marker`, its next byte modulo `sockets` is that
+    /// number. All other packets go to `first`.
+    ///
+    /// Fails with `Unsupported` if the system cannot do this.
+    fn steer_quic_packets(&self, _first: &UdpSocket, _marker: [u8; 4], _sockets: u8) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// Stops the kernel from merging consecutive datagrams of one sender (GRO), which it would steer as one packet.
+    fn disable_receive_offload(&self, _socket: &UdpSocket) -> io::Result<()> {
+        Ok(())
     }
 
     /// Returns a number that changes when the machine reboots. The default changes with every process, so that a

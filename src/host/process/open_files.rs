@@ -5,10 +5,10 @@ use dunlin_store::{DEFAULT_OPEN_SEGMENTS, MAX_COMPACTION_KEY_FILES, MAX_OPEN_KEY
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Descriptors that every node needs: standard streams, sockets, event loops, the data directory and the log writer.
-const BASE_FILES: u64 = 32;
+const BASE_FILES: u64 = 31;
 
-/// Descriptors of each shard's event loop.
-const SHARD_FILES: u64 = 4;
+/// Descriptors of each shard's event loop and UDP socket.
+const SHARD_FILES: u64 = 5;
 
 /// Allowance for short-lived descriptors: name lookups, compaction output, the scrubber and small files being saved.
 const TRANSIENT_FILES: u64 = 256;

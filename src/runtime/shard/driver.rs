@@ -15,7 +15,7 @@ use crate::maintenance::handle::MaintenanceRequest;
 use crate::memory::MemoryMeter;
 use crate::storage::flusher::FlushResponse;
 use crate::storage::handle::{StorageEvent, StorageHandle};
-use crate::transport::Received;
+use crate::transport::{Received, ShardSender};
 use dunlin_core::control::{ControlInput, PolicyInput, RunInput, View};
 use dunlin_core::node::{Effect, Input, Node, NodeEvent};
 use dunlin_core::replication::{Failure, Message, Outcome, StrongMessage, StrongRequest, StrongResponse};
@@ -45,6 +45,7 @@ pub struct ShardDriver {
     shard: usize,
     node: Node,
     context: ShardContext,
+    sender: ShardSender,
     clients: ClientRequests,
     storage: StorageHandle,
     messages: mpsc::Receiver<Received>,
@@ -105,6 +106,7 @@ impl ShardDriver {
         Self {
             shard,
             node,
+            sender: ShardSender::new(Arc::clone(&context.transport), shard),
             context,
             clients,
             storage,
@@ -146,6 +148,7 @@ impl ShardDriver {
     }
 
     async fn drive(&mut self, mut shutdown: LocalBoxFuture<'_, ()>) -> Result<(), DriverExit> {
+        self.sender.start().map_err(|error| DriverExit::Failed(format!("cannot start a QUIC endpoint: {error}")))?;
         let mut housekeeping = HousekeepingTimer::new();
         let mut timer = DeadlineTimer::new();
         let mut inputs = Vec::new();
@@ -252,7 +255,7 @@ impl ShardDriver {
     fn execute(&mut self, effect: Effect, now: Time, inputs: &mut VecDeque<Input>) {
         let control = &self.context.control;
         match effect {
-            Effect::Send { to, message } => self.context.transport.send(&to, &message),
+            Effect::Send { to, message } => self.sender.send(&to, &message),
             Effect::Loopback(message) => self.context.loopback.send(message),
             Effect::Append { shard, id, record } => self.storage.append(shard, id, record),
             Effect::RotateActor { actor } => self.rotate_actor(actor),

@@ -34,7 +34,7 @@ pub enum StreamKind {
     Large,
     /// Chunks and background messages from the dialing side.
     Bulk,
-    /// An empty stream from the accepting side, which confirms that the dialing side was authenticated.
+    /// A stream without frames from the accepting side, which confirms that the dialing side was authenticated.
     Hello,
 }
 

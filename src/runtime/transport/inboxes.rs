@@ -29,6 +29,10 @@ impl Inboxes {
         (Inboxes { sharding, queues }, received)
     }
 
+    pub(crate) fn shards(&self) -> usize {
+        self.queues.len()
+    }
+
     /// Delivers one peer's messages to their shards, preserving their order. The receive budget `share` is released
     /// once all shards have handled them.
     pub(crate) async fn deliver(

@@ -4,8 +4,9 @@
 //!   Transport::send --> Peer (one queue per priority) --QUIC--> Acceptor, StreamReader --Received--> shard
 //! ```
 //!
-//! Each pair of nodes has one connection per direction. Delivery is best effort: a message arrives whole and at most
-//! once, attributed to the node that TLS authenticated. All queues are bounded, and each peer has its own send queues.
+//! Each pair of nodes has one shared connection per direction, and a busy shard opens its own ([`ShardSender`]).
+//! Delivery is best effort: a message arrives whole and at most once, attributed to the node that TLS authenticated.
+//! All queues are bounded, and each peer has its own send queues.
 //! See docs/internals/wire-protocol.md.
 
 pub mod detector;
@@ -19,6 +20,9 @@ mod queue;
 mod quic;
 mod reader;
 mod received;
+mod shard_connection;
+mod shard_endpoints;
+mod shard_sender;
 mod versions;
 
 pub use frame::{Decoder, Encoder, FRAME_HEADER_BYTES, FrameError, PREAMBLE_BYTES, Preamble, StreamKind};
@@ -27,6 +31,7 @@ pub use quic::counters::TransportCounters;
 pub use quic::endpoint::{DialError, JOIN_PROTOCOL, TransportError, dial, join_transport_config};
 pub use quic::limits;
 pub use received::Received;
+pub use shard_sender::ShardSender;
 pub use versions::Versions;
 
 pub use peer::Duplicate;

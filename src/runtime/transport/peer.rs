@@ -1,4 +1,4 @@
-//! The outgoing side of the transport. One task per peer keeps a connection open and writes the queued frames.
+//! The outgoing side of the transport. One task per peer keeps the shared connection open and writes the queued frames.
 
 use super::frame::{FrameError, PREAMBLE_BYTES, Preamble, StreamKind};
 use super::peer_names::PeerNames;
@@ -24,10 +24,10 @@ use quinn::{ClientConfig, Connection, ConnectionError, SendStream, WriteError};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Poll;
 use std::time::{Duration, Instant};
+use tokio::io::AsyncReadExt;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
@@ -42,8 +42,17 @@ pub(crate) struct Peer {
     address: watch::Sender<String>,
     /// Interrupts the backoff delay or a stale dial.
     wake: Notify,
-    /// A copy of the connection's smoothed round-trip time, in microseconds.
-    round_trip_us: AtomicU64,
+    /// The shared connection, while it is open.
+    established: Mutex<Option<Established>>,
+}
+
+/// An outgoing connection that the peer has accepted, and the contents of its hello.
+#[derive(Clone)]
+pub(super) struct Established {
+    pub(super) connection: Connection,
+    pub(super) boot_id: u64,
+    /// The number of sockets on the peer's data port.
+    pub(super) sockets: u8,
 }
 
 /// The peers with an established outgoing connection, and their boot ids.
@@ -88,7 +97,7 @@ impl Peer {
             links,
             address: watch::Sender::new(address),
             wake: Notify::new(),
-            round_trip_us: AtomicU64::new(0),
+            established: Mutex::default(),
         })
     }
 
@@ -107,14 +116,22 @@ impl Peer {
 
     /// Returns the round-trip time in microseconds while the peer is connected.
     pub(crate) fn round_trip_us(&self) -> Option<u64> {
-        self.connected().map(|_| self.round_trip_us.load(Ordering::Relaxed))
+        self.established().map(|shared| shared.connection.rtt().as_micros() as u64)
     }
 
-    async fn track_round_trip(&self, connection: &Connection) {
-        loop {
-            self.round_trip_us.store(connection.rtt().as_micros() as u64, Ordering::Relaxed);
-            next_tick(KEEP_ALIVE).await;
+    /// Returns the shared connection while the peer is connected.
+    pub(super) fn established(&self) -> Option<Established> {
+        self.established.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Closes the shared connection, which also ends the shard connections.
+    pub(super) fn disconnect(&self, reason: Close) {
+        if let Some(shared) = self.established.lock().unwrap_or_else(PoisonError::into_inner).take() {
+            reason.close(&shared.connection);
         }
+        self.links.send_modify(|links| {
+            links.remove(&self.node);
+        });
     }
 
     /// Sets the address and ends any backoff delay. Reconnects if the address has changed.
@@ -152,9 +169,9 @@ impl Peer {
             self.clear_wake().await;
             tokio::select! {
                 dialled = dialler.connect(&address) => match dialled {
-                    Ok((connection, boot_id)) => {
+                    Ok(shared) => {
                         let since = Instant::now();
-                        self.stay_connected(&dialler, &connection, boot_id, &mut changes).await;
+                        self.stay_connected(&dialler, &shared, &mut changes).await;
                         if since.elapsed() >= STABLE_CONNECTION_AGE {
                             back_off = BackOff(INITIAL_BACKOFF);
                         }
@@ -206,16 +223,12 @@ impl Peer {
         dialler.counters.dropped_unreachable.add(self.foreground.clear() + self.large.clear() + self.bulk.clear());
     }
 
-    async fn stay_connected(
-        &self,
-        dialler: &Dialler,
-        connection: &Connection,
-        boot_id: u64,
-        changes: &mut watch::Receiver<String>,
-    ) {
+    async fn stay_connected(&self, dialler: &Dialler, shared: &Established, changes: &mut watch::Receiver<String>) {
+        let connection = &shared.connection;
+        *self.established.lock().unwrap_or_else(PoisonError::into_inner) = Some(shared.clone());
         dialler.counters.connected.add(1);
         self.links.send_modify(|links| {
-            links.insert(self.node, boot_id);
+            links.insert(self.node, shared.boot_id);
         });
         tracing::info!(peer = %self.node, name = dialler.names.get(self.node), address = %connection.remote_address(), "connected");
         let in_use = async {
@@ -225,7 +238,6 @@ impl Peer {
                 _ = dialler.write(connection, &self.bulk, Priority::Bulk) => {}
                 _ = changes.changed() => changes.mark_changed(),
                 _ = connection.closed() => {}
-                () = self.track_round_trip(connection) => {}
             }
         };
         tokio::select! {
@@ -241,10 +253,7 @@ impl Peer {
         }
         let reason = reason.map(tracing::field::display);
         tracing::info!(peer = %self.node, name = dialler.names.get(self.node), reason, "disconnected");
-        Close::Redialling.close(connection);
-        self.links.send_modify(|links| {
-            links.remove(&self.node);
-        });
+        self.disconnect(Close::Redialling);
     }
 }
 
@@ -275,21 +284,26 @@ impl Dialler {
 
     /// Dials and waits for the hello stream, because in TLS 1.3 a rejected client certificate is reported only after
     /// the handshake.
-    async fn connect(&self, address: &str) -> Result<(Connection, u64), DialError> {
+    pub(super) async fn connect(&self, address: &str) -> Result<Established, DialError> {
         let client = self.client.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let connection = dial(&self.endpoint, &client, address, &self.name).await?;
         let hello = timeout(HANDSHAKE_TIMEOUT, read_hello(&connection));
         let hello = while_admitted(&self.admission, &connection, hello).await.ok_or(DialError::RejectedPeer)?;
-        let hello = hello.map_err(|_| DialError::Timeout(connection.remote_address()))??;
+        let (hello, sockets) = hello.map_err(|_| DialError::Timeout(connection.remote_address()))??;
         if !self.versions.accept(hello.versions) {
             Close::Incompatible.close(&connection);
             return Err(DialError::Incompatible { own: self.versions.get(), peer: hello.versions });
         }
-        Ok((connection, hello.boot_id))
+        Ok(Established { connection, boot_id: hello.boot_id, sockets })
     }
 
     /// Writes queued frames in batches until the stream fails.
-    async fn write(&self, connection: &Connection, queue: &Queue, class: Priority) -> Result<(), WriteError> {
+    pub(super) async fn write(
+        &self,
+        connection: &Connection,
+        queue: &Queue,
+        class: Priority,
+    ) -> Result<(), WriteError> {
         let mut stream = self.open(connection, class).await?;
         let mut writes = 0;
         loop {
@@ -327,7 +341,7 @@ impl BackOff {
 
 /// Completes if this thread was suspended for longer than the idle timeout, so peers have closed its connections. QUIC
 /// would not notice, because it treats packets buffered before the suspension as new.
-async fn process_stalled() {
+pub(super) async fn process_stalled() {
     loop {
         let awake = Instant::now();
         let is_late = || awake.elapsed() >= IDLE_TIMEOUT;
@@ -340,13 +354,14 @@ async fn process_stalled() {
     }
 }
 
-async fn read_hello(connection: &Connection) -> Result<Preamble, DialError> {
+/// Returns the preamble of the hello stream and the number of the peer's sockets, which release 0.1.0 does not send.
+async fn read_hello(connection: &Connection) -> Result<(Preamble, u8), DialError> {
     let mut stream = connection.accept_uni().await?;
     let mut bytes = [0; PREAMBLE_BYTES];
     stream.read_exact(&mut bytes).await.map_err(|error| DialError::Hello(error.to_string()))?;
     let hello = Preamble::decode(bytes).map_err(|error| DialError::Hello(error.to_string()))?;
     match hello.kind {
-        StreamKind::Hello => Ok(hello),
+        StreamKind::Hello => Ok((hello, stream.read_u8().await.unwrap_or(1))),
         _ => Err(DialError::Hello(FrameError::BadPreamble.to_string())),
     }
 }

@@ -5,7 +5,7 @@ use super::inboxes::Inboxes;
 use super::peer::{Dialler, Duplicate, Links, Peer};
 use super::peer_names::PeerNames;
 use super::priority::Priority;
-use super::queue::Pushed;
+use super::queue::{Pushed, Queue};
 use super::quic::accept::{Acceptor, JoinHandler};
 use super::quic::close::Close;
 use super::quic::counters::{Counters, TransportCounters};
@@ -14,6 +14,7 @@ use super::quic::endpoint::{EndpointKeys, Purpose, TransportError, configs, open
 use super::quic::limits::{CLOSE_TIMEOUT, LARGE_QUEUE_BYTES, RECEIVED_BATCHES, WRITE_BYTES};
 use super::reader::StreamReader;
 use super::received::Received;
+use super::shard_endpoints::ShardEndpoints;
 use super::versions::Versions;
 use bytes::Bytes;
 use dunlin_core::node::Sharding;
@@ -57,6 +58,8 @@ pub struct TransportConfig {
 /// A node's data endpoint. Sending is best effort and never blocks.
 pub struct Transport {
     endpoint: DualStackEndpoint,
+    shard_endpoints: Mutex<ShardEndpoints>,
+    reader: Arc<StreamReader>,
     node: NodeId,
     cluster: ClusterId,
     boot_id: u64,
@@ -93,7 +96,7 @@ impl Transport {
         Ok((Self::bind_with(config, inboxes)?, received))
     }
 
-    /// Like [`Self::bind`], but returns one receiver per shard.
+    /// Like [`Self::bind`], but returns one receiver per shard. Each shard must start a [`super::ShardSender`].
     pub fn bind_sharded(
         config: TransportConfig,
         sharding: Sharding,
@@ -107,6 +110,7 @@ impl Transport {
         tls.check(node, cluster)?;
         let keys = EndpointKeys { reset_key: config.reset_key, connection_key: config.connection_key };
         let opened = open(config.address, &tls, &keys, Purpose::Data)?;
+        let shard_endpoints = ShardEndpoints::bind(&opened.socket, inboxes.shards(), &tls)?;
         let counters = Arc::new(Counters::default());
         let peers = Peers::default();
         let names = PeerNames::default();
@@ -122,13 +126,13 @@ impl Transport {
             names.clone(),
             Box::new(find_peer),
         );
-        let stream_reader = Arc::new(stream_reader);
-        let serve = move |peer, connection| Arc::clone(&stream_reader).serve(peer, connection);
+        let reader = Arc::new(stream_reader.with_sockets(shard_endpoints.socket_count()));
         let acceptor = Acceptor::new(node, cluster, Purpose::Data, Arc::clone(&counters), tls.admission());
-        let accepting =
-            tokio::spawn(Arc::clone(&acceptor).run(opened.endpoint.listening().clone(), serve)).abort_handle();
+        let accepting = start_accepting(&opened.endpoint, &acceptor, &reader);
         let transport = Self {
             endpoint: opened.endpoint,
+            shard_endpoints: Mutex::new(shard_endpoints),
+            reader,
             node,
             cluster,
             boot_id,
@@ -184,32 +188,68 @@ impl Transport {
     pub fn remove_peer(&self, node: NodeId) {
         if let Some(known) = lock(&self.peers).remove(&node) {
             known.task.abort();
-            self.links.send_modify(|links| {
-                links.remove(&node);
-            });
+            known.peer.disconnect(Close::Idle);
         }
     }
 
-    /// Encodes `message` once and queues it for each node in `to`. Messages that cannot be queued are dropped and
-    /// counted.
+    /// Encodes `message` once and queues it on the shared connection to each node in `to`. Messages that cannot be queued
+    /// are dropped and counted.
     pub fn send(&self, to: &[NodeId], message: &Message) {
-        if self.is_excess_read(to, message) {
-            return self.counters.dropped_full.add(1);
+        let encoded = self.encode(&mut lock(&self.encoder), to, message);
+        if let Some((frame, priority)) = encoded {
+            self.push_shared(to, frame, priority);
         }
-        let encoded = lock(&self.encoder).encode(message, self.versions.get().written(), self.max_frame_bytes);
-        let frame = match encoded {
-            Ok(frame) => frame,
+    }
+
+    /// Returns the frame of a message and its priority, or counts the message as dropped.
+    pub(super) fn encode(&self, encoder: &mut Encoder, to: &[NodeId], message: &Message) -> Option<(Bytes, Priority)> {
+        if self.is_excess_read(to, message) {
+            self.counters.dropped_full.add(1);
+            return None;
+        }
+        match encoder.encode(message, self.versions.get().written(), self.max_frame_bytes) {
+            Ok(frame) => {
+                let priority = Priority::of(message, frame.len());
+                Some((frame, priority))
+            }
             Err(error) => {
                 tracing::error!(%error, "cannot encode a message; dropping it");
-                return self.counters.dropped_too_long.add(to.len() as u64);
+                self.counters.dropped_too_long.add(to.len() as u64);
+                None
             }
-        };
-        let priority = Priority::of(message, frame.len());
+        }
+    }
+
+    /// Queues a frame on the shared connection to each node in `to`.
+    pub(super) fn push_shared(&self, to: &[NodeId], frame: Bytes, priority: Priority) {
         let peers = lock(&self.peers);
         // `repeat_n` moves the frame into the last item, which avoids an allocation when there is one recipient.
         for (node, frame) in to.iter().zip(std::iter::repeat_n(frame, to.len())) {
-            self.push(peers.get(node), frame, priority);
+            match peers.get(node) {
+                Some(known) => self.push(known.peer.queue(priority), frame),
+                None => self.counters.dropped_unknown.add(1),
+            }
         }
+    }
+
+    /// Queues a frame, or counts it as dropped.
+    pub(super) fn push(&self, queue: &Queue, frame: Bytes) {
+        if queue.push(frame) == Pushed::Dropped {
+            self.counters.dropped_full.add(1);
+        }
+    }
+
+    pub(super) fn peer(&self, node: NodeId) -> Option<Arc<Peer>> {
+        lock(&self.peers).get(&node).map(|known| Arc::clone(&known.peer))
+    }
+
+    /// Starts a shard's endpoint on the current runtime. Returns `None` if the shard has none.
+    pub(super) fn start_shard(&self, shard: u8) -> std::io::Result<Option<DualStackEndpoint>> {
+        let endpoint = lock(&self.shard_endpoints).start(shard)?;
+        if let Some(endpoint) = &endpoint {
+            start_accepting(endpoint, &self.acceptor, &self.reader);
+        }
+        Ok(endpoint)
     }
 
     /// Returns a watch of the connected peers and their boot ids.
@@ -251,7 +291,7 @@ impl Transport {
         let (server, client) = configs(tls, Purpose::Data)?;
         self.endpoint.listening().set_server_config(Some(server));
         *lock(&self.client) = client;
-        Ok(())
+        lock(&self.shard_endpoints).replace_tls(tls)
     }
 
     /// Closes all connections and waits briefly for the peers to be notified. Queued messages are dropped.
@@ -280,12 +320,10 @@ impl Transport {
                 .is_some_and(|known| !known.peer.queue(Priority::of(message, bytes)).has_space(bytes + spare))
     }
 
-    fn push(&self, known: Option<&PeerTask>, frame: Bytes, priority: Priority) {
-        match known.map(|known| known.peer.queue(priority).push(frame)) {
-            Some(Pushed::Queued) => {}
-            Some(Pushed::Dropped) => self.counters.dropped_full.add(1),
-            None => self.counters.dropped_unknown.add(1),
-        }
+    /// Returns the state for one dial from a shard's endpoint.
+    pub(super) fn shard_dialler(&self, node: NodeId, shard: u8, endpoint: DualStackEndpoint) -> Dialler {
+        let client = lock(&self.shard_endpoints).client(shard);
+        Dialler { endpoint, client: Arc::new(Mutex::new(client)), ..self.dialler(node) }
     }
 
     fn dialler(&self, node: NodeId) -> Dialler {
@@ -304,6 +342,7 @@ impl Transport {
 
     fn stop(&self) {
         self.endpoint.close(Close::Stopping.code(), Close::Stopping.reason());
+        lock(&self.shard_endpoints).close();
         self.accepting.abort();
         for known in std::mem::take(&mut *lock(&self.peers)).values() {
             known.task.abort();
@@ -315,6 +354,13 @@ impl Drop for Transport {
     fn drop(&mut self) {
         self.stop();
     }
+}
+
+/// Accepts and reads connections on the current runtime until `endpoint` is closed.
+fn start_accepting(endpoint: &DualStackEndpoint, acceptor: &Arc<Acceptor>, reader: &Arc<StreamReader>) -> AbortHandle {
+    let reader = Arc::clone(reader);
+    let serve = move |peer, connection| Arc::clone(&reader).serve(peer, connection);
+    tokio::spawn(Arc::clone(acceptor).run(endpoint.listening().clone(), serve)).abort_handle()
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -3,21 +3,18 @@
 use super::quic::limits::QUEUED_FRAME_BYTES;
 use bytes::Bytes;
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
 /// A FIFO queue of frames, bounded in bytes. When it is full, new frames are dropped.
 #[derive(Debug)]
 pub(crate) struct Queue {
-    waiting: Mutex<Waiting>,
+    frames: Mutex<VecDeque<Bytes>>,
     ready: Notify,
+    /// The bytes in all queues that share the limit. Concurrent pushes can exceed it by one frame for each queue.
+    bytes: Arc<AtomicUsize>,
     limit_bytes: usize,
-}
-
-#[derive(Debug, Default)]
-struct Waiting {
-    frames: VecDeque<Bytes>,
-    bytes: usize,
 }
 
 /// The result of pushing a frame.
@@ -31,26 +28,37 @@ pub(crate) enum Pushed {
 
 impl Queue {
     pub(crate) fn new(limit_bytes: usize) -> Self {
-        Self { waiting: Mutex::default(), ready: Notify::new(), limit_bytes }
+        Self { frames: Mutex::default(), ready: Notify::new(), bytes: Arc::default(), limit_bytes }
     }
 
-    /// Queues a frame if it fits or if the queue is empty.
+    /// Creates a queue whose frames count against the limit of this one. It must be emptied before it is dropped.
+    pub(crate) fn sharing_limit(&self) -> Self {
+        Self { bytes: Arc::clone(&self.bytes), ..Self::new(self.limit_bytes) }
+    }
+
+    /// Queues a frame if it fits, or if all queues that share the limit are empty.
     pub(crate) fn push(&self, frame: Bytes) -> Pushed {
-        let mut waiting = self.lock();
-        let bytes = waiting.bytes.saturating_add(cost(&frame));
-        if bytes > self.limit_bytes && !waiting.frames.is_empty() {
+        let mut frames = self.lock();
+        if !self.has_space(cost(&frame)) {
             return Pushed::Dropped;
         }
-        waiting.bytes = bytes;
-        waiting.frames.push_back(frame);
-        drop(waiting);
+        self.bytes.fetch_add(cost(&frame), Ordering::Relaxed);
+        frames.push_back(frame);
+        drop(frames);
         self.ready.notify_one();
         Pushed::Queued
     }
 
     pub(crate) fn has_space(&self, bytes: usize) -> bool {
-        let waiting = self.lock();
-        waiting.frames.is_empty() || waiting.bytes + bytes <= self.limit_bytes
+        let queued = self.bytes.load(Ordering::Relaxed);
+        queued == 0 || queued + bytes <= self.limit_bytes
+    }
+
+    /// Moves all frames to the end of a queue that shares the limit.
+    pub(crate) fn move_to(&self, other: &Queue) {
+        let frames = std::mem::take(&mut *self.lock());
+        other.lock().extend(frames);
+        other.ready.notify_one();
     }
 
     /// Waits for frames and removes up to `max_bytes` of them, but at least one.
@@ -66,27 +74,32 @@ impl Queue {
 
     /// Drops all frames and returns how many there were.
     pub(crate) fn clear(&self) -> u64 {
-        std::mem::take(&mut *self.lock()).frames.len() as u64
+        let frames = std::mem::take(&mut *self.lock());
+        self.bytes.fetch_sub(frames.iter().map(cost).sum(), Ordering::Relaxed);
+        frames.len() as u64
     }
 
     fn take_now(&self, max_bytes: usize) -> Vec<Bytes> {
-        let mut waiting = self.lock();
+        let mut frames = self.lock();
+        if frames.is_empty() {
+            return Vec::new();
+        }
         let mut count = 0;
         let mut total = 0;
-        for frame in &waiting.frames {
+        for frame in frames.iter() {
             total += frame.len();
             if count > 0 && total > max_bytes {
                 break;
             }
             count += 1;
         }
-        let taken: Vec<Bytes> = waiting.frames.drain(..count).collect();
-        waiting.bytes -= taken.iter().map(cost).sum::<usize>();
+        let taken: Vec<Bytes> = frames.drain(..count).collect();
+        self.bytes.fetch_sub(taken.iter().map(cost).sum(), Ordering::Relaxed);
         taken
     }
 
-    fn lock(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, VecDeque<Bytes>> {
+        self.frames.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -108,6 +121,18 @@ mod tests {
         assert_eq!(firsts(queue.take(25).await), [0, 1]);
         assert_eq!(firsts(queue.take(1).await), [2]);
         assert_eq!(firsts(queue.take(1000).await), [3, 4]);
+    }
+
+    #[test]
+    fn queues_of_one_peer_share_a_limit() {
+        let frame = Bytes::from(vec![0; 50]);
+        let shared = Queue::new(2 * cost(&frame));
+        let [first, second] = [(); 2].map(|()| shared.sharing_limit());
+        let pushed = [&shared, &first, &second].map(|queue| queue.push(frame.clone()));
+        assert_eq!(pushed, [Pushed::Queued, Pushed::Queued, Pushed::Dropped]);
+        first.move_to(&shared);
+        assert_eq!([first.clear(), shared.clear()], [0, 2]);
+        assert!(second.has_space(1_000));
     }
 
     #[test]

@@ -24,9 +24,11 @@ use tokio::time::timeout;
 /// Returns the outgoing side of a peer, if its address is known.
 type FindPeer = Box<dyn Fn(NodeId) -> Option<Arc<Peer>> + Send + Sync>;
 
-/// State shared by all incoming connections of an endpoint.
+/// State shared by all incoming connections of a node.
 pub(crate) struct StreamReader {
     boot_id: u64,
+    /// The number of sockets on the data port.
+    sockets: u8,
     versions: Arc<Versions>,
     max_frame_bytes: usize,
     counters: Arc<Counters>,
@@ -61,7 +63,24 @@ impl StreamReader {
         let foreground = Arc::new(Semaphore::new(FOREGROUND_RECEIVED_BYTES));
         let large = Arc::new(Semaphore::new(FOREGROUND_RECEIVED_BYTES));
         let bulk = Arc::new(Semaphore::new(BULK_RECEIVED_BYTES));
-        Self { boot_id, versions, max_frame_bytes, counters, inboxes, find_peer, names, foreground, large, bulk }
+        Self {
+            boot_id,
+            sockets: 1,
+            versions,
+            max_frame_bytes,
+            counters,
+            inboxes,
+            find_peer,
+            names,
+            foreground,
+            large,
+            bulk,
+        }
+    }
+
+    /// Announces in each hello that the data port has `sockets` sockets, so that peers can open shard connections.
+    pub(crate) fn with_sockets(self, sockets: u8) -> Self {
+        Self { sockets, ..self }
     }
 
     /// Sends the hello that the peer is waiting for, then reads its streams until the connection closes.
@@ -94,7 +113,7 @@ impl StreamReader {
     async fn send_hello(&self, connection: &Connection) -> Result<(), quinn::WriteError> {
         let mut stream = connection.open_uni().await?;
         let hello = Preamble { kind: StreamKind::Hello, boot_id: self.boot_id, versions: self.versions.get() };
-        stream.write_all(&hello.encode()).await?;
+        stream.write_all(&[hello.encode().as_slice(), &[self.sockets]].concat()).await?;
         // Fails only if the stream, and with it the connection, was already reset.
         let _ = stream.finish();
         Ok(())

@@ -48,6 +48,9 @@ impl PeerMetrics {
             ("failed", counters.failed_dials),
             ("refused", counters.refused),
             ("malformed", counters.malformed),
+            ("shard_connected", counters.shard_connected),
+            ("shard_failed", counters.shard_failed),
+            ("shard_closed", counters.shard_closed),
         ];
         for (family, counts) in [(&self.messages, &messages[..]), (&self.connections, &connections[..])] {
             for (outcome, count) in counts {

@@ -8,6 +8,7 @@ use super::limits::{
     DUPLICATE_CHECK_INTERVAL, DUPLICATE_CHECK_TIME, HANDSHAKE_TIMEOUT, MAX_HANDSHAKES, RETRY_FROM_HANDSHAKES,
 };
 use super::slots::Slots;
+use super::steering::shard_of;
 use dunlin_core::membership::MAX_MEMBERS;
 use dunlin_host::tls::admission::PeerAdmission;
 use dunlin_host::tls::inspect::identity_of;
@@ -22,7 +23,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// The accept loop of one endpoint.
+/// The accept loop of one port.
 pub(crate) struct Acceptor {
     node: NodeId,
     cluster: ClusterId,
@@ -31,12 +32,27 @@ pub(crate) struct Acceptor {
     awaits_own_dial: AtomicBool,
     counters: Arc<Counters>,
     handshakes: Slots,
-    /// The current connection of each peer, for at most [`MAX_MEMBERS`] peers. A new connection from a peer replaces
+    /// The current connections of each peer, for at most [`MAX_MEMBERS`] peers. A new connection from a peer replaces
     /// its old one, unless it comes from a duplicate of a running process.
-    newest: Mutex<BTreeMap<NodeId, Connection>>,
+    newest: Mutex<BTreeMap<NodeId, PeerConnections>>,
     admission: PeerAdmission,
     /// The handler for join connections. Without one they are refused.
     join_handler: Arc<OnceLock<JoinHandler>>,
+}
+
+/// The incoming connections of one peer.
+struct PeerConnections {
+    shared: Connection,
+    /// The shard connections, by the number of the peer's shard. They end with the shared connection.
+    shards: BTreeMap<u8, Connection>,
+}
+
+impl PeerConnections {
+    fn close(self, reason: Close) {
+        for connection in self.shards.values().chain([&self.shared]) {
+            reason.close(connection);
+        }
+    }
 }
 
 /// Serves a connection from a node that wants to join and has no certificate yet.
@@ -135,6 +151,7 @@ impl Acceptor {
 
     async fn admit(&self, incoming: Incoming) -> Option<Admitted> {
         let from = incoming.remote_address();
+        let shard = shard_of(&incoming.orig_dst_cid());
         let connection = match timeout(HANDSHAKE_TIMEOUT, incoming).await {
             Ok(Ok(connection)) => connection,
             Ok(Err(error)) => {
@@ -158,6 +175,9 @@ impl Acceptor {
         if !admit_or_close(&self.admission, &connection) {
             return None;
         }
+        if let Some(shard) = shard {
+            return self.admit_shard(peer, shard, connection);
+        }
         if self.is_connected_elsewhere(peer, &connection).await {
             tracing::warn!(%from, %peer, "refused a second process with the identity of a running node");
             Close::Duplicate.close(&connection);
@@ -168,18 +188,32 @@ impl Acceptor {
             Close::Refused.close(&connection);
             return None;
         }
-        if let Some(older) = newest.insert(peer, connection.clone()) {
-            Close::Replaced.close(&older);
+        let connections = PeerConnections { shared: connection.clone(), shards: BTreeMap::new() };
+        if let Some(older) = newest.insert(peer, connections) {
+            older.close(Close::Replaced);
         }
         drop(newest);
+        Some(Admitted::Peer(peer, connection))
+    }
+
+    /// Admits a shard connection if the peer has a shared connection, which has passed the check for duplicates.
+    fn admit_shard(&self, peer: NodeId, shard: u8, connection: Connection) -> Option<Admitted> {
+        let mut newest = self.lock();
+        let Some(connections) = newest.get_mut(&peer) else {
+            Close::Refused.close(&connection);
+            return None;
+        };
+        if let Some(older) = connections.shards.insert(shard, connection.clone()) {
+            Close::Replaced.close(&older);
+        }
         Some(Admitted::Peer(peer, connection))
     }
 
     /// Returns whether a process at another address has the identity `peer` and still responds. Only data connections
     /// have the keep-alives that show this.
     async fn is_connected_elsewhere(&self, peer: NodeId, new: &Connection) -> bool {
-        let older = self.lock().get(&peer).filter(|older| older.remote_address() != new.remote_address()).cloned();
-        let Some(older) = older else { return false };
+        let older = self.lock().get(&peer).map(|older| older.shared.clone());
+        let Some(older) = older.filter(|older| older.remote_address() != new.remote_address()) else { return false };
         if self.purpose != Purpose::Data {
             return false;
         }
@@ -201,12 +235,15 @@ impl Acceptor {
 
     fn forget(&self, peer: NodeId, connection: &Connection) {
         let mut newest = self.lock();
-        if newest.get(&peer).is_some_and(|newest| newest.stable_id() == connection.stable_id()) {
-            newest.remove(&peer);
+        let Some(connections) = newest.get_mut(&peer) else { return };
+        if connections.shared.stable_id() != connection.stable_id() {
+            connections.shards.retain(|_, other| other.stable_id() != connection.stable_id());
+        } else if let Some(connections) = newest.remove(&peer) {
+            connections.close(Close::Idle);
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Connection>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, PeerConnections>> {
         self.newest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -9,7 +9,7 @@ pub(super) fn ack_frequency(purpose: Purpose) -> AckFrequencyConfig {
     let mut frequency = AckFrequencyConfig::default();
     match purpose {
         // Tune these together: with a congestion window below the packet threshold, the sender waits for the delay.
-        Purpose::Data => frequency
+        Purpose::Data | Purpose::Shard => frequency
             .ack_eliciting_threshold(VarInt::from_u32(MAX_UNACKNOWLEDGED_PACKETS))
             .max_ack_delay(Some(MAX_ACK_DELAY)),
         // No packet follows a probe response, so delaying the acknowledgement would only cost a wake-up.

@@ -21,6 +21,9 @@ pub(crate) struct Counters {
     pub(crate) abandoned_dials: Counter,
     pub(crate) connected: Counter,
     pub(crate) resets: Counter,
+    pub(crate) shard_connected: Counter,
+    pub(crate) shard_failed: Counter,
+    pub(crate) shard_closed: Counter,
 }
 
 /// A snapshot of an endpoint's counters.
@@ -52,6 +55,12 @@ pub struct TransportCounters {
     pub connected: u64,
     /// Outgoing connections ended by a stateless reset from a restarted peer.
     pub resets: u64,
+    /// Dials of shard connections that succeeded.
+    pub shard_connected: u64,
+    /// Dials of shard connections that failed.
+    pub shard_failed: u64,
+    /// Outgoing shard connections that have ended.
+    pub shard_closed: u64,
 }
 
 impl Counter {
@@ -80,6 +89,9 @@ impl Counters {
             abandoned_dials: self.abandoned_dials.get(),
             connected: self.connected.get(),
             resets: self.resets.get(),
+            shard_connected: self.shard_connected.get(),
+            shard_failed: self.shard_failed.get(),
+            shard_closed: self.shard_closed.get(),
         }
     }
 }

@@ -27,7 +27,16 @@ pub struct DualStackEndpoint {
 impl DualStackEndpoint {
     /// Binds `address`. Without `server`, the endpoint only dials. Must be called within a tokio runtime.
     pub fn bind(address: SocketAddr, config: EndpointConfig, server: Option<ServerConfig>) -> io::Result<Self> {
-        let listening = Endpoint::new(config.clone(), server, listening_socket(address)?, Arc::new(QuicRuntime))?;
+        Self::on_socket(listening_socket(address)?, config, server)
+    }
+
+    /// Like [`Self::bind`], for a socket that is already bound.
+    pub(crate) fn on_socket(
+        socket: UdpSocket,
+        config: EndpointConfig,
+        server: Option<ServerConfig>,
+    ) -> io::Result<Self> {
+        let listening = Endpoint::new(config.clone(), server, socket, Arc::new(QuicRuntime))?;
         Ok(DualStackEndpoint { address: listening.local_addr()?, listening, other_family: Arc::default(), config })
     }
 
@@ -112,7 +121,7 @@ fn interleaved(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
 
 /// Binds `address`. Either wildcard address means all addresses of both families, because the host name that peers
 /// dial may have only one of them. A system without IPv6 falls back to IPv4.
-fn listening_socket(address: SocketAddr) -> io::Result<UdpSocket> {
+pub(super) fn listening_socket(address: SocketAddr) -> io::Result<UdpSocket> {
     if !address.ip().is_unspecified() {
         return socket(address);
     }
@@ -123,6 +132,12 @@ fn listening_socket(address: SocketAddr) -> io::Result<UdpSocket> {
 }
 
 pub(super) fn socket(address: SocketAddr) -> io::Result<UdpSocket> {
+    let socket = unbound_socket(address)?;
+    socket.bind(&address.into())?;
+    Ok(socket.into())
+}
+
+pub(super) fn unbound_socket(address: SocketAddr) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
     if address.ip() == Ipv6Addr::UNSPECIFIED {
         socket.set_only_v6(false)?;
@@ -132,8 +147,7 @@ pub(super) fn socket(address: SocketAddr) -> io::Result<UdpSocket> {
     if !sizes.any(|size| socket.set_recv_buffer_size(size).and_then(|()| socket.set_send_buffer_size(size)).is_ok()) {
         tracing::warn!(%address, "cannot enlarge the socket buffers; bursts of packets may be dropped");
     }
-    socket.bind(&address.into())?;
-    Ok(socket.into())
+    Ok(socket)
 }
 
 #[cfg(test)]

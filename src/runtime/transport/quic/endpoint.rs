@@ -1,11 +1,12 @@
 //! Opens and dials QUIC endpoints.
 
 use super::ack_frequency::ack_frequency;
-use super::dual_stack::{DualStackEndpoint, race};
+use super::dual_stack::{DualStackEndpoint, listening_socket, race};
 use super::limits::{
-    CONNECTION_WINDOW_BYTES, DATA_STREAMS, DETECTOR_IDLE_TIMEOUT, HANDSHAKE_TIMEOUT, IDLE_TIMEOUT, INITIAL_ROUND_TRIP,
-    KEEP_ALIVE, MAX_UDP_PAYLOAD_BYTES, RESOLVE_TIMEOUT, STREAM_WINDOW_BYTES,
+    DATA_STREAMS, DETECTOR_IDLE_TIMEOUT, HANDSHAKE_TIMEOUT, IDLE_TIMEOUT, INITIAL_ROUND_TRIP, KEEP_ALIVE,
+    MAX_UDP_PAYLOAD_BYTES, RESOLVE_TIMEOUT, SHARD_STREAM_WINDOW_BYTES, STREAM_WINDOW_BYTES,
 };
+use super::steering::ShardIds;
 use super::trickle::TrickleConfig;
 use dunlin_host::tls::certificates::{CertificateError, TlsFiles};
 use dunlin_model::base::NodeVersions;
@@ -13,7 +14,7 @@ use quinn::crypto::{CryptoError, HmacKey};
 use quinn::{ClientConfig, Connection, EndpointConfig, MtuDiscoveryConfig, ServerConfig, TransportConfig, VarInt};
 use quinn_proto::HashedConnectionIdGenerator;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -34,6 +35,8 @@ pub(crate) struct EndpointKeys {
 pub(crate) enum Purpose {
     /// Messages between nodes.
     Data,
+    /// Messages from one shard of a node.
+    Shard,
     /// Failure detector traffic.
     Detection,
 }
@@ -42,6 +45,8 @@ pub(crate) enum Purpose {
 pub(crate) struct Opened {
     pub(crate) endpoint: DualStackEndpoint,
     pub(crate) client: ClientConfig,
+    /// A second descriptor of the endpoint's socket.
+    pub(crate) socket: UdpSocket,
 }
 
 /// An error in opening an endpoint.
@@ -110,6 +115,7 @@ impl Purpose {
     fn protocol(self) -> &'static [u8] {
         match self {
             Purpose::Data => b"dunlin/1",
+            Purpose::Shard => b"dunlin-shard/1",
             Purpose::Detection => b"dunlin-detector/1",
         }
     }
@@ -117,7 +123,7 @@ impl Purpose {
     /// Returns the key derivation context, which gives a node's two endpoints different reset keys.
     fn key_context(self) -> &'static str {
         match self {
-            Purpose::Data => "dunlin 1 reset key of the data endpoint",
+            Purpose::Data | Purpose::Shard => "dunlin 1 reset key of the data endpoint",
             Purpose::Detection => "dunlin 1 reset key of the detector endpoint",
         }
     }
@@ -125,15 +131,23 @@ impl Purpose {
     /// Returns how many streams a peer may have open at once.
     fn accepted_streams(self) -> u32 {
         match self {
-            Purpose::Data => DATA_STREAMS,
+            Purpose::Data | Purpose::Shard => DATA_STREAMS,
             Purpose::Detection => 4,
+        }
+    }
+
+    /// Returns the flow control window of a stream.
+    fn stream_window_bytes(self) -> u32 {
+        match self {
+            Purpose::Data | Purpose::Detection => STREAM_WINDOW_BYTES,
+            Purpose::Shard => SHARD_STREAM_WINDOW_BYTES,
         }
     }
 
     /// Returns the idle timeout and the keep-alive interval.
     fn idle_timeout(self) -> (Duration, Option<Duration>) {
         match self {
-            Purpose::Data => (IDLE_TIMEOUT, Some(KEEP_ALIVE)),
+            Purpose::Data | Purpose::Shard => (IDLE_TIMEOUT, Some(KEEP_ALIVE)),
             Purpose::Detection => (DETECTOR_IDLE_TIMEOUT, None),
         }
     }
@@ -141,7 +155,7 @@ impl Purpose {
     /// Returns the datagram buffer size, or `None` to disable datagrams.
     fn datagram_buffer_bytes(self) -> Option<usize> {
         match self {
-            Purpose::Data => None,
+            Purpose::Data | Purpose::Shard => None,
             Purpose::Detection => Some(256 << 10),
         }
     }
@@ -155,9 +169,11 @@ pub(crate) fn open(
     purpose: Purpose,
 ) -> Result<Opened, TransportError> {
     let (server, client) = configs(tls, purpose)?;
-    let endpoint = DualStackEndpoint::bind(address, endpoint_config(keys, purpose), Some(server));
-    let endpoint = endpoint.map_err(|error| TransportError::Bind { address, error })?;
-    Ok(Opened { endpoint, client })
+    let cannot_bind = |error| TransportError::Bind { address, error };
+    let listening = listening_socket(address).map_err(cannot_bind)?;
+    let socket = listening.try_clone().map_err(cannot_bind)?;
+    let endpoint = DualStackEndpoint::on_socket(listening, endpoint_config(keys, purpose), Some(server));
+    Ok(Opened { endpoint: endpoint.map_err(cannot_bind)?, client, socket })
 }
 
 /// Builds the configurations for incoming and outgoing connections.
@@ -223,6 +239,8 @@ pub fn join_transport_config() -> TransportConfig {
 
 fn quic_settings(purpose: Purpose) -> TransportConfig {
     let (idle_timeout, keep_alive) = purpose.idle_timeout();
+    // The window of a connection covers all streams, so that stalled streams cannot block another.
+    let connection_window = DATA_STREAMS * purpose.stream_window_bytes();
     let mut settings = TransportConfig::default();
     settings
         .max_concurrent_bidi_streams(VarInt::from_u32(0))
@@ -230,12 +248,12 @@ fn quic_settings(purpose: Purpose) -> TransportConfig {
         .max_idle_timeout(Some(VarInt::from_u32(idle_timeout.as_millis() as u32).into()))
         .keep_alive_interval(keep_alive)
         .initial_rtt(INITIAL_ROUND_TRIP)
-        .stream_receive_window(VarInt::from_u32(STREAM_WINDOW_BYTES))
-        .receive_window(VarInt::from_u32(CONNECTION_WINDOW_BYTES))
-        .send_window(u64::from(CONNECTION_WINDOW_BYTES))
+        .stream_receive_window(VarInt::from_u32(purpose.stream_window_bytes()))
+        .receive_window(VarInt::from_u32(connection_window))
+        .send_window(u64::from(connection_window))
         .datagram_receive_buffer_size(purpose.datagram_buffer_bytes())
         .datagram_send_buffer_size(purpose.datagram_buffer_bytes().unwrap_or(0));
-    if purpose == Purpose::Data {
+    if purpose != Purpose::Detection {
         let mut discovery = MtuDiscoveryConfig::default();
         discovery.upper_bound(MAX_UDP_PAYLOAD_BYTES);
         settings.mtu_discovery_config(Some(discovery)).congestion_controller_factory(Arc::new(TrickleConfig));
@@ -248,10 +266,18 @@ fn endpoint_config(keys: &EndpointKeys, purpose: Purpose) -> EndpointConfig {
     let connection_key = keys.connection_key;
     let mut config =
         EndpointConfig::new(Arc::new(ResetKey(blake3::derive_key(purpose.key_context(), &keys.reset_key))));
-    if purpose == Purpose::Data {
+    if purpose != Purpose::Detection {
         config.max_udp_payload_size(MAX_UDP_PAYLOAD_BYTES).expect("QUIC allows 1,200 to 65,527 bytes");
     }
     config.cid_generator(move || Box::new(HashedConnectionIdGenerator::from_key(connection_key)));
+    config
+}
+
+/// Returns the configuration of a shard's endpoint. It sends no stateless resets, so its keys need not persist.
+pub(crate) fn shard_endpoint_config(shard: u8) -> EndpointConfig {
+    let keys = EndpointKeys { reset_key: rand::random(), connection_key: rand::random() };
+    let mut config = endpoint_config(&keys, Purpose::Shard);
+    config.cid_generator(move || Box::new(ShardIds::new(shard)));
     config
 }
 

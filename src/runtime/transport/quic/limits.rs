@@ -63,8 +63,26 @@ pub const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 /// Number of streams that the dialing side of a data connection opens.
 pub const DATA_STREAMS: u32 = 3;
 
-/// Flow control window of a connection. It covers all streams, so that stalled streams cannot block another.
-pub const CONNECTION_WINDOW_BYTES: u32 = DATA_STREAMS * STREAM_WINDOW_BYTES;
+/// Flow control window of a stream of a shard connection. It is smaller because a peer can have one for each shard.
+pub const SHARD_STREAM_WINDOW_BYTES: u32 = 1 << 20;
+
+/// The period over which a shard counts its messages to each peer.
+pub const SHARD_LOAD_PERIOD: Duration = Duration::from_secs(4);
+
+/// A shard opens its own connection to a peer after this many messages in one period. An idle shard sends far fewer.
+pub const SHARD_BUSY_MESSAGES: u32 = 32;
+
+/// A shard closes its own connection after a period with at most this many messages.
+pub const SHARD_IDLE_MESSAGES: u32 = 12;
+
+/// Maximum concurrent dials of one shard, so that a sudden load on a large cluster stays within [`MAX_HANDSHAKES`].
+pub const MAX_SHARD_DIALS: usize = 1;
+
+/// How long a shard keeps to the shared connection after a failed dial.
+pub const SHARD_REDIAL_DELAY: Duration = Duration::from_secs(10);
+
+/// A peer whose shortest round-trip time is at most this is considered to be on the local network.
+pub const LOCAL_ROUND_TRIP: Duration = Duration::from_millis(5);
 
 /// Size of the UDP send and receive buffers, enough for a burst from 64 peers. The kernel may lower it.
 pub const SOCKET_BUFFER_BYTES: usize = 4 << 20;

@@ -13,4 +13,5 @@ pub mod limits;
 pub(crate) mod refusal;
 mod runtime;
 pub(crate) mod slots;
+pub(crate) mod steering;
 mod trickle;

@@ -1,0 +1,119 @@
+//! Sends the messages of one shard, and opens shard connections to the peers that get many of them.
+
+use super::frame::Encoder;
+use super::peers::Transport;
+use super::priority::Priority;
+use super::quic::dual_stack::DualStackEndpoint;
+use super::quic::limits::{MAX_SHARD_DIALS, SHARD_BUSY_MESSAGES, SHARD_LOAD_PERIOD};
+use super::shard_connection::ShardConnection;
+use bytes::Bytes;
+use dunlin_core::replication::Message;
+use dunlin_model::base::NodeId;
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, Weak};
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+/// One shard's handle to the [`Transport`].
+pub struct ShardSender {
+    shard: u8,
+    transport: Arc<Transport>,
+    encoder: Encoder,
+    /// `None` if the shard uses only the shared connections.
+    endpoint: Option<DualStackEndpoint>,
+    recipients: BTreeMap<NodeId, Recipient>,
+    dials: Arc<Semaphore>,
+}
+
+/// A peer to which the shard has sent messages.
+struct Recipient {
+    /// The connection's task owns it, from the dial until the shard may dial again.
+    connection: Weak<ShardConnection>,
+    messages: u32,
+    counted_since: Instant,
+}
+
+impl ShardSender {
+    /// Creates a sender that uses the shared connections until it is started.
+    pub fn new(transport: Arc<Transport>, shard: usize) -> Self {
+        Self {
+            shard: u8::try_from(shard).unwrap_or(0),
+            transport,
+            encoder: Encoder::default(),
+            endpoint: None,
+            recipients: BTreeMap::new(),
+            dials: Arc::new(Semaphore::new(MAX_SHARD_DIALS)),
+        }
+    }
+
+    /// Starts the shard's endpoint, if it has one. Must be called once, within the single-threaded runtime of the shard.
+    /// Fails if the socket cannot be registered with that runtime.
+    pub fn start(&mut self) -> io::Result<()> {
+        self.endpoint = self.transport.start_shard(self.shard)?;
+        Ok(())
+    }
+
+    /// Like [`Transport::send`]. A message can overtake earlier ones when a shard connection opens or closes.
+    pub fn send(&mut self, to: &[NodeId], message: &Message) {
+        let Some((frame, priority)) = self.transport.encode(&mut self.encoder, to, message) else { return };
+        if self.endpoint.is_none() || priority == Priority::Bulk {
+            return self.transport.push_shared(to, frame, priority);
+        }
+        for (node, frame) in to.iter().zip(std::iter::repeat_n(frame, to.len())) {
+            self.push(*node, frame, priority);
+        }
+    }
+
+    fn push(&mut self, node: NodeId, frame: Bytes, priority: Priority) {
+        let recipient = self.recipients.entry(node).or_insert_with(Recipient::new);
+        if let Some(connection) = recipient.connection.upgrade() {
+            if let Some(queue) = connection.queue_for_next(priority) {
+                return self.transport.push(queue, frame);
+            }
+        } else if recipient.count_message() {
+            self.dial(node);
+        }
+        self.transport.push_shared(&[node], frame, priority);
+    }
+
+    fn dial(&mut self, node: NodeId) {
+        let Some(endpoint) = &self.endpoint else { return };
+        let Some(peer) = self.transport.peer(node) else { return };
+        let Some(connection) = ShardConnection::new(self.shard, peer) else { return };
+        self.recipients.retain(|node, _| self.transport.peer(*node).is_some());
+        self.recipients.insert(node, Recipient { connection: Arc::downgrade(&connection), ..Recipient::new() });
+        let dialler = self.transport.shard_dialler(node, self.shard, endpoint.clone());
+        tokio::spawn(connection.run(dialler, Arc::clone(&self.dials)));
+    }
+}
+
+impl Recipient {
+    fn new() -> Self {
+        Self { connection: Weak::new(), messages: 0, counted_since: Instant::now() }
+    }
+
+    /// Counts a message on the shared connection. Returns whether the shard is busy enough for its own connection.
+    fn count_message(&mut self) -> bool {
+        if self.counted_since.elapsed() > SHARD_LOAD_PERIOD {
+            *self = Self::new();
+        }
+        self.messages = self.messages.saturating_add(1);
+        self.messages == SHARD_BUSY_MESSAGES
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn light_traffic_causes_no_dial_and_a_burst_causes_one() {
+        let mut recipient = Recipient::new();
+        for _ in 0..10 * SHARD_BUSY_MESSAGES {
+            tokio::time::advance(2 * SHARD_LOAD_PERIOD / SHARD_BUSY_MESSAGES).await;
+            assert!(!recipient.count_message());
+        }
+        assert_eq!((0..10 * SHARD_BUSY_MESSAGES).filter(|_| recipient.count_message()).count(), 1);
+    }
+}
