@@ -30,6 +30,7 @@ use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin_model::base::{ClusterId, NodeId, NodeVersions, VersionRange};
 use dunlin_model::causal::{Actor, TokenSecret};
 use dunlin_model::policy::{KeyPrefix, PeerRules};
+use dunlin_model::ring::Partitioning;
 use dunlin_runtime::auth::{
     ADMIN_TOKEN_FILE, Authenticator, NamespaceCompression, create_authenticator, write_admin_token,
 };
@@ -73,7 +74,7 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: mpsc::Receiver<
     let disk = open_data_directory(&settings)?;
     let (authenticator, admin) = create_authenticator(&settings, &identity);
     let store = open_store(&settings, Arc::clone(&disk), compression(&settings, &authenticator), &identity)?;
-    let sharding = Sharding::new(identity.layout.partitioning, settings.node.shards.per_node(1));
+    let sharding = sharding(&settings, identity.layout.partitioning);
     let (transport, received) = bind_transport(&settings, &identity, &tls, boot_id, sharding)?;
     let (http, http_address) = listen(settings.node.http_address)?;
 
@@ -134,6 +135,10 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: mpsc::Receiver<
     state.admin_services.insert(issuer);
     log_serving(&settings, identity.node, http_address);
     serve_unless_refused(shutdown, refused, drivers, http, Arc::new(state), lifecycle, thread).await
+}
+
+fn sharding(settings: &Settings, partitioning: Partitioning) -> Sharding {
+    Sharding::new(partitioning, settings.node.shards.for_partitions(partitioning.count() as usize))
 }
 
 /// Locks the data directory and reports the unknown files in it.

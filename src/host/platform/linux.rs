@@ -15,6 +15,7 @@ use socket2::Socket;
 use std::fs::File;
 use std::io::{self, IoSliceMut};
 use std::net::UdpSocket;
+use std::path::Path;
 
 pub(super) struct Linux;
 
@@ -84,6 +85,27 @@ impl Platform for Linux {
             peak_resident_bytes: status.vmhwm.or(status.vmrss)? << 10,
             anonymous_bytes: status.rssanon.or(status.vmrss)? << 10,
         })
+    }
+
+    fn memory_limit(&self) -> Option<u64> {
+        let mut limits = Vec::new();
+        for group in Process::myself().ok()?.cgroups().ok()?.0 {
+            let (root, file) = if group.hierarchy == 0 {
+                ("/sys/fs/cgroup", "memory.max")
+            } else if group.controllers.iter().any(|controller| controller == "memory") {
+                ("/sys/fs/cgroup/memory", "memory.limit_in_bytes")
+            } else {
+                continue;
+            };
+            for ancestor in Path::new(&group.pathname).ancestors() {
+                if let Ok(text) = std::fs::read_to_string(format!("{root}{}/{file}", ancestor.display()))
+                    && let Ok(limit) = text.trim().parse::<u64>()
+                {
+                    limits.push(limit);
+                }
+            }
+        }
+        limits.into_iter().min()
     }
 
     fn open_descriptors(&self) -> Option<u64> {

@@ -75,6 +75,11 @@ pub trait Platform: Sync {
         Ok(())
     }
 
+    /// Returns the memory limit of this process's container or service in bytes, if it has one.
+    fn memory_limit(&self) -> Option<u64> {
+        None
+    }
+
     /// Returns the number of file descriptors that this process has open.
     fn open_descriptors(&self) -> Option<u64> {
         Some(std::fs::read_dir("/dev/fd").ok()?.count() as u64)

@@ -59,8 +59,8 @@ settings! {
         /// Membership addresses of some other nodes. They are retried until they respond.
         seeds: Vec<HostPort> = "", Bounds::between(0, 64);
         "Set it if all other nodes changed their addresses while this node was down."
-        /// The number of shards. Each shard handles part of the partitions on its own thread. With auto, there is
-        /// one for every two available cores, and at most four.
+        /// The number of shards. Each shard handles part of the partitions on its own thread. With auto, there are
+        /// three for every four available cores, and at most one for every 128 MiB of a memory limit.
         shards: ShardCount = "auto", Bounds::between(1, 64);
         "Lower it if the node shares its cores, and raise it if a benchmark shows a gain."
         /// The file to write the process id to. It is removed on a clean shutdown. Empty disables it.

@@ -6,19 +6,23 @@ use super::host_port::HostPort;
 use super::spec::list_items;
 use super::value::{Input, Setting};
 use super::{Bounds, Shape};
+use crate::platform::platform;
 use dunlin_api::Consistency;
 use dunlin_core::replication::{Quorum, Sloppiness};
 use dunlin_model::base::ClusterId;
 use dunlin_store::{Compression, CompressionRules, Durability};
 use std::net::SocketAddr;
 
-/// Upper limit for [`ShardCount::Auto`]. All shards share one storage thread and one QUIC endpoint.
-const MAX_AUTO_SHARDS: usize = 4;
+/// Upper limit for [`ShardCount::Auto`], and the highest value of the setting.
+const MAX_SHARDS: usize = 64;
+
+/// Under a memory limit, [`ShardCount::Auto`] allows one shard for this many bytes. Each has its own heap and buffers.
+const MEMORY_BYTES_PER_SHARD: u64 = 128 << 20;
 
 /// The number of shards of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ShardCount {
-    /// One shard for every two cores. The storage thread, the background jobs and the kernel need the others.
+    /// Three shards for every four cores. The storage thread, the background jobs and the kernel need the others.
     Auto,
     /// This many shards.
     Fixed(u32),
@@ -26,14 +30,26 @@ pub enum ShardCount {
 
 impl ShardCount {
     /// Returns the number of shards for each of `nodes` nodes that share the cores available to this process. On Linux
-    /// that respects the CPU affinity and the cgroup's CPU limit.
+    /// that respects the CPU affinity and the cgroup's limits on CPU and memory.
     pub fn per_node(self, nodes: usize) -> usize {
-        self.for_cores(std::thread::available_parallelism().map_or(1, usize::from) / nodes.max(1))
+        let nodes = nodes.max(1);
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let memory_bytes = platform().memory_limit().unwrap_or(u64::MAX);
+        self.for_resources(cores / nodes, memory_bytes / nodes as u64)
     }
 
-    fn for_cores(self, cores: usize) -> usize {
+    /// Returns the number of shards of this process. An automatic count leaves no shard without a partition.
+    pub fn for_partitions(self, partitions: usize) -> usize {
         match self {
-            ShardCount::Auto => (cores / 2).clamp(1, MAX_AUTO_SHARDS),
+            ShardCount::Auto => self.per_node(1).min(partitions),
+            ShardCount::Fixed(count) => count as usize,
+        }
+    }
+
+    fn for_resources(self, cores: usize, memory_bytes: u64) -> usize {
+        let fitting = usize::try_from(memory_bytes / MEMORY_BYTES_PER_SHARD).unwrap_or(usize::MAX);
+        match self {
+            ShardCount::Auto => (cores * 3 / 4).min(fitting).clamp(1, MAX_SHARDS),
             ShardCount::Fixed(count) => count as usize,
         }
     }
@@ -246,8 +262,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn automatic_shard_count_is_half_of_the_cores_within_limits() {
-        assert_eq!([0, 1, 3, 4, 8, 64].map(|cores| ShardCount::Auto.for_cores(cores)), [1, 1, 1, 2, 4, 4]);
-        assert_eq!(ShardCount::Fixed(9).for_cores(2), 9);
+    fn automatic_shard_count_follows_the_cores_within_limits() {
+        let counts = [0, 1, 2, 4, 8, 64, 256].map(|cores| ShardCount::Auto.for_resources(cores, u64::MAX));
+        assert_eq!(counts, [1, 1, 1, 3, 6, 48, 64]);
+        assert_eq!([64 << 20, 1 << 30].map(|bytes| ShardCount::Auto.for_resources(64, bytes)), [1, 8]);
+        assert_eq!(ShardCount::Auto.for_partitions(1), 1);
+        assert_eq!(ShardCount::Fixed(9).for_resources(2, 0), 9);
     }
 }
