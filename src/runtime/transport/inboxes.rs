@@ -2,7 +2,7 @@
 
 use super::received::Received;
 use dunlin_core::node::{Route, Sharding};
-use dunlin_core::replication::Message;
+use dunlin_core::replication::{AntiEntropyMessage, Message};
 use dunlin_model::base::NodeId;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
@@ -53,8 +53,10 @@ impl Inboxes {
                     }
                 }
                 Route::All => {
-                    for own in &mut sorted {
-                        own.push(message.clone());
+                    for (shard, own) in sorted.iter_mut().enumerate() {
+                        if self.concerns(&message, shard) {
+                            own.push(message.clone());
+                        }
                     }
                 }
             }
@@ -64,13 +66,24 @@ impl Inboxes {
         }
         Ok(())
     }
+
+    /// Returns whether a message for all shards has any work for `shard`. Each shard of a peer sends its own clock queries,
+    /// so the wake-ups would otherwise grow with the square of the shard count.
+    fn concerns(&self, message: &Message, shard: usize) -> bool {
+        match message {
+            Message::AntiEntropy(AntiEntropyMessage::ClockQuery { clocks, .. }) => {
+                clocks.iter().any(|entry| self.sharding.of(entry.partition) == shard)
+            }
+            _ => true,
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunlin_core::replication::{AntiEntropyMessage, Refusal, RequestId, StoreReply, WriteId};
-    use dunlin_model::ring::Partitioning;
+    use dunlin_core::replication::{ClockEntry, ClockNeed, Refusal, RequestId, StoreReply, WriteId};
+    use dunlin_model::ring::{PartitionId, Partitioning};
     use tokio::sync::Semaphore;
 
     fn replicated(request: u64) -> Message {
@@ -83,17 +96,20 @@ mod tests {
     #[test]
     fn messages_are_routed_in_order_and_the_last_shard_releases_the_budget() {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        let (inboxes, mut received) = Inboxes::new(Sharding::new(Partitioning::default(), 2), 1);
+        let (inboxes, mut received) = Inboxes::new(Sharding::new(Partitioning::default(), 3), 1);
         let budget = Arc::new(Semaphore::new(10));
         let share = Arc::new(Arc::clone(&budget).try_acquire_many_owned(10).unwrap());
-        let query = Message::AntiEntropy(AntiEntropyMessage::ClockQuery { session: 1, clocks: Vec::new() });
-        let messages = vec![replicated(4), query.clone(), replicated(3), replicated(2)];
+        let entry = |partition| ClockEntry { partition, clock_hash: 0, data_hash: None, need: ClockNeed::Always };
+        let clocks = vec![entry(PartitionId(0)), entry(PartitionId(1))];
+        let query = Message::AntiEntropy(AntiEntropyMessage::ClockQuery { session: 1, clocks });
+        let messages = vec![replicated(6), query.clone(), replicated(4), replicated(3)];
         assert!(runtime.block_on(inboxes.deliver(NodeId(7), messages, share)).is_ok());
         let first = received[0].try_recv().unwrap();
-        assert_eq!((first.from, first.messages), (NodeId(7), vec![replicated(4), query.clone(), replicated(2)]));
+        assert_eq!((first.from, first.messages), (NodeId(7), vec![replicated(6), query.clone(), replicated(3)]));
         drop(first._share);
         assert_eq!(budget.available_permits(), 0);
-        assert_eq!(received[1].try_recv().unwrap().messages, [query, replicated(3)]);
+        assert_eq!(received[1].try_recv().unwrap().messages, [query, replicated(4)]);
         assert_eq!(budget.available_permits(), 10);
+        assert!(received[2].is_empty(), "the query has no partition of this shard");
     }
 }
