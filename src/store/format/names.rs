@@ -44,6 +44,11 @@ pub(crate) fn genesis_name() -> FileName {
     FileName("genesis".into())
 }
 
+/// Returns the name of the file that holds the change log between a clean shutdown and the next start.
+pub(crate) fn change_log_name() -> FileName {
+    FileName("change-log".into())
+}
+
 pub(crate) fn segment_name(segment: u32) -> FileName {
     FileName(format!("segment-{segment:08x}.log"))
 }
@@ -145,7 +150,7 @@ pub(crate) fn check_usable(names: &[FileName]) -> Result<(), OpenError> {
 /// Returns whether the store creates or reads a file of this name. The store ignores all other files.
 pub fn is_store_file(name: &FileName) -> bool {
     let markers = [genesis_name(), unfinished_backup_name()];
-    let own = [manifest_name(), new_manifest_name(), keys_name(), new_keys_name()];
+    let own = [manifest_name(), new_manifest_name(), keys_name(), new_keys_name(), change_log_name()];
     own.contains(name)
         || markers.contains(name)
         || is_unfinished(name)

@@ -19,6 +19,7 @@ pub(crate) mod directory;
 pub(crate) mod jobs;
 pub(crate) mod manifest;
 pub(crate) mod pending;
+mod saved_changes;
 mod seal;
 #[cfg(test)]
 mod tests;
@@ -106,6 +107,16 @@ impl<D: Disk> Log<D> {
         self.run_jobs().map_err(AppendError::into_disk_error)?;
         self.writer.allocator().discard_spare(self.directory.disk());
         self.manifest.update(self.directory.disk(), self.writer.last(), |next| next.shutdown = Shutdown::Clean)
+    }
+
+    /// Saves the node's change log, encrypted like the records. The next run finds it in [`crate::Recovered::change_log`]
+    /// unless a record is appended or the actor changes before that. An error does not affect the log.
+    pub fn save_change_log(&self, contents: Vec<u8>) -> Result<(), DiskError> {
+        saved_changes::save(&self.directory, (self.actor(), self.last_sequence()), contents)
+    }
+
+    pub(crate) fn take_change_log(&self) -> Option<Vec<u8>> {
+        saved_changes::take(&self.directory, (self.actor(), self.last_sequence()))
     }
 
     /// Returns the sequence number of the last record, or 0 if the log has never had one.

@@ -70,6 +70,8 @@ impl<D: Disk> Opened<D> {
     /// A node must call this before it allocates a dot. The store has no dot counters, because an intact directory may
     /// be an old snapshot, and its actor may have allocated more dots since (unique-dot rule).
     pub fn renew_actor(mut self, fresh: Actor) -> Result<Self, OpenError> {
+        // The file names the previous actor, so it is ignored after a repair and by every later run (continuation rule).
+        self.recovered.change_log = self.log.take_change_log();
         if self.recovered.outcome != OpenOutcome::SameActor {
             return Ok(self);
         }

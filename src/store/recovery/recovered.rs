@@ -24,6 +24,9 @@ pub struct Recovered {
     pub complete_by_default: bool,
     /// The problems that recovery found.
     pub findings: Vec<Finding>,
+    /// The bytes that the previous run gave to [`crate::Log::save_change_log`], if the store has not changed since.
+    /// [`crate::Opened::renew_actor`] sets it.
+    pub change_log: Option<Vec<u8>>,
 }
 
 impl Recovered {
@@ -45,6 +48,7 @@ impl Recovered {
             hints: BTreeMap::new(),
             complete_by_default: true,
             findings: Vec::new(),
+            change_log: None,
         }
     }
 }

@@ -152,7 +152,8 @@ impl<D: Disk> Recovery<D> {
         }
         let outcome = self.plan.outcome;
         let complete_by_default = initial_state == InitialState::Complete;
-        let recovered = Recovered { actor, outcome, tables, hints, complete_by_default, findings: self.findings };
+        let recovered =
+            Recovered { actor, outcome, tables, hints, complete_by_default, findings: self.findings, change_log: None };
         Ok(Opened { log, reader, recovered })
     }
 

@@ -154,6 +154,7 @@ impl Scene {
             hints: BTreeMap::new(),
             complete_by_default: complete,
             findings: Vec::new(),
+            change_log: None,
         };
         self.start(id, recovered, log, None);
     }
@@ -510,8 +511,15 @@ impl Scene {
         let (log, actor) = (std::mem::take(&mut self.test_node(at).log), self.actor(at));
         let tables = replay(&log, false);
         let (hints, findings) = Default::default();
-        let recovered =
-            Recovered { actor, outcome: OpenOutcome::SameActor, tables, hints, complete_by_default: false, findings };
+        let recovered = Recovered {
+            actor,
+            outcome: OpenOutcome::SameActor,
+            tables,
+            hints,
+            complete_by_default: false,
+            findings,
+            change_log: None,
+        };
         self.start(at, recovered, log, None);
     }
 
