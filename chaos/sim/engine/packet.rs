@@ -122,6 +122,9 @@ pub(crate) fn fingerprint(message: &Message) -> u64 {
         Message::LatencyResponse { request, load } => [*request, load.per_second, load.tail_us, 0],
         Message::Strong(StrongMessage::Request(id, _) | StrongMessage::Response(id, _)) => [*id, 0, 0, 0],
         Message::Watch(WatchMessage::EndRequest(id) | WatchMessage::EndResponse(id, _)) => [*id, 0, 0, 0],
+        Message::Watch(WatchMessage::Close(session)) => [*session, 0, 0, 0],
+        Message::Watch(WatchMessage::Requests(batch)) => [batch.session, batch.received, batch.first, 0],
+        Message::Watch(WatchMessage::Updates(log, batch)) => [batch.session, batch.received, batch.first, *log],
         Message::Watch(WatchMessage::Poll { next, .. }) => [next.log, next.offset, 0, 0],
         Message::Watch(WatchMessage::Entries { first, keys, end }) => {
             [first.log, first.offset, keys.len() as u64, *end]

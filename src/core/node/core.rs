@@ -111,7 +111,8 @@ impl Node {
             readable.set_all();
         }
         let activity = ClientActivity::default();
-        let change_log = ChangeLog::new(Random::from_seed(options.seed ^ options.boot_id.rotate_left(32)).fork());
+        let log_random = Random::from_seed(options.seed ^ options.boot_id.rotate_left(32)).fork();
+        let change_log = ChangeLog::new(log_random, recovered.change_log.as_deref());
         let new_shard = |shard| {
             let NodeOptions { node, boot_id, config, .. } = options;
             let me = Identity { node, actor: recovered.actor, boot_id, shard, shards: sharding.shards() };
@@ -131,7 +132,7 @@ impl Node {
             }
         }
         let listings = Listings::new(&mut random);
-        let follower = Follower::new(change_log, &view);
+        let follower = Follower::new(change_log, &view).with_ticks();
         Self { shards, offset: 0, sharding, listings, follower, readable, activity, view, replaced_actor: None }
     }
 
@@ -143,11 +144,13 @@ impl Node {
     pub fn into_parts(self) -> Vec<Node> {
         let Node { shards, sharding, listings, follower, readable, activity, view, .. } = self;
         let mut listings = Some(listings);
+        let change_log = follower.log().clone();
+        let mut follower = Some(follower);
         let part = |(offset, shard): (usize, Shard)| Node {
             offset,
             sharding,
             listings: listings.take().unwrap_or_default(),
-            follower: Follower::new(follower.log().clone(), &view),
+            follower: follower.take().unwrap_or_else(|| Follower::new(change_log.clone(), &view)),
             readable: readable.clone(),
             activity: activity.clone(),
             view: Arc::clone(&view),
@@ -155,6 +158,17 @@ impl Node {
             shards: vec![shard],
         };
         shards.into_iter().enumerate().map(part).collect()
+    }
+
+    /// Prepares a clean shutdown. Call it once, after the last input and after the node has disconnected from its peers.
+    ///
+    /// The last part of a node to stop returns the change log, if watches have used it. The driver should pass it to
+    /// [`dunlin_store::Log::save_change_log`] after all appends, so that these watches have no gap.
+    pub fn stop(&mut self) -> Option<Vec<u8>> {
+        for shard in &self.shards {
+            self.follower.log().on_shard_stopped(shard.store().keys_in_flight());
+        }
+        self.follower.log().save(&self.view, self.sharding.shards())
     }
 
     /// Returns a handle that lets background threads check whether the node is serving clients.

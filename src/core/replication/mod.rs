@@ -50,7 +50,8 @@ pub use transaction::{
     SnapshotOperation, StrongCommand, StrongOperation, StrongOutcome, Transaction, TransactionError, TransactionId,
 };
 pub use watch::{
-    Changes, ChangesCommand, ChangesExtent, GetQuorum, LogPosition, MAX_WATCHED_PREFIXES, NodePosition, Positions,
-    Wait, WatchMessage, WatchScope, WatchedKeys, WatchedPrefixes,
+    Changes, ChangesCommand, ChangesExtent, GetQuorum, KeyPattern, LogPosition, LogRequest, LogUpdate,
+    MAX_WATCHED_PREFIXES, NodePosition, Positions, SessionBatch, Wait, WatchMessage, WatchScope, WatchedKeys,
+    WatchedPrefixes,
 };
 pub use write_tally::{CopyKind, TallyRow, UnconfirmedCopy, WriteTally};

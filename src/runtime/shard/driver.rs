@@ -135,6 +135,12 @@ impl ShardDriver {
         Box::pin(async move {
             let result = self.drive(polled_when_woken(shutdown)).await;
             self.clients.close();
+            if result.is_ok()
+                && self.context.memory.is_none()
+                && let Some(change_log) = self.node.stop()
+            {
+                self.storage.save_change_log(change_log);
+            }
             if self.supervisor.is_none() {
                 return result.err().unwrap_or(DriverExit::Clean);
             }

@@ -64,6 +64,7 @@ impl HousekeepingTimer {
 pub(super) fn is_routine(input: &Input) -> bool {
     match input {
         Input::Tick | Input::Store { response: StoreResponse::Read(_), .. } => true,
+        Input::Changes { .. } | Input::Message { message: Message::Watch(_), .. } => true,
         Input::Message { message: Message::AntiEntropy(AntiEntropyMessage::ClockResponse { clocks, .. }), .. } => {
             clocks.is_empty()
         }

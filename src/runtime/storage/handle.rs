@@ -136,6 +136,15 @@ impl StorageHandle {
         self.listings.try_recv().map(StorageEvent::Listed)
     }
 
+    /// Saves the change log after all earlier appends. A failure only gives watches a gap.
+    pub(crate) fn save_change_log(&mut self, contents: Vec<u8>) {
+        self.appends.send(FlushRequest::WithLog(Box::new(|log| {
+            if let Err(error) = log.save_change_log(contents) {
+                tracing::warn!(%error, "cannot save the change log, so this restart may reset watches");
+            }
+        })));
+    }
+
     /// Closes the log after all earlier appends. Returns an error if the log is poisoned, and `None` if the flusher
     /// exited without a result.
     pub(crate) async fn close_log(&mut self) -> Option<Result<(), CloseError>> {

@@ -38,7 +38,13 @@ fn watchers_neither_block_other_clients_nor_a_shutdown() {
     assert_eq!(polling.join().unwrap().status, 304);
     assert!(newest.next().is_none());
 
-    // The only replica has restarted, so nothing proves that the cursor missed no change.
+    // The change log continues after a clean shutdown.
+    let node = cluster.serve("a", &[]);
+    let mut resumed = Stream::open(&node.wait_ready().url(), "prefix=k", &[format!("Last-Event-ID: {id}")]);
+    assert_eq!([(); 2].map(|()| resumed.next().unwrap().name), ["put", "synced"]);
+    drop(node);
+
+    // The only replica was killed, so nothing proves that the cursor missed no change.
     let node = cluster.serve("a", &[]);
     let mut resumed = Stream::open(&node.wait_ready().url(), "prefix=k", &[format!("Last-Event-ID: {id}")]);
     assert_eq!([(); 3].map(|()| resumed.next().unwrap().name), ["reset", "put", "synced"]);

@@ -1,19 +1,13 @@
-//! Records the keys that change in this node's store, and serves them to followers.
+//! The change log that the shards of a node share: starts, ends and saves the recording.
 
-use super::entries::{Entries, MAX_LOG_BYTES, entry_bytes};
+use super::recording::{Outgoing, Recording};
+use crate::control::View;
 use crate::node::context::{Context, Effect};
 use crate::node::local::Commit;
-use crate::replication::{LogPosition, Message, Wait, WatchMessage};
-use dunlin_model::base::{Key, NodeId, Nodes, Random, Time};
+use crate::replication::{LogPosition, LogRequest, Message, SessionBatch, Wait, WatchMessage};
+use dunlin_model::base::{ClusterVersion, Key, NodeId, Nodes, Random};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
-
-/// A node keeps recording for this long after the last poll, so that a watcher that has disconnected can resume.
-const RETENTION: Duration = Duration::from_secs(600);
-
-/// Maximum size of the entries in one message, in bytes.
-const MAX_MESSAGE_BYTES: usize = 256 << 10;
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 /// The change log of a node. Its shards share it, so that a cursor needs only one position per node.
 #[derive(Debug, Clone)]
@@ -21,18 +15,17 @@ pub(crate) struct ChangeLog(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
-    /// Whether `State::entries` is set. Without watchers, a write costs only the load of this flag.
+    /// Whether `State::recording` is set. Without watchers, a write costs only the load of this flag.
     is_recording: AtomicBool,
-    state: Mutex<State>,
+    /// Writes of keys that nobody watches take only the shared lock.
+    state: RwLock<State>,
 }
 
 #[derive(Debug)]
 struct State {
-    entries: Option<Entries>,
-    /// The followers that have all entries and wait for the next one.
-    waiting: Nodes,
-    last_poll: Time,
-    /// Draws the ids of logs.
+    recording: Option<Recording>,
+    stopped_shards: usize,
+    /// Draws the ids of logs, sessions and barriers.
     random: Random,
 }
 
@@ -42,70 +35,108 @@ pub(super) fn delivery(me: NodeId, to: NodeId, message: WatchMessage) -> Effect 
     if to == me { Effect::Loopback(message) } else { Effect::Send { to: Nodes::from_slice(&[to]), message } }
 }
 
+/// Returns whether the cluster version has sessions and saved change logs.
+pub(super) fn has_sessions(view: &View) -> bool {
+    view.layouts.newest().cluster_version >= ClusterVersion::V3
+}
+
 impl ChangeLog {
-    pub(crate) fn new(random: Random) -> ChangeLog {
-        let state = State { entries: None, waiting: Nodes::new(), last_poll: Time::default(), random };
-        ChangeLog(Arc::new(Shared { is_recording: AtomicBool::new(false), state: Mutex::new(state) }))
+    /// Creates a log that continues `saved`, which is the result of [`Self::save`] in the previous run.
+    pub(crate) fn new(mut random: Random, saved: Option<&[u8]>) -> ChangeLog {
+        let recording = saved.and_then(|bytes| rmp_serde::from_slice::<Recording>(bytes).ok());
+        let recording = recording.map(|recording| recording.continue_as(random.u64().max(1)));
+        let is_recording = AtomicBool::new(recording.is_some());
+        ChangeLog(Arc::new(Shared { is_recording, state: RwLock::new(State { recording, stopped_shards: 0, random }) }))
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+    fn read(&self) -> RwLockReadGuard<'_, State> {
+        self.0.state.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records the key whose live versions `commit` has changed, and sends it to the waiting followers.
+    fn write(&self) -> RwLockWriteGuard<'_, State> {
+        self.0.state.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn is_recording(&self) -> bool {
+        self.0.is_recording.load(Ordering::SeqCst)
+    }
+
+    /// Records the key whose live versions `commit` has changed, and sends it to the followers that have subscribed to it.
     pub(crate) fn on_commit(&self, cx: &mut Context, commit: &Commit) {
-        if self.0.is_recording.load(Ordering::SeqCst)
-            && let Some(key) = commit.changed_key().filter(|key| !key.is_internal())
-            && let Some((followers, message)) = self.record(key, cx.now.time)
+        if self.is_recording()
+            && let Some(key) = commit.changed_key()
         {
-            followers.into_iter().for_each(|to| cx.push(delivery(cx.me.node, to, message.clone())));
+            for (to, message) in self.record(key) {
+                cx.push(delivery(cx.me.node, to, message));
+            }
         }
     }
 
-    /// Adds an entry. Returns the followers that wait for it and the message for them, if there are any.
-    pub(super) fn record(&self, key: &Key, now: Time) -> Option<(Nodes, WatchMessage)> {
-        let mut state = self.lock();
-        if now.since(state.last_poll) > RETENTION {
-            state.entries = None;
-            state.waiting = Nodes::new();
-            self.0.is_recording.store(false, Ordering::SeqCst);
+    /// Adds an entry if `key` matches a pattern.
+    pub(super) fn record(&self, key: &Key) -> Outgoing {
+        if key.is_internal() || !self.read().recording.as_ref().is_some_and(|recording| recording.includes(key)) {
+            return Outgoing::new();
         }
-        let entries = state.entries.as_mut()?;
-        let first = entries.end();
-        entries.push(key.clone());
-        let message = || WatchMessage::Entries { first, keys: vec![key.clone()], end: first.offset + 1 };
-        (!state.waiting.is_empty()).then(|| (std::mem::take(&mut state.waiting), message()))
+        self.write().recording.as_mut().map(|recording| recording.record(key)).unwrap_or_default()
+    }
+
+    /// Notes that a shard has stopped. Records the keys of its appends `in_flight`, because they can still become durable
+    /// (continuation rule).
+    pub(crate) fn on_shard_stopped<'a>(&self, in_flight: impl Iterator<Item = &'a Key>) {
+        for key in in_flight {
+            self.record(key);
+        }
+        self.write().stopped_shards += 1;
+    }
+
+    /// Returns the log in serialized form, if it is recording and all `shards` have stopped.
+    pub(crate) fn save(&self, view: &View, shards: usize) -> Option<Vec<u8>> {
+        let state = self.read();
+        if state.stopped_shards < shards || !has_sessions(view) {
+            return None;
+        }
+        rmp_serde::to_vec(state.recording.as_ref()?).ok()
     }
 
     /// Returns the position of the next entry, if this node records changes.
     pub(super) fn end(&self) -> Option<LogPosition> {
-        self.lock().entries.as_ref().map(Entries::end)
+        self.read().recording.as_ref().map(Recording::end)
     }
 
     /// Returns an id that no late response to an earlier process has.
     pub(super) fn draw_id(&self) -> u64 {
-        self.lock().random.u64()
+        self.write().random.u64()
     }
 
-    /// Handles a poll, and returns the response if one is due now. The first poll starts the recording.
-    pub(super) fn poll(&self, follower: NodeId, next: LogPosition, wait: Wait, now: Time) -> Option<WatchMessage> {
-        let State { entries, waiting, last_poll, random } = &mut *self.lock();
-        *last_poll = now;
-        let entries = entries.get_or_insert_with(|| {
-            self.0.is_recording.store(true, Ordering::SeqCst);
-            Entries::new(LogPosition { log: random.u64().max(1), offset: 0 }, MAX_LOG_BYTES)
-        });
-        let end = entries.end().offset;
-        let first = if entries.since(next).is_some() && next.offset <= end { next } else { entries.first() };
-        let mut bytes = 0;
-        let fits = |key: &&Key| {
-            bytes += entry_bytes(key);
-            bytes <= MAX_MESSAGE_BYTES
-        };
-        let keys: Vec<Key> = entries.since(first)?.take_while(fits).cloned().collect();
-        if keys.is_empty() && !waiting.contains(&follower) {
-            waiting.push(follower);
+    /// See [`Recording::serve`].
+    pub(super) fn serve(&self, follower: NodeId, batch: SessionBatch<LogRequest>) -> Option<WatchMessage> {
+        self.start(&mut self.write()).serve(follower, batch)
+    }
+
+    /// See [`Recording::poll`].
+    pub(super) fn poll(&self, follower: NodeId, next: LogPosition, wait: Wait) -> Option<WatchMessage> {
+        self.start(&mut self.write()).poll(follower, next, wait)
+    }
+
+    pub(super) fn close(&self, follower: NodeId, session: u64) {
+        if let Some(recording) = &mut self.write().recording {
+            recording.close(follower, session);
         }
-        (!keys.is_empty() || wait == Wait::No || first != next).then_some(WatchMessage::Entries { first, keys, end })
+    }
+
+    /// See [`Recording::on_tick`]. Also ends a recording that has expired.
+    pub(super) fn on_tick(&self, view: &View) -> Outgoing {
+        let mut state = self.write();
+        if state.recording.take_if(|recording| recording.is_expired()).is_some() {
+            self.0.is_recording.store(false, Ordering::SeqCst);
+        }
+        state.recording.as_mut().map(|recording| recording.on_tick(view)).unwrap_or_default()
+    }
+
+    fn start<'a>(&self, state: &'a mut State) -> &'a mut Recording {
+        state.recording.get_or_insert_with(|| {
+            self.0.is_recording.store(true, Ordering::SeqCst);
+            Recording::new(state.random.u64().max(1))
+        })
     }
 }

@@ -1,19 +1,43 @@
-//! A bounded sequence of changed keys.
+//! The newest entries of a change log, indexed by the patterns that they match.
 
-use crate::replication::LogPosition;
+use super::pattern_map::PatternMap;
+use crate::replication::KeyPattern;
 use dunlin_model::base::Key;
-use std::collections::VecDeque;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, VecDeque};
 
-/// Maximum size of a change log in bytes. It holds about 100,000 short keys.
+/// Maximum size of the entries of a change log in bytes. It holds about 100,000 short keys.
 pub(super) const MAX_LOG_BYTES: usize = 4 << 20;
 
-/// The newest entries of one change log.
-#[derive(Debug)]
-pub(super) struct Entries {
-    first: LogPosition,
-    keys: VecDeque<Key>,
+/// The size that a pattern counts toward limits in addition to its length, in bytes.
+const PATTERN_OVERHEAD_BYTES: usize = 200;
+
+/// The entries of a set of patterns. The owner keeps a `T` with each pattern.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Entries<T> {
+    patterns: PatternMap<History<T>>,
+    pattern_bytes: usize,
+    /// The offset, the key and the counted size of each entry, in the order of their arrival.
+    arrivals: VecDeque<(u64, Key, usize)>,
     bytes: usize,
     max_bytes: usize,
+}
+
+/// The entries of one pattern.
+#[derive(Debug, Serialize, Deserialize)]
+struct History<T> {
+    /// The offset from which all entries were added, if one is known.
+    added_from: Option<u64>,
+    /// The offset after the last discarded entry, or 0. Entries of other patterns do not raise it.
+    discarded_to: u64,
+    keys: BTreeMap<u64, Key>,
+    state: T,
+}
+
+impl<T> History<T> {
+    fn start(&self) -> Option<u64> {
+        Some(self.added_from?.max(self.discarded_to))
+    }
 }
 
 /// Returns the size that an entry counts toward limits, in bytes.
@@ -21,36 +45,95 @@ pub(super) fn entry_bytes(key: &Key) -> usize {
     size_of::<Key>() + key.as_bytes().len()
 }
 
-impl Entries {
-    pub(super) fn new(first: LogPosition, max_bytes: usize) -> Entries {
-        Entries { first, keys: VecDeque::new(), bytes: 0, max_bytes }
+fn pattern_bytes(pattern: &KeyPattern) -> usize {
+    PATTERN_OVERHEAD_BYTES + pattern.as_bytes().len()
+}
+
+impl<T: Default> Entries<T> {
+    pub(super) fn new(max_bytes: usize) -> Self {
+        Entries { patterns: PatternMap::default(), pattern_bytes: 0, arrivals: VecDeque::new(), bytes: 0, max_bytes }
     }
 
-    pub(super) fn first(&self) -> LogPosition {
-        self.first
+    /// Returns the size of the patterns in bytes.
+    pub(super) fn pattern_bytes(&self) -> usize {
+        self.pattern_bytes
     }
 
-    /// Returns the position of the next entry to be added.
-    pub(super) fn end(&self) -> LogPosition {
-        LogPosition { offset: self.first.offset.saturating_add(self.keys.len() as u64), ..self.first }
+    pub(super) fn state(&self, pattern: &KeyPattern) -> Option<&T> {
+        self.patterns.get(pattern).map(|history| &history.state)
     }
 
-    /// Adds an entry, and discards the oldest ones that no longer fit.
-    pub(super) fn push(&mut self, key: Key) {
-        self.bytes += entry_bytes(&key);
-        self.keys.push_back(key);
+    pub(super) fn state_mut(&mut self, pattern: &KeyPattern) -> Option<&mut T> {
+        self.patterns.get_mut(pattern).map(|history| &mut history.state)
+    }
+
+    /// Returns the states of the patterns that match `key`.
+    pub(super) fn matching<'a>(&'a self, key: &'a Key) -> impl Iterator<Item = &'a T> {
+        self.patterns.matching(key).map(|history| &history.state)
+    }
+
+    /// Adds `pattern` if it is new, and returns its state. With `from`, also declares that no entry of it is missing from that
+    /// offset on.
+    pub(super) fn track(&mut self, pattern: &KeyPattern, from: Option<u64>) -> &mut T {
+        let history = self.patterns.get_or_insert_with(pattern, || {
+            self.pattern_bytes += pattern_bytes(pattern);
+            History { added_from: None, discarded_to: 0, keys: BTreeMap::new(), state: T::default() }
+        });
+        history.added_from = history.added_from.into_iter().chain(from).min();
+        &mut history.state
+    }
+
+    /// Keeps the patterns for which `keep` returns true. Its last argument is the offset after the pattern's last discarded
+    /// entry, or 0.
+    pub(super) fn retain(&mut self, mut keep: impl FnMut(&KeyPattern, &mut T, u64) -> bool) {
+        self.patterns.retain(|pattern, history| {
+            let is_kept = keep(&pattern, &mut history.state, history.discarded_to);
+            if !is_kept {
+                self.pattern_bytes = self.pattern_bytes.saturating_sub(pattern_bytes(&pattern));
+            }
+            is_kept
+        });
+    }
+
+    /// Adds an entry to the matching patterns that lack it, and discards the oldest entries that no longer fit.
+    pub(super) fn push(&mut self, offset: u64, key: &Key) {
+        let mut copies = 0;
+        self.patterns.update_matching(key, |history| {
+            if history.keys.insert(offset, key.clone()).is_none() {
+                copies += 1;
+            }
+        });
+        if copies == 0 {
+            return;
+        }
+        let bytes = entry_bytes(key) + (copies - 1) * size_of::<Key>();
+        self.arrivals.push_back((offset, key.clone(), bytes));
+        self.bytes += bytes;
         while self.bytes > self.max_bytes
-            && let Some(oldest) = self.keys.pop_front()
+            && let Some((offset, key, bytes)) = self.arrivals.pop_front()
         {
-            self.bytes -= entry_bytes(&oldest);
-            self.first.offset = self.first.offset.saturating_add(1);
+            self.bytes = self.bytes.saturating_sub(bytes);
+            self.patterns.update_matching(&key, |history| {
+                if history.keys.remove(&offset).is_some() {
+                    history.discarded_to = history.discarded_to.max(offset.saturating_add(1));
+                }
+            });
         }
     }
 
-    /// Returns the entries from `position` on, or `None` if it is in another log or its entry was discarded. A position
-    /// after the end has no entries yet.
-    pub(super) fn since(&self, position: LogPosition) -> Option<impl Iterator<Item = &Key>> {
-        let skipped = position.offset.checked_sub(self.first.offset).filter(|_| position.log == self.first.log)?;
-        Some(self.keys.range(skipped.min(self.keys.len() as u64) as usize..))
+    /// Returns the lowest offset for which [`Self::since`] succeeds.
+    pub(super) fn start(&self, pattern: &KeyPattern) -> Option<u64> {
+        self.patterns.covering(pattern).filter_map(History::start).min()
+    }
+
+    /// Returns the entries of `pattern` from `offset` on, or `None` if some may be missing. A wider pattern can provide them.
+    pub(super) fn since<'a>(
+        &'a self,
+        pattern: &'a KeyPattern,
+        offset: u64,
+    ) -> Option<impl Iterator<Item = (u64, &'a Key)>> {
+        let is_complete = |history: &&History<T>| history.start().is_some_and(|start| start <= offset);
+        let entries = self.patterns.covering(pattern).find(is_complete)?.keys.range(offset..);
+        Some(entries.map(|(offset, key)| (*offset, key)).filter(|(_, key)| pattern.matches(key)))
     }
 }

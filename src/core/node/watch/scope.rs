@@ -1,10 +1,17 @@
 //! The change logs that one watch follows, and the quorums among their nodes.
 
 use crate::control::View;
-use crate::replication::{ChangesCommand, Failure, GetQuorum, WatchScope, WatchedKeys};
+use crate::replication::{ChangesCommand, Failure, GetQuorum, Positions, Quorum, WatchScope, WatchedKeys};
 use dunlin_model::base::NodeId;
 use dunlin_model::ring::{Layout, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// A [`TallyCache`] is cleared when it has this many sets of nodes.
+const MAX_CACHED_SETS: usize = 256;
+
+/// For sets of unreliable nodes, the distinct tallies of all partitions. It is valid in one view.
+#[derive(Debug, Default)]
+pub(super) struct TallyCache(BTreeMap<BTreeSet<NodeId>, BTreeSet<Tally>>);
 
 /// The nodes of a [`WatchScope`] in one view.
 pub(super) struct ScopeNodes<'a> {
@@ -14,6 +21,7 @@ pub(super) struct ScopeNodes<'a> {
 }
 
 /// The replicas from which a watch reads one partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Tally {
     replicas: usize,
     /// The number of replicas that a read needs.
@@ -42,16 +50,20 @@ fn followed<'a>(layout: &'a Layout, partition: PartitionId, single: Option<&'a N
     single.map_or(layout.primaries(partition), std::slice::from_ref)
 }
 
+/// Returns the partition that has all keys of one of the prefixes of `keys`, if there is one.
+fn partition_of(view: &View, keys: &WatchedKeys, prefix: &[u8]) -> Option<PartitionId> {
+    match (view.layouts.partition_of_prefix(prefix), keys) {
+        (None, WatchedKeys::Key(key)) => Some(view.layout().partitioning.of(key)),
+        (partition, _) => partition,
+    }
+}
+
 impl<'a> ScopeNodes<'a> {
     /// Returns the owners of `keys`.
     pub(super) fn of_keys(view: &'a View, keys: &WatchedKeys) -> Self {
         let mut partitions = BTreeMap::new();
         for prefix in keys.prefixes() {
-            let partition = match (view.layouts.partition_of_prefix(prefix), keys) {
-                (Some(partition), _) => partition,
-                (None, WatchedKeys::Key(key)) => view.layout().partitioning.of(key),
-                (None, WatchedKeys::Prefixes(_)) => return Self::new(view, WatchScope::Cluster),
-            };
+            let Some(partition) = partition_of(view, keys, prefix) else { return Self::new(view, WatchScope::Cluster) };
             partitions.insert(partition, None);
         }
         Self::new(view, WatchScope::Partitions(partitions))
@@ -83,9 +95,24 @@ impl<'a> ScopeNodes<'a> {
         &self.nodes
     }
 
+    /// Returns the offset that `after` has for each node. Its scope may have single replicas in place of these nodes.
+    pub(super) fn offsets_in(&self, after: &Positions) -> BTreeMap<NodeId, u64> {
+        let narrowed;
+        let nodes = match (&self.scope, &after.scope) {
+            (own, other) if own == other => &self.nodes,
+            (WatchScope::Partitions(own), WatchScope::Partitions(other)) if own.keys().eq(other.keys()) => {
+                narrowed = Self::new(self.view, after.scope.clone());
+                &narrowed.nodes
+            }
+            _ => return BTreeMap::new(),
+        };
+        let known = nodes.iter().zip(&after.nodes).filter(|(_, position)| position.next.log != 0);
+        known.map(|(node, position)| (*node, position.next.offset)).collect()
+    }
+
     /// Fails if some partition has no quorum without the `unreachable` nodes.
-    pub(super) fn check_quorums(&self, unreachable: &BTreeSet<NodeId>) -> Result<(), Failure> {
-        match self.find(unreachable, Tally::lacks_quorum) {
+    pub(super) fn check_quorums(&self, unreachable: &BTreeSet<NodeId>, cache: &mut TallyCache) -> Result<(), Failure> {
+        match self.find(unreachable, cache, Tally::lacks_quorum) {
             Some(Tally { replicas, quorum, unreliable }) => {
                 Err(Failure::TooFewReplicas { required: quorum, reachable: replicas - unreliable })
             }
@@ -94,8 +121,8 @@ impl<'a> ScopeNodes<'a> {
     }
 
     /// Returns whether some quorum consists only of `unreliable` nodes (gap rule).
-    pub(super) fn may_miss_changes(&self, unreliable: &BTreeSet<NodeId>) -> bool {
-        self.find(unreliable, |tally| tally.unreliable >= tally.quorum).is_some()
+    pub(super) fn may_miss_changes(&self, unreliable: &BTreeSet<NodeId>, cache: &mut TallyCache) -> bool {
+        self.find(unreliable, cache, |tally| tally.unreliable >= tally.quorum).is_some()
     }
 
     /// Returns the scope with one replica for each partition that lacks its majority, or `None` if the single-replica rule
@@ -107,15 +134,18 @@ impl<'a> ScopeNodes<'a> {
     ) -> Option<Self> {
         let WatchScope::Partitions(mut partitions) = self.scope.clone() else { return None };
         for prefix in command.keys.prefixes() {
-            let partition = self.view.layouts.partition_of_prefix(prefix)?;
+            let partition = partition_of(self.view, &command.keys, prefix)?;
             if !self.tally(partition, self.view.layout().primaries(partition), unreachable).lacks_quorum() {
                 continue;
             }
-            if overlaps_strong_keys(self.view.layouts.newest(), prefix) {
-                return None;
-            }
+            let quorum = match command.keys {
+                // A long poll needs only a signal. Its own read checks the quorum.
+                WatchedKeys::Key(_) => GetQuorum { r: Quorum::Count(1), is_sloppy: false },
+                WatchedKeys::Prefixes(_) if overlaps_strong_keys(self.view.layouts.newest(), prefix) => return None,
+                WatchedKeys::Prefixes(_) => *command.get_quorums.get(prefix)?,
+            };
             let previous = command.after.as_ref().and_then(|after| after.scope.single_replica(partition));
-            let replica = self.single_replica(partition, unreachable, *command.get_quorums.get(prefix)?, previous)?;
+            let replica = self.single_replica(partition, unreachable, quorum, previous)?;
             partitions.insert(partition, Some(replica));
         }
         Some(Self::new(self.view, WatchScope::Partitions(partitions)))
@@ -147,8 +177,13 @@ impl<'a> ScopeNodes<'a> {
         }
     }
 
-    /// Returns the tally of the first partition for which `is_failing` holds.
-    fn find(&self, unreliable: &BTreeSet<NodeId>, is_failing: impl Fn(&Tally) -> bool) -> Option<Tally> {
+    /// Returns the tally of a partition for which `is_failing` holds.
+    fn find(
+        &self,
+        unreliable: &BTreeSet<NodeId>,
+        cache: &mut TallyCache,
+        is_failing: impl Fn(&Tally) -> bool,
+    ) -> Option<Tally> {
         let layout = self.view.layout();
         match &self.scope {
             // A minority of the replicas affects no partition, so the scan is usually unnecessary.
@@ -157,7 +192,11 @@ impl<'a> ScopeNodes<'a> {
             }
             WatchScope::Cluster => {
                 let tally_of = |partition| self.tally(partition, layout.primaries(partition), unreliable);
-                layout.partitioning.all().map(tally_of).find(is_failing)
+                if cache.0.len() >= MAX_CACHED_SETS {
+                    cache.0.clear();
+                }
+                let scan = || layout.partitioning.all().map(tally_of).collect();
+                cache.0.entry(unreliable.clone()).or_insert_with(scan).iter().copied().find(is_failing)
             }
             WatchScope::Partitions(partitions) => partitions
                 .iter()

@@ -1,103 +1,308 @@
-//! A follower's copy of one node's change log.
+//! A follower's copy of the watched entries of one node's change log.
 
 use super::entries::Entries;
-use crate::replication::{LogPosition, NodePosition, WatchedKeys};
+use super::recording::SWEEP_INTERVAL;
+use super::session::{Item, Session};
+use crate::replication::{
+    KeyPattern, LogPosition, LogRequest, LogUpdate, NodePosition, SessionBatch, Wait, WatchMessage,
+};
 use dunlin_model::base::{Key, Time};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long watches wait for a node's first response before they continue without the node.
-const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// A node is unreachable if it has not responded for this long.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// How long after its last response an unreachable node may still delay the switch to a single replica, which costs two resets.
-const RETURN_TIMEOUT: Duration = Duration::from_secs(4);
-
-/// The follower stops polling a node and frees its copy when no request has needed it for this long.
+/// The follower ends a subscription, or a whole session, when no request has needed it for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The copy of a change log, and the state of the polling.
-#[derive(Debug)]
-pub(super) struct Source {
-    /// `None` until the first response.
-    entries: Option<Entries>,
-    /// Whether the copy has ever reached the end of the log.
-    has_caught_up: bool,
-    /// The time of the last response, or of the first poll.
-    last_response: Time,
-    last_needed: Time,
-    max_bytes: usize,
+/// Time between two requests that keep a session from expiring.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(240);
+
+/// Maximum size of the patterns in bytes. Requests for further ones fail.
+const MAX_PATTERN_BYTES: usize = LogRequest::MAX_QUEUED_BYTES / 2;
+
+/// The health of a node that has been down, or has owed a response, for at least the given time.
+const SILENCE: [(Duration, Health); 4] = [
+    (Duration::from_secs(60), Health::Lost),
+    (Duration::from_secs(4), Health::Absent),
+    (Duration::from_secs(3), Health::Unreachable),
+    (Duration::from_millis(500), Health::Slow),
+];
+
+/// How far watches still count on a node. Each level includes the consequences of the previous ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Health {
+    Responsive,
+    /// Watches do not wait for the node to confirm their subscriptions.
+    Slow,
+    /// The node does not count toward majorities.
+    Unreachable,
+    /// The node no longer delays the switch to a single replica, which costs two resets.
+    Absent,
+    /// The node counts as a gap (gap rule). The time before this exceeds that of a restart.
+    Lost,
 }
 
-/// Whether the copy of a log is current.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Status {
-    /// The follower is still copying the entries from before its start.
-    Starting,
-    Current,
-    Unreachable,
+/// The copy of a change log, and the state of the exchange with its node.
+#[derive(Debug)]
+pub(super) struct Source {
+    entries: Entries<Subscription>,
+    max_bytes: usize,
+    /// The copy has the entries of all confirmed subscriptions up to here. The default until the first response.
+    end: LogPosition,
+    /// The ids of the logs that this one continues.
+    predecessors: Vec<u64>,
+    protocol: Protocol,
+    /// The number of requests of the session that have no response yet.
+    awaited: usize,
+    /// The node's process when the copy was started.
+    boot_id: Option<u64>,
+    is_up: bool,
+    health: Health,
+    /// The last time at which the node responded, or was up and owed no response.
+    last_responsive: Time,
+    last_needed: Time,
+    last_sweep: Time,
+    last_renewal: Time,
+}
+
+#[derive(Debug)]
+enum Protocol {
+    Session(Session<LogRequest>),
+    /// Before cluster version 3, the follower polls for all keys.
+    Polls {
+        due: Option<Wait>,
+        has_caught_up: bool,
+    },
+}
+
+#[derive(Debug, Default)]
+struct Subscription {
+    /// The lowest offset of a request that has its response. The node cannot provide more for that offset.
+    served_from: Option<u64>,
+    /// The offset of the request in flight.
+    requested_from: Option<u64>,
+    last_needed: Time,
 }
 
 impl Source {
-    pub(super) fn new(now: Time, max_bytes: usize) -> Source {
-        Source { entries: None, has_caught_up: false, last_response: now, last_needed: now, max_bytes }
+    /// Creates an empty copy. It uses polls if it has no `session` id.
+    pub(super) fn new(now: Time, session: Option<u64>, boot_id: Option<u64>, max_bytes: usize) -> Source {
+        Source {
+            entries: Entries::new(max_bytes),
+            max_bytes,
+            end: LogPosition::default(),
+            predecessors: Vec::new(),
+            protocol: match session {
+                Some(id) => Protocol::Session(Session::new(id)),
+                None => Protocol::Polls { due: Some(Wait::No), has_caught_up: false },
+            },
+            awaited: 0,
+            boot_id,
+            is_up: true,
+            health: Health::Responsive,
+            last_responsive: now,
+            last_needed: now,
+            last_sweep: now,
+            last_renewal: now,
+        }
     }
 
-    pub(super) fn mark_needed(&mut self, now: Time) {
-        self.last_needed = now;
+    /// Notes that the node has been down since `time`, before the copy was started.
+    pub(super) fn set_down_since(&mut self, time: Time) {
+        self.last_responsive = time;
+    }
+
+    pub(super) fn session(&self) -> Option<u64> {
+        match &self.protocol {
+            Protocol::Session(session) => Some(session.id()),
+            Protocol::Polls { .. } => None,
+        }
+    }
+
+    pub(super) fn boot_id(&self) -> Option<u64> {
+        self.boot_id
+    }
+
+    pub(super) fn health(&self) -> Health {
+        self.health
+    }
+
+    pub(super) fn end(&self) -> LogPosition {
+        self.end
     }
 
     pub(super) fn is_needed(&self, now: Time) -> bool {
         now.since(self.last_needed) < IDLE_TIMEOUT
     }
 
-    pub(super) fn may_return(&self, now: Time) -> bool {
-        now.since(self.last_response) < RETURN_TIMEOUT
-    }
-
-    pub(super) fn status(&self, now: Time) -> Status {
-        let timeout = if self.entries.is_some() { RESPONSE_TIMEOUT } else { FIRST_RESPONSE_TIMEOUT };
-        if now.since(self.last_response) >= timeout {
-            Status::Unreachable
-        } else if self.has_caught_up {
-            Status::Current
-        } else {
-            Status::Starting
+    /// Updates the health. Returns whether the waiting requests must be checked again.
+    pub(super) fn update_health(&mut self, now: Time, is_up: bool) -> bool {
+        if is_up && self.awaited == 0 && self.session().is_some() {
+            self.last_responsive = now;
         }
+        let silence = SILENCE.iter().find(|(time, _)| now.since(self.last_responsive) >= *time);
+        let mut health = silence.map_or(Health::Responsive, |(_, health)| *health);
+        if !is_up {
+            health = health.max(Health::Unreachable);
+        } else if health == Health::Slow && matches!(self.protocol, Protocol::Polls { has_caught_up: true, .. }) {
+            // This is the normal time between two polls.
+            health = Health::Responsive;
+        }
+        let has_changed = health != self.health || is_up != self.is_up;
+        self.health = health;
+        self.is_up = is_up;
+        has_changed
     }
 
-    /// Returns the position of the first entry that the copy lacks.
-    pub(super) fn end(&self) -> LogPosition {
-        self.entries.as_ref().map(Entries::end).unwrap_or_default()
-    }
-
-    /// Adds the entries of a response, which may be late or a duplicate. `end` is the offset at which the log ended.
-    pub(super) fn extend(&mut self, now: Time, first: LogPosition, keys: &[Key], end: u64) {
-        self.last_response = now;
-        self.entries.take_if(|entries| first.log != entries.end().log || first.offset > entries.end().offset);
-        let entries = self.entries.get_or_insert_with(|| Entries::new(first, self.max_bytes));
-        let known = usize::try_from(entries.end().offset - first.offset).unwrap_or(usize::MAX);
-        keys.iter().skip(known).for_each(|key| entries.push(key.clone()));
-        self.has_caught_up |= entries.end().offset >= end;
-    }
-
-    /// Returns up to `limit` watched keys from `position` on, and advances it past them. If entries are missing, marks
-    /// the gap and continues at the end.
-    pub(super) fn read(&self, watched: &WatchedKeys, position: &mut NodePosition, limit: usize) -> Vec<Key> {
-        let mut found = Vec::new();
-        let Some(entries) = &self.entries else { return found };
-        let Some(unread) = entries.since(position.next) else {
-            *position = NodePosition { next: entries.end(), has_gap: true };
-            return found;
-        };
-        for key in unread {
-            if found.len() == limit {
-                break;
+    /// Starts or continues to copy the entries of `pattern` from the offset `from`, or from the present if that is `u64::MAX`.
+    /// Returns whether the copy has all of them that the node can provide.
+    pub(super) fn subscribe(&mut self, now: Time, pattern: &KeyPattern, from: u64) -> bool {
+        self.last_needed = now;
+        if self.entries.pattern_bytes() >= MAX_PATTERN_BYTES && self.entries.state(pattern).is_none() {
+            return false;
+        }
+        let session = match &mut self.protocol {
+            Protocol::Session(session) => session,
+            Protocol::Polls { has_caught_up, .. } => {
+                self.entries.track(pattern, Some(self.end.offset)).last_needed = now;
+                return *has_caught_up;
             }
-            position.next.offset = position.next.offset.saturating_add(1);
-            found.extend(watched.contains(key).then(|| key.clone()));
+        };
+        let subscription = self.entries.track(pattern, None);
+        subscription.last_needed = now;
+        if subscription.served_from.is_some_and(|served| served <= from) {
+            return true;
         }
-        found
+        if subscription.requested_from.is_none() && self.is_up {
+            subscription.requested_from = Some(from);
+            session.push(LogRequest::Subscribe(pattern.clone(), from));
+            self.await_response(now);
+        }
+        false
+    }
+
+    /// Asks where the log ends. Entries of other patterns advance it without a message.
+    pub(super) fn request_end(&mut self, now: Time) {
+        if let Protocol::Session(session) = &mut self.protocol {
+            session.push(LogRequest::End);
+            self.await_response(now);
+        }
+    }
+
+    fn await_response(&mut self, now: Time) {
+        if self.awaited == 0 && self.is_up {
+            self.last_responsive = now;
+        }
+        self.awaited += 1;
+    }
+
+    /// Returns the message that must be sent to the node now, if any.
+    pub(super) fn take_due(&mut self) -> Option<WatchMessage> {
+        match &mut self.protocol {
+            _ if !self.is_up => None,
+            Protocol::Session(session) => session.take_due().map(WatchMessage::Requests),
+            Protocol::Polls { due, .. } => Some(WatchMessage::Poll { next: self.end, wait: due.take()? }),
+        }
+    }
+
+    pub(super) fn on_tick(&mut self, now: Time) {
+        if now.since(self.last_sweep) >= SWEEP_INTERVAL {
+            self.sweep(now);
+        }
+        if now.since(self.last_renewal) >= RENEWAL_INTERVAL && self.is_up {
+            self.last_renewal = now;
+            self.request_end(now);
+        }
+        match &mut self.protocol {
+            Protocol::Session(session) => session.on_tick(),
+            Protocol::Polls { due, .. } => *due = Some(Wait::No),
+        }
+    }
+
+    /// Ends the subscriptions that no request needs.
+    fn sweep(&mut self, now: Time) {
+        self.last_sweep = now;
+        self.entries.retain(|pattern, subscription, _| {
+            if now.since(subscription.last_needed) < IDLE_TIMEOUT || subscription.requested_from.is_some() {
+                return true;
+            }
+            let Protocol::Session(session) = &mut self.protocol else { return *pattern == KeyPattern::all() };
+            if subscription.served_from.is_some() {
+                session.push(LogRequest::Unsubscribe(pattern.clone()));
+            }
+            false
+        });
+    }
+
+    /// Applies a batch of the log with the id `log`, and returns its new items. Returns `None` if the session must end.
+    pub(super) fn on_updates(&mut self, now: Time, log: u64, batch: SessionBatch<LogUpdate>) -> Option<Vec<LogUpdate>> {
+        let Protocol::Session(session) = &mut self.protocol else { return None };
+        if self.end.log != 0 && self.end.log != log {
+            return None;
+        }
+        let updates = session.receive(batch)?;
+        self.end.log = log;
+        self.last_responsive = now;
+        for update in &updates {
+            match update {
+                LogUpdate::Predecessors(logs) => self.predecessors.clone_from(logs),
+                LogUpdate::Entry(offset, key) => self.push(*offset, key),
+                LogUpdate::Subscribed { pattern, start, end } => {
+                    let requested = self.entries.state_mut(pattern)?.requested_from.take()?;
+                    self.entries.track(pattern, Some(*start)).served_from = Some(requested.min(*start));
+                    self.on_response(*end);
+                }
+                LogUpdate::End(end) => self.on_response(*end),
+            }
+        }
+        Some(updates)
+    }
+
+    fn on_response(&mut self, end: u64) {
+        self.awaited = self.awaited.saturating_sub(1);
+        self.end.offset = self.end.offset.max(end);
+    }
+
+    fn push(&mut self, offset: u64, key: &Key) {
+        self.entries.push(offset, key);
+        self.end.offset = self.end.offset.max(offset.saturating_add(1));
+    }
+
+    /// Applies the response to a poll, which may be late or a duplicate. `end` is the offset at which the log ended. Returns
+    /// whether this affects requests that watch none of the `keys`.
+    pub(super) fn on_entries(&mut self, now: Time, first: LogPosition, keys: &[Key], end: u64) -> bool {
+        let Protocol::Polls { has_caught_up: had_caught_up, .. } = self.protocol else { return false };
+        self.last_responsive = now;
+        let old_end = self.end;
+        let has_gap = first.log != old_end.log || first.offset > old_end.offset;
+        if has_gap {
+            self.entries = Entries::new(self.max_bytes);
+            self.entries.track(&KeyPattern::all(), Some(first.offset));
+            self.end = first;
+        }
+        for key in keys.iter().skip(usize::try_from(self.end.offset - first.offset).unwrap_or(usize::MAX)) {
+            self.push(self.end.offset, key);
+        }
+        let has_caught_up = had_caught_up || self.end.offset >= end;
+        self.protocol = Protocol::Polls { due: (self.end != old_end).then_some(Wait::ForChange), has_caught_up };
+        has_gap || has_caught_up != had_caught_up
+    }
+
+    /// Returns up to `limit` keys of `patterns` from `position` on, and advances it past them. If entries are missing, marks
+    /// the gap and continues at the end.
+    pub(super) fn read(&self, patterns: &[KeyPattern], position: &mut NodePosition, limit: usize) -> Vec<Key> {
+        let LogPosition { log, offset } = position.next;
+        let is_same_log = log == self.end.log || self.predecessors.contains(&log);
+        let mut found = BTreeMap::new();
+        for pattern in patterns {
+            let Some(unread) = self.entries.since(pattern, offset).filter(|_| is_same_log) else {
+                *position = NodePosition { next: self.end, has_gap: true };
+                return Vec::new();
+            };
+            found.extend(unread.take(limit.saturating_add(1)));
+        }
+        // A cursor from another node can be ahead of this copy.
+        let next = found.keys().nth(limit).copied().unwrap_or(offset.max(self.end.offset));
+        position.next = LogPosition { log: self.end.log, offset: next };
+        found.into_values().take(limit).cloned().collect()
     }
 }

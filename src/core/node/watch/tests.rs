@@ -1,6 +1,7 @@
 //! Tests of the follower, with the change logs of several nodes.
 
 use super::entries::MAX_LOG_BYTES;
+use super::recording::TICK_INTERVAL;
 use super::{ChangeLog, Follower, FollowerContext, WatchCursor, WatchIo, WatchRequest, changed_keys};
 use crate::control::{LayoutReplicator, LayoutState, LayoutTimings, LiveLayouts, PeerState, View};
 use crate::node::Effect;
@@ -8,7 +9,7 @@ use crate::replication::{
     Changes, ChangesCommand, ChangesExtent, Failure, GetQuorum, LogPosition, Message, NodePosition, Outcome, Positions,
     Quorum, StrongOutcome, Wait, WatchMessage, WatchScope, WatchedKeys, WatchedPrefixes,
 };
-use dunlin_model::base::{ClusterId, Key, KeyPrefix, NodeId, Random, Time};
+use dunlin_model::base::{ClusterId, ClusterVersion, Key, KeyPrefix, NodeId, Random, Time};
 use dunlin_model::ring::{Layout, LayoutNode, PartitionKeys, PartitionRule, Partitioning};
 use futures_util::FutureExt;
 use std::sync::{Arc, Mutex};
@@ -21,6 +22,10 @@ struct Harness {
     follower: Follower,
     logs: Vec<ChangeLog>,
     responses: Vec<Outcome>,
+    /// The number of messages in both directions.
+    messages: usize,
+    /// Whether the batches for the follower are lost.
+    drops_updates: bool,
     prefix: &'static str,
     other_prefixes: Vec<&'static str>,
     get_quorum: Option<GetQuorum>,
@@ -71,13 +76,15 @@ impl Harness {
             View::initial(me, &LayoutReplicator::new(me, LayoutTimings::default(), state, Random::from_seed(1)));
         view = view.with_layouts(Arc::new(LiveLayouts::single(layout.into())));
         view.peers = (2..=8).map(|id| (NodeId(id), PeerState::Up { boot_id: 1 })).collect();
-        let logs: Vec<_> = (0..8).map(|seed| ChangeLog::new(Random::from_seed(seed))).collect();
+        let logs: Vec<_> = (0..8).map(|seed| ChangeLog::new(Random::from_seed(seed), None)).collect();
         Harness {
             now: Time(0),
             follower: Follower::new(logs[0].clone(), &view),
             view,
             logs,
             responses: Vec::new(),
+            messages: 0,
+            drops_updates: false,
             prefix: "a",
             other_prefixes: Vec::new(),
             get_quorum: None,
@@ -104,31 +111,93 @@ impl Harness {
                 other => panic!("{other:?}"),
             };
             let log = &self.logs[to.0 as usize - 1];
+            let Message::Watch(message) = message else { panic!("{message:?}") };
+            self.messages += 1;
             let response = match message {
-                Message::Watch(WatchMessage::Poll { next, wait }) => log.poll(self.view.me, next, wait, self.now),
-                Message::Watch(WatchMessage::EndRequest(id)) => log.end().map(|end| WatchMessage::EndResponse(id, end)),
+                _ if to == self.view.me => Some(message),
+                WatchMessage::Requests(batch) => log.serve(self.view.me, batch),
+                WatchMessage::Poll { next, wait } => log.poll(self.view.me, next, wait),
+                WatchMessage::EndRequest(id) => log.end().map(|end| WatchMessage::EndResponse(id, end)),
+                WatchMessage::Close(session) => {
+                    log.close(self.view.me, session);
+                    None
+                }
                 other => panic!("{other:?}"),
             };
             if let Some(response) = response {
-                self.run(|follower, cx| follower.on_message(cx, to, response));
+                self.deliver(to.0 as usize - 1, response);
             }
         }
     }
 
-    fn advance(&mut self, duration: Duration) {
-        self.now = self.now + duration;
-        self.run(|_, _| {});
-    }
-
-    fn write(&mut self, node: usize, text: &str) {
-        if let Some((_, message)) = self.logs[node].record(&key(text), self.now) {
+    fn deliver(&mut self, node: usize, message: WatchMessage) {
+        self.messages += 1;
+        if !(self.drops_updates && node > 0 && matches!(message, WatchMessage::Updates(..))) {
             self.run(|follower, cx| follower.on_message(cx, NodeId(node as u64 + 1), message));
         }
     }
 
-    fn restart(&mut self, node: usize) {
-        self.logs[node] = ChangeLog::new(Random::from_seed(self.now.0 + 100));
+    fn advance(&mut self, duration: Duration) {
+        for _ in 0..duration.as_millis() / TICK_INTERVAL.as_millis() {
+            self.now = self.now + TICK_INTERVAL;
+            self.run(|_, _| {});
+            for node in 1..self.logs.len() {
+                for (_, message) in self.logs[node].on_tick(&self.view) {
+                    self.deliver(node, message);
+                }
+            }
+        }
+    }
+
+    fn write(&mut self, node: usize, text: &str) {
+        for (_, message) in self.logs[node].record(&key(text)) {
+            self.deliver(node, message);
+        }
+    }
+
+    /// Writes more keys with the prefix `letter` on a majority than the logs can hold.
+    fn overflow(&mut self, letter: &str) {
+        for _ in 0..2 * MAX_LOG_BYTES / 1_000 {
+            (1..3).for_each(|node| self.write(node, &letter.repeat(1_000)));
+        }
+    }
+
+    fn retain_peers(&mut self, is_up: impl Fn(&NodeId) -> bool) {
+        let previous = self.view.clone();
+        self.view.peers.retain(|node, _| is_up(node));
+        self.run(|follower, cx| follower.on_view_change(cx, &previous));
+    }
+
+    /// Shuts a node down cleanly while it appends the keys `in_flight`, and returns its saved log.
+    fn stop(&mut self, node: usize, in_flight: &[Key]) -> Option<Vec<u8>> {
+        self.retain_peers(|peer| peer.0 != node as u64 + 1);
+        self.logs[node].on_shard_stopped(in_flight.iter());
+        assert_eq!(self.logs[node].save(&self.view, 2), None);
+        self.logs[node].on_shard_stopped([].iter());
+        self.logs[node].save(&self.view, 2)
+    }
+
+    fn restart(&mut self, node: usize, saved: Option<&[u8]>) {
+        let boot_id = self.now.0 + 100;
+        self.logs[node] = ChangeLog::new(Random::from_seed(boot_id), saved);
+        if node == 0 {
+            self.replace_follower();
+        } else {
+            self.view.peers.insert(NodeId(node as u64 + 1), PeerState::Up { boot_id });
+            self.retain_peers(|_| true);
+        }
         self.advance(Duration::from_secs(1));
+    }
+
+    fn replace_follower(&mut self) {
+        self.follower = Follower::new(self.logs[0].clone(), &self.view).with_ticks();
+    }
+
+    fn long_poll(&mut self, text: &str, after: Option<&Changes>) {
+        let keys = WatchedKeys::Key(key(text));
+        let after = after.map(|changes| changes.positions.clone());
+        let command = ChangesCommand { keys, after, wait: Wait::ForChange, timeout_ms: 15_000, get_quorums: [].into() };
+        self.run(|follower, cx| follower.start(cx, 2, command));
     }
 
     fn start(&mut self, after: Option<&Changes>, wait: Wait) {
@@ -176,17 +245,17 @@ fn new_follower_resumes_from_the_positions_of_another() {
     let mut harness = Harness::new();
     let start = harness.changes(None);
     (0..3).for_each(|node| harness.write(node, "a1"));
-    harness.follower = Follower::new(harness.logs[0].clone(), &harness.view);
+    harness.replace_follower();
     let resumed = harness.changes(Some(&start));
     assert_eq!((resumed.keys, resumed.extent), (vec![key("a1")], ChangesExtent::All));
 }
 
 #[test]
-fn restarts_of_one_node_are_tolerated_but_not_of_a_majority() {
+fn crashes_of_one_node_are_tolerated_but_not_of_a_majority() {
     let mut harness = Harness::new();
     let mut last = harness.changes(None);
     for (node, extent) in [(1, ChangesExtent::All), (1, ChangesExtent::All), (2, ChangesExtent::Unknown)] {
-        harness.restart(node);
+        harness.restart(node, None);
         last = harness.changes(Some(&last));
         assert_eq!(last.extent, extent);
     }
@@ -197,9 +266,7 @@ fn restarts_of_one_node_are_tolerated_but_not_of_a_majority() {
 fn positions_that_the_logs_have_discarded_are_unknown() {
     let mut harness = Harness::new();
     let start = harness.changes(None);
-    for _ in 0..MAX_LOG_BYTES / 1_000 {
-        (0..2).for_each(|node| harness.write(node, &"b".repeat(1_000)));
-    }
+    harness.overflow("a");
     assert_eq!(harness.changes(Some(&start)).extent, ChangesExtent::Unknown);
 }
 
@@ -218,7 +285,7 @@ fn only_a_layout_with_other_owners_invalidates_positions() {
 fn request_fails_without_a_majority() {
     let mut harness = Harness::new();
     let start = harness.changes(None);
-    harness.view.peers.clear();
+    harness.retain_peers(|_| false);
     harness.start(Some(&start), Wait::ForChange);
     harness.advance(Duration::from_secs(2));
     assert_eq!(harness.responses, [Outcome::Failed(Failure::TooFewReplicas { required: 2, reachable: 1 })]);
@@ -229,11 +296,13 @@ fn follower_and_log_stop_when_nobody_watches() {
     let mut harness = Harness::new();
     assert_eq!(harness.follower.deadline(), Time::NEVER);
     let old = harness.changes(None).positions.nodes[1].next;
-    harness.advance(Duration::from_secs(601));
+    harness.advance(Duration::from_secs(602));
     assert_eq!(harness.follower.deadline(), Time::NEVER);
-    assert_eq!(harness.logs[1].record(&key("a"), harness.now), None);
-    let response = harness.logs[1].poll(NodeId(1), LogPosition::default(), Wait::No, harness.now);
-    assert!(matches!(response, Some(WatchMessage::Entries { first, end: 0, .. }) if first.log != old.log));
+    assert_eq!(harness.logs[1].end(), None);
+    let response = harness.logs[1].poll(NodeId(1), LogPosition::default(), Wait::No);
+    assert!(
+        matches!(response, Some(WatchMessage::Entries { first, keys, .. }) if first.log != old.log && keys.is_empty())
+    );
 }
 
 #[test]
@@ -254,7 +323,7 @@ fn cursor_is_rejected_if_truncated_or_for_another_prefix() {
 fn barrier_waits_for_one_replica_of_a_majority_write() {
     let mut harness = Harness::new();
     let start = harness.changes(None);
-    let [(_, delayed), _lost] = [1, 2].map(|node| harness.logs[node].record(&key("a1"), harness.now).unwrap());
+    let [(_, delayed), _lost] = [1, 2].map(|node| harness.logs[node].record(&key("a1")).remove(0));
     harness.start(Some(&start), Wait::ForBarrier);
     assert_eq!(harness.responses, []);
     harness.run(|follower, cx| follower.on_message(cx, NodeId(2), delayed));
@@ -312,9 +381,9 @@ fn watch_of_a_partition_key_needs_only_its_owners() {
     let start = harness.changes(None);
     let polled: Vec<_> = (1..=8).map(NodeId).filter(|node| harness.logs[node.0 as usize - 1].end().is_some()).collect();
     assert_eq!(polled, owners);
-    harness.view.peers.retain(|node, _| owners[..2].contains(node));
+    harness.retain_peers(|node| owners[..2].contains(node));
     harness.write(owners[1].0 as usize - 1, "chat/a/1");
-    harness.follower = Follower::new(harness.logs[0].clone(), &harness.view);
+    harness.replace_follower();
     harness.start(Some(&start), Wait::ForBarrier);
     assert_eq!(harness.response().keys, [key("chat/a/1")]);
 }
@@ -345,7 +414,7 @@ fn positions_of_another_scope_are_unknown() {
 fn watch_follows_a_single_replica_between_two_resets_if_a_get_needs_no_majority() {
     let (mut harness, owners) = Harness::of_partition_key();
     let (start, all_up) = (harness.changes(None), harness.view.peers.clone());
-    harness.view.peers.retain(|node, _| !owners[1..].contains(node));
+    harness.retain_peers(|node| !owners[1..].contains(node));
     for is_sloppy in [false, true] {
         harness.get_quorum = Some(GetQuorum { r: Quorum::Majority, is_sloppy });
         harness.start(Some(&start), Wait::ForChange);
@@ -372,7 +441,7 @@ fn watch_resets_once_and_continues_without_fenced_nodes() {
     let mut layouts = LiveLayouts::single(layout(3).into());
     layouts.versions.push(forced.into());
     harness.view = harness.view.with_layouts(layouts.into());
-    harness.view.peers.clear();
+    harness.retain_peers(|_| false);
     let reset = harness.changes(Some(&start));
     assert_eq!(reset.extent, ChangesExtent::Unknown);
     harness.write(0, "a1");
@@ -400,7 +469,7 @@ fn watch_of_several_partition_keys_follows_their_owners_and_falls_back_for_each_
     harness.write(other_owners[0].0 as usize - 1, other);
     assert_eq!(harness.response().keys, [key(other)]);
 
-    harness.view.peers.retain(|node, _| !owners[1..].contains(node));
+    harness.retain_peers(|node| !owners[1..].contains(node));
     harness.get_quorum = Some(GetQuorum { r: Quorum::Majority, is_sloppy: true });
     assert_eq!(harness.changes(None).positions.scope, WatchScope::Partitions(fallback.into()));
 }
@@ -410,10 +479,187 @@ fn watch_waits_only_for_owners_that_have_responded_recently() {
     let (mut harness, owners) = Harness::of_partition_key();
     harness.get_quorum = Some(GetQuorum { r: Quorum::Majority, is_sloppy: true });
     let start = harness.changes(None);
-    harness.view.peers.retain(|node, _| !owners[1..].contains(node));
+    harness.retain_peers(|node| !owners[1..].contains(node));
     harness.advance(Duration::from_secs(3));
     harness.start(Some(&start), Wait::ForChange);
     assert_eq!(harness.responses, []);
     harness.advance(Duration::from_secs(1));
     assert_eq!(harness.response().extent, ChangesExtent::Unknown);
+}
+
+#[test]
+fn idle_watch_and_unrelated_writes_cause_no_messages() {
+    let mut harness = Harness::new();
+    let start = harness.changes(None);
+    harness.messages = 0;
+    harness.overflow("b");
+    for _ in 0..100 {
+        harness.start(Some(&start), Wait::ForChange);
+        harness.advance(Duration::from_secs(2));
+        assert_eq!(harness.response().positions, start.positions);
+    }
+    assert_eq!(harness.messages, 0);
+    harness.write(1, "a1");
+    assert_eq!(harness.messages, 2);
+}
+
+#[test]
+fn idle_watch_keeps_its_sessions_beyond_their_retention() {
+    let mut harness = Harness::new();
+    let start = harness.changes(None);
+    for _ in 0..100 {
+        harness.advance(Duration::from_secs(20));
+        harness.changes(Some(&start));
+    }
+    harness.write(1, "a1");
+    assert_eq!(harness.changes(Some(&start)).keys, [key("a1")]);
+}
+
+#[test]
+fn keys_of_another_watch_do_not_invalidate_a_cursor() {
+    let mut harness = Harness { prefix: "b", ..Harness::new() };
+    harness.changes(None);
+    harness.prefix = "a";
+    let start = harness.changes(None);
+    harness.overflow("b");
+    harness.write(1, "a1");
+    assert_eq!(harness.changes(Some(&start)).keys, [key("a1")]);
+    harness.replace_follower();
+    assert_eq!(harness.changes(Some(&start)).keys, [key("a1")]);
+}
+
+#[test]
+fn older_cursor_gets_its_entries_after_a_newer_one_has_subscribed() {
+    let mut harness = Harness { other_prefixes: vec!["c"], ..Harness::new() };
+    let mut last = harness.changes(None);
+    let written: Vec<_> = (0..1_000).map(|number| format!("{}{number:0900}", ["a", "c"][number % 2])).collect();
+    written.iter().for_each(|text| harness.write(1, text));
+    harness.replace_follower();
+    harness.changes(None);
+    let mut found = Vec::new();
+    while found.is_empty() || last.extent == ChangesExtent::Oldest {
+        last = harness.changes(Some(&last));
+        assert_ne!(last.keys, []);
+        found.append(&mut last.keys);
+    }
+    assert!(found.into_iter().eq(written.iter().map(|text| key(text))));
+}
+
+#[test]
+fn lost_batch_is_sent_again() {
+    let mut harness = Harness::new();
+    let start = harness.changes(None);
+    harness.start(Some(&start), Wait::ForChange);
+    harness.drops_updates = true;
+    harness.write(1, "a1");
+    harness.drops_updates = false;
+    harness.advance(Duration::from_secs(1));
+    assert_eq!(harness.response().keys, [key("a1")]);
+}
+
+#[test]
+fn entries_that_a_session_has_dropped_are_a_gap() {
+    let mut harness = Harness::new();
+    let start = harness.changes(None);
+    harness.drops_updates = true;
+    harness.overflow("a");
+    harness.drops_updates = false;
+    harness.advance(Duration::from_secs(1));
+    assert_eq!(harness.changes(Some(&start)).extent, ChangesExtent::Unknown);
+}
+
+#[test]
+fn changes_between_two_subscriptions_are_a_gap() {
+    let mut harness = Harness::new();
+    harness.long_poll("k", None);
+    let start = harness.response();
+    harness.advance(Duration::from_secs(180));
+    harness.write(1, "k");
+    harness.long_poll("k", Some(&start));
+    assert_eq!(harness.response().extent, ChangesExtent::Unknown);
+}
+
+#[test]
+fn clean_restarts_leave_no_gap_and_report_the_appends_in_flight() {
+    let mut harness = Harness::new();
+    let mut last = harness.changes(None);
+    for node in (0..3).cycle().take(120) {
+        let saved = harness.stop(node, &[key("a1"), key("b")]);
+        harness.restart(node, saved.as_deref());
+        harness.write(node, "a2");
+        last = harness.changes(Some(&last));
+        assert_eq!(last.keys, [key("a1"), key("a2")]);
+        assert!(last.positions.nodes.iter().all(|position| !position.has_gap));
+    }
+}
+
+#[test]
+fn second_continuation_of_a_saved_log_is_a_gap() {
+    let mut harness = Harness::new();
+    let mut last = harness.changes(None);
+    let saved = harness.stop(1, &[]);
+    for has_gap in [false, true] {
+        harness.restart(1, saved.as_deref());
+        harness.write(1, "a1");
+        last = harness.changes(Some(&last));
+        assert_eq!(last.positions.nodes[1].has_gap, has_gap);
+    }
+}
+
+#[test]
+fn stopped_node_counts_as_a_gap_after_a_minute_at_any_follower() {
+    let mut harness = Harness::new();
+    let start = harness.changes(None);
+    harness.restart(1, None);
+    harness.stop(2, &[]);
+    for extent in [ChangesExtent::All, ChangesExtent::Unknown] {
+        harness.advance(Duration::from_secs(40));
+        assert_eq!(harness.changes(Some(&start)).extent, extent);
+    }
+}
+
+#[test]
+fn cursor_resumes_on_either_side_of_a_round_of_actor_gc() {
+    let mut harness = Harness::new();
+    let start = harness.changes(None);
+    let mut ahead = start.clone();
+    ahead.positions.layout += 1;
+    harness.start(Some(&ahead), Wait::No);
+    harness.adopt(harness.view.layout().next_for_actor_gc(vec![1, 2, 3]).unwrap());
+    assert_eq!(harness.response().extent, ChangesExtent::All);
+    harness.replace_follower();
+    assert_eq!(harness.changes(Some(&start)).extent, ChangesExtent::All);
+}
+
+#[test]
+fn long_poll_wakes_for_a_gap_and_follows_the_last_owner() {
+    let mut harness = Harness::new();
+    harness.long_poll("k", None);
+    let mut last = harness.response();
+    let faults: [fn(&mut Harness); 2] = [|harness| harness.restart(1, None), |harness| harness.retain_peers(|_| false)];
+    for fault in faults {
+        harness.long_poll("k", Some(&last));
+        fault(&mut harness);
+        last = harness.response();
+        assert_eq!(last.extent, ChangesExtent::Unknown);
+    }
+    harness.long_poll("k", Some(&last));
+    harness.write(0, "k2");
+    harness.advance(Duration::from_secs(10));
+    harness.write(0, "k");
+    assert_eq!(harness.response().keys, [key("k")]);
+}
+
+#[test]
+fn watch_polls_before_cluster_version_3_and_continues_across_the_upgrade() {
+    let mut harness = Harness::with_layout(Layout { cluster_version: ClusterVersion::V2, ..layout(3) });
+    let start = harness.changes(None);
+    harness.start(Some(&start), Wait::ForChange);
+    harness.overflow("b");
+    harness.write(1, "a1");
+    let last = harness.response();
+    assert_eq!(last.keys, [key("a1")]);
+    assert!(matches!(harness.logs[2].record(&key("a2"))[..], [(_, WatchMessage::Entries { .. })]));
+    harness.adopt(Layout { version: 2, ..layout(3) });
+    assert_eq!(harness.changes(Some(&last)).keys, [key("a2")]);
 }

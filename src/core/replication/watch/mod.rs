@@ -1,8 +1,10 @@
 //! The requests and messages with which a watch learns which keys have changed. See docs/internals/watch.md.
 
 mod prefixes;
+mod session;
 
 pub use prefixes::{MAX_WATCHED_PREFIXES, WatchedPrefixes};
+pub use session::{KeyPattern, LogRequest, LogUpdate, SessionBatch};
 
 use bytes::Bytes;
 use dunlin_model::base::{Key, NodeId};
@@ -37,7 +39,7 @@ pub enum WatchScope {
 pub struct LogPosition {
     /// The log's id, which is never 0. A node draws a new one whenever it starts to record changes.
     pub log: u64,
-    /// The number of entries before the position.
+    /// Increases with each entry. It continues across a clean restart.
     pub offset: u64,
 }
 
@@ -82,7 +84,7 @@ pub struct ChangesCommand {
     pub after: Option<Positions>,
     /// Whether to wait for a change. If none occurs before the timeout, the response has no keys.
     pub wait: Wait,
-    /// The timeout in milliseconds. The request fails if a watched partition then lacks a majority of its owners.
+    /// The timeout in milliseconds, of which at most 20 seconds are used. The request fails if a watched partition then lacks a majority of its owners.
     pub timeout_ms: u64,
     /// The quorum of a GET under each prefix. If such a GET needs no majority, neither does a request for the eventual keys
     /// of partition keys (single-replica rule). A prefix without an entry always requires a majority.
@@ -127,7 +129,7 @@ pub enum ChangesExtent {
 /// A message with which one node copies the change log of another.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WatchMessage {
-    /// Requests entries. If there are none, the receiver also sends the next one as soon as it exists.
+    /// Before cluster version 3: requests the entries of all keys. If there are none, the receiver also sends the next one as soon as it exists.
     Poll {
         /// The first entry that the sender lacks. If the log does not have it, the response starts at the oldest entry.
         next: LogPosition,
@@ -147,6 +149,12 @@ pub enum WatchMessage {
     EndRequest(u64),
     /// The response to [`WatchMessage::EndRequest`].
     EndResponse(u64, LogPosition),
+    /// A batch from a follower. The first one starts the session. Requires cluster version 3, as do the next two.
+    Requests(SessionBatch<LogRequest>),
+    /// The id of the sender's log, and a batch for a follower.
+    Updates(u64, SessionBatch<LogUpdate>),
+    /// The sender has ended the session with this id, or does not know it.
+    Close(u64),
 }
 
 impl WatchScope {
@@ -173,19 +181,11 @@ impl WatchedKeys {
         prefixes.iter().map(Bytes::as_ref).chain(key)
     }
 
-    /// Returns whether one of the `sorted` keys is watched.
-    pub fn contains_any(&self, sorted: &[Key]) -> bool {
-        self.prefixes().any(|prefix| {
-            let lowest = sorted.get(sorted.partition_point(|key| key.as_bytes() < prefix));
-            lowest.is_some_and(|key| self.contains(key))
-        })
-    }
-
-    /// Returns whether `key` is watched.
-    pub fn contains(&self, key: &Key) -> bool {
+    /// Returns disjoint patterns that together match the watched keys.
+    pub fn patterns(&self) -> Vec<KeyPattern> {
         match self {
-            WatchedKeys::Prefixes(prefixes) => prefixes.covers(key.as_bytes()),
-            WatchedKeys::Key(watched) => key.as_bytes() == watched.as_bytes(),
+            WatchedKeys::Prefixes(prefixes) => prefixes.as_slice().iter().cloned().map(KeyPattern::Prefix).collect(),
+            WatchedKeys::Key(key) => vec![KeyPattern::Key(Bytes::copy_from_slice(key.as_bytes()))],
         }
     }
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use std::sync::Arc;
 
-/// Maximum number of prefixes that a client can name in one watch. The follower looks each of them up in every message.
+/// Maximum number of prefixes that a client can name in one watch. Each one is a subscription at every followed node.
 pub const MAX_WATCHED_PREFIXES: usize = 64;
 
 /// One or more prefixes in ascending order, of which none starts with another. Their keys therefore form disjoint,
@@ -33,11 +33,6 @@ impl WatchedPrefixes {
         let passed = self.0.partition_point(|prefix| **prefix < *key && !key.starts_with(prefix));
         self.0.get(passed..).unwrap_or_default()
     }
-
-    /// Returns whether `key` starts with one of the prefixes.
-    pub fn covers(&self, key: &[u8]) -> bool {
-        self.at_or_after(key).first().is_some_and(|prefix| key.starts_with(prefix))
-    }
 }
 
 #[cfg(test)]
@@ -50,7 +45,9 @@ mod tests {
         let prefixes = WatchedPrefixes::new(given);
         assert_eq!(prefixes.as_slice(), ["ab", "ba", "c"]);
         for key in ["", "a", "ab", "abz", "ac", "b", "ba", "bb", "cc", "d"] {
-            assert_eq!(prefixes.covers(key.as_bytes()), given.iter().any(|prefix| key.starts_with(prefix)), "{key}");
+            let next = prefixes.at_or_after(key.as_bytes()).first();
+            let is_covered = next.is_some_and(|prefix| key.as_bytes().starts_with(prefix));
+            assert_eq!(is_covered, given.iter().any(|prefix| key.starts_with(prefix)), "{key}");
         }
         assert_eq!(WatchedPrefixes::new(["a", ""]).as_slice(), [""]);
     }

@@ -7,6 +7,7 @@ use crate::support::messages::{
     STRONG_PREFIX, counter_messages, key, layouts, messages, page_messages, positions, strong_key,
 };
 use crate::support::pieces::{joined, pieces};
+use crate::support::watches::watch_messages;
 use dunlin_core::control::{ClusterTime, Confirmation, LiveLayouts, OwnerTable, PeerState, StoreCheck, View};
 use dunlin_core::node::{Effect, Input, Node, NodeConfig, NodeOptions, StoreResponse};
 use dunlin_core::replication::{
@@ -207,6 +208,7 @@ fn seeds() -> Vec<(String, Vec<u8>)> {
         .iter()
         .chain(&page_messages())
         .chain(&counter_messages())
+        .chain(&watch_messages())
         .map(|message| rmp_serde::to_vec(message).unwrap())
         .collect();
     let rows = encoded.chunks(MAX_MESSAGES).map(joined).collect::<Vec<_>>();

@@ -5,3 +5,4 @@ pub(crate) mod memory;
 pub(crate) mod messages;
 pub(crate) mod patches;
 pub(crate) mod pieces;
+pub(crate) mod watches;
