@@ -15,7 +15,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A heartbeat is sent if the watch has no event and nothing was sent for this long.
+/// The longest wait for an event. Heartbeats are the only cost of an idle watch, and clients expect one every 10 seconds.
+pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(8);
+
+/// A heartbeat is sent early if the watch wakes up without an event and nothing was sent for this long.
 const MIN_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(4);
 
 /// A comment, which clients ignore. It keeps proxies from closing the connection, and shows that the node is running.
@@ -61,7 +64,8 @@ impl EventBody {
     async fn next_chunk(&mut self) -> Result<Bytes, Problem> {
         let started = Instant::now();
         loop {
-            let events = self.stream.next(&self.state.service).await?;
+            let wait = HEARTBEAT_INTERVAL.saturating_sub(started.elapsed());
+            let events = self.stream.next(&self.state.service, wait).await?;
             if !events.is_empty() || started.elapsed() >= MIN_HEARTBEAT_INTERVAL {
                 return Ok(self.encode(events));
             }
@@ -77,7 +81,7 @@ impl EventBody {
     fn encode(&mut self, events: Vec<Event>) -> Bytes {
         let previous = std::mem::replace(&mut self.last_id, self.stream.cursor().unwrap_or_default());
         if events.is_empty() {
-            // Writes to other keys advance the change logs too. An idle watcher needs a recent id to resume.
+            // Restarts and new layouts change the cursor too. An idle watcher needs a recent id to resume.
             let has_moved = previous != self.last_id && !previous.is_empty();
             return if has_moved { self.heartbeat_with_id() } else { HEARTBEAT.into() };
         }

@@ -1,6 +1,6 @@
 //! The routes `GET /watch` and `GET /admin/changes`, and their parameters.
 
-use super::events::EventBody;
+use super::events::{EventBody, HEARTBEAT_INTERVAL};
 use crate::protocol::endpoint::{Endpoint, Example, Kind, Location, Parameter, Scope, query_values};
 use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
@@ -81,7 +81,8 @@ async fn watch_keys(request: ApiRequest) -> Result<Response, Problem> {
     let mut stream = EventStream::new(&state.service, state.watches.clone(), caller, parse(&WATCH, &head)?)?;
     // A new watch is established before the response, so that it reports every later write. A resumed one responds at
     // once, because EventSource would give up after an error status.
-    let first = if stream.cursor().is_none() { stream.next(&state.service).await? } else { Vec::new() };
+    let first =
+        if stream.cursor().is_none() { stream.next(&state.service, HEARTBEAT_INTERVAL).await? } else { Vec::new() };
     Ok(event_stream(Body::from_stream(EventBody::new(state, stream).into_chunks(first))))
 }
 

@@ -2,7 +2,8 @@
 
 use crate::auth::Caller;
 use crate::service::{GetRequest, KeyValueService, ReadResponse, ReadStatus, Reply};
-use dunlin_core::replication::{ChangesCommand, Outcome, Positions, Wait, WatchedKeys};
+use dunlin_core::replication::{ChangesCommand, ChangesExtent, Outcome, Positions, Wait, WatchedKeys};
+use dunlin_model::base::WallTime;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
@@ -10,10 +11,10 @@ use tokio::time::{Instant, sleep_until};
 /// The longest wait that a client can request, in milliseconds.
 pub const MAX_WAIT_MS: u64 = 600_000;
 
-/// Time between two reads while no change is reported. Each read also checks the caller's credentials.
-const REREAD_INTERVAL: Duration = Duration::from_secs(3);
+/// The longest wait of one request to the core, which keeps the request even if its client disconnects.
+const MAX_REQUEST_WAIT: Duration = Duration::from_secs(15);
 
-/// Time between two reads while changes cannot be followed. A sloppy read works without a majority of the owners.
+/// Time between two reads while no owner of the key is reachable. A sloppy read works without them.
 const FALLBACK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The shortest wait for a value to expire. The expiry of a strong key depends on the clock of another node.
@@ -21,6 +22,8 @@ const MIN_EXPIRY_WAIT: Duration = Duration::from_millis(20);
 
 /// Reads a key as soon as its state matches none of the request's `if_none_match` tags. A tag can also stand for a key
 /// without a value. The status is `NotModified` if the key is unchanged after `wait`, or when `interrupted` completes.
+///
+/// The credentials are checked only with each read, so `interrupted` must complete when they are revoked.
 pub async fn get_when_changed<'a>(
     service: &'a KeyValueService,
     caller: &Caller,
@@ -46,37 +49,55 @@ pub async fn get_when_changed<'a>(
             return reply;
         }
         let expiry = read.view.values.iter().filter_map(|value| value.content.expires_at).min();
-        let lifetime = expiry.map_or(wait, |at| Duration::from_millis(at.0.saturating_sub(service.now().0)));
-        let until = deadline.min(Instant::now() + lifetime.clamp(MIN_EXPIRY_WAIT, REREAD_INTERVAL));
         // A waiting request must not hold the value in memory.
         drop(reply);
         let watched = WatchedKeys::Key(service.place(request.key.clone()));
         tokio::select! {
-            next = await_change(service, watched, positions.take(), until) => positions = next,
+            next = await_change(service, watched, positions.take(), deadline, expiry) => positions = next,
             () = &mut interrupted => deadline = Instant::now(),
         }
     }
 }
 
-/// Waits until a key may have changed since `after`, but not beyond `until`. Returns the positions for the next call.
+/// Waits until a key may have changed since `after`, but not beyond `deadline` or the `expiry` of its value. Returns the
+/// positions for the next call.
 async fn await_change(
     service: &KeyValueService,
     keys: WatchedKeys,
-    after: Option<Positions>,
-    until: Instant,
+    mut after: Option<Positions>,
+    deadline: Instant,
+    expiry: Option<WallTime>,
 ) -> Option<Positions> {
-    let retry_at = until.min(Instant::now() + FALLBACK_INTERVAL);
-    let timeout = if after.is_some() { until } else { retry_at }.saturating_duration_since(Instant::now());
-    let timeout_ms = timeout.as_millis() as u64 + 1;
-    match service
-        .core()
-        .changes(ChangesCommand { keys, after, wait: Wait::ForChange, timeout_ms, get_quorums: BTreeMap::new() })
-        .await
-    {
-        Outcome::Changes(changes) => Some(changes.positions),
-        _ => {
-            sleep_until(retry_at).await;
-            None
+    let is_established = after.is_some();
+    loop {
+        let now = Instant::now();
+        // The cluster time can jump, so the lifetime is computed again for each request.
+        let lifetime = expiry.map_or(MAX_WAIT_MS, |at| at.0.saturating_sub(service.now().0).min(MAX_WAIT_MS));
+        let until = deadline.min(now + Duration::from_millis(lifetime).max(MIN_EXPIRY_WAIT));
+        let max_wait = if is_established { MAX_REQUEST_WAIT } else { FALLBACK_INTERVAL };
+        let timeout_ms = until.saturating_duration_since(now).min(max_wait).as_millis() as u64 + 1;
+        let command = ChangesCommand {
+            keys: keys.clone(),
+            after,
+            wait: Wait::ForChange,
+            timeout_ms,
+            get_quorums: BTreeMap::new(),
+        };
+        let Outcome::Changes(changes) = service.core().changes(command).await else {
+            sleep_until(until.min(spread_read().max(now + FALLBACK_INTERVAL))).await;
+            return None;
+        };
+        if changes.extent == ChangesExtent::Unknown && is_established {
+            sleep_until(until.min(spread_read())).await;
+        }
+        after = Some(changes.positions);
+        if changes.extent != ChangesExtent::All || !changes.keys.is_empty() || Instant::now() >= until {
+            return after;
         }
     }
+}
+
+/// Returns a random time for the next read. A failure or a new layout affects many long polls at once.
+fn spread_read() -> Instant {
+    Instant::now() + FALLBACK_INTERVAL.mul_f64(rand::random())
 }

@@ -11,9 +11,6 @@ use dunlin_model::base::Key;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The longest wait for a change. It is well below the idle timeouts of proxies and clients.
-const HEARTBEAT_INTERVAL_MS: u64 = 5_000;
-
 /// Delay after a failed request to the core.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
@@ -79,12 +76,15 @@ impl EventStream {
         self.watch.cursor().map(|cursor| cursor.encode(self.watch.prefixes()))
     }
 
-    /// Returns the next events. The result is empty at least every few seconds if nothing changes.
+    /// Returns the next events. Waits up to `wait` for a change. The result may be empty, also before that time.
     ///
     /// Fails if the caller has lost access, if a new watch cannot be established, or if an established one has made no
     /// progress for 15 seconds.
-    pub async fn next(&mut self, service: &KeyValueService) -> Result<Vec<Event>, ServiceError> {
-        let result = self.watch.next(&self.io, HEARTBEAT_INTERVAL_MS).await;
+    pub async fn next(&mut self, service: &KeyValueService, mut wait: Duration) -> Result<Vec<Event>, ServiceError> {
+        if let Some(since) = self.failing_since {
+            wait = wait.min(MAX_FAILURE_TIME.saturating_sub(since.elapsed()));
+        }
+        let result = self.watch.next(&self.io, wait.as_millis() as u64).await;
         authorize(&service.authenticator().resolve(self.caller.credential(), service.now()), self.watch.prefixes())?;
         let events = match result {
             Ok(events) => events,
