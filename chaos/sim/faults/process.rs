@@ -8,6 +8,9 @@ use std::time::Duration;
 /// Share of the crashes that hit all nodes at once.
 const WHOLE_CLUSTER: f64 = 0.1;
 
+/// In runs with watchers, the share of the process exits that first save the change log, as a clean shutdown does.
+const ORDERLY: f64 = 0.5;
+
 /// The maximum number of full restarts in one in-memory run. Each voids the guarantees for all earlier writes.
 const MAX_FULL_RESTARTS: usize = 2;
 
@@ -17,6 +20,9 @@ const MAX_DOWNTIME: Duration = Duration::from_secs(8);
 pub(super) fn crash(world: &mut World, node: usize) {
     let nodes = if world.cx.random().chance(WHOLE_CLUSTER) { 0..world.nodes.len() } else { node..node + 1 };
     for node in nodes {
+        if world.cx.config().watchers > 0 && world.cx.random().chance(ORDERLY) {
+            world.nodes[node].save_change_log(&mut world.cx);
+        }
         world.crash(node);
     }
 }

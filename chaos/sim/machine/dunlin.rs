@@ -388,6 +388,10 @@ impl Process for DunlinProcess {
         self.node.handle(now, input, effects);
     }
 
+    fn save_change_log(&mut self) -> bool {
+        self.node.stop().is_some_and(|contents| self.log.save_change_log(contents).is_ok())
+    }
+
     fn deadline(&self) -> Time {
         self.node.deadline()
     }

@@ -150,6 +150,10 @@ pub trait Process {
     fn rotate_actor(&mut self, _actor: Actor) -> RotationResult {
         RotationResult::Poisoned
     }
+    /// Saves the change log as in a clean shutdown, and returns whether there was one. The process must exit next.
+    fn save_change_log(&mut self) -> bool {
+        false
+    }
     /// Returns the current actor of the log.
     fn actor(&self) -> Actor {
         Actor(0)

@@ -164,6 +164,16 @@ impl SimNode {
         self.storage.machine().arming()
     }
 
+    /// See [`Process::save_change_log`]. An armed fault is meant for the log, so it prevents this.
+    pub(crate) fn save_change_log(&mut self, cx: &mut Context) {
+        if self.arming() == Arming::Safe
+            && let Some(driver) = self.driver_mut()
+            && driver.process_mut().save_change_log()
+        {
+            cx.count("watch: change log saved");
+        }
+    }
+
     pub(super) fn begin_boot(&mut self) {
         self.boot += 1;
     }

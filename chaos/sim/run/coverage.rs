@@ -13,6 +13,7 @@ const EXPECTED: &[(u64, &[&str])] = &[
     (500, &["listing: page repeated", "listing: unstored keys merged", "listing: transaction committed"]),
     (500, &["listing: reversed", "listing: page is a snapshot", "listing: transaction within a partition key"]),
     (500, &["listing: within a partition key", "watch: events within a group", "watch: events of several prefixes"]),
+    (500, &["watch: change log saved"]),
     (10_000, &["listing: expiry validated"]),
     (100, &["counter: incremented", "counter: concurrent versions read", "counter: deleted"]),
     (500, &["counter: incremented with hints", "counter: deleted with an ETag", "counter: listed", "counter: watched"]),

@@ -14,6 +14,7 @@ mod scaling;
 mod shrink;
 mod simulation;
 mod takeover;
+mod watched_restarts;
 
 pub use actor_churn::{ChurnReport, ClockSize, actor_churn};
 pub use counters::{CounterSizes, counter_sizes, partitioned_updates};
@@ -26,3 +27,4 @@ pub use shrink::{Shrunk, shrink};
 pub(crate) use simulation::{CHECK_INTERVAL, STARTUP_TIME, Simulation};
 pub use simulation::{run, run_reduced};
 pub use takeover::takeover;
+pub use watched_restarts::watched_restarts;

@@ -17,3 +17,4 @@ mod simulation;
 mod sweep;
 mod takeover;
 mod toy;
+mod watch;
