@@ -11,6 +11,7 @@ mod probes;
 mod ranges;
 mod report;
 mod scaling;
+mod script;
 mod shrink;
 mod simulation;
 mod takeover;

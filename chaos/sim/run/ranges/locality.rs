@@ -1,11 +1,11 @@
 //! Measures the requests within one partition key, and checks that they involve only its replicas.
 
-use super::script::run_script;
 use crate::checkers::{Property, Violation};
 use crate::config::{RunConfig, STRONG_PREFIX, StrongWorkload};
 use crate::engine::Verbosity;
 use crate::machine::DunlinMachine;
 use crate::run::scaling::{self, Cost, REQUEST_KINDS};
+use crate::run::script::run_script;
 use crate::run::simulation::{STARTUP_TIME, Simulation};
 use crate::workload::{JobError, NodeIo};
 use dunlin_core::listing::{ItemFormat, ListingMode, Pager};

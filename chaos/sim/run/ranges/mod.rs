@@ -2,7 +2,6 @@
 
 mod locality;
 mod patches;
-mod script;
 mod stages;
 mod switch;
 

@@ -1,11 +1,11 @@
 //! Clients that append unique numbers to a JSON array, which shows every lost or repeated patch.
 
-use super::script::run_script;
 use super::stages::{config, create_namespace};
 use crate::checkers::{Property, Violation};
 use crate::config::RunConfig;
 use crate::engine::{Counters, Verbosity};
 use crate::machine::DunlinMachine;
+use crate::run::script::run_script;
 use crate::run::simulation::{STARTUP_TIME, Simulation};
 use crate::workload::{ClusterIo, FIRST_GROUP, strict};
 use dunlin_core::listing::{ListingError, ListingIo};

@@ -1,12 +1,12 @@
 //! Compares listings with a sorted map: under faults, in a converged cluster, beside constant writes, and with a stale
 //! replica.
 
-use super::script::run_script;
 use super::switch::{add_partition_keys, make_strong};
 use crate::config::{Fault, NetworkFaults, RunConfig, pick};
 use crate::engine::Verbosity;
 use crate::machine::DunlinMachine;
 use crate::run::report::Report;
+use crate::run::script::run_script;
 use crate::run::simulation::{STARTUP_TIME, Simulation};
 use crate::workload::{
     ClusterIo, FIRST_GROUP, JobError, TABLE_PREFIX, Table, check_random_listing, resolve_unknown_puts, strict,

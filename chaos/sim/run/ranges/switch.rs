@@ -1,7 +1,7 @@
 //! An operator who gives the table its permanent settings, with the layouts that `dunlin namespace set` proposes.
 
-use super::script::{run_script, wait_for};
 use crate::checkers::Property;
+use crate::run::script::{run_script, wait_for};
 use crate::run::simulation::{CHECK_INTERVAL, Simulation};
 use crate::workload::{ClusterIo, FIRST_GROUP, NodeIo, TABLE_PREFIX, draw_key, overwrite, strict};
 use dunlin_core::listing::{ItemFormat, ListingError, ListingMode, Pager};

@@ -1,8 +1,8 @@
 //! Runs `async` client code to its end.
 
+use super::simulation::Simulation;
 use crate::checkers::Property;
 use crate::engine::Phase;
-use crate::run::simulation::Simulation;
 use crate::workload::{ClusterIo, JobError};
 use futures_util::FutureExt;
 use std::cell::RefCell;
