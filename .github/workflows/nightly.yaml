@@ -91,6 +91,8 @@ jobs:
             run: target/release/chaos sim --takeover --seeds "$SEED..$((SEED + 10000))" --jobs "$(nproc)" --keep-going
           - name: ranges
             run: target/release/chaos sim --ranges --seeds "$SEED..$((SEED + 10000))" --jobs "$(nproc)" --keep-going
+          - name: scaling
+            run: target/release/chaos scaling
           - name: storage
             run: target/release/chaos crash --seed "$SEED" && target/release/chaos flips --seed "$SEED"
           - name: mutations

@@ -2,6 +2,7 @@
 
 #![allow(clippy::indexing_slicing, reason = "the harness indexes only its own tables; a panic is a harness bug")]
 
+mod chart;
 mod mutants;
 mod sim;
 
@@ -11,7 +12,7 @@ use clap::{Parser, Subcommand};
 use dunlin_model::ring::Partitioning;
 use dunlin_sim::checkers::Property;
 use dunlin_sim::crash::{Coverage, EncryptionMode, ShutdownKind, enumerate, flip, golden};
-use dunlin_sim::{Part, ScalingReport, example_steps, scaling};
+use dunlin_sim::{Part, ScalingOptions, example_steps, scaling};
 use mimalloc::MiMalloc;
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
@@ -51,15 +52,26 @@ enum Command {
         #[arg(long, default_value_t = 8)]
         all_bits_every: u64,
     },
-    /// Simulate clusters of several sizes and print messages / bytes per request, and per idle node and second
+    /// Simulate clusters of several sizes to count their traffic, and fail if it exceeds its limits
     Scaling {
         /// Cluster sizes
-        #[arg(long, value_delimiter = ',', default_value = "3,5,10,30,100")]
+        #[arg(long, value_delimiter = ',', default_value = "3,12,30,100")]
         #[arg(value_parser = clap::value_parser!(u16).range(3..=200))]
         nodes: Vec<u16>,
         /// Seed of each cluster
         #[arg(long, default_value_t = 1)]
         seed: u64,
+        /// Number of partitions
+        #[arg(long, default_value_t = Partitioning::DEFAULT_COUNT, value_parser = parse_partitions)]
+        partitions: u32,
+        /// Number of requests in a measurement
+        #[arg(long, default_value_t = 160, value_parser = clap::value_parser!(u16).range(10..=1000))]
+        requests: u16,
+    },
+    /// Read a table like that of `scaling` from standard input, and print it as an SVG chart
+    Chart {
+        /// Title of the chart
+        title: String,
     },
     /// Create a golden data directory in the current storage format
     Golden {
@@ -82,7 +94,10 @@ fn main() -> ExitCode {
         Command::Mutants(gate) => gate.run(),
         Command::Crash { states, seed } => crash(seed, states),
         Command::Flips { seed, all_bits_every } => flips(seed, all_bits_every),
-        Command::Scaling { nodes, seed } => scaling_table(&nodes, seed),
+        Command::Scaling { nodes, seed, partitions, requests } => {
+            scaling_table(nodes, ScalingOptions { seed, partitions, requests: requests.into() })
+        }
+        Command::Chart { title } => print_chart(&title),
         Command::Golden { dir } => match write_golden(&dir) {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => {
@@ -139,19 +154,39 @@ fn flips(seed: u64, all_bits_every: u64) -> ExitCode {
     exit
 }
 
-/// Prints a Markdown table with one row per cluster size.
-fn scaling_table(sizes: &[u16], seed: u64) -> ExitCode {
-    println!("{}", ScalingReport::HEADER);
-    for nodes in sizes {
-        match scaling(seed, usize::from(*nodes), Partitioning::DEFAULT_COUNT) {
-            Ok(row) => println!("{row}"),
-            Err(error) => {
-                eprintln!("chaos: {nodes} nodes: {error}");
-                return ExitCode::FAILURE;
-            }
+/// Prints a Markdown table with one column per cluster size, and the limits that were exceeded.
+fn scaling_table(sizes: Vec<u16>, options: ScalingOptions) -> ExitCode {
+    let mut sizes: Vec<usize> = sizes.into_iter().map(usize::from).collect();
+    sizes.sort_unstable();
+    let errors = match scaling(&sizes, options) {
+        Ok(report) => {
+            println!("{report}");
+            report.exceeded_limits()
+        }
+        Err(error) => vec![error],
+    };
+    for error in &errors {
+        eprintln!("chaos: {error}");
+    }
+    if errors.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+fn print_chart(title: &str) -> ExitCode {
+    let table = std::io::read_to_string(std::io::stdin());
+    match table.map_err(Into::into).and_then(|table| chart::draw(title, &table)) {
+        Ok(svg) => {
+            print!("{svg}");
+            ExitCode::SUCCESS
+        }
+        Err(error) => {
+            eprintln!("chaos: cannot draw the chart: {error}");
+            ExitCode::FAILURE
         }
     }
-    ExitCode::SUCCESS
+}
+
+fn parse_partitions(text: &str) -> Result<u32, Box<dyn std::error::Error + Send + Sync>> {
+    Ok(Partitioning::new(text.parse()?)?.count())
 }
 
 /// Writes a golden data directory, including the expected result of opening it.

@@ -23,7 +23,7 @@ pub use coverage::missing_coverage;
 pub use memory_restarts::{RestartReport, memory_restarts};
 pub use ranges::{partition_key_costs, patches, ranges};
 pub use report::Report;
-pub use scaling::{Cost, ScalingReport, scaling};
+pub use scaling::{Cost, ScalingOptions, ScalingReport, scaling};
 pub use shrink::{Shrunk, shrink};
 pub(crate) use simulation::{CHECK_INTERVAL, STARTUP_TIME, Simulation};
 pub use simulation::{run, run_reduced};

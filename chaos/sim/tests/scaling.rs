@@ -1,16 +1,11 @@
-//! Checks that the cost of a request does not depend on the size of the cluster.
+//! Checks the limits of `chaos scaling` on small clusters.
 
-use dunlin_sim::scaling;
+use dunlin_sim::{ScalingOptions, scaling};
 
-/// In a cluster with more nodes than replicas, most requests arrive at a node without a replica. That costs one more
-/// request and response, which may carry the value and its context.
+/// A cost that is proportional to the nodes doubles between these sizes.
 #[test]
 #[ignore = "slow tier"]
-fn request_costs_at_most_one_more_round_trip_in_a_larger_cluster() {
-    let [small, large] = [3, 12].map(|nodes| scaling(1, nodes, 32).unwrap());
-    for (small, large) in [(small.get, large.get), (small.put, large.put)] {
-        assert!(small.messages >= 2.0 && small.bytes > 0.0, "{small:?}");
-        assert!(large.messages <= small.messages + 2.0, "{small:?}, {large:?}");
-        assert!(large.bytes <= small.bytes + 500.0, "{small:?}, {large:?}");
-    }
+fn costs_stay_within_their_limits_in_a_larger_cluster() {
+    let report = scaling(&[12, 24], ScalingOptions { seed: 1, partitions: 32, requests: 40 }).unwrap();
+    assert_eq!(report.exceeded_limits(), [""; 0], "\n{report}");
 }

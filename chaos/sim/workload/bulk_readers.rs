@@ -63,7 +63,7 @@ pub(crate) struct BulkReaders {
     random: Random,
     cluster: ClusterIo,
     jobs: BTreeMap<Kind, Job>,
-    script: Option<LocalBoxFuture<'static, ()>>,
+    scripts: Vec<LocalBoxFuture<'static, ()>>,
     /// The values of the last job that found any. Queries search for them, also after they were overwritten.
     recent_values: Vec<Bytes>,
 }
@@ -74,7 +74,7 @@ impl BulkReaders {
             cluster: ClusterIo::new(random.fork()),
             random,
             jobs: BTreeMap::new(),
-            script: None,
+            scripts: Vec::new(),
             recent_values: Vec::new(),
         }
     }
@@ -89,7 +89,7 @@ impl BulkReaders {
     }
 
     pub(crate) fn start_script(&mut self, script: impl FnOnce(ClusterIo) -> LocalBoxFuture<'static, ()>) {
-        self.script = Some(script(self.cluster.clone()));
+        self.scripts.push(script(self.cluster.clone()));
     }
 
     /// Ends all jobs without a result.
@@ -227,11 +227,7 @@ impl BulkReaders {
                 Some(Err(_)) => cx.count("listing: failed"),
             }
         }
-        if let Some(script) = &mut self.script
-            && script.now_or_never().is_some()
-        {
-            self.script = None;
-        }
+        self.scripts.retain_mut(|script| script.now_or_never().is_none());
         observations.extend(self.cluster.take_pages());
         cx.counters().merge(&self.cluster.take_counters());
         observations

@@ -155,7 +155,7 @@ impl Clients {
         }
     }
 
-    /// Starts client code that checks its own results. Only one script may run at a time.
+    /// Starts client code that checks its own results.
     pub(crate) fn start_script(
         &mut self,
         cx: &mut Context,

@@ -574,6 +574,7 @@ impl World {
         if self.nodes[node].storage.machine().faults().full {
             return self.nodes[node].after(&mut self.cx, LAYOUT_RETRY, ProcessEvent::RunsDurable(history));
         }
+        self.monitor.saves().on_runs(&history);
         self.nodes[node].metadata.set_runs(*history);
         self.control(node, ControlInput::Runs(RunInput::Persisted));
     }

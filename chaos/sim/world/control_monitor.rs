@@ -1,5 +1,6 @@
 //! Checks and counts the output of the nodes' control planes.
 
+use super::saves::SaveMeter;
 use crate::checkers::{KnownLayouts, Property};
 use crate::engine::Context;
 use crate::node::{Death, Nodes, SimNode};
@@ -18,6 +19,7 @@ pub(crate) struct ControlMonitor {
     /// Nodes that a durable layout has removed.
     removed: BTreeSet<NodeId>,
     was_upgrade_requested: bool,
+    saves: SaveMeter,
 }
 
 /// The reason why a node exits after a [`LayoutEvent::Removed`].
@@ -40,6 +42,10 @@ impl ControlMonitor {
         self.declared_dead.remove(&id);
     }
 
+    pub(crate) fn saves(&mut self) -> &mut SaveMeter {
+        &mut self.saves
+    }
+
     pub(super) fn note_upgrade_request(&mut self) {
         self.was_upgrade_requested = true;
     }
@@ -50,6 +56,7 @@ impl ControlMonitor {
 
     pub(super) fn layouts_durable(&mut self, cx: &mut Context, node: usize, state: &LayoutState) {
         cx.record(node, "layouts durable", state.newest().version, 0);
+        self.saves.on_layouts(node, state);
         for layout in state.versions() {
             cx.report(self.known_layouts.check(node, layout.version, layout.hash()));
             self.declared_dead.extend(&layout.dead);

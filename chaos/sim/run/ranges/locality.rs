@@ -1,10 +1,10 @@
 //! Measures the requests within one partition key, and checks that they involve only its replicas.
 
 use crate::checkers::{Property, Violation};
-use crate::config::{RunConfig, STRONG_PREFIX, StrongWorkload};
+use crate::config::{STRONG_PREFIX, StrongWorkload};
 use crate::engine::Verbosity;
 use crate::machine::DunlinMachine;
-use crate::run::scaling::{self, Cost, REQUEST_KINDS};
+use crate::run::scaling::{self, Cost};
 use crate::run::script::run_script;
 use crate::run::simulation::{STARTUP_TIME, Simulation};
 use crate::workload::{JobError, NodeIo};
@@ -24,6 +24,10 @@ const VALUE: &str = "value";
 
 /// The number of measured queries. Their cost varies, because simulated stores are slow or lack an index at random.
 const QUERIES: usize = 30;
+
+/// The kinds of messages that serve reads and writes.
+const REQUEST_KINDS: [&str; 6] =
+    ["forward", "forward response", "read", "read response", "replicate", "replicate response"];
 
 /// The kinds of messages that are measured in addition to [`REQUEST_KINDS`].
 const PREFIX_KINDS: [&str; 5] = ["list", "list response", "strong", "strong response", "watch"];
@@ -46,7 +50,7 @@ enum Request {
 /// majority of the replicas is reachable.
 pub fn partition_key_costs(nodes: usize, prefix: &'static str) -> Result<Vec<(String, Cost)>, Vec<Violation>> {
     let mut random = Random::from_seed(1);
-    let mut config = RunConfig { partition_keys: true, ..scaling::config(&mut random, nodes, PARTITIONS) };
+    let mut config = scaling::config(&mut random, nodes, PARTITIONS);
     let mut requests = vec![Request::Listing, Request::Query];
     if prefix.starts_with(STRONG_PREFIX) {
         config.strong = Some(StrongWorkload { keys: 0, clients: 0, operations: 0, transactions: 0.0 });
