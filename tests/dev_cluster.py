@@ -26,8 +26,11 @@ class Cluster:
     def admin_token(self, node: str) -> str:
         return (self._directory / node / "data/admin-token").read_text().strip()
 
+    def pid(self, node: str) -> int:
+        return int((self._directory / node / "pid").read_text())
+
     def kill(self, node: str, number: int = signal.SIGKILL) -> None:
-        os.kill(int((self._directory / node / "pid").read_text()), number)
+        os.kill(self.pid(node), number)
 
     def stop(self, node: str) -> None:
         """Like `drain`, but a second signal skips the drain period."""
