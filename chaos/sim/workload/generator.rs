@@ -108,8 +108,6 @@ pub(crate) struct Workload {
     oracle: Oracle,
     /// The number of requests that remain to be sent.
     remaining: usize,
-    /// The number of successful requests.
-    succeeded: u64,
     /// The number of fenced members in the last view of each node.
     fenced: BTreeMap<usize, usize>,
 }
@@ -132,7 +130,6 @@ impl Workload {
             // With the largest N, two quorums whose sum exceeds it overlap in every layout.
             oracle: Oracle::new(config.keys + config.counters, replicas.max(config.max_replicas)),
             remaining: config.operations,
-            succeeded: 0,
             fenced: BTreeMap::new(),
         }
     }
@@ -148,11 +145,6 @@ impl Workload {
     /// Returns whether the clients have sent all requests of the run.
     pub(crate) fn is_exhausted(&self) -> bool {
         self.remaining == 0
-    }
-
-    /// Returns the number of successful requests.
-    pub(crate) fn succeeded(&self) -> u64 {
-        self.succeeded
     }
 
     /// Draws the next request of `client`. A write is added to the history before it is sent.
@@ -468,7 +460,6 @@ impl Workload {
     }
 
     fn check_read(&mut self, pending: &PendingRequest, result: &ReadResult, now: Time) -> Vec<Violation> {
-        self.succeeded += 1;
         let (writes, mut violations) = self.observed_values(pending.key, result);
         let known = self.oracle.causal_past(&writes);
         let PendingRequest { key, reads, strict, begun, .. } = *pending;
@@ -501,7 +492,6 @@ impl Workload {
             other if self.config.is_fault_free() => return check_available(&other).into_iter().collect(),
             _ => return Vec::new(),
         };
-        self.succeeded += 1;
         // A sloppy listing may use one node of a static shard.
         let is_relaxed = self.config.replica_groups && pending.options.sloppiness == Sloppiness::Sloppy;
         let reads = if is_relaxed { 1 } else { size(&self.config, self.replicas, pending.options.r) };
@@ -526,7 +516,6 @@ impl Workload {
         now: Time,
         on_disks: OnDisks<'_>,
     ) -> Vec<Violation> {
-        self.succeeded += 1;
         let Some(id) = pending.write else {
             return vec![Violation {
                 property: Property::AccurateErrors,

@@ -68,7 +68,7 @@ fn watches(cluster: &mut Cluster, nodes: usize, count: usize, report: &mut Scali
     report.add("Lock with one waiter", Constant(200.0), cost);
     cluster.start_watches(1, "probe/watched-");
     cluster.start_watches(nodes, "probe/unrelated-");
-    report.add("Idle with a watch on each node, per node and second", Linear(4.0), cluster.measure_idle());
+    report.add("Idle with a watch on each node, per node and second", Constant(20.0), cluster.measure_idle());
     let cost = cluster.measure(count / 2, SLOW, |node, number| put(node, name(number)));
     report.add("PUT with an unrelated watch on each node", Constant(24.0), cost);
     let cost = cluster.measure(count / 2, SLOW, |node, number| put(node, format!("probe/watched-{number}")));
