@@ -34,8 +34,8 @@ mod tests;
 pub use actor_gc::ActorGcMode;
 pub use cluster_time::{ClusterTime, MAX_SKEW_MS};
 pub use layouts::{
-    ApplyError, Confirmation, DiskLoss, LayoutEffect, LayoutEvent, LayoutFreshness, LayoutInput, LayoutReplicator,
-    LayoutState, LayoutStateError, LayoutTimings, LiveLayouts, MAX_LIVE_LAYOUTS, TransferMode,
+    ApplyError, Confirmation, DiskLoss, LayoutEffect, LayoutEvent, LayoutFreshness, LayoutInput, LayoutProgress,
+    LayoutReplicator, LayoutState, LayoutStateError, LayoutTimings, LiveLayouts, MAX_LIVE_LAYOUTS, TransferMode,
 };
 pub(crate) use owners::Ownership;
 pub use owners::{OwnerTable, Owners};

@@ -1,7 +1,7 @@
 //! Loads a node's identity from its data directory, and initializes the directory on the first start.
 
 use super::join_files::is_join_file;
-use super::layouts::{LAYOUTS_FILE, load_layouts};
+use super::layouts::{LAYOUTS_FILE, PROGRESS_FILE, load_layouts};
 use super::policies::{POLICIES_FILE, PolicyHistory, SavedPolicies, load_policies};
 use super::removal::{REMOVED_FILE, load_removal};
 use super::runs::RUNS_FILE;
@@ -37,7 +37,8 @@ const ENDPOINT_SECRET_FILE: &str = "endpoint-secret";
 pub(super) const INCARNATION_FILE: &str = "incarnation";
 
 /// The files that a backup includes. The endpoint secret, incarnation and addresses are regenerated after a restore.
-pub const BACKED_UP_FILES: [&str; 5] = [NODE_FILE, LAYOUT_FILE, LAYOUTS_FILE, POLICIES_FILE, REMOVED_FILE];
+pub const BACKED_UP_FILES: [&str; 6] =
+    [NODE_FILE, LAYOUT_FILE, PROGRESS_FILE, LAYOUTS_FILE, POLICIES_FILE, REMOVED_FILE];
 
 /// Size of the endpoint secret: 64 bytes for the reset key and 8 for connection ids.
 const ENDPOINT_SECRET_BYTES: usize = 72;
@@ -49,7 +50,9 @@ pub fn is_own_file(name: &FileName) -> bool {
         LAYOUT_FILE,
         LAYOUTS_FILE,
         POLICIES_FILE,
+        PROGRESS_FILE,
         "layouts.json.copy",
+        "layout-progress.json.copy",
         "policies.json.copy",
         NODE_FILE,
         ENDPOINT_SECRET_FILE,

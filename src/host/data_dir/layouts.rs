@@ -1,10 +1,15 @@
-//! The file `layouts.json`, which holds the live layouts and the Paxos acceptor state for the next one.
+//! The files that hold the live layouts and the Paxos acceptor state for the next one.
+//!
+//! `layouts.json` is a snapshot of the whole state. From cluster version 3, a later state with no new layout is saved in
+//! the much smaller `layout-progress.json`, which applies only to the snapshot whose id it has.
 
 use super::checksum::{REMEDY, is_intact, read_or_copy, write_with_copy};
 use super::identity::{NodeIdentity, PriorMembership};
 use crate::process::error::ServeError;
-use dunlin_core::control::{DiskLoss, LayoutState};
+use dunlin_core::control::{DiskLoss, LayoutProgress, LayoutState};
+use dunlin_model::base::ClusterVersion;
 use dunlin_store::{OpenOutcome, Recovered};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -14,7 +19,10 @@ use tokio::sync::watch;
 /// Created at the first layout change. From then on it takes precedence over `layout.json`.
 pub(crate) const LAYOUTS_FILE: &str = "layouts.json";
 
-/// The file's format version. Other formats are rejected, because they may hold Paxos promises that this version would
+/// The changes since the snapshot in [`LAYOUTS_FILE`].
+pub(crate) const PROGRESS_FILE: &str = "layout-progress.json";
+
+/// The format version of both files. Other formats are rejected, because they may hold Paxos promises that this version would
 /// ignore.
 const FORMAT: u32 = 1;
 
@@ -25,28 +33,81 @@ const PAUSE_WHILE_FULL: Duration = Duration::from_secs(1);
 pub type PersistStall = watch::Sender<Option<String>>;
 
 #[derive(Serialize)]
-struct LayoutsFile<'a> {
-    format: u32,
+struct FileContents<'a, T> {
     #[serde(flatten)]
-    state: &'a LayoutState,
+    header: Header,
+    #[serde(flatten)]
+    body: &'a T,
 }
 
-/// The part of the file that is parsed first, to check the format version.
-#[derive(Deserialize)]
-struct FormatHeader {
+/// The part of a file that is parsed first.
+#[derive(Debug, Serialize, Deserialize)]
+struct Header {
     format: u32,
+    /// A random number. Absent before cluster version 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    snapshot_id: Option<u64>,
 }
 
-/// Loads the layout state, or returns `None` if the file does not exist.
+/// Saves successive layout states.
+#[derive(Debug)]
+pub struct LayoutWriter {
+    directory: PathBuf,
+    /// The last snapshot that this process has saved with an id.
+    snapshot: Option<(u64, LayoutState)>,
+}
+
+impl LayoutWriter {
+    /// Creates the writer for a data directory. Its first save is a snapshot.
+    pub fn new(directory: PathBuf) -> Self {
+        Self { directory, snapshot: None }
+    }
+
+    /// Saves the layout state, retrying for as long as the disk is full. In the meantime the node keeps using the
+    /// previous layouts, and the error is published in `stall`. A save must succeed before the next one starts.
+    pub fn save_with_retry(
+        &mut self,
+        state: LayoutState,
+        stall: PersistStall,
+    ) -> impl Future<Output = Result<(), ServeError>> + use<> {
+        let progress = self.snapshot.as_ref().and_then(|(_, snapshot)| state.progress_since(snapshot));
+        if progress.is_none() {
+            // An older binary would ignore the progress, and with it Paxos promises (version rule).
+            let allows_progress = state.newest().cluster_version >= ClusterVersion::V3;
+            self.snapshot = if allows_progress { Some((rand::random(), state.clone())) } else { None };
+        }
+        let snapshot_id = self.snapshot.as_ref().map(|(id, _)| *id);
+        let directory = self.directory.clone();
+        let attempt = move || match &progress {
+            Some(progress) => save(&directory, PROGRESS_FILE, snapshot_id, progress),
+            None => save(&directory, LAYOUTS_FILE, snapshot_id, &state),
+        };
+        async move { retry_while_full("layouts", attempt, &stall).await }
+    }
+}
+
+/// Loads the layout state, or returns `None` if none was saved. Fails if a file and its copy are corrupt.
 pub fn load_layouts(directory: &Path) -> Result<Option<LayoutState>, ServeError> {
-    let path = directory.join(LAYOUTS_FILE);
-    let text = match read_or_copy(&path) {
-        Ok(text) => text,
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(ServeError::from_io(&path, &error)),
-    };
-    let layouts = parse(&text).map_err(|why| ServeError::Refused(format!("{}: {why}. {REMEDY}", path.display())))?;
-    Ok(Some(layouts))
+    let Some((header, snapshot)) = load::<LayoutState>(&directory.join(LAYOUTS_FILE))? else { return Ok(None) };
+    let path = directory.join(PROGRESS_FILE);
+    match load::<LayoutProgress>(&path)? {
+        Some((Header { snapshot_id, .. }, progress)) if snapshot_id == header.snapshot_id => {
+            snapshot.with_progress(&progress).map(Some).map_err(|why| unusable(&path, &why))
+        }
+        _ => Ok(Some(snapshot)),
+    }
+}
+
+fn load<T: DeserializeOwned>(path: &Path) -> Result<Option<(Header, T)>, ServeError> {
+    match read_or_copy(path) {
+        Ok(text) => parse(&text).map(Some).map_err(|why| unusable(path, &why)),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(ServeError::from_io(path, &error)),
+    }
+}
+
+fn unusable(path: &Path, why: &dyn std::error::Error) -> ServeError {
+    ServeError::Refused(format!("{}: {why}. {REMEDY}", path.display()))
 }
 
 /// Returns the layout state for the first run in a directory, after accounting for state that the node may have lost.
@@ -67,18 +128,8 @@ pub(super) fn layouts_after_recovery(
         (OpenOutcome::New, PriorMembership::Possible) => layouts.after_loss(DiskLoss::Empty),
         _ => layouts.after_loss(DiskLoss::Restored),
     };
-    save_layouts(directory, &layouts)?;
+    save(directory, LAYOUTS_FILE, None, &layouts)?;
     Ok(layouts)
-}
-
-/// Saves the layout state, retrying for as long as the disk is full. In the meantime the node keeps using the previous
-/// layouts, and the error is published in `stall`.
-pub async fn save_layouts_with_retry(
-    directory: PathBuf,
-    layouts: LayoutState,
-    stall: PersistStall,
-) -> Result<(), ServeError> {
-    retry_while_full("layouts", move || save_layouts(&directory, &layouts), &stall).await
 }
 
 /// `what` names the state in the log. Each attempt writes a new file, so that none depends on a failed fsync.
@@ -105,15 +156,14 @@ pub(super) async fn retry_while_full(
     Ok(())
 }
 
-/// Atomically replaces the saved layout state.
-fn save_layouts(directory: &Path, layouts: &LayoutState) -> Result<(), ServeError> {
-    let text = serialize(layouts).map_err(|error| ServeError::Failed(error.to_string()))?;
-    write_with_copy(directory, LAYOUTS_FILE, &text)
-        .map_err(|error| ServeError::from_io(&directory.join(LAYOUTS_FILE), &error))
+/// Atomically replaces the file `name`.
+fn save(directory: &Path, name: &str, snapshot_id: Option<u64>, body: &impl Serialize) -> Result<(), ServeError> {
+    let text = serialize(snapshot_id, body).map_err(|error| ServeError::Failed(error.to_string()))?;
+    write_with_copy(directory, name, &text).map_err(|error| ServeError::from_io(&directory.join(name), &error))
 }
 
-fn serialize(layouts: &LayoutState) -> serde_json::Result<String> {
-    serde_json::to_string(&LayoutsFile { format: FORMAT, state: layouts })
+fn serialize(snapshot_id: Option<u64>, body: &impl Serialize) -> serde_json::Result<String> {
+    serde_json::to_string(&FileContents { header: Header { format: FORMAT, snapshot_id }, body })
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -128,23 +178,91 @@ enum ParseError {
     Checksum,
 }
 
-fn parse(text: &str) -> Result<LayoutState, ParseError> {
-    let FormatHeader { format } = serde_json::from_str(text)?;
-    if format != FORMAT {
-        return Err(ParseError::Format(format));
+fn parse<T: DeserializeOwned>(text: &str) -> Result<(Header, T), ParseError> {
+    let header: Header = serde_json::from_str(text)?;
+    if header.format != FORMAT {
+        return Err(ParseError::Format(header.format));
     }
     if !is_intact(text) {
         return Err(ParseError::Checksum);
     }
-    serde_json::from_str(text).map_err(ParseError::Json)
+    Ok((header, serde_json::from_str(text)?))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use dunlin_model::ring::Layout;
+    use std::fs;
 
     /// A file in the current format, which later versions must be able to read.
     const GOLDEN: &str = include_str!("../../../tests/golden/layouts-1.json");
+
+    /// Progress since [`GOLDEN`].
+    const GOLDEN_PROGRESS: &str = include_str!("../../../tests/golden/v3/layout-progress.json");
+
+    fn parse(text: &str) -> Result<LayoutState, ParseError> {
+        super::parse(text).map(|(_, state)| state)
+    }
+
+    fn state_with(version: u64, cluster_version: ClusterVersion) -> LayoutState {
+        LayoutState::new(Layout { version, cluster_version, ..Layout::clone(parse(GOLDEN).unwrap().newest()) }.into())
+    }
+
+    /// Saves `state`, checks that it can be loaded, and returns the state in the snapshot.
+    async fn snapshot_after(writer: &mut LayoutWriter, state: &LayoutState) -> LayoutState {
+        writer.save_with_retry(state.clone(), PersistStall::new(None)).await.unwrap();
+        assert_eq!(load_layouts(&writer.directory).unwrap().as_ref(), Some(state));
+        load(&writer.directory.join(LAYOUTS_FILE)).unwrap().unwrap().1
+    }
+
+    #[tokio::test]
+    async fn snapshot_is_replaced_only_for_a_new_layout_or_after_a_restart() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut writer = LayoutWriter::new(directory.path().into());
+        for version in [2, 3] {
+            let state = state_with(version, ClusterVersion::V3);
+            assert_eq!(snapshot_after(&mut writer, &state).await, state);
+            assert_eq!(snapshot_after(&mut writer, &state.clone().after_loss(DiskLoss::Empty)).await, state);
+        }
+        // The old progress must not apply to a new snapshot, even if that has the same contents.
+        snapshot_after(&mut LayoutWriter::new(directory.path().into()), &state_with(3, ClusterVersion::V3)).await;
+    }
+
+    #[tokio::test]
+    async fn whole_state_is_in_one_file_before_cluster_version_3() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut writer = LayoutWriter::new(directory.path().into());
+        let first = state_with(2, ClusterVersion::V2);
+        for state in [first.clone(), first.after_loss(DiskLoss::Empty)] {
+            assert_eq!(snapshot_after(&mut writer, &state).await, state);
+        }
+        assert!(!directory.path().join(PROGRESS_FILE).exists());
+    }
+
+    #[tokio::test]
+    async fn corrupt_progress_is_read_from_its_copy_or_refused() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut writer = LayoutWriter::new(directory.path().into());
+        let first = state_with(2, ClusterVersion::V3);
+        snapshot_after(&mut writer, &first).await;
+        let second = first.after_loss(DiskLoss::Empty);
+        snapshot_after(&mut writer, &second).await;
+        let path = directory.path().join(PROGRESS_FILE);
+        let corrupt = fs::read_to_string(&path).unwrap().replace("empty", "restored");
+        fs::write(&path, &corrupt).unwrap();
+        assert_eq!(load_layouts(directory.path()).unwrap(), Some(second));
+        fs::write(path.with_extension("json.copy"), &corrupt).unwrap();
+        assert!(matches!(load_layouts(directory.path()), Err(ServeError::Refused(_))));
+    }
+
+    #[test]
+    fn golden_progress_round_trips() {
+        let snapshot = parse(GOLDEN).unwrap();
+        let (header, progress) = super::parse(GOLDEN_PROGRESS).unwrap();
+        let progress = snapshot.with_progress(&progress).unwrap().progress_since(&snapshot).unwrap();
+        assert_eq!(serialize(header.snapshot_id, &progress).unwrap(), GOLDEN_PROGRESS.trim_end());
+    }
 
     #[test]
     fn golden_file_round_trips() {
@@ -152,13 +270,13 @@ mod tests {
         let versions: Vec<u64> = state.versions().iter().map(|layout| layout.version).collect();
         assert_eq!(versions, [1, 2]);
         assert!(serde_json::to_string(&state).unwrap().contains("\"transfer_stamp\":1"));
-        assert_eq!(serialize(&state).unwrap(), GOLDEN.trim_end());
+        assert_eq!(serialize(None, &state).unwrap(), GOLDEN.trim_end());
     }
 
     #[test]
     fn disk_loss_state_round_trips() {
         let state = parse(GOLDEN).unwrap().after_loss(DiskLoss::Empty);
-        let text = serialize(&state).unwrap();
+        let text = serialize(None, &state).unwrap();
         let read = parse(&text).unwrap();
         assert_eq!(read, state);
     }

@@ -10,7 +10,7 @@ use dunlin_core::control::{
 };
 use dunlin_core::membership::{DetectorInput, MemberEvent, MemberTable};
 use dunlin_core::replication::Message;
-use dunlin_host::data_dir::layouts::{PersistStall, save_layouts_with_retry};
+use dunlin_host::data_dir::layouts::{LayoutWriter, PersistStall};
 use dunlin_host::data_dir::policies::{PolicyHistory, PolicyWriter, SavedPolicies};
 use dunlin_host::data_dir::removal::{REMOVAL_ADVICE, save_removal};
 use dunlin_host::data_dir::runs::save_runs_with_retry;
@@ -78,6 +78,7 @@ pub(super) struct ControlTask {
     halted: Option<ServeError>,
     /// The data directory.
     directory: PathBuf,
+    layout_writer: LayoutWriter,
     policy_writer: PolicyWriter,
     /// Whether the saved policies take effect if no peer responds within [`SAVED_POLICIES_DELAY`].
     may_use_saved_policies: bool,
@@ -124,6 +125,7 @@ impl ControlTask {
             context,
             halted: None,
             may_use_saved_policies: saved.history == PolicyHistory::Synchronized,
+            layout_writer: LayoutWriter::new(directory.clone()),
             policy_writer: PolicyWriter::new(directory.clone(), saved),
             directory,
             was_rolled_back: false,
@@ -382,8 +384,7 @@ impl ControlTask {
 
     /// Saves the layouts on another thread, so that a slow disk does not make the node look dead.
     fn persist(&mut self, state: LayoutState) {
-        self.saving_layouts =
-            Some(tokio::spawn(save_layouts_with_retry(self.directory.clone(), state, self.persist_stall.clone())));
+        self.saving_layouts = Some(tokio::spawn(self.layout_writer.save_with_retry(state, self.persist_stall.clone())));
     }
 
     /// Saves the policies. It does not wait for a full disk, because the node would keep accepting revoked credentials.

@@ -40,6 +40,7 @@ pub(super) struct DurableState {
     deferred: Vec<Deferred>,
     /// The state being written, and the actions waiting for it.
     saving: Option<(LayoutState, Vec<Deferred>)>,
+    /// The state on disk, with the later trackers of peers that needed no save.
     saved: LayoutState,
     /// Hash of each live layout in `saved`. Cached because hashing reads the whole placement table.
     hashes: BTreeMap<u64, u64>,
@@ -73,12 +74,16 @@ impl DurableState {
         &self.deferred
     }
 
-    /// Returns the state to write, if no write is in flight and the state has changed or an action is waiting.
+    /// Returns the state to write, if no write is in flight and the state needs a save or an action is waiting.
     pub(super) fn start_save(&mut self) -> Option<LayoutState> {
         if self.deferred.len() > MAX_DEFERRED {
             self.deferred.retain(Deferred::is_operator_response);
         }
         if self.saving.is_some() || (self.current == self.saved && self.deferred.is_empty()) {
+            return None;
+        }
+        if self.deferred.is_empty() && !self.current.needs_save(self.me, &self.saved) {
+            self.saved.trackers.clone_from(&self.current.trackers);
             return None;
         }
         self.saving = Some((self.current.clone(), std::mem::take(&mut self.deferred)));

@@ -39,4 +39,4 @@ pub use freshness::Confirmation;
 pub use input::{LayoutInput, LayoutTimings};
 pub use live::{LiveLayouts, MAX_LIVE_LAYOUTS, TransferMode};
 pub use replicator::LayoutReplicator;
-pub use state::{DiskLoss, LayoutFreshness, LayoutState, LayoutStateError};
+pub use state::{DiskLoss, LayoutFreshness, LayoutProgress, LayoutState, LayoutStateError};

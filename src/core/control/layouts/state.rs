@@ -34,6 +34,18 @@ pub struct LayoutState {
     pub(super) lost: Option<LostState>,
 }
 
+/// A [`LayoutState`] with version numbers in place of its layouts. An earlier state, the *snapshot*, has the layouts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LayoutProgress {
+    versions: Vec<u64>,
+    ending: Vec<u64>,
+    read_version: u64,
+    trackers: Vec<(LayoutTracker, Vec<NodeId>)>,
+    acceptor: Acceptor<u64>,
+    transfer_stamp: u64,
+    lost: Option<LostState>,
+}
+
 /// Recovery progress after disk loss.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct LostState {
@@ -82,6 +94,9 @@ pub enum LayoutStateError {
     /// There are no live versions, or more than [`MAX_LIVE_LAYOUTS`].
     #[error("found {0} live layouts, expected 1 to {MAX_LIVE_LAYOUTS}")]
     Count(usize),
+    /// A [`LayoutProgress`] refers to a version that its snapshot lacks.
+    #[error("layout {0} is not in the snapshot")]
+    Missing(u64),
     /// The versions are not consecutive, or belong to different clusters.
     #[error("layout {0} does not follow the previous layout")]
     Order(u64),
@@ -105,6 +120,54 @@ impl LayoutState {
             transfer_stamp: 0,
             lost: None,
         }
+    }
+
+    /// Returns the state without its layouts, or `None` if `snapshot` lacks one of them.
+    pub fn progress_since(&self, snapshot: &LayoutState) -> Option<LayoutProgress> {
+        let number = |layout: &Arc<Layout>| match snapshot.stored_layout(layout.version) {
+            Ok(stored) if stored == *layout => Ok(layout.version),
+            _ => Err(LayoutStateError::Missing(layout.version)),
+        };
+        Some(LayoutProgress {
+            versions: self.versions.iter().map(number).collect::<Result<_, _>>().ok()?,
+            ending: self.ending.iter().map(number).collect::<Result<_, _>>().ok()?,
+            read_version: self.read_version,
+            trackers: self.trackers.grouped(),
+            acceptor: self.acceptor.try_map(number).ok()?,
+            transfer_stamp: self.transfer_stamp,
+            lost: self.lost,
+        })
+    }
+
+    /// Returns the state for which [`Self::progress_since`] this snapshot is `progress`. Fails if that state is invalid.
+    pub fn with_progress(&self, progress: &LayoutProgress) -> Result<Self, LayoutStateError> {
+        let layout = |version: &u64| self.stored_layout(*version);
+        let state = Self {
+            versions: progress.versions.iter().map(layout).collect::<Result<_, _>>()?,
+            ending: progress.ending.iter().map(layout).collect::<Result<_, _>>()?,
+            read_version: progress.read_version,
+            trackers: Trackers::from_groups(&progress.trackers),
+            acceptor: progress.acceptor.try_map(layout)?,
+            transfer_stamp: progress.transfer_stamp,
+            lost: progress.lost,
+        };
+        state.check()
+    }
+
+    /// Finds an ended, live or accepted layout.
+    fn stored_layout(&self, version: u64) -> Result<Arc<Layout>, LayoutStateError> {
+        let accepted = self.acceptor.accepted().map(|(_, layout)| layout);
+        let mut layouts = self.ending.iter().chain(&self.versions).chain(accepted);
+        layouts.find(|layout| layout.version == version).cloned().ok_or(LayoutStateError::Missing(version))
+    }
+
+    /// Returns whether the node `me` must save this state before it replaces `saved`. A peer's tracker is durable on
+    /// that peer, so it needs a save only if it ends a phase, which must not begin again after a restart.
+    pub(super) fn needs_save(&self, me: NodeId, saved: &LayoutState) -> bool {
+        let without_trackers = |state: &Self| Self { trackers: Trackers::default(), ..state.clone() };
+        without_trackers(self) != without_trackers(saved)
+            || self.trackers.of(me) != saved.trackers.of(me)
+            || self.common_progress() != saved.common_progress()
     }
 
     /// Marks the state as possibly outdated by disk loss. Has no effect in a single-node cluster, which has no peers to
@@ -183,14 +246,15 @@ impl LayoutState {
         members(&self.versions)
     }
 
-    /// Returns the newest version that all active members have acknowledged.
-    pub(super) fn settled(&self) -> u64 {
-        self.trackers.minimum(&active_members(&self.versions), |tracker| tracker.acknowledged)
-    }
-
-    /// Returns the newest version that all active members have closed.
-    pub(super) fn closed(&self) -> u64 {
-        self.trackers.minimum(&active_members(&self.versions), |tracker| tracker.closed)
+    /// Returns the newest version that all active members have reached in each phase.
+    pub(super) fn common_progress(&self) -> LayoutTracker {
+        let active = active_members(&self.versions);
+        LayoutTracker {
+            acknowledged: self.trackers.minimum(&active, |tracker| tracker.acknowledged),
+            synced: self.trackers.minimum(&active, |tracker| tracker.synced),
+            sync_acknowledged: self.trackers.minimum(&active, |tracker| tracker.sync_acknowledged),
+            closed: self.trackers.minimum(&active, |tracker| tracker.closed),
+        }
     }
 
     /// Returns whether `layout` is a valid successor of the newest layout.

@@ -47,6 +47,23 @@ impl Trackers {
         nodes.iter().map(|node| (*node, self.of(*node))).collect()
     }
 
+    /// Returns each distinct tracker with its nodes. There are few, because the nodes pass through the phases together.
+    pub(super) fn grouped(&self) -> Vec<(LayoutTracker, Vec<NodeId>)> {
+        let mut groups: Vec<(LayoutTracker, Vec<NodeId>)> = Vec::new();
+        for (node, tracker) in &self.0 {
+            match groups.iter_mut().find(|(shared, _)| shared == tracker) {
+                Some((_, nodes)) => nodes.push(*node),
+                None => groups.push((*tracker, vec![*node])),
+            }
+        }
+        groups
+    }
+
+    /// The inverse of [`Self::grouped`].
+    pub(super) fn from_groups(groups: &[(LayoutTracker, Vec<NodeId>)]) -> Self {
+        Self(groups.iter().flat_map(|(tracker, nodes)| nodes.iter().map(|node| (*node, *tracker))).collect())
+    }
+
     pub(super) fn len(&self) -> usize {
         self.0.len()
     }

@@ -93,15 +93,16 @@ fn raise_own(cx: &mut Context<'_>, update: impl FnOnce(LayoutTracker) -> LayoutT
 }
 
 fn live_layouts(me: NodeId, state: &LayoutState, revision: u64) -> LiveLayouts {
+    let common = state.common_progress();
     LiveLayouts {
         revision,
         versions: state.versions.clone(),
         ending: state.ending.clone(),
         read_version: state.read_version,
-        settled: state.settled(),
+        settled: common.acknowledged,
         acknowledged: state.trackers.of(me).acknowledged,
         synced: state.trackers.of(me).synced,
-        closed: state.closed(),
+        closed: common.closed,
         transfers: state.transfers(),
         freshness: state.freshness(),
     }

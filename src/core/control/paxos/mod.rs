@@ -35,6 +35,15 @@ impl<V> Acceptor<V> {
         self.accepted.as_ref()
     }
 
+    /// Returns the same votes for another representation of the value, or the error of `convert`.
+    pub(super) fn try_map<W, E>(&self, convert: impl FnOnce(&V) -> Result<W, E>) -> Result<Acceptor<W>, E> {
+        let accepted = match &self.accepted {
+            Some((ballot, value)) => Some((*ballot, convert(value)?)),
+            None => None,
+        };
+        Ok(Acceptor { promised: self.promised, accepted })
+    }
+
     /// Returns the lowest round above the promised one.
     pub(super) fn next_round(&self) -> u64 {
         self.promised.map_or(1, |ballot| ballot.round.saturating_add(1))

@@ -40,3 +40,16 @@ fn decoding_rejects_each_invalid_state() {
     let ballot = Ballot { round: 1, proposer: NodeId(1) };
     assert!(rejection(&|state| _ = state.acceptor.accept(ballot, Arc::clone(&three))).contains("layout 3"));
 }
+
+#[test]
+fn progress_cannot_refer_to_an_accepted_layout_that_was_not_chosen() {
+    let one = first(&[1, 2, 3]);
+    let accepted = next(&one, &[1, 2]);
+    let mut snapshot = LayoutState::new(Arc::clone(&one));
+    snapshot.acceptor.accept(Ballot { round: 1, proposer: NodeId(2) }, Arc::clone(&accepted));
+    for (chosen, is_in_snapshot) in [(accepted, true), (next(&one, &[1, 3]), false)] {
+        let mut state = snapshot.clone();
+        state.adopt(chosen);
+        assert_eq!(state.progress_since(&snapshot).is_some(), is_in_snapshot);
+    }
+}

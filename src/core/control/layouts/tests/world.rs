@@ -308,6 +308,9 @@ impl World {
             return;
         }
         if let Some(state) = host.queue.pop_front() {
+            if let Some(progress) = state.progress_since(&host.disk) {
+                assert_eq!(host.disk.with_progress(&progress).as_ref(), Ok(&state));
+            }
             host.disk = state;
             self.input(id, LayoutInput::Persisted);
         }
