@@ -467,13 +467,13 @@ impl Control {
         effects.push(ControlEffect::View(Arc::clone(&self.view)));
     }
 
-    /// Gossips this node's newest layout version and its actor if either has changed.
+    /// Gossips this node's actor if it has changed, and a new layout version if no tracker reports it.
     fn update_identity(&mut self, now: Now, effects: &mut Vec<ControlEffect>) {
         let newest = Arc::clone(self.view.layouts.newest());
         let own = self.detector.members().get(&self.view.me).map(|member| Identity::clone(&member.identity));
         let Some(own) = own else { return };
         let actor = self.rotated_actor.map_or(own.actor, |actor| actor.0);
-        if own.layout_version != newest.version || own.actor != actor {
+        if (own.layout_version != newest.version && newest.node(own.node).is_none()) || own.actor != actor {
             let identity = Identity { layout_version: newest.version, layout_hash: newest.hash(), actor, ..own };
             self.run_detector(now, DetectorInput::UpdateIdentity(identity), effects);
         }

@@ -11,6 +11,17 @@ use dunlin_model::base::{ClusterVersion, NodeId};
 use dunlin_model::policy::Policies;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use tokio::sync::watch;
+
+/// Replaces the trackers in the published snapshot. Only admin requests read them, so no receiver is woken.
+pub fn update_trackers(snapshots: &watch::Sender<Arc<ClusterSnapshot>>, trackers: BTreeMap<NodeId, LayoutTracker>) {
+    snapshots.send_if_modified(|snapshot| {
+        if snapshot.trackers != trackers {
+            Arc::make_mut(snapshot).trackers = trackers;
+        }
+        false
+    });
+}
 
 /// The node's shutdown phase.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -158,6 +158,7 @@ impl ShardDriver {
         let mut housekeeping = HousekeepingTimer::new();
         let mut timer = DeadlineTimer::new();
         let mut inputs = Vec::new();
+        inputs.push(Input::View(Arc::clone(&self.view)));
         let mut halted = self.on_snapshot(&mut inputs);
         self.turn(&mut inputs);
         let mut is_busy = false;
@@ -353,9 +354,12 @@ impl ShardDriver {
             supervisor.on_snapshot(&self.context, &snapshot);
         }
         self.partitions_changed |= self.view.layouts.revision != snapshot.view.layouts.revision;
-        self.view = Arc::clone(&snapshot.view);
-        self.clients.set_round_trip(self.view.farthest_site());
-        inputs.push(Input::View(Arc::clone(&self.view)));
+        // Gossip about members, such as the new actor of each peer during actor GC, leaves the view unchanged.
+        if !Arc::ptr_eq(&self.view, &snapshot.view) {
+            self.view = Arc::clone(&snapshot.view);
+            self.clients.set_round_trip(self.view.farthest_site());
+            inputs.push(Input::View(Arc::clone(&self.view)));
+        }
         snapshot.halted.clone()
     }
 

@@ -25,7 +25,7 @@ use dunlin_runtime::cluster::clock::ClusterClock;
 use dunlin_runtime::cluster::control_handle::{ControlInbox, ControlRequest};
 use dunlin_runtime::cluster::node_settings::NodeSettings;
 use dunlin_runtime::cluster::settings::{ClusterSettings, SettingConflict};
-use dunlin_runtime::cluster::snapshot::{ClusterSnapshot, Lifecycle};
+use dunlin_runtime::cluster::snapshot::{ClusterSnapshot, Lifecycle, update_trackers};
 use dunlin_runtime::telemetry::metrics::Metrics;
 use dunlin_runtime::transport::detector::DetectorEndpoint;
 use dunlin_runtime::transport::{Duplicate, Transport};
@@ -416,6 +416,7 @@ impl ControlTask {
     fn handle(&mut self, input: ControlInput, effects: &mut Vec<ControlEffect>) {
         let now = self.context.clock.uncorrected();
         let reporter = if let ControlInput::Layout { from, .. } = input { Some(from) } else { None };
+        let may_change_trackers = matches!(input, ControlInput::Layout { .. } | ControlInput::Persisted);
         self.control.handle(now, input, effects);
         if effects.iter().any(|effect| matches!(effect, ControlEffect::LayoutEvent(LayoutEvent::Removed { .. }))) {
             self.control.handle(now, ControlInput::Removed(Removal { reporter }), effects);
@@ -425,6 +426,9 @@ impl ControlTask {
             self.endpoint.open();
         }
         self.execute(now.time, effects);
+        if may_change_trackers {
+            update_trackers(&self.context.snapshots, self.control.trackers());
+        }
         self.persist_removal();
     }
 

@@ -17,6 +17,8 @@ pub(super) enum Deferred {
     Effect(LayoutEffect),
     /// Start phase 1. Persisting the ballot first ensures that it is never reused.
     Prepare(Ballot),
+    /// Send this version, which was chosen in a proposal of this node, to all peers.
+    Announce(u64),
     /// Count this node's acceptance of its own proposal.
     OwnAccept {
         version: u64,

@@ -1,7 +1,8 @@
 //! Spreads decided layouts and progress trackers.
 //!
-//! A node pushes its own changes to some peers immediately, and periodically sends a digest to a random peer. A peer
-//! whose digest differs responds with an update.
+//! The proposer sends a chosen layout to all peers. Each node sends its progress to one node, the *aggregator*, which
+//! tells all peers when a phase has ended. These messages only save time: each node also periodically sends a digest to
+//! a random peer, which responds with an update if its own digest differs.
 
 use super::context::Context;
 use super::durable::DurableState;
@@ -18,10 +19,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Maximum number of peers that a change is pushed to. Digests reach the rest in O(log n) rounds.
+/// Maximum number of peers that a transfer mode or a digest is pushed to. Digests reach the rest in O(log n) rounds.
 const MAX_FANOUT: usize = 16;
 
-/// Minimum interval between corrections sent to one peer: longer than most fsyncs, shorter than the digest interval.
+/// Minimum interval between corrections sent to one peer, and between requests for one layout: longer
+/// than most fsyncs, shorter than the digest interval.
 const CORRECTION_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Number of uneventful digests after which the digest rate drops. With three peers, the chance that a given peer
@@ -43,6 +45,10 @@ pub(super) struct Gossip {
     quiet_digests: u32,
     /// When each peer was last sent a correction.
     corrected: BTreeMap<NodeId, Time>,
+    /// The last version that this node has requested, and when.
+    requested: Option<(u64, Time)>,
+    /// A peer whose newer layout arrived before this node could adopt it.
+    peer_ahead: Option<NodeId>,
     /// The peer's copy of this node's tracker that caused the last `RolledBack` event.
     reported_rollback: Option<LayoutTracker>,
     freshness: FreshnessCheck,
@@ -53,16 +59,19 @@ pub(super) struct Gossip {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Announcement {
     oldest: u64,
-    newest: u64,
-    tracker: LayoutTracker,
+    own: LayoutTracker,
+    common: LayoutTracker,
     transfer_stamp: u64,
 }
 
 impl Announcement {
     fn of(me: NodeId, state: &LayoutState) -> Self {
-        let oldest = state.oldest();
-        let newest = state.newest().version;
-        Self { oldest, newest, tracker: state.trackers.of(me), transfer_stamp: state.transfer_stamp }
+        Self {
+            oldest: state.oldest(),
+            own: state.trackers.of(me),
+            common: state.common_progress(),
+            transfer_stamp: state.transfer_stamp,
+        }
     }
 }
 
@@ -76,6 +85,8 @@ impl Gossip {
             next_digest: None,
             quiet_digests: 0,
             corrected: BTreeMap::new(),
+            requested: None,
+            peer_ahead: None,
             reported_rollback: None,
             freshness: FreshnessCheck::default(),
             confirmation,
@@ -164,14 +175,36 @@ impl Gossip {
         new
     }
 
-    /// Pushes newly durable changes to some peers. The layouts are omitted; a peer that lacks them requests them.
+    /// Sends the durable layout `version`, which this node has proposed, to all peers.
+    pub(super) fn announce_chosen(&self, cx: &mut Context<'_>, version: u64) {
+        cx.send(self.peers.iter().copied().collect(), LayoutMessage::Update(cx.durable.update(version - 1)));
+    }
+
+    /// Pushes newly durable progress. The layouts are omitted; a peer that lacks them requests them.
     pub(super) fn on_persisted(&mut self, cx: &mut Context<'_>) {
         self.confirmation.check_local(cx.me, cx.durable.saved());
-        let announcement = Announcement::of(cx.me, cx.durable.saved());
-        if announcement != self.announced {
-            self.announced = announcement;
-            let targets = sample(cx, self.peers.iter().copied().collect());
-            cx.send(targets, LayoutMessage::Update(cx.durable.update(u64::MAX)));
+        let after = Announcement::of(cx.me, cx.durable.saved());
+        let before = std::mem::replace(&mut self.announced, after);
+        let aggregator = aggregator(cx.durable.saved().newest());
+        let has_phase_ended = before.common.is_behind(&after.common) || before.oldest < after.oldest;
+        let mut targets = BTreeSet::new();
+        if aggregator == Some(cx.me) && has_phase_ended {
+            targets.clone_from(&self.peers);
+        }
+        if let Some(aggregator) = aggregator
+            && before.own != after.own
+            && self.peers.contains(&aggregator)
+        {
+            targets.insert(aggregator);
+        }
+        if before.transfer_stamp != after.transfer_stamp {
+            targets.extend(sample(cx, self.peers.iter().copied().collect()));
+        }
+        cx.send(targets.into_iter().collect(), LayoutMessage::Update(cx.durable.update(u64::MAX)));
+        if cx.state().can_adopt()
+            && let Some(peer) = self.peer_ahead.take()
+        {
+            cx.send_digest(peer);
         }
     }
 
@@ -208,11 +241,21 @@ impl Gossip {
         self.confirmation.check_update(cx, live, from, update);
         let newest = cx.state().newest().version;
         let first_sent = update.versions.first().map_or(u64::MAX, |layout| layout.version);
-        if digest.newest > newest && first_sent > newest + 1 && first_sent != digest.oldest {
-            cx.send_digest(from);
+        if digest.newest > newest && !cx.state().can_adopt() {
+            self.peer_ahead = Some(from);
+        } else if digest.newest > newest && first_sent > newest + 1 && first_sent != digest.oldest {
+            self.request_layouts(cx, from, digest.newest);
         }
         if update::is_sender_behind(cx.durable.saved(), update) && self.may_correct(from, cx.now) {
             cx.send_update(from, digest.newest);
+        }
+    }
+
+    /// Requests the layouts up to `version`, unless another peer is about to send them.
+    fn request_layouts(&mut self, cx: &mut Context<'_>, peer: NodeId, version: u64) {
+        if self.requested.is_none_or(|(requested, at)| requested < version || cx.now.since(at) >= CORRECTION_INTERVAL) {
+            self.requested = Some((version, cx.now));
+            cx.send_digest(peer);
         }
     }
 
@@ -238,6 +281,13 @@ impl Gossip {
             }
         }
     }
+}
+
+/// Returns the node that aggregates the progress toward `layout`. It needs no substitute, because the change waits for
+/// all nodes of the layout anyway.
+fn aggregator(layout: &Layout) -> Option<NodeId> {
+    let position = layout.version.checked_rem(layout.nodes.len() as u64)?;
+    layout.nodes.get(position as usize).map(|node| node.id)
 }
 
 /// Emits an event and returns true if the peer's layouts conflict with the local ones.

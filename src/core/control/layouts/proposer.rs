@@ -281,6 +281,7 @@ impl Proposer {
         } else if cx.state().follows(layout) && cx.state().can_adopt() {
             cx.state_mut().adopt(Arc::clone(layout));
             cx.state_mut().adopt_read_version(me, *read_version);
+            cx.durable.defer(Deferred::Announce(layout.version));
         }
     }
 

@@ -162,6 +162,7 @@ impl Components {
             match action {
                 Deferred::Effect(effect) => cx.effects.push(effect),
                 Deferred::Prepare(ballot) => self.proposer.send_prepare(cx, ballot),
+                Deferred::Announce(version) => self.gossip.announce_chosen(cx, version),
                 Deferred::OwnAccept { version, ballot, read_version } => {
                     self.proposer.on_accepted(cx, cx.me, version, ballot, read_version);
                 }

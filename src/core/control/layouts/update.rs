@@ -90,11 +90,10 @@ pub(super) fn merge_versions(state: &mut LayoutState, update: &LayoutUpdate) {
     }
 }
 
-/// Returns whether `saved` contains anything that the sender of the update lacks.
+/// Returns whether `saved` has later versions or a later transfer mode than the sender of the update. Trackers do not
+/// count, because almost every sender lacks some during a change.
 pub(super) fn is_sender_behind(saved: &LayoutState, update: &LayoutUpdate) -> bool {
     saved.newest().version > update.digest.newest
         || saved.oldest() > update.digest.oldest
         || saved.transfer_stamp > update.digest.transfer_stamp
-        // Trackers missing from the update belong to versions that are not live on the sender.
-        || update.trackers.iter().any(|(node, theirs)| theirs.is_behind(&saved.trackers.of(*node)))
 }

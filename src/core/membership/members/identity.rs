@@ -40,7 +40,7 @@ pub struct Identity {
     pub cluster_versions: VersionRange,
     /// The current actor of the node's store (unique-dot rule).
     pub actor: u64,
-    /// The node's newest layout version.
+    /// The node's newest layout version. Kept up to date only while the node is not in that layout.
     pub layout_version: u64,
     /// The hash of that layout. Equal versions must have equal hashes.
     pub layout_hash: u64,

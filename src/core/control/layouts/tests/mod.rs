@@ -2,6 +2,7 @@
 
 mod agreement;
 mod confirmation;
+mod cost;
 mod gossip;
 mod recovery;
 mod simulation;
