@@ -134,6 +134,7 @@ const EXPECTED_EVENTS: &[(u64, NodeEvent)] = &[
     (500, NodeEvent::VotersChanged),
     (500, NodeEvent::PartitionReset),
     (500, NodeEvent::PartitionDropped),
+    (500, NodeEvent::PartitionPrecopied),
     (500, NodeEvent::TransfersBackedOff),
     (2_500, NodeEvent::RegisterRebuilt),
     (2_500, NodeEvent::HintRefused),

@@ -7,7 +7,7 @@ use super::runs::StoreCheck;
 use crate::replication::Sloppiness;
 use dunlin_model::base::{NodeId, majority};
 use dunlin_model::policy::{Namespaces, Policies, parse_namespaces};
-use dunlin_model::ring::{Layout, PartitionId};
+use dunlin_model::ring::{Layout, LayoutNode, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -108,6 +108,11 @@ impl View {
     pub fn is_up(&self, node: NodeId) -> bool {
         let is_up = || matches!(self.peers.get(&node), Some(PeerState::Up { .. }));
         node == self.me || (self.layouts.freshness == LayoutFreshness::Current && is_up())
+    }
+
+    /// Returns the nodes that a layout change waits for and that are not up, once for each live version that has them.
+    pub fn down_members(&self) -> impl Iterator<Item = &LayoutNode> {
+        self.layouts.active_nodes().filter(|node| !self.is_up(node.id))
     }
 
     /// Returns whether this node knows that it was removed from the cluster (removal rule).

@@ -3,7 +3,7 @@
 use super::state::LayoutFreshness;
 use dunlin_model::base::{Key, KeyPrefix, NodeId, Nodes, VersionError, VersionRange};
 pub use dunlin_model::ring::TransferMode;
-use dunlin_model::ring::{ChangeError, Layout, PartitionId};
+use dunlin_model::ring::{ChangeError, Layout, LayoutNode, PartitionId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -238,6 +238,11 @@ impl LiveLayouts {
     /// Returns the nodes of all live versions that are not declared dead. Layout changes wait for these.
     pub fn active_members(&self) -> BTreeSet<NodeId> {
         active_members(&self.versions)
+    }
+
+    /// Returns the entries of [`Self::active_members`] in each live version.
+    pub fn active_nodes(&self) -> impl Iterator<Item = &LayoutNode> {
+        self.versions.iter().flat_map(|layout| &layout.nodes).filter(|node| !self.declared_dead(node.id))
     }
 }
 

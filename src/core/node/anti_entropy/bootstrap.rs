@@ -3,8 +3,12 @@
 //! A replica bootstraps when it is new, wiped, restored or corrupt. It becomes complete after it has synchronized with
 //! all other replicas. The first source needs a full sync. For further sources it is often enough to pull
 //! the missing dots. `SyncSessions` owns this state and runs the sessions.
+//!
+//! While a node that is down blocks a layout change, a new owner *pre-copies* its partitions. That counts as no source,
+//! but takes the place of the first full sync.
 
 use super::progress::{BootstrapProgress, ProgressEstimate};
+use super::session::{SourceState, SyncKind};
 use super::transfer::{TransferError, TransferProgress};
 use crate::control::{LayoutFreshness, TransferMode};
 use crate::node::context::Context;
@@ -25,26 +29,12 @@ pub(super) struct Bootstrap {
     /// Partitions whose clock describes their data exactly: each dot came with its full effect. They started with no
     /// keys and an empty clock, and have since received only writes and data from complete sources.
     exact: BTreeSet<PartitionId>,
+    /// Partitions whose pre-copy has finished a full sync with a complete source.
+    precopied: BTreeSet<PartitionId>,
     /// The highest key hash that any full sync of a partition has reached. Repeating earlier pages is not progress.
     furthest: BTreeMap<PartitionId, u64>,
     progress: TransferProgress,
     estimate: ProgressEstimate,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum SourceState {
-    Complete,
-    Bootstrapping,
-}
-
-/// The data that a bootstrapping replica needs from one source.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum BootstrapStep {
-    FullSync,
-    /// The missing dots, which suffice to count this source as synchronized.
-    Remainder,
-    /// The missing dots of a source that was synchronized before.
-    CatchUp,
 }
 
 /// Why a replica's bootstrap starts again.
@@ -83,6 +73,7 @@ impl Bootstrap {
     /// Discards a partition's progress, because its clock is being reset or its owners have changed.
     pub(super) fn restart(&mut self, store: &mut LocalStore, partition: PartitionId, cause: RestartCause) {
         self.sources.remove(&partition);
+        self.precopied.remove(&partition);
         self.exact.remove(&partition);
         self.furthest.remove(&partition);
         self.estimate.forget(partition);
@@ -98,6 +89,30 @@ impl Bootstrap {
         }
     }
 
+    /// Like [`Self::next_step`], for a partition that may not bootstrap yet.
+    pub(super) fn next_precopy_step(
+        &mut self,
+        replica: &Replica,
+        report: &ClockReport,
+        missing: &DotSet,
+    ) -> Option<SyncKind> {
+        self.mark_exact_if_empty(replica, report.partition);
+        if !report.complete {
+            None
+        } else if self.precopied.contains(&report.partition) {
+            (!missing.is_empty()).then_some(SyncKind::PrecopyDots)
+        } else {
+            Some(SyncKind::Precopy)
+        }
+    }
+
+    /// Covers the partitions that a bootstrap had not reached before a restart.
+    fn mark_exact_if_empty(&mut self, replica: &Replica, partition: PartitionId) {
+        if replica.is_empty() && replica.pending_clock().is_empty() {
+            self.exact.insert(partition);
+        }
+    }
+
     /// Returns what to pull from `peer`, given its clock report and the `missing` dots, or `None` if there is nothing.
     pub(super) fn next_step(
         &mut self,
@@ -105,12 +120,9 @@ impl Bootstrap {
         peer: NodeId,
         report: &ClockReport,
         missing: &DotSet,
-    ) -> Option<BootstrapStep> {
+    ) -> Option<SyncKind> {
         let ClockReport { partition, complete, .. } = *report;
-        if replica.is_empty() && replica.pending_clock().is_empty() {
-            // This covers the partitions that a bootstrap had not reached before a restart.
-            self.exact.insert(partition);
-        }
+        self.mark_exact_if_empty(replica, partition);
         if !complete {
             // A bootstrapping source with a lower GC watermark may be an older backup. It must catch up first.
             if report.clock.gc_watermark() < replica.pending_clock().gc_watermark() {
@@ -122,17 +134,20 @@ impl Bootstrap {
         // A source that was synchronized while bootstrapping is synchronized again once it is complete.
         let previous = self.source_state(partition, peer);
         if previous == Some(SourceState::Complete) || (previous.is_some() && !complete) {
-            return (!missing.is_empty()).then_some(BootstrapStep::CatchUp);
+            return (!missing.is_empty()).then_some(SyncKind::Dots);
         }
         let is_exact = self.exact.contains(&partition);
         let has_complete_source = self
             .sources
             .get(&partition)
             .is_some_and(|sources| sources.values().any(|state| *state == SourceState::Complete));
+        // The old owners may have finished an actor GC since the pre-copy. Dots below a watermark cannot be pulled.
+        let has_precopy = self.precopied.contains(&partition)
+            && report.clock.gc_watermark() <= replica.pending_clock().gc_watermark();
         // The remainder is pulled even if it is empty. The pull gives the source this node's new actor
         // (acknowledgement-counting rule), and the join record follows all pending appends.
-        let dots_suffice = complete && !report.has_residuals && is_exact && has_complete_source;
-        Some(if dots_suffice { BootstrapStep::Remainder } else { BootstrapStep::FullSync })
+        let dots_suffice = complete && !report.has_residuals && is_exact && (has_complete_source || has_precopy);
+        Some(if dots_suffice { SyncKind::BootstrapRemainder } else { SyncKind::Bootstrap })
     }
 
     /// Accounts for a received page, given the number and total size of its objects. `full_sync_from` is its first key
@@ -162,6 +177,13 @@ impl Bootstrap {
         self.progress.on_completed(now, source);
     }
 
+    /// Records that the full sync of a pre-copy is durable locally.
+    pub(super) fn on_precopied(&mut self, now: Time, partition: PartitionId, source: NodeId) {
+        self.precopied.insert(partition);
+        self.furthest.remove(&partition);
+        self.progress.on_completed(now, source);
+    }
+
     pub(super) fn on_failure(&mut self, source: NodeId, error: TransferError) {
         self.progress.on_failure(source, error);
     }
@@ -180,7 +202,8 @@ impl Bootstrap {
         };
         let nearest =
             cx.primaries(partition).iter().copied().filter(is_candidate).min_by_key(|node| cx.view.distance(*node))?;
-        rebalance.may_bootstrap(cx, partition).then_some(nearest)
+        let needs_precopy = !self.precopied.contains(&partition) && rebalance.should_precopy(cx, partition);
+        (needs_precopy || rebalance.may_bootstrap(cx, partition)).then_some(nearest)
     }
 
     pub(super) fn complete_if_synced(

@@ -35,11 +35,12 @@ use crate::node::context::{AntiEntropyTimer, Context, NodeEvent, QueryId};
 use crate::node::local::LocalStore;
 use crate::node::rebalance::Rebalance;
 use crate::replication::{AntiEntropyMessage, ClockEntry, ClockNeed, ClockReport};
-use bootstrap::{Bootstrap, SourceState, is_bootstrap_paused};
+use bootstrap::{Bootstrap, is_bootstrap_paused};
 use digests::ClockDigests;
 use divergence::{Compared, DataCheck, Divergence};
 use dunlin_model::base::NodeId;
 use dunlin_model::ring::PartitionId;
+use session::SourceState;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -3,7 +3,6 @@
 //! A dot enters the local clock either together with its effect, or in the session's single join record. That record
 //! follows all objects of the session in the log. An aborted session joins nothing (anti-entropy commit rule).
 
-use super::bootstrap::SourceState;
 use super::transfer::TransferError;
 use crate::node::context::{AntiEntropyTimer, Context, MAX_PAGE_COST, NodeEvent, PullId, SessionId, transfer_cost};
 use crate::node::local::{Base, Completion, HashRange, LocalStore, Merge, MergeOrigin, ReadTag, UpdateError};
@@ -27,8 +26,19 @@ pub(crate) enum SyncKind {
     Bootstrap,
     /// A bootstrapping replica needs only the missing dots to have all of the peer's data.
     BootstrapRemainder,
+    /// A new owner copies all of the peer's data, although writes can still bypass it.
+    Precopy,
+    /// A new owner keeps its pre-copy up to date.
+    PrecopyDots,
     /// The clocks are equal but the data differs.
     Diverged,
+}
+
+/// The state of a source's replica at the start of a session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum SourceState {
+    Complete,
+    Bootstrapping,
 }
 
 #[derive(Debug)]
@@ -106,8 +116,8 @@ impl Session {
         let id = SessionId(cx.next_id());
         let partition = report.partition;
         // The source cannot map more dots to keys than it remembers.
-        let is_full_sync =
-            matches!(kind, SyncKind::Bootstrap | SyncKind::Diverged) || missing.len() > cx.config.recent_dots as u64;
+        let is_full_sync = matches!(kind, SyncKind::Bootstrap | SyncKind::Precopy | SyncKind::Diverged)
+            || missing.len() > cx.config.recent_dots as u64;
         cx.emit(NodeEvent::AntiEntropyStarted);
         cx.emit(if is_full_sync { NodeEvent::AntiEntropyFullSync } else { NodeEvent::AntiEntropyByDots });
         cx.timers.set(cx.now.time + cx.config.session_timeout, AntiEntropyTimer::Session(id));
@@ -144,6 +154,11 @@ impl Session {
     /// Returns when the session last sent a request, received a page or applied an object.
     pub(super) fn progress_at(&self) -> Time {
         self.progress_at
+    }
+
+    /// Returns whether the session started too early to count toward a bootstrap (complete-replica rule).
+    pub(super) fn is_precopy(&self) -> bool {
+        matches!(self.kind, SyncKind::Precopy | SyncKind::PrecopyDots)
     }
 
     pub(super) fn is_joining(&self) -> bool {

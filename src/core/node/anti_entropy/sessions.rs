@@ -1,6 +1,6 @@
 //! Starts and ends the anti-entropy sessions in which this node pulls from peers.
 
-use super::bootstrap::{Bootstrap, BootstrapStep, RestartCause, is_bootstrap_paused};
+use super::bootstrap::{Bootstrap, RestartCause, is_bootstrap_paused};
 use super::progress::BootstrapProgress;
 use super::pull_queue::PullQueue;
 use super::session::{Session, SessionStep, SyncKind};
@@ -127,12 +127,13 @@ impl SyncSessions {
         // The GC watermark belongs to no key, so it cannot be pulled.
         let missing = report.clock.difference(replica.pending_clock()).cap_gc_watermark(0);
         let is_repair = replica.is_complete();
+        let is_precopy = !is_repair && rebalance.should_precopy(cx, partition);
         let kind = if is_repair {
             // An incomplete source may hold versions without their full contexts (clock-reset rule). Their dots would
             // enter this clock without their full effect, and no later session would fix that.
             let has_work = report.complete && (kind == SyncKind::Diverged || !missing.is_empty());
             if has_work && self.request_repair_slot(cx, partition, peer) { Some(kind) } else { None }
-        } else if rebalance.may_bootstrap(cx, partition) && cx.primaries(partition).contains(&peer) {
+        } else if (is_precopy || rebalance.may_bootstrap(cx, partition)) && cx.primaries(partition).contains(&peer) {
             self.bootstrap.on_report(&report);
             // Listings fail until a partition without a surviving owner is complete, so it must not wait for larger ones.
             let is_urgent =
@@ -140,11 +141,11 @@ impl SyncSessions {
             if self.free_bootstrap_slots(cx) == 0 && !(is_urgent && self.bootstrap_slots.has_urgent_slot()) {
                 return;
             }
-            self.bootstrap.next_step(replica, peer, &report, &missing).map(|step| match step {
-                BootstrapStep::FullSync => SyncKind::Bootstrap,
-                BootstrapStep::Remainder => SyncKind::BootstrapRemainder,
-                BootstrapStep::CatchUp => SyncKind::Dots,
-            })
+            if is_precopy {
+                self.bootstrap.next_precopy_step(replica, &report, &missing)
+            } else {
+                self.bootstrap.next_step(replica, peer, &report, &missing)
+            }
         } else {
             None
         };
@@ -153,7 +154,7 @@ impl SyncSessions {
         let slots = if is_repair { &mut self.repair_slots } else { &mut self.bootstrap_slots };
         slots.insert(partition);
         // The short sessions with further sources say nothing about the size of the partitions.
-        if is_repair || kind == SyncKind::Bootstrap {
+        if is_repair || matches!(kind, SyncKind::Bootstrap | SyncKind::Precopy) {
             slots.record_first_page(session.next_page_cost(cx));
         }
         let id = session.id();
@@ -341,8 +342,13 @@ impl SyncSessions {
         if let Some(state) = session.synced_source()
             && store.is_bootstrapping(partition)
         {
-            self.bootstrap.on_source_synced(cx.now.time, partition, session.peer(), state);
-            self.bootstrap.complete_if_synced(cx, store, rebalance, partition);
+            if session.is_precopy() {
+                cx.emit(NodeEvent::PartitionPrecopied);
+                self.bootstrap.on_precopied(cx.now.time, partition, session.peer());
+            } else {
+                self.bootstrap.on_source_synced(cx.now.time, partition, session.peer(), state);
+                self.bootstrap.complete_if_synced(cx, store, rebalance, partition);
+            }
         }
         if store.is_bootstrapping(partition) && self.bootstrap_slots.can_start_batch(cx) {
             cx.timers.set_if_unset(cx.now.time + BATCH_DELAY, AntiEntropyTimer::Bootstrap);

@@ -165,6 +165,8 @@ pub enum NodeEvent {
     ReadFailed,
     /// The keys of a partition that this node no longer owns were dropped.
     PartitionDropped,
+    /// A new owner has copied a partition while a node that is down blocks the layout change.
+    PartitionPrecopied,
     /// A hint for a former owner was redirected to all current owners (hint-retention rule).
     HintRedirected,
     /// A partition's GC watermark was raised (actor-GC rule).

@@ -94,17 +94,27 @@ impl Rebalance {
         self.drained == cx.view.layouts.revision
     }
 
-    /// Returns whether a partition may start to bootstrap.
+    /// Returns whether a session that starts now counts toward the bootstrap of a partition.
     ///
     /// All nodes must use the layout version that assigns it to this node, or writes could still bypass it
-    /// (complete-replica rule). A gained partition also waits for the drain, which requires it to be incomplete.
+    /// (complete-replica rule).
     pub(crate) fn may_bootstrap(&self, cx: &Context, partition: PartitionId) -> bool {
         let layouts = &cx.view.layouts;
-        let owners = cx.view.owners(partition);
         let since = layouts.owned_since(partition, cx.me.node);
         since.is_some_and(|since| since == layouts.oldest().version || since <= layouts.settled)
-            && (self.is_drained(cx) || owners.ownership() == Ownership::Kept)
-            && !owners.is_copy_abandoned()
+            && self.may_receive(cx, partition)
+    }
+
+    /// Returns whether to copy an owned partition although it may not bootstrap yet. That takes an additional session,
+    /// which is worthwhile only if a node is down, because the wait is otherwise short.
+    pub(crate) fn should_precopy(&self, cx: &Context, partition: PartitionId) -> bool {
+        !self.may_bootstrap(cx, partition) && self.may_receive(cx, partition) && cx.view.down_members().next().is_some()
+    }
+
+    /// A gained partition waits for the drain, which requires it to be incomplete.
+    fn may_receive(&self, cx: &Context, partition: PartitionId) -> bool {
+        let owners = cx.view.owners(partition);
+        (self.is_drained(cx) || owners.ownership() == Ownership::Kept) && !owners.is_copy_abandoned()
     }
 
     /// Returns whether this node hands a partition over and too few of the new owners have its data yet. A read under the
@@ -191,7 +201,9 @@ impl Rebalance {
             }
             true
         });
-        if !self.is_drained(cx) || self.bootstrapped != version || !self.lost.is_empty() {
+        // The revision that settles the layout sets the timer again. With a node down, that can take days.
+        let awaits_bootstrap = cx.view.layouts.is_settled() && self.bootstrapped != version;
+        if !self.is_drained(cx) || awaits_bootstrap || !self.lost.is_empty() {
             cx.timers.set(cx.now.time + CHECK_INTERVAL, Timer::Rebalance);
         }
     }

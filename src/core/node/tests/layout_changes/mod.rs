@@ -2,6 +2,7 @@
 
 mod dead_owners;
 mod freeze;
+mod precopy;
 
 use super::scene::{CommandExt, PARTITION, Scene, failure, get, put, put_sibling, values, written};
 use crate::control::{LiveLayouts, TransferMode};
