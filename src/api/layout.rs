@@ -2,6 +2,8 @@
 
 use dunlin_model::ring::{Layout, LayoutRecord, StagedChanges, TransferMode};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::fmt;
 use utoipa::ToSchema;
 
 /// A layout change requested by an operator. Nodes are given by name or id.
@@ -92,6 +94,9 @@ pub struct LayoutReport {
     pub transfers: TransferMode,
     /// The progress of each node that is not declared dead.
     pub nodes: Vec<NodeProgress>,
+    /// The unreachable nodes that the change in progress waits for, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub blocked: Option<Blocked>,
     /// The names of the new members that the next change adds, unless a staged change adds or removes a node.
     /// Empty in a cluster with static shards.
     pub waiting: Vec<String>,
@@ -128,6 +133,38 @@ pub struct Staged {
 pub struct Applied {
     /// The version of the new layout.
     pub layout_version: u64,
+    /// The nodes without which the change cannot finish, if any are unreachable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub blocked: Option<Blocked>,
+}
+
+/// The unreachable nodes that a layout change waits for.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Blocked {
+    /// The names of the nodes, sorted.
+    pub nodes: Vec<String>,
+    /// The steps with which an operator ends the wait.
+    pub remedy: String,
+}
+
+impl Blocked {
+    /// Describes the wait for the nodes with these names, which may repeat. Returns `None` if there are none.
+    pub fn by<'a>(names: impl IntoIterator<Item = &'a String>) -> Option<Self> {
+        let nodes: Vec<String> = BTreeSet::from_iter(names).into_iter().cloned().collect();
+        let first_step = match nodes.as_slice() {
+            [] => return None,
+            [name] => format!("start {name} or, if it is permanently lost, run `dunlin cluster leave {name} --dead`"),
+            _ => "start them or, for each that is permanently lost, run `dunlin cluster leave NODE --dead`".into(),
+        };
+        Some(Self { nodes, remedy: format!("{first_step} and then `dunlin cluster apply --wait`") })
+    }
+}
+
+impl fmt::Display for Blocked {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let verb = if self.nodes.len() == 1 { "is" } else { "are" };
+        write!(f, "blocked by {}, which {verb} unreachable; {}", self.nodes.join(", "), self.remedy)
+    }
 }
 
 /// The result of an upgrade.

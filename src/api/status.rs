@@ -1,5 +1,6 @@
 //! The status that a node reports about itself and the cluster.
 
+use crate::layout::Blocked;
 use dunlin_model::base::{Key, KeyPrefix, NodeId};
 use dunlin_model::causal::Actor;
 use serde::{Deserialize, Serialize};
@@ -59,6 +60,9 @@ pub struct ClusterStatus {
     /// The keys that this node knows to be unavailable.
     #[serde(default)]
     pub unavailable: Vec<Unavailable>,
+    /// The unreachable nodes that a layout change in progress waits for, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub layout_blocked: Option<Blocked>,
     /// The settings that should be equal on all nodes, but are not.
     #[serde(default)]
     pub setting_differences: Vec<SettingDifference>,

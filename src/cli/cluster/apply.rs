@@ -109,14 +109,15 @@ impl Apply {
             let report = self.change.report()?;
             // Applying an empty change would add the waiting nodes instead of the named ones.
             if !has_staged(&report) {
-                return self
-                    .change
-                    .admin
-                    .show(&Applied { layout_version: report.layout.version }, "nothing to apply\n");
+                return self.change.admin.show(
+                    &Applied { layout_version: report.layout.version, blocked: report.blocked },
+                    "nothing to apply\n",
+                );
             }
         }
         self.change.confirm_plan()?;
         let response: Applied = self.change.admin.request(Method::POST, &self.path(), Some(String::new()))?;
+        warn_if_blocked(&response);
         let version = response.layout_version;
         let text = format!("applied layout {version}; follow its progress with `dunlin cluster apply --wait`\n");
         self.change.admin.show(&response, &text)
@@ -308,7 +309,7 @@ impl Apply {
                     eprintln!("waiting: {reason}");
                     announced = reason.to_string();
                 }
-                result => return Ok(result?.layout_version),
+                result => return Ok(result.inspect(warn_if_blocked)?.layout_version),
             }
             let report = self.change.report()?;
             // The staged change may be the one that unblocks the change in progress.
@@ -328,6 +329,7 @@ impl Revert {
             change.confirm_force()?;
         }
         let response: Applied = change.admin.request(Method::POST, &change.path("revert"), Some(String::new()))?;
+        warn_if_blocked(&response);
         let version = response.layout_version;
         if change.wait {
             change.wait_for_version(version, Instant::now())?;
@@ -398,6 +400,12 @@ impl ChangeArgs {
         }
         sleep(POLL_INTERVAL);
         Ok(())
+    }
+}
+
+fn warn_if_blocked(applied: &Applied) {
+    if let Some(blocked) = &applied.blocked {
+        eprintln!("WARNING: layout {} is applied, but its completion is {blocked}", applied.layout_version);
     }
 }
 

@@ -4,7 +4,7 @@ use super::show_plan::{plan_table, staged_table};
 use crate::process::table::columns;
 use crate::remote::admin::AdminArgs;
 use anyhow::Result;
-use dunlin_api::{ChangeRequest, LayoutReport, NodeProgress, Staged, Transfers, Upgraded};
+use dunlin_api::{Blocked, ChangeRequest, LayoutReport, Staged, Transfers, Upgraded};
 use dunlin_client::Method;
 use dunlin_core::control::TransferMode;
 use dunlin_model::ring::ChangePlan;
@@ -230,14 +230,8 @@ fn report(admin: &AdminArgs) -> Result<LayoutReport> {
 fn blocking_nodes(report: &LayoutReport) -> String {
     let newest = report.layout.version;
     let unreachable = report.nodes.iter().filter(|node| !node.up && node.sync_acknowledged < newest);
-    let line = |node: &NodeProgress| {
-        let name = &node.name;
-        format!(
-            "the change is blocked by {name}, which is unreachable. Restart it or, if it is permanently lost, \
-             run: dunlin cluster leave {name} --dead\n\n"
-        )
-    };
-    unreachable.map(line).collect()
+    let blocked = Blocked::by(unreachable.map(|node| &node.name));
+    blocked.map(|blocked| format!("the change is {blocked}\n\n")).unwrap_or_default()
 }
 
 fn layout_table(report: &LayoutReport) -> String {

@@ -1,7 +1,7 @@
 //! The progress bar of a layout change, on standard error.
 
 use crate::remote::admin::AdminArgs;
-use dunlin_api::{ClusterStatus, LayoutReport, NodeProgress};
+use dunlin_api::{Blocked, ClusterStatus, LayoutReport, NodeProgress};
 use dunlin_core::control::TransferMode;
 use dunlin_runtime::telemetry::progress::rounded_time;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -57,7 +57,8 @@ impl Progress {
     /// Formats the progress. `statuses` has the `/cluster` response of each node that could be asked. Any other node
     /// counts as 0% until it has all its data.
     fn line(&mut self, report: &LayoutReport, statuses: &BTreeMap<String, ClusterStatus>) -> String {
-        for node in &report.nodes {
+        // A node that is down copies nothing, and would hide the progress of the others.
+        for node in report.nodes.iter().filter(|node| node.up) {
             let status = statuses.get(&node.name);
             if node.synced >= self.version {
                 self.received.entry(node.name.clone()).and_modify(|percent| *percent = 100);
@@ -86,14 +87,14 @@ impl Progress {
             names.sort_unstable();
             names.join(", ")
         };
-        let down = names(&|node| !node.up && node.sync_acknowledged < self.version);
+        let down = report.nodes.iter().filter(|node| !node.up && node.sync_acknowledged < self.version);
         let copying = names(&|node| node.synced < self.version);
         let is_full = |name: &String| statuses.values().any(|status| status.full_nodes.contains(name));
         let full = names(&|node| node.synced < self.version && is_full(&node.name));
         let stalled = names(&|node| statuses.get(&node.name).is_some_and(|status| status.disk_stalled));
         let mut unavailable = statuses.values().flat_map(|status| &status.unavailable);
-        if !down.is_empty() {
-            format!("blocked by unreachable nodes: {down} (see `dunlin cluster layout`)")
+        if let Some(blocked) = Blocked::by(down.map(|node| &node.name)) {
+            blocked.to_string()
         } else if report.transfers == TransferMode::Paused {
             "paused (continue with `dunlin cluster resume`)".into()
         } else if !stalled.is_empty() {

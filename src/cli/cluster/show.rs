@@ -94,6 +94,9 @@ fn status_table(status: &ClusterStatus) -> String {
     for difference in &status.setting_differences {
         let _ = writeln!(out, "WARNING: {difference}");
     }
+    if let Some(blocked) = &status.layout_blocked {
+        let _ = writeln!(out, "WARNING: the layout change is {blocked}");
+    }
     for reason in &status.reasons {
         let _ = writeln!(out, "not ready: {reason}");
     }

@@ -2,6 +2,7 @@
 
 use crate::process::table::columns;
 use bytesize::ByteSize;
+use dunlin_api::Blocked;
 use dunlin_model::base::NodeId;
 use dunlin_model::ring::{
     BeforeAfter, Change, ChangePlan, Departure, FailureImpact, Impact, Layout, NodePlan, Ownership, PartitionId,
@@ -85,10 +86,8 @@ pub(super) fn plan_table(plan: &ChangePlan) -> String {
         let wanted = plan.replicas.after;
         let _ = writeln!(out, "WARNING: {nodes} cannot hold {wanted} replicas");
     }
-    if !plan.blocked_by.is_empty() {
-        let nodes = plan.blocked_by.join(", ");
-        let _ =
-            writeln!(out, "WARNING: unreachable: {nodes}; the change waits for every node that is not declared dead");
+    if let Some(Blocked { nodes, remedy }) = Blocked::by(&plan.blocked_by) {
+        let _ = writeln!(out, "WARNING: unreachable: {}; to let the change finish, {remedy}", nodes.join(", "));
     }
     let _ = writeln!(out, "\n{}", moved(plan));
     out.push('\n');

@@ -10,7 +10,7 @@ pub enum UpgradeError {
     /// The binaries of these nodes are unknown.
     #[error(
         "all nodes must be up, but there is no response from {0}; nothing was changed. Start them with the new binary, \
-         or remove them with `dunlin cluster leave NODE --dead`"
+         or remove them with `dunlin cluster leave NODE --dead` and then `dunlin cluster apply --wait`"
     )]
     NodesDown(String),
     /// These nodes support no higher version, although others do.

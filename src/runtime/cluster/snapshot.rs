@@ -2,8 +2,8 @@
 
 use super::node_settings::NodeSettings;
 use super::settings::{ClusterSettings, ComparedNode, SettingConflict, check_secret, differences};
-use dunlin_api::SettingDifference;
-use dunlin_core::control::View;
+use dunlin_api::{Blocked, SettingDifference};
+use dunlin_core::control::{LayoutFreshness, StoreCheck, View};
 use dunlin_core::membership::MemberTable;
 use dunlin_core::replication::LayoutTracker;
 use dunlin_host::process::error::ServeError;
@@ -64,6 +64,20 @@ impl ClusterSnapshot {
         let layouts = &self.view.layouts;
         self.members.get(&node).is_some_and(|member| member.state.is_reachable())
             || layouts.versions.iter().chain(&layouts.ending).any(|layout| layout.node(node).is_some())
+    }
+
+    /// Returns the nodes that are down and keep a layout change in progress from finishing.
+    pub fn layout_blocked(&self) -> Option<Blocked> {
+        let layouts = &self.view.layouts;
+        // A starting node treats all its peers as down.
+        let has_started =
+            self.view.store_check == StoreCheck::Confirmed && layouts.freshness == LayoutFreshness::Current;
+        if layouts.versions.len() == 1 || !has_started {
+            return None;
+        }
+        let version = layouts.newest().version;
+        let is_awaited = |id| self.trackers.get(&id).is_none_or(|tracker| tracker.sync_acknowledged < version);
+        Blocked::by(self.view.down_members().filter(|node| is_awaited(node.id)).map(|node| &node.name))
     }
 
     /// Returns whether `node` is known to run release 0.1.0, which publishes no settings.

@@ -59,7 +59,8 @@ impl StatusBuilder {
         Self { consistency, ..self }
     }
 
-    /// Sets the cluster snapshot to report, and returns the previous one. Logs changes of the settings that differ.
+    /// Sets the cluster snapshot to report, and returns the previous one. Logs changes of the settings that differ,
+    /// and of the nodes that block a layout change.
     pub(super) fn replace_snapshot(&mut self, snapshot: Arc<ClusterSnapshot>) -> Arc<ClusterSnapshot> {
         let differences = snapshot.setting_differences();
         for difference in differences.iter().filter(|difference| !self.setting_differences.contains(difference)) {
@@ -69,6 +70,11 @@ impl StatusBuilder {
             tracing::info!("the settings of all nodes agree again");
         }
         self.setting_differences = differences;
+        if let Some(blocked) = snapshot.layout_blocked()
+            && self.members.layout_blocked().as_ref() != Some(&blocked)
+        {
+            tracing::warn!("the layout change is {blocked}");
+        }
         std::mem::replace(&mut self.members, snapshot)
     }
 
@@ -113,6 +119,7 @@ impl StatusBuilder {
             disk_stalled: node.is_disk_stalled,
             local_quorum_default: false,
             setting_differences: self.setting_differences.clone(),
+            layout_blocked: self.members.layout_blocked(),
             outliers: Default::default(),
             ready: reasons.is_empty(),
             reasons,

@@ -3,7 +3,7 @@
 use super::checks::{Force, Obstacle, check_majority, check_new_nodes, check_quorums, check_space};
 use super::staged_file::StagedFile;
 use super::transfer_estimate::TransferEstimate;
-use dunlin_api::{ChangeRequest, ClusterStatus, LayoutReport, NodeProgress, ShardRequest, Upgraded};
+use dunlin_api::{Applied, Blocked, ChangeRequest, ClusterStatus, LayoutReport, NodeProgress, ShardRequest, Upgraded};
 use dunlin_core::control::{ApplyError, TransferMode, UpgradeError, upgrade_target};
 use dunlin_core::membership::Identity;
 use dunlin_core::replication::{LayoutTracker, Quorum};
@@ -85,6 +85,12 @@ pub(crate) enum LayoutServiceError {
          the new binary; `dunlin cluster layout` shows them"
     )]
     UpgradeUnconfirmed,
+    /// An earlier change is in the way, and waits for nodes that are down.
+    #[error("nothing was changed, because the previous layout change is still in progress. It is {0}")]
+    Blocked(Blocked),
+    /// The change was committed, but a node has failed since.
+    #[error("the change was committed, but its completion is {0}. Then repeat the request")]
+    Unfinished(Blocked),
     /// The change could not be committed.
     #[error(transparent)]
     Apply(#[from] ApplyError),
@@ -147,6 +153,7 @@ impl LayoutService {
             settled: layouts.settled,
             transfers: layouts.transfers,
             nodes: trackers.map(|(node, tracker)| progress(&members, *node, tracker)).collect(),
+            blocked: members.layout_blocked(),
             waiting: waiting.into_iter().map(|node| node.name).collect(),
             staged: self.staged.get(layouts.newest()),
         }
@@ -238,7 +245,7 @@ impl LayoutService {
 
     /// Commits the staged changes and returns the new layout version. Fails if the layout has changed since they were
     /// staged. Waits for a round of actor GC that is in the way.
-    pub(crate) async fn apply(&self, force: Force, after: AfterRemoval) -> Result<u64, LayoutServiceError> {
+    pub(crate) async fn apply(&self, force: Force, after: AfterRemoval) -> Result<Applied, LayoutServiceError> {
         self.plan(force).await?;
         let mut retries = 0;
         loop {
@@ -251,7 +258,7 @@ impl LayoutService {
                     if let Err(error) = self.abort().await {
                         tracing::warn!(%error, "the applied changes are still staged; run `dunlin cluster abort`");
                     }
-                    return Ok(version);
+                    return Ok(self.applied(version).await);
                 }
                 Err(LayoutServiceError::Apply(error)) if retries < MAX_ACTOR_GC_RETRIES => {
                     if !self.wait_for_actor_gc(&error).await {
@@ -265,10 +272,20 @@ impl LayoutService {
     }
 
     /// Commits a layout that undoes the change in progress, and returns its version.
-    pub(crate) async fn revert(&self, force: Force) -> Result<u64, LayoutServiceError> {
+    pub(crate) async fn revert(&self, force: Force) -> Result<Applied, LayoutServiceError> {
         // The failure detector needs seconds to notice a node that has just failed.
         let reports = self.reports.collect_fresh().await;
-        self.propose(self.members().view.layouts.reverted(|node| reports.of(node).is_none())?, force).await
+        let next = self.members().view.layouts.reverted(|node| reports.of(node).is_none())?;
+        Ok(self.applied(self.propose(next, force).await?).await)
+    }
+
+    /// Describes a committed change. The reports reveal a failure that the failure detector has not noticed yet.
+    async fn applied(&self, layout_version: u64) -> Applied {
+        let reports = self.reports.collect().await;
+        let layouts = Arc::clone(&self.members().view.layouts);
+        // A node that has acknowledged the change is merely too busy to report.
+        let silent = layouts.active_nodes().filter(|node| !layouts.is_settled() && reports.of(node.id).is_none());
+        Applied { layout_version, blocked: Blocked::by(silent.map(|node| &node.name)) }
     }
 
     /// Raises the cluster version as far as all nodes support, and waits until they have saved it.
@@ -290,9 +307,16 @@ impl LayoutService {
         let cluster_version = layouts.newest().cluster_version;
         let last_old = layouts.versions.iter().rfind(|layout| layout.cluster_version < cluster_version);
         let mut members = self.members.clone();
-        let settled = members.wait_for(|members| last_old.is_none_or(|old| members.view.layouts.settled > old.version));
-        if !tokio::time::timeout(UPGRADE_TIMEOUT, settled).await.is_ok_and(|settled| settled.is_ok()) {
-            return Err(LayoutServiceError::UpgradeUnconfirmed);
+        let is_saved =
+            |members: &ClusterSnapshot| last_old.is_none_or(|old| members.view.layouts.settled > old.version);
+        let has_outcome = members.wait_for(|members| is_saved(members) || members.layout_blocked().is_some());
+        // The check below also covers a timeout.
+        let _ = tokio::time::timeout(UPGRADE_TIMEOUT, has_outcome).await;
+        let members = self.members();
+        if !is_saved(&members) {
+            return Err(members
+                .layout_blocked()
+                .map_or(LayoutServiceError::UpgradeUnconfirmed, LayoutServiceError::Unfinished));
         }
         Ok(Upgraded { previous, cluster_version: cluster_version.0 })
     }
@@ -323,7 +347,13 @@ impl LayoutService {
             Force::No => check_majority(&view, &next, &*self.reports.collect().await)?,
             Force::Yes => next = next.forced(),
         }
-        unless_disk_full(self.members.clone(), self.control.apply(version - 1, next)).await?;
+        let result = unless_disk_full(self.members.clone(), self.control.apply(version - 1, next)).await;
+        if result == Err(ApplyError::TooManyLive.into())
+            && let Some(blocked) = self.members().layout_blocked()
+        {
+            return Err(LayoutServiceError::Blocked(blocked));
+        }
+        result?;
         // A forced change takes the following version if it has to finish an earlier proposal.
         Ok(if force == Force::Yes { self.members().view.layouts.newest().version } else { version })
     }

@@ -4,7 +4,7 @@ use super::error::PrefixAdminError;
 use super::switch::Switch;
 use crate::layouts::service::{LayoutServiceError, unless_disk_full};
 use bytes::Bytes;
-use dunlin_api::Consistency;
+use dunlin_api::{Blocked, Consistency};
 use dunlin_core::control::{ApplyError, View};
 use dunlin_core::replication::{Outcome, Quorum, Sloppiness, StrongCommand, StrongOperation};
 use dunlin_host::process::error::ServeError;
@@ -74,7 +74,10 @@ impl PrefixAdmin {
                 _ if (is_pending || result.is_ok()) && Instant::now() >= deadline => {
                     return Err(PrefixAdminError::Incomplete);
                 }
-                _ if is_pending => pause().await,
+                _ if is_pending => {
+                    self.check_unblocked()?;
+                    pause().await;
+                }
                 Err(error) if !is_transient(&error) || started.elapsed() >= PROPOSAL_TIMEOUT => return Err(error),
                 _ => pause().await,
             }
@@ -83,7 +86,7 @@ impl PrefixAdmin {
         // The owners of a key do not check its type again, so gateways must know it too.
         let is_done =
             || switch.is_in(self.view().layouts.oldest()) && (!switch.is_counter || self.gateways_have(version));
-        await_completion(service, prefix, deadline, is_done).await?;
+        self.await_completion(service, prefix, deadline, is_done).await?;
         if was_strong || !switch.is_strong {
             return Ok(());
         }
@@ -119,7 +122,7 @@ impl PrefixAdmin {
             let status = service.core().status();
             status.layout_version >= recovering.version && status.live_layouts == 1 && status.missing_votes == 0
         };
-        await_completion(service, prefix, Instant::now() + COMPLETION_TIMEOUT, has_votes).await?;
+        self.await_completion(service, prefix, Instant::now() + COMPLETION_TIMEOUT, has_votes).await?;
         Ok(recovering.strong.base_revision)
     }
 
@@ -183,13 +186,15 @@ impl PrefixAdmin {
         }
         let next = switch.next_layout(newest)?;
         if newest.partition_keys.pending().is_some() {
+            if let Some(blocked) = self.cluster.borrow().layout_blocked() {
+                return Err(LayoutServiceError::Blocked(blocked).into());
+            }
             return self.end_freeze(service, &view).await;
         }
         if switch.is_strong {
             self.check_durability(&view)?;
         }
-        check_nodes(&view)?;
-        if let Some(key) = find_key(service, &switch.prefix, 1, |_| true).await? {
+        if let Some(key) = self.first_key(service, &switch.prefix).await? {
             return Err(PrefixAdminError::NotEmpty(key));
         }
         // The prefix would be unusable until the other change has moved its data.
@@ -211,6 +216,60 @@ impl PrefixAdmin {
             self.propose(view, newest.with_activated_rule(revision_at(service.now()))?).await
         } else {
             self.propose(view, newest.with_pending_rule(None)?).await
+        }
+    }
+
+    /// Waits until `is_done` is true. A strong `prefix` must also be strong on all nodes, with a quorum of voters in every
+    /// partition.
+    async fn await_completion(
+        &self,
+        service: &KeyValueService,
+        prefix: &KeyPrefix,
+        deadline: Instant,
+        is_done: impl Fn() -> bool,
+    ) -> Result<(), PrefixAdminError> {
+        let core = service.core();
+        while Instant::now() < deadline {
+            if is_done() && core.consistency().of(prefix.as_bytes()) == Consistency::Eventual {
+                return Ok(());
+            }
+            if !is_done() {
+                self.check_unblocked()?;
+            }
+            if core.consistency().is_usable(prefix.as_bytes()) && is_done() {
+                // This request reads the register of every partition from a quorum.
+                let operation = StrongOperation::ListUnstored { prefix: Bytes::copy_from_slice(prefix.as_bytes()) };
+                if let Outcome::Strong(_) = core.execute_strong(StrongCommand::new(operation, STEP_TIMEOUT_MS)).await {
+                    return Ok(());
+                }
+            }
+            pause().await;
+        }
+        Err(PrefixAdminError::Incomplete)
+    }
+
+    /// Returns a key with `prefix` from any replica. Fails as soon as a node is down, instead of at the timeout.
+    async fn first_key(
+        &self,
+        service: &KeyValueService,
+        prefix: &KeyPrefix,
+    ) -> Result<Option<KeyPrefix>, PrefixAdminError> {
+        let mut cluster = self.cluster.clone();
+        let mut listing = std::pin::pin!(find_key(service, prefix, 1, |_| true));
+        loop {
+            check_nodes(&self.view())?;
+            tokio::select! {
+                key = &mut listing => return Ok(key?),
+                Ok(()) = cluster.changed() => {}
+            }
+        }
+    }
+
+    /// Fails if a committed change waits for a node that is down.
+    fn check_unblocked(&self) -> Result<(), LayoutServiceError> {
+        match self.cluster.borrow().layout_blocked() {
+            Some(blocked) => Err(LayoutServiceError::Unfinished(blocked)),
+            None => Ok(()),
         }
     }
 
@@ -250,10 +309,10 @@ fn can_end_freeze(view: &View) -> bool {
 }
 
 fn check_nodes(view: &View) -> Result<(), PrefixAdminError> {
-    let name = |id| view.layouts.versions.iter().find_map(|layout| layout.node(id)).map(|node| node.name.clone());
-    let down: Vec<String> =
-        view.layouts.active_members().into_iter().filter(|id| !view.is_up(*id)).filter_map(name).collect();
-    if down.is_empty() { Ok(()) } else { Err(PrefixAdminError::NodesDown(down.join(", "))) }
+    match Blocked::by(view.down_members().map(|node| &node.name)) {
+        Some(blocked) => Err(PrefixAdminError::NodesDown(blocked)),
+        None => Ok(()),
+    }
 }
 
 /// Returns whether a concurrent layout change or a short outage can explain the error.
@@ -270,31 +329,6 @@ fn is_transient(error: &PrefixAdminError) -> bool {
 /// The jitter keeps nodes that propose the same change from preempting each other.
 async fn pause() {
     sleep(RETRY_INTERVAL.mul_f64(rand::random_range(0.5..1.5))).await;
-}
-
-/// Waits until `is_done` is true. A strong `prefix` must also be strong on all nodes, with a quorum of voters in every
-/// partition.
-async fn await_completion(
-    service: &KeyValueService,
-    prefix: &KeyPrefix,
-    deadline: Instant,
-    is_done: impl Fn() -> bool,
-) -> Result<(), PrefixAdminError> {
-    let core = service.core();
-    while Instant::now() < deadline {
-        if is_done() && core.consistency().of(prefix.as_bytes()) == Consistency::Eventual {
-            return Ok(());
-        }
-        if core.consistency().is_usable(prefix.as_bytes()) && is_done() {
-            // This request reads the register of every partition from a quorum.
-            let operation = StrongOperation::ListUnstored { prefix: Bytes::copy_from_slice(prefix.as_bytes()) };
-            if let Outcome::Strong(_) = core.execute_strong(StrongCommand::new(operation, STEP_TIMEOUT_MS)).await {
-                return Ok(());
-            }
-        }
-        pause().await;
-    }
-    Err(PrefixAdminError::Incomplete)
 }
 
 /// Lists up to `limit` keys with `prefix` from all replicas, and returns the first one that `matches`.

@@ -1,6 +1,7 @@
 //! Errors of the administration of strong keys, counters and partition keys.
 
 use crate::layouts::service::LayoutServiceError;
+use dunlin_api::Blocked;
 use dunlin_model::base::KeyPrefix;
 use dunlin_model::ring::{CounterKeysError, LayoutError, PartitionRuleError};
 use dunlin_runtime::service::ServiceError;
@@ -26,11 +27,9 @@ pub(crate) enum PrefixAdminError {
         "strong keys require storage.durability = fsync or memory on all nodes, but {0} uses os; restart it with fsync"
     )]
     PeerNotDurable(String),
-    /// These nodes, separated by commas, are unreachable. Nothing was changed.
-    #[error(
-        "all nodes must be up, but this node cannot reach {0}; start or rebuild them, or remove them with `dunlin cluster leave NODE --dead`"
-    )]
-    NodesDown(String),
+    /// Some nodes are unreachable. Nothing was changed.
+    #[error("all nodes must be up, so nothing was changed. The request is {0}. Then repeat the request")]
+    NodesDown(Blocked),
     /// Another layout change did not finish in time. Nothing was changed.
     #[error(
         "a layout change is in progress; nothing was changed, so repeat the request when `dunlin cluster layout` shows one live version"

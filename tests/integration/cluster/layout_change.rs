@@ -320,6 +320,25 @@ fn node_that_dies_while_leaving_is_declared_dead_and_cannot_return() {
     read_everything(&[&a, &b, &d]);
 }
 
+#[test]
+#[ignore = "slow tier"]
+fn join_copies_data_while_a_node_is_down_and_finishes_when_it_returns() {
+    let (cluster, [a, b, c]) = three_nodes();
+    write_everything(&a);
+    let d = join(&cluster, "d");
+    [&a, &b, &c, &d].iter().for_each(|node| node.wait_for_members(&["a", "b", "c", "d"]));
+    drop(c);
+    assert!(operate(&a, &["apply"]).contains("blocked by"));
+    wait_for("d to copy data", || (objects_transferred(&d) > 0).then_some(()));
+    let remedy = "dunlin cluster leave c --dead";
+    wait_for("the status to name c", || operate(&a, &["status"]).contains(remedy).then_some(()));
+    wait_for("the log to name c", || d.log().contains(remedy).then_some(()));
+    assert_eq!(a.get_json("/admin/layout")["read_version"], 1);
+    let c = cluster.serve("c", &[]);
+    wait_for_layout(2, &[&a, &b, &c, &d]);
+    read_everything(&[&a]);
+}
+
 /// Some partitions are left with a single replica.
 #[test]
 #[ignore = "slow tier"]

@@ -120,12 +120,8 @@ fn reclaim_if_needed(request: &ApiRequest, error: &LayoutServiceError) {
 ))]
 pub(super) async fn apply_changes(request: ApiRequest) -> Result<Response, Problem> {
     let (force, after) = options(&request, &APPLY)?;
-    let applied = Applied {
-        layout_version: layouts(&request)?
-            .apply(force, after)
-            .await
-            .inspect_err(|error| reclaim_if_needed(&request, error))?,
-    };
+    let applied =
+        layouts(&request)?.apply(force, after).await.inspect_err(|error| reclaim_if_needed(&request, error))?;
     Ok(with_change(response::json(StatusCode::OK, &applied), json!(applied)))
 }
 
@@ -139,7 +135,7 @@ pub(super) async fn apply_changes(request: ApiRequest) -> Result<Response, Probl
     responses((status = 200, description = "A layout with the previous placement is committed", body = Applied)),
 )]
 pub(super) async fn revert_change(request: ApiRequest) -> Result<Response, Problem> {
-    let applied = Applied { layout_version: layouts(&request)?.revert(force(&request)?).await? };
+    let applied = layouts(&request)?.revert(force(&request)?).await?;
     Ok(with_change(response::json(StatusCode::OK, &applied), json!(applied)))
 }
 
@@ -226,8 +222,10 @@ impl From<LayoutServiceError> for Problem {
             ) => Code::PreconditionFailed,
             Error::Unknown { .. } | Error::Alive(_) | Error::Change(_) => Code::ParameterInvalid,
             Error::DiskFull(_) | Error::Obstacle(Obstacle::NoSpace(_)) => Code::DiskFull,
-            Error::Stalled | Error::Interrupted | Error::UpgradeUnconfirmed => Code::OutcomeUnknown,
-            Error::ShuttingDown | Error::Staging(_) => Code::NotReady,
+            Error::Stalled | Error::Interrupted | Error::UpgradeUnconfirmed | Error::Unfinished(_) => {
+                Code::OutcomeUnknown
+            }
+            Error::ShuttingDown | Error::Staging(_) | Error::Blocked(_) => Code::NotReady,
             Error::Apply(error) => match error {
                 ApplyError::Stale { .. } | ApplyError::Lost { .. } | ApplyError::Unrelated { .. } => {
                     Code::PreconditionFailed

@@ -99,6 +99,7 @@ pub(crate) fn status() -> ClusterStatus {
         cluster_version: 1,
         unavailable: Vec::new(),
         outliers: Default::default(),
+        layout_blocked: None,
         setting_differences: Vec::new(),
         full_nodes: Default::default(),
         cluster_id: String::new(),

@@ -22,6 +22,8 @@ export function assess({ cluster, nodes, ring, hasReports }) {
   const unavailable = unavailableKeys(nodes);
   const differences = (cluster?.setting_differences ?? []).map(noteOnSetting);
   const notes = [...unavailable, ...differences, ...(hasReports ? nodes.filter(isUp).flatMap(notesOn) : [])];
+  const blocked = cluster?.layout_blocked;
+  if (blocked) notes.push(`The layout change waits for ${listed(blocked.nodes)}. Remedy: ${blocked.remedy}.`);
   if (spare < 0)
     notes.unshift('Strong and strict requests for these keys fail. Sloppy requests use fallbacks, if there are any.');
   const ending = unavailable.length && spare >= 0 ? ', but some keys are unavailable' : consequence;
