@@ -1,6 +1,7 @@
 //! The real core and store on a simulated disk.
 
 use super::compaction::{ABANDONED, CompactionState, LogJobState, NO_CANDIDATE};
+use super::quotas::{QuotaDriver, scan};
 use super::scrubber::Scrubber;
 use super::stored_states::stored_states;
 use super::traits::{
@@ -60,6 +61,7 @@ struct DunlinProcess {
     reserve: Reserve,
     space: DiskSpace,
     node: Node,
+    quotas: QuotaDriver,
     log: Log<SimDisk>,
     compaction: CompactionState<SimDisk>,
     scrub: Scrubber<SimDisk>,
@@ -219,6 +221,7 @@ impl Machine for DunlinMachine {
             recovered: tables.chain(hints).collect(),
             log: opened.log,
             node: Node::new(options, boot.view.clone(), opened.recovered),
+            quotas: QuotaDriver::new(&boot.view, boot.seed),
             compaction: CompactionState::Idle,
             scrub: Scrubber::new(),
             opening,
@@ -385,7 +388,7 @@ impl DunlinProcess {
 
 impl Process for DunlinProcess {
     fn handle(&mut self, now: Now, input: Input, effects: &mut Vec<Effect>) {
-        self.node.handle(now, input, effects);
+        self.quotas.handle(now, input, &mut self.node, |prefixes| scan(&self.log, &self.finder, prefixes), effects);
     }
 
     fn save_change_log(&mut self) -> bool {
@@ -393,7 +396,7 @@ impl Process for DunlinProcess {
     }
 
     fn deadline(&self) -> Time {
-        self.node.deadline()
+        self.node.deadline().min(self.quotas.deadline())
     }
 
     fn append(&mut self, records: &[Record]) -> AppendResult {

@@ -2,6 +2,7 @@
 
 mod compaction;
 mod dunlin;
+mod quotas;
 mod scrubber;
 mod stored_states;
 mod traits;

@@ -10,6 +10,7 @@ mod golden;
 mod memory;
 mod patches;
 mod placement;
+mod quotas;
 mod ranges;
 mod scaling;
 mod scenarios;

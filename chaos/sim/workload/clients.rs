@@ -24,7 +24,7 @@ use dunlin_model::causal::DotSet;
 use dunlin_model::ring::{PartitionId, Partitioning};
 use dunlin_store::{Body, Record};
 use futures_util::future::LocalBoxFuture;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// A node must respond to a request at most this long after the request's timeout.
@@ -55,8 +55,8 @@ pub(crate) struct Clients {
     executions: Executions,
     /// The nodes that get no random requests.
     avoided: Vec<usize>,
-    /// The id of the last probe.
-    probe: Option<u64>,
+    /// The ids of the probes without a response.
+    probes: BTreeSet<u64>,
     /// Responses received after the random workload has ended, for the final checks and for scenarios.
     responses: BTreeMap<u64, Outcome>,
     last_request: u64,
@@ -78,7 +78,7 @@ impl Clients {
             accepted: AcceptedWrites::default(),
             executions: Executions::default(),
             avoided: Vec::new(),
-            probe: None,
+            probes: BTreeSet::new(),
             responses: BTreeMap::new(),
             last_request: 0,
             succeeded: 0,
@@ -324,10 +324,10 @@ impl Clients {
         request
     }
 
-    /// Sends a probe and returns its id. Only one may be in flight.
+    /// Sends a probe and returns its id.
     pub(crate) fn send_probe(&mut self, cx: &mut Context, node: &SimNode, probe: ClientRequest) -> u64 {
         let request = self.next_request();
-        self.probe = Some(request);
+        self.probes.insert(request);
         self.send_request(cx, node, request, probe);
         request
     }
@@ -395,7 +395,7 @@ impl Clients {
             self.bulk.end_call(call, Some(outcome));
             return self.run_bulk_readers(cx, nodes);
         }
-        if self.probe == Some(request) {
+        if self.probes.remove(&request) {
             self.responses.insert(request, outcome);
             return;
         }

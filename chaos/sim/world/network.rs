@@ -245,7 +245,7 @@ pub(super) fn kind_of(message: &Message) -> &'static str {
         Message::AntiEntropy(AntiEntropyMessage::PullResponse(_)) => "pull response",
         Message::List(ListMessage::Request { .. }) => "list",
         Message::List(ListMessage::Response { .. } | ListMessage::Unchanged { .. }) => "list response",
-        Message::Report(_) => "status report",
+        Message::Report(_) => "quota",
         Message::ReadAnnouncement(_) => "read announcement",
         Message::BulkProgress => "bulk progress",
         Message::LatencyQuery { .. } => "latency query",

@@ -1,8 +1,8 @@
 //! The messages that nodes exchange about data. See docs/internals/replication.md.
 
 use super::{
-    AntiEntropyMessage, Command, LayoutMessage, Outcome, PolicyMessage, RunReport, StrongMessage, TimeMessage,
-    WatchMessage,
+    AntiEntropyMessage, Command, LayoutMessage, Outcome, PolicyMessage, QuotaMessage, RunReport, StrongMessage,
+    TimeMessage, WatchMessage,
 };
 use bytes::Bytes;
 use dunlin_model::base::{ClusterVersion, Direction, Key, KeyPrefix, NodeId, Tenant};
@@ -158,7 +158,7 @@ impl Message {
     }
 }
 
-/// A request for a node's status or usage, or the response. The runtime handles these, and replication does not use them.
+/// A request for a node's status or usage, or the response. The driver handles these, and replication does not use them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReportMessage {
     /// Requests the receiver's report.
@@ -192,6 +192,8 @@ pub enum ReportMessage {
         /// JSON, so that a receiver can ignore the parts that a later version adds.
         json: String,
     },
+    /// Replaces the messages about usage from cluster version 3 on.
+    Quota(QuotaMessage),
 }
 
 /// A summary of the client reads and writes that a node finished within some period.

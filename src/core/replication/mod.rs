@@ -13,6 +13,7 @@ mod layout_message;
 mod listing_tally;
 mod message;
 mod policy_message;
+mod quota;
 mod read_tally;
 mod run_message;
 mod strong_message;
@@ -38,6 +39,7 @@ pub use message::{
     Refusal, ReplicateRequest, ReportMessage, RequestId, StoreReply, Want, WriteId,
 };
 pub use policy_message::PolicyMessage;
+pub use quota::{AllowanceRequest, AllowanceResponse, MeasurePurpose, QuotaMessage};
 pub use read_tally::ReadTally;
 pub use run_message::{DiskPosition, Run, RunReport};
 pub use strong_message::{

@@ -1,10 +1,12 @@
-//! Adds up the ranges of a prefix, and reads those that are not cached.
+//! Adds up the ranges of prefixes, and reads those that are not cached.
 
 use super::cache::{OpenUpload, PartitionBytes, Range, Totals, UploadTotal, UsageCache};
 use super::largest::LargestPartitionKeys;
+use crate::control::View;
 use crate::large::{Entry, UploadSettings, has_result};
 use dunlin_model::base::limits::{MAX_KEY_BYTES, MAX_STORED_KEY_BYTES};
 use dunlin_model::base::{KeyPrefix, Keyspace};
+use dunlin_model::policy::PrefixMap;
 use dunlin_model::ring::PartitionRule;
 use dunlin_store::{Disk, KeyFinder, KeySnapshot, ListError, NewestEntry};
 use std::sync::Arc;
@@ -15,11 +17,13 @@ const RANGE_KEYS: usize = 4096;
 /// One measurement of a store, in steps of a few milliseconds. It includes all writes from before its first step.
 #[derive(Debug)]
 pub struct UsageScan {
-    prefix: KeyPrefix,
-    /// The start and the exclusive end of the remaining key ranges. The last one is next.
+    /// The position of each prefix in `bytes`.
+    positions: PrefixMap<usize>,
+    /// The start and the exclusive end of the remaining key ranges. The last one is next. The range of a prefix has the
+    /// position of that prefix.
     remaining: Vec<(Vec<u8>, Vec<u8>)>,
-    /// The bytes found so far, including those of `uploads`.
-    pub bytes: PartitionBytes,
+    /// The bytes found so far under each prefix, including those of its open uploads.
+    pub bytes: Vec<PartitionBytes>,
     /// The open uploads found so far.
     pub uploads: Vec<OpenUpload>,
     /// The only result of [`Self::of_partition_keys`], and otherwise `None`.
@@ -29,22 +33,21 @@ pub struct UsageScan {
 impl UsageScan {
     /// Starts to find all open uploads, without reading the keys of clients.
     pub fn of_uploads() -> UsageScan {
-        let remaining = vec![bounds(&Keyspace::Uploads.prefix(&[]), MAX_STORED_KEY_BYTES)];
+        UsageScan::of_prefixes(&[])
+    }
+
+    /// Starts to measure the keys and the open uploads under each of the distinct `prefixes`.
+    pub fn of_prefixes(prefixes: &[KeyPrefix]) -> UsageScan {
+        let mut remaining: Vec<_> = prefixes.iter().map(|prefix| bounds(prefix.as_bytes(), MAX_KEY_BYTES)).collect();
+        // Uploads are read first, so that one that is completed during the scan is not missed.
+        remaining.push(bounds(&Keyspace::Uploads.prefix(&[]), MAX_STORED_KEY_BYTES));
         UsageScan {
-            prefix: KeyPrefix::default(),
+            positions: PrefixMap::new(prefixes.iter().cloned().zip(0..)),
             remaining,
-            bytes: PartitionBytes::new(),
+            bytes: vec![PartitionBytes::new(); prefixes.len()],
             uploads: Vec::new(),
             largest: None,
         }
-    }
-
-    /// Starts to measure the keys with `prefix` and their open uploads.
-    pub fn of_prefix(prefix: KeyPrefix) -> UsageScan {
-        // Uploads are read first, so that one that is completed during the scan is not missed.
-        let mut scan = UsageScan::of_uploads();
-        scan.remaining.insert(0, bounds(prefix.as_bytes(), MAX_KEY_BYTES));
-        UsageScan { prefix, ..scan }
     }
 
     /// Starts to find the largest partition keys in the namespaces of `rules`.
@@ -81,29 +84,48 @@ impl UsageScan {
             cache.fill(start, range.clone());
         }
         *start = range.end;
-        self.remaining.pop_if(|(start, end)| start >= end);
         if let Some(totals) = &range.totals {
-            self.add(totals);
+            self.add(self.remaining.len() - 1, totals);
         }
+        self.remaining.pop_if(|(start, end)| start >= end);
         Ok(())
     }
 
-    fn add(&mut self, totals: &Totals) {
-        for (partition, bytes) in &totals.bytes {
-            *self.bytes.entry(*partition).or_default() += bytes;
+    fn add(&mut self, position: usize, totals: &Totals) {
+        if let Some(sizes) = self.bytes.get_mut(position) {
+            for (partition, bytes) in &totals.bytes {
+                *sizes.entry(*partition).or_default() += bytes;
+            }
         }
         for upload in &totals.uploads {
-            let own = upload.settings.clone().filter(|open| open.key.as_bytes().starts_with(self.prefix.as_bytes()));
-            self.uploads.extend(own.map(|settings| OpenUpload { id: upload.id, settings }));
+            if let Some(settings) = &upload.settings {
+                self.uploads.push(OpenUpload { id: upload.id, settings: Arc::clone(settings) });
+            }
             // The chunks of a completed upload count as part of the value.
             if upload.is_complete && self.uploads.last().is_some_and(|open| open.id == upload.id) {
                 self.uploads.pop();
             }
-            if self.uploads.last().is_some_and(|open| open.id == upload.id) {
-                *self.bytes.entry(upload.partition).or_default() += upload.bytes;
+            let Some(open) = self.uploads.last().filter(|open| open.id == upload.id) else { continue };
+            for (_, position) in self.positions.matches(open.settings.key.as_bytes()) {
+                if let Some(sizes) = self.bytes.get_mut(*position) {
+                    *sizes.entry(upload.partition).or_default() += upload.bytes;
+                }
             }
         }
     }
+}
+
+/// Returns, for each of `sizes`, the bytes in the partitions of which this node is the first primary that is up. The
+/// shares of all nodes add up to one copy of the data.
+pub fn local_share(view: &View, sizes: &[PartitionBytes]) -> Vec<u64> {
+    let first_up = |partition| view.owners(partition).primaries().iter().copied().find(|node| view.is_up(*node));
+    let is_own: Vec<bool> =
+        view.layout().partitioning.all().map(|partition| first_up(partition) == Some(view.me)).collect();
+    let share = |sizes: &PartitionBytes| -> u64 {
+        let own = sizes.iter().filter(|(partition, _)| is_own.get(partition.0 as usize) == Some(&true));
+        own.map(|(_, bytes)| bytes).sum()
+    };
+    sizes.iter().map(share).collect()
 }
 
 /// Returns the start and the exclusive end of the keys that have `prefix` and at most `max_bytes` bytes.

@@ -3,9 +3,10 @@
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::metrics::report::{node_report, node_reports};
 use crate::transport::Transport;
-use crate::usage::{Scanner, UsageExchange};
+use crate::usage::UsageExchange;
 use dunlin_api::{ClusterStatus, MemberState, NodeReport, NodeReports};
 use dunlin_core::replication::{Message, ReportMessage};
+use dunlin_core::usage::QuotaInput;
 use dunlin_model::base::NodeId;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -47,7 +48,7 @@ struct Round {
 impl ReportExchange {
     pub(crate) fn new(
         transport: &Arc<Transport>,
-        scanner: Scanner,
+        usage: Arc<UsageExchange>,
         status: watch::Receiver<Arc<ClusterStatus>>,
         metrics: &Arc<Metrics>,
         reserve_bytes: u64,
@@ -55,7 +56,6 @@ impl ReportExchange {
         let transport = Arc::clone(transport);
         let metrics = Arc::clone(metrics);
         let round = watch::Sender::new(Round::default());
-        let usage = UsageExchange::new(scanner, &transport, status.clone());
         let history_messages = broadcast::Sender::new(MAX_HISTORY_MESSAGES);
         ReportExchange {
             transport,
@@ -104,8 +104,8 @@ impl ReportExchange {
     /// Handles a message from a peer.
     pub(crate) fn on_message(&self, from: NodeId, message: ReportMessage) {
         match message {
-            ReportMessage::UsageRequest { .. } | ReportMessage::UsageResponse { .. } => {
-                self.usage.on_message(from, message)
+            ReportMessage::UsageRequest { .. } | ReportMessage::UsageResponse { .. } | ReportMessage::Quota(_) => {
+                self.usage.handle(QuotaInput::Message(from, message))
             }
             // An error means that the recorder is not running.
             ReportMessage::History { json } => _ = self.history_messages.send((from, json)),

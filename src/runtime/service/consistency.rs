@@ -106,6 +106,12 @@ impl ConsistencyMap {
         self.prefixes.load().counters.prefixes().to_vec()
     }
 
+    /// Returns the prefixes that have a permanent setting, once for each setting.
+    pub fn prefixes(&self) -> Vec<KeyPrefix> {
+        let partitioned = self.partition_rules().into_iter().map(|rule| rule.prefix);
+        partitioned.chain(self.strong_prefixes()).chain(self.counter_prefixes()).collect()
+    }
+
     /// Returns the prefixes that were made strong.
     pub fn strong_prefixes(&self) -> Vec<KeyPrefix> {
         self.prefixes.load().strong.clone()

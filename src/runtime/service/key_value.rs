@@ -16,7 +16,7 @@ use crate::auth::{AuthError, Authenticator, Caller, Delegation};
 use crate::cluster::clock::ClusterClock;
 use crate::fairness::FairSemaphore;
 use crate::telemetry::metrics::Metrics;
-use crate::usage::{Quotas, UsageExchange};
+use crate::usage::{Quotas, UsageExchange, UsageScope};
 use bytes::Bytes;
 use dunlin_api::{Consistency, Role};
 use dunlin_core::listing::{ItemFormat, ListingMode, Pager};
@@ -135,12 +135,8 @@ impl KeyValueService {
     }
 
     /// Returns the size of each namespace in bytes, within 500 ms. Omits those whose first measurement takes longer.
-    pub async fn namespace_usage(&self) -> BTreeMap<KeyPrefix, u64> {
-        let mut prefixes = BTreeSet::from_iter(self.core().consistency().strong_prefixes());
-        prefixes.extend(self.core().consistency().counter_prefixes());
-        prefixes.extend(self.core().consistency().partition_rules().into_iter().map(|rule| rule.prefix));
-        prefixes.extend(self.authenticator().rules().namespaces.iter().map(|(prefix, _)| prefix.clone()));
-        self.quotas.usage(&prefixes).await
+    pub async fn namespace_usage(&self, scope: UsageScope) -> BTreeMap<KeyPrefix, u64> {
+        self.quotas.usage(scope, self.core().consistency().prefixes()).await
     }
 
     /// Returns the handle to the core.
@@ -457,6 +453,9 @@ impl KeyValueService {
         let kind = if content.is_some() { WriteKind::Put } else { WriteKind::Delete };
         let operation = write.take_operation(content);
         let executed = self.execute(&write.mode, &write.key, operation, write.options).await;
+        if kind == WriteKind::Delete {
+            self.quotas.on_delete(&write.key);
+        }
         self.write_reply(write, kind, executed).await
     }
 

@@ -24,7 +24,7 @@ use crate::storage::record_cache::CacheBudget;
 use crate::storage::space_monitor::SpaceMonitor;
 use crate::telemetry::metrics::Metrics;
 use crate::transport::{Received, Transport};
-use crate::usage::Scanner;
+use crate::usage::{Scanner, UsageExchange};
 use dunlin_api::ClusterStatus;
 use dunlin_core::control::View;
 use dunlin_core::node::{Node, NodeConfig, NodeOptions, Sharding};
@@ -124,7 +124,7 @@ impl Drivers {
             StatusBuilder::new(&view, &settings.node.name).with_consistency(settings.cluster.consistency);
         let supervisor = NodeSupervisor::new(status_builder, space_monitor, space_sender, threads);
         let status = supervisor.status();
-
+        let usage = UsageExchange::start(scanner, &transport, status.clone(), parts.cluster.clone());
         let (loopback, own_messages) = Loopback::new(sharding);
         let context = ShardContext {
             started,
@@ -136,7 +136,7 @@ impl Drivers {
             space,
             memory: memory.map(MemoryMeter::new),
             statuses: StatusAggregator::new(shards),
-            reports: Arc::new(ReportExchange::new(&transport, scanner, status.clone(), &metrics, reserve.bytes())),
+            reports: Arc::new(ReportExchange::new(&transport, usage, status.clone(), &metrics, reserve.bytes())),
             metrics,
             loopback,
             consistency: ConsistencyMap::new(settings.cluster.consistency, &view.layouts),

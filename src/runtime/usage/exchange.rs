@@ -1,52 +1,72 @@
-//! Collects the usage of a prefix from all nodes on demand.
+//! Drives the quota protocol of the core with the transport, the scanner and a timer.
 
 use super::scanner::Scanner;
+use crate::auth::RESTORE_POLICY;
+use crate::cluster::snapshot::ClusterSnapshot;
 use crate::fairness::lock;
 use crate::transport::Transport;
-use dunlin_api::{ClusterStatus, MemberState, PartitionRow};
-use dunlin_core::replication::{Message, ReportMessage};
-use dunlin_core::usage::{OpenUpload, PartitionBytes, UsageScan};
-use dunlin_model::base::{KeyPrefix, NodeId};
-use std::collections::{BTreeMap, BTreeSet};
+use dunlin_api::ClusterStatus;
+use dunlin_core::replication::Message;
+use dunlin_core::usage::{
+    OpenUpload, QuotaDecision, QuotaEffect, QuotaInput, QuotaNode, ScanId, UsageScan, local_share,
+};
+use dunlin_model::base::{KeyPrefix, Time};
+use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
-use tokio::sync::{oneshot, watch};
-use tokio::time::timeout;
+use tokio::sync::{Notify, oneshot, watch};
+use tokio::time::{Instant, sleep};
 
-/// How long a round waits for all nodes, before it accepts a majority of each partition.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The bytes under each prefix.
+pub(super) type Usage = BTreeMap<KeyPrefix, u64>;
 
-/// A request is repeated every second, and a round ends after five minutes.
-const POLLS_PER_REQUEST: usize = 10;
-const MAX_POLLS: usize = 3000;
-
-type Responses = BTreeMap<NodeId, PartitionBytes>;
-
-/// Requests measurements from all members, and responds to their requests.
+/// Exchanges measurements and allowances with the other members. Any thread may call it.
 pub struct UsageExchange {
     scanner: Scanner,
     transport: Arc<Transport>,
     status: watch::Receiver<Arc<ClusterStatus>>,
-    /// The rounds in progress, by request id.
-    rounds: Mutex<BTreeMap<u64, watch::Sender<Responses>>>,
+    cluster: watch::Receiver<Arc<ClusterSnapshot>>,
+    started: Instant,
+    state: Mutex<State>,
+    deadline_moved: Arc<Notify>,
+}
+
+struct State {
+    node: QuotaNode,
+    last_charge: u64,
+    undecided: BTreeMap<u64, oneshot::Sender<QuotaDecision>>,
+    listing: Option<oneshot::Sender<Usage>>,
+}
+
+/// Bytes that were charged to a namespace. Drop it when the write has ended.
+#[derive(Debug)]
+pub(crate) struct Charge {
+    exchange: Arc<UsageExchange>,
+    prefix: KeyPrefix,
+    id: u64,
 }
 
 impl UsageExchange {
-    pub(crate) fn new(
+    /// Creates the exchange, and starts its task on the current runtime.
+    pub(crate) fn start(
         scanner: Scanner,
         transport: &Arc<Transport>,
         status: watch::Receiver<Arc<ClusterStatus>>,
+        mut cluster: watch::Receiver<Arc<ClusterSnapshot>>,
     ) -> Arc<Self> {
-        Arc::new(UsageExchange { scanner, transport: Arc::clone(transport), status, rounds: Mutex::default() })
-    }
-
-    /// Returns this node and the members that are up.
-    pub(super) fn nodes(&self) -> BTreeSet<NodeId> {
-        let status = self.status.borrow();
-        let up =
-            status.members.iter().filter(|member| matches!(member.state, MemberState::Alive | MemberState::Suspect));
-        up.map(|member| member.id).chain([status.node.id]).collect()
+        let node = QuotaNode::new(Arc::clone(&cluster.borrow_and_update().view), rand::random());
+        let exchange = Arc::new(UsageExchange {
+            scanner,
+            transport: Arc::clone(transport),
+            status,
+            cluster: cluster.clone(),
+            started: Instant::now(),
+            state: Mutex::new(State { node, last_charge: 0, undecided: BTreeMap::new(), listing: None }),
+            deadline_moved: Arc::default(),
+        });
+        tokio::spawn(run(Arc::downgrade(&exchange), cluster));
+        exchange
     }
 
     /// Returns the uploads that are open in this node's store, or none if it cannot be read now.
@@ -61,68 +81,119 @@ impl UsageExchange {
         finished
     }
 
-    /// Returns the size of the largest replica of each partition under `prefix`. A partition of which no primary
-    /// responds keeps its size from `previous`. Not cancel-safe.
-    pub(super) async fn measure(self: &Arc<Self>, prefix: &KeyPrefix, previous: PartitionBytes) -> PartitionBytes {
-        let request = rand::random();
-        let (sender, mut responses) = watch::channel(Responses::new());
-        lock(&self.rounds).insert(request, sender);
+    /// Starts to measure this node's [`local_share`] of each prefix. The channel closes if the scan fails.
+    pub(super) fn measure_locally(&self, prefixes: Vec<KeyPrefix>) -> oneshot::Receiver<Usage> {
+        let (sender, finished) = oneshot::channel();
+        let view = Arc::clone(&self.cluster.borrow().view);
+        self.scanner.submit(rand::random(), UsageScan::of_prefixes(&prefixes), move |scan| {
+            drop(sender.send(prefixes.into_iter().zip(local_share(&view, &scan.bytes)).collect()));
+        });
+        finished
+    }
+
+    /// Starts to measure each prefix on all nodes. The previous measurement must have finished.
+    pub(super) fn measure_cluster(self: &Arc<Self>, prefixes: Vec<KeyPrefix>) -> oneshot::Receiver<Usage> {
+        let (sender, finished) = oneshot::channel();
+        let mut state = lock(&self.state);
+        state.listing = Some(sender);
+        self.handle_locked(state, QuotaInput::List(prefixes));
+        finished
+    }
+
+    /// Waits until a write of `bytes` is charged to a namespace. Returns `None` if it is refused. Cancel-safe.
+    pub(super) async fn charge(self: &Arc<Self>, prefix: &KeyPrefix, limit: u64, bytes: u64) -> Option<Charge> {
+        let (sender, decision) = oneshot::channel();
+        let charge = {
+            let mut state = lock(&self.state);
+            state.last_charge += 1;
+            let id = state.last_charge;
+            state.undecided.insert(id, sender);
+            self.handle_locked(state, QuotaInput::Charge { charge: id, prefix: prefix.clone(), limit, bytes });
+            Charge { exchange: Arc::clone(self), prefix: prefix.clone(), id }
+        };
+        if decision.await == Ok(QuotaDecision::Accepted) { Some(charge) } else { None }
+    }
+
+    /// Passes an input to the protocol, and performs the effects.
+    pub(crate) fn handle(self: &Arc<Self>, input: QuotaInput) {
+        self.handle_locked(lock(&self.state), input);
+    }
+
+    fn handle_locked(self: &Arc<Self>, mut state: MutexGuard<'_, State>, input: QuotaInput) {
+        let deadline = state.node.deadline();
+        for effect in state.node.handle(self.now(), input) {
+            match effect {
+                QuotaEffect::Send(to, message) => self.transport.send(&to, &Message::Report(message)),
+                QuotaEffect::Scan(id, prefixes) => self.scan_for(id, &prefixes),
+                // Sending fails only if the caller has stopped waiting.
+                QuotaEffect::Decided(charge, decision) => {
+                    if let Some(sender) = state.undecided.remove(&charge) {
+                        let _ = sender.send(decision);
+                    }
+                }
+                QuotaEffect::Listed(usage) => {
+                    if let Some(sender) = state.listing.take() {
+                        let _ = sender.send(usage);
+                    }
+                }
+            }
+        }
+        if state.node.deadline() < deadline {
+            self.deadline_moved.notify_one();
+        }
+    }
+
+    fn scan_for(self: &Arc<Self>, id: ScanId, prefixes: &[KeyPrefix]) {
+        let exchange = Arc::clone(self);
         let status = Arc::clone(&self.status.borrow());
-        for poll in 0..MAX_POLLS {
-            let nodes = self.nodes();
-            if poll % POLLS_PER_REQUEST == 0 {
-                for node in nodes.iter().filter(|node| !responses.borrow().contains_key(node)) {
-                    self.send(*node, ReportMessage::UsageRequest { request, prefix: prefix.clone() });
-                }
-            }
-            let has_all = |responses: &Responses| nodes.iter().all(|node| responses.contains_key(node));
-            let _ = timeout(POLL_INTERVAL, responses.wait_for(has_all)).await;
-            if status.rows.iter().all(|row| has_majority(row, &nodes, &responses.borrow())) {
-                break;
-            }
-        }
-        lock(&self.rounds).remove(&request);
-        let responses = responses.borrow();
-        let mut largest = previous;
-        let is_missing = |row: &PartitionRow| !row.primaries.iter().any(|node| responses.contains_key(node));
-        largest.retain(|partition, _| status.rows.get(partition.0 as usize).is_some_and(is_missing));
-        for (partition, bytes) in responses.values().flatten() {
-            largest.entry(*partition).and_modify(|other| *other = *bytes.max(other)).or_insert(*bytes);
-        }
-        largest
+        let hint_targets = status.hints.iter().filter(|hints| hints.count > 0).map(|hints| hints.target).collect();
+        self.scanner.submit(id.number(), UsageScan::of_prefixes(prefixes), move |scan| {
+            exchange.handle(QuotaInput::Scanned { id, bytes: scan.bytes, hint_targets });
+        });
     }
 
-    /// Handles a message about usage, and ignores other reports.
-    pub(crate) fn on_message(self: &Arc<Self>, from: NodeId, message: ReportMessage) {
-        match message {
-            ReportMessage::UsageRequest { request, prefix } => {
-                let exchange = Arc::clone(self);
-                self.scanner.submit(request, UsageScan::of_prefix(prefix), move |scan| {
-                    exchange.send(from, ReportMessage::UsageResponse { request, bytes: scan.bytes });
-                });
-            }
-            ReportMessage::UsageResponse { request, bytes } => {
-                if let Some(round) = lock(&self.rounds).get(&request) {
-                    round.send_modify(|responses| drop(responses.insert(from, bytes)));
-                }
-            }
-            ReportMessage::Request { .. } | ReportMessage::Response { .. } | ReportMessage::History { .. } => {}
-        }
+    /// Fires the timers that are due, and returns the time until the next one.
+    fn tick(self: &Arc<Self>) -> Option<Duration> {
+        self.handle(QuotaInput::Tick);
+        let deadline = lock(&self.state).node.deadline();
+        if deadline == Time::NEVER { None } else { Some(deadline.since(self.now())) }
     }
 
-    fn send(self: &Arc<Self>, node: NodeId, message: ReportMessage) {
-        if node == self.status.borrow().node.id {
-            self.on_message(node, message);
-        } else {
-            self.transport.send(&[node], &Message::Report(message));
+    fn now(&self) -> Time {
+        Time::default() + self.started.elapsed()
+    }
+}
+
+/// Delivers views and ticks until the control thread exits or the exchange is dropped.
+async fn run(exchange: Weak<UsageExchange>, mut cluster: watch::Receiver<Arc<ClusterSnapshot>>) {
+    let mut previous: Option<Arc<ClusterSnapshot>> = None;
+    while let Some(exchange) = exchange.upgrade() {
+        let snapshot = Arc::clone(&cluster.borrow_and_update());
+        if previous.as_ref().is_none_or(|previous| !Arc::ptr_eq(&previous.view, &snapshot.view)) {
+            exchange.handle(QuotaInput::View(Arc::clone(&snapshot.view)));
+        }
+        // The writes of a restore are not charged.
+        let restore = snapshot.policies.version(RESTORE_POLICY);
+        if previous.replace(snapshot).is_some_and(|previous| previous.policies.version(RESTORE_POLICY) != restore) {
+            exchange.handle(QuotaInput::Invalidate);
+        }
+        let delay = exchange.tick();
+        let deadline_moved = Arc::clone(&exchange.deadline_moved);
+        drop(exchange);
+        tokio::select! {
+            changed = cluster.changed() => if changed.is_err() { return },
+            () = deadline_moved.notified() => {}
+            () = sleep(delay.unwrap_or_default()), if delay.is_some() => {}
         }
     }
 }
 
-/// Returns whether most of the primaries that are `up` have responded, or none is up.
-fn has_majority(row: &PartitionRow, up: &BTreeSet<NodeId>, responses: &Responses) -> bool {
-    let asked = row.primaries.iter().filter(|node| up.contains(node));
-    2 * asked.clone().filter(|node| !responses.contains_key(node)).count() < asked.count().max(1)
+impl Drop for Charge {
+    fn drop(&mut self) {
+        let mut state = lock(&self.exchange.state);
+        state.undecided.remove(&self.id);
+        self.exchange.handle_locked(state, QuotaInput::Release(std::mem::take(&mut self.prefix), self.id));
+    }
 }
 
 impl fmt::Debug for UsageExchange {

@@ -1,10 +1,11 @@
 //! The usage and the quotas of namespaces (docs/internals/quotas.md).
 
+mod display;
 mod exchange;
 mod quotas;
 mod scanner;
 
+pub(crate) use exchange::Charge;
 pub use exchange::UsageExchange;
-pub(crate) use quotas::Charge;
-pub use quotas::{QuotaError, Quotas};
+pub use quotas::{QuotaError, Quotas, UsageScope};
 pub(crate) use scanner::Scanner;

@@ -17,7 +17,11 @@ pub(super) struct NamespaceMetrics {
 
 impl NamespaceMetrics {
     pub(super) fn register(&self, registry: &mut Registry) {
-        registry.register("namespace_used_bytes", "Size of one copy of a namespace's data", self.used.clone());
+        registry.register(
+            "namespace_used_bytes",
+            "This node's part of one copy of a namespace's data",
+            self.used.clone(),
+        );
         registry.register("namespace_max_bytes", "Quota of a namespace", self.max.clone());
     }
 

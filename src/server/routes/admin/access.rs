@@ -17,6 +17,7 @@ use dunlin_model::base::ClusterVersion;
 use dunlin_model::policy::{KeyPrefix, Namespace};
 use dunlin_runtime::auth::{AnonymousAccess, Certificate};
 use dunlin_runtime::service::AccessAdmin;
+use dunlin_runtime::usage::UsageScope;
 use hyper::StatusCode;
 use hyper::header::CACHE_CONTROL;
 use serde::de::DeserializeOwned;
@@ -30,7 +31,7 @@ const MAX_BODY_BYTES: usize = 64 << 10;
     (status = 200, description = "All namespaces", body = Namespaces),
 ))]
 pub(super) async fn list_namespaces(request: ApiRequest) -> Response {
-    let used_bytes = request.state.service.namespace_usage().await;
+    let used_bytes = request.state.service.namespace_usage(UsageScope::Cluster).await;
     response::json(StatusCode::OK, &Namespaces { namespaces: strong::namespaces(&request.state.service), used_bytes })
 }
 

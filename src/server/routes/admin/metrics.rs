@@ -5,6 +5,7 @@ use dunlin_http::protocol::accept::Accept;
 use dunlin_http::protocol::response::{self, Response};
 use dunlin_http::routing::ApiRequest;
 use dunlin_runtime::telemetry::metrics::CONTENT_TYPE as OPEN_METRICS;
+use dunlin_runtime::usage::UsageScope;
 use hyper::StatusCode;
 
 const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -17,7 +18,7 @@ const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 pub(super) async fn get_metrics(request: ApiRequest) -> Response {
     let service = &request.state.service;
     let tls = &request.state.tls;
-    let usage = service.namespace_usage().await;
+    let usage = service.namespace_usage(UsageScope::Local).await;
     service.metrics().observe_namespaces(&service.authenticator().rules().namespaces, &usage);
     service.metrics().certificate("http", tls.as_ref().map(|tls| tls.expires_at()));
     let text = service.metrics().render(&status_with_outliers(&request));

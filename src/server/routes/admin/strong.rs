@@ -39,15 +39,9 @@ pub(super) async fn force_recovery(request: ApiRequest) -> Result<Response, Prob
 
 /// Returns the namespaces in the policies, and the prefixes that have only permanent settings, sorted by prefix.
 pub(super) fn namespaces(service: &KeyValueService) -> Vec<NamespaceInfo> {
-    let strong = service.core().consistency().strong_prefixes();
+    let permanent = service.core().consistency().prefixes();
     let mut all: BTreeMap<KeyPrefix, Namespace> =
-        strong.into_iter().map(|prefix| (prefix, Namespace::default())).collect();
-    for rule in service.core().consistency().partition_rules() {
-        all.insert(rule.prefix, Namespace::default());
-    }
-    for prefix in service.core().consistency().counter_prefixes() {
-        all.insert(prefix, Namespace::default());
-    }
+        permanent.into_iter().map(|prefix| (prefix, Namespace::default())).collect();
     all.extend(
         service.authenticator().rules().namespaces.iter().map(|(prefix, settings)| (prefix.clone(), settings.clone())),
     );

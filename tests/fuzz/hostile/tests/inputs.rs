@@ -189,6 +189,7 @@ fn messages_and_records_of_every_version_match_their_golden_files() {
         if version >= ClusterVersion::V3 {
             assert_golden(version, "watches", hostile::watch_messages().into_iter().enumerate().map(frame));
             assert_golden(version, "counters", hostile::counter_messages().into_iter().enumerate().map(frame));
+            assert_golden(version, "quotas", hostile::quota_messages().into_iter().enumerate().map(frame));
             assert_golden(version, "pages", hostile::page_messages().into_iter().enumerate().map(frame));
             assert_golden(version, "patches", hostile::patch_messages().into_iter().enumerate().map(frame));
         }

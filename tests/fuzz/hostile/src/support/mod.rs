@@ -5,4 +5,5 @@ pub(crate) mod memory;
 pub(crate) mod messages;
 pub(crate) mod patches;
 pub(crate) mod pieces;
+pub(crate) mod quotas;
 pub(crate) mod watches;
