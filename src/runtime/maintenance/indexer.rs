@@ -2,7 +2,8 @@
 //! docs/internals/listing.md.
 
 use dunlin_host::settings::Settings;
-use dunlin_store::{Durability, MergeOptions};
+use dunlin_model::policy::Namespaces;
+use dunlin_store::{Durability, MergeOptions, indexes_of};
 
 use super::handle::{MaintenanceHandle, Stopped};
 use crate::storage::listing_pool::NodeFinder;
@@ -15,6 +16,12 @@ const UPDATE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Interval between checks for new definitions and segments while there is no index.
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);
+
+/// An update visits every index, so with many indexes the pause between updates grows by this much for each.
+const PAUSE_PER_INDEX: Duration = Duration::from_millis(10);
+
+/// This many new records end such a pause, because lookups index only a limited backlog themselves.
+const MAX_PAUSE_RECORDS: u64 = 4096;
 
 /// Entries merged between pauses: about 4 MB, and some tens of milliseconds of work.
 const MERGE_STEP_ENTRIES: usize = 1 << 17;
@@ -43,7 +50,8 @@ fn run(
     metrics: &Metrics,
 ) -> Result<(), Stopped> {
     loop {
-        let definitions = finder.definitions();
+        let namespaces = finder.namespaces();
+        let definitions = indexes_of(namespaces.iter());
         let started = Instant::now();
         let snapshot = handle.with_log(|log| log.key_snapshot())?;
         // An update can take a while, and a new index must not appear complete in the meantime.
@@ -68,8 +76,35 @@ fn run(
             }
         }
         drop(snapshot);
-        let interval = if definitions.is_empty() { IDLE_INTERVAL } else { UPDATE_INTERVAL };
-        // A backlog is processed with half of one core.
-        handle.wait(if is_busy { started.elapsed() } else { interval })?;
+        if is_busy {
+            // A backlog is processed with half of one core.
+            handle.wait(started.elapsed())?;
+        } else if definitions.is_empty() {
+            handle.wait(IDLE_INTERVAL)?;
+        } else {
+            pause(handle, finder, &namespaces, PAUSE_PER_INDEX * definitions.len() as u32)?;
+        }
+    }
+}
+
+/// Waits for at least [`UPDATE_INTERVAL`], and then until `duration` has passed, `namespaces` is outdated, or
+/// [`MAX_PAUSE_RECORDS`] records have been appended.
+fn pause(
+    handle: &MaintenanceHandle,
+    finder: &NodeFinder,
+    namespaces: &Arc<Namespaces>,
+    duration: Duration,
+) -> Result<(), Stopped> {
+    let started = Instant::now();
+    let last_sequence = || handle.with_log(|log| log.last_sequence().0);
+    let max_sequence = last_sequence()? + MAX_PAUSE_RECORDS;
+    loop {
+        handle.wait(UPDATE_INTERVAL)?;
+        if started.elapsed() >= duration
+            || !Arc::ptr_eq(namespaces, &finder.namespaces())
+            || last_sequence()? >= max_sequence
+        {
+            return Ok(());
+        }
     }
 }

@@ -158,8 +158,7 @@ impl Listing {
 /// Returns the command that adds an index on `field` to the namespace of `prefix`, or to a new namespace. It repeats the
 /// existing indexes, because it replaces them.
 fn index_command(namespaces: &Namespaces, prefix: &[u8], field: &Pointer) -> String {
-    let enclosing = namespaces.iter().filter(|(name, _)| prefix.starts_with(name.as_bytes()));
-    let (name, existing) = match enclosing.max_by_key(|(name, _)| name.as_bytes().len()) {
+    let (name, existing) = match namespaces.matches(prefix).next() {
         Some((name, namespace)) => (name.as_bytes(), namespace.indexes.as_deref()),
         None => (prefix, None),
     };
@@ -196,7 +195,7 @@ impl ListingNode {
     }
 
     fn plan(&self, query: &KeyQuery) -> Plan {
-        let indexes = indexes_of(&self.authenticator.rules().namespaces);
+        let indexes = indexes_of(self.authenticator.rules().namespaces.matches(&query.prefix));
         if query.lookup(&indexes).is_some() { Plan::Index } else { Plan::Scan }
     }
 

@@ -163,9 +163,9 @@ impl NodeFinder {
         &self.usage
     }
 
-    /// Returns the indexes that the namespaces define now.
-    pub(crate) fn definitions(&self) -> Vec<IndexDefinition> {
-        indexes_of(&(self.namespaces)())
+    /// Returns the current namespaces.
+    pub(crate) fn namespaces(&self) -> Arc<Namespaces> {
+        (self.namespaces)()
     }
 }
 
@@ -210,7 +210,11 @@ impl ListingPool {
     /// Starts building a page. [`Self::recv`] returns the result.
     pub(crate) fn begin(&self, id: u64, query: KeyQuery, mut partitions: Vec<PartitionId>) {
         partitions.sort_unstable();
-        let indexes = if query.examines_values() { self.finder.definitions() } else { Vec::new() };
+        let indexes = if query.examines_values() {
+            indexes_of(self.finder.namespaces().matches(&query.prefix))
+        } else {
+            Vec::new()
+        };
         let queue = if query.filter.as_ref().is_some_and(|filter| filter.has_pattern()) {
             &self.threads.pattern_scans
         } else if !query.examines_values() {

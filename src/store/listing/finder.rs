@@ -14,7 +14,7 @@ use bytes::Bytes;
 use dunlin_model::base::{Direction, Span};
 use dunlin_model::causal::{Actor, Version};
 use dunlin_model::filter::{IndexDefinition, Lookup, Matcher, Pointer};
-use dunlin_model::policy::Namespaces;
+use dunlin_model::policy::{KeyPrefix, Namespace};
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -28,9 +28,9 @@ pub struct KeyFinder<D: Disk> {
 }
 
 /// Returns the indexes that `namespaces` define. Invalid pointers, which the HTTP API refuses, are skipped.
-pub fn indexes_of(namespaces: &Namespaces) -> Vec<IndexDefinition> {
+pub fn indexes_of<'a>(namespaces: impl Iterator<Item = (&'a KeyPrefix, &'a Namespace)>) -> Vec<IndexDefinition> {
     let mut definitions = Vec::new();
-    for (prefix, namespace) in namespaces.iter() {
+    for (prefix, namespace) in namespaces {
         let fields = namespace.indexes.iter().flat_map(|fields| fields.iter().cloned());
         let pointers = fields.filter_map(|field| Pointer::try_from(field).ok());
         definitions.extend(pointers.map(|pointer| IndexDefinition::new(prefix.clone(), pointer)));
