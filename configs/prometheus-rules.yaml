@@ -86,6 +86,16 @@ groups:
             dunlin cluster status names the partitions and the remedy. Start the nodes that are down, or remove lost
             ones (dunlin cluster leave --dead). If all nodes are up, strong keys need dunlin cluster recover.
 
+      - alert: DunlinQuotaNearlyFull
+        expr: |
+          sum by (job, namespace) (dunlin_namespace_used_bytes)
+            > 0.9 * max by (job, namespace) (dunlin_namespace_max_bytes)
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "the namespace {{ $labels.namespace }} uses more than 90% of its quota"
+          description: Writes get 507 once it is full. Delete keys or raise max_bytes.
+
       - alert: DunlinDiskStalled
         expr: dunlin_disk_stalled == 1
         for: 1m
