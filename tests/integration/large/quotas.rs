@@ -1,6 +1,6 @@
 //! The usage and the quotas of namespaces.
 
-use super::fixture::{MIB, get, metric, post, put};
+use super::fixture::{MIB, get, post, put};
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair, make_strong, single_node};
 use crate::support::process::{dunlin, wait_for};
 use crate::support::requests::{expect, expect_problem, set_namespace, with_header};
@@ -20,6 +20,12 @@ fn run(node: &Node, arguments: &[&str]) -> String {
 fn wait_for_usage(node: &Node, prefix: &str, bytes: usize) -> u64 {
     let used = || node.get_json("/admin/namespaces")["used_bytes"][prefix].as_u64();
     wait_for("the usage", || used().filter(|used| (bytes..=bytes + bytes / 100).contains(&(*used as usize))))
+}
+
+/// Returns the node's metric for `q/`, unless its first scan is still running.
+fn local_usage(node: &Node) -> Option<u64> {
+    let text = String::from_utf8(node.send(Request::raw(Method::GET, "/metrics")).body.to_vec()).unwrap();
+    text.lines().find_map(|line| line.strip_prefix("dunlin_namespace_used_bytes{namespace=\"q/\"} "))?.parse().ok()
 }
 
 #[track_caller]
@@ -49,7 +55,7 @@ fn full_namespace_refuses_every_write_that_stores_bytes() {
     let used = wait_for_usage(&node, "q/", 3 * MIB);
     run(&node, &["namespace", "set", "q/", "--max-bytes", "3MiB"]);
     assert!(run(&node, &["namespace", "list"]).contains(&used.to_string()));
-    assert_eq!(metric(|request| node.send(request), "dunlin_namespace_used_bytes{namespace=\"q/\"}"), used);
+    wait_for("the metric", || (local_usage(&node) == Some(used)).then_some(()));
 
     let write = json!({"op": "put", "key": "q/a", "value": "x"});
     for request in [
@@ -100,6 +106,10 @@ fn parallel_writers_stop_near_the_quota_and_usage_survives_failures() {
         writers.into_iter().map(|writer| writer.join().unwrap() * VALUE).sum()
     });
     assert!((MIB..=MIB + MIB / 4 + 4 * VALUE).contains(&written), "{written}");
+    let used = wait_for_usage(&nodes[0], "q/", written);
+    wait_for("the sum of the metrics", || {
+        (nodes.iter().map(local_usage).sum::<Option<u64>>() == Some(used)).then_some(())
+    });
     nodes.into_iter().for_each(Node::stop);
     for node in &["a", "b", "c"].map(|name| cluster.serve(name, &LONG_TIMEOUT)) {
         wait_for_usage(node.wait_ready(), "q/", written);

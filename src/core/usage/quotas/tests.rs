@@ -231,9 +231,10 @@ fn writes_that_no_measurement_sees_are_limited_to_an_eighth_of_the_quota() {
 
 #[test]
 fn coordinator_measures_again_after_other_nodes_have_granted_allowances() {
-    let mut cluster = Cluster::new(5, 1);
+    // Every node has a replica, so that the measurements of an isolated node lack no partition.
+    let mut cluster = Cluster::new(3, 1);
     let coordinator = cluster.coordinator();
-    let other = (coordinator + 1) % 5;
+    let other = (coordinator + 1) % 3;
     cluster.isolated = Some(coordinator);
     assert_eq!(cluster.write(other, 0, 1), Accepted, "before the failure is detected");
     cluster.isolate(Some(coordinator));
