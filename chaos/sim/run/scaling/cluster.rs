@@ -4,6 +4,7 @@ use crate::checkers::Property;
 use crate::config::{Encoding, NetworkFaults, RunConfig, StrongWorkload};
 use crate::engine::Verbosity;
 use crate::machine::DunlinMachine;
+use crate::run::quotas::set_quotas;
 use crate::run::script::{run_script, wait_for};
 use crate::run::simulation::{CHECK_INTERVAL, Simulation};
 use crate::workload::{ClusterIo, JobError, NodeIo};
@@ -170,6 +171,13 @@ impl Cluster {
         let traffic = self.end(started);
         let (files, bytes) = self.simulation.world.monitor.saves().totals();
         (traffic.per(nodes), Cost { messages: files as f64, bytes: bytes as f64 }.per(nodes))
+    }
+
+    /// Creates namespaces with a quota of `bytes` each. Returns the traffic per node, with the first measurements.
+    pub(super) fn measure_new_quotas(&mut self, prefixes: Vec<String>, bytes: usize) -> Cost {
+        let started = self.begin();
+        set_quotas(&mut self.simulation, prefixes, bytes);
+        self.end(started).per(self.simulation.world.nodes.len() as f64)
     }
 
     /// Starts a watch of `prefix` on each of the first `nodes` nodes. The watches stay open.

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use dunlin_core::listing::{ItemFormat, ListingError, ListingIo, ListingMode, Pager};
 use dunlin_core::node::{Watch, WatchEvent, WatchStart};
 use dunlin_core::replication::{
-    Command, CounterOperation, KeyOperation, NewContent, Operation, Options, Outcome, StrongOperation, Transaction,
-    WatchedPrefixes,
+    Command, CounterOperation, Failure, KeyOperation, NewContent, Operation, Options, Outcome, StrongOperation,
+    Transaction, WatchedPrefixes,
 };
 use dunlin_model::causal::DotSet;
 use dunlin_store::KeyQuery;
@@ -30,6 +30,13 @@ fn unexpected(detail: String) -> JobError {
 
 pub(super) async fn put(node: NodeIo, name: String) -> Result<(), JobError> {
     Ok(node.write(&node.key(name.as_bytes()), Some(value()), None, Options::default()).await?)
+}
+
+pub(super) async fn refused_put(node: NodeIo, name: String) -> Result<(), JobError> {
+    match put(node, name).await {
+        Err(JobError::Failed(Failure::DiskFull)) => Ok(()),
+        other => Err(unexpected(format!("a write to a full namespace returned {other:?}"))),
+    }
 }
 
 pub(super) async fn delete(node: NodeIo, name: String) -> Result<(), JobError> {

@@ -3,7 +3,7 @@
 use super::cluster::{Cluster, ScalingOptions};
 use super::report::Limit::{Constant, Linear};
 use super::report::ScalingReport;
-use super::requests::{LISTED_KEYS, contend_for_lock, delete, get, increment, list, put, transaction};
+use super::requests::{LISTED_KEYS, contend_for_lock, delete, get, increment, list, put, refused_put, transaction};
 use std::time::Duration;
 
 /// The pause between two requests.
@@ -22,6 +22,7 @@ pub fn scaling(sizes: &[usize], options: ScalingOptions) -> Result<ScalingReport
         report.add("Idle, per node and second", Constant(20.0), cluster.measure_idle());
         single_keys(&mut cluster, options.requests, &mut report);
         listings(&mut cluster, options.requests, &mut report);
+        quotas(&mut cluster, options.requests, &mut report);
         watches(&mut cluster, nodes, options.requests, &mut report);
         cluster.finish().map_err(|error| format!("{nodes} nodes: {error}"))?;
         join(nodes, options, &mut report).map_err(|error| format!("join of {nodes} nodes: {error}"))?;
@@ -61,6 +62,21 @@ fn listings(cluster: &mut Cluster, count: usize, report: &mut ScalingReport) {
     for (row, prefix, limit, count) in rows {
         report.add(row, limit, cluster.measure(count, FAST, move |node, _| list(node, prefix)));
     }
+}
+
+fn quotas(cluster: &mut Cluster, count: usize, report: &mut ScalingReport) {
+    let tenant = |number: usize| format!("probe/tenant-{number}-");
+    let cost = cluster.measure_new_quotas((0..count / 2).map(tenant).collect(), 16 << 20);
+    report.add("Creating many quotas, per node", Linear(5.0), cost);
+    let cost = cluster.measure(count / 2, SLOW, move |node, number| put(node, tenant(number)));
+    report.add("First PUT under each quota, 10 per second", Constant(24.0), cost);
+    let cost = cluster.measure(count, FAST, move |node, number| put(node, format!("{}{number}", tenant(0))));
+    report.add("PUT under one quota", Constant(24.0), cost);
+    // Two writes fill this quota.
+    cluster.measure_new_quotas(vec!["probe/full-".into()], 200);
+    cluster.measure(2, FAST, |node, number| put(node, format!("probe/full-{number}")));
+    let cost = cluster.measure(count / 2, SLOW, |node, number| refused_put(node, format!("probe/full-{number}")));
+    report.add("PUT refused by a quota, 10 per second", Constant(10.0), cost);
 }
 
 fn watches(cluster: &mut Cluster, nodes: usize, count: usize, report: &mut ScalingReport) {
