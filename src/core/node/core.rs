@@ -6,6 +6,7 @@ use super::coordinator::{ListingContext, Listings};
 use super::local::{LocalStore, ReadablePartitions};
 use super::shard::Shard;
 use super::sharding::{Route, Sharding};
+use super::strong::SharedTransactions;
 use super::watch::{ChangeLog, Follower, FollowerContext};
 use crate::control::View;
 use crate::replication::{
@@ -30,7 +31,8 @@ pub struct Node {
     shards: Vec<Shard>,
     offset: usize,
     sharding: Sharding,
-    listings: Listings,
+    /// The listings of each of `shards`.
+    listings: Vec<Listings>,
     /// Only the first part receives its inputs.
     follower: Follower,
     readable: ReadablePartitions,
@@ -113,12 +115,13 @@ impl Node {
         let activity = ClientActivity::default();
         let log_random = Random::from_seed(options.seed ^ options.boot_id.rotate_left(32)).fork();
         let change_log = ChangeLog::new(log_random, recovered.change_log.as_deref());
+        let transactions = SharedTransactions::new(options.node, random.u64());
         let new_shard = |shard| {
             let NodeOptions { node, boot_id, config, .. } = options;
             let me = Identity { node, actor: recovered.actor, boot_id, shard, shards: sharding.shards() };
             let cx = Context::new(me, config, Arc::clone(&view), random.fork());
             let store = LocalStore::new(&cx, readable.clone(), &recovered);
-            Shard::new(cx, store, change_log.clone())
+            Shard::new(cx, store, change_log.clone(), transactions.clone())
         };
         let mut shards: Vec<Shard> = (0..sharding.shards()).map(new_shard).collect();
         for (partition, table) in recovered.tables {
@@ -131,25 +134,24 @@ impl Node {
                 shard.recover_hint(sequence, hint);
             }
         }
-        let listings = Listings::new(&mut random);
+        let listings = Listings::for_shards(sharding.shards(), &mut random);
         let follower = Follower::new(change_log, &view).with_ticks();
         Self { shards, offset: 0, sharding, listings, follower, readable, activity, view, replaced_actor: None }
     }
 
     /// Splits the node into one `Node` per shard, so that each can run on its own thread.
     ///
-    /// The driver must route inputs as [`Sharding`] specifies. The first part also coordinates listings and requests
-    /// actor rotations. It must receive [`Input::Corrupted`] last, because all shards must have stopped allocating dots
-    /// before the rotation is requested.
+    /// The driver must route inputs as [`Sharding`] specifies, but may pass [`Input::List`] and [`Input::Strong`] to any
+    /// part. The first part also requests actor rotations. It must receive [`Input::Corrupted`] last, because all shards
+    /// must have stopped allocating dots before the rotation is requested.
     pub fn into_parts(self) -> Vec<Node> {
         let Node { shards, sharding, listings, follower, readable, activity, view, .. } = self;
-        let mut listings = Some(listings);
         let change_log = follower.log().clone();
         let mut follower = Some(follower);
-        let part = |(offset, shard): (usize, Shard)| Node {
+        let part = |(offset, (shard, listings)): (usize, (Shard, Listings))| Node {
             offset,
             sharding,
-            listings: listings.take().unwrap_or_default(),
+            listings: vec![listings],
             follower: follower.take().unwrap_or_else(|| Follower::new(change_log.clone(), &view)),
             readable: readable.clone(),
             activity: activity.clone(),
@@ -157,7 +159,7 @@ impl Node {
             replaced_actor: None,
             shards: vec![shard],
         };
-        shards.into_iter().enumerate().map(part).collect()
+        shards.into_iter().zip(listings).enumerate().map(part).collect()
     }
 
     /// Prepares a clean shutdown. Call it once, after the last input and after the node has disconnected from its peers.
@@ -233,14 +235,14 @@ impl Node {
             }
             Input::Space(space) => self.broadcast(now, effects, |_| Some(Input::Space(space))),
             Input::Tick => self.broadcast(now, effects, |_| Some(Input::Tick)),
-            Input::List { request, command } => {
-                self.with_listings(now, effects, |listings, cx| listings.start(cx, request, command))
+            Input::List { .. } | Input::Listed { .. } | Input::Message { message: Message::List(_), .. } => {
+                self.on_listing_input(now, input, effects)
             }
-            Input::Listed { id, page } => {
-                self.with_listings(now, effects, |listings, cx| listings.on_local_page(cx, id, page))
-            }
-            Input::Message { from, message: Message::List(message) } => {
-                self.with_listings(now, effects, |listings, cx| listings.on_message(cx, from, message))
+            Input::Strong { .. } => {
+                let at = self.position_for(&input);
+                if let Some(shard) = self.shards.get_mut(at) {
+                    shard.handle(now, input, effects);
+                }
             }
             // The peer may have a different shard count, so each shard responds for its own partitions.
             Input::Message {
@@ -294,18 +296,39 @@ impl Node {
         }
     }
 
+    /// Returns the position in `shards` for an input that needs no particular partition. If this is a part, the driver has
+    /// already chosen it.
+    fn position_for(&self, input: &Input) -> usize {
+        match self.sharding.route(input) {
+            Route::One(shard) if self.shards.len() > 1 => shard,
+            _ => 0,
+        }
+    }
+
+    fn on_listing_input(&mut self, now: Now, input: Input, effects: &mut Vec<Effect>) {
+        let at = self.position_for(&input);
+        let Some((listings, shard)) = self.listings.get_mut(at).zip(self.shards.get_mut(at)) else { return };
+        let cx =
+            &mut ListingContext { now, view: &self.view, readable: &self.readable, peers: shard.peers_mut(), effects };
+        match input {
+            Input::List { request, command } => listings.start(cx, request, command),
+            Input::Listed { id, page } => listings.on_local_page(cx, id, page),
+            Input::Message { from, message: Message::List(message) } => listings.on_message(cx, from, message),
+            _ => {}
+        }
+    }
+
+    /// Calls `run` with the listings of each shard.
     fn with_listings(
         &mut self,
         now: Now,
         effects: &mut Vec<Effect>,
-        run: impl FnOnce(&mut Listings, &mut ListingContext<'_>),
+        run: impl Fn(&mut Listings, &mut ListingContext<'_>),
     ) {
-        // Listings run on the thread of the first shard, and share its record of slow peers.
-        let Some(peers) = self.shards.first_mut().map(Shard::peers_mut) else { return };
-        run(
-            &mut self.listings,
-            &mut ListingContext { now, view: &self.view, readable: &self.readable, peers, effects },
-        );
+        for (listings, shard) in self.listings.iter_mut().zip(&mut self.shards) {
+            let peers = shard.peers_mut();
+            run(listings, &mut ListingContext { now, view: &self.view, readable: &self.readable, peers, effects });
+        }
     }
 
     /// Requests an actor of the newest GC epoch. A node acknowledges a layout only after this rotation. Once all nodes
@@ -339,7 +362,8 @@ impl Node {
 
     /// Returns the latest time at which the driver must pass [`Input::Tick`].
     pub fn deadline(&self) -> Time {
-        self.shards.iter().map(Shard::deadline).fold(self.listings.deadline().min(self.follower.deadline()), Time::min)
+        let listings = self.listings.iter().map(Listings::deadline);
+        self.shards.iter().map(Shard::deadline).chain(listings).fold(self.follower.deadline(), Time::min)
     }
 
     /// Returns an estimate of the memory used by hints, in bytes.

@@ -18,7 +18,7 @@ use super::rate_control::RateControl;
 use super::rebalance::{Rebalance, Resync, Transition};
 use super::replica::{Expiry, ReplicaService, discard_lost_records, refuse, respond_to_read, serve_read};
 use super::sharding::{Route, Sharding};
-use super::strong::{self, Strong};
+use super::strong::{self, SharedTransactions, Strong};
 use super::watch::ChangeLog;
 use crate::control::View;
 use crate::replication::{
@@ -57,7 +57,7 @@ pub(super) struct Shard {
 }
 
 impl Shard {
-    pub(super) fn new(mut cx: Context, store: LocalStore, change_log: ChangeLog) -> Self {
+    pub(super) fn new(mut cx: Context, store: LocalStore, change_log: ChangeLog, shared: SharedTransactions) -> Self {
         for timer in [AntiEntropyTimer::Round.into(), Timer::Handoff, Timer::Rebalance, Timer::Expiry] {
             cx.timers.set(Time::default(), timer);
         }
@@ -73,7 +73,7 @@ impl Shard {
             rebalance: Rebalance::default(),
             resync: Resync::default(),
             actor_gc: ActorGc::default(),
-            strong: Strong::new(&mut cx),
+            strong: Strong::new(&mut cx, shared),
             change_log,
             cx,
             store,

@@ -1,9 +1,13 @@
 //! Maps partitions, keys, messages and inputs to shards.
 
 use super::context::Input;
-use crate::replication::{AntiEntropyMessage, Message, ReadRequest, ReplicateRequest, StrongMessage, StrongRequest};
+use crate::replication::{
+    AntiEntropyMessage, ListMessage, Message, ReadRequest, ReplicateRequest, StrongMessage, StrongOperation,
+    StrongRequest,
+};
 use dunlin_model::base::Key;
 use dunlin_model::ring::{PartitionId, Partitioning};
+use xxhash_rust::xxh3::xxh3_64;
 
 /// Assigns partition `p` to shard `p % shards`.
 #[derive(Debug, Clone, Copy)]
@@ -42,6 +46,16 @@ impl Sharding {
         self.of(self.partitioning.of(key))
     }
 
+    /// Returns the shard on which a client's operation needs the fewest messages between shards, or `None` if all are equal.
+    /// Any shard can coordinate any operation.
+    pub fn preferred_for(&self, operation: &StrongOperation) -> Option<usize> {
+        match operation {
+            StrongOperation::Execute(transaction) => transaction.operations().next().map(|(key, _)| self.of_key(key)),
+            StrongOperation::Continue(request) => Some(self.of_id(request.id.number)),
+            _ => None,
+        }
+    }
+
     /// Returns the mapping of keys to partitions.
     pub fn partitioning(&self) -> Partitioning {
         self.partitioning
@@ -57,7 +71,11 @@ impl Sharding {
             Input::Command { command, .. } => Route::One(self.of_key(&command.key)),
             Input::Store { shard, .. } => Route::One(*shard),
             Input::Message { message, .. } => self.route_message(message),
-            Input::Strong { .. } | Input::List { .. } | Input::Listed { .. } => Route::One(0),
+            Input::Strong { request, command } => {
+                Route::One(self.preferred_for(&command.operation).unwrap_or_else(|| self.spread(*request)))
+            }
+            Input::List { request, .. } => Route::One(self.spread(*request)),
+            Input::Listed { id, .. } => Route::One(self.of_id(*id)),
             Input::Changes { .. } => Route::One(0),
             Input::View(_) | Input::Relocated(_) | Input::Space(_) | Input::Tick => Route::All,
             Input::Corrupted(_) | Input::ActorRotated { .. } | Input::Lost(_) => Route::All,
@@ -89,21 +107,32 @@ impl Sharding {
                 | AntiEntropyMessage::ClockResponse { session, .. } => self.of_id(*session),
             },
             Message::Strong(StrongMessage::Response(id, _)) => self.of_id(*id),
-            Message::Strong(StrongMessage::Request(_, request)) => match request {
+            Message::Strong(StrongMessage::Request(id, request)) => match request {
                 StrongRequest::Prepare(partition, _)
                 | StrongRequest::Accept(partition, _)
                 | StrongRequest::ReadRegister(partition, _)
                 | StrongRequest::Propose { partition, .. } => self.of(*partition),
                 StrongRequest::Read(key) => self.of_key(key),
                 StrongRequest::ListUnstored(_) | StrongRequest::SummarizeUnstored { .. } => return Route::All,
-                StrongRequest::Continue { .. } | StrongRequest::Execute { .. } | StrongRequest::ListOpen => 0,
+                StrongRequest::Continue { request, .. } => self.of_id(request.id.number),
+                StrongRequest::ListOpen => self.of_id(*id),
+                StrongRequest::Execute { .. } => 0,
             },
+            Message::List(ListMessage::Request { request, .. }) => self.spread(*request),
+            Message::List(ListMessage::Response { request, .. } | ListMessage::Unchanged { request }) => {
+                self.of_id(*request)
+            }
             Message::Watch(_) => 0,
             Message::ReplicateChosen(_, write) => self.of_key(&write.key),
             Message::ReadAnnouncement(read) => self.of_id(read.0),
             Message::BulkProgress => return Route::All,
-            Message::List(_) | Message::Layout(_) | Message::Policy(_) | Message::Time(_) | Message::Run(_) => 0,
+            Message::Layout(_) | Message::Policy(_) | Message::Time(_) | Message::Run(_) => 0,
         })
+    }
+
+    /// Selects a shard for work that any shard can do. The id is hashed, because ids often advance in equal steps.
+    fn spread(&self, id: u64) -> usize {
+        self.of_id(xxh3_64(&id.to_le_bytes()))
     }
 
     fn of_id(&self, id: u64) -> usize {

@@ -167,7 +167,7 @@ pub struct TransactionId {
     pub node: NodeId,
     /// A random id of that node's process.
     pub process: u64,
-    /// Counts the transactions of the process from 1.
+    /// Increases with each transaction of the process, and identifies its shard. Never 0.
     pub number: u64,
 }
 

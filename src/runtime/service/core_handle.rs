@@ -119,7 +119,7 @@ impl CoreHandle {
     /// Fetches one page of keys. The outcome is [`Outcome::Listed`] or a failure.
     pub async fn list(&self, mut command: ListCommand) -> Outcome {
         command.query.tenant = current_tenant();
-        self.submit(0, command.options, ClientRequest::List(command), Self::read_lost).await
+        self.submit(self.any_shard(), command.options, ClientRequest::List(command), Self::read_lost).await
     }
 
     /// Fetches the keys that have changed. The outcome is [`Outcome::Changes`] or a failure.
@@ -140,7 +140,8 @@ impl CoreHandle {
             | StrongOperation::ListUnstored { .. } => Self::read_lost,
         };
         let options = Options { timeout_ms: command.timeout_ms, ..Options::default() };
-        self.submit(0, options, ClientRequest::Strong(command.into()), lost).await
+        let shard = self.sharding.preferred_for(&command.operation).unwrap_or_else(|| self.any_shard());
+        self.submit(shard, options, ClientRequest::Strong(command.into()), lost).await
     }
 
     /// Executes a command. Fails with `Overloaded` if the queue is full and with `NotReady` if it is closed; in both
@@ -176,6 +177,11 @@ impl CoreHandle {
         };
         let max_wait = Duration::from_millis(timeout_ms / COALESCING_DIVISOR);
         self.unstored_keys.run((current_tenant(), scan, prefix.clone()), max_wait, read).await
+    }
+
+    /// Selects a shard for a request that any shard can coordinate.
+    fn any_shard(&self) -> usize {
+        rand::random::<u32>() as usize % self.sharding.shards()
     }
 
     async fn submit(

@@ -51,7 +51,7 @@ pub enum Effect {
     /// Lists stored keys. The driver completes it with exactly one `Input::Listed`, in any order. The page must reflect
     /// every append that was completed before this effect.
     List {
-        /// The operation's id.
+        /// The operation's id, unique within the node. The requesting shard must get the completion.
         id: u64,
         /// The key range and page size.
         query: KeyQuery,

@@ -26,8 +26,7 @@ pub enum Input {
         /// The request.
         command: ListCommand,
     },
-    /// A client's request that involves several strong keys. The node responds with one `Effect::Respond`. The first
-    /// shard handles it.
+    /// A client's request that involves several strong keys. The node responds with one `Effect::Respond`.
     Strong {
         /// The driver's id, unique among open commands and listings.
         request: u64,

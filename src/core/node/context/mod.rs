@@ -8,6 +8,7 @@ mod effect;
 mod hedge_delay;
 mod ids;
 mod input;
+mod node_limit;
 mod peers;
 mod rate_limiter;
 mod request_trace;
@@ -20,6 +21,7 @@ pub(crate) use config::transfer_time;
 pub use effect::{Effect, NodeEvent, Reuse};
 pub(crate) use ids::{ForwardId, Origin, PageId, PullId, QueryId, SessionId};
 pub use input::{Input, StoreResponse};
+pub(crate) use node_limit::{NodeLimit, Permit};
 pub(crate) use peers::{Awaited, Peers, Work};
 pub use rate_limiter::transfer_cost;
 pub(crate) use rate_limiter::{IDLE_AFTER, MAX_PAGE_COST, MIN_RATE, UNLIMITED_RATE};
@@ -233,12 +235,8 @@ impl Context {
 
     /// Returns all partitions that map to this shard, owned or not.
     pub(crate) fn shard_partitions(&self) -> Vec<PartitionId> {
-        self.view
-            .layout()
-            .partitioning
-            .all()
-            .filter(|partition| partition.0 as usize % self.me.shards == self.me.shard)
-            .collect()
+        let count = self.view.layout().partitioning.count();
+        (self.me.shard as u32..count).step_by(self.me.shards).map(PartitionId).collect()
     }
 
     /// Returns this shard's partitions that the node owns in any live layout version.

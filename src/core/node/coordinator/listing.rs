@@ -2,14 +2,14 @@
 //! pages. See docs/internals/listing.md.
 
 use crate::control::View;
-use crate::node::context::{Awaited, Effect, Peers};
+use crate::node::context::{Awaited, Effect, NodeLimit, Peers, Permit};
 use crate::node::local::ReadablePartitions;
 use crate::node::strong::{has_expired, read_result};
 use crate::replication::{
     Assignment, Failure, ListCommand, ListMessage, ListingTally, MAX_PAGE_KEYS, Message, Options, Outcome, Quorum,
     ReadRepair, Sloppiness, Uncovered,
 };
-use dunlin_model::base::{NodeId, Nodes, Now, Random, Shares, Tenant, Time};
+use dunlin_model::base::{NodeId, Nodes, Now, Random, Time};
 use dunlin_model::causal::Actor;
 use dunlin_model::ring::PartitionId;
 use dunlin_store::{CopyRequest, KeyCopy, KeyPage, KeyQuery};
@@ -31,14 +31,18 @@ const HEDGE_DIVISOR: u32 = 10;
 /// A node reads the records of its expected share of a page, of half as many again, and of this many more keys.
 const SPARE_COPIES: usize = 8;
 
-/// The listings that a node coordinates or serves. They span all partitions, so they do not belong to a shard.
-#[derive(Debug, Default)]
+/// The listings that one shard coordinates or serves. Any shard can list any partition.
+#[derive(Debug)]
 pub(crate) struct Listings {
     open: BTreeMap<u64, Listing>,
     requests: BTreeMap<u64, PageRequest>,
     local_pages: BTreeMap<u64, LocalPage>,
     timers: BTreeSet<(Time, ListingTimer)>,
+    open_limit: NodeLimit,
+    page_limit: NodeLimit,
+    /// Ids advance by the number of shards, so that responses are routed to this shard.
     last_id: u64,
+    shards: u64,
 }
 
 #[derive(Debug)]
@@ -54,6 +58,7 @@ struct Listing {
     hedge_delay: Duration,
     tally: ListingTally,
     own_page: OwnPage,
+    _permit: Permit,
 }
 
 /// The first page of the local store, which also stands for the peers that are unchanged (fingerprint rule).
@@ -80,7 +85,7 @@ struct PageRequest {
 /// A page that the local store is building.
 #[derive(Debug)]
 struct LocalPage {
-    tenant: Tenant,
+    _permit: Permit,
     requester: Requester,
     partitions: Vec<PartitionId>,
     refused: Vec<PartitionId>,
@@ -232,9 +237,24 @@ impl Listing {
 }
 
 impl Listings {
-    /// Starts ids at a random number, so that a late response to a previous process matches no request of this one.
-    pub(crate) fn new(random: &mut Random) -> Self {
-        Self { last_id: random.u64() >> 16, ..Self::default() }
+    /// Creates the listings of each shard of a node.
+    pub(crate) fn for_shards(shards: usize, random: &mut Random) -> Vec<Self> {
+        let shards = shards as u64;
+        let open_limit = NodeLimit::new(MAX_OPEN_LISTINGS);
+        let page_limit = NodeLimit::new(MAX_LOCAL_PAGES);
+        // Start at a random id, so that a late response to a previous process matches no request of this one.
+        let first_id = (random.u64() >> 16) * shards;
+        let of_shard = |shard| Self {
+            open: BTreeMap::new(),
+            requests: BTreeMap::new(),
+            local_pages: BTreeMap::new(),
+            timers: BTreeSet::new(),
+            open_limit: open_limit.clone(),
+            page_limit: page_limit.clone(),
+            last_id: first_id + shard,
+            shards,
+        };
+        (0..shards).map(of_shard).collect()
     }
 
     pub(crate) fn deadline(&self) -> Time {
@@ -251,10 +271,9 @@ impl Listings {
             Ok(tally) => tally,
             Err(failure) => return cx.fail(request, failure),
         };
-        if !Shares::allows_one(MAX_OPEN_LISTINGS, self.open.values().map(|listing| listing.query.tenant), query.tenant)
-        {
+        let Some(permit) = self.open_limit.try_acquire(query.tenant, 1) else {
             return cx.fail(request, Failure::Overloaded);
-        }
+        };
         query.limit = query.limit.clamp(1, MAX_PAGE_KEYS);
         query.copies = query.copies.map(|copies| CopyRequest { partition: only, ..copies });
         // A read would query all replicas, or would refuse to evaluate expiry.
@@ -271,6 +290,7 @@ impl Listings {
             hedge_delay: timeout / HEDGE_DIVISOR,
             tally,
             own_page: OwnPage::NotRequested,
+            _permit: permit,
         };
         let id = self.next_id();
         self.timers.insert((listing.deadline, ListingTimer::Deadline(id)));
@@ -370,7 +390,7 @@ impl Listings {
         let hedge_at = cx.now.time + listing.hedge_delay;
         let mut local = None;
         for (&node, assignment) in missing {
-            self.last_id += 1;
+            self.last_id += self.shards;
             let request = self.last_id;
             let partitions = assignment.partitions.clone();
             listing.tally.mark_requested(node, &partitions);
@@ -444,14 +464,11 @@ impl Listings {
             return self.deliver(cx, requester, Some(KeyPage::default()), Vec::new());
         }
         let refused = partitions.extract_if(.., |partition| !cx.is_readable(*partition)).collect();
-        let holders = self.local_pages.values().map(|page| page.tenant);
-        if partitions.is_empty() || !Shares::allows_one(MAX_LOCAL_PAGES, holders, query.tenant) {
-            return self.deliver(cx, requester, None, refused);
-        }
+        let permit = if partitions.is_empty() { None } else { self.page_limit.try_acquire(query.tenant, 1) };
+        let Some(permit) = permit else { return self.deliver(cx, requester, None, refused) };
         query.limit = query.limit.clamp(1, MAX_PAGE_KEYS);
         let id = self.next_id();
-        self.local_pages
-            .insert(id, LocalPage { tenant: query.tenant, requester, partitions: partitions.clone(), refused });
+        self.local_pages.insert(id, LocalPage { _permit: permit, requester, partitions: partitions.clone(), refused });
         cx.effects.push(Effect::List { id, query, partitions });
     }
 
@@ -487,7 +504,7 @@ impl Listings {
     }
 
     fn next_id(&mut self) -> u64 {
-        self.last_id += 1;
+        self.last_id += self.shards;
         self.last_id
     }
 }

@@ -57,11 +57,23 @@ pub(crate) struct Strong {
     expiring: Arc<()>,
 }
 
+/// The state of transactions that all shards of a node share. Cheap to clone.
+#[derive(Debug, Clone)]
+pub(crate) struct SharedTransactions {
+    table: OpenTransactions,
+}
+
+impl SharedTransactions {
+    /// `process` must be random. It becomes part of the id of each interactive transaction.
+    pub(crate) fn new(node: NodeId, process: u64) -> Self {
+        Self { table: OpenTransactions::new(node, process) }
+    }
+}
+
 impl Strong {
-    pub(crate) fn new(cx: &mut Context) -> Self {
+    pub(crate) fn new(cx: &mut Context, SharedTransactions { table }: SharedTransactions) -> Self {
         let executor = Executor::new(cx);
         Sweep::schedule(cx);
-        let table = OpenTransactions::new(executor.io());
         let transactions = Services { coordinator: Coordinator::new(), table, releaser: Default::default() };
         Self {
             executor,

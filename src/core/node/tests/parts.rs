@@ -74,7 +74,7 @@ fn only_the_first_part_requests_an_actor_rotation() {
     assert_eq!(rotations, [0, 1]);
 }
 
-/// The first part serves listings, but corruption is reported only to the shard that owns the partition.
+/// Any part serves listings, but corruption is reported only to the shard that owns the partition.
 #[test]
 fn listing_refuses_a_partition_that_is_corrupt_on_another_shard() {
     let mut parts = parts();

@@ -226,6 +226,12 @@ impl Io {
         self.lock().random.u64()
     }
 
+    /// Returns an id above `id` that is routed to this shard.
+    pub(crate) fn own_id_after(&self, id: u64) -> u64 {
+        let Environment { shards, last_call, .. } = *self.lock();
+        (id / shards + 1) * shards + last_call % shards
+    }
+
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.lock().spawned.push(Box::pin(task));
     }

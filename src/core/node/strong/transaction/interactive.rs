@@ -51,7 +51,6 @@ const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Debug, Clone)]
 pub(crate) struct Services {
     pub(crate) coordinator: Coordinator,
-    /// Only the first shard has interactive transactions.
     pub(crate) table: OpenTransactions,
     pub(crate) releaser: PrefixReleaser,
 }
@@ -111,7 +110,7 @@ pub(crate) async fn begin(
     };
     let expires_at = expiry(&io, ttl);
     let prefix = prefix.map(|(prefix, _)| prefix);
-    let (summary, operations) = table.add(|id| OpenTransaction {
+    let (summary, operations) = table.add(&io, |id| OpenTransaction {
         id,
         user,
         credential,

@@ -1,5 +1,6 @@
 //! The table of a node's interactive transactions, and the routing of requests to them.
 
+use crate::node::context::NodeLimit;
 use crate::node::local::StrongCaller;
 use crate::node::strong::consensus::executor::{Io, lock};
 use crate::node::strong::consensus::request::Request;
@@ -30,7 +31,10 @@ pub(super) struct Waiting {
     pub(super) operation: InteractiveOperation,
 }
 
-/// The interactive transactions that this process has started. Cheap to clone.
+/// The interactive transactions that this process has started on any shard. Cheap to clone.
+///
+/// A transaction runs on the shard `number % shards`. Only that shard may submit its operations, because a task cannot be
+/// woken from another thread.
 #[derive(Debug, Clone)]
 pub(crate) struct OpenTransactions(Arc<Mutex<Table>>);
 
@@ -41,7 +45,7 @@ struct Table {
     open: BTreeMap<u64, (OpenTransaction, Sender<Waiting>, usize)>,
     count: Shares,
     memory: Shares,
-    committing: Shares,
+    committing: NodeLimit,
     /// The user of each recently ended transaction, and the outcome of committing it.
     ended: BTreeMap<u64, (String, Outcome)>,
 }
@@ -99,12 +103,12 @@ pub(crate) async fn list_all(request: &Request) -> Outcome {
 }
 
 impl OpenTransactions {
-    pub(crate) fn new(io: &Io) -> Self {
-        let last = TransactionId { node: io.view().me, process: io.random(), number: 0 };
+    pub(crate) fn new(node: NodeId, process: u64) -> Self {
+        let last = TransactionId { node, process, number: 0 };
         Self(Arc::new(Mutex::new(Table {
             last,
             open: BTreeMap::new(),
-            committing: Shares::new(MAX_COMMITTING_BYTES),
+            committing: NodeLimit::new(MAX_COMMITTING_BYTES),
             count: Shares::new(MAX_OPEN_TRANSACTIONS),
             memory: Shares::new(MAX_OPEN_TRANSACTION_BYTES),
             ended: BTreeMap::new(),
@@ -114,10 +118,11 @@ impl OpenTransactions {
     /// Adds the transaction that `summary` builds from a new id. Returns its summary and its queue of operations.
     pub(super) fn add(
         &self,
+        io: &Io,
         summary: impl FnOnce(TransactionId) -> OpenTransaction,
     ) -> Result<(OpenTransaction, Receiver<Waiting>), TransactionError> {
         let mut table = lock(&self.0);
-        let summary = summary(TransactionId { number: table.last.number + 1, ..table.last });
+        let summary = summary(TransactionId { number: io.own_id_after(table.last.number), ..table.last });
         let tenant = Tenant::named(&summary.user);
         if table.count.shortfall(tenant, 1) > 0 || table.memory.shortfall(tenant, 1) > 0 {
             return Err(TransactionError::TooManyOpen);
@@ -150,16 +155,16 @@ impl OpenTransactions {
         let bytes = bytes.min(MAX_COMMITTING_BYTES);
         let waiting = request.with_half_the_time();
         let mut retry = 0;
-        while lock(&self.0).committing.shortfall(tenant, bytes) > 0 {
+        let committing = lock(&self.0).committing.clone();
+        loop {
+            if let Some(_permit) = committing.try_acquire(tenant, bytes) {
+                return commit.await;
+            }
             if !waiting.pause_for_retry(retry).await {
                 return Err(Failure::Overloaded);
             }
             retry += 1;
         }
-        lock(&self.0).committing.add(tenant, bytes);
-        let result = commit.await;
-        lock(&self.0).committing.remove(tenant, bytes);
-        result
     }
 
     pub(super) fn update(&self, summary: &OpenTransaction, memory_bytes: usize) {
