@@ -454,6 +454,7 @@ fn refusal(from: NodeId, message: &Message) -> Option<Effect> {
         Message::Strong(StrongMessage::Request(id, request)) => {
             let response = match request {
                 StrongRequest::Propose { .. } => StrongResponse::Proposed(Err(Failure::NotReady)),
+                StrongRequest::Enqueue { .. } => StrongResponse::Outcome(Outcome::Failed(Failure::NotReady)),
                 _ => StrongResponse::Unavailable,
             };
             Message::Strong(StrongMessage::Response(*id, response))

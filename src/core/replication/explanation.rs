@@ -170,6 +170,7 @@ impl From<&StrongResponse> for CallResult {
             | StrongResponse::Outcome(Outcome::Failed(_)) => CallResult::Refused,
             StrongResponse::Proposed(_) | StrongResponse::Outcome(_) | StrongResponse::Unstored(_) => CallResult::Done,
             StrongResponse::Register(_) | StrongResponse::Summary(_) => CallResult::Done,
+            StrongResponse::Uncontended(_) | StrongResponse::Group(_) => CallResult::Done,
             StrongResponse::Stored(reply) => reply.into(),
             StrongResponse::Explained(response, _) => response.as_ref().into(),
         }

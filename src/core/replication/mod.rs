@@ -43,8 +43,8 @@ pub use quota::{AllowanceRequest, AllowanceResponse, MeasurePurpose, QuotaMessag
 pub use read_tally::ReadTally;
 pub use run_message::{DiskPosition, Run, RunReport};
 pub use strong_message::{
-    KeyReport, Opening, RecordStep, Step, StepResult, StrongMessage, StrongRequest, StrongResponse, UnstoredSummary,
-    VoteReport,
+    KeyGroup, KeyReport, Opening, RecordStep, Step, StepResult, StrongMessage, StrongRequest, StrongResponse,
+    UnstoredSummary, VoteReport,
 };
 pub use time_message::TimeMessage;
 pub use transaction::{

@@ -1,9 +1,9 @@
 //! The messages that nodes exchange about strong keys. See docs/internals/strong-consistency.md.
 
-use super::transaction::{KeyOperation, Transaction};
+use super::transaction::{KeyOperation, StrongOutcome, Transaction};
 use super::{Condition, Explain, Explanation, Failure, Hold, InteractiveRequest, NewContent, Outcome, StoreReply};
 use bytes::Bytes;
-use dunlin_model::base::{Key, KeyPrefix};
+use dunlin_model::base::{Key, KeyPrefix, WallTime};
 use dunlin_model::causal::{DotSet, Filled, Version};
 use dunlin_model::register::{
     Attempt, Decision, KeyChange, KeyLock, PrefixLock, Register, RegisterBallot, RegisterHead, RegisterVote,
@@ -57,7 +57,7 @@ pub enum StrongRequest {
         #[serde(default, skip_serializing_if = "Explain::is_no")]
         explain: Explain,
     },
-    /// Queues a contended transaction at the receiver. Transports must deliver it at most once.
+    /// Like `Enqueue`, for the only queue of a cluster below version 3.
     Execute {
         /// The transaction.
         transaction: Transaction,
@@ -78,6 +78,30 @@ pub enum StrongRequest {
         /// The sender's only live layout version.
         layout: u64,
     },
+    /// Queues a contended transaction at the receiver. Transports must deliver it at most once. Requires cluster version 3.
+    Enqueue {
+        /// The [`KeyGroup::root`] of the transaction's keys. Its partition selects the shard.
+        root: u64,
+        /// The transaction.
+        transaction: Transaction,
+        /// The time in milliseconds for which the sender waits.
+        timeout_ms: u64,
+        /// Whether the response should be [`StrongResponse::Explained`].
+        explain: Explain,
+    },
+    /// Moves the key with this hash to a group, unless it is in an older one. Requires cluster version 3.
+    JoinGroup(u64, KeyGroup),
+}
+
+/// A key's membership in a group of contended keys, whose transactions share a queue (group rule).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyGroup {
+    /// The hash of the key whose first owner has the queue.
+    pub root: u64,
+    /// The cluster time at which the group was created.
+    pub created_at: WallTime,
+    /// The cluster time at which the key leaves the group.
+    pub expires_at: WallTime,
 }
 
 /// The response to a [`StrongRequest`].
@@ -102,7 +126,8 @@ pub enum StrongResponse {
     Unstored(Vec<(PartitionId, VoteReport<Vec<Key>>)>),
     /// The response to [`StrongRequest::Propose`].
     Proposed(Result<StepResult, Failure>),
-    /// The response to [`StrongRequest::Continue`], [`StrongRequest::Execute`] or [`StrongRequest::ListOpen`].
+    /// The response to [`StrongRequest::Continue`], [`StrongRequest::Execute`], [`StrongRequest::Enqueue`] or
+    /// [`StrongRequest::ListOpen`].
     Outcome(Outcome),
     /// The response to a [`super::Message::Replicate`] of a pending write.
     Stored(StoreReply),
@@ -112,6 +137,10 @@ pub enum StrongResponse {
     Register(Box<VoteReport<Vec<Key>>>),
     /// One shard's response to [`StrongRequest::SummarizeUnstored`].
     Summary(UnstoredSummary),
+    /// The response to [`StrongRequest::Enqueue`] if no other transaction in the queue had one of the keys.
+    Uncontended(StrongOutcome),
+    /// The group that the key of a [`StrongRequest::JoinGroup`] had before.
+    Group(Option<KeyGroup>),
 }
 
 /// The registers of all partitions that one shard owns (summary rule).
@@ -265,7 +294,13 @@ pub enum StepResult {
 impl StrongRequest {
     /// Returns whether a duplicate of the request could be executed twice.
     pub fn is_at_most_once(&self) -> bool {
-        matches!(self, StrongRequest::Propose { .. } | StrongRequest::Continue { .. } | StrongRequest::Execute { .. })
+        matches!(
+            self,
+            StrongRequest::Propose { .. }
+                | StrongRequest::Continue { .. }
+                | StrongRequest::Execute { .. }
+                | StrongRequest::Enqueue { .. }
+        )
     }
 }
 

@@ -335,6 +335,13 @@ impl ShardDriver {
                     let refusal = StrongResponse::Proposed(Err(Failure::NotReady));
                     transport.send(&[from], &Message::Strong(StrongMessage::Response(id, refusal)));
                 }
+                Message::Strong(StrongMessage::Request(
+                    id,
+                    StrongRequest::Execute { .. } | StrongRequest::Enqueue { .. },
+                )) if is_leaving => {
+                    let refusal = StrongResponse::Outcome(Outcome::Failed(Failure::NotReady));
+                    transport.send(&[from], &Message::Strong(StrongMessage::Response(id, refusal)));
+                }
                 Message::Report(message) => self.context.reports.on_message(from, message),
                 Message::Layout(message) => control.message(ControlInput::Layout { from, message }),
                 Message::Time(message) => control.message(ControlInput::Time { from, message }),

@@ -190,4 +190,6 @@ pub enum NodeEvent {
     TransactionCommitted,
     /// An attempt to commit was aborted. The coordinator may start another one.
     TransactionAborted,
+    /// A contended transaction entered a queue of this node.
+    TransactionQueued,
 }

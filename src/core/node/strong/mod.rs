@@ -40,6 +40,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use sweep::Sweep;
+use transaction::contention::Contention;
 use transaction::coordinator::Coordinator;
 use transaction::interactive::{self, Services};
 use transaction::open_transactions::{self, OpenTransactions};
@@ -61,20 +62,21 @@ pub(crate) struct Strong {
 #[derive(Debug, Clone)]
 pub(crate) struct SharedTransactions {
     table: OpenTransactions,
+    contention: Contention,
 }
 
 impl SharedTransactions {
     /// `process` must be random. It becomes part of the id of each interactive transaction.
     pub(crate) fn new(node: NodeId, process: u64) -> Self {
-        Self { table: OpenTransactions::new(node, process) }
+        Self { table: OpenTransactions::new(node, process), contention: Contention::default() }
     }
 }
 
 impl Strong {
-    pub(crate) fn new(cx: &mut Context, SharedTransactions { table }: SharedTransactions) -> Self {
+    pub(crate) fn new(cx: &mut Context, SharedTransactions { table, contention }: SharedTransactions) -> Self {
         let executor = Executor::new(cx);
         Sweep::schedule(cx);
-        let transactions = Services { coordinator: Coordinator::new(), table, releaser: Default::default() };
+        let transactions = Services { coordinator: Coordinator::new(contention), table, releaser: Default::default() };
         Self {
             executor,
             proposers: BTreeMap::new(),
@@ -224,16 +226,17 @@ impl Strong {
                 self.transactions.table.submit(Request::new(io, Duration::from_millis(timeout_ms)), caller, *request);
             }),
             StrongRequest::Execute { transaction, timeout_ms, explain } => self.executor.enter(cx, |io| {
-                let io = &io.for_request(caller.into(), explain);
-                let request = Request::new(io, Duration::from_millis(timeout_ms));
-                let coordinator = self.transactions.coordinator.clone();
-                io.spawn(async move {
-                    let result = coordinator.execute_queued(&request, &Arc::new(transaction)).await;
-                    request
-                        .io()
-                        .reply(caller, StrongResponse::Outcome(result.map_or_else(Outcome::Failed, Outcome::Strong)));
-                });
+                let request = Request::new(&io.for_request(caller.into(), explain), Duration::from_millis(timeout_ms));
+                io.spawn(self.transactions.coordinator.clone().serve_queued(request, caller, None, transaction));
             }),
+            StrongRequest::Enqueue { root, transaction, timeout_ms, explain } => self.executor.enter(cx, |io| {
+                let request = Request::new(&io.for_request(caller.into(), explain), Duration::from_millis(timeout_ms));
+                io.spawn(self.transactions.coordinator.clone().serve_queued(request, caller, Some(root), transaction));
+            }),
+            StrongRequest::JoinGroup(key, group) => {
+                let previous = self.transactions.coordinator.contention().join(key, group, cx.now);
+                acceptor::respond(cx, caller, StrongResponse::Group(previous));
+            }
             StrongRequest::ListOpen => {
                 let open = Outcome::Strong(StrongOutcome::Open(self.transactions.table.list()));
                 acceptor::respond(cx, caller, StrongResponse::Outcome(open));

@@ -1,7 +1,7 @@
 //! A node that is split into one part per shard, each driven separately.
 
 use crate::control::{ClusterTime, Confirmation, LiveLayouts, OwnerTable, StoreCheck, View};
-use crate::node::{Effect, Input, Node, NodeConfig, NodeOptions};
+use crate::node::{Effect, Input, Node, NodeConfig, NodeOptions, Route, Sharding};
 use crate::replication::{ListMessage, Message};
 use dunlin_model::base::{ClusterId, NodeId, Now, Time, WallTime};
 use dunlin_model::causal::Actor;
@@ -72,6 +72,37 @@ fn only_the_first_part_requests_an_actor_rotation() {
         })
         .collect();
     assert_eq!(rotations, [0, 1]);
+}
+
+#[test]
+fn parts_list_with_their_own_ids_and_share_one_limit() {
+    let mut parts = parts();
+    let mut ids = BTreeSet::new();
+    for shard in (0..SHARDS).cycle().take(400) {
+        for (id, _) in listed(&feed(&mut parts[shard], list_request(&[0]))) {
+            assert_eq!(id as usize % SHARDS, shard);
+            assert!(ids.insert(id));
+        }
+    }
+    assert_eq!(ids.len(), 256);
+}
+
+#[test]
+fn equal_list_requests_of_a_peer_reach_all_shards() {
+    let sharding = Sharding::new(Partitioning::default(), 16);
+    let mut counts = [0; 16];
+    for request in (0..).step_by(16).take(1_600) {
+        let message = ListMessage::Request {
+            request,
+            query: KeyQuery::default(),
+            partitions: Vec::new(),
+            layout: 1,
+            known: None,
+        };
+        let Route::One(shard) = sharding.route_message(&Message::List(message)) else { panic!() };
+        counts[shard] += 1;
+    }
+    assert!(counts.iter().all(|count| *count < 160), "{counts:?}");
 }
 
 /// Any part serves listings, but corruption is reported only to the shard that owns the partition.

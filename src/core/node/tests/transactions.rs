@@ -9,6 +9,7 @@ use crate::replication::{
     KeyOperation, LogPosition, Message, NewContent, Operation, OtherWriters, Outcome, RecordStep, Step, StrongCommand,
     StrongOperation, StrongOutcome, Transaction, TransactionError, TransactionId, Wait, WatchMessage,
 };
+use dunlin_model::base::limits::MAX_OPEN_TRANSACTIONS;
 use dunlin_model::base::{Key, KeyPrefix, NodeId};
 use dunlin_model::register::{Attempt, KeyChange};
 use dunlin_model::ring::{Layout, PartitionKeys, PartitionRule};
@@ -66,7 +67,11 @@ fn decision_that_was_not_chosen_does_not_commit() {
 }
 
 fn strong_scene(partitions: u32) -> (Scene, [NodeId; 3]) {
-    let mut scene = Scene::new(partitions, &[1; 3]);
+    strong_scene_with_shards(partitions, [1; 3])
+}
+
+pub(super) fn strong_scene_with_shards(partitions: u32, shards: [usize; 3]) -> (Scene, [NodeId; 3]) {
+    let mut scene = Scene::new(partitions, &shards);
     let (nodes, first) = (scene.primaries(), scene.first_layout());
     let strong = Arc::new(first.with_strong_prefix(KeyPrefix::new(b"s/")).unwrap());
     start_generation(&mut scene, nodes[0], &first, &strong);
@@ -466,7 +471,7 @@ impl Rooms {
     }
 }
 
-fn begin_of(exclusive: Option<&str>) -> StrongOperation {
+pub(super) fn begin_of(exclusive: Option<&str>) -> StrongOperation {
     let exclusive = exclusive.map(|prefix| (KeyPrefix::new(prefix), OtherWriters::Fail));
     StrongOperation::Begin {
         credential: String::new(),
@@ -477,9 +482,23 @@ fn begin_of(exclusive: Option<&str>) -> StrongOperation {
     }
 }
 
-fn within(begun: &Outcome, operation: InteractiveOperation) -> StrongOperation {
+pub(super) fn within(begun: &Outcome, operation: InteractiveOperation) -> StrongOperation {
     let Outcome::Strong(StrongOutcome::Begun(id)) = begun else { panic!("{begun:?}") };
     StrongOperation::Continue(InteractiveRequest { id: *id, user: None, operation })
+}
+
+#[test]
+fn interactive_transactions_use_all_shards_and_share_one_limit() {
+    let (mut scene, [a, b, c]) = strong_scene_with_shards(4, [3, 4, 5]);
+    let begun: Vec<_> = (0..MAX_OPEN_TRANSACTIONS).map(|_| run(&mut scene, NodeId(2), begin_of(None))).collect();
+    assert_eq!(run(&mut scene, NodeId(2), begin_of(None)), Outcome::Failed(TransactionError::TooManyOpen.into()));
+    for (begun, node) in begun.iter().zip([a, b, c].repeat(8)) {
+        let abort = within(begun, InteractiveOperation::Abort);
+        assert_eq!(run(&mut scene, node, abort), Outcome::Strong(StrongOutcome::Depth(0)));
+    }
+    let Outcome::Strong(StrongOutcome::Open(open)) = run(&mut scene, a, StrongOperation::ListOpen) else { panic!() };
+    assert_eq!(open.len(), MAX_OPEN_TRANSACTIONS - 24);
+    assert_eq!(open.iter().map(|open| open.id.number % 4).collect::<BTreeSet<_>>().len(), 4);
 }
 
 fn locked(prefix: &str) -> Outcome {

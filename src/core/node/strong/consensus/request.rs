@@ -11,7 +11,7 @@ use dunlin_model::base::{Key, KeyPrefix, Nodes, Time, majority};
 use dunlin_model::register::{Attempt, TransactionRecord};
 use dunlin_model::ring::PartitionId;
 use futures_util::FutureExt;
-use futures_util::future::{Either, select};
+use futures_util::future::{Either, pending, select};
 use std::pin::pin;
 use std::time::Duration;
 
@@ -98,9 +98,14 @@ impl Request {
         let mut id = self.io.random();
         if let Some(partition) = partition {
             let bits = self.io.view().layout().partitioning.count().ilog2();
-            id = u64::from(partition.0).rotate_right(bits) | (id & (u64::MAX >> bits));
+            id = self.first_hash_of(partition) | (id & (u64::MAX >> bits));
         }
         Attempt { started: self.started, id }
+    }
+
+    /// Returns the lowest key hash of a partition.
+    pub(crate) fn first_hash_of(&self, partition: PartitionId) -> u64 {
+        u64::from(partition.0).rotate_right(self.io.view().layout().partitioning.count().ilog2())
     }
 
     pub(crate) fn partition_of(&self, key: &Key) -> PartitionId {
@@ -228,19 +233,41 @@ impl Request {
             Step::Lock { attempt, .. } => *attempt,
             _ => Attempt { started: self.started, id: u64::MAX },
         };
-        loop {
-            let holder = match self.step_past_prefixes(self.partition_of(key), step.clone()).await? {
-                StepResult::KeyLocked(holder) => holder,
-                result => return Ok(result),
-            };
+        let partition = self.partition_of(key);
+        let mut result = self.step_past_prefixes(partition, step.clone()).await?;
+        while let StepResult::KeyLocked(holder) = result {
             let abort_at = match holder.started {
                 _ if own < holder => Time(0),
                 Attempt::EXCLUSIVE => Time::NEVER,
                 _ => self.waits_until,
             };
-            let change = self.await_end(holder, abort_at).await?.and_then(|record| record.change_of(key));
-            self.step(self.partition_of(key), Step::Release(key.clone(), holder, change)).await?;
+            let release = pin!(async {
+                let change = self.await_end(holder, abort_at).await?.and_then(|record| record.change_of(key));
+                self.step(partition, Step::Release(key.clone(), holder, change)).await
+            });
+            // Most holders release their locks sooner than the two steps above could.
+            result = match select(pin!(self.repeat_while_locked(partition, &step, holder)), release).await {
+                Either::Left((result, _)) => result,
+                Either::Right((released, _)) => {
+                    released?;
+                    self.step_past_prefixes(partition, step.clone()).await?
+                }
+            };
         }
+        Ok(result)
+    }
+
+    /// Repeats a step until it no longer meets the lock of `holder`. Never completes if the step is not repeatable or fails.
+    async fn repeat_while_locked(&self, partition: PartitionId, step: &Step, holder: Attempt) -> StepResult {
+        let mut retry = 0;
+        while step.is_repeatable() {
+            match self.step_past_prefixes(partition, step.clone()).await {
+                Ok(result) if result != StepResult::KeyLocked(holder) => return result,
+                Ok(_) if self.pause_for_retry(retry).await => retry += 1,
+                _ => break,
+            }
+        }
+        pending().await
     }
 
     /// Waits until an attempt has ended, or aborts it at `abort_at`. Returns its last record.
@@ -249,18 +276,30 @@ impl Request {
         holder: Attempt,
         abort_at: Time,
     ) -> Result<Option<TransactionRecord>, Failure> {
-        let mut retry = 0;
-        while self.io.now().time < abort_at {
-            match self.record(holder, RecordStep::Get).await? {
-                Some(TransactionRecord::Open { .. }) if self.pause_for_retry(retry).await => retry += 1,
+        if self.io.now().time < abort_at
+            && let Either::Left((record, _)) =
+                select(pin!(self.poll_record(holder)), pin!(self.io.sleep_until(abort_at))).await
+        {
+            match record? {
                 Some(TransactionRecord::Open { .. }) if abort_at == Time::NEVER => {
                     return Err(TransactionError::Contended.into());
                 }
-                Some(TransactionRecord::Open { .. }) => break,
+                Some(TransactionRecord::Open { .. }) => {}
                 record => return Ok(record),
             }
         }
         self.record(holder, RecordStep::Abort).await
+    }
+
+    /// Reads the record of an attempt until it is no longer open, or too little time remains.
+    async fn poll_record(&self, attempt: Attempt) -> Result<Option<TransactionRecord>, Failure> {
+        let mut retry = 0;
+        loop {
+            match self.record(attempt, RecordStep::Get).await? {
+                Some(TransactionRecord::Open { .. }) if self.pause_for_retry(retry).await => retry += 1,
+                record => return Ok(record),
+            }
+        }
     }
 
     /// Returns the latest committed state of a key. Never waits for a transaction (reader rule).

@@ -78,8 +78,10 @@ impl Traces {
             StrongRequest::Accept(..) => CallKind::Accept,
             StrongRequest::Read(_) => CallKind::State,
             StrongRequest::Propose { step, .. } => step.into(),
-            StrongRequest::Continue { .. } | StrongRequest::Execute { .. } => CallKind::Forward,
-            StrongRequest::ListUnstored(_) | StrongRequest::ListOpen => return None,
+            StrongRequest::Continue { .. } | StrongRequest::Execute { .. } | StrongRequest::Enqueue { .. } => {
+                CallKind::Forward
+            }
+            StrongRequest::ListUnstored(_) | StrongRequest::ListOpen | StrongRequest::JoinGroup(..) => return None,
             StrongRequest::ReadRegister(..) | StrongRequest::SummarizeUnstored { .. } => return None,
         };
         Some((kind, scopes.iter().filter(|scope| scope.covers(request)).map(|scope| scope.origin).collect()))

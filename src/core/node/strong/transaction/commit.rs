@@ -7,15 +7,15 @@
 //!
 //! The coordinator has no durable state. If it stops, other requests and the sweep finish its work from the record.
 
-use super::queue::{Executed, MAX_BATCH_BYTES, Member};
+use super::queue::{Executed, MAX_BATCH_BYTES, Member, NextBatch};
 use crate::node::context::NodeEvent;
 use crate::node::strong::consensus::evaluate::{Values, evaluate};
 use crate::node::strong::consensus::executor::Io;
 use crate::node::strong::consensus::request::{Request, as_unwritten};
-use crate::replication::{Failure, Opening, RecordStep, Step, StepResult, TransactionError};
+use crate::replication::{Failure, Opening, RecordStep, Step, StepResult, Transaction, TransactionError};
 use dunlin_model::base::limits::MAX_TRANSACTION_VALUE_BYTES;
 use dunlin_model::base::{Key, KeyPrefix, Time};
-use dunlin_model::register::{Attempt, Decision, TransactionRecord};
+use dunlin_model::register::{Attempt, Decision, TransactionRecord, decision_bytes};
 use dunlin_model::ring::PartitionId;
 use futures_util::future::{Either, join_all};
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +23,10 @@ use std::time::Duration;
 
 /// Time limit for releasing the locks of an attempt. The sweep handles any that remain.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// The next batch opens its record while a decision up to this size in bytes is released. Its locks would overtake the
+/// release of a larger one.
+const MAX_OVERLAPPED_BYTES: usize = 64 << 10;
 
 /// The reaction of an attempt to a key that another attempt has locked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,8 +52,8 @@ pub(super) struct Locked {
 pub(super) enum RecordPlace<'a> {
     Anywhere,
     Partition(PartitionId),
-    /// That of this key. The same step tries to lock the key for this number of writes.
-    WithKey(&'a Key, u16),
+    /// That of this key. The same step tries to lock the key for one write.
+    WithKey(&'a Key),
 }
 
 /// Creates the record of a new attempt. It must exist before any lock, or that lock would count as abandoned (record
@@ -64,52 +68,70 @@ pub(super) async fn open(
         let attempt = request.new_attempt(match place {
             RecordPlace::Anywhere => None,
             RecordPlace::Partition(partition) => Some(partition),
-            RecordPlace::WithKey(key, _) => Some(request.partition_of(key)),
+            RecordPlace::WithKey(key) => Some(request.partition_of(key)),
         });
         let step = match place {
-            RecordPlace::WithKey(key, writes) => {
-                Step::Lock { key: key.clone(), attempt, writes, opens_record: Some(opening) }
+            RecordPlace::WithKey(key) => {
+                Step::Lock { key: key.clone(), attempt, writes: 1, opens_record: Some(opening) }
             }
             RecordPlace::Anywhere | RecordPlace::Partition(_) => Step::Record(attempt, RecordStep::Open),
         };
-        match request.with_half_the_time().step(request.record_partition(attempt), step).await {
+        let failure = match request.with_half_the_time().step(request.record_partition(attempt), step).await {
             Ok(result) => return Ok((attempt, result)),
-            // The next attempt avoids the proposer that has not responded.
-            Err(failure) if !failure.nothing_written() && request.pause_for_retry(retry).await => retry += 1,
-            Err(failure) => return Err(as_unwritten(failure)),
+            Err(failure) if failure.nothing_written() => return Err(as_unwritten(failure)),
+            Err(failure) => failure,
+        };
+        end_record(request.io(), attempt, RecordStep::Abort);
+        // The next attempt avoids the proposer that has not responded.
+        if !request.pause_for_retry(retry).await {
+            return Err(as_unwritten(failure));
         }
+        retry += 1;
+    }
+}
+
+/// Returns the key whose partition gets the record.
+fn record_key(transaction: &Transaction) -> Option<&Key> {
+    transaction.written_keys().pop_first().or_else(|| transaction.keys().pop_first())
+}
+
+/// Runs an attempt for one transaction, which fails as contended if it meets a lock.
+pub(super) async fn run_alone(request: Request, member: Member, opening: Opening) {
+    let key = record_key(member.transaction()).cloned();
+    let place = key.as_ref().map_or(RecordPlace::Anywhere, RecordPlace::WithKey);
+    let (attempt, result) = match open(&request, place, opening).await {
+        Ok(opened) => opened,
+        Err(failure) => return member.respond(Err(failure)),
+    };
+    if let StepResult::KeyLocked(_) = result {
+        request.io().emit(NodeEvent::TransactionAborted);
+        end_record(request.io(), attempt, RecordStep::Abort);
+        return member.respond(Err(TransactionError::Contended.into()));
+    }
+    let mut locked = Locked::default();
+    if let Some(key) = key {
+        locked.add(&key, Ok(result));
+    }
+    run_attempt(request, attempt, locked, vec![member], OnConflict::Fail).await;
+}
+
+/// Opens an attempt, and runs it for the transactions that are waiting by then.
+pub(super) async fn run_batch(batch: NextBatch) {
+    let Some(request) = batch.request() else { return batch.fail(&TransactionError::Contended.into()) };
+    let partition = record_key(batch.first()).map(|key| request.partition_of(key));
+    // A queued batch is worth the round that keeps its outcome known if the proposer fails.
+    let attempt =
+        match open(&request, partition.map_or(RecordPlace::Anywhere, RecordPlace::Partition), Opening::Chosen).await {
+            Ok((attempt, _)) => attempt,
+            Err(failure) => return batch.fail(&failure),
+        };
+    let execute = |request, members| run_attempt(request, attempt, Locked::default(), members, OnConflict::WoundOrWait);
+    if !batch.run(execute).await {
         end_record(request.io(), attempt, RecordStep::Abort);
     }
 }
 
-/// Opens an attempt, and runs it with [`run_attempt`].
-pub(super) async fn run_batch(request: Request, mut members: Vec<Member>, on_conflict: OnConflict) -> Vec<Member> {
-    // A queued batch is worth the round that keeps its outcome known if the proposer fails.
-    let opening = if on_conflict == OnConflict::Fail { Opening::Speculative } else { Opening::Chosen };
-    while let Some(first) = members.first().map(Member::transaction) {
-        let key = first.written_keys().pop_first().or(first.keys().pop_first()).cloned();
-        let place = match &key {
-            Some(key) => RecordPlace::WithKey(key, count_writes(&members).remove(key).unwrap_or_default()),
-            None => RecordPlace::Anywhere,
-        };
-        match open(&request, place, opening).await {
-            Ok((attempt, result)) => {
-                let mut locked = Locked::default();
-                if let Some(key) = key
-                    && matches!(result, StepResult::Key { .. })
-                {
-                    locked.add(&key, Ok(result));
-                }
-                return run_attempt(request, attempt, locked, members, on_conflict).await;
-            }
-            // The other members may not need that partition.
-            Err(failure) => members.remove(0).respond(Err(failure)),
-        }
-    }
-    Vec::new()
-}
-
-/// Executes `members` in order, responds to them, and releases their keys. They fail as
+/// Executes `members` in order, responds to them, and starts to release their keys. They fail as
 /// [`TransactionError::Contended`] if the attempt was aborted. Returns the members that exceed the size of a batch,
 /// which never include the first.
 pub(super) async fn run_attempt(
@@ -131,19 +153,26 @@ pub(super) async fn run_attempt(
             None => {}
         }
     }
+    let io = request.io().clone();
     match commit(&request, attempt, &locked, ready).await {
         Ok(mut decision) => {
             decision.retain(|key, _| request.partition_of(key) != request.record_partition(attempt));
-            finish(request.io(), attempt, decision).await;
+            if decision_bytes(&decision) > MAX_OVERLAPPED_BYTES {
+                finish(&io, attempt, decision).await;
+            } else {
+                request.io().spawn(async move { finish(&io, attempt, decision).await });
+            }
         }
         Err(failure) if failure.nothing_written() => {
             request.io().emit(NodeEvent::TransactionAborted);
             end_record(request.io(), attempt, RecordStep::Abort);
             // The sweep releases any lock that remains.
-            let _ = release(&Request::new(request.io(), FINISH_TIMEOUT), attempt, locked.unchanged()).await;
+            let keys = locked.unchanged();
+            request.io().spawn(async move { drop(release(&Request::new(&io, FINISH_TIMEOUT), attempt, keys).await) });
         }
-        // The record decides. Other requests and the sweep release the locks accordingly.
-        Err(_) => {}
+        // The record decides, and other requests and the sweep release the locks accordingly. If it stayed open, they would
+        // wait for it.
+        Err(_) => end_record(&io, attempt, RecordStep::Abort),
     }
     excess
 }

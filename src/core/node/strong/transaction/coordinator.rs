@@ -1,34 +1,26 @@
 //! Executes requests in the cheapest way that their keys allow.
 //!
-//! A request first runs on its own, and never waits for a key. If it meets a lock, it goes to a node that queues
-//! contended requests (batch rule).
+//! A request first runs on its own, and never waits for a key. If it meets a lock, it goes to the queue for its
+//! keys (batch rule).
 
 use super::commit::{self, OnConflict};
+use super::contention::{Contention, first_owner, first_responsive, has_group_queues};
 use super::queue::{Executed, Member, Queue};
 use super::snapshot;
 use crate::node::context::NodeEvent;
+use crate::node::local::StrongCaller;
 use crate::node::strong::consensus::evaluate::read_result;
-use crate::node::strong::consensus::executor::lock;
 use crate::node::strong::consensus::request::{Request, as_write_failure};
 use crate::replication::{
-    Comparison, Condition, ContentPatch, Failure, KeyOperation, NewContent, Operation, Outcome, ReadResult, Step,
-    StepResult, StrongOutcome, StrongRequest, StrongResponse, Transaction, TransactionError, WriteResult,
+    Comparison, Condition, ContentPatch, Failure, KeyOperation, NewContent, Opening, Operation, Outcome, ReadResult,
+    Step, StepResult, StrongOutcome, StrongRequest, StrongResponse, Transaction, TransactionError, WriteResult,
 };
 use dunlin_model::base::limits::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_KEYS, MAX_TRANSACTION_VALUE_BYTES};
-use dunlin_model::base::{Key, NodeId, Time, majority};
+use dunlin_model::base::{Key, NodeId, majority};
 use dunlin_model::register::Attempt;
 use dunlin_model::ring::PartitionId;
 use futures_util::FutureExt;
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
-use std::time::Duration;
-
-/// After a conflict, transactions on the same keys go to the queue without trying on their own, until there has been none
-/// for this long. Their attempts would otherwise keep colliding with the batches.
-const CONTENDED_TIME: Duration = Duration::from_millis(1500);
-
-/// Maximum number of keys that are remembered as contended. At the limit all are forgotten.
-const MAX_CONTENDED_KEYS: usize = 4096;
+use std::sync::Arc;
 
 /// How often a transaction within one partition key repeats its step before it goes to the queue. A batch takes locks,
 /// which would send further transactions to the queue for as long as the load lasts.
@@ -41,21 +33,20 @@ const CONTENDED: Executed = Err(Failure::Transaction(TransactionError::Contended
 pub(crate) struct Coordinator {
     snapshots: Queue,
     commits: Queue,
-    /// By key hash, the time until which the key counts as contended.
-    contended: Arc<Mutex<BTreeMap<u64, Time>>>,
+    contention: Contention,
 }
 
 impl Coordinator {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(contention: Contention) -> Self {
         Self {
-            snapshots: Queue::new(|request, members| {
-                snapshot::run_batch(request, members).map(|()| Vec::new()).boxed()
-            }),
-            commits: Queue::new(|request, members| {
-                commit::run_batch(request, members, OnConflict::WoundOrWait).boxed()
-            }),
-            contended: Arc::default(),
+            snapshots: Queue::new(|batch| snapshot::run_batch(batch).boxed()),
+            commits: Queue::new(|batch| commit::run_batch(batch).boxed()),
+            contention,
         }
+    }
+
+    pub(crate) fn contention(&self) -> &Contention {
+        &self.contention
     }
 
     /// Executes a linearizable read or write of one key.
@@ -151,7 +142,13 @@ impl Coordinator {
         if transaction.written_keys().is_empty() || keyed_partition(request, &transaction).is_some() {
             return self.execute(request, transaction).await;
         }
-        let result = self.execute_queued(request, &Arc::new(transaction)).await;
+        check(request, &transaction)?;
+        let transaction = Arc::new(transaction);
+        let mut result = self.commit_alone(request, &transaction, Opening::Chosen).await;
+        if may_retry(&result) {
+            let root = self.contention.merge_groups(request, &transaction).await;
+            result = self.enqueue_at(request, request.io().view().me, root, &transaction).await;
+        }
         let outcome = result.map_err(as_write_failure)?;
         request.io().emit(NodeEvent::TransactionCommitted);
         Ok(outcome)
@@ -173,8 +170,16 @@ impl Coordinator {
 
     async fn execute_alone(&self, request: &Request, transaction: &Arc<Transaction>) -> Executed {
         if transaction.written_keys().is_empty() {
-            let result = self.snapshots.execute(request, transaction).await;
-            if result != CONTENDED || keyed_partition(request, transaction).is_none() {
+            let is_keyed = keyed_partition(request, transaction).is_some();
+            // The two passes would wait for the record of each lock, and then differ.
+            if !is_keyed
+                && transaction.keys().len() > 1
+                && self.contention.affects(transaction, request.io().now().time)
+            {
+                return CONTENDED;
+            }
+            let result = self.snapshots.execute(request, 0, transaction).await;
+            if result != CONTENDED || !is_keyed {
                 return result;
             }
         }
@@ -183,78 +188,116 @@ impl Coordinator {
         {
             return execute_in_step(request, partition, transaction).await;
         }
+        self.commit_alone(request, transaction, Opening::Speculative).await
+    }
+
+    /// Makes one attempt that fails at any lock. Makes none for contended keys, because it would delay their batches.
+    async fn commit_alone(&self, request: &Request, transaction: &Arc<Transaction>, opening: Opening) -> Executed {
         let io = request.io();
-        let keys = transaction.keys();
-        let now = io.now().time;
-        let renew = |key: &Key| {
-            let mut contended = lock(&self.contended);
-            contended.get_mut(&key.hash64()).filter(|until| **until > now).map(|until| *until = now + CONTENDED_TIME)
-        };
-        if keys.iter().filter_map(|key| renew(key)).count() > 0 {
+        if self.contention.affects(transaction, io.now().time) {
             return CONTENDED;
         }
-        let run = |member| io.spawn(commit::run_batch(request.clone(), vec![member], OnConflict::Fail).map(drop));
+        let run = |member| io.spawn(commit::run_alone(request.clone(), member, opening));
         let result = Member::run(request, transaction, run).await;
         if result == CONTENDED {
-            let mut contended = lock(&self.contended);
-            if contended.len() >= MAX_CONTENDED_KEYS {
-                contended.clear();
-            }
-            contended.extend(keys.iter().map(|key| (key.hash64(), io.after(CONTENDED_TIME))));
+            self.contention.on_conflict(transaction, io.now());
         }
         result
     }
 
-    /// Queues a transaction at the first node that responds, among the owners of its partition key or else in the layout.
-    /// If that fails, this node queues it.
+    /// Queues a transaction at the first owner of its partition key, or of the root of its group. If that fails, this node
+    /// queues it.
     async fn forward(&self, request: &Request, transaction: &Arc<Transaction>) -> Executed {
         let io = request.io();
-        let view = request.io().view();
+        let view = io.view();
+        let root = match keyed_partition(request, transaction) {
+            Some(partition) => request.first_hash_of(partition),
+            None => self.contention.merge_groups(request, transaction).await,
+        };
+        let first = if has_group_queues(io) {
+            first_owner(io, view.layout().partitioning.partition_of_hash(root))
+        } else {
+            first_responsive(io, view.layout().nodes.iter().map(|node| node.id))
+        };
+        if let Some(node) = first
+            && node != view.me
+            && fits_in_message(transaction)
+        {
+            match self.enqueue_at(request, node, root, transaction).await {
+                // This node may reach more replicas.
+                Err(Failure::NotReady | Failure::TooFewReplicas { .. }) => {}
+                Err(Failure::OutcomeUnknown { .. }) if transaction.written_keys().is_empty() => {}
+                result => return result,
+            }
+        }
+        self.enqueue_at(request, view.me, root, transaction).await
+    }
+
+    /// Executes a transaction through the queue that `node`, which may be this node, has for `root`.
+    async fn enqueue_at(&self, request: &Request, node: NodeId, root: u64, transaction: &Transaction) -> Executed {
         if request.before_last_step().remaining().is_zero() {
             return CONTENDED;
         }
-        let responds = |node: &NodeId| view.is_up(*node) && !io.is_unresponsive(*node);
-        let first = match keyed_partition(request, transaction) {
-            Some(partition) => view.owners(partition).all().iter().copied().find(responds),
-            None => view.layout().nodes.iter().map(|node| node.id).find(responds),
+        let io = request.io();
+        let began = io.now().time;
+        // The receiver gets less time, so that its failure arrives before the timeout.
+        let timeout_ms = (request.remaining() / 16 * 15).as_millis() as u64;
+        let explain = io.explain();
+        let message = if has_group_queues(io) {
+            StrongRequest::Enqueue { root, transaction: transaction.clone(), timeout_ms, explain }
+        } else {
+            StrongRequest::Execute { transaction: transaction.clone(), timeout_ms, explain }
         };
-        if let Some(node) = first
-            && fits_in_message(transaction)
-        {
-            // The receiver gets less time, so that its failure arrives before the timeout.
-            let timeout_ms = (request.remaining() / 16 * 15).as_millis() as u64;
-            let message = StrongRequest::Execute {
-                transaction: Transaction::clone(transaction),
-                timeout_ms,
-                explain: io.explain(),
-            };
-            match io.call(&[node], message, request.deadline()).next().await.map(|(_, response)| response) {
-                Some(StrongResponse::Outcome(Outcome::Strong(outcome))) => return Ok(outcome),
-                // This node may reach more replicas.
-                Some(StrongResponse::Outcome(Outcome::Failed(Failure::NotReady | Failure::TooFewReplicas { .. })))
-                    if node != view.me => {}
-                Some(StrongResponse::Outcome(Outcome::Failed(failure))) => return Err(failure),
-                _ if transaction.written_keys().is_empty() => {}
-                _ => return Err(Failure::OutcomeUnknown { required: 1, acks: 0, coordinator: Some(node) }),
+        let response = io.call(&[node], message, request.deadline()).next().await;
+        self.contention.record_latency(io.now().time.since(began));
+        match response.map(|(_, response)| response) {
+            Some(StrongResponse::Uncontended(outcome)) => Ok(outcome),
+            Some(StrongResponse::Outcome(Outcome::Strong(outcome))) => {
+                self.contention.on_conflict(transaction, io.now());
+                Ok(outcome)
             }
+            Some(StrongResponse::Outcome(Outcome::Failed(failure))) => Err(failure),
+            _ => Err(Failure::OutcomeUnknown { required: 1, acks: 0, coordinator: Some(node) }),
         }
-        self.execute_queued(request, transaction).await
     }
 
-    /// Executes a transaction through the queue of this shard.
-    pub(crate) async fn execute_queued(&self, request: &Request, transaction: &Arc<Transaction>) -> Executed {
+    /// Executes a transaction through the queue of this shard, and responds. `root` is `None` below cluster version 3.
+    pub(crate) async fn serve_queued(
+        self,
+        request: Request,
+        caller: StrongCaller,
+        root: Option<u64>,
+        transaction: Transaction,
+    ) {
+        request.io().emit(NodeEvent::TransactionQueued);
+        let is_uncontended = root.is_some() && self.commits.is_free_for(&transaction);
+        let response = match self.execute_queued(&request, root.unwrap_or_default(), &Arc::new(transaction)).await {
+            Ok(outcome) if is_uncontended => StrongResponse::Uncontended(outcome),
+            result => StrongResponse::Outcome(result.map_or_else(Outcome::Failed, Outcome::Strong)),
+        };
+        request.io().reply(caller, response);
+    }
+
+    async fn execute_queued(&self, request: &Request, root: u64, transaction: &Arc<Transaction>) -> Executed {
         check(request, transaction)?;
         let mut retry = 0;
         loop {
-            let result = self.commits.execute(request, transaction).await;
-            // A proposer refuses steps as overloaded while it waits for a frozen acceptor.
-            let may_retry = result == CONTENDED || result == Err(Failure::Overloaded);
-            if !may_retry || !request.pause_for_retry(retry).await {
+            let result = self.commits.execute(request, root, transaction).await;
+            // An aborted transaction returns at once, so that the next batch has its priority.
+            if result == CONTENDED && !request.before_last_step().remaining().is_zero() {
+                continue;
+            }
+            if !may_retry(&result) || !request.pause_for_retry(retry).await {
                 return result;
             }
             retry += 1;
         }
     }
+}
+
+/// A proposer refuses steps as overloaded while it waits for a frozen acceptor.
+fn may_retry(result: &Executed) -> bool {
+    *result == CONTENDED || *result == Err(Failure::Overloaded)
 }
 
 /// Returns a transaction that applies `operation` if the condition holds, and otherwise reads the key.

@@ -3,12 +3,14 @@
 //! | File | Responsibility |
 //! |---|---|
 //! | `coordinator` | Chooses how a request is executed |
+//! | `contention` | Tracks contended keys, and groups those that need the same queue |
 //! | `queue` | Combines transactions that share keys into batches |
 //! | `commit`, `snapshot` | Execute a batch with two-phase commit, or without locks if it only reads |
 //! | `interactive`, `open_transactions` | Interactive transactions |
 //! | `exclusive` | The prefix locks of exclusive transactions |
 
 pub(super) mod commit;
+pub(super) mod contention;
 pub(super) mod coordinator;
 pub(super) mod exclusive;
 pub(super) mod interactive;

@@ -21,8 +21,8 @@ pub(super) const MAX_BATCH_BYTES: usize = 2 << 20;
 
 pub(super) type Executed = Result<StrongOutcome, Failure>;
 
-/// Executes a batch. Returns the members that did not fit, which go back to the front of the queue.
-type RunBatch = fn(Request, Vec<Member>) -> BoxFuture<'static, Vec<Member>>;
+/// Prepares and executes a batch.
+type RunBatch = fn(NextBatch) -> BoxFuture<'static, ()>;
 
 /// A transaction whose caller waits for a batch to execute it.
 #[derive(Debug)]
@@ -43,11 +43,22 @@ pub(super) struct Queue {
 
 #[derive(Debug, Default)]
 struct State {
-    waiting: Vec<Member>,
+    /// Each transaction with the root of its group.
+    waiting: Vec<(u64, Member)>,
+    /// The groups that have a [`NextBatch`].
+    preparing: BTreeSet<u64>,
     /// The keys of the waiting transactions, which later ones must not overtake.
     awaited: BTreeSet<Key>,
     /// The keys of the running batches.
     busy: BTreeSet<Key>,
+}
+
+/// A batch whose members are not selected yet, so that those which arrive during its preparation can join it.
+pub(super) struct NextBatch {
+    queue: Queue,
+    root: u64,
+    /// The transaction that has caused the batch.
+    first: Arc<Transaction>,
 }
 
 #[derive(Default)]
@@ -96,57 +107,93 @@ impl Member {
 }
 
 impl Queue {
-    /// Creates a queue whose batches `run` executes. Their keys are busy until it returns.
+    /// Creates a queue whose batches `run` executes.
     pub(super) fn new(run: RunBatch) -> Queue {
         Queue { state: Arc::default(), run }
     }
 
-    pub(super) async fn execute(&self, request: &Request, transaction: &Arc<Transaction>) -> Executed {
+    /// Returns whether no running or waiting transaction has a key of `transaction`.
+    pub(super) fn is_free_for(&self, transaction: &Transaction) -> bool {
+        lock(&self.state).are_free(&transaction.keys())
+    }
+
+    /// Executes a transaction in a batch with others that have the same `root` or common keys.
+    pub(super) async fn execute(&self, request: &Request, root: u64, transaction: &Arc<Transaction>) -> Executed {
         if lock(&self.state).is_full_for(transaction) {
             return Err(Failure::Overloaded);
         }
-        Member::run(request, transaction, |member| self.dispatch(vec![member])).await
+        Member::run(request, transaction, |member| self.push(&mut lock(&self.state), root, member)).await
     }
 
-    /// Starts those of `members` whose keys are free. The others wait.
-    fn dispatch(&self, members: Vec<Member>) {
-        let state = &mut *lock(&self.state);
-        let mut batch = Batch::default();
-        for member in members.into_iter().filter(|member| !member.result.is_canceled()) {
-            let keys = member.transaction.keys();
-            let bytes = member.transaction.new_bytes().unwrap_or_default();
-            if state.are_free(&keys) && !batch.has_room(&keys, bytes) {
-                self.start(state, std::mem::take(&mut batch));
-            }
-            if state.are_free(&keys) {
-                batch.keys.extend(keys.into_iter().cloned());
-                batch.bytes += bytes;
-                batch.members.push(member);
-            } else {
-                state.awaited.extend(keys.into_iter().cloned());
-                state.waiting.push(member);
-            }
+    /// Appends a transaction, and starts to prepare a batch if its keys are free.
+    fn push(&self, state: &mut State, root: u64, member: Member) {
+        let keys = member.transaction.keys();
+        if state.are_free(&keys) && state.preparing.insert(root) {
+            let batch = NextBatch { queue: self.clone(), root, first: Arc::clone(&member.transaction) };
+            member.request.io().spawn((self.run)(batch));
         }
-        self.start(state, batch);
+        state.awaited.extend(keys.into_iter().cloned());
+        state.waiting.push((root, member));
     }
 
-    fn start(&self, state: &mut State, Batch { members, keys, .. }: Batch) {
-        let Some(request) = members.iter().map(|member| member.request.clone()).reduce(Request::merged_with) else {
-            return;
-        };
-        let traced = members
-            .iter()
-            .filter_map(|member| Some((member.request.io().traced().next()?, || member.transaction.keys())));
-        let io = request.io().for_batch(traced);
-        let request = request.with_io(io);
-        state.busy.extend(keys.iter().cloned());
-        let queue = self.clone();
-        request.io().clone().spawn(async move {
-            let mut waiting = (queue.run)(request, members).await;
-            waiting.extend(lock(&queue.state).release(&keys));
-            queue.dispatch(waiting);
-        });
+    /// Starts to prepare the batches that have become possible.
+    fn dispatch(&self, state: &mut State) {
+        for (root, member) in state.take_waiting() {
+            self.push(state, root, member);
+        }
     }
+}
+
+impl NextBatch {
+    pub(super) fn first(&self) -> &Transaction {
+        &self.first
+    }
+
+    /// Returns a request on behalf of the waiting transactions of the group, or `None` if there are none.
+    pub(super) fn request(&self) -> Option<Request> {
+        let state = lock(&self.queue.state);
+        merged_request(state.waiting.iter().filter(|(root, _)| *root == self.root).map(|(_, member)| member))
+    }
+
+    /// Ends a failed preparation. Only the first transaction fails, because the others may need other partitions.
+    pub(super) fn fail(self, failure: &Failure) {
+        let state = &mut *lock(&self.queue.state);
+        state.preparing.remove(&self.root);
+        for (_, member) in state.waiting.extract_if(.., |(_, member)| Arc::ptr_eq(&member.transaction, &self.first)) {
+            member.respond(Err(failure.clone()));
+        }
+        self.queue.dispatch(state);
+    }
+
+    /// Selects the members and passes them to `execute`. Their keys are busy until it returns the members that did not fit,
+    /// which go back to the front of the queue. Returns `false` if there were no members.
+    pub(super) async fn run<F: Future<Output = Vec<Member>>>(
+        self,
+        execute: impl FnOnce(Request, Vec<Member>) -> F,
+    ) -> bool {
+        let Batch { members, keys, .. } = lock(&self.queue.state).take_batch(self.root);
+        self.queue.dispatch(&mut lock(&self.queue.state));
+        let Some(request) = merged_request(members.iter()) else { return false };
+        let excess = execute(request, members).await;
+        let state = &mut *lock(&self.queue.state);
+        for key in &keys {
+            state.busy.remove(key);
+        }
+        if !excess.is_empty() || !state.awaited.is_disjoint(&keys) {
+            state.waiting.splice(..0, excess.into_iter().map(|member| (self.root, member)));
+            self.queue.dispatch(state);
+        }
+        true
+    }
+}
+
+/// Returns a request that serves all `members`, or `None` if there are none.
+fn merged_request<'a>(members: impl Iterator<Item = &'a Member> + Clone) -> Option<Request> {
+    let request = members.clone().map(|member| member.request.clone()).reduce(Request::merged_with)?;
+    let traced =
+        members.filter_map(|member| Some((member.request.io().traced().next()?, || member.transaction.keys())));
+    let io = request.io().for_batch(traced);
+    Some(request.with_io(io))
 }
 
 impl State {
@@ -161,16 +208,32 @@ impl State {
         !keys.iter().any(|key| self.busy.contains(*key) || self.awaited.contains(*key))
     }
 
-    /// Frees the keys of a batch, and takes the transactions that may be able to run now.
-    fn release(&mut self, keys: &BTreeSet<Key>) -> Vec<Member> {
-        for key in keys.iter() {
-            self.busy.remove(key);
-        }
-        if self.awaited.is_disjoint(keys) {
-            return Vec::new();
-        }
+    /// Empties the queue, and returns the transactions whose callers are still waiting.
+    fn take_waiting(&mut self) -> Vec<(u64, Member)> {
         self.awaited.clear();
+        self.waiting.retain(|(_, member)| !member.result.is_canceled());
         std::mem::take(&mut self.waiting)
+    }
+
+    /// Removes the transactions that can run in the next batch of a group, and makes their keys busy.
+    fn take_batch(&mut self, batch_root: u64) -> Batch {
+        self.preparing.remove(&batch_root);
+        let mut batch = Batch::default();
+        for (root, member) in self.take_waiting() {
+            let keys = member.transaction.keys();
+            let bytes = member.transaction.new_bytes().unwrap_or_default();
+            let is_related = root == batch_root || keys.iter().any(|key| batch.keys.contains(*key));
+            if is_related && self.are_free(&keys) && (batch.members.is_empty() || batch.has_room(&keys, bytes)) {
+                batch.keys.extend(keys.into_iter().cloned());
+                batch.bytes += bytes;
+                batch.members.push(member);
+            } else {
+                self.awaited.extend(keys.into_iter().cloned());
+                self.waiting.push((root, member));
+            }
+        }
+        self.busy.extend(batch.keys.iter().cloned());
+        batch
     }
 }
 

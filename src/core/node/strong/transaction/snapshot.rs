@@ -1,17 +1,23 @@
 //! Executes read-only transactions without writing anything (snapshot rule). This is the double collect of Afek et al.,
 //! "Atomic Snapshots of Shared Memory", 1993.
 
-use super::queue::Member;
+use super::queue::{Member, NextBatch};
 use crate::node::strong::consensus::evaluate::{Values, evaluate};
 use crate::node::strong::consensus::read::KeyState;
 use crate::node::strong::consensus::request::Request;
 use crate::replication::{Failure, TransactionError};
 use dunlin_model::base::Key;
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
 
+/// Executes a batch, which needs no preparation.
+pub(super) async fn run_batch(batch: NextBatch) {
+    batch.run(|request, members| read_twice(request, members).map(|()| Vec::new())).await;
+}
+
 /// Responds to each member, with [`TransactionError::Contended`] if one of its keys may have changed.
-pub(super) async fn run_batch(request: Request, members: Vec<Member>) {
+async fn read_twice(request: Request, members: Vec<Member>) {
     // The other half remains for a commit with locks.
     let request = request.with_half_the_time();
     let keys: BTreeSet<Key> = members.iter().flat_map(|member| member.transaction().keys()).cloned().collect();

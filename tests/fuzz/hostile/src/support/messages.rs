@@ -5,12 +5,13 @@ use dunlin_core::node::WatchCursor;
 use dunlin_core::replication::{
     AntiEntropyMessage, Ballot, CallKind, CallResult, CallRound, ClientLoad, ClockEntry, ClockNeed, ClockReport,
     Command, Comparison, Condition, CounterOperation, Explain, Explanation, Failure, Forwarding, Hold,
-    InteractiveOperation, InteractiveRequest, KeyOperation, KeyReport, KnownState, LayoutDigest, LayoutMessage,
-    LayoutTracker, LayoutUpdate, ListMessage, LogPosition, Message, NewContent, NodePosition, Operation, Options,
-    Outcome, PolicyMessage, Positions, PullRequest, PullResponse, PulledObject, ReadId, ReadReply, ReadRequest,
-    ReadResult, RecordStep, Refusal, ReplicaCall, ReplicateRequest, ReportMessage, RequestId, Run, RunReport, Step,
-    StepResult, StoreReply, StrongMessage, StrongOutcome, StrongRequest, StrongResponse, TimeMessage, Transaction,
-    TransactionId, UnstoredSummary, VoteReport, VoterCoverage, Wait, Want, WatchMessage, WriteId, WriteResult,
+    InteractiveOperation, InteractiveRequest, KeyGroup, KeyOperation, KeyReport, KnownState, LayoutDigest,
+    LayoutMessage, LayoutTracker, LayoutUpdate, ListMessage, LogPosition, Message, NewContent, NodePosition, Operation,
+    Options, Outcome, PolicyMessage, Positions, PullRequest, PullResponse, PulledObject, ReadId, ReadReply,
+    ReadRequest, ReadResult, RecordStep, Refusal, ReplicaCall, ReplicateRequest, ReportMessage, RequestId, Run,
+    RunReport, Step, StepResult, StoreReply, StrongMessage, StrongOutcome, StrongRequest, StrongResponse, TimeMessage,
+    Transaction, TransactionId, UnstoredSummary, VoteReport, VoterCoverage, Wait, Want, WatchMessage, WriteId,
+    WriteResult,
 };
 use dunlin_model::base::{ClusterId, ClusterVersion, HybridTime, Key, KeyPrefix, NodeId, WallTime};
 use dunlin_model::causal::{
@@ -28,6 +29,7 @@ use std::sync::Arc;
 
 const CLUSTER: ClusterId = ClusterId(7);
 const ATTEMPT: Attempt = Attempt { started: 5, id: 6 };
+const GROUP: KeyGroup = KeyGroup { root: 9, created_at: WallTime(1), expires_at: WallTime(2) };
 const BALLOT: RegisterBallot = RegisterBallot { generation: 0, number: 2, proposer: 3 };
 
 /// The prefix of the keys that the strong messages name.
@@ -309,6 +311,15 @@ pub fn page_messages() -> Vec<Message> {
         })),
         propose(Step::LockPrefix(ATTEMPT, PrefixLock::Local(KeyPrefix::new(STRONG_PREFIX), Default::default()))),
         response(StrongResponse::Proposed(Ok(StepResult::Writers([ATTEMPT].into())))),
+        request(StrongRequest::Enqueue {
+            root: 9,
+            transaction: Transaction::default(),
+            timeout_ms: 50,
+            explain: Explain::No,
+        }),
+        request(StrongRequest::JoinGroup(8, GROUP)),
+        response(StrongResponse::Uncontended(StrongOutcome::Executed { succeeded: true, results: Vec::new() })),
+        response(StrongResponse::Group(Some(GROUP))),
     ]
 }
 
