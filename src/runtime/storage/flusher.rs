@@ -6,7 +6,7 @@
 use super::backend::NodeDisk;
 use super::batch_yield::{BatchYield, timed_yield};
 use super::log_jobs::LogJobs;
-use super::shared_snapshot::SharedSnapshot;
+use crate::fairness::lock;
 use crate::memory::MemoryBudget;
 use crate::telemetry::metrics::Metrics;
 use dunlin_core::node::StoreResponse;
@@ -14,8 +14,8 @@ use dunlin_core::usage::UsageCache;
 use dunlin_model::causal::Actor;
 use dunlin_store::{AppendError, DiskError, KeySnapshot, Log, PendingRecord, Record};
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender, channel};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc::UnboundedSender;
 
@@ -76,6 +76,25 @@ pub(crate) enum CloseError {
     /// An earlier write failed, with this message.
     #[error("{0}")]
     Poisoned(String),
+}
+
+/// A snapshot of the keys that listings use without involving the flusher. The flusher clears it before each append, so
+/// a snapshot that is present includes every acknowledged append.
+#[derive(Debug, Clone, Default)]
+pub(super) struct SharedSnapshot(Arc<Mutex<Option<Arc<KeySnapshot>>>>);
+
+impl SharedSnapshot {
+    pub(super) fn get(&self) -> Option<Arc<KeySnapshot>> {
+        lock(&self.0).clone()
+    }
+
+    fn set(&self, snapshot: Arc<KeySnapshot>) {
+        *lock(&self.0) = Some(snapshot);
+    }
+
+    pub(super) fn clear(&self) {
+        *lock(&self.0) = None;
+    }
 }
 
 /// How often an idle flusher polls a running log job. The job thread cannot wake the flusher, because holding a sender

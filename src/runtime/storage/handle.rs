@@ -2,11 +2,10 @@
 
 use super::append_queue::AppendQueue;
 use super::backend::NodeDisk;
-use super::flusher::{self, Append, CloseError, FlushRequest, FlushResponse};
+use super::flusher::{self, Append, CloseError, FlushRequest, FlushResponse, SharedSnapshot};
 use super::listing_pool::{CompletedPage, ListingPool, ListingThreads, NodeFinder};
 use super::read_pool::{CompletedRead, ReadPool};
 use super::record_cache::RecordCache;
-use super::shared_snapshot::SharedSnapshot;
 use crate::memory::MemoryBudget;
 use crate::telemetry::metrics::Metrics;
 use dunlin_core::node::{Reuse, StoreResponse};

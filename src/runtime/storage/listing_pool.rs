@@ -7,8 +7,7 @@
 //! listings and lookups of a term never queue behind them. The number of threads follows the number of shards.
 
 use super::backend::NodeDisk;
-use super::flusher::FlushRequest;
-use super::shared_snapshot::SharedSnapshot;
+use super::flusher::{FlushRequest, SharedSnapshot};
 use crate::fairness::lock;
 use dunlin_core::usage::UsageCache;
 use dunlin_model::base::Tenant;

@@ -19,5 +19,4 @@ mod log_jobs;
 mod node_disk;
 pub(crate) mod read_pool;
 pub(crate) mod record_cache;
-mod shared_snapshot;
 pub(crate) mod space_monitor;
