@@ -27,9 +27,13 @@ impl SaveMeter {
     }
 
     pub(super) fn on_layouts(&mut self, node: usize, state: &LayoutState) {
-        if let Some(base) = self.bases.get_mut(node) {
-            base.clone_from(state);
-            self.count(LAYOUT_COPIES, state);
+        let Some(base) = self.bases.get_mut(node) else { return };
+        match state.progress_since(base) {
+            Some(progress) => self.count(LAYOUT_COPIES, &progress),
+            None => {
+                base.clone_from(state);
+                self.count(LAYOUT_COPIES, state);
+            }
         }
     }
 
