@@ -30,9 +30,12 @@ const GRACE_PERIOD: Duration = Duration::from_secs(1);
 /// Time limit of each step of a job, and the time until the job is repeated.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Maximum number of jobs in progress. Without a limit, a slow node would get the repeated steps of all partitions
-/// faster than it serves them, and every round would time out.
+/// Maximum number of jobs in progress, divided among a node's shards. Without a limit, a slow node would get the
+/// repeated steps of all partitions faster than it serves them, and every round would time out.
 const MAX_RUNNING_JOBS: usize = 128;
+
+/// The smallest share of a shard, so that a few jobs that time out do not block the others.
+const MIN_JOBS_PER_SHARD: usize = 8;
 
 /// The unfinished work that one shard has observed.
 #[derive(Debug, Default)]
@@ -113,7 +116,8 @@ impl Sweep {
         }
         // A layout change can affect every partition at once, and must not delay the end of a lease.
         due.sort_by_key(|(at, subject, _)| (matches!(subject, Subject::Voters(_)), *at));
-        due.truncate(MAX_RUNNING_JOBS.saturating_sub(Arc::strong_count(&self.running) - 1));
+        let limit = (MAX_RUNNING_JOBS / cx.me.shards).max(MIN_JOBS_PER_SHARD);
+        due.truncate(limit.saturating_sub(Arc::strong_count(&self.running) - 1));
         self.due.extend(due.iter().map(|(_, subject, _)| (*subject, now + TIMEOUT)));
         if !self.due.is_empty() {
             Self::schedule(cx);
