@@ -110,7 +110,8 @@ impl Running {
         while numbers.len() < count {
             let received = within(self.received.recv()).await.unwrap();
             assert_eq!(received.from, from);
-            numbers.extend(received.messages.iter().map(number));
+            // The transport adds progress reports if a large message takes long to arrive.
+            numbers.extend(received.messages.iter().filter(|message| **message != Message::BulkProgress).map(number));
         }
         numbers
     }
