@@ -302,8 +302,15 @@ impl Transport {
     /// Like [`Self::close`], for a shared transport. Nothing is sent or received afterwards.
     pub async fn shutdown(&self) {
         self.stop();
+        let shard_endpoints = lock(&self.shard_endpoints).started();
+        let notified = async {
+            self.endpoint.wait_idle().await;
+            for endpoint in shard_endpoints {
+                endpoint.wait_idle().await;
+            }
+        };
         // A peer that misses the notification will time out.
-        let _ = timeout(CLOSE_TIMEOUT, self.endpoint.wait_idle()).await;
+        let _ = timeout(CLOSE_TIMEOUT, notified).await;
     }
 
     /// Returns whether a large read response finds no space. Small requests can cause thousands of these at once, and

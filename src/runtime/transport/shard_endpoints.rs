@@ -62,6 +62,10 @@ impl ShardEndpoints {
         Ok(())
     }
 
+    pub(super) fn started(&self) -> Vec<DualStackEndpoint> {
+        self.endpoints.clone()
+    }
+
     /// Closes all connections and refuses new ones.
     pub(super) fn close(&mut self) {
         self.sockets.clear();
