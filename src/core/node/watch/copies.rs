@@ -145,7 +145,7 @@ impl Copies {
         }
         let owners = ScopeNodes::of_keys(cx.view, &command.keys);
         let unusable = self.subscribe(cx, &owners, request)?;
-        let scope = self.reachable_scope(cx.now, owners, request, &unusable.unreachable)?;
+        let scope = self.reachable_scope(owners, request, &unusable.unreachable)?;
         let mut changes = Changes {
             keys: Vec::new(),
             positions: Positions { layout, nodes: Vec::new(), scope: scope.scope().clone() },
@@ -220,7 +220,6 @@ impl Copies {
     /// Returns `owners` if they have their majorities, and otherwise single replicas if that is allowed (single-replica rule).
     fn reachable_scope<'a>(
         &mut self,
-        now: Time,
         owners: ScopeNodes<'a>,
         request: &Request,
         unreachable: &BTreeSet<NodeId>,
@@ -228,7 +227,7 @@ impl Copies {
         let Err(failure) = owners.check_quorums(unreachable, &mut self.tallies) else { return Ok(owners) };
         let previous = request.command().after.as_ref().map(|after| &after.scope);
         // If the majority returns in time, the watch needs no reset.
-        let may_wait = previous == Some(owners.scope()) && !request.is_due(now) && !request.is_long_poll();
+        let may_wait = previous == Some(owners.scope()) && !request.is_long_poll();
         if may_wait && owners.check_quorums(&self.at_best(Health::Absent, unreachable), &mut self.tallies).is_ok() {
             return Err(failure);
         }

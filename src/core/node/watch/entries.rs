@@ -126,6 +126,11 @@ impl<T: Default> Entries<T> {
         self.patterns.covering(pattern).filter_map(History::start).min()
     }
 
+    /// Like [`Self::start`], but without the help of a wider pattern.
+    pub(super) fn own_start(&self, pattern: &KeyPattern) -> Option<u64> {
+        self.patterns.get(pattern)?.start()
+    }
+
     /// Returns the entries of `pattern` from `offset` on, or `None` if some may be missing. A wider pattern can provide them.
     pub(super) fn since<'a>(
         &'a self,

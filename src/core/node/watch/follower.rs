@@ -108,12 +108,15 @@ impl Follower {
     }
 
     pub(crate) fn fire_timers(&mut self, cx: &mut FollowerContext<'_>) {
+        if self.next_tick <= cx.now {
+            self.on_tick(cx);
+        }
         while let Some((_, request)) = self.waiting.first_deadline().filter(|(at, _)| *at <= cx.now) {
             self.check(cx, request);
         }
-        if self.next_tick > cx.now {
-            return;
-        }
+    }
+
+    fn on_tick(&mut self, cx: &mut FollowerContext<'_>) {
         for (to, message) in self.log.on_tick(cx.view) {
             cx.send(to, Some(message));
         }

@@ -28,6 +28,9 @@ const MAX_SESSIONS: usize = 4_096;
 /// A session accepts no further requests while this many wait for room in its queue.
 const MAX_WAITING_REQUESTS: usize = 16_384;
 
+/// How many entries of a wider pattern a subscription may search. Writes wait meanwhile, and a cursor can be forged.
+const MAX_SEARCHED_ENTRIES: u64 = 8_192;
+
 /// The number of clean restarts of one node for which a cursor stays valid without being used.
 const MAX_PREDECESSORS: usize = 32;
 
@@ -216,7 +219,9 @@ impl Recording {
             interest.sessions.push(id);
         }
         let end = self.end.offset;
-        let start = self.entries.start(&pattern).unwrap_or(end).max(from).min(end);
+        let searched_start = self.entries.start(&pattern).unwrap_or(end).max(end.saturating_sub(MAX_SEARCHED_ENTRIES));
+        let oldest = self.entries.own_start(&pattern).unwrap_or(end).min(searched_start);
+        let start = from.max(oldest).min(end);
         for (offset, key) in self.entries.since(&pattern, start).into_iter().flatten() {
             subscriber.session.push(LogUpdate::Entry(offset, key.clone()));
         }
