@@ -115,8 +115,10 @@ impl Sharding {
                 StrongRequest::Read(key) => self.of_key(key),
                 StrongRequest::ListUnstored(_) | StrongRequest::SummarizeUnstored { .. } => return Route::All,
                 StrongRequest::Continue { request, .. } => self.of_id(request.id.number),
-                StrongRequest::Enqueue { root, .. } => self.of(self.partitioning.partition_of_hash(*root)),
-                StrongRequest::ListOpen | StrongRequest::JoinGroup(..) => self.of_id(*id),
+                StrongRequest::Enqueue { root: hash, .. } | StrongRequest::JoinGroup(hash, _) => {
+                    self.of(self.partitioning.partition_of_hash(*hash))
+                }
+                StrongRequest::ListOpen => self.of_id(*id),
                 StrongRequest::Execute { .. } => 0,
             },
             Message::List(ListMessage::Request { request, .. }) => self.spread(*request),

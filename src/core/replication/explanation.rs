@@ -167,6 +167,7 @@ impl From<&StrongResponse> for CallResult {
             StrongResponse::Proposed(Ok(StepResult::KeyLocked(_) | StepResult::PrefixLocked(..))) => CallResult::Locked,
             StrongResponse::Unavailable
             | StrongResponse::Proposed(Err(_))
+            | StrongResponse::Moved(_)
             | StrongResponse::Outcome(Outcome::Failed(_)) => CallResult::Refused,
             StrongResponse::Proposed(_) | StrongResponse::Outcome(_) | StrongResponse::Unstored(_) => CallResult::Done,
             StrongResponse::Register(_) | StrongResponse::Summary(_) => CallResult::Done,

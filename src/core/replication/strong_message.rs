@@ -82,6 +82,8 @@ pub enum StrongRequest {
     Enqueue {
         /// The [`KeyGroup::root`] of the transaction's keys. Its partition selects the shard.
         root: u64,
+        /// Whether the response may be [`StrongResponse::Moved`].
+        may_move: bool,
         /// The transaction.
         transaction: Transaction,
         /// The time in milliseconds for which the sender waits.
@@ -141,6 +143,8 @@ pub enum StrongResponse {
     Uncontended(StrongOutcome),
     /// The group that the key of a [`StrongRequest::JoinGroup`] had before.
     Group(Option<KeyGroup>),
+    /// The response to [`StrongRequest::Enqueue`] if the root has joined this other group. Nothing was written.
+    Moved(KeyGroup),
 }
 
 /// The registers of all partitions that one shard owns (summary rule).

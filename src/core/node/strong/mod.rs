@@ -41,7 +41,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use sweep::Sweep;
 use transaction::contention::Contention;
-use transaction::coordinator::Coordinator;
+use transaction::coordinator::{Coordinator, QueueChoice};
 use transaction::interactive::{self, Services};
 use transaction::open_transactions::{self, OpenTransactions};
 
@@ -229,14 +229,21 @@ impl Strong {
                 let request = Request::new(&io.for_request(caller.into(), explain), Duration::from_millis(timeout_ms));
                 io.spawn(self.transactions.coordinator.clone().serve_queued(request, caller, None, transaction));
             }),
-            StrongRequest::Enqueue { root, transaction, timeout_ms, explain } => self.executor.enter(cx, |io| {
-                let request = Request::new(&io.for_request(caller.into(), explain), Duration::from_millis(timeout_ms));
-                io.spawn(self.transactions.coordinator.clone().serve_queued(request, caller, Some(root), transaction));
-            }),
-            StrongRequest::JoinGroup(key, group) => {
-                let previous = self.transactions.coordinator.contention().join(key, group, cx.now);
-                acceptor::respond(cx, caller, StrongResponse::Group(previous));
+            StrongRequest::Enqueue { root, may_move, transaction, timeout_ms, explain } => {
+                self.executor.enter(cx, |io| {
+                    let request =
+                        Request::new(&io.for_request(caller.into(), explain), Duration::from_millis(timeout_ms));
+                    io.spawn(self.transactions.coordinator.clone().serve_queued(
+                        request,
+                        caller,
+                        Some(QueueChoice { root, may_move }),
+                        transaction,
+                    ));
+                })
             }
+            StrongRequest::JoinGroup(key, group) => self.executor.enter(cx, |io| {
+                io.reply(caller, StrongResponse::Group(self.transactions.coordinator.join_group(key, group, io.now())));
+            }),
             StrongRequest::ListOpen => {
                 let open = Outcome::Strong(StrongOutcome::Open(self.transactions.table.list()));
                 acceptor::respond(cx, caller, StrongResponse::Outcome(open));

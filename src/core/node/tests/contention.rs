@@ -104,6 +104,7 @@ fn transfer(random: &mut Random, accounts: u64) -> StrongCommand {
 }
 
 #[test]
+#[ignore = "slow tier"]
 fn unrelated_keys_have_separate_queues_except_after_a_transaction_on_all() {
     let mut cluster = Cluster::new();
     let pair = |client: usize| on_keys([client as u64 / 3, 12 + client as u64 / 3], &INCREMENT);
@@ -120,9 +121,9 @@ fn unrelated_keys_have_separate_queues_except_after_a_transaction_on_all() {
 fn transfers_among_few_accounts_meet_in_one_queue_and_none_fails() {
     for accounts in [4, 10, 20] {
         let (mut cluster, mut random) = (Cluster::new(), Random::from_seed(accounts));
-        cluster.run(24, 4, |_| transfer(&mut random, accounts));
+        let first = cluster.run(24, 4, |_| transfer(&mut random, accounts));
         let counts = cluster.run(24, 4, |_| transfer(&mut random, accounts));
-        assert_eq!(cluster.failures, [], "{accounts} accounts");
+        assert_eq!(cluster.failures, [], "{accounts} accounts: {first:?}, then {counts:?}");
         assert!(counts.queued[1] == 0 && counts.aborted * 20 < counts.committed, "{accounts} accounts: {counts:?}");
     }
 }
@@ -131,7 +132,8 @@ fn transfers_among_few_accounts_meet_in_one_queue_and_none_fails() {
 fn new_keys_do_not_move_the_queue_of_a_contended_key() {
     let (mut cluster, mut random) = (Cluster::new(), Random::from_seed(1));
     let mut append = |_| on_keys([0, random.u64()], &INCREMENT);
-    cluster.run(9, 3, &mut append);
+    // The first root may be a key that is used only once. Its group must expire first.
+    cluster.run(9, 8, &mut append);
     let counts = cluster.run(9, 6, &mut append);
     assert_eq!((counts.queued[1], counts.aborted, cluster.failures), (0, 0, Vec::new()));
 }

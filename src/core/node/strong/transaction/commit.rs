@@ -117,6 +117,7 @@ pub(super) async fn run_alone(request: Request, member: Member, opening: Opening
 
 /// Opens an attempt, and runs it for the transactions that are waiting by then.
 pub(super) async fn run_batch(batch: NextBatch) {
+    batch.await_previous().await;
     let Some(request) = batch.request() else { return batch.fail(&TransactionError::Contended.into()) };
     let partition = record_key(batch.first()).map(|key| request.partition_of(key));
     // A queued batch is worth the round that keeps its outcome known if the proposer fails.

@@ -7,7 +7,6 @@ use crate::node::strong::consensus::executor::{Io, lock};
 use crate::node::strong::consensus::request::Request;
 use crate::replication::{KeyGroup, StrongRequest, StrongResponse, Transaction};
 use dunlin_model::base::{ClusterVersion, NodeId, Now, Time, WallTime};
-use dunlin_model::ring::PartitionId;
 use futures_util::future::join_all;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -93,8 +92,13 @@ impl Contention {
     }
 
     /// Moves the key with this hash to `group`, unless it is in an older one. Returns its previous group.
-    pub(crate) fn join(&self, key: u64, group: KeyGroup, now: Now) -> Option<KeyGroup> {
+    pub(super) fn join(&self, key: u64, group: KeyGroup, now: Now) -> Option<KeyGroup> {
         lock(&self.0).entry(key, now).join(group, now)
+    }
+
+    /// Returns the group of the key with the hash `root`, if another key is its root.
+    pub(super) fn merged_into(&self, root: u64, now: Now) -> Option<KeyGroup> {
+        lock(&self.0).entries.get(&root)?.group_at(now).filter(|group| group.root != root)
     }
 
     /// Merges the groups of a transaction's keys, and returns the root of the result.
@@ -214,7 +218,7 @@ fn hashes_of(transaction: &Transaction) -> BTreeSet<u64> {
 
 /// Calls [`Contention::join`] at the owner of a key. Also returns `None` if that node does not respond.
 async fn join_at_owner(io: &Io, key: u64, group: KeyGroup, deadline: Time) -> Option<KeyGroup> {
-    let owner = first_owner(io, io.view().layout().partitioning.partition_of_hash(key))?;
+    let owner = queue_node(io, key)?;
     match io.call(&[owner], StrongRequest::JoinGroup(key, group), deadline).next().await? {
         (_, StrongResponse::Group(previous)) => previous,
         _ => None,
@@ -226,11 +230,13 @@ pub(super) fn has_group_queues(io: &Io) -> bool {
     io.view().layouts.newest().cluster_version >= ClusterVersion::V3
 }
 
-/// Returns the first owner of a partition that responds, which is also its proposer.
-pub(super) fn first_owner(io: &Io, partition: PartitionId) -> Option<NodeId> {
-    first_responsive(io, io.view().owners(partition).all().iter().copied())
-}
-
-pub(super) fn first_responsive(io: &Io, mut nodes: impl Iterator<Item = NodeId>) -> Option<NodeId> {
-    nodes.find(|node| io.view().is_up(*node) && !io.is_unresponsive(*node))
+/// Returns the node that has the queue and the entry of the key with this hash: its first owner that responds.
+pub(super) fn queue_node(io: &Io, key: u64) -> Option<NodeId> {
+    let view = io.view();
+    let responds = |node: &NodeId| view.is_up(*node) && !io.is_unresponsive(*node);
+    if has_group_queues(io) {
+        view.owners(view.layout().partitioning.partition_of_hash(key)).all().iter().copied().find(responds)
+    } else {
+        view.layout().nodes.iter().map(|node| node.id).find(responds)
+    }
 }

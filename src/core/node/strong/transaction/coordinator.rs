@@ -4,7 +4,7 @@
 //! keys (batch rule).
 
 use super::commit::{self, OnConflict};
-use super::contention::{Contention, first_owner, first_responsive, has_group_queues};
+use super::contention::{Contention, has_group_queues, queue_node};
 use super::queue::{Executed, Member, Queue};
 use super::snapshot;
 use crate::node::context::NodeEvent;
@@ -12,11 +12,12 @@ use crate::node::local::StrongCaller;
 use crate::node::strong::consensus::evaluate::read_result;
 use crate::node::strong::consensus::request::{Request, as_write_failure};
 use crate::replication::{
-    Comparison, Condition, ContentPatch, Failure, KeyOperation, NewContent, Opening, Operation, Outcome, ReadResult,
-    Step, StepResult, StrongOutcome, StrongRequest, StrongResponse, Transaction, TransactionError, WriteResult,
+    Comparison, Condition, ContentPatch, Failure, KeyGroup, KeyOperation, NewContent, Opening, Operation, Outcome,
+    ReadResult, Step, StepResult, StrongOutcome, StrongRequest, StrongResponse, Transaction, TransactionError,
+    WriteResult,
 };
 use dunlin_model::base::limits::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_KEYS, MAX_TRANSACTION_VALUE_BYTES};
-use dunlin_model::base::{Key, NodeId, majority};
+use dunlin_model::base::{Key, NodeId, Now, majority};
 use dunlin_model::register::Attempt;
 use dunlin_model::ring::PartitionId;
 use futures_util::FutureExt;
@@ -26,7 +27,17 @@ use std::sync::Arc;
 /// which would send further transactions to the queue for as long as the load lasts.
 const MAX_STEP_RETRIES: u32 = 3;
 
+/// How often a transaction follows the merging of its group to another queue.
+const MAX_MOVES: usize = 4;
+
 const CONTENDED: Executed = Err(Failure::Transaction(TransactionError::Contended));
+
+/// The fields of a [`StrongRequest::Enqueue`] that select the queue.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct QueueChoice {
+    pub(crate) root: u64,
+    pub(crate) may_move: bool,
+}
 
 /// Coordinates the strong requests of one shard. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -45,8 +56,13 @@ impl Coordinator {
         }
     }
 
-    pub(crate) fn contention(&self) -> &Contention {
-        &self.contention
+    /// Serves a [`StrongRequest::JoinGroup`]. If the key was a root, its waiting transactions move to the new queue.
+    pub(crate) fn join_group(&self, key: u64, group: KeyGroup, now: Now) -> Option<KeyGroup> {
+        let previous = self.contention.join(key, group, now);
+        if self.contention.merged_into(key, now).is_some() {
+            self.commits.abort_waiting(key);
+        }
+        previous
     }
 
     /// Executes a linearizable read or write of one key.
@@ -146,8 +162,7 @@ impl Coordinator {
         let transaction = Arc::new(transaction);
         let mut result = self.commit_alone(request, &transaction, Opening::Chosen).await;
         if may_retry(&result) {
-            let root = self.contention.merge_groups(request, &transaction).await;
-            result = self.enqueue_at(request, request.io().view().me, root, &transaction).await;
+            result = self.enqueue_here(request, &transaction).await;
         }
         let outcome = result.map_err(as_write_failure)?;
         request.io().emit(NodeEvent::TransactionCommitted);
@@ -209,34 +224,47 @@ impl Coordinator {
     /// queues it.
     async fn forward(&self, request: &Request, transaction: &Arc<Transaction>) -> Executed {
         let io = request.io();
-        let view = io.view();
-        let root = match keyed_partition(request, transaction) {
-            Some(partition) => request.first_hash_of(partition),
-            None => self.contention.merge_groups(request, transaction).await,
-        };
-        let first = if has_group_queues(io) {
-            first_owner(io, view.layout().partitioning.partition_of_hash(root))
-        } else {
-            first_responsive(io, view.layout().nodes.iter().map(|node| node.id))
-        };
-        if let Some(node) = first
-            && node != view.me
-            && fits_in_message(transaction)
-        {
-            match self.enqueue_at(request, node, root, transaction).await {
+        if !fits_in_message(transaction) {
+            return self.enqueue_here(request, transaction).await;
+        }
+        for moves in 0..=MAX_MOVES {
+            let root = self.root_of(request, transaction).await;
+            let Some(node) = queue_node(io, root) else { break };
+            match self.enqueue_at(request, node, QueueChoice { root, may_move: moves < MAX_MOVES }, transaction).await {
+                None => {}
+                Some(result) if node == io.view().me => return result,
                 // This node may reach more replicas.
-                Err(Failure::NotReady | Failure::TooFewReplicas { .. }) => {}
-                Err(Failure::OutcomeUnknown { .. }) if transaction.written_keys().is_empty() => {}
-                result => return result,
+                Some(Err(Failure::NotReady | Failure::TooFewReplicas { .. })) => break,
+                Some(Err(Failure::OutcomeUnknown { .. })) if transaction.written_keys().is_empty() => break,
+                Some(result) => return result,
             }
         }
-        self.enqueue_at(request, view.me, root, transaction).await
+        self.enqueue_here(request, transaction).await
     }
 
-    /// Executes a transaction through the queue that `node`, which may be this node, has for `root`.
-    async fn enqueue_at(&self, request: &Request, node: NodeId, root: u64, transaction: &Transaction) -> Executed {
+    async fn root_of(&self, request: &Request, transaction: &Transaction) -> u64 {
+        match keyed_partition(request, transaction) {
+            Some(partition) => request.first_hash_of(partition),
+            None => self.contention.merge_groups(request, transaction).await,
+        }
+    }
+
+    /// Queues a transaction at this node, on the shard of its root.
+    async fn enqueue_here(&self, request: &Request, transaction: &Transaction) -> Executed {
+        let queue = QueueChoice { root: self.root_of(request, transaction).await, may_move: false };
+        self.enqueue_at(request, request.io().view().me, queue, transaction).await.unwrap_or(CONTENDED)
+    }
+
+    /// Executes a transaction through a queue of `node`, which may be this node. Returns `None` if the queue has moved.
+    async fn enqueue_at(
+        &self,
+        request: &Request,
+        node: NodeId,
+        QueueChoice { root, may_move }: QueueChoice,
+        transaction: &Transaction,
+    ) -> Option<Executed> {
         if request.before_last_step().remaining().is_zero() {
-            return CONTENDED;
+            return Some(CONTENDED);
         }
         let io = request.io();
         let began = io.now().time;
@@ -244,13 +272,19 @@ impl Coordinator {
         let timeout_ms = (request.remaining() / 16 * 15).as_millis() as u64;
         let explain = io.explain();
         let message = if has_group_queues(io) {
-            StrongRequest::Enqueue { root, transaction: transaction.clone(), timeout_ms, explain }
+            StrongRequest::Enqueue { root, may_move, transaction: transaction.clone(), timeout_ms, explain }
         } else {
             StrongRequest::Execute { transaction: transaction.clone(), timeout_ms, explain }
         };
         let response = io.call(&[node], message, request.deadline()).next().await;
+        if let Some((_, StrongResponse::Moved(group))) = response {
+            for key in transaction.keys() {
+                self.contention.join(key.hash64(), group, io.now());
+            }
+            return None;
+        }
         self.contention.record_latency(io.now().time.since(began));
-        match response.map(|(_, response)| response) {
+        Some(match response.map(|(_, response)| response) {
             Some(StrongResponse::Uncontended(outcome)) => Ok(outcome),
             Some(StrongResponse::Outcome(Outcome::Strong(outcome))) => {
                 self.contention.on_conflict(transaction, io.now());
@@ -258,37 +292,50 @@ impl Coordinator {
             }
             Some(StrongResponse::Outcome(Outcome::Failed(failure))) => Err(failure),
             _ => Err(Failure::OutcomeUnknown { required: 1, acks: 0, coordinator: Some(node) }),
-        }
+        })
     }
 
-    /// Executes a transaction through the queue of this shard, and responds. `root` is `None` below cluster version 3.
+    /// Executes a transaction through the queue of this shard, and responds. `queue` is `None` below cluster version 3.
     pub(crate) async fn serve_queued(
         self,
         request: Request,
         caller: StrongCaller,
-        root: Option<u64>,
+        queue: Option<QueueChoice>,
         transaction: Transaction,
     ) {
         request.io().emit(NodeEvent::TransactionQueued);
-        let is_uncontended = root.is_some() && self.commits.is_free_for(&transaction);
-        let response = match self.execute_queued(&request, root.unwrap_or_default(), &Arc::new(transaction)).await {
-            Ok(outcome) if is_uncontended => StrongResponse::Uncontended(outcome),
-            result => StrongResponse::Outcome(result.map_or_else(Outcome::Failed, Outcome::Strong)),
-        };
-        request.io().reply(caller, response);
+        let response = self.execute_queued(&request, queue, &Arc::new(transaction)).await;
+        request
+            .io()
+            .reply(caller, response.unwrap_or_else(|failure| StrongResponse::Outcome(Outcome::Failed(failure))));
     }
 
-    async fn execute_queued(&self, request: &Request, root: u64, transaction: &Arc<Transaction>) -> Executed {
+    async fn execute_queued(
+        &self,
+        request: &Request,
+        queue: Option<QueueChoice>,
+        transaction: &Arc<Transaction>,
+    ) -> Result<StrongResponse, Failure> {
         check(request, transaction)?;
+        let is_uncontended = queue.is_some() && self.commits.is_free_for(transaction);
+        let QueueChoice { root, may_move } = queue.unwrap_or_default();
         let mut retry = 0;
         loop {
+            if may_move && let Some(group) = self.contention.merged_into(root, request.io().now()) {
+                return Ok(StrongResponse::Moved(group));
+            }
             let result = self.commits.execute(request, root, transaction).await;
             // An aborted transaction returns at once, so that the next batch has its priority.
             if result == CONTENDED && !request.before_last_step().remaining().is_zero() {
                 continue;
             }
             if !may_retry(&result) || !request.pause_for_retry(retry).await {
-                return result;
+                let outcome = result?;
+                return Ok(if is_uncontended {
+                    StrongResponse::Uncontended(outcome)
+                } else {
+                    StrongResponse::Outcome(Outcome::Strong(outcome))
+                });
             }
             retry += 1;
         }

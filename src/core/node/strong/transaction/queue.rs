@@ -6,10 +6,11 @@ use crate::replication::{Failure, StrongOutcome, Transaction, TransactionError};
 use dunlin_model::base::{Key, majority};
 use futures_channel::oneshot;
 use futures_util::future::{BoxFuture, Either, select};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 /// Maximum number of transactions that wait for their keys. Further ones fail as overloaded.
 const MAX_WAITING: usize = 4096;
@@ -18,6 +19,9 @@ const MAX_WAITING: usize = 4096;
 const MAX_BATCH_MEMBERS: usize = 256;
 const MAX_BATCH_KEYS: usize = 256;
 pub(super) const MAX_BATCH_BYTES: usize = 2 << 20;
+
+/// The longest wait for a batch with other keys, which may be stalled. It is also at most a quarter of the remaining timeout.
+const MAX_GROUP_WAIT: Duration = Duration::from_millis(500);
 
 pub(super) type Executed = Result<StrongOutcome, Failure>;
 
@@ -47,6 +51,8 @@ struct State {
     waiting: Vec<(u64, Member)>,
     /// The groups that have a [`NextBatch`].
     preparing: BTreeSet<u64>,
+    /// By group, completes when the latest batch ends. A batch that was full has no entry.
+    running: BTreeMap<u64, oneshot::Receiver<()>>,
     /// The keys of the waiting transactions, which later ones must not overtake.
     awaited: BTreeSet<Key>,
     /// The keys of the running batches.
@@ -66,6 +72,7 @@ struct Batch {
     members: Vec<Member>,
     keys: BTreeSet<Key>,
     bytes: usize,
+    is_full: bool,
 }
 
 impl Member {
@@ -125,6 +132,18 @@ impl Queue {
         Member::run(request, transaction, |member| self.push(&mut lock(&self.state), root, member)).await
     }
 
+    /// Fails the waiting transactions of a group as contended.
+    pub(super) fn abort_waiting(&self, root: u64) {
+        let state = &mut *lock(&self.state);
+        let before = state.waiting.len();
+        for (_, member) in state.waiting.extract_if(.., |(other, _)| *other == root) {
+            member.respond(Err(TransactionError::Contended.into()));
+        }
+        if state.waiting.len() < before {
+            self.dispatch(state);
+        }
+    }
+
     /// Appends a transaction, and starts to prepare a batch if its keys are free.
     fn push(&self, state: &mut State, root: u64, member: Member) {
         let keys = member.transaction.keys();
@@ -155,6 +174,16 @@ impl NextBatch {
         merged_request(state.waiting.iter().filter(|(root, _)| *root == self.root).map(|(_, member)| member))
     }
 
+    /// Waits for the running batch of the group. Batches that overlap in time stay small, because most transactions
+    /// would need a key of the other batch, or be behind one that does.
+    pub(super) async fn await_previous(&self) {
+        let previous = lock(&self.queue.state).running.remove(&self.root);
+        if let Some((previous, request)) = previous.zip(self.request()) {
+            let io = request.io();
+            select(previous, pin!(io.sleep_until(io.after(MAX_GROUP_WAIT.min(request.remaining() / 4))))).await;
+        }
+    }
+
     /// Ends a failed preparation. Only the first transaction fails, because the others may need other partitions.
     pub(super) fn fail(self, failure: &Failure) {
         let state = &mut *lock(&self.queue.state);
@@ -171,11 +200,18 @@ impl NextBatch {
         self,
         execute: impl FnOnce(Request, Vec<Member>) -> F,
     ) -> bool {
-        let Batch { members, keys, .. } = lock(&self.queue.state).take_batch(self.root);
+        let Batch { members, keys, is_full, .. } = lock(&self.queue.state).take_batch(self.root);
         self.queue.dispatch(&mut lock(&self.queue.state));
         let Some(request) = merged_request(members.iter()) else { return false };
+        let (end, ended) = oneshot::channel();
+        if !is_full {
+            lock(&self.queue.state).running.insert(self.root, ended);
+        }
         let excess = execute(request, members).await;
         let state = &mut *lock(&self.queue.state);
+        if !is_full && !end.is_canceled() {
+            state.running.remove(&self.root);
+        }
         for key in &keys {
             state.busy.remove(key);
         }
@@ -223,11 +259,13 @@ impl State {
             let keys = member.transaction.keys();
             let bytes = member.transaction.new_bytes().unwrap_or_default();
             let is_related = root == batch_root || keys.iter().any(|key| batch.keys.contains(*key));
-            if is_related && self.are_free(&keys) && (batch.members.is_empty() || batch.has_room(&keys, bytes)) {
+            let may_run = is_related && self.are_free(&keys);
+            if may_run && (batch.members.is_empty() || batch.has_room(&keys, bytes)) {
                 batch.keys.extend(keys.into_iter().cloned());
                 batch.bytes += bytes;
                 batch.members.push(member);
             } else {
+                batch.is_full |= may_run;
                 self.awaited.extend(keys.into_iter().cloned());
                 self.waiting.push((root, member));
             }

@@ -313,6 +313,7 @@ pub fn page_messages() -> Vec<Message> {
         response(StrongResponse::Proposed(Ok(StepResult::Writers([ATTEMPT].into())))),
         request(StrongRequest::Enqueue {
             root: 9,
+            may_move: true,
             transaction: Transaction::default(),
             timeout_ms: 50,
             explain: Explain::No,
@@ -320,6 +321,7 @@ pub fn page_messages() -> Vec<Message> {
         request(StrongRequest::JoinGroup(8, GROUP)),
         response(StrongResponse::Uncontended(StrongOutcome::Executed { succeeded: true, results: Vec::new() })),
         response(StrongResponse::Group(Some(GROUP))),
+        response(StrongResponse::Moved(GROUP)),
     ]
 }
 
