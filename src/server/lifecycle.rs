@@ -548,7 +548,7 @@ fn http_state(
     let limits = HttpLimits { max_connections, ..HttpLimits::from(&settings.limits) };
     let service = KeyValueService::new(ServiceConfig {
         core: drivers.core.clone(),
-        usage: Some(drivers.reports.usage()),
+        usage: Some(Arc::clone(&drivers.usage)),
         secrets,
         authenticator: Arc::clone(authenticator),
         defaults: settings.defaults.options(),
@@ -560,7 +560,7 @@ fn http_state(
     let mut state = HttpState::new(settings.node.name.clone(), cluster, service, limits);
     state.set_durability(settings.storage.durability);
     tokio::spawn(state.large.collect(settings.storage.chunk_grace));
-    tokio::spawn(state.large.discard_revoked(drivers.reports.usage()));
+    tokio::spawn(state.large.discard_revoked(Arc::clone(&drivers.usage)));
     let advertised = settings.node.advertise_address.as_ref().and_then(|address| address.host().parse().ok());
     state.allowed_hosts.extend(settings.node.allowed_hosts.iter().cloned().chain(advertised));
     state.allowed_origins.clone_from(&settings.node.allowed_origins);

@@ -3,10 +3,8 @@
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::metrics::report::{node_report, node_reports};
 use crate::transport::Transport;
-use crate::usage::UsageExchange;
 use dunlin_api::{ClusterStatus, MemberState, NodeReport, NodeReports};
 use dunlin_core::replication::{Message, ReportMessage};
-use dunlin_core::usage::QuotaInput;
 use dunlin_model::base::NodeId;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -27,7 +25,6 @@ const MAX_HISTORY_MESSAGES: usize = 512;
 /// Requests reports from the other members, and responds to their requests.
 pub struct ReportExchange {
     transport: Arc<Transport>,
-    usage: Arc<UsageExchange>,
     history_messages: broadcast::Sender<(NodeId, String)>,
     status: watch::Receiver<Arc<ClusterStatus>>,
     metrics: Arc<Metrics>,
@@ -48,7 +45,6 @@ struct Round {
 impl ReportExchange {
     pub(crate) fn new(
         transport: &Arc<Transport>,
-        usage: Arc<UsageExchange>,
         status: watch::Receiver<Arc<ClusterStatus>>,
         metrics: &Arc<Metrics>,
         reserve_bytes: u64,
@@ -59,7 +55,6 @@ impl ReportExchange {
         let history_messages = broadcast::Sender::new(MAX_HISTORY_MESSAGES);
         ReportExchange {
             transport,
-            usage,
             history_messages,
             status,
             metrics,
@@ -68,11 +63,6 @@ impl ReportExchange {
             round,
             last: Mutex::default(),
         }
-    }
-
-    /// Returns the exchange for the usage of namespaces.
-    pub fn usage(&self) -> Arc<UsageExchange> {
-        Arc::clone(&self.usage)
     }
 
     /// Returns the reports of this node and of the members that respond within [`ROUND_TIMEOUT`].
@@ -101,12 +91,10 @@ impl ReportExchange {
         self.collect().await
     }
 
-    /// Handles a message from a peer.
+    /// Handles a message from a peer, and ignores those about usage.
     pub(crate) fn on_message(&self, from: NodeId, message: ReportMessage) {
         match message {
-            ReportMessage::UsageRequest { .. } | ReportMessage::UsageResponse { .. } | ReportMessage::Quota(_) => {
-                self.usage.handle(QuotaInput::Message(from, message))
-            }
+            ReportMessage::UsageRequest { .. } | ReportMessage::UsageResponse { .. } | ReportMessage::Quota(_) => {}
             // An error means that the recorder is not running.
             ReportMessage::History { json } => _ = self.history_messages.send((from, json)),
             ReportMessage::Request { request } => {

@@ -110,7 +110,7 @@ impl ClusterHistory {
             transport: Arc::clone(&drivers.transport),
             reports: Arc::clone(&drivers.reports),
             metrics,
-            partition_meter: PartitionMeter::new(drivers.core.clone(), drivers.reports.usage()),
+            partition_meter: PartitionMeter::new(drivers.core.clone(), Arc::clone(&drivers.usage)),
             start: history.clock.now(),
             backfill: None,
             own_events: Vec::new(),

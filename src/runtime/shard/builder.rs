@@ -79,6 +79,8 @@ pub struct Drivers {
     pub transport: Arc<Transport>,
     /// Collects the reports of all nodes.
     pub reports: Arc<ReportExchange>,
+    /// Measures namespaces and enforces their quotas.
+    pub usage: Arc<UsageExchange>,
 }
 
 impl Drivers {
@@ -124,19 +126,20 @@ impl Drivers {
             StatusBuilder::new(&view, &settings.node.name).with_consistency(settings.cluster.consistency);
         let supervisor = NodeSupervisor::new(status_builder, space_monitor, space_sender, threads);
         let status = supervisor.status();
-        let usage = UsageExchange::start(scanner, &transport, status.clone(), parts.cluster.clone());
+
         let (loopback, own_messages) = Loopback::new(sharding);
         let context = ShardContext {
             started,
             clock: parts.clock,
             transport: Arc::clone(&transport),
             control: parts.control,
+            usage: UsageExchange::start(scanner, &transport, status.clone(), parts.cluster.clone()),
             cluster: parts.cluster,
             lifecycle: parts.lifecycle,
             space,
             memory: memory.map(MemoryMeter::new),
             statuses: StatusAggregator::new(shards),
-            reports: Arc::new(ReportExchange::new(&transport, usage, status.clone(), &metrics, reserve.bytes())),
+            reports: Arc::new(ReportExchange::new(&transport, status.clone(), &metrics, reserve.bytes())),
             metrics,
             loopback,
             consistency: ConsistencyMap::new(settings.cluster.consistency, &view.layouts),
@@ -151,7 +154,8 @@ impl Drivers {
         let first = drivers.next().ok_or_else(|| ServeError::Failed("a node needs at least one shard".into()))?;
         let core = CoreHandle::sharded(requests, sharding, status.clone()).with_consistency(context.consistency);
         let core = core.with_activity(activity);
-        Ok(Drivers { first, others: drivers.collect(), core, status, transport, reports: context.reports })
+        let ShardContext { reports, usage, .. } = context;
+        Ok(Drivers { first, others: drivers.collect(), core, status, transport, reports, usage })
     }
 }
 

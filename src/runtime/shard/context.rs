@@ -10,7 +10,10 @@ use crate::memory::MemoryMeter;
 use crate::service::ConsistencyMap;
 use crate::telemetry::metrics::Metrics;
 use crate::transport::Transport;
-use dunlin_model::base::Now;
+use crate::usage::UsageExchange;
+use dunlin_core::replication::ReportMessage;
+use dunlin_core::usage::QuotaInput;
+use dunlin_model::base::{NodeId, Now};
 use dunlin_store::DiskSpace;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -31,12 +34,23 @@ pub(super) struct ShardContext {
     pub(super) memory: Option<MemoryMeter>,
     pub(super) statuses: StatusAggregator,
     pub(super) reports: Arc<ReportExchange>,
+    pub(super) usage: Arc<UsageExchange>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) loopback: Loopback,
     pub(super) consistency: ConsistencyMap,
 }
 
 impl ShardContext {
+    /// Passes a peer's message to the exchange that handles it.
+    pub(super) fn on_report(&self, from: NodeId, message: ReportMessage) {
+        match message {
+            ReportMessage::UsageRequest { .. } | ReportMessage::UsageResponse { .. } | ReportMessage::Quota(_) => {
+                self.usage.handle(QuotaInput::Message(from, message));
+            }
+            _ => self.reports.on_message(from, message),
+        }
+    }
+
     /// Reads the monotonic clock and the wall clock.
     pub(super) fn now(&self) -> Now {
         self.clock.uncorrected()

@@ -342,7 +342,7 @@ impl ShardDriver {
                     let refusal = StrongResponse::Outcome(Outcome::Failed(Failure::NotReady));
                     transport.send(&[from], &Message::Strong(StrongMessage::Response(id, refusal)));
                 }
-                Message::Report(message) => self.context.reports.on_message(from, message),
+                Message::Report(message) => self.context.on_report(from, message),
                 Message::Layout(message) => control.message(ControlInput::Layout { from, message }),
                 Message::Time(message) => control.message(ControlInput::Time { from, message }),
                 Message::Policy(message) => {
