@@ -107,7 +107,7 @@ impl Copies {
                 cx.send(*node, source.session().filter(|_| cx.view.is_up(*node)).map(WatchMessage::Close));
                 return false;
             }
-            has_changed |= source.update_health(cx.now, cx.view.is_up(*node));
+            has_changed |= source.update_health(cx.now, cx.view, *node);
             cx.send(*node, source.take_due());
             true
         });
@@ -191,7 +191,7 @@ impl Copies {
                 if let Some(time) = self.down_since.get(node) {
                     source.set_down_since(*time);
                 }
-                source.update_health(cx.now, cx.view.is_up(*node));
+                source.update_health(cx.now, cx.view, *node);
                 source
             });
             let from = offsets.get(node).copied().unwrap_or(u64::MAX);

@@ -154,7 +154,7 @@ impl Follower {
     /// Acknowledges a response of `node`, and checks the `affected` requests and the barriers.
     fn after_response(&mut self, cx: &mut FollowerContext<'_>, node: NodeId, mut affected: BTreeSet<u64>) {
         let Some(source) = self.copies.source_mut(node) else { return };
-        if source.update_health(cx.now, cx.view.is_up(node)) {
+        if source.update_health(cx.now, cx.view, node) {
             affected.extend(self.waiting.ids());
         }
         cx.send(node, source.take_due());

@@ -3,10 +3,11 @@
 use super::entries::Entries;
 use super::recording::SWEEP_INTERVAL;
 use super::session::{Item, Session};
+use crate::control::View;
 use crate::replication::{
     KeyPattern, LogPosition, LogRequest, LogUpdate, NodePosition, SessionBatch, Wait, WatchMessage,
 };
-use dunlin_model::base::{Key, Time};
+use dunlin_model::base::{Key, NodeId, Time};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -134,8 +135,9 @@ impl Source {
         now.since(self.last_needed) < IDLE_TIMEOUT
     }
 
-    /// Updates the health. Returns whether the waiting requests must be checked again.
-    pub(super) fn update_health(&mut self, now: Time, is_up: bool) -> bool {
+    /// Updates the health of `node`, whose log this is. Returns whether the waiting requests must be checked again.
+    pub(super) fn update_health(&mut self, now: Time, view: &View, node: NodeId) -> bool {
+        let is_up = view.is_up(node);
         if is_up && self.awaited == 0 && self.session().is_some() {
             self.last_responsive = now;
         }
