@@ -45,10 +45,14 @@ fn contended_transactions_are_available_on_slow_disks() {
         let is_contended = config.strong.is_some_and(|strong| strong.clients >= 5 && strong.transactions > 0.5);
         is_contended && config.is_fault_free() && config.flush_delay >= Duration::from_millis(50)
     };
-    for seed in (0..).filter(is_selected).take(sweep::size(1, 10)) {
-        let report = run(seed, &DunlinMachine::build, Verbosity::Quiet);
-        assert!(report.passed(), "{report}");
+    let mut failed = Vec::new();
+    for seed in (0..).filter(is_selected).take(sweep::size(1, 20)) {
+        println!("seed {seed}");
+        if !run(seed, &DunlinMachine::build, Verbosity::Quiet).passed() {
+            failed.push(seed);
+        }
     }
+    assert!(failed.is_empty(), "replay with `chaos sim --seed`: {failed:?}");
 }
 
 #[test]

@@ -339,6 +339,19 @@ fn paused_writer_waits_and_aborts_the_pause_before_its_timeout() {
 }
 
 #[test]
+fn contended_reader_does_not_wait_for_paused_writers() {
+    let (mut scene, [a, b, _]) = strong_scene(4);
+    run(&mut scene, a, on_four_keys(&put_of(1)));
+    let _within = begin(&mut scene, a, OtherWriters::Wait);
+    let writes = [1, 2].map(|bytes| scene.strong_command(b, on_four_keys(&put_of(bytes))));
+    run_for(&mut scene, 40, &[]);
+    let read = scene.strong_command(b, on_four_keys(&KeyOperation::Get));
+    run_for(&mut scene, 400, &[]);
+    assert!(matches!(scene.outcome(read), Some(Outcome::Strong(_))));
+    assert_eq!(writes.map(|write| scene.outcome(write)), [None, None]);
+}
+
+#[test]
 fn large_value_is_stored_from_the_chosen_register_only() {
     let mut scene = Scene::of(3);
     let ([a, b, c], first) = (scene.primaries(), scene.first_layout());

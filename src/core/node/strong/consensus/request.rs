@@ -239,7 +239,8 @@ impl Request {
             let abort_at = match holder.started {
                 _ if own < holder => Time(0),
                 Attempt::EXCLUSIVE => Time::NEVER,
-                _ => self.waits_until,
+                // Each holder gets some time. Otherwise two late requests would keep aborting each other.
+                _ => self.waits_until.max(self.io.after((self.remaining() / 3).min(TRANSACTION_LEASE))),
             };
             let release = pin!(async {
                 let change = self.await_end(holder, abort_at).await?.and_then(|record| record.change_of(key));

@@ -21,6 +21,7 @@ use dunlin_model::base::{Key, NodeId, Now, majority};
 use dunlin_model::register::Attempt;
 use dunlin_model::ring::PartitionId;
 use futures_util::FutureExt;
+use futures_util::future::{pending, select};
 use std::sync::Arc;
 
 /// How often a transaction within one partition key repeats its step before it goes to the queue. A batch takes locks,
@@ -29,6 +30,10 @@ const MAX_STEP_RETRIES: u32 = 3;
 
 /// How often a transaction follows the merging of its group to another queue.
 const MAX_MOVES: usize = 4;
+
+/// How often a queued read-only transaction tries another snapshot. Each time it first waits for an eighth of the rest of
+/// its timeout.
+const MAX_SNAPSHOT_RETRIES: usize = 4;
 
 const CONTENDED: Executed = Err(Failure::Transaction(TransactionError::Contended));
 
@@ -143,7 +148,10 @@ impl Coordinator {
         check(request, &transaction)?;
         let transaction = Arc::new(transaction);
         let mut result = self.execute_alone(request, &transaction).await;
-        if result == CONTENDED {
+        if result == CONTENDED && transaction.written_keys().is_empty() {
+            let queued = self.forward(request, &transaction).boxed();
+            result = select(queued, self.repeat_snapshot(request, &transaction).boxed()).await.factor_first().0;
+        } else if result == CONTENDED {
             result = self.forward(request, &transaction).await;
         }
         let outcome = result.map_err(as_write_failure)?;
@@ -204,6 +212,18 @@ impl Coordinator {
             return execute_in_step(request, partition, transaction).await;
         }
         self.commit_alone(request, transaction, Opening::Speculative).await
+    }
+
+    /// Completes only if a snapshot succeeds. That is likely while the queue waits for a lock, because the key cannot change.
+    async fn repeat_snapshot(&self, request: &Request, transaction: &Arc<Transaction>) -> Executed {
+        let io = request.io();
+        for _ in 0..MAX_SNAPSHOT_RETRIES {
+            io.sleep_until(io.after(request.remaining() / 8)).await;
+            if let Ok(outcome) = self.snapshots.execute(request, 0, transaction).await {
+                return Ok(outcome);
+            }
+        }
+        pending().await
     }
 
     /// Makes one attempt that fails at any lock. Makes none for contended keys, because it would delay their batches.
