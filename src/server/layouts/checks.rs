@@ -1,10 +1,17 @@
 //! Checks that a layout change can finish, and that the settings of the nodes and namespaces allow it.
 
 use bytesize::ByteSize;
-use dunlin_api::NodeReports;
+use dunlin_api::{Blocked, NodeReports};
 use dunlin_core::control::View;
 use dunlin_model::ring::{ChangePlan, Layout, NodePlan};
+use dunlin_runtime::cluster::reports::ReportExchange;
 use dunlin_runtime::cluster::snapshot::ClusterSnapshot;
+use std::sync::Arc;
+use tokio::sync::watch;
+
+/// A node that seems to be up counts as unreachable after it has missed this many rounds of status reports. A busy node
+/// can miss one.
+const MAX_MISSED_REPORTS: usize = 4;
 
 /// Whether an operator accepts the risks of a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,6 +72,27 @@ pub(super) fn check_majority(view: &View, next: &Layout, reports: &NodeReports) 
     let voters = &view.layouts.newest().nodes;
     let dead = voters.iter().filter(|node| next.dead.contains(&node.id) && reports.of(node.id).is_none()).count();
     if 2 * dead < voters.len() { Ok(()) } else { Err(Obstacle::NoMajority { dead, nodes: voters.len() }) }
+}
+
+/// Returns the unreachable nodes that the committed layout `version` waits for, including those whose failure the
+/// failure detector has not noticed yet.
+pub(super) async fn find_blocking_nodes(
+    version: u64,
+    cluster: &watch::Receiver<Arc<ClusterSnapshot>>,
+    exchange: &ReportExchange,
+) -> Option<Blocked> {
+    let layouts = Arc::clone(&cluster.borrow().view.layouts);
+    let mut silent: Vec<_> = layouts.active_nodes().collect();
+    for _ in 0..MAX_MISSED_REPORTS {
+        let reports = exchange.collect_fresh().await;
+        let cluster = Arc::clone(&cluster.borrow());
+        silent.retain(|node| reports.of(node.id).is_none());
+        silent.retain(|node| cluster.trackers.get(&node.id).is_some_and(|tracker| tracker.acknowledged < version));
+        if !silent.iter().any(|node| cluster.view.is_up(node.id)) {
+            break;
+        }
+    }
+    Blocked::by(silent.into_iter().map(|node| &node.name))
 }
 
 /// Checks that the nodes that `next` adds may store the cluster's data. An operator cannot force this check.

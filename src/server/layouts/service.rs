@@ -1,6 +1,8 @@
 //! The admin service for layout changes: staging, planning and applying them.
 
-use super::checks::{Force, Obstacle, check_majority, check_new_nodes, check_quorums, check_space};
+use super::checks::{
+    Force, Obstacle, check_majority, check_new_nodes, check_quorums, check_space, find_blocking_nodes,
+};
 use super::staged_file::StagedFile;
 use super::transfer_estimate::TransferEstimate;
 use dunlin_api::{Applied, Blocked, ChangeRequest, ClusterStatus, LayoutReport, NodeProgress, ShardRequest, Upgraded};
@@ -279,13 +281,8 @@ impl LayoutService {
         Ok(self.applied(self.propose(next, force).await?).await)
     }
 
-    /// Describes a committed change. The reports reveal a failure that the failure detector has not noticed yet.
     async fn applied(&self, layout_version: u64) -> Applied {
-        let reports = self.reports.collect().await;
-        let layouts = Arc::clone(&self.members().view.layouts);
-        // A node that has acknowledged the change is merely too busy to report.
-        let silent = layouts.active_nodes().filter(|node| !layouts.is_settled() && reports.of(node.id).is_none());
-        Applied { layout_version, blocked: Blocked::by(silent.map(|node| &node.name)) }
+        Applied { layout_version, blocked: find_blocking_nodes(layout_version, &self.members, &self.reports).await }
     }
 
     /// Raises the cluster version as far as all nodes support, and waits until they have saved it.
