@@ -4,7 +4,7 @@ use super::{Move, strict};
 use crate::control::LiveLayouts;
 use crate::node::NodeEvent;
 use crate::node::tests::scene::{CommandExt, put, written};
-use crate::replication::Quorum;
+use crate::replication::{AntiEntropyMessage, Message, Quorum};
 use dunlin_model::causal::DotSet;
 
 /// Starts a change of which the leaving owner does not learn, and lets the new owner copy one key from `kept[0]`.
@@ -58,4 +58,23 @@ fn precopy_does_not_count_as_a_source() {
     change.bootstrap_from(to, &[a]);
     assert!(change.scene.is_complete(to));
     assert_eq!(change.scene.report(to).keys, 2);
+}
+
+/// A watermark hides the dots that the source has received between the pre-copy and the actor GC.
+#[test]
+fn source_with_a_higher_gc_watermark_needs_another_full_sync() {
+    let mut change = precopied();
+    let ([a, _], to) = (change.kept, change.to);
+    settle_layout(&mut change);
+    change.scene.start_round();
+    change.scene.deliver(to, a);
+    for mut packet in change.scene.lose(a, to) {
+        if let Message::AntiEntropy(AntiEntropyMessage::ClockResponse { clocks, .. }) = &mut packet.message {
+            for report in clocks {
+                report.clock = DotSet::from_gc_watermark(1);
+            }
+        }
+        change.scene.deliver_packet(packet);
+    }
+    assert_eq!(change.scene.event_count(to, NodeEvent::AntiEntropyFullSync), 2);
 }
