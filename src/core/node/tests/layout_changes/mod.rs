@@ -571,12 +571,14 @@ fn handover_does_not_wait_for_a_write_that_failed_to_append() {
 #[test]
 fn session_aborts_if_the_source_resets_its_clock() {
     let mut change = Move::new();
-    let ([puller, _], source) = (change.kept, change.from);
+    let ([puller, other], source) = (change.kept, change.from);
     change.scene.run(puller, put("k", "1"));
     change.scene.command(source, put("other", "1").with_context(&DotSet::EMPTY).with(strict));
     change.scene.settle_without(&[puller]);
-    // The requester receives the source's clock and requests the missing dots.
+    // The requester receives the source's clock and requests the missing dots. A round queries a random peer that is up.
+    change.scene.down(puller, other);
     change.scene.start_round();
+    change.scene.up(puller, other);
     change.scene.deliver(puller, source);
     change.scene.deliver(source, puller);
     let pull = change.scene.lose(puller, source);
