@@ -168,7 +168,7 @@ impl Node {
     /// [`dunlin_store::Log::save_change_log`] after all appends, so that these watches have no gap.
     pub fn stop(&mut self) -> Option<Vec<u8>> {
         for shard in &self.shards {
-            self.follower.log().on_shard_stopped(shard.store().keys_in_flight());
+            self.follower.log().on_shard_stopped(shard.store().appended_keys().flatten());
         }
         self.follower.log().save(&self.view, self.sharding.shards())
     }

@@ -499,14 +499,6 @@ impl LocalStore {
         self.appends.front().map(|append| append.id)
     }
 
-    /// Returns the keys that the appends in flight write.
-    pub(crate) fn keys_in_flight(&self) -> impl Iterator<Item = &Key> {
-        self.appends.iter().filter_map(|append| match &append.record.body {
-            Body::Object { key, .. } => Some(key),
-            _ => None,
-        })
-    }
-
     /// Iterates over the appends in flight, oldest first, yielding the key of each one that has a key.
     pub(crate) fn appended_keys(&self) -> impl Iterator<Item = Option<&Key>> {
         self.appends.iter().map(|append| append.record.body.slot_key())
