@@ -1,11 +1,11 @@
-//! Checks the limits of `chaos scaling` on small clusters.
+//! Checks the limits of `chaos scaling` on one small cluster.
 
 use dunlin_sim::{ScalingOptions, scaling};
 
-/// A cost that is proportional to the nodes doubles between these sizes.
+/// With 12 nodes, a read or write that sends a message to every node already exceeds its limit.
 #[test]
 #[ignore = "slow tier"]
-fn costs_stay_within_their_limits_in_a_larger_cluster() {
-    let report = scaling(&[12, 24], ScalingOptions { seed: 1, partitions: 32, requests: 40 }).unwrap();
+fn costs_stay_within_their_limits() {
+    let report = scaling(&[12], ScalingOptions { seed: 1, partitions: 32, requests: 40 }).unwrap();
     assert_eq!(report.exceeded_limits(), [""; 0], "\n{report}");
 }

@@ -14,6 +14,7 @@ use dunlin_core::replication::WatchedPrefixes;
 use dunlin_model::base::{Random, Time};
 use futures_util::FutureExt;
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -42,7 +43,7 @@ pub struct ScalingOptions {
     pub seed: u64,
     /// The number of partitions, a power of two.
     pub partitions: u32,
-    /// The number of requests in a measurement, at least 10. Slow and expensive requests are repeated less often.
+    /// The usual number of requests in a measurement, at least 10. Some measurements use a fraction or a multiple.
     pub requests: usize,
 }
 
@@ -91,8 +92,8 @@ pub(crate) fn config(random: &mut Random, nodes: usize, partitions: u32) -> RunC
 /// A failed request or a violation stops the simulation. [`Cluster::finish`] reports it, and invalidates all results.
 pub(super) struct Cluster {
     simulation: Simulation,
-    /// The traffic of all nodes per second in the last idle measurement.
-    idle: Cost,
+    /// The traffic of each kind in the last idle measurement.
+    idle: BTreeMap<&'static str, Traffic>,
     /// The number of changes that watches have reported.
     watched_changes: Rc<Cell<usize>>,
     /// The number of watches that have not failed.
@@ -122,7 +123,7 @@ impl Cluster {
         simulation.run_for(WARM_UP);
         Cluster {
             simulation,
-            idle: Cost::default(),
+            idle: BTreeMap::new(),
             watched_changes: Rc::default(),
             open_watches: Rc::default(),
             started_watches: 0,
@@ -131,10 +132,14 @@ impl Cluster {
 
     /// Returns the traffic per idle node and second. Later measurements subtract it.
     pub(super) fn measure_idle(&mut self) -> Cost {
-        self.take_sent();
+        self.begin();
         self.simulation.run_for(IDLE_TIME);
-        self.idle = self.take_sent().per(IDLE_TIME.as_secs_f64());
-        self.idle.per(self.simulation.world.nodes.len() as f64)
+        self.idle = self.simulation.world.transport.take_sent();
+        let mut cost = Cost::default();
+        for traffic in self.idle.values() {
+            cost.add(traffic, self.simulation.world.nodes.len() as f64 * IDLE_TIME.as_secs_f64());
+        }
+        cost
     }
 
     /// Calls `request` with a random node and each number below `count`, and pauses for `interval` after each call.
@@ -191,8 +196,6 @@ impl Cluster {
                 watch(cluster.connect(process), prefix, open, changes).boxed_local()
             });
             self.started_watches += 1;
-            // Watches that start together would send their periodic messages in bursts.
-            self.simulation.run_for(IDLE_TIME / nodes as u32);
         }
         self.simulation.run_for(SETTLE_TIME);
     }
@@ -213,7 +216,7 @@ impl Cluster {
     }
 
     fn begin(&mut self) -> Time {
-        self.take_sent();
+        self.simulation.world.transport.take_sent();
         self.simulation.now()
     }
 
@@ -222,15 +225,13 @@ impl Cluster {
         let elapsed = self.simulation.now().since(started);
         let total = Duration::from_micros(((elapsed + SETTLE_TIME).as_micros() as u64).next_multiple_of(PERIOD_US));
         self.simulation.run_for(total - elapsed);
-        let sent = self.take_sent();
-        let seconds = total.as_secs_f64();
-        Cost { messages: sent.messages - self.idle.messages * seconds, bytes: sent.bytes - self.idle.bytes * seconds }
-    }
-
-    fn take_sent(&mut self) -> Cost {
+        let share = total.div_duration_f64(IDLE_TIME);
         let mut cost = Cost::default();
-        for traffic in self.simulation.world.transport.take_sent().values() {
-            cost.add(traffic, 1.0);
+        for (kind, sent) in self.simulation.world.transport.take_sent() {
+            let (idle_messages, idle_bytes) = self.idle.get(kind).map_or((0, 0), |idle| (idle.messages, idle.bytes));
+            // A kind that is below its idle rate by chance must not hide the cost of another kind.
+            cost.messages += (sent.messages as f64 - idle_messages as f64 * share).max(0.0);
+            cost.bytes += (sent.bytes as f64 - idle_bytes as f64 * share).max(0.0);
         }
         cost
     }

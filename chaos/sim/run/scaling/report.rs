@@ -14,6 +14,8 @@ const MAX_GROWTH: f64 = 1.5;
 pub(super) enum Limit {
     /// It does not grow, and is at most this many messages.
     Constant(f64),
+    /// Like `Constant`, but the size may grow, because the contents have an entry for each node.
+    ConstantCount(f64),
     /// It may grow in proportion to the nodes, and is at most this many messages for each of them.
     Linear(f64),
 }
@@ -52,13 +54,15 @@ impl ScalingReport {
         let Some(first) = self.sizes.iter().position(|nodes| *nodes >= BASE_NODES) else { return exceeded };
         for Row { name, limit, costs } in &self.rows {
             for (&nodes, cost) in self.sizes.iter().zip(costs).skip(first) {
-                let (messages, growth) = match *limit {
-                    Limit::Constant(messages) => (messages, MAX_GROWTH),
-                    Limit::Linear(each) => (each * nodes as f64, MAX_GROWTH * nodes as f64 / self.sizes[first] as f64),
+                let linear = MAX_GROWTH * nodes as f64 / self.sizes[first] as f64;
+                let (messages, count_growth, size_growth) = match *limit {
+                    Limit::Constant(messages) => (messages, MAX_GROWTH, MAX_GROWTH),
+                    Limit::ConstantCount(messages) => (messages, MAX_GROWTH, linear),
+                    Limit::Linear(each) => (each * nodes as f64, linear, linear),
                 };
                 let checks = [
-                    ("count", cost.messages, messages.min(costs[first].messages * growth)),
-                    ("size in bytes", cost.bytes, costs[first].bytes * growth),
+                    ("count", cost.messages, messages.min(costs[first].messages * count_growth)),
+                    ("size in bytes", cost.bytes, costs[first].bytes * size_growth),
                 ];
                 for (unit, value, max) in checks {
                     if value > max {
@@ -101,6 +105,7 @@ mod tests {
             (Limit::Constant(20.0), 16.0, 100.0, 1),
             (Limit::Constant(20.0), 10.0, 151.0, 1),
             (Limit::Constant(9.0), 10.0, 100.0, 2),
+            (Limit::ConstantCount(20.0), 16.0, 1_500.0, 1),
             (Limit::Linear(2.0), 150.0, 1_500.0, 0),
             (Limit::Linear(2.0), 151.0, 1_501.0, 2),
             (Limit::Linear(1.0), 121.0, 100.0, 1),

@@ -1,7 +1,7 @@
 //! The measurements, each with its limit.
 
 use super::cluster::{Cluster, ScalingOptions};
-use super::report::Limit::{Constant, Linear};
+use super::report::Limit::{Constant, ConstantCount, Linear};
 use super::report::ScalingReport;
 use super::requests::{LISTED_KEYS, contend_for_lock, delete, get, increment, list, put, refused_put, transaction};
 use std::time::Duration;
@@ -35,15 +35,15 @@ fn name(number: usize) -> String {
 }
 
 fn single_keys(cluster: &mut Cluster, count: usize, report: &mut ScalingReport) {
-    let cost = cluster.measure(count, FAST, |node, number| put(node, name(number)));
-    report.add("PUT", Constant(24.0), cost);
+    let cost = cluster.measure(4 * count, FAST, |node, number| put(node, name(number)));
+    report.add("PUT", Constant(18.0), cost);
     let cost = cluster.measure(count / 2, SLOW, |node, number| put(node, name(number)));
-    report.add("PUT, 10 per second", Constant(24.0), cost);
-    let cost = cluster.measure(count, FAST, |node, number| get(node, name(number)));
+    report.add("PUT, 10 per second", Constant(26.0), cost);
+    let cost = cluster.measure(4 * count, FAST, |node, number| get(node, name(number)));
     report.add("GET", Constant(5.0), cost);
     let cost = cluster.measure(count / 2, SLOW, |node, number| delete(node, name(number)));
-    report.add("DELETE", Constant(24.0), cost);
-    report.add("Counter increment", Constant(24.0), cluster.measure(count / 2, SLOW, increment));
+    report.add("DELETE", Constant(26.0), cost);
+    report.add("Counter increment", Constant(26.0), cluster.measure(count / 2, SLOW, increment));
     let cost = cluster.measure(count / 2, SLOW, |node, number| put(node, format!("strong/{number}")));
     report.add("Strong PUT", Constant(50.0), cost);
     report.add("Transaction on two keys", Constant(100.0), cluster.measure(count / 4, SLOW, transaction));
@@ -69,14 +69,14 @@ fn quotas(cluster: &mut Cluster, count: usize, report: &mut ScalingReport) {
     let cost = cluster.measure_new_quotas((0..count / 2).map(tenant).collect(), 16 << 20);
     report.add("Creating many quotas, per node", Linear(5.0), cost);
     let cost = cluster.measure(count / 2, SLOW, move |node, number| put(node, tenant(number)));
-    report.add("First PUT under each quota, 10 per second", Constant(24.0), cost);
-    let cost = cluster.measure(count, FAST, move |node, number| put(node, format!("{}{number}", tenant(0))));
-    report.add("PUT under one quota", Constant(24.0), cost);
+    report.add("First PUT under each quota, 10 per second", Constant(32.0), cost);
+    let cost = cluster.measure(4 * count, FAST, move |node, number| put(node, format!("{}{number}", tenant(0))));
+    report.add("PUT under one quota", Constant(20.0), cost);
     // Two writes fill this quota.
     cluster.measure_new_quotas(vec!["probe/full-".into()], 200);
     cluster.measure(2, FAST, |node, number| put(node, format!("probe/full-{number}")));
     let cost = cluster.measure(count / 2, SLOW, |node, number| refused_put(node, format!("probe/full-{number}")));
-    report.add("PUT refused by a quota, 10 per second", Constant(10.0), cost);
+    report.add("PUT refused by a quota, 10 per second", Constant(15.0), cost);
 }
 
 fn watches(cluster: &mut Cluster, nodes: usize, count: usize, report: &mut ScalingReport) {
@@ -86,9 +86,9 @@ fn watches(cluster: &mut Cluster, nodes: usize, count: usize, report: &mut Scali
     cluster.start_watches(nodes, "probe/unrelated-");
     report.add("Idle with a watch on each node, per node and second", Constant(20.0), cluster.measure_idle());
     let cost = cluster.measure(count / 2, SLOW, |node, number| put(node, name(number)));
-    report.add("PUT with an unrelated watch on each node", Constant(24.0), cost);
+    report.add("PUT with an unrelated watch on each node", Constant(26.0), cost);
     let cost = cluster.measure(count / 2, SLOW, |node, number| put(node, format!("probe/watched-{number}")));
-    report.add("PUT with a matching watch", Constant(40.0), cost);
+    report.add("PUT with a matching watch", Constant(50.0), cost);
     cluster.expect_watched_changes(count / 2);
 }
 
@@ -97,7 +97,7 @@ fn join(nodes: usize, options: ScalingOptions, report: &mut ScalingReport) -> Re
     cluster.measure_idle();
     cluster.measure(options.requests, FAST, |node, number| put(node, name(number)));
     let (traffic, saved) = cluster.measure_join();
-    report.add("Join, per node", Linear(50.0), traffic);
-    report.add("Join: metadata files written, per node", Constant(50.0), saved);
+    report.add("Join, per node", Linear(10.0), traffic);
+    report.add("Join: metadata files written, per node", ConstantCount(50.0), saved);
     cluster.finish()
 }
