@@ -29,7 +29,6 @@ HISTORY_INTERVAL_S = 10
 # The end of a measurement has no requests, so that it includes the messages that follow a response.
 SETTLE_S = 0.7
 VALUE = "v" * 100
-NAMESPACES = 1000
 
 
 class Meter:
@@ -143,7 +142,7 @@ class Client:
             sys.exit("`dunlin lock` failed")
 
 
-def measure(cluster, meter):
+def measure(cluster, meter, namespaces):
     """Yield the name and the figures of each row."""
     client = Client(cluster)
     meter.pids = [cluster.pid(node) for node in cluster.nodes]
@@ -169,10 +168,10 @@ def measure(cluster, meter):
         yield "PUT with an unrelated watch on each node", meter.per_request(client.putter("watched-"), 30)
     yield "Join: MB written per node", [join(cluster, client, meter) / len(meter.pids) / 1e6]
     with ThreadPoolExecutor(32) as pool:
-        list(pool.map(lambda number: client.admin("PUT", f"namespaces/n{number}/", sloppy=True), range(NAMESPACES)))
+        list(pool.map(lambda number: client.admin("PUT", f"namespaces/n{number}/", sloppy=True), range(namespaces)))
     time.sleep(2)
     meter.idle()
-    yield f"Scrape with {NAMESPACES:,} namespaces", meter.per_request(client.getter("/metrics"), 30)
+    yield f"Scrape with {namespaces:,} namespaces", meter.per_request(client.getter("/metrics"), 30)
 
 
 def join(cluster, client, meter):
@@ -191,16 +190,18 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("sizes", type=int, nargs="+", metavar="NODES")
     parser.add_argument("--partitions", default="1024")
+    parser.add_argument("--namespaces", type=int, default=1000)
     arguments = parser.parse_args()
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     os.environ.setdefault("DUNLIN_NODE_SHARDS", "1")
     os.environ.setdefault("DUNLIN_STORAGE_SEGMENT_BYTES", "4MiB")
+    os.environ.setdefault("DUNLIN_LOG_LEVEL", "error")
     random.seed(1)
     meter = Meter()
     rows = {}
     for size in arguments.sizes:
         with dev_cluster("--nodes", str(size), "--partitions", arguments.partitions) as cluster:
-            for name, figures in measure(cluster, meter):
+            for name, figures in measure(cluster, meter, arguments.namespaces):
                 cell = " / ".join(f"{figure:.1f}" for figure in figures)
                 rows.setdefault(name, []).append(cell)
                 print(f"{size} nodes: {name}: {cell}", file=sys.stderr)
