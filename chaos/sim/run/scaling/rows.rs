@@ -75,7 +75,7 @@ fn quotas(cluster: &mut Cluster, count: usize, report: &mut ScalingReport) {
     // Two writes fill this quota.
     cluster.measure_new_quotas(vec!["probe/full-".into()], 200);
     cluster.measure(2, FAST, |node, number| put(node, format!("probe/full-{number}")));
-    let cost = cluster.measure(count / 2, SLOW, |node, number| refused_put(node, format!("probe/full-{number}")));
+    let cost = cluster.measure(count, SLOW, |node, number| refused_put(node, format!("probe/full-{number}")));
     report.add("PUT refused by a quota, 10 per second", Constant(15.0), cost);
 }
 
