@@ -14,7 +14,7 @@ pub const MAX_WAIT_MS: u64 = 600_000;
 /// The longest wait of one request to the core, which keeps the request even if its client disconnects.
 const MAX_REQUEST_WAIT: Duration = Duration::from_secs(15);
 
-/// Time between two reads while no owner of the key is reachable. A sloppy read works without them.
+/// Time between two reads while changes cannot be followed. A read can work without a majority of the owners.
 const FALLBACK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The shortest wait for a value to expire. The expiry of a strong key depends on the clock of another node.

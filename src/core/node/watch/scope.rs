@@ -135,10 +135,13 @@ impl<'a> ScopeNodes<'a> {
         let WatchScope::Partitions(mut partitions) = self.scope.clone() else { return None };
         for prefix in command.keys.prefixes() {
             let partition = partition_of(self.view, &command.keys, prefix)?;
-            if !self.tally(partition, self.view.layout().primaries(partition), unreachable).lacks_quorum() {
+            let tally = self.tally(partition, self.view.layout().primaries(partition), unreachable);
+            if !tally.lacks_quorum() {
                 continue;
             }
             let quorum = match command.keys {
+                // The read of a long poll could use another replica, which stores the change later without a signal.
+                WatchedKeys::Key(_) if tally.replicas - tally.unreliable > 1 => return None,
                 // A long poll needs only a signal. Its own read checks the quorum.
                 WatchedKeys::Key(_) => GetQuorum { r: Quorum::Count(1), is_sloppy: false },
                 WatchedKeys::Prefixes(_) if overlaps_strong_keys(self.view.layouts.newest(), prefix) => return None,

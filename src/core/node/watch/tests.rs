@@ -651,6 +651,15 @@ fn long_poll_wakes_for_a_gap_and_follows_the_last_owner() {
 }
 
 #[test]
+fn long_poll_does_not_follow_only_one_of_two_remaining_owners() {
+    let layout = Layout::first(ClusterId(1), Partitioning::new(16).unwrap(), 5, nodes(5)).unwrap();
+    let mut harness = Harness::with_layout(layout);
+    harness.retain_peers(|node| node.0 == 2);
+    harness.long_poll("k", None);
+    assert!(matches!(harness.responses.pop(), Some(Outcome::Failed(Failure::TooFewReplicas { .. }))));
+}
+
+#[test]
 fn watch_polls_before_cluster_version_3_and_continues_across_the_upgrade() {
     let mut harness = Harness::with_layout(Layout { cluster_version: ClusterVersion::V2, ..layout(3) });
     let start = harness.changes(None);
