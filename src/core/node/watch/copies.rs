@@ -173,7 +173,8 @@ impl Copies {
         Ok(Changes { keys: Vec::new(), extent: ChangesExtent::Unknown, ..changes })
     }
 
-    /// Starts or continues the subscriptions of `request` at `owners`. Fails while a responsive node has yet to confirm one.
+    /// Starts or continues the subscriptions of `request` at `owners`. Fails while a responsive node has yet to confirm one,
+    /// up to the deadline: a watch that begins without a node has a gap for it.
     fn subscribe(
         &mut self,
         cx: &mut FollowerContext<'_>,
@@ -208,7 +209,7 @@ impl Copies {
                 unusable.unreachable.insert(*node);
             }
         }
-        if is_starting { Err(Failure::NotReady) } else { Ok(unusable) }
+        if is_starting && !request.is_due(cx.now) { Err(Failure::NotReady) } else { Ok(unusable) }
     }
 
     /// Returns those of `nodes` whose health is `health` or worse.

@@ -12,9 +12,14 @@ use crate::replication::{
 };
 use dunlin_model::base::{NodeId, Time};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 /// Maximum number of waiting requests. Each watch has at most one.
 const MAX_WAITING: usize = 32_768;
+
+/// When all requests must be checked, the thread pauses for other work after this many.
+const MAX_CHECKS: usize = 128;
+const CHECK_PAUSE: Duration = Duration::from_millis(1);
 
 /// Follows the change logs while this node has watches. It keeps no state for a watch between two requests, so a watcher
 /// that stops reading costs nothing here. A request is checked only when one of its keys, the layout or the health of a node
@@ -28,12 +33,24 @@ pub(crate) struct Follower {
     /// The id of the barrier of each waiting request with [`Wait::ForBarrier`].
     barriers: BTreeMap<u64, u64>,
     next_tick: Time,
+    /// The requests that have not been checked since the last event that affects all of them.
+    unchecked: Vec<u64>,
+    /// When the next of them are checked.
+    next_check: Time,
 }
 
 impl Follower {
     pub(crate) fn new(log: ChangeLog, view: &View) -> Follower {
         let copies = Copies::new(log.clone(), view.layout());
-        Follower { log, copies, waiting: Requests::default(), barriers: BTreeMap::new(), next_tick: Time::NEVER }
+        Follower {
+            log,
+            copies,
+            waiting: Requests::default(),
+            barriers: BTreeMap::new(),
+            next_tick: Time::NEVER,
+            unchecked: Vec::new(),
+            next_check: Time::NEVER,
+        }
     }
 
     /// Starts the ticks of a log that continues from the previous run. Only one follower of a node may do that.
@@ -47,7 +64,7 @@ impl Follower {
     }
 
     pub(crate) fn deadline(&self) -> Time {
-        self.waiting.first_deadline().map_or(self.next_tick, |(at, _)| at.min(self.next_tick))
+        self.waiting.first_deadline().map_or(Time::NEVER, |(at, _)| at).min(self.next_tick).min(self.next_check)
     }
 
     /// Handles the request of a watch, and starts to follow the logs that it needs.
@@ -81,7 +98,7 @@ impl Follower {
                 self.log.close(from, session);
                 if self.copies.source_mut(from).is_some_and(|source| source.session() == Some(session)) {
                     self.copies.remove(from);
-                    self.check_all(cx);
+                    self.check_all(cx.now);
                 }
             }
             WatchMessage::EndRequest(id) => cx.send(from, self.log.end().map(|end| WatchMessage::EndResponse(id, end))),
@@ -89,9 +106,9 @@ impl Follower {
             WatchMessage::Poll { next, wait } => cx.send(from, self.log.poll(from, next, wait)),
             WatchMessage::Entries { first, keys, end } => {
                 let Some(source) = self.copies.source_mut(from) else { return };
-                let mut affected = self.waiting.watching(keys.iter());
+                let affected = self.waiting.watching(keys.iter());
                 if source.on_entries(cx.now, first, &keys, end) {
-                    affected.extend(self.waiting.ids());
+                    self.check_all(cx.now);
                 }
                 self.after_response(cx, from, affected);
             }
@@ -103,13 +120,19 @@ impl Follower {
         let versions =
             |view: &View| [view.layouts.oldest().version, view.layout().version, view.layouts.newest().version];
         if self.copies.refresh(cx) || versions(previous) != versions(cx.view) {
-            self.check_all(cx);
+            self.check_all(cx.now);
         }
     }
 
     pub(crate) fn fire_timers(&mut self, cx: &mut FollowerContext<'_>) {
         if self.next_tick <= cx.now {
             self.on_tick(cx);
+        }
+        if self.next_check <= cx.now {
+            for request in self.unchecked.split_off(self.unchecked.len().saturating_sub(MAX_CHECKS)) {
+                self.check(cx, request);
+            }
+            self.next_check = if self.unchecked.is_empty() { Time::NEVER } else { cx.now + CHECK_PAUSE };
         }
         while let Some((_, request)) = self.waiting.first_deadline().filter(|(at, _)| *at <= cx.now) {
             self.check(cx, request);
@@ -122,7 +145,7 @@ impl Follower {
         }
         self.copies.on_tick(cx.now);
         if self.copies.refresh(cx) {
-            self.check_all(cx);
+            self.check_all(cx.now);
         }
         let is_idle = !self.log.is_recording() && self.copies.is_empty() && self.waiting.count() == 0;
         self.next_tick = if is_idle { Time::NEVER } else { cx.now + TICK_INTERVAL };
@@ -136,7 +159,7 @@ impl Follower {
         let Some(updates) = source.on_updates(cx.now, log, batch) else {
             cx.send(from, close);
             self.copies.remove(from);
-            return self.check_all(cx);
+            return self.check_all(cx.now);
         };
         let mut keys = Vec::new();
         let mut affected = BTreeSet::new();
@@ -154,10 +177,11 @@ impl Follower {
     /// Acknowledges a response of `node`, and checks the `affected` requests and the barriers.
     fn after_response(&mut self, cx: &mut FollowerContext<'_>, node: NodeId, mut affected: BTreeSet<u64>) {
         let Some(source) = self.copies.source_mut(node) else { return };
-        if source.update_health(cx.now, cx.view, node) {
-            affected.extend(self.waiting.ids());
-        }
+        let has_changed = source.update_health(cx.now, cx.view, node);
         cx.send(node, source.take_due());
+        if has_changed {
+            self.check_all(cx.now);
+        }
         affected.extend(self.barriers.keys());
         for request in affected {
             self.check(cx, request);
@@ -176,10 +200,10 @@ impl Follower {
         self.check(cx, id);
     }
 
-    fn check_all(&mut self, cx: &mut FollowerContext<'_>) {
-        for request in self.waiting.ids() {
-            self.check(cx, request);
-        }
+    /// Schedules a check of every request. Several events in a short time share it.
+    fn check_all(&mut self, now: Time) {
+        self.unchecked = self.waiting.ids();
+        self.next_check = self.next_check.min(now);
     }
 
     /// Responds to a request if it has a result or its deadline has passed.

@@ -21,20 +21,17 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(240);
 const MAX_PATTERN_BYTES: usize = LogRequest::MAX_QUEUED_BYTES / 2;
 
 /// The health of a node that has been down, or has owed a response, for at least the given time.
-const SILENCE: [(Duration, Health); 4] = [
+const SILENCE: [(Duration, Health); 3] = [
     (Duration::from_secs(60), Health::Lost),
     (Duration::from_secs(4), Health::Absent),
     (Duration::from_secs(3), Health::Unreachable),
-    (Duration::from_millis(500), Health::Slow),
 ];
 
 /// How far watches still count on a node. Each level includes the consequences of the previous ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Health {
     Responsive,
-    /// Watches do not wait for the node to confirm their subscriptions.
-    Slow,
-    /// The node does not count toward majorities.
+    /// The node does not count toward majorities, and watches do not wait for it to confirm their subscriptions.
     Unreachable,
     /// The node no longer delays the switch to a single replica, which costs two resets.
     Absent,
@@ -145,9 +142,6 @@ impl Source {
         let mut health = silence.map_or(Health::Responsive, |(_, health)| *health);
         if !is_up {
             health = health.max(Health::Unreachable);
-        } else if health == Health::Slow && matches!(self.protocol, Protocol::Polls { has_caught_up: true, .. }) {
-            // This is the normal time between two polls.
-            health = Health::Responsive;
         }
         let has_changed = health != self.health || is_up != self.is_up;
         self.health = health;

@@ -672,3 +672,13 @@ fn watch_polls_before_cluster_version_3_and_continues_across_the_upgrade() {
     harness.adopt(Layout { version: 2, ..layout(3) });
     assert_eq!(harness.changes(Some(&last)).keys, [key("a2")]);
 }
+
+#[test]
+fn new_watch_waits_for_a_slow_node_instead_of_taking_a_gap() {
+    let mut harness = Harness { drops_updates: true, ..Harness::new() };
+    harness.start(None, Wait::No);
+    harness.advance(TICK_INTERVAL);
+    harness.drops_updates = false;
+    harness.advance(Duration::from_secs(1));
+    assert!(harness.response().positions.nodes.iter().all(|position| position.next.log != 0));
+}
