@@ -58,7 +58,7 @@ fn unreachable_peers_are_logged_once_with_the_cause() {
     }
     let failed_dials = wait_for("several failed dials", || {
         let metrics = client.send(Request::raw(Method::GET, "/metrics")).body;
-        let is_failed = |line: &&str| line.starts_with("dunlin_peer_connections_total") && line.contains("failed");
+        let is_failed = |line: &&str| line.starts_with(r#"dunlin_peer_connections_total{outcome="failed"}"#);
         let count =
             String::from_utf8_lossy(&metrics).lines().find(is_failed)?.rsplit(' ').next()?.parse::<usize>().ok();
         count.filter(|count| *count >= 6)
