@@ -104,12 +104,14 @@ fn different_data_under_equal_clocks_gives_different_digests() {
 #[test]
 fn duplicate_or_unrelated_mismatch_causes_only_one_query() {
     let mut scene = Scene::of(3);
-    let [a, b, c] = scene.primaries();
+    let [a, peer, other] = scene.primaries();
+    // A round picks a random peer that is up, and `other` must never have been sent a digest.
+    scene.down(a, other);
     idle_until_digests(&mut scene);
     while scene.recipients(a).is_empty() {
         scene.wait(STEP_MS);
     }
-    let (peer, other) = if scene.recipients(a) == [b] { (b, c) } else { (c, b) };
+    scene.up(a, other);
     let [Packet { message: Message::AntiEntropy(AntiEntropyMessage::ClockDigest { session, .. }), .. }] =
         scene.lose(a, peer)[..]
     else {
