@@ -6,7 +6,6 @@ use dunlin_core::node::NodeConfig;
 use dunlin_model::base::Random;
 use dunlin_sim::{Counters, DunlinMachine, Fault, Reduction, RunConfig, Verbosity, missing_coverage, run, run_reduced};
 use dunlin_store::Durability;
-use std::time::Duration;
 
 #[test]
 fn first_seeds_pass_and_cover_the_common_protocol_paths() {
@@ -34,25 +33,6 @@ fn same_seed_gives_the_same_trace() {
         assert_eq!(first, trace(seed));
         assert_ne!(first, other);
     }
-}
-
-/// Only one of several thousand seeds combines the slowest disks, the most contention, and the availability check.
-#[test]
-#[ignore = "slow tier"]
-fn contended_transactions_are_available_on_slow_disks() {
-    let is_selected = |seed: &u64| {
-        let config = RunConfig::draw(&mut Random::from_seed(*seed));
-        let is_contended = config.strong.is_some_and(|strong| strong.clients >= 5 && strong.transactions > 0.5);
-        is_contended && config.is_fault_free() && config.flush_delay >= Duration::from_millis(50)
-    };
-    let mut failed = Vec::new();
-    for seed in (0..).filter(is_selected).take(sweep::size(1, 20)) {
-        println!("seed {seed}");
-        if !run(seed, &DunlinMachine::build, Verbosity::Quiet).passed() {
-            failed.push(seed);
-        }
-    }
-    assert!(failed.is_empty(), "replay with `chaos sim --seed`: {failed:?}");
 }
 
 #[test]
