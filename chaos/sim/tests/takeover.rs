@@ -6,7 +6,7 @@ use dunlin_sim::{Counters, Verbosity, takeover};
 #[test]
 fn takeover_under_load_keeps_the_writes_that_survivors_stored() {
     let mut counters = Counters::default();
-    for seed in 1..=sweep::size(1, 60) {
+    for seed in 1..=sweep::size(3, 60) {
         let report = takeover(seed, Verbosity::Quiet);
         assert!(report.passed(), "{report}");
         counters.merge(&report.counters);
