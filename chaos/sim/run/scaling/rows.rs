@@ -68,6 +68,8 @@ fn quotas(cluster: &mut Cluster, count: usize, report: &mut ScalingReport) {
     let tenant = |number: usize| format!("probe/tenant-{number}-");
     let cost = cluster.measure_new_quotas((0..count / 2).map(tenant).collect(), 16 << 20);
     report.add("Creating many quotas, per node", Linear(5.0), cost);
+    // Nodes exchange digests of the policies once there are any, which is not a cost of the requests below.
+    report.add("Idle with quotas, per node and second", Constant(20.0), cluster.measure_idle());
     let cost = cluster.measure(count / 2, SLOW, move |node, number| put(node, tenant(number)));
     report.add("First PUT under each quota, 10 per second", Constant(32.0), cost);
     let cost = cluster.measure(4 * count, FAST, move |node, number| put(node, format!("{}{number}", tenant(0))));
@@ -97,7 +99,8 @@ fn join(nodes: usize, options: ScalingOptions, report: &mut ScalingReport) -> Re
     cluster.measure_idle();
     cluster.measure(options.requests, FAST, |node, number| put(node, name(number)));
     let (traffic, saved) = cluster.measure_join();
-    report.add("Join, per node", Linear(10.0), traffic);
+    // In a small cluster, most messages belong to the sessions of the partitions that move.
+    report.add("Join, per node", Linear(10.0 + f64::from(options.partitions / 64)), traffic);
     report.add("Join: metadata files written, per node", ConstantCount(50.0), saved);
     cluster.finish()
 }
