@@ -111,7 +111,6 @@ fn duplicate_or_unrelated_mismatch_causes_only_one_query() {
     while scene.recipients(a).is_empty() {
         scene.wait(STEP_MS);
     }
-    scene.up(a, other);
     let [Packet { message: Message::AntiEntropy(AntiEntropyMessage::ClockDigest { session, .. }), .. }] =
         scene.lose(a, peer)[..]
     else {
