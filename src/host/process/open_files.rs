@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn docs_state_the_required_number_of_descriptors() {
-        let page = include_str!("../../../docs/guide/operations.md");
+        let page = include_str!("../../../docs/guide/sizing.md");
         assert!(page.contains(&format!("`limits.max_connections` and {OWN_FILES} more")), "{OWN_FILES}");
     }
 }
