@@ -3,7 +3,7 @@
 use super::anti_entropy::{BootstrapProgress, Transfer};
 use super::context::{ClientActivity, Context, Effect, Identity, Input, NodeConfig, NodeEvent};
 use super::coordinator::{ListingContext, Listings};
-use super::local::{LocalStore, ReadablePartitions};
+use super::local::{HintBudget, LocalStore, ReadablePartitions};
 use super::shard::Shard;
 use super::sharding::{Route, Sharding};
 use super::strong::SharedTransactions;
@@ -116,11 +116,12 @@ impl Node {
         let log_random = Random::from_seed(options.seed ^ options.boot_id.rotate_left(32)).fork();
         let change_log = ChangeLog::new(log_random, recovered.change_log.as_deref());
         let transactions = SharedTransactions::new(options.node, random.u64());
+        let hint_budget = HintBudget::new(options.config.hint_bytes);
         let new_shard = |shard| {
             let NodeOptions { node, boot_id, config, .. } = options;
             let me = Identity { node, actor: recovered.actor, boot_id, shard, shards: sharding.shards() };
             let cx = Context::new(me, config, Arc::clone(&view), random.fork());
-            let store = LocalStore::new(&cx, readable.clone(), &recovered);
+            let store = LocalStore::new(readable.clone(), hint_budget.clone(), &recovered);
             Shard::new(cx, store, change_log.clone(), transactions.clone())
         };
         let mut shards: Vec<Shard> = (0..sharding.shards()).map(new_shard).collect();

@@ -6,6 +6,8 @@ use dunlin_model::causal::{Filled, Outline};
 use dunlin_model::ring::{Layout, PartitionId};
 use dunlin_store::{HintBody, RecordLocation, RecoveredHint, Sequence};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Estimated memory per hint: 160 bytes for [`Hint`], 160 for a context with three actors, and 80 for the three trees
 /// that refer to it.
@@ -23,8 +25,36 @@ pub(crate) struct HintTable {
     /// counter may then be purged (purge rule).
     counters: BTreeMap<Key, Filled>,
     usage: Usage,
-    /// This shard's share of the node's hint budget.
+    budget: HintBudget,
+}
+
+/// The limit on the hints of a node. Clones refer to the same budget.
+///
+/// It is not divided among the shards: in a large cluster, a fallback's hints for one node belong to very few partitions.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct HintBudget {
     limit_bytes: u64,
+    /// The sum of [`HintTable::total_bytes`] over all shards.
+    used_bytes: Arc<AtomicU64>,
+}
+
+impl HintBudget {
+    pub(crate) fn new(limit_bytes: u64) -> Self {
+        Self { limit_bytes, used_bytes: Arc::default() }
+    }
+
+    fn has_capacity(&self) -> bool {
+        self.used_bytes.load(Ordering::Relaxed) < self.limit_bytes
+    }
+
+    /// Records that the size of one shard's hints has changed from `before` to `after` bytes.
+    fn update(&self, before: u64, after: u64) {
+        if after >= before {
+            self.used_bytes.fetch_add(after - before, Ordering::Relaxed);
+        } else {
+            self.used_bytes.fetch_sub(before - after, Ordering::Relaxed);
+        }
+    }
 }
 
 /// Running totals, maintained incrementally because there may be a million hints.
@@ -36,13 +66,13 @@ struct Usage {
 }
 
 impl HintTable {
-    pub(crate) fn new(limit_bytes: u64) -> Self {
-        Self { limit_bytes, ..Self::default() }
+    pub(crate) fn new(budget: HintBudget) -> Self {
+        Self { budget, ..Self::default() }
     }
 
     /// Returns whether another hint may be stored. At the limit new hints are refused; existing ones are never evicted.
     pub(crate) fn has_capacity(&self) -> bool {
-        self.total_bytes() < self.limit_bytes
+        self.budget.has_capacity()
     }
 
     /// Returns the size of the hints in the log and in memory together.
@@ -144,18 +174,22 @@ impl HintTable {
     }
 
     fn insert(&mut self, sequence: Sequence, hint: Hint) {
+        let before = self.total_bytes();
         self.usage.add(&hint);
         self.by_key_hash.insert((hint.key().hash64(), sequence));
         self.hints.insert(sequence, Box::new(hint));
+        self.budget.update(before, self.total_bytes());
     }
 
     /// Modifies a hint and keeps the totals consistent.
     fn modify(&mut self, sequence: Sequence, change: impl FnOnce(&mut Hint)) {
+        let before = self.total_bytes();
         if let Some(hint) = self.hints.get_mut(&sequence) {
             self.usage.subtract(hint);
             change(hint);
             self.usage.add(hint);
         }
+        self.budget.update(before, self.total_bytes());
     }
 
     pub(super) fn relocate(&mut self, sequence: Sequence, from: RecordLocation, to: RecordLocation) {
@@ -172,9 +206,11 @@ impl HintTable {
             if self.counters.get(hint.key()).is_some_and(|last| last.live_hash() == hint.outline().live_hash()) {
                 self.counters.remove(hint.key());
             }
+            let before = self.total_bytes();
             self.usage.subtract(hint);
             self.by_key_hash.remove(&(hint.key().hash64(), sequence));
             self.hints.remove(&sequence);
+            self.budget.update(before, self.total_bytes());
         }
         delivered
     }
@@ -222,5 +258,24 @@ impl Usage {
                 self.by_target.remove(&target);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dunlin_model::causal::DotSet;
+
+    #[test]
+    fn budget_follows_a_hint_through_compaction_and_delivery() {
+        let mut table = HintTable::new(HintBudget::new(1));
+        let from = RecordLocation { segment: 1, offset: 0, length: 100 };
+        let key = Key::new("k").unwrap();
+        let hint = Hint::new(PartitionId(0), key, &[NodeId(1)], &DotSet::EMPTY, Outline::default(), from);
+        table.insert(Sequence(1), hint);
+        table.relocate(Sequence(1), from, RecordLocation { segment: 2, offset: 0, length: 76 });
+        assert!(!table.has_capacity());
+        table.remove_target(Sequence(1), NodeId(1));
+        assert!(table.has_capacity());
     }
 }

@@ -20,7 +20,7 @@ mod version_cache;
 pub(crate) use commit::{Change, Commit, Completion, PendingAck, StrongCaller, VotePhase};
 pub(crate) use hash_range::HashRange;
 pub(crate) use hint::Hint;
-pub(crate) use hint_table::HintTable;
+pub(crate) use hint_table::{HintBudget, HintTable};
 pub(crate) use operations::{
     Base, Found, HintDelivery, Loaded, LoadedHint, LoadedUpdates, LocalRead, Merge, MergeOrigin, Merged, PeerRead,
     ReadTag, Update, UpdateError, adds_value, sibling_count,
@@ -77,10 +77,10 @@ struct Append {
 
 impl LocalStore {
     /// Creates an empty store. The caller then adds this shard's part of `recovered`.
-    pub(crate) fn new(cx: &Context, readable: ReadablePartitions, recovered: &Recovered) -> Self {
+    pub(crate) fn new(readable: ReadablePartitions, hint_budget: HintBudget, recovered: &Recovered) -> Self {
         Self {
             replicas: Replicas::new(readable, recovered),
-            hints: HintTable::new(cx.config.hint_bytes.div_ceil(cx.me.shards as u64)),
+            hints: HintTable::new(hint_budget),
             appends: VecDeque::new(),
             loads: Loads::default(),
             full_syncs: FullSyncRanges::default(),

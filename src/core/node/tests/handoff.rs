@@ -1,7 +1,7 @@
 use super::scene::{CommandExt, PARTITION, Packet, Scene, get, put, values, written};
 use crate::control::LiveLayouts;
 use crate::node::NodeEvent;
-use crate::node::local::HintTable;
+use crate::node::local::{HintBudget, HintTable};
 use crate::replication::{Command, Message, Quorum, ReplicateRequest, RequestId, StoreReply, WriteId};
 use dunlin_model::base::{Key, NodeId};
 use dunlin_model::causal::{Actor, Dot, DotSet, Filled};
@@ -220,8 +220,10 @@ fn hints_are_accepted_until_the_budget_is_used_up() {
         location,
     };
     let has_capacity = |hint_count: u64, limit_bytes: u64| {
-        let mut hints = HintTable::new(limit_bytes);
+        let budget = HintBudget::new(limit_bytes);
+        let mut hints = HintTable::new(budget.clone());
         (0..hint_count).for_each(|number| hints.recover(Sequence(number), hint()));
+        assert_eq!(HintTable::new(budget).has_capacity(), hints.has_capacity(), "the limit applies to all shards");
         hints.has_capacity()
     };
     assert_eq!([0, 1].map(|limit| has_capacity(0, limit)), [false, true]);
@@ -291,7 +293,7 @@ fn hint_is_removed_if_its_target_becomes_a_substitute_before_the_delivery_is_log
 }
 
 #[test]
-fn shards_share_the_hint_budget() {
+fn one_shard_can_use_the_whole_hint_budget() {
     let hint_count = |shards: usize| {
         let mut scene = Scene::with_shards(&[shards; 4]);
         let ([a, _, c], [f]) = (scene.primaries(), scene.fallbacks());
@@ -306,7 +308,8 @@ fn shards_share_the_hint_budget() {
         scene.hints(f, c)
     };
     assert!(hint_count(2) > 1);
-    assert_eq!(hint_count(2), hint_count(1).div_ceil(2));
+    assert_eq!(hint_count(2), hint_count(1));
+    assert!(hint_count(2) < 30);
 }
 
 #[test]
