@@ -5,7 +5,7 @@ use crate::cluster::availability::unavailable;
 use crate::cluster::snapshot::ClusterSnapshot;
 use crate::telemetry::progress::{ProgressTracker, time_left};
 use dunlin_api::{
-    BootstrapStatus, ClusterStatus, ClusterVersions, Consistency, MemberAddresses, MemberState, MemberStatus,
+    Blocked, BootstrapStatus, ClusterStatus, ClusterVersions, Consistency, MemberAddresses, MemberState, MemberStatus,
     NodeStatus, PartitionRow, PartitionStatus, SettingDifference, TransferStatus,
 };
 use dunlin_core::control::{LayoutFreshness, StoreCheck, View};
@@ -22,6 +22,30 @@ use std::time::{Duration, Instant};
 /// replaced within ten seconds.
 const TRANSFER_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The nodes that block a layout change are logged once they have been the same for this long. A node that has just
+/// started needs time to connect to its peers, and must not advise declaring them dead.
+const BLOCKED_WARNING_DELAY: Duration = Duration::from_secs(10);
+
+/// Decides when to log the nodes that block a layout change.
+#[derive(Debug, Default)]
+struct BlockedWarning {
+    blocked: Option<Blocked>,
+    /// `None` once the delay has passed.
+    due_at: Option<Instant>,
+}
+
+impl BlockedWarning {
+    /// Records the current state, and returns it if it must be logged now.
+    fn update(&mut self, blocked: Option<Blocked>, now: Instant) -> Option<&Blocked> {
+        if blocked != self.blocked {
+            self.blocked = blocked;
+            self.due_at = Some(now + BLOCKED_WARNING_DELAY);
+        }
+        self.due_at.take_if(|due_at| *due_at <= now)?;
+        self.blocked.as_ref()
+    }
+}
+
 /// Combines the shards' status with the cluster snapshot.
 #[derive(Debug)]
 pub(super) struct StatusBuilder {
@@ -34,6 +58,7 @@ pub(super) struct StatusBuilder {
     consistency: Consistency,
     votes: VoteReadiness,
     setting_differences: Vec<SettingDifference>,
+    blocked_warning: BlockedWarning,
 }
 
 impl StatusBuilder {
@@ -51,6 +76,7 @@ impl StatusBuilder {
             consistency: Consistency::default(),
             votes: VoteReadiness::default(),
             setting_differences: Vec::new(),
+            blocked_warning: BlockedWarning::default(),
         }
     }
 
@@ -59,8 +85,7 @@ impl StatusBuilder {
         Self { consistency, ..self }
     }
 
-    /// Sets the cluster snapshot to report, and returns the previous one. Logs changes of the settings that differ,
-    /// and of the nodes that block a layout change.
+    /// Sets the cluster snapshot to report, and returns the previous one. Logs changes of the settings that differ.
     pub(super) fn replace_snapshot(&mut self, snapshot: Arc<ClusterSnapshot>) -> Arc<ClusterSnapshot> {
         let differences = snapshot.setting_differences();
         for difference in differences.iter().filter(|difference| !self.setting_differences.contains(difference)) {
@@ -70,15 +95,10 @@ impl StatusBuilder {
             tracing::info!("the settings of all nodes agree again");
         }
         self.setting_differences = differences;
-        if let Some(blocked) = snapshot.layout_blocked()
-            && self.members.layout_blocked().as_ref() != Some(&blocked)
-        {
-            tracing::warn!("the layout change is {blocked}");
-        }
         std::mem::replace(&mut self.members, snapshot)
     }
 
-    /// Builds the current status.
+    /// Builds the current status, and logs the nodes that block a layout change.
     pub(super) fn status(
         &mut self,
         view: &View,
@@ -98,6 +118,10 @@ impl StatusBuilder {
         let hints = self.progress.hints(Instant::now(), node, |id| name_of(&self.members, id));
         let mut reasons = self.reasons(view, node, &transfers, bootstrap);
         self.votes.check(node.missing_votes, Instant::now(), &mut reasons);
+        let layout_blocked = self.members.layout_blocked();
+        if let Some(blocked) = self.blocked_warning.update(layout_blocked.clone(), Instant::now()) {
+            tracing::warn!("the layout change is {blocked}");
+        }
         ClusterStatus {
             node: self.node.clone(),
             cluster_id: view.layout().cluster.to_string(),
@@ -119,7 +143,7 @@ impl StatusBuilder {
             disk_stalled: node.is_disk_stalled,
             local_quorum_default: false,
             setting_differences: self.setting_differences.clone(),
-            layout_blocked: self.members.layout_blocked(),
+            layout_blocked,
             outliers: Default::default(),
             ready: reasons.is_empty(),
             reasons,
@@ -298,6 +322,19 @@ mod tests {
     use super::*;
     use dunlin_core::control::{LayoutReplicator, LayoutTimings};
     use dunlin_model::base::Random;
+
+    #[test]
+    fn only_a_node_that_stays_unreachable_is_logged_and_only_once() {
+        let (mut warning, start) = (BlockedWarning::default(), Instant::now());
+        let names = ["down".to_owned(), "connecting".to_owned()];
+        let mut is_logged = |nodes: usize, seconds: u64| {
+            warning.update(Blocked::by(names.iter().take(nodes)), start + Duration::from_secs(seconds)).is_some()
+        };
+        assert!(!is_logged(2, 0));
+        assert!(!is_logged(1, 1));
+        assert!(is_logged(1, 11));
+        assert!(!is_logged(1, 30));
+    }
 
     #[test]
     fn stalled_transfer_message_includes_source_errors() {
