@@ -63,10 +63,13 @@ impl EventBody {
 
     async fn next_chunk(&mut self) -> Result<Bytes, Problem> {
         let started = Instant::now();
+        let layout_version = self.stream.layout_version();
         loop {
             let wait = HEARTBEAT_INTERVAL.saturating_sub(started.elapsed());
             let events = self.stream.next(&self.state.service, wait).await?;
-            if !events.is_empty() || started.elapsed() >= MIN_HEARTBEAT_INTERVAL {
+            // The previous cursor would cause a reset at a node that restarts now.
+            let has_new_layout = self.stream.layout_version() != layout_version;
+            if !events.is_empty() || has_new_layout || started.elapsed() >= MIN_HEARTBEAT_INTERVAL {
                 return Ok(self.encode(events));
             }
         }

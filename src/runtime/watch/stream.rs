@@ -76,6 +76,11 @@ impl EventStream {
         self.watch.cursor().map(|cursor| cursor.encode(self.watch.prefixes()))
     }
 
+    /// Returns the layout version of [`Self::cursor`].
+    pub fn layout_version(&self) -> Option<u64> {
+        Some(self.watch.cursor()?.layout_version())
+    }
+
     /// Returns the next events. Waits up to `wait` for a change. The result may be empty, also before that time.
     ///
     /// Fails if the caller has lost access, if a new watch cannot be established, or if an established one has made no

@@ -16,6 +16,11 @@ pub struct WatchCursor {
 }
 
 impl WatchCursor {
+    /// Returns the layout version that reads used when the cursor was issued.
+    pub fn layout_version(&self) -> u64 {
+        self.positions.layout
+    }
+
     /// Returns the cursor of a watch of `prefixes` as base64url of a checksum and the fields. It has about 20 characters
     /// per node that the watch follows.
     ///

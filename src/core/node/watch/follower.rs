@@ -213,7 +213,10 @@ impl Follower {
         let outcome = match self.copies.changes(cx, request) {
             Ok(changes) => {
                 let is_unchanged = changes.extent == ChangesExtent::All && changes.keys.is_empty();
-                if is_unchanged && request.command().wait == Wait::ForChange && !is_due {
+                // A restarted node cannot tell whether an older layout had the same owners (ownership rule).
+                let needs_new_cursor = !request.is_long_poll()
+                    && request.command().after.as_ref().is_some_and(|after| after.layout != changes.positions.layout);
+                if is_unchanged && request.command().wait == Wait::ForChange && !is_due && !needs_new_cursor {
                     return request.advance_to(changes.positions);
                 }
                 Outcome::Changes(changes)

@@ -282,6 +282,18 @@ fn only_a_layout_with_other_owners_invalidates_positions() {
 }
 
 #[test]
+fn waiting_watch_gets_a_cursor_of_a_new_layout_that_outlasts_a_restart() {
+    let mut harness = Harness::new();
+    let start = harness.changes(None);
+    harness.start(Some(&start), Wait::ForChange);
+    harness.adopt(harness.view.layout().with_strong_prefix(Default::default()).unwrap());
+    let renewed = harness.response();
+    assert_eq!(renewed.extent, ChangesExtent::All);
+    harness.replace_follower();
+    assert_eq!(harness.changes(Some(&renewed)).extent, ChangesExtent::All);
+}
+
+#[test]
 fn request_fails_without_a_majority() {
     let mut harness = Harness::new();
     let start = harness.changes(None);

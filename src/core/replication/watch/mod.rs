@@ -69,7 +69,7 @@ pub struct Positions {
 pub enum Wait {
     /// The response is sent at once.
     No,
-    /// The response is delayed until a key changes.
+    /// The response is delayed until a key changes or, for a watch of prefixes, the layout version.
     ForChange,
     /// The response is delayed until it has every change that a majority stored before the request (barrier rule).
     ForBarrier,
