@@ -114,7 +114,7 @@ pub(crate) fn fingerprint(message: &Message) -> u64 {
             let keys = page.iter().flat_map(|page| &page.keys).fold(0, |sum, key| sum ^ key.hash64());
             [*request, keys, u64::from(page.is_some()), refused.len() as u64]
         }
-        Message::Report(_) => [0; 4],
+        Message::Report(_) | Message::HintCheck(_) => [0; 4],
         Message::ReadAnnouncement(read) => [read.0, 0, 0, 0],
         Message::ReplicateChosen(stamp, write) => [stamp.round, write.key.hash64(), 0, 0],
         Message::BulkProgress => [0; 4],

@@ -247,6 +247,7 @@ pub(super) fn kind_of(message: &Message) -> &'static str {
         Message::List(ListMessage::Response { .. } | ListMessage::Unchanged { .. }) => "list response",
         Message::Report(_) => "quota",
         Message::ReadAnnouncement(_) => "read announcement",
+        Message::HintCheck(_) => "hint check",
         Message::BulkProgress => "bulk progress",
         Message::LatencyQuery { .. } => "latency query",
         Message::LatencyResponse { .. } => "latency response",

@@ -2,8 +2,8 @@
 
 use super::context::Input;
 use crate::replication::{
-    AntiEntropyMessage, ListMessage, Message, ReadRequest, ReplicateRequest, StrongMessage, StrongOperation,
-    StrongRequest,
+    AntiEntropyMessage, HintCheckMessage, ListMessage, Message, ReadRequest, ReplicateRequest, StrongMessage,
+    StrongOperation, StrongRequest,
 };
 use dunlin_model::base::Key;
 use dunlin_model::ring::{PartitionId, Partitioning};
@@ -128,6 +128,11 @@ impl Sharding {
             Message::Watch(_) => 0,
             Message::ReplicateChosen(_, write) => self.of_key(&write.key),
             Message::ReadAnnouncement(read) => self.of_id(read.0),
+            Message::HintCheck(message) => match message {
+                HintCheckMessage::Request { .. } | HintCheckMessage::Report { .. } => 0,
+                HintCheckMessage::Query { .. } => return Route::All,
+                HintCheckMessage::Response { request, .. } => self.of_id(*request),
+            },
             Message::BulkProgress => return Route::All,
             Message::Layout(_) | Message::Policy(_) | Message::Time(_) | Message::Run(_) => 0,
         })

@@ -80,7 +80,12 @@ pub enum CounterOperation {
     /// Discards expired increments, and folds old shares. Replicas start this operation themselves.
     Expire,
     /// Removes the marker of a deleted counter (purge rule). Replicas start this operation themselves.
-    Purge,
+    Purge {
+        /// The hash of the live dots of the marker that passed the hint check.
+        live_hash: u64,
+        /// The layout version of that check.
+        layout: u64,
+    },
 }
 
 /// A write whose content is computed from the current value.

@@ -13,7 +13,7 @@ use dunlin_model::ring::PartitionId;
 use dunlin_store::{KeyPage, KeyQuery, PageEnd};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The tags of [`Message::encode`]. In MessagePack they are negative integers, with which no other message starts.
 const READ: u8 = 0xe0;
@@ -101,6 +101,8 @@ pub enum Message {
     /// Like [`Message::Replicate`], for a large strong write. The receiver takes the state from the chosen register with
     /// this stamp, so that the value crosses the link only once.
     ReplicateChosen(Stamp, Box<ReplicateRequest>),
+    /// A message of the check that precedes the purge of deleted counters. Requires cluster version 3.
+    HintCheck(HintCheckMessage),
 }
 
 impl Message {
@@ -194,6 +196,49 @@ pub enum ReportMessage {
     },
     /// Replaces the messages about usage from cluster version 3 on.
     Quota(QuotaMessage),
+}
+
+/// A message of a hint check, which finds the partitions for which any node holds a hint (purge rule).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HintCheckMessage {
+    /// Requests the result of the next round that the receiver starts.
+    Request {
+        /// The sender's id for the request.
+        request: u64,
+    },
+    /// Requests a report from each shard of the receiver.
+    Query {
+        /// The sender's id for the round.
+        round: u64,
+        /// The receiver reports only if this is its only live layout version.
+        layout: u64,
+    },
+    /// One shard's response to [`HintCheckMessage::Query`].
+    Report {
+        /// The id from the query.
+        round: u64,
+        /// The index of the shard.
+        shard: usize,
+        /// The number of shards of the sender.
+        shards: usize,
+        /// The partitions for which the shard has durable or pending hints.
+        hinted: BTreeSet<PartitionId>,
+    },
+    /// The response to [`HintCheckMessage::Request`], once all shards of all nodes have reported.
+    Response {
+        /// The id from the request.
+        request: u64,
+        /// The layout version of the round.
+        layout: u64,
+        /// The partitions in any report.
+        hinted: BTreeSet<PartitionId>,
+    },
+}
+
+impl From<HintCheckMessage> for Message {
+    fn from(message: HintCheckMessage) -> Self {
+        Message::HintCheck(message)
+    }
 }
 
 /// A summary of the client reads and writes that a node finished within some period.

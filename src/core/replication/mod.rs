@@ -35,8 +35,8 @@ pub use key_view::{KeyView, Sibling};
 pub use layout_message::{Ballot, LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate, VoterCoverage};
 pub use listing_tally::{Assignment, ListingTally, MAX_PAGE_KEYS, Uncovered};
 pub use message::{
-    ClientLoad, Eligibility, Forwarding, HandoffId, KnownState, ListMessage, Message, ReadId, ReadReply, ReadRequest,
-    Refusal, ReplicateRequest, ReportMessage, RequestId, StoreReply, Want, WriteId,
+    ClientLoad, Eligibility, Forwarding, HandoffId, HintCheckMessage, KnownState, ListMessage, Message, ReadId,
+    ReadReply, ReadRequest, Refusal, ReplicateRequest, ReportMessage, RequestId, StoreReply, Want, WriteId,
 };
 pub use policy_message::PolicyMessage;
 pub use quota::{AllowanceRequest, AllowanceResponse, MeasurePurpose, QuotaMessage};

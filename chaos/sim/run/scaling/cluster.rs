@@ -161,6 +161,22 @@ impl Cluster {
         self.end(started).per(count as f64)
     }
 
+    /// Like [`Cluster::measure`] for requests that each delete a counter. Includes the traffic until all markers are purged.
+    pub(super) fn measure_purges(
+        &mut self,
+        count: usize,
+        interval: Duration,
+        request: impl AsyncFn(NodeIo, usize) -> Result<(), JobError> + 'static,
+    ) -> Cost {
+        let copies = self.simulation.world.nodes.newest_layout().copies();
+        let remaining = stored_keys(&self.simulation).saturating_sub(count * copies);
+        let deletes = self.measure(count, interval, request);
+        let started = self.begin();
+        wait_for(&mut self.simulation, "purging", SETTLE_TIME, |simulation| stored_keys(simulation) <= remaining);
+        let purges = self.end(started).per(count as f64);
+        Cost { messages: deletes.messages + purges.messages, bytes: deletes.bytes + purges.bytes }
+    }
+
     /// Adds the spare to the layout. Returns the traffic per node, and the metadata files that each node writes.
     pub(super) fn measure_join(&mut self) -> (Cost, Cost) {
         let started = self.begin();
@@ -235,6 +251,20 @@ impl Cluster {
         }
         cost
     }
+}
+
+/// Returns the number of keys, summed over all replicas.
+fn stored_keys(simulation: &Simulation) -> usize {
+    let nodes = &simulation.world.nodes;
+    let layout = nodes.newest_layout();
+    let mut keys = 0;
+    for node in nodes.iter() {
+        for partition in layout.partitioning.all().filter(|partition| layout.is_primary(*partition, node.id())) {
+            keys +=
+                node.process().and_then(|process| process.replica_state(partition)).map_or(0, |replica| replica.keys);
+        }
+    }
+    keys
 }
 
 /// Counts the changes under `prefix` until the watch fails.

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use dunlin_core::listing::{ItemFormat, ListingError, ListingIo, ListingMode, Pager};
 use dunlin_core::node::{Watch, WatchEvent, WatchStart};
 use dunlin_core::replication::{
-    Command, CounterOperation, Failure, KeyOperation, NewContent, Operation, Options, Outcome, StrongOperation,
-    Transaction, WatchedPrefixes,
+    Command, Condition, CounterOperation, Failure, KeyOperation, NewContent, Operation, Options, Outcome,
+    StrongOperation, Transaction, WatchedPrefixes,
 };
 use dunlin_model::causal::DotSet;
 use dunlin_store::KeyQuery;
@@ -53,6 +53,15 @@ pub(super) async fn increment(node: NodeIo, number: usize) -> Result<(), JobErro
     let operation = Operation::Counter(CounterOperation::Increment { by: 1, ttl_ms: None });
     match node.execute(Command { key, operation, options: Options::default() }).await {
         Outcome::Incremented { .. } => Ok(()),
+        other => Err(ListingError::of(other).into()),
+    }
+}
+
+pub(super) async fn delete_counter(node: NodeIo, number: usize) -> Result<(), JobError> {
+    let key = node.key(format!("probe/counter-{number}").as_bytes());
+    let operation = Operation::Counter(CounterOperation::Delete { seen: None, condition: Condition::Always });
+    match node.execute(Command { key, operation, options: Options::default() }).await {
+        Outcome::Written(_) => Ok(()),
         other => Err(ListingError::of(other).into()),
     }
 }

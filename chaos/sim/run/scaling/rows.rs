@@ -3,7 +3,9 @@
 use super::cluster::{Cluster, ScalingOptions};
 use super::report::Limit::{Constant, ConstantCount, Linear};
 use super::report::ScalingReport;
-use super::requests::{LISTED_KEYS, contend_for_lock, delete, get, increment, list, put, refused_put, transaction};
+use super::requests::{
+    LISTED_KEYS, contend_for_lock, delete, delete_counter, get, increment, list, put, refused_put, transaction,
+};
 use std::time::Duration;
 
 /// The pause between two requests.
@@ -24,6 +26,8 @@ pub fn scaling(sizes: &[usize], options: ScalingOptions) -> Result<ScalingReport
         listings(&mut cluster, options.requests, &mut report);
         quotas(&mut cluster, options.requests, &mut report);
         watches(&mut cluster, nodes, options.requests, &mut report);
+        let cost = cluster.measure_purges(options.requests / 2, SLOW, delete_counter);
+        report.add("Counter delete and purge, 10 per second", Constant(70.0), cost);
         cluster.finish().map_err(|error| format!("{nodes} nodes: {error}"))?;
         join(nodes, options, &mut report).map_err(|error| format!("join of {nodes} nodes: {error}"))?;
     }

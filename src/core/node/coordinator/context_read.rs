@@ -23,8 +23,6 @@ pub(super) struct ContextRead {
     majority: usize,
     /// The primaries not queried yet, in reverse order of preference.
     candidates: Nodes,
-    /// The owners that a purge queries once all other nodes have responded, because a hint may move to an owner meanwhile.
-    deferred: Nodes,
     /// The primaries that have not responded yet, with the time of the request.
     in_flight: NodeMap<Time>,
     /// The layout version that reads used when the write started.
@@ -52,8 +50,8 @@ pub(super) enum Dependency {
     Versions,
     /// The versions of a counter on this quorum. The write can continue with those of fewer replicas.
     Counter(Quorum),
-    /// The live dots of all owners and the hints of all other nodes (purge rule).
-    AllNodes,
+    /// The live dots of all owners (purge rule).
+    AllOwners,
 }
 
 impl Dependency {
@@ -62,7 +60,7 @@ impl Dependency {
             Operation::Write { content: Some(content), .. } if content.keeps_expiry() => Dependency::Versions,
             Operation::Patch(..) => Dependency::Versions,
             Operation::Counter(_) if operation.is_conditional() => Dependency::Versions,
-            Operation::Counter(CounterOperation::Purge) => Dependency::AllNodes,
+            Operation::Counter(CounterOperation::Purge { .. }) => Dependency::AllOwners,
             Operation::Counter(CounterOperation::Expire) => Dependency::Counter(Quorum::Count(1)),
             // An increment counts whatever it has read, so it waits for no more distant nodes than its copies need.
             Operation::Counter(CounterOperation::Increment { .. })
@@ -100,18 +98,15 @@ impl ContextRead {
         let layout = owners.layout();
         let want = match dependency {
             Dependency::Versions | Dependency::Counter(_) => Want::Values,
-            Dependency::Context | Dependency::LiveDots | Dependency::AllNodes => Want::Outline,
+            Dependency::Context | Dependency::LiveDots | Dependency::AllOwners => Want::Outline,
         };
         let r = match (dependency, options.r) {
             (Dependency::Context, Quorum::Count(1) | Quorum::LocalMajority) => options.r,
             (Dependency::Counter(r @ (Quorum::Count(1) | Quorum::LocalMajority)), _) => r,
-            (Dependency::AllNodes, _) => Quorum::All,
+            (Dependency::AllOwners, _) => Quorum::All,
             _ => options.r.at_least_majority(layout.copies()),
         };
-        let members = match dependency {
-            Dependency::AllNodes => cx.view.layouts.members().into_iter().collect(),
-            _ => owners.quorum_members(r, forwarding.zone_or(cx.view.zone())),
-        };
+        let members = owners.quorum_members(r, forwarding.zone_or(cx.view.zone()));
         let own = usize::from(members.contains(&cx.me.node) && store.replica(partition).is_readable());
         let from_peers = |quorum| owners.quorum_size(&members, quorum).unwrap_or(members.len()).saturating_sub(own);
         let mut tally = ReadTally::new(from_peers(r));
@@ -127,10 +122,6 @@ impl ContextRead {
         let mut candidates = if tally.is_enough() { Nodes::new() } else { cx.nearest_peers(&members, Work::Read) };
         candidates.retain(|node| !tally.has(*node));
         candidates.reverse();
-        let mut deferred = Nodes::new();
-        if dependency == Dependency::AllNodes {
-            (deferred, candidates) = candidates.into_iter().partition(|node| owners.all().contains(node));
-        }
         let timeout_ms = options.timeout_ms;
         Self {
             write,
@@ -138,7 +129,6 @@ impl ContextRead {
             tally,
             majority: from_peers(Quorum::Majority),
             candidates,
-            deferred,
             in_flight: NodeMap::default(),
             layout: layout.version,
             timeout_ms,
@@ -152,10 +142,6 @@ impl ContextRead {
 
     /// Queries up to `count` more primaries.
     fn query(&mut self, cx: &mut Context, key: &Key, count: usize) -> ContextProgress {
-        if self.candidates.is_empty() && self.in_flight.is_empty() && !self.deferred.is_empty() {
-            self.candidates = std::mem::take(&mut self.deferred);
-            return self.query(cx, key, self.candidates.len());
-        }
         let to: Nodes = self.candidates.drain(self.candidates.len().saturating_sub(count)..).collect();
         if to.is_empty() {
             return if self.in_flight.is_empty() { ContextProgress::Done } else { ContextProgress::Waiting };

@@ -81,8 +81,10 @@ impl CounterWrite<'_> {
                 return Err(Failure::NotReady);
             }
             CounterOperation::Expire if exists => seen = self.included_in(&state, expired_until),
-            CounterOperation::Purge if exists && self.may_purge() => state = Counter::default(),
-            CounterOperation::Expire | CounterOperation::Purge => return Err(Failure::NotReady),
+            CounterOperation::Purge { live_hash, layout } if exists && self.may_purge(live_hash, layout) => {
+                state = Counter::default()
+            }
+            CounterOperation::Expire | CounterOperation::Purge { .. } => return Err(Failure::NotReady),
         }
         Ok(CounterUpdate { state, seen, sum: None })
     }
@@ -119,16 +121,15 @@ impl CounterWrite<'_> {
             && !self.cx.me.actor.is_provisional()
     }
 
-    /// Returns whether all owners have only the marker, and no other node has a hint for the key (purge rule).
-    fn may_purge(&self) -> bool {
+    /// Returns whether all owners have only the marker that passed the hint check, under the same layout (purge rule).
+    fn may_purge(&self, live_hash: u64, layout: u64) -> bool {
         let layouts = &self.cx.view.layouts;
-        let owners = self.cx.replicas(self.cx.partition_of(self.key));
-        let marker = self.visible.live_hash();
-        let mut peers = layouts.members().into_iter().filter(|node| *node != self.cx.me.node);
+        let peers = self.cx.other_replicas(self.cx.partition_of(self.key));
         layouts.versions.len() == 1
+            && layouts.newest().version == layout
             && is_deleted(&self.visible.versions)
-            && peers
-                .all(|node| self.responses.live_hash_of(node) == Some(if owners.contains(&node) { marker } else { 0 }))
+            && self.visible.live_hash() == live_hash
+            && peers.iter().all(|node| self.responses.live_hash_of(*node) == Some(live_hash))
     }
 
     /// Returns the dots of the visible versions that add nothing to `state`.

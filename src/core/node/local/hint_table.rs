@@ -99,6 +99,11 @@ impl HintTable {
         self.hints.iter().map(|(sequence, hint)| (*sequence, hint.as_ref()))
     }
 
+    /// Iterates over the key of each durable or pending hint.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.hints.values().map(|hint| hint.key()).chain(self.pending.values().map(|(key, _)| key))
+    }
+
     pub(crate) fn oldest(&self) -> Option<Sequence> {
         self.hints.keys().next().copied()
     }

@@ -5,10 +5,12 @@
 //! passes on whatever keeps a replica from performing it. A sweep over all keys finds the TTLs that the schedule has
 //! lost in a restart or an overflow, or has postponed because the cluster time moved back.
 
+use super::hint_rounds::{HintRounds, serve_hint_query};
+use super::markers::{Marker, Markers};
 use crate::node::context::{AntiEntropyTimer, Context, NodeEvent, Timer};
 use crate::node::local::{Change, Commit, Found, LocalStore, ReadTag, Replica};
-use crate::replication::{Command, Condition, CounterOperation, Operation, Options};
-use dunlin_model::base::{Key, Time, WallTime};
+use crate::replication::{Command, Condition, CounterOperation, HintCheckMessage, Operation, Options};
+use dunlin_model::base::{Key, NodeId, Time, WallTime};
 use dunlin_model::causal::{Counter, DotSet, is_deleted};
 use dunlin_model::ring::PartitionId;
 use dunlin_store::DiskSpace;
@@ -65,6 +67,9 @@ pub(crate) struct Expiry {
     /// The number of keys that the sweep may read.
     sweep_budget: usize,
     last_pass: Time,
+    /// A marker leaves the schedule while it waits here.
+    markers: Markers,
+    hint_rounds: HintRounds,
 }
 
 impl Expiry {
@@ -77,6 +82,8 @@ impl Expiry {
             unswept: VecDeque::new(),
             sweep_budget: 0,
             last_pass: Time::default(),
+            markers: Markers::default(),
+            hint_rounds: HintRounds::default(),
         }
     }
 
@@ -85,13 +92,17 @@ impl Expiry {
         if let Change::Stored { key, object } = &commit.change
             && let Some(first) = object.versions.iter().filter_map(|version| version.content.expires_at).min()
         {
-            self.add(turn_of(cx, key, first), key.hash64());
+            self.add(turn_of(cx, commit.partition, first), key.hash64());
         }
     }
 
     /// Reads the keys that are due and advances the sweep. `deletes_in_flight` counts the deletes from earlier passes.
     pub(crate) fn on_timer(&mut self, cx: &mut Context, store: &mut LocalStore, deletes_in_flight: usize) {
         cx.timers.set(self.next_wake_up(cx), Timer::Expiry);
+        self.hint_rounds.start_if_due(cx);
+        for (marker, delay_ms) in self.markers.on_timer(cx) {
+            self.retry_after(cx, marker.key_hash, delay_ms);
+        }
         if !cx.view.time.is_confirmed(cx.now.time) || cx.disk.is_stalled() {
             return;
         }
@@ -118,7 +129,7 @@ impl Expiry {
             }
         };
         let expiring = state.versions.iter().filter_map(|version| Some((version.content.expires_at?, version.dot)));
-        let due = turn_of(cx, &key, expiring.clone().min()?.0);
+        let due = turn_of(cx, cx.partition_of(&key), expiring.clone().min()?.0);
         if due > cx.now.wall {
             self.add(due, key.hash64());
             return None;
@@ -127,10 +138,13 @@ impl Expiry {
         if is_marker || Counter::of(&state.versions).is_some_and(|counter| counter.needs_fold()) {
             // A purge or a fold fails for as long as any node is down, so the delay doubles with each attempt.
             let delay = (cx.now.wall.0 - due.0).clamp(RETRY_DELAY_MS, MAX_COUNTER_RETRY_DELAY_MS);
-            self.last_retry = self.last_retry.max(Some(cx.now.wall));
-            self.add(WallTime(cx.now.wall.0.saturating_add(delay)), key.hash64());
-            let operation = if is_marker { CounterOperation::Purge } else { CounterOperation::Expire };
-            return Some(counter_command(key, operation));
+            let marker = Marker { key_hash: key.hash64(), live_hash: state.live_hash() };
+            let operation =
+                if is_marker { self.markers.take_purge(cx.now.time, marker) } else { Some(CounterOperation::Expire) };
+            if operation.is_some() || !self.markers.enqueue(cx, marker, delay) {
+                self.retry_after(cx, key.hash64(), delay);
+            }
+            return Some(counter_command(key, operation?));
         }
         self.retry(cx, key.hash64());
         if !self.unswept.is_empty() && cx.now.wall.0 - due.0 > TAKEOVER_DELAY_MS {
@@ -147,6 +161,35 @@ impl Expiry {
         Some(Command { key, operation, options: Options::default() })
     }
 
+    pub(crate) fn on_message(&mut self, cx: &mut Context, store: &LocalStore, from: NodeId, message: HintCheckMessage) {
+        match message {
+            HintCheckMessage::Request { request } => self.hint_rounds.on_request(cx, from, request),
+            HintCheckMessage::Query { round, layout } => serve_hint_query(cx, store, from, round, layout),
+            HintCheckMessage::Report { round, shard, shards, hinted } => {
+                self.hint_rounds.on_report(cx, from, round, (shard, shards), hinted)
+            }
+            HintCheckMessage::Response { request, layout, hinted } => self.on_hint_check(cx, request, layout, &hinted),
+        }
+    }
+
+    /// Returns the markers of a request to the schedule, to be purged unless their partition is in `hinted`.
+    fn on_hint_check(&mut self, cx: &mut Context, request: u64, layout: u64, hinted: &BTreeSet<PartitionId>) {
+        let Some(markers) = self.markers.finish_request(request) else { return };
+        let mut passed = BTreeSet::new();
+        for (marker, delay_ms) in markers {
+            let partition = cx.view.layout().partitioning.partition_of_hash(marker.key_hash);
+            if hinted.contains(&partition) {
+                self.retry_after(cx, marker.key_hash, delay_ms);
+            } else {
+                // All replicas get the result of a round at the same time.
+                self.retry_after(cx, marker.key_hash, turn_of(cx, partition, cx.now.wall).0 - cx.now.wall.0);
+                passed.insert(marker);
+            }
+        }
+        self.markers.allow_purges(cx.now.time, layout, passed);
+        cx.timers.set(cx.now.time, Timer::Expiry);
+    }
+
     fn add(&mut self, at: WallTime, hash: u64) {
         self.schedule.insert((at, hash));
         if self.schedule.len() > self.max_scheduled
@@ -157,8 +200,12 @@ impl Expiry {
     }
 
     fn retry(&mut self, cx: &Context, hash: u64) {
+        self.retry_after(cx, hash, RETRY_DELAY_MS);
+    }
+
+    fn retry_after(&mut self, cx: &Context, hash: u64, delay_ms: u64) {
         self.last_retry = self.last_retry.max(Some(cx.now.wall));
-        self.add(WallTime(cx.now.wall.0.saturating_add(RETRY_DELAY_MS)), hash);
+        self.add(WallTime(cx.now.wall.0.saturating_add(delay_ms)), hash);
     }
 
     /// Reads up to `limit` of the keys that are due. A key that is gone needs no read.
@@ -249,9 +296,9 @@ fn counter_command(key: Key, operation: CounterOperation) -> Command {
     Command { key, operation: Operation::Counter(operation), options: Options::default() }
 }
 
-/// Returns the time at which this replica deletes a version of `key` that expires at `expires_at`.
-fn turn_of(cx: &Context, key: &Key, expires_at: WallTime) -> WallTime {
-    let earlier = cx.primaries(cx.partition_of(key)).iter().take_while(|node| **node != cx.me.node).count();
+/// Returns the time at which this replica deletes a version in `partition` that expires at `expires_at`.
+fn turn_of(cx: &Context, partition: PartitionId, expires_at: WallTime) -> WallTime {
+    let earlier = cx.primaries(partition).iter().take_while(|node| **node != cx.me.node).count();
     WallTime(expires_at.0.saturating_add(earlier as u64 * TAKEOVER_DELAY_MS))
 }
 

@@ -2,6 +2,8 @@
 
 mod corruption;
 mod expiry;
+mod hint_rounds;
+mod markers;
 mod read;
 mod write;
 

@@ -4,7 +4,8 @@ use crate::control::{ClusterTime, View};
 use crate::node::Input;
 use crate::node::tests::scene::{CommandExt, Scene, failure, get, increment, put, written};
 use crate::replication::{
-    Command, Condition, CounterOperation, Failure, KeyView, Operation, Outcome, Quorum, TransactionError,
+    Command, Condition, CounterOperation, Failure, HintCheckMessage, KeyView, Message, Operation, Outcome, Quorum,
+    TransactionError,
 };
 use dunlin_model::base::{NodeId, Time, WallTime};
 use dunlin_model::causal::{Counter, DotSet, Filled, searchable_values};
@@ -214,16 +215,62 @@ fn stale_primary_passes_on_a_delete_whose_client_has_seen_more() {
 }
 
 #[test]
-fn purge_queries_the_owners_after_the_nodes_that_may_hold_hints() {
-    let mut scene = Scene::of(4);
+fn purge_reads_only_the_owners_and_needs_the_marker_and_layout_of_its_check() {
+    let mut scene = Scene::of(6);
     let [a, ..] = scene.primaries();
+    let layout = scene.first_layout().version;
+    let [old, new] = [1, 2].map(|by| {
+        scene.run(a, increment("k", by));
+        scene.run(a, delete(None));
+        state(&mut scene).live_hash()
+    });
+    for (live_hash, layout, remaining) in [(old, layout, 1), (new, layout + 1, 1), (new, layout, 0)] {
+        scene.command(a, command(CounterOperation::Purge { live_hash, layout }));
+        assert_eq!(scene.recipients(a).len(), 2);
+        scene.settle();
+        assert_eq!(keys(&mut scene), [remaining; 3]);
+    }
+}
+
+#[test]
+fn marker_stays_while_a_fallback_can_add_to_a_deleted_share() {
+    let mut scene = Scene::with_shards(&[2, 3, 4, 5]);
+    let [a, b, c] = scene.primaries();
     let [fallback] = scene.fallbacks();
-    scene.run(a, increment("k", 1));
-    scene.run(a, delete(None));
-    scene.command(a, command(CounterOperation::Purge));
-    assert_eq!(scene.recipients(a), [fallback]);
-    scene.settle();
+    for node in [a, b, c] {
+        scene.down(fallback, node);
+    }
+    run_alone(&mut scene, fallback, increment("k", 10));
+    scene.up(fallback, a);
+    pass_seconds(&mut scene, 3, &[]);
+    written(scene.run(a, delete(None)));
+    // All nodes are up, but the fallback cannot load its hint.
+    scene.hold_reads(fallback);
+    scene.up(fallback, b);
+    scene.up(fallback, c);
+    pass_seconds(&mut scene, 30, &[]);
+    assert_eq!(keys(&mut scene), [1; 3]);
+    for _ in 0..90 {
+        scene.read(fallback);
+        pass_seconds(&mut scene, 1, &[]);
+    }
     assert_eq!(keys(&mut scene), [0; 3]);
+}
+
+#[test]
+fn hint_check_does_not_use_a_round_that_began_before_its_request() {
+    let mut scene = Scene::of(3);
+    let [a, b, c] = scene.primaries();
+    for from in [b, c] {
+        scene.feed(a, Input::Message { from, message: Message::HintCheck(HintCheckMessage::Request { request: 1 }) });
+    }
+    for node in [b, c] {
+        scene.deliver(a, node);
+    }
+    scene.deliver(b, a);
+    assert!(scene.recipients(a).is_empty());
+    scene.deliver(c, a);
+    assert_eq!(scene.recipients(a), [b]);
 }
 
 #[test]

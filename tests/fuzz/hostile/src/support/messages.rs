@@ -4,8 +4,8 @@ use bytes::Bytes;
 use dunlin_core::node::WatchCursor;
 use dunlin_core::replication::{
     AntiEntropyMessage, Ballot, CallKind, CallResult, CallRound, ClientLoad, ClockEntry, ClockNeed, ClockReport,
-    Command, Comparison, Condition, CounterOperation, Explain, Explanation, Failure, Forwarding, Hold,
-    InteractiveOperation, InteractiveRequest, KeyGroup, KeyOperation, KeyReport, KnownState, LayoutDigest,
+    Command, Comparison, Condition, CounterOperation, Explain, Explanation, Failure, Forwarding, HintCheckMessage,
+    Hold, InteractiveOperation, InteractiveRequest, KeyGroup, KeyOperation, KeyReport, KnownState, LayoutDigest,
     LayoutMessage, LayoutTracker, LayoutUpdate, ListMessage, LogPosition, Message, NewContent, NodePosition, Operation,
     Options, Outcome, PolicyMessage, Positions, PullRequest, PullResponse, PulledObject, ReadId, ReadReply,
     ReadRequest, ReadResult, RecordStep, Refusal, ReplicaCall, ReplicateRequest, ReportMessage, RequestId, Run,
@@ -508,9 +508,17 @@ pub fn counter_messages() -> Vec<Message> {
         CounterOperation::Increment { by: -3, ttl_ms: Some(9) },
         CounterOperation::Set { value: i128::MAX, ttl_ms: None },
         CounterOperation::Delete { seen: Some(dots()), condition: Condition::Exists },
+        CounterOperation::Purge { live_hash: 7, layout: 1 },
     ] {
         let command = Command { key: key("c"), operation: Operation::Counter(operation), options: Options::default() };
         messages.push(Message::Forward { request: 1, command: command.into(), forwarding: Forwarding::default() });
     }
+    let hint_check = [
+        HintCheckMessage::Request { request: 2 },
+        HintCheckMessage::Query { round: 3, layout: 1 },
+        HintCheckMessage::Report { round: 3, shard: 1, shards: 2, hinted: [PartitionId(1)].into() },
+        HintCheckMessage::Response { request: 2, layout: 1, hinted: [PartitionId(1)].into() },
+    ];
+    messages.extend(hint_check.map(Message::HintCheck));
     messages
 }

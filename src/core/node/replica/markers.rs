@@ -1,0 +1,93 @@
+//! The markers of deleted counters that wait for a hint check (purge rule).
+
+use super::hint_rounds::purge_layout;
+use crate::node::context::Context;
+use crate::replication::{CounterOperation, HintCheckMessage};
+use dunlin_model::base::Time;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// Maximum number of markers that share a request.
+const MAX_BATCH_MARKERS: usize = 32_768;
+
+/// Covers the wait for the next round, and the round itself.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// How long after a hint check its markers may be purged.
+const CHECK_LIFETIME: Duration = Duration::from_secs(5);
+
+/// Identifies a marker by the hashes of its key and of its live dots.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Marker {
+    pub(super) key_hash: u64,
+    pub(super) live_hash: u64,
+}
+
+/// Markers, each with the milliseconds until its next attempt if the check fails.
+pub(super) type Batch = BTreeMap<Marker, u64>;
+
+#[derive(Debug, Default)]
+pub(super) struct Markers {
+    /// The markers for the next request. A check counts only for markers that existed before it was requested.
+    waiting: Batch,
+    request: Option<Request>,
+    passed: Option<Passed>,
+}
+
+#[derive(Debug)]
+struct Request {
+    id: u64,
+    deadline: Time,
+    markers: Batch,
+}
+
+/// The markers for which the last check found no hints.
+#[derive(Debug)]
+struct Passed {
+    layout: u64,
+    until: Time,
+    markers: BTreeSet<Marker>,
+}
+
+impl Markers {
+    /// Adds a marker to the next request. Returns false if that is full, or if the layout allows no purge.
+    pub(super) fn enqueue(&mut self, cx: &Context, marker: Marker, retry_delay_ms: u64) -> bool {
+        if self.waiting.len() >= MAX_BATCH_MARKERS || purge_layout(cx).is_none() {
+            return false;
+        }
+        self.waiting.insert(marker, retry_delay_ms);
+        true
+    }
+
+    /// Requests a check for the waiting markers. Returns the markers of a request that has timed out.
+    pub(super) fn on_timer(&mut self, cx: &mut Context) -> Batch {
+        self.passed.take_if(|passed| passed.until < cx.now.time);
+        let timed_out = self.request.take_if(|request| request.deadline < cx.now.time);
+        if self.request.is_none()
+            && !self.waiting.is_empty()
+            && let Some(first) = cx.view.layouts.members().into_iter().min()
+        {
+            let id = cx.next_id();
+            let markers = std::mem::take(&mut self.waiting);
+            self.request = Some(Request { id, deadline: cx.now.time + REQUEST_TIMEOUT, markers });
+            cx.send(&[first], HintCheckMessage::Request { request: id });
+        }
+        timed_out.map(|request| request.markers).unwrap_or_default()
+    }
+
+    /// Ends the request `id` and returns its markers.
+    pub(super) fn finish_request(&mut self, id: u64) -> Option<Batch> {
+        self.request.take_if(|request| request.id == id).map(|request| request.markers)
+    }
+
+    pub(super) fn allow_purges(&mut self, now: Time, layout: u64, markers: BTreeSet<Marker>) {
+        self.passed = Some(Passed { layout, until: now + CHECK_LIFETIME, markers });
+    }
+
+    /// Returns the purge of a marker that has just passed a check. Each check allows one attempt.
+    pub(super) fn take_purge(&mut self, now: Time, marker: Marker) -> Option<CounterOperation> {
+        let passed = self.passed.as_mut().filter(|passed| now <= passed.until)?;
+        let purge = CounterOperation::Purge { live_hash: marker.live_hash, layout: passed.layout };
+        passed.markers.remove(&marker).then_some(purge)
+    }
+}
