@@ -37,7 +37,8 @@ pub fn routes() -> Vec<Route> {
 /// Handles one request. Errors are returned as responses.
 pub(super) async fn handle(api: &Api, state: &Arc<HttpState>, request: Request<Incoming>, peer: &Peer) -> Response {
     #[cfg(feature = "otlp")]
-    return traces::traced(request, async |request| respond(api, state, request, peer).await).await;
+    return traces::traced(state.name.as_str(), request, async |request| respond(api, state, request, peer).await)
+        .await;
     #[cfg(not(feature = "otlp"))]
     respond(api, state, request, peer).await
 }

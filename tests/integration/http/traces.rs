@@ -63,9 +63,10 @@ fn request_and_replica_spans_join_the_client_trace() {
     let trace = 0x4bf9_2f35_77b3_4da6_a3ce_929d_0e0e_4736_u128.to_be_bytes();
     let batch = std::iter::from_fn(|| batches.recv_timeout(TIMEOUT).ok()).find(|batch| contains(batch, &trace));
     let batch = batch.expect("the spans of the request were not exported");
-    for name in ["put", "replica write", "node1", "http.response.status_code"] {
+    for name in ["put", "replica write", "node1", "dunlin.node", "http.response.status_code"] {
         assert!(contains(&batch, name.as_bytes()), "{name}");
     }
+    assert!(!contains(&batch, b"unknown_service"));
     let response = cluster.send(Request::put(b"strong/k", "v").header("traceparent".parse().unwrap(), parent));
     assert!(response.status.is_success() && response.header("dunlin-explain").is_none(), "{response:?}");
     let mut later = std::iter::from_fn(|| batches.recv_timeout(TIMEOUT).ok());
