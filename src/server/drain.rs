@@ -1,8 +1,10 @@
-//! The drain period, in which a stopping node reports that it is not ready but still serves all requests.
+//! The drain period, in which a stopping node reports that it is not ready but still serves all requests, and the wait for
+//! the work that remains after it.
 
 use dunlin_core::replication::{Outcome, StrongCommand, StrongOperation, StrongOutcome, TransactionId};
 use dunlin_http::HttpState;
 use dunlin_model::base::limits::MAX_TIMEOUT_MS;
+use dunlin_runtime::cluster::peer_requests::PeerRequests;
 use dunlin_runtime::service::KeyValueService;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,6 +24,20 @@ pub(crate) async fn drain_on_request(mut requests: mpsc::Receiver<()>, state: &H
         biased;
         _ = requests.recv() => {}
         () = drain(state) => {}
+    }
+}
+
+/// Waits for the requests that the shards have accepted from peers, for at most `limit`.
+pub(crate) async fn finish_peer_requests(shards: &[PeerRequests], limit: Duration) {
+    let finished = async {
+        for requests in shards {
+            requests.finished().await;
+        }
+    };
+    if timeout(limit, finished).await.is_err() {
+        tracing::warn!(
+            "requests from peers are still open after limits.shutdown_timeout, and will have an unknown outcome"
+        );
     }
 }
 

@@ -6,7 +6,7 @@ use super::control::thread::{ControlThread, entropy};
 use super::join::JoinServer;
 use super::prefixes::PrefixAdmin;
 use crate::admission::{AdmissionService, AdmissionTask, revocation};
-use crate::drain::drain_on_request;
+use crate::drain::{drain_on_request, finish_peer_requests};
 use crate::layouts::service::LayoutService;
 use crate::routes::api;
 use crate::shard_threads::{ShardThreads, ShardWork, Started};
@@ -322,6 +322,8 @@ async fn serve_until(
     control: ControlThread,
 ) -> Result<(), ServeError> {
     let Drivers { first, others, transport, .. } = drivers;
+    let peer_requests: Vec<_> = others.iter().chain([&first]).map(|driver| driver.peer_requests()).collect();
+    let shutdown_timeout = state.limits.shutdown_timeout;
     let (senders, connections): (Vec<_>, Vec<_>) =
         others.iter().map(|_| mpsc::channel(MAX_ASSIGNED_CONNECTIONS)).unzip();
     let work =
@@ -341,6 +343,7 @@ async fn serve_until(
         leaving.send_replace(Lifecycle::Leaving);
         let has_peers = !peers.connected().borrow().is_empty();
         if has_peers {
+            finish_peer_requests(&peer_requests, shutdown_timeout).await;
             tokio::time::sleep(LEAVE_GRACE).await;
         }
         // Disconnect before the drivers exit, so that peers do not send requests that would get no response.

@@ -7,6 +7,7 @@ pub(crate) mod availability;
 pub mod clock;
 pub mod control_handle;
 pub mod node_settings;
+pub mod peer_requests;
 pub mod reports;
 pub mod settings;
 pub mod snapshot;

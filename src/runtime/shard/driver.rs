@@ -9,6 +9,7 @@ use super::deadline_timer::DeadlineTimer;
 use super::housekeeping::{HousekeepingTimer, is_routine};
 use super::status_builder::partition_status;
 use super::supervisor::NodeSupervisor;
+use crate::cluster::peer_requests::PeerRequests;
 use crate::cluster::snapshot::Lifecycle;
 use crate::executor::polled_when_woken;
 use crate::maintenance::handle::MaintenanceRequest;
@@ -46,6 +47,7 @@ pub struct ShardDriver {
     node: Node,
     context: ShardContext,
     sender: ShardSender,
+    peer_requests: PeerRequests,
     clients: ClientRequests,
     storage: StorageHandle,
     messages: mpsc::Receiver<Received>,
@@ -107,6 +109,7 @@ impl ShardDriver {
             shard,
             node,
             sender: ShardSender::new(Arc::clone(&context.transport), shard),
+            peer_requests: PeerRequests::default(),
             context,
             clients,
             storage,
@@ -125,6 +128,11 @@ impl ShardDriver {
     /// Returns the number of the shard.
     pub fn shard(&self) -> usize {
         self.shard
+    }
+
+    /// Returns the requests that the shard executes for peers.
+    pub fn peer_requests(&self) -> PeerRequests {
+        self.peer_requests.clone()
     }
 
     /// Runs until `shutdown` completes or a fatal error occurs, then fails all pending client requests.
@@ -262,7 +270,10 @@ impl ShardDriver {
     fn execute(&mut self, effect: Effect, now: Time, inputs: &mut VecDeque<Input>) {
         let control = &self.context.control;
         match effect {
-            Effect::Send { to, message } => self.sender.send(&to, &message),
+            Effect::Send { to, message } => {
+                self.sender.send(&to, &message);
+                self.peer_requests.on_sent(&to, &message);
+            }
             Effect::Loopback(message) => self.context.loopback.send(message),
             Effect::Append { shard, id, record } => self.storage.append(shard, id, record),
             Effect::RotateActor { actor } => self.rotate_actor(actor),
@@ -349,7 +360,10 @@ impl ShardDriver {
                     control.message(ControlInput::Policies(PolicyInput::Message { from, message }));
                 }
                 Message::Run(report) => control.message(ControlInput::Runs(RunInput::Report { from, report: *report })),
-                message => inputs.push(Input::Message { from, message }),
+                message => {
+                    self.peer_requests.on_received(from, &message);
+                    inputs.push(Input::Message { from, message });
+                }
             }
         }
     }
@@ -395,6 +409,7 @@ impl ShardDriver {
     fn run_housekeeping(&mut self, lag: Duration, inputs: &mut Vec<Input>) {
         self.context.metrics.observe_lag("shard", lag);
         self.clients.remove_cancelled();
+        self.peer_requests.remove_expired();
         self.storage.shrink_cache_by(self.node.hint_memory_bytes());
         self.context.metrics.observe_in_flight(self.shard, self.clients.queue().counts());
         self.report_memory();

@@ -36,7 +36,8 @@ use std::time::{Duration, Instant};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
-/// How long a leaving node keeps announcing its departure and finishing requests from peers.
+/// How long a leaving node keeps announcing its departure, and how long it stays connected after it has finished the
+/// requests from peers.
 pub(crate) const LEAVE_GRACE: Duration = Duration::from_secs(1);
 
 /// How long a restarted node waits for its peers' users and tokens before it serves under the saved ones. Running peers
