@@ -1,6 +1,7 @@
 //! Clients that use the Rust client as an application does, and that must see no errors.
 
 use crate::live::workload::strong::STRONG_PREFIX;
+use crate::live::workload::tracker::NodeTracker;
 use crate::live::workload::watchers::{random_key, random_write};
 use dunlin_client::{Cluster, InDoubt, Method, Request, RequestError, RetryPolicy, Transaction, TransactionOptions};
 use dunlin_model::base::Random;
@@ -8,6 +9,7 @@ use futures_util::future::{join, join_all};
 use serde_json::json;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -39,6 +41,7 @@ enum Role {
 /// The clients and their results.
 pub(super) struct Application {
     cluster: Cluster,
+    tracker: Arc<NodeTracker>,
     successes: RefCell<BTreeMap<Role, i64>>,
     violations: RefCell<Vec<String>>,
 }
@@ -50,8 +53,8 @@ impl Role {
 }
 
 impl Application {
-    pub(super) fn new(cluster: Cluster) -> Application {
-        Application { cluster, successes: RefCell::default(), violations: RefCell::default() }
+    pub(super) fn new(cluster: Cluster, tracker: Arc<NodeTracker>) -> Application {
+        Application { cluster, tracker, successes: RefCell::default(), violations: RefCell::default() }
     }
 
     /// Runs the clients until `work` has ended and their last operations have finished. With
@@ -65,10 +68,14 @@ impl Application {
         let is_done = Cell::new(false);
         let client = async |role, mut random| {
             while !is_done.get() {
+                let began_ms = self.tracker.now_ms();
                 match self.perform(role, in_doubt, &mut random).await {
                     Ok(()) => *self.successes.borrow_mut().entry(role).or_default() += 1,
                     Err(error) => {
-                        self.violations.borrow_mut().push(format!("the Rust client failed a {role:?}: {error}"))
+                        let period = format!("from {began_ms} to {} ms", self.tracker.now_ms());
+                        self.violations
+                            .borrow_mut()
+                            .push(format!("{period}, the Rust client failed a {role:?}: {error}"));
                     }
                 }
                 sleep(INTERVAL).await;

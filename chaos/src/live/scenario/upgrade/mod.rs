@@ -12,6 +12,7 @@ use application::Application;
 use dunlin_client::{Cluster, InDoubt};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{fs, io};
 use tokio::time::sleep;
@@ -73,13 +74,15 @@ pub(super) async fn upgrade(harness: &mut Harness, options: &Options) -> Result<
     let mut rollout = Rollout { old, new, cluster_version, newest };
     let cluster = Cluster::connect(harness.cluster.urls()).await.map_err(|error| error.to_string())?;
     let watchers = Watchers::start(&cluster, NODES).await?;
-    let application = Application::new(cluster);
+    let application = Application::new(cluster, Arc::clone(&harness.load.tracker));
     harness.load.end_at(None);
     for phase in PHASES {
         // A clean restart must not cause even an unknown outcome.
         let in_doubt = if phase.has_kill() { InDoubt::Retry } else { InDoubt::Report };
         let ended = application.run_during(in_doubt, harness.random.fork(), rollout.run(harness, phase)).await;
-        harness.report.violations.extend(application.take_violations());
+        for violation in application.take_violations() {
+            harness.report.violations.push(format!("in the phase {phase:?}, {violation}"));
+        }
         ended.map_err(|why| harness.fail_cluster(why))?;
         match watchers.compare().await {
             Ok(summary) => _ = harness.log_event(&format!("after {phase:?}: {summary}")),
