@@ -1,6 +1,6 @@
 //! Tests for running out of file descriptors. They change a process-wide limit, so they need their own test binary.
 
-use dunlin_host::process::open_files::OpenFiles;
+use dunlin_host::process::open_files::{DescriptorBudget, OpenFiles};
 use dunlin_model::causal::{Actor, Dot, DotSet};
 use dunlin_model::ring::PartitionId;
 use dunlin_runtime::storage::disk::RealDisk;
@@ -27,6 +27,20 @@ fn soft_limit_is_raised_to_the_hard_limit() {
     set_soft(Some(64));
     assert_eq!(OpenFiles::raise(), OpenFiles { soft: before.hard.or(Some(10_240)), hard: before.hard });
     set_soft(before.soft);
+}
+
+#[test]
+fn descriptor_table_is_preallocated_up_to_the_soft_limit() {
+    let _alone = alone();
+    let before = OpenFiles::current();
+    set_soft(Some(1024));
+    OpenFiles::current().preallocate(DescriptorBudget { connections: 10_000, segments: 0 });
+    set_soft(before.soft);
+    if cfg!(target_os = "linux") {
+        let status = std::fs::read_to_string("/proc/self/status").expect("read the process status");
+        let size = status.lines().find_map(|line| line.strip_prefix("FDSize:")).expect("the status has FDSize");
+        assert!(size.trim().parse::<u64>().expect("FDSize is a number") >= 1024, "{size}");
+    }
 }
 
 fn options(actor: u64) -> OpenOptions {

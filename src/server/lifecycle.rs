@@ -66,7 +66,7 @@ use tokio::sync::{mpsc, watch};
 /// system time.
 pub async fn run(settings: Settings, clock: WallClock, shutdown: mpsc::Receiver<()>) -> Result<(), ServeError> {
     let settings = fit_settings(settings);
-    OpenFiles::raise().report(&settings);
+    OpenFiles::prepare_node(&settings);
     let identity = NodeIdentity::load(&settings, clock())?;
     let boot_id = rand::random::<u64>();
     let certificates = CertificateWatcher::new(&settings.tls);

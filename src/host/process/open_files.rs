@@ -2,6 +2,7 @@
 
 use crate::settings::Settings;
 use dunlin_store::{DEFAULT_OPEN_SEGMENTS, MAX_COMPACTION_KEY_FILES, MAX_OPEN_KEY_FILES};
+use rustix::io::fcntl_dupfd_cloexec;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Descriptors that every node needs: standard streams, sockets, event loops, the data directory and the log writer.
@@ -53,6 +54,27 @@ impl OpenFiles {
         OpenFiles::current()
     }
 
+    /// Raises and logs the limit, and preallocates the descriptors of a node with these settings.
+    pub fn prepare_node(settings: &Settings) {
+        let limits = OpenFiles::raise();
+        limits.report(settings);
+        limits.preallocate(limits.budget(settings));
+    }
+
+    /// Grows the kernel's descriptor table to hold `budget`, within the soft limit. Each entry takes 8 bytes. A failure
+    /// is only logged.
+    ///
+    /// Linux doubles the table on demand. In a process with several threads, each doubling blocks the calling thread
+    /// for an RCU grace period, about 10 ms, so a burst of new connections would stall the shard that accepts them.
+    pub fn preallocate(self, budget: DescriptorBudget) {
+        let wanted = (budget.connections + budget.segments) as u64 + STORAGE_FILES + BASE_FILES;
+        let highest = wanted.min(self.soft.unwrap_or(u64::MAX)).saturating_sub(1);
+        // The table does not shrink when the duplicate is closed.
+        if let Err(error) = fcntl_dupfd_cloexec(std::io::stderr(), i32::try_from(highest).unwrap_or(i32::MAX)) {
+            tracing::debug!(%error, "cannot preallocate the descriptor table");
+        }
+    }
+
     /// Divides the descriptors for a node with these settings.
     pub fn budget(self, settings: &Settings) -> DescriptorBudget {
         self.divide(settings.limits.max_connections.into(), settings.node.shards.per_node(1) as u64)
@@ -70,7 +92,7 @@ impl OpenFiles {
     }
 
     /// Logs the limits, and warns if they allow fewer connections than the settings do.
-    pub fn report(self, settings: &Settings) {
+    fn report(self, settings: &Settings) {
         let show = |limit: Option<u64>| limit.map_or_else(|| "unlimited".into(), |limit| limit.to_string());
         tracing::info!(soft = show(self.soft), hard = show(self.hard), "open file limit");
         let connections = self.budget(settings).connections;
