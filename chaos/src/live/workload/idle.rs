@@ -1,12 +1,13 @@
 //! Idle TCP connections to the nodes' HTTP ports.
 
+use dunlin_host::process::open_files::{DescriptorBudget, OpenFiles};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
-use tokio::task::JoinSet;
+use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 /// Connections opened per batch, and the pause between batches, to stay within the listen backlog.
@@ -19,25 +20,27 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A set of idle connections that reconnect when a node closes them. Dropping it closes all of them.
+///
+/// The connections have their own thread. On the thread of the measured clients, the time to open them would count as
+/// latency of the cluster.
 #[derive(Debug)]
 pub(crate) struct IdleConnections {
     open: Arc<AtomicUsize>,
-    _tasks: JoinSet<()>,
+    _stop: oneshot::Sender<()>,
 }
 
 impl IdleConnections {
     /// Opens `count` connections, spread evenly over `nodes`. Fails if they are not all open within [`OPEN_TIMEOUT`].
     pub(crate) async fn open(nodes: &[SocketAddr], count: usize) -> Result<IdleConnections, String> {
         let open = Arc::new(AtomicUsize::new(0));
-        let mut tasks = JoinSet::new();
-        for (number, node) in (0..count).zip(nodes.iter().copied().cycle()) {
-            tasks.spawn(hold_open(node, Arc::clone(&open)));
-            if number % CONNECT_BATCH.0 == 0 {
-                sleep(CONNECT_BATCH.1).await;
-            }
-        }
+        OpenFiles::current().preallocate(DescriptorBudget { connections: count, segments: 0 });
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.map_err(|error| format!("cannot start a runtime for the idle connections: {error}"))?;
+        runtime.spawn(open_all(nodes.to_vec(), count, Arc::clone(&open)));
+        let (stop, stopped) = oneshot::channel::<()>();
+        std::thread::spawn(move || runtime.block_on(stopped));
         let begun = Instant::now();
-        let connections = IdleConnections { open, _tasks: tasks };
+        let connections = IdleConnections { open, _stop: stop };
         while connections.count() < count {
             if begun.elapsed() >= OPEN_TIMEOUT {
                 return Err(format!("opened only {} of {count} idle connections", connections.count()));
@@ -50,6 +53,15 @@ impl IdleConnections {
     /// Returns the number of connections that are open now.
     pub(crate) fn count(&self) -> usize {
         self.open.load(Ordering::Relaxed)
+    }
+}
+
+async fn open_all(nodes: Vec<SocketAddr>, count: usize, open: Arc<AtomicUsize>) {
+    for (number, node) in (0..count).zip(nodes.into_iter().cycle()) {
+        tokio::spawn(hold_open(node, Arc::clone(&open)));
+        if number % CONNECT_BATCH.0 == 0 {
+            sleep(CONNECT_BATCH.1).await;
+        }
     }
 }
 
