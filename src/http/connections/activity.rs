@@ -101,7 +101,7 @@ pub(super) fn per_tenant<T>(connections: &[(Activity, T)], amount: fn(&Activity)
 /// The connections of an address that has more than half of them come first. Within that group and within the rest,
 /// idle connections precede requests in progress, and older ones precede newer ones. The most recently idle connections
 /// come last, so that a new client has time to send its request. After all of these come the tenants with less than
-/// half as many connections as the largest.
+/// half as many connections as the largest. That rule applies between users, and then between the tenants of a user.
 pub(super) fn sort_for_shedding<T>(connections: &mut [(Activity, T)], now: Instant) {
     let mut counts: HashMap<Option<IpAddr>, usize> = HashMap::new();
     for (activity, _) in connections.iter() {
@@ -111,6 +111,7 @@ pub(super) fn sort_for_shedding<T>(connections: &mut [(Activity, T)], now: Insta
 
     let tenants = per_tenant(connections, |_| 1);
     let largest = connections.iter().map(|(activity, _)| tenants.held(activity.tenant)).max().unwrap_or(0);
+    let largest_alone = connections.iter().map(|(activity, _)| tenants.held_alone(activity.tenant)).max().unwrap_or(0);
     connections.sort_by_key(|(activity, _)| activity.since);
     let newest_first = connections.iter().rev().map(|(activity, _)| activity);
     let recently_idle = newest_first
@@ -126,7 +127,8 @@ pub(super) fn sort_for_shedding<T>(connections: &mut [(Activity, T)], now: Insta
             _ => true,
         };
         let is_protected = is_user && tenants.held(activity.tenant) < largest / 2;
-        (is_protected, majority != Some(activity.address), is_spared, !is_idle)
+        let is_protected_alone = is_user && tenants.held_alone(activity.tenant) < largest_alone / 2;
+        (is_protected, is_protected_alone, majority != Some(activity.address), is_spared, !is_idle)
     });
 }
 

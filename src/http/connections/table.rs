@@ -123,7 +123,9 @@ impl ConnectionTable {
         let mut blocked = self.snapshot();
         blocked.retain(|(activity, _)| activity.charged_bytes > 0 && activity.blocked_since.is_some());
         let tenants = per_tenant(&blocked, |activity| activity.charged_bytes);
-        blocked.sort_by_key(|(activity, _)| (Reverse(tenants.held(activity.tenant)), activity.blocked_since));
+        blocked.sort_by_key(|(activity, _)| {
+            (Reverse((tenants.held(activity.tenant), tenants.held_alone(activity.tenant))), activity.blocked_since)
+        });
         for (activity, entry) in blocked {
             let is_stalled = activity.blocked_since.is_some_and(|since| since.elapsed() >= STALLED_AFTER);
             let factor = if is_stalled { 1 } else { HARD_LIMIT_FACTOR };

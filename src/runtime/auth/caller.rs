@@ -145,7 +145,7 @@ impl Caller {
     }
 
     /// Returns the name for logs and error messages, such as `user alice` or `token 4f1c9a7be2d05836`. It also identifies the
-    /// owner of a transaction, so each scoped token has its own, such as `user alice:scoped 07c3d1e5a9b2f648`.
+    /// owner of a transaction, so each scoped token has its own, such as `user alice:scoped 5be0-07c3d1e5a9b2f648`.
     pub fn name(&self) -> &str {
         let credential = self.credential();
         match credential.rsplit_once(' ') {
@@ -169,7 +169,7 @@ impl Caller {
         }
     }
 
-    /// Returns the tenant to which the caller's requests are charged. A scoped token has that of its creator.
+    /// Returns the tenant to which the caller's requests are charged.
     pub fn tenant(&self) -> Tenant {
         match self {
             Caller::Unrestricted | Caller::Unsynchronized => Tenant::SYSTEM,

@@ -9,6 +9,7 @@ use dunlin_api::{Grant, Role};
 use dunlin_model::base::{KeyPrefix, WallTime};
 use dunlin_model::causal::TokenSecret;
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The start of every scoped token. It has the form of a bearer token's id, so `BearerToken::redact` covers both kinds.
 pub const SCOPED_TOKEN_PREFIX: &str = "dunlin_scoped_";
@@ -93,9 +94,11 @@ impl Claims {
         rmp_serde::from_slice(claims).ok()
     }
 
-    /// Returns the `Caller::credential` of the token's holder: `CREATOR:scoped ID CLAIMS`. It lacks the MAC.
+    /// Returns the `Caller::credential` of the token's holder: `CREATOR:scoped SCOPE-ID CLAIMS`. It lacks the MAC.
+    /// `SCOPE` is a hash of the prefixes, and selects the tenant.
     pub(super) fn to_credential(&self) -> String {
-        format!("{}:{SCOPED_PROOF}{:016x} {}", self.creator, self.id, URL_SAFE_NO_PAD.encode(encode(self)))
+        let scope = self.delegation.prefixes.iter().fold(0, |seed, prefix| xxh3_64_with_seed(prefix, seed)) as u16;
+        format!("{}:{SCOPED_PROOF}{scope:04x}-{:016x} {}", self.creator, self.id, URL_SAFE_NO_PAD.encode(encode(self)))
     }
 
     /// Parses the result of [`Self::to_credential`].

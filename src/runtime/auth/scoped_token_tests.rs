@@ -75,7 +75,10 @@ fn token_has_the_share_and_at_most_the_current_grants_of_its_creator() {
     assert!(matches!(cluster.create(PASSWORD, "read:a"), Err(AccessDenied::Forbidden { .. })));
     let [token, ..] = cluster.tokens();
     let holder = cluster.holder(&token, NOW).unwrap();
-    assert_eq!([holder.tenant(), Tenant::named(holder.name())], [Tenant::named("user ada"); 2]);
+    assert_eq!([holder.tenant(), Tenant::named(holder.name())].map(Tenant::user), [Tenant::named("user ada"); 2]);
+    let tenant_of = |grant| cluster.holder(&cluster.create(PASSWORD, grant).unwrap(), NOW).unwrap().tenant();
+    assert_eq!(tenant_of("read:a/b/"), holder.tenant());
+    assert_ne!(tenant_of("write:a/c/"), holder.tenant());
     for credential in [holder.credential(), "user ada:certificate unlisted"] {
         assert_eq!(cluster.create(credential, "read:a/b/"), Err(AccessDenied::CannotDelegate));
     }

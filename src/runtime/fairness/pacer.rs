@@ -35,6 +35,7 @@ pub struct Pacer {
     accounts: Mutex<Accounts>,
     waiting: KeyedLock<Tenant>,
     /// The addresses of a tenant take turns, because one tenant stands for all clients that have not authenticated.
+    /// So do the tenants of one user, which have one account.
     addresses: KeyedLock<(Tenant, Option<IpAddr>)>,
 }
 
@@ -56,7 +57,7 @@ impl Pacer {
             if started
                 .is_some_and(|now| self.delay(tenant, now).is_some() || self.addresses.is_locked(&(tenant, address)))
             {
-                let _first = (self.addresses.lock((tenant, address)).await, self.waiting.lock(tenant).await);
+                let _first = (self.addresses.lock((tenant, address)).await, self.waiting.lock(tenant.user()).await);
                 if let Some(ready_at) = self.delay(tenant, Instant::now()) {
                     tokio::time::sleep_until(ready_at).await;
                 }
@@ -64,7 +65,7 @@ impl Pacer {
             }
             let polled = poll_fn(|context| Poll::Ready(work.as_mut().poll(context))).await;
             if let Some(started) = started {
-                lock(&self.accounts).charge(current_tenant(), started, Instant::now());
+                lock(&self.accounts).charge(current_tenant().user(), started, Instant::now());
             }
             if let Poll::Ready(output) = polled {
                 return output;
@@ -76,7 +77,7 @@ impl Pacer {
     }
 
     fn delay(&self, tenant: Tenant, now: Instant) -> Option<Instant> {
-        lock(&self.accounts).ready_at.get(&tenant).copied().filter(|ready_at| *ready_at > now)
+        lock(&self.accounts).ready_at.get(&tenant.user()).copied().filter(|ready_at| *ready_at > now)
     }
 }
 

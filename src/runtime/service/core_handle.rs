@@ -176,7 +176,7 @@ impl CoreHandle {
             }
         };
         let max_wait = Duration::from_millis(timeout_ms / COALESCING_DIVISOR);
-        self.unstored_keys.run((current_tenant(), scan, prefix.clone()), max_wait, read).await
+        self.unstored_keys.run((current_tenant().user(), scan, prefix.clone()), max_wait, read).await
     }
 
     /// Selects a shard for a request that any shard can coordinate.

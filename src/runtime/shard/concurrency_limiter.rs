@@ -74,8 +74,13 @@ impl ConcurrencyLimiter {
 
     /// Returns whether `tenant` may start a request. One free slot suffices, so that small requests do not starve large ones.
     pub(super) fn has_capacity(&self, tenant: Tenant) -> bool {
-        self.slots.shortfall(tenant, self.first_slot_units) == 0
-            && self.unfinished.held(tenant) < MAX_UNFINISHED_SLOTS.max(self.limit)
+        let max_unfinished = MAX_UNFINISHED_SLOTS.max(self.limit);
+        let mut unfinished = self.unfinished.held(tenant);
+        if tenant.is_scoped() {
+            // Its own claims count twice, so it takes only half of what the other tenants of its user have left.
+            unfinished += self.unfinished.held_alone(tenant);
+        }
+        self.slots.shortfall(tenant, self.first_slot_units) == 0 && unfinished < max_unfinished
     }
 
     pub(super) fn is_busy(&self, tenant: Tenant) -> bool {

@@ -50,13 +50,13 @@ impl RequestCosts {
         sizes: RecordSizes<'_>,
     ) -> Claim {
         if tenant != Tenant::SYSTEM {
-            if std::mem::replace(&mut self.last_user, tenant) != tenant {
+            if std::mem::replace(&mut self.last_user, tenant.user()) != tenant.user() {
                 self.shared_until = self.active_until;
             }
             self.active_until = now + ACTIVE_TIME;
         }
         let unit = if now < self.shared_until { SHARED_BYTES_PER_SLOT } else { BYTES_PER_SLOT };
-        let read_slots = self.read_bytes.get(&tenant).map_or(0, |bytes| bytes / unit);
+        let read_slots = self.read_bytes.get(&tenant.user()).map_or(0, |bytes| bytes / unit);
         let slots = match request {
             ClientRequest::Command(Command { operation: Operation::Write { content, .. }, .. }) => {
                 1 + content.as_ref().map_or(0, |content| content.value.len() / unit)
@@ -88,12 +88,12 @@ impl RequestCosts {
         if matches!(outcome, Outcome::Failed(_)) {
             return;
         }
-        let bytes = read_bytes(outcome).max(self.read_bytes.remove(&tenant).unwrap_or(0) / 8 * 7);
+        let bytes = read_bytes(outcome).max(self.read_bytes.remove(&tenant.user()).unwrap_or(0) / 8 * 7);
         if self.read_bytes.len() >= MAX_READERS {
             self.read_bytes.clear();
         }
         if bytes >= SHARED_BYTES_PER_SLOT {
-            self.read_bytes.insert(tenant, bytes);
+            self.read_bytes.insert(tenant.user(), bytes);
         }
     }
 }

@@ -102,7 +102,7 @@ struct QueueState {
 
 impl Queue {
     fn push(&self, request: Request) {
-        lock(&self.state).waiting.entry(request.query.tenant).or_default().push_back(request);
+        lock(&self.state).waiting.entry(request.query.tenant.user()).or_default().push_back(request);
         self.changed.notify_one();
     }
 
@@ -253,7 +253,7 @@ impl Worker {
     fn run(mut self) {
         while let Some(request) = self.queue.pop() {
             let page = if request.queued_at.elapsed() < MAX_QUEUE_TIME { self.page(&request) } else { None };
-            self.queue.finish(request.query.tenant);
+            self.queue.finish(request.query.tenant.user());
             if lock(&self.queue.state).waiting.is_empty() {
                 self.snapshot = None;
             }

@@ -21,7 +21,7 @@ type Readers = HashMap<(Tenant, Key, ReadRepair), Vec<oneshot::Sender<Outcome>>>
 #[derive(Debug)]
 struct Shared {
     core: CoreHandle,
-    /// For each key that a tenant is reading, the watches that wait for its next read.
+    /// For each key that a user or its scoped tokens are reading, the watches that wait for its next read.
     readers: Mutex<Readers>,
     permits: FairSemaphore,
 }
@@ -40,7 +40,7 @@ impl NodeIo {
     /// caller has just learned of.
     async fn read(&self, command: Command) -> Outcome {
         let (sender, outcome) = oneshot::channel();
-        let read = (current_tenant(), command.key.clone(), command.options.read_repair);
+        let read = (current_tenant().user(), command.key.clone(), command.options.read_repair);
         let is_first = {
             let mut readers = self.readers();
             let is_first = !readers.contains_key(&read);
@@ -55,7 +55,7 @@ impl NodeIo {
 
     /// Repeats `command` until no watch waits for its key.
     async fn serve_readers(self, command: Command) {
-        let read = (current_tenant(), command.key.clone(), command.options.read_repair);
+        let read = (current_tenant().user(), command.key.clone(), command.options.read_repair);
         loop {
             let permit = self.0.permits.acquire(1).await;
             let waiting = self.readers().get_mut(&read).map(std::mem::take).unwrap_or_default();
