@@ -48,7 +48,8 @@ fn boundary(siblings: &[&Sibling], seed: u64) -> String {
         if !windows.any(|window| window == boundary.as_bytes()) {
             return boundary;
         }
-        number = number.wrapping_add(1);
+        // A writer can predict the seed. If it could also predict the next candidates, it could force a scan for each.
+        number = rand::random();
     }
 }
 
@@ -76,9 +77,11 @@ pub(super) mod tests {
     fn boundary_does_not_occur_in_a_value_and_headers_cannot_be_injected() {
         let siblings = [sibling(1, b"--dunlin-0000000000000007--"), sibling(2, b"x")];
         let (content_type, body) = encode(&siblings.iter().collect::<Vec<_>>(), 7);
-        assert_eq!(content_type, "multipart/mixed; boundary=dunlin-0000000000000008");
+        let boundary = content_type.strip_prefix("multipart/mixed; boundary=").unwrap();
+        assert_ne!(boundary, "dunlin-0000000000000007");
+        assert_ne!(encode(&siblings.iter().collect::<Vec<_>>(), 7).0, content_type, "the replacement is predictable");
         let text = String::from_utf8(body).unwrap();
-        assert_eq!(text.matches("--dunlin-0000000000000008").count(), 3);
+        assert_eq!(text.matches(&format!("--{boundary}")).count(), 3);
         assert!(text.contains("Content-Type: text/plainEvil: 1\r\n") && text.contains("Dunlin-Meta-color: red\r\n"));
     }
 }
