@@ -131,7 +131,11 @@ impl<'a> Transactions<'a> {
                 .pop()
                 .ok_or(ServiceError::UnexpectedOutcome { in_doubt: true });
         };
-        let (key, operation) = self.authorize(operation)?;
+        let write = self.authorize(operation)?;
+        // The update can arrive after a concurrent commit has been charged.
+        let stored = stored_bytes(&write);
+        let _charges = self.service.quotas().charge(self.caller, stored.as_slice()).await?;
+        let (key, operation) = write;
         let apply = InteractiveOperation::Apply(key.clone(), operation);
         match self.run(session.operation(apply), self.timeout_ms()).await {
             Outcome::Failed(failure) => Err(failed(failure, core, None)),

@@ -74,6 +74,14 @@ fn full_namespace_refuses_every_write_that_stores_bytes() {
     }
     let batch = expect(200, node.send(post("/batch", &json!({"ops": [write]}))));
     assert_eq!(batch.json().unwrap()["results"][0]["status"], 507);
+    // Increments and rollbacks can race with a commit, so neither may add bytes that were never charged.
+    let in_transaction = |request: Request| node.send(with_header(request, "dunlin-transaction", &transaction));
+    let batch = expect(200, in_transaction(post("/batch", &json!({"ops": [{"op": "increment", "key": "q/a"}]}))));
+    assert_eq!(batch.json().unwrap()["results"][0]["status"], 507);
+    expect(200, node.send(post(&format!("/transactions/{transaction}/begin"), &Value::Null)));
+    expect(204, in_transaction(Request::delete(b"q/buffered")));
+    expect_refused(&node, commit.clone());
+    expect(200, node.send(post(&format!("/transactions/{transaction}/rollback"), &Value::Null)));
     expect(200, node.send(get("q/lock")));
     expect(200, node.send(post("/txn", &json!({"then": [{"op": "touch", "key": "q/lock", "ttl": "1h"}]}))));
     expect(201, node.send(put("other", "x")));

@@ -344,9 +344,17 @@ impl Interactive {
 
     fn list_sizes(&self) -> Outcome {
         let is_touch = |operation: &KeyOperation| matches!(operation, KeyOperation::Touch(_));
-        let stored = self.buffered().into_iter().filter(|(_, write)| !write.operations.iter().all(is_touch));
-        let sizes = stored.filter_map(|(key, write)| Some((key.clone(), write.version.as_ref()?.content.bytes())));
-        Outcome::Strong(StrongOutcome::Sizes(sizes.collect()))
+        let mut sizes = BTreeMap::<Key, usize>::new();
+        // All levels count, because a rollback can arrive between this request and the commit.
+        for (key, write) in self.levels.iter().flatten() {
+            if let Some(version) = &write.version
+                && !write.operations.iter().all(is_touch)
+            {
+                let largest = sizes.entry(key.clone()).or_default();
+                *largest = version.content.bytes().max(*largest);
+            }
+        }
+        Outcome::Strong(StrongOutcome::Sizes(sizes.into_iter().collect()))
     }
 
     fn list_writes(&self, prefix: &[u8]) -> Result<Outcome, Failure> {
