@@ -146,7 +146,10 @@ impl LargeValues {
         id: UploadId,
         timeout_ms: Option<u64>,
     ) -> Result<Upload<ClusterStore>, ServiceError> {
-        let upload = Upload::open(self.store.with_timeout(timeout_ms), id).await?;
+        // A completed upload keeps its open record if the client has disconnected. No quota would count further parts.
+        let UploadState::Open(upload) = Upload::find(self.store.with_timeout(timeout_ms), id).await? else {
+            return Err(UploadError::NotFound.into());
+        };
         caller.authorize(Role::Write, upload.settings().key.as_bytes())?;
         check_owner(caller, upload.settings())?;
         Ok(upload)
