@@ -10,13 +10,14 @@ use crate::control::View;
 use crate::node::context::{Awaited, Context, NodeEvent, Origin, Peers, Timer};
 use crate::node::local::StrongCaller;
 use crate::replication::{Explain, Message, Outcome, StrongMessage, StrongRequest, StrongResponse};
-use dunlin_model::base::{Key, NodeId, NodeMap, Nodes, Now, Random, Time};
+use dunlin_model::base::{ClusterVersion, Key, NodeId, NodeMap, Nodes, Now, Random, Time};
 use dunlin_model::ring::PartitionId;
 use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
 use futures_util::StreamExt;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, Either, select};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Wake, Waker};
 use std::time::Duration;
@@ -286,6 +287,27 @@ impl Io {
             }
         }
         call
+    }
+
+    /// Sends a request that may wait for locks, and returns its response. If that is late, the node gets a request that it
+    /// can answer at once. It would otherwise count as unresponsive, and a second proposer would compete with it.
+    pub(crate) async fn call_with_probe(
+        &self,
+        node: NodeId,
+        request: StrongRequest,
+        deadline: Time,
+    ) -> Option<(NodeId, StrongResponse)> {
+        let mut call = self.call(&[node], request, deadline);
+        let probe_at = self.after(UNRESPONSIVE_AFTER / 2);
+        if let Either::Left((response, _)) = select(pin!(call.next()), pin!(self.sleep_until(probe_at))).await {
+            return response;
+        }
+        let is_awaited = self.lock().peers.waited(node, Awaited::StrongResponse, probe_at).is_some();
+        if is_awaited && self.view().layouts.newest().cluster_version >= ClusterVersion::V3 {
+            let probe = StrongRequest::ReadRegister(PartitionId(0), Default::default());
+            self.call_with(&[node], |id| Message::Strong(StrongMessage::Request(id, probe)), deadline);
+        }
+        call.next().await
     }
 
     /// Like [`Self::call`], for any message that `message` builds from the call's id. It is not traced.

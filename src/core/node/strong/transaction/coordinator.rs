@@ -296,7 +296,7 @@ impl Coordinator {
         } else {
             StrongRequest::Execute { transaction: transaction.clone(), timeout_ms, explain }
         };
-        let response = io.call(&[node], message, request.deadline()).next().await;
+        let response = io.call_with_probe(node, message, request.deadline()).await;
         if let Some((_, StrongResponse::Moved(group))) = response {
             for key in transaction.keys() {
                 self.contention.join(key.hash64(), group, io.now());
