@@ -1,10 +1,12 @@
 //! Clients that keep sending contended transactions to nodes whose syncs take 50 ms.
 
+use super::forced_recovery::propose;
 use super::scene::Scene;
 use super::transactions::strong_scene_with_shards;
 use crate::node::NodeEvent;
-use crate::replication::{Failure, KeyOperation, Outcome, StrongCommand, StrongOperation, Transaction};
+use crate::replication::{Failure, KeyOperation, Outcome, Step, StrongCommand, StrongOperation, Transaction};
 use dunlin_model::base::{Key, NodeId, Random};
+use dunlin_model::register::Attempt;
 use std::collections::BTreeMap;
 
 const SYNC_MS: u64 = 50;
@@ -148,4 +150,22 @@ fn readers_do_not_fail_beside_writers_that_time_out() {
         });
         assert_eq!(cluster.failures, [], "{timeout_ms} ms");
     }
+}
+
+#[test]
+fn oldest_attempt_of_a_round_gets_a_released_key() {
+    let (mut scene, [node, ..]) = strong_scene_with_shards(1, [1; 3]);
+    let key = Key::new("s/key").unwrap();
+    let [holder, older, younger] = [1, 2, 3].map(|started| Attempt { started, id: 1 });
+    let lock = |attempt| Step::Lock { key: key.clone(), attempt, writes: 0, opens_record: None };
+    let release = |attempt| Step::Release(key.clone(), attempt, None);
+    // The first step starts a round, and the others share the next one.
+    for step in [lock(holder), lock(younger), lock(older), release(holder)] {
+        propose(&mut scene, node, step);
+    }
+    scene.settle();
+    assert_eq!(scene.report(node).register_entries, 1);
+    propose(&mut scene, node, release(older));
+    scene.settle();
+    assert_eq!(scene.report(node).register_entries, 0);
 }

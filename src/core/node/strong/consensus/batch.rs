@@ -1,7 +1,7 @@
 //! Selects the steps of one round.
 
 use super::proposer::Proposal;
-use crate::replication::Step;
+use crate::replication::{RecordStep, Step};
 use std::collections::{BTreeSet, VecDeque};
 
 /// Maximum number of steps per round.
@@ -33,7 +33,25 @@ pub(super) fn take_batch(queue: &mut VecDeque<Proposal>, mut bytes: usize) -> Ve
             queue.push_back(proposal);
         }
     }
-    // A hold must see all writes of its round.
-    batch.sort_by_key(|proposal| matches!(proposal.step(), Step::Hold { .. }));
+    sort(&mut batch);
     batch
+}
+
+/// Moves locks behind the steps that may release their keys, oldest attempt first. A younger one would only be aborted.
+fn sort(batch: &mut [Proposal]) {
+    let mut ending = BTreeSet::new();
+    for proposal in batch.iter() {
+        if let Step::Release(_, attempt, _) | Step::Record(attempt, RecordStep::Decide(_) | RecordStep::Abort) =
+            proposal.step()
+        {
+            ending.insert(*attempt);
+        }
+    }
+    batch.sort_by_key(|proposal| match proposal.step() {
+        // A hold must see all writes of its round.
+        Step::Hold { .. } => (2, None),
+        // A lock that moved behind its own release would remain.
+        Step::Lock { attempt, .. } if !ending.contains(attempt) => (1, Some(*attempt)),
+        _ => (0, None),
+    });
 }

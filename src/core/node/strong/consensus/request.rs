@@ -11,7 +11,7 @@ use dunlin_model::base::{Key, KeyPrefix, Nodes, Time, majority};
 use dunlin_model::register::{Attempt, TransactionRecord};
 use dunlin_model::ring::PartitionId;
 use futures_util::FutureExt;
-use futures_util::future::{Either, pending, select};
+use futures_util::future::{Either, join, pending, select};
 use std::pin::pin;
 use std::time::Duration;
 
@@ -27,6 +27,9 @@ const MIN_HALF_TIME: Duration = Duration::from_millis(250);
 
 /// A paused writer keeps the time for this many steps. It needs four to abort the pause and write, and their duration varies.
 const STEPS_AFTER_PAUSE: u32 = 8;
+
+/// A paused writer stops waiting this many steps early, because the transactions queued behind it need a batch of their own.
+const STEPS_OF_NEXT_BATCH: u32 = 4;
 
 /// The deadline and the lock priority of one request.
 #[derive(Debug, Clone)]
@@ -218,9 +221,11 @@ impl Request {
         sent_at: Time,
     ) -> Result<(), Failure> {
         if holder.started == Attempt::PAUSING {
-            let reserve = MAX_RETRY_PAUSE + self.io.now().time.since(sent_at) * STEPS_AFTER_PAUSE;
-            self.await_end(holder, self.waits_until.min(self.io.after(self.remaining().saturating_sub(reserve))))
-                .await?;
+            let now = self.io.now().time;
+            let step_time = now.since(sent_at);
+            let own_limit = self.remaining().saturating_sub(MAX_RETRY_PAUSE + step_time * STEPS_AFTER_PAUSE);
+            let queue_limit = self.waits_until.since(now).saturating_sub(step_time * STEPS_OF_NEXT_BATCH);
+            self.await_end(holder, now + own_limit.min(queue_limit)).await?;
         } else if let Some(TransactionRecord::Open { .. }) = self.record(holder, RecordStep::Get).await? {
             return Err(TransactionError::Locked(prefix).into());
         }
@@ -242,20 +247,37 @@ impl Request {
                 // Each holder gets some time. Otherwise two late requests would keep aborting each other.
                 _ => self.waits_until.max(self.io.after((self.remaining() / 3).min(TRANSACTION_LEASE))),
             };
-            let release = pin!(async {
-                let change = self.await_end(holder, abort_at).await?.and_then(|record| record.change_of(key));
-                self.step(partition, Step::Release(key.clone(), holder, change)).await
-            });
-            // Most holders release their locks sooner than the two steps above could.
-            result = match select(pin!(self.repeat_while_locked(partition, &step, holder)), release).await {
-                Either::Left((result, _)) => result,
-                Either::Right((released, _)) => {
-                    released?;
-                    self.step_past_prefixes(partition, step.clone()).await?
+            // Most holders release their locks before their records show that they have ended.
+            let repeated = pin!(self.repeat_while_locked(partition, &step, holder));
+            let ended = select(self.await_own_abort(&step).boxed(), self.await_end(holder, abort_at).boxed());
+            let record = match select(repeated, ended).await {
+                Either::Left((next, _)) => {
+                    result = next;
+                    continue;
                 }
+                Either::Right((Either::Left(_), _)) => return Err(TransactionError::Contended.into()),
+                Either::Right((Either::Right((record, _)), _)) => record?,
             };
+            // If the step waited for the release, a younger attempt would often take the key in between.
+            let release = Step::Release(key.clone(), holder, record.and_then(|record| record.change_of(key)));
+            let (released, next) =
+                join(self.step(partition, release), self.step_past_prefixes(partition, step.clone())).await;
+            result = next?;
+            if result == StepResult::KeyLocked(holder) {
+                released?;
+            }
         }
         Ok(result)
+    }
+
+    /// Completes if `step` is the lock of an attempt that was aborted. Such an attempt would only take keys from others.
+    async fn await_own_abort(&self, step: &Step) {
+        if let Step::Lock { attempt, .. } = step
+            && let Ok(None) = self.poll_record(*attempt).await
+        {
+            return;
+        }
+        pending().await
     }
 
     /// Repeats a step until it no longer meets the lock of `holder`. Never completes if the step is not repeatable or fails.
