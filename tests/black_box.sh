@@ -2,12 +2,14 @@
 # Tests a built `dunlin` binary from outside.
 #
 # Usage: tests/black_box.sh [conformance] [openapi] [python-client] [console] [example] [proxies] [typescript] [recipes] [walkthrough]     (default: all)
+#        DUNLIN_OLD_BINARY=FILE DUNLIN_OLD_SOURCE=DIR tests/black_box.sh upgrade
 #
 # Needs Python 3 and a package index, and installs its tools in target/python.
 # The console, example, proxies and typescript suites need Chromium on the PATH or in CHROMIUM. As root on Debian, they install it.
 # The proxies suite also needs nginx and HAProxy, and installs them in the same way.
 # The argument `tools` only installs these programs, and needs no binary.
 # The recipes suite needs ccache and OpenTofu on the PATH, or micromamba to install them.
+# The upgrade suite runs only if named. It needs the binary of the previous release, and its source tree for the Python client.
 # DUNLIN_BINARY selects the binary (default: target/release/dunlin).
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -128,6 +130,14 @@ run() (
         prepare_browser
         "$tools/ruff" check --quiet tests/typescript
         "$tools/python" -m pytest --quiet tests/typescript
+        ;;
+    upgrade)
+        : "${DUNLIN_OLD_BINARY:?set it to the binary of the previous release}"
+        old_client=${DUNLIN_OLD_SOURCE:?set it to the source tree of the previous release}/clients/python/src
+        # Otherwise Python would import the current client.
+        [ -d "$old_client/dunlin" ] || { echo "$old_client has no Python client" >&2; exit 1; }
+        "$tools/ruff" check --quiet tests/upgrade
+        PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 PYTHONPATH=$old_client "$tools/python" -m pytest --quiet tests/upgrade
         ;;
     walkthrough)
         PATH="$(dirname "$DUNLIN_BINARY"):$PATH" tests/walkthrough.sh

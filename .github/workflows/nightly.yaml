@@ -16,6 +16,8 @@ defaults:
 env:
   # A million seeds for each run.
   SEED: ${{ github.run_number }}000000
+  # Release 0.1.0, the last one without the newest cluster version.
+  PREVIOUS_RELEASE: 5accb8035daee11421fa987d8d0747361935d26b
 
 jobs:
   # A new security advisory can fail these checks without any change.
@@ -30,13 +32,12 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with: {fetch-depth: 0}
-      - name: Build the last commit before the newest cluster version, for the scenario `upgrade`
+      - name: Build the previous release, for the upgrade tests
         run: |
-          newest=$(printf '%s\n' tests/golden/v[0-9]* | sort --version-sort | tail -n 1)
-          added=$(git log --format=%H --diff-filter=A -- "$newest" | tail -n 1)
-          git checkout --detach "$added^"
+          git checkout --detach "$PREVIOUS_RELEASE"
           cargo build --locked --release --bin dunlin
           cp target/release/dunlin target/release/dunlin-old
+          git archive --prefix target/old-source/ HEAD clients/python | tar -x
           git checkout --detach "$GITHUB_SHA"
       - run: cargo build --locked --release --workspace --bins
       - name: List the live scenarios
@@ -45,7 +46,7 @@ jobs:
           scenarios=$(target/release/chaos list | jq -Rnce '[inputs | scan("^live ([^:]+):")[]] | select(length > 0)')
           echo "scenarios=$scenarios" >> "$GITHUB_OUTPUT"
       # An archive preserves the permission to execute.
-      - run: tar -cf binaries.tar target/release/{dunlin,dunlin-old,chaos}
+      - run: tar -cf binaries.tar target/release/{dunlin,dunlin-old,chaos} target/old-source
       - uses: actions/upload-artifact@v4
         with: {name: binaries, path: binaries.tar, retention-days: 7}
 
@@ -110,6 +111,8 @@ jobs:
               done
           - name: otlp
             run: cargo test --locked --workspace --features otlp --test integration traces
+          - name: upgrade
+            run: DUNLIN_OLD_BINARY=target/release/dunlin-old DUNLIN_OLD_SOURCE=target/old-source tests/black_box.sh upgrade
           - name: black-box
             # The walkthrough needs unprivileged user namespaces.
             run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0 && tests/black_box.sh

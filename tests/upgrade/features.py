@@ -1,0 +1,99 @@
+"""The features of the newest cluster version. Each function uses one through node 0, and checks its result."""
+
+import httpx
+from dev_cluster import wait_until
+
+from dataset import bearer
+from nodes import NEW, Cluster, Refused
+
+
+def send(cluster: Cluster, method: str, path: str, **options) -> httpx.Response:
+    response = cluster.request(method, path, **options)
+    if response.is_client_error:
+        raise Refused(response.text)
+    assert response.is_success, response.text
+    return response
+
+
+def keys(page: httpx.Response) -> list[str]:
+    return [item["key"] for item in page.json()["items"]]
+
+
+def keep_ttl(cluster: Cluster) -> None:
+    with cluster.client() as db:
+        written = db.put("ttl", "before", ttl=3600)
+        send(cluster, "PUT", "/kv/ttl?ttl=keep", content="after")
+        assert db.get("ttl").only.expires_at == written.expires_at
+
+
+def stored_headers(cluster: Cluster) -> None:
+    send(cluster, "PUT", "/kv/headers", content="hei", headers={"Content-Language": "no"})
+    assert send(cluster, "GET", "/kv/headers").headers["Content-Language"] == "no"
+
+
+def stored_headers_in_transaction(cluster: Cluster) -> None:
+    put = {"op": "put", "key": "strong/headers", "value": "hei", "headers": {"content-language": "no"}}
+    send(cluster, "POST", "/txn", json={"then": [put]})
+    assert send(cluster, "GET", "/kv/strong/headers").headers["Content-Language"] == "no"
+
+
+def partition_keys(cluster: Cluster) -> None:
+    cluster.run(NEW, "namespace set chat/ --partition-segments 1")
+    with cluster.client() as db:
+        db.put("chat/room/1", "hello")
+        assert [entry.text for entry in db.entries("chat/room/")] == ["hello"]
+
+
+def reverse(cluster: Cluster) -> None:
+    ascending = keys(send(cluster, "GET", "/kv?prefix=indexed/"))
+    assert keys(send(cluster, "GET", "/kv?prefix=indexed/&reverse=true")) == ascending[::-1]
+
+
+def order_by(cluster: Cluster) -> None:
+    ordered = keys(send(cluster, "POST", "/query", json={"prefix": "indexed/", "order_by": "/city"}))
+    with cluster.client() as db:
+        entries = sorted(db.entries("indexed/"), key=lambda entry: entry.json()["city"])
+    assert ordered == [entry.key for entry in entries]
+
+
+def counters(cluster: Cluster) -> None:
+    cluster.run(NEW, "namespace set likes/ --type counter")
+    with cluster.client() as db:
+        db.increment("likes/page", 2)
+        db.increment("likes/page", 3)
+        assert db.get("likes/page").text == "5"
+
+
+def patch(cluster: Cluster, path: str = "/kv/patched") -> None:
+    send(cluster, "PUT", path, json={"a": 1})
+    send(cluster, "PATCH", path, json={"b": 2}, headers={"Content-Type": "application/merge-patch+json"})
+    assert send(cluster, "GET", path).json() == {"a": 1, "b": 2}
+
+
+def strong_patch(cluster: Cluster) -> None:
+    patch(cluster, "/kv/strong/patched")
+
+
+def scoped_tokens(cluster: Cluster) -> None:
+    headers = bearer(cluster.run(NEW, "token scoped --role write:cart/ --expires 10m"))
+    send(cluster, "PUT", "/kv/cart/milk", content="2", headers=headers)
+    assert cluster.request("GET", "/kv/other", headers=headers).status_code == 403
+
+
+def disable_authentication(cluster: Cluster) -> None:
+    cluster.run(NEW, "auth disable")
+    wait_until(lambda: httpx.get(cluster.urls[0] + "/kv", trust_env=False).is_success)
+
+
+FEATURES = [
+    keep_ttl,
+    stored_headers,
+    stored_headers_in_transaction,
+    partition_keys,
+    reverse,
+    order_by,
+    counters,
+    patch,
+    strong_patch,
+    scoped_tokens,
+]

@@ -1,0 +1,84 @@
+"""Restores the backups and the export of the old binary with the new one."""
+
+import os
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+from dev_cluster import wait_until
+
+from dataset import Keys, Policies, create_namespaces, secure
+from nodes import NEW, OLD, Cluster
+
+
+@dataclass
+class Source:
+    """A stopped cluster of the old binary, the directory with its backups, and their contents."""
+
+    cluster: Cluster
+    backups: Path
+    keys: Keys
+    policies: Policies
+
+    def check(self, restored: Cluster) -> None:
+        with restored.client() as db:
+            self.keys.check(db)
+            assert not db.get("later")
+
+
+@pytest.fixture(scope="module")
+def source(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Source]:
+    backups = tmp_path_factory.mktemp("backups")
+    with Cluster(tmp_path_factory.mktemp("source"), OLD) as cluster:
+        cluster.start_all(OLD)
+        secure(cluster)
+        create_namespaces(cluster, OLD)
+        with cluster.client() as db:
+            source = Source(cluster, backups, Keys(db, "saved"), Policies(cluster, db, "saved"))
+            cluster.run(OLD, "backup --to", backups / "cluster")
+            (backups / "export").write_text(cluster.run(OLD, "export") + "\n")
+            wait_until(lambda: cluster.hints() == 0)
+            for node in cluster.nodes:
+                cluster.run(OLD, "backup", cluster.directory(node) / "data", "--to", backups / str(node))
+            db.put("later", "not in a backup")
+        for node in cluster.nodes:
+            cluster.kill(node)
+        yield source
+
+
+def test_cluster_backup_is_restored_by_the_new_binary_and_back(source: Source, tmp_path: Path) -> None:
+    backup = source.backups / "cluster"
+    for name, binary in [("new", NEW), ("old", OLD)]:
+        with Cluster(tmp_path / name, binary, size=1) as cluster:
+            cluster.start_all(binary)
+            cluster.run(binary, "restore", backup)
+            cluster.token = source.cluster.token
+            source.check(cluster)
+            source.policies.check(cluster)
+            backup = tmp_path / f"{name}.backup"
+            cluster.run(binary, "backup --to", backup)
+
+
+def test_export_is_imported(source: Source, tmp_path: Path) -> None:
+    with Cluster(tmp_path, NEW, size=1) as cluster:
+        cluster.start_all(NEW)
+        create_namespaces(cluster, NEW)
+        cluster.run(NEW, "import", source.backups / "export")
+        source.check(cluster)
+
+
+def test_node_backups_are_restored(source: Source) -> None:
+    cluster = source.cluster
+    secret = os.urandom(32)
+    for node in cluster.nodes:
+        cluster.run(NEW, "restore --force", source.backups / str(node), "--to", cluster.directory(node) / "data")
+        (cluster.directory(node) / "secret").write_bytes(secret)
+        cluster.start(node, NEW)
+    cluster.wait_until_connected()
+    cluster.run(NEW, "cluster recover --yes")
+    cluster.wait_until_ready()
+    source.check(cluster)
+    source.policies.check(cluster)
+    for node in cluster.nodes:
+        cluster.kill(node)

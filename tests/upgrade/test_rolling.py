@@ -1,0 +1,102 @@
+"""Moves running clusters between the old and the new binary, as docs/guide/upgrades.md describes."""
+
+from pathlib import Path
+
+import pytest
+from dev_cluster import wait_until
+from dunlin import Client, errors
+
+from dataset import Keys, Policies, Unfinished, create_namespaces, secure
+from features import FEATURES, disable_authentication
+from load import under_load
+from nodes import NEW, OLD, Cluster, Refused
+
+
+class Rollout:
+    """Adds data before each rolling restart, so that each binary reads what the other has written."""
+
+    def __init__(self, cluster: Cluster, db: Client) -> None:
+        self._cluster = cluster
+        self._db = db
+        self._data: list[tuple[Keys, Policies]] = []
+
+    def restart_all(self, name: str, binary: str, check_mixed_cluster=lambda _: None) -> None:
+        cluster = self._cluster
+        self._data.append((Keys(self._db, name), Policies(cluster, self._db, name)))
+        unfinished = Unfinished(cluster, self._db, name)
+        with under_load(cluster, name):
+            cluster.restart(0, binary)
+            self._check()
+            check_mixed_cluster(cluster)
+            # This node recovers a log that the previous binary has not closed.
+            cluster.kill(1)
+            cluster.start(1, binary)
+            cluster.wait_until_ready()
+            cluster.restart(2, binary)
+        self._check()
+        unfinished.finish(cluster, self._db)
+
+    def _check(self) -> None:
+        for keys, policies in self._data:
+            keys.check(self._db)
+            policies.check(self._cluster)
+        with pytest.raises(errors.LockHeld), self._db.lock("strong/lock", wait=0):
+            pass
+
+
+def check_features_are_refused(cluster: Cluster) -> None:
+    for feature in [*FEATURES, disable_authentication]:
+        with pytest.raises(Refused, match="dunlin cluster upgrade"):
+            feature(cluster)
+
+
+def check_upgrade_is_refused(cluster: Cluster) -> None:
+    with pytest.raises(Refused, match="older binary"):
+        cluster.run(NEW, "cluster upgrade")
+    check_features_are_refused(cluster)
+
+
+def test_data_survives_upgrade_downgrade_and_new_cluster_version(tmp_path: Path) -> None:
+    with Cluster(tmp_path, OLD) as cluster:
+        cluster.start_all(OLD)
+        secure(cluster)
+        create_namespaces(cluster, OLD)
+        with cluster.client() as db:
+            rollout = Rollout(cluster, db)
+            with db.lock("strong/lock", ttl=60) as lock:
+                rollout.restart_all("up", NEW, check_upgrade_is_refused)
+                check_features_are_refused(cluster)
+                rollout.restart_all("back", OLD)
+                rollout.restart_all("again", NEW)
+                unfinished = Unfinished(cluster, db, "raise")
+                with under_load(cluster, "raise"):
+                    cluster.run(NEW, "cluster upgrade")
+                    for feature in FEATURES:
+                        feature(cluster)
+                unfinished.finish(cluster, db)
+                # The stores switch their format at this restart.
+                rollout.restart_all("raised", NEW)
+                assert not lock.lost
+            with db.lock("strong/lock", wait=0) as successor:
+                assert successor.revision > lock.revision
+        disable_authentication(cluster)
+
+
+@pytest.mark.parametrize(("before", "after"), [(OLD, NEW), (NEW, OLD)], ids=["up", "back"])
+def test_hints_of_one_binary_are_delivered_by_the_other(tmp_path: Path, before: str, after: str) -> None:
+    keys = [f"key{number}" for number in range(10)]
+    with Cluster(tmp_path, OLD) as cluster, cluster.client() as db:
+        cluster.start_all(before)
+        cluster.stop(2)
+        for key in keys:
+            db.put(key, key)
+        wait_until(lambda: cluster.hints() == len(keys))
+        cluster.restart(0, after)
+        cluster.restart(1, after)
+        wait_until(lambda: cluster.hints() == len(keys))
+        cluster.start(2, before)
+        cluster.wait_until_ready()
+        wait_until(lambda: cluster.hints() == 0)
+        cluster.kill(0)
+        cluster.kill(1)
+        assert [db.with_options(r=1).get(key).text for key in keys] == keys
