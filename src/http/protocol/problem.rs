@@ -210,6 +210,7 @@ impl From<ServiceError> for Problem {
             }
             ServiceError::InvalidPattern(_) => Problem::new(Code::ParameterInvalid, detail),
             ServiceError::TooManyListings | ServiceError::FilterTimeout => Problem::new(Code::Overloaded, detail).retryable(),
+            ServiceError::ChangeBlocked(_) => Problem::transient(Code::NotReady, format!("{detail}; {SAFE_TO_RETRY}")),
             ServiceError::ShuttingDown => Problem::new(Code::NotReady, detail),
             ServiceError::UnexpectedOutcome { in_doubt } => {
                 Problem::new(Code::OutcomeUnknown, detail).with(|details| details.in_doubt = Some(in_doubt))

@@ -3,6 +3,7 @@
 use super::core_handle::CoreHandle;
 use crate::auth::AccessDenied;
 use crate::usage::QuotaError;
+use dunlin_api::Blocked;
 use dunlin_core::large::UploadError;
 use dunlin_core::replication::Failure;
 use dunlin_model::base::{ClusterVersion, KeyPrefix};
@@ -90,6 +91,9 @@ pub enum ServiceError {
         /// After a write exceeded a sibling limit: a token for the current state of the key that covers no sibling.
         context: Option<String>,
     },
+    /// The core was not ready while a layout change waits for nodes that are down. Nothing was written.
+    #[error("the node is not ready to serve these keys, and a change of a namespace or of the layout is {0}")]
+    ChangeBlocked(Blocked),
     /// A regular expression of a listing's filter does not compile.
     #[error(transparent)]
     InvalidPattern(#[from] PatternError),
@@ -116,8 +120,13 @@ pub enum ServiceError {
     },
 }
 
-/// Wraps a failure of the core, resolving the coordinator's id to its name.
+/// Wraps a failure of the core, and names the nodes that may have caused it.
 pub(super) fn failed(failure: Failure, core: &CoreHandle, context: Option<String>) -> ServiceError {
+    if failure == Failure::NotReady
+        && let Some(blocked) = core.status().layout_blocked.clone()
+    {
+        return ServiceError::ChangeBlocked(blocked);
+    }
     let coordinator = match &failure {
         Failure::OutcomeUnknown { coordinator, .. } => coordinator.map(|node| core.status().name_of(node)),
         _ => None,

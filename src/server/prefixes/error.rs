@@ -37,7 +37,7 @@ pub(crate) enum PrefixAdminError {
     ChangeInProgress,
     /// The change was committed, but did not complete in time.
     #[error(
-        "the change was committed but is not complete yet; it continues once all nodes are up. Strong keys also need storage.durability = fsync or memory. `dunlin cluster status` shows the missing votes"
+        "the change was committed but is not complete yet; it continues once all nodes are up. Strong keys also need storage.durability = fsync or memory. `dunlin cluster status` shows the missing votes. Repeat a request for a namespace afterwards, because its other settings were not saved"
     )]
     Incomplete,
     /// A recovery was requested in a cluster without strong keys.

@@ -2,7 +2,7 @@
 
 use super::fixture::*;
 use crate::support::requests::status_and_code;
-use dunlin_api::ClusterStatus;
+use dunlin_api::{Blocked, ClusterStatus};
 use dunlin_client::{Method, Request};
 use dunlin_core::replication::{Failure, Outcome, Quorum};
 use dunlin_host::process::reserved_port::ReservedPort;
@@ -20,6 +20,20 @@ fn cross_site_request_may_read_but_not_write() {
         }
         let read = "GET /livez HTTP/1.1\r\nhost: n\r\norigin: http://elsewhere.example\r\nconnection: close\r\n\r\n";
         assert!(api.raw(read).await.starts_with("HTTP/1.1 200"));
+    });
+}
+
+#[test]
+fn refusal_during_a_blocked_change_names_the_node_and_the_remedy() {
+    with_api(async |api| {
+        let layout_blocked = Blocked::by([&"n3".to_owned()]);
+        api.status.send_replace(Arc::new(ClusterStatus { layout_blocked, ..status() }));
+        api.force(Outcome::Failed(Failure::NotReady));
+        let response = api.put("/kv/k", "v").await;
+        assert_eq!(status_and_code(&response), problem(503, "not_ready"));
+        let body = response.json().unwrap();
+        assert_eq!((&body["in_doubt"], &body["retryable"]), (&json!(false), &json!(true)));
+        assert!(body["detail"].to_string().contains("dunlin cluster leave n3 --dead"), "{body}");
     });
 }
 
