@@ -1,7 +1,8 @@
 //! Restores a cluster backup into a running cluster.
 //!
 //! 1. Verify the whole file, and check that the cluster has no keys.
-//! 2. Record the backup's id in the cluster. It lets the same restore continue after an interruption.
+//! 2. Record the backup's id in the cluster. It lets the same restore continue after an interruption. The cluster
+//!    removes an id that has not been renewed for an hour.
 //! 3. Create the namespaces, because some settings can be given only to an empty namespace. If any is strong, force a
 //!    recovery, which raises the revisions above those of the old cluster, so that fencing tokens stay valid.
 //! 4. Import the keys.
@@ -29,11 +30,16 @@ use indicatif::{ProgressBar, ProgressFinish};
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, BufRead, Seek};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// How often a running restore records its id again.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(600);
 
 /// A backup file that has been read once without errors.
 pub(super) struct VerifiedBackup {
@@ -123,7 +129,9 @@ impl VerifiedBackup {
         keep_outer_namespaces(session, &mut manifest.namespaces, &prefix, &target.namespaces).await?;
         let incomplete =
             |error: anyhow::Error| anyhow!("{error}; the restore is incomplete, so run the same command again");
-        send_json(session, Method::PUT, "/admin/restore", &RestoreRequest { backup: id }).await?;
+        // Only a restore that began without keys may continue without --force.
+        let start = RestoreRequest { backup: if existing == Existing::Refuse { id } else { format!("{id}-forced") } };
+        send_json(session, Method::PUT, "/admin/restore", &start).await?;
         for prefix in counters {
             let path = format!("/admin/namespaces/{}", escaped(prefix.as_bytes()));
             let settings = json!({"type": "counter", "conflicts": null, "blind_writes": null});
@@ -145,7 +153,11 @@ impl VerifiedBackup {
 
         let progress = ProgressBar::new(line_count).with_finish(ProgressFinish::AndClear);
         let lines = progress.wrap_iter(lines).filter(|line| !line.as_ref().is_ok_and(|line| is_outside(line, &prefix)));
-        let imported = import_lines(session, lines, &mut Escaped(io::stderr())).await;
+        let mut stderr = Escaped(io::stderr());
+        let imported = tokio::select! {
+            imported = import_lines(session, lines, &mut stderr) => imported,
+            never = keep_renewing(session, &start) => match never {},
+        };
         let summary = imported.map_err(|error| incomplete(error.into()))?;
         if !summary.is_complete() {
             return Err(incomplete(anyhow!("{summary}; users and tokens were not restored")));
@@ -159,6 +171,16 @@ impl VerifiedBackup {
         send_json(session, Method::POST, "/admin/restore/complete", &credentials).await.map_err(incomplete)?;
         report_access(&target.credentials, &credentials);
         Ok(summary)
+    }
+}
+
+/// Keeps the cluster from treating the restore as abandoned.
+async fn keep_renewing(session: &Session, start: &RestoreRequest) -> Infallible {
+    loop {
+        tokio::time::sleep(RENEWAL_INTERVAL).await;
+        if let Err(error) = send_json(session, Method::PUT, "/admin/restore", start).await {
+            eprintln!("warning: cannot record that the restore is still running: {error}");
+        }
     }
 }
 

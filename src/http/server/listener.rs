@@ -186,7 +186,7 @@ async fn run_maintenance(state: Arc<HttpState>, table: Arc<ConnectionTable>) {
     };
     let sweep_tokens = async {
         if let Ok(access) = state.admin_service::<AccessAdmin>() {
-            access.sweep_expired_tokens().await;
+            access.sweep_expired().await;
         }
     };
     let service = &state.service;

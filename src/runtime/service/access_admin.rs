@@ -371,9 +371,9 @@ impl AccessAdmin {
         self.apply(edits).await
     }
 
-    /// Periodically removes tokens and certificates that expired more than a day ago. Never returns. Every node runs this;
-    /// a removal by one node replicates to the others.
-    pub async fn sweep_expired_tokens(&self) {
+    /// Periodically removes tokens and certificates that expired more than a day ago, and ends an abandoned restore.
+    /// Never returns. Every node runs this; a removal by one node replicates to the others.
+    pub async fn sweep_expired(&self) {
         let mut due = tokio::time::interval(SWEEP_INTERVAL);
         due.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -381,7 +381,21 @@ impl AccessAdmin {
             if let Err(error) = self.remove_expired(EXPIRED_TOKEN_RETENTION).await {
                 tracing::debug!(%error, "failed to remove expired tokens and certificates");
             }
+            if let Err(error) = self.end_abandoned_restore().await {
+                tracing::debug!(%error, "failed to end an abandoned restore");
+            }
         }
+    }
+
+    /// An unfinished restore exempts admins from quotas, and lets its backup overwrite keys, so it must not last forever.
+    async fn end_abandoned_restore(&self) -> Result<(), AccessError> {
+        let Some(now) = self.clock.confirmed_now() else { return Ok(()) };
+        let is_abandoned = self.authenticator.rules().has_abandoned_restore(now);
+        if is_abandoned {
+            self.submit(vec![(RESTORE_POLICY.to_owned(), PolicyEdit::Expire)]).await?;
+            tracing::warn!("a restore was not completed; quotas apply to admins again, and repeating it needs --force");
+        }
+        Ok(())
     }
 
     /// Removes the oldest tokens and certificates that expired more than `retention` ago. Returns whether there were any.

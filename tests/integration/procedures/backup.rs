@@ -98,6 +98,18 @@ fn incomplete_restore_continues_after_a_restart_and_keeps_the_operators_password
 }
 
 #[test]
+fn failed_restore_with_force_allows_no_restore_without_it() {
+    let (source, from) = single_node(&[]);
+    send(&from, Request::put(b"large", vec![0; 2000]));
+    let file = path(&source, "backup");
+    succeeds(&["backup", "--to", &file, "--url", &from.url()]);
+    let (_target, node) = single_node(&["--limits-max-value-bytes", "1KiB"]);
+    send(&node, Request::put(b"plain", "newer"));
+    fails(&["restore", &file, "--force", "--url", &node.url()], "run the same command again");
+    fails(&["restore", &file, "--url", &node.url()], "the cluster is not empty");
+}
+
+#[test]
 fn node_backup_is_verified_and_never_silently_replaces_data() {
     let (cluster, node) = single_node(&[]);
     let [data, backup, altered] = ["cluster/a/data", "backup", "altered"].map(|name| path(&cluster, name));
