@@ -500,6 +500,20 @@ fn member_that_leaves_is_not_suspected_and_can_return() {
     world.run_until(seconds(5), World::agreed);
 }
 
+#[test]
+fn member_that_has_left_is_found_if_it_returns_without_seeds() {
+    let mut world = World::settled(10, 5);
+    world.input(&address(4), DetectorInput::Leave);
+    world.run(seconds(2));
+    world.kill(4);
+    world.run(seconds(30));
+    world.seeds.clear();
+    world.restart(4, 1000);
+    world.run(seconds(30));
+    world.assert_agreed();
+    assert_eq!(world.state(0, 4), Some(MemberState::Alive));
+}
+
 /// Nacks from the relays show that the prober itself is healthy.
 #[test]
 fn failure_of_a_peer_does_not_worsen_local_health() {

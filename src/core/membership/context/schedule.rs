@@ -11,7 +11,7 @@ pub(crate) enum Timer {
     FullSync,
     /// Declare a suspect down.
     Suspicion(NodeId),
-    /// Ping a suspect or down member again.
+    /// Ping a suspect or unreachable member again.
     Retry(NodeId),
     /// Send a nack for the relayed ping with this sequence number.
     Nack(u64),

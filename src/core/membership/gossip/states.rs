@@ -67,7 +67,7 @@ impl MemberStates {
         }
     }
 
-    /// Counts another retry of a down member and returns the total.
+    /// Counts another retry of an unreachable member and returns the total.
     pub(crate) fn count_retry(&mut self, node: NodeId) -> u32 {
         self.roster.contact(node).map_or(0, |contact| {
             contact.attempts = contact.attempts.saturating_add(1);
@@ -178,7 +178,7 @@ impl MemberStates {
                 self.suspicions.insert(node, suspicion);
             }
             MemberState::Suspect => {}
-            MemberState::Down => {
+            MemberState::Down | MemberState::Left => {
                 self.clear_suspicion(cx, node);
                 if let Some(contact) = self.roster.existing_contact(node) {
                     contact.attempts = 0;
@@ -186,7 +186,7 @@ impl MemberStates {
                 let delay = cx.config.retry_delay(0, self.roster.members().len(), cx.random);
                 cx.set_timer(Timer::Retry(node), cx.now + delay);
             }
-            MemberState::Alive | MemberState::Left => {
+            MemberState::Alive => {
                 self.clear_suspicion(cx, node);
                 cx.schedule.cancel(Timer::Retry(node));
             }

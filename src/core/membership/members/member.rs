@@ -25,7 +25,7 @@ pub enum MemberState {
     /// The member did not refute in time. It is unreachable and is retried forever.
     #[serde(rename = "d")]
     Down,
-    /// The member left gracefully. It is unreachable and is not retried.
+    /// The member left gracefully. It is unreachable and is retried forever.
     #[serde(rename = "l")]
     Left,
 }

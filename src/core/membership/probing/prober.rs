@@ -123,16 +123,17 @@ impl Prober {
         }
     }
 
-    /// Pings a suspect or down member and schedules the next ping. Down members are retried forever, so that network
-    /// partitions of any length heal.
+    /// Pings a member that is not alive and schedules the next ping. Down members are retried forever, so that network
+    /// partitions of any length heal. So are members that have left, because a node that returns from an old backup may
+    /// know the address of no peer.
     pub(crate) fn retry(cx: &mut Context<'_>, gossip: &mut Gossip, node: NodeId) {
         let delay = match gossip.roster().get(node).map(|member| member.state) {
             Some(MemberState::Suspect) => cx.config.ping_timeout,
-            Some(MemberState::Down) => {
+            Some(MemberState::Down | MemberState::Left) => {
                 let attempt = gossip.states_mut().count_retry(node);
                 cx.config.retry_delay(attempt, gossip.roster().members().len(), cx.random)
             }
-            Some(MemberState::Alive | MemberState::Left) | None => return,
+            Some(MemberState::Alive) | None => return,
         };
         let sequence = gossip.next_sequence();
         gossip.send_to_member(cx, node, MessageKind::Ping, sequence);
