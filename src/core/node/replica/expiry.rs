@@ -101,7 +101,7 @@ impl Expiry {
         cx.timers.set(self.next_wake_up(cx), Timer::Expiry);
         self.hint_rounds.start_if_due(cx);
         for (marker, delay_ms) in self.markers.on_timer(cx) {
-            self.retry_after(cx, marker.key_hash, delay_ms);
+            self.repeat_check(cx, marker, delay_ms);
         }
         if !cx.view.time.is_confirmed(cx.now.time) || cx.disk.is_stalled() {
             return;
@@ -141,7 +141,7 @@ impl Expiry {
             let marker = Marker { key_hash: key.hash64(), live_hash: state.live_hash() };
             let operation =
                 if is_marker { self.markers.take_purge(cx.now.time, marker) } else { Some(CounterOperation::Expire) };
-            if operation.is_some() || !self.markers.enqueue(cx, marker, delay) {
+            if operation.is_some() || !self.markers.enqueue(marker, delay) {
                 self.retry_after(cx, key.hash64(), delay);
             }
             return Some(counter_command(key, operation?));
@@ -179,7 +179,7 @@ impl Expiry {
         for (marker, delay_ms) in markers {
             let partition = cx.view.layout().partitioning.partition_of_hash(marker.key_hash);
             if hinted.contains(&partition) {
-                self.retry_after(cx, marker.key_hash, delay_ms);
+                self.repeat_check(cx, marker, delay_ms);
             } else {
                 // All replicas get the result of a round at the same time.
                 self.retry_after(cx, marker.key_hash, turn_of(cx, partition, cx.now.wall).0 - cx.now.wall.0);
@@ -188,6 +188,13 @@ impl Expiry {
         }
         self.markers.allow_purges(cx.now.time, layout, passed);
         cx.timers.set(cx.now.time, Timer::Expiry);
+    }
+
+    /// Keeps a marker for the next hint check. That needs no read and no message of its own, and so no backoff.
+    fn repeat_check(&mut self, cx: &Context, marker: Marker, delay_ms: u64) {
+        if !self.markers.repeat(marker, delay_ms) {
+            self.retry_after(cx, marker.key_hash, delay_ms);
+        }
     }
 
     fn add(&mut self, at: WallTime, hash: u64) {

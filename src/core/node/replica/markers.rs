@@ -10,6 +10,9 @@ use std::time::Duration;
 /// Maximum number of markers that share a request.
 const MAX_BATCH_MARKERS: usize = 32_768;
 
+/// Markers whose check has failed may take this much of a request. The rest is for markers of other partitions.
+const MAX_REPEATED_MARKERS: usize = MAX_BATCH_MARKERS / 2;
+
 /// Covers the wait for the next round, and the round itself.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -23,7 +26,7 @@ pub(super) struct Marker {
     pub(super) live_hash: u64,
 }
 
-/// Markers, each with the milliseconds until its next attempt if the check fails.
+/// Markers, each with the milliseconds until its next attempt if it fails the check and cannot join the next one.
 pub(super) type Batch = BTreeMap<Marker, u64>;
 
 #[derive(Debug, Default)]
@@ -50,13 +53,18 @@ struct Passed {
 }
 
 impl Markers {
-    /// Adds a marker to the next request. Returns false if that is full, or if the layout allows no purge.
-    pub(super) fn enqueue(&mut self, cx: &Context, marker: Marker, retry_delay_ms: u64) -> bool {
-        if self.waiting.len() >= MAX_BATCH_MARKERS || purge_layout(cx).is_none() {
+    /// Adds a marker to the next request. Returns false if that is full.
+    pub(super) fn enqueue(&mut self, marker: Marker, retry_delay_ms: u64) -> bool {
+        if self.waiting.len() >= MAX_BATCH_MARKERS {
             return false;
         }
         self.waiting.insert(marker, retry_delay_ms);
         true
+    }
+
+    /// Like [`Self::enqueue`], for a marker whose check has failed.
+    pub(super) fn repeat(&mut self, marker: Marker, retry_delay_ms: u64) -> bool {
+        self.waiting.len() < MAX_REPEATED_MARKERS && self.enqueue(marker, retry_delay_ms)
     }
 
     /// Requests a check for the waiting markers. Returns the markers of a request that has timed out.
@@ -65,6 +73,7 @@ impl Markers {
         let timed_out = self.request.take_if(|request| request.deadline < cx.now.time);
         if self.request.is_none()
             && !self.waiting.is_empty()
+            && purge_layout(cx).is_some()
             && let Some(first) = cx.view.layouts.members().into_iter().min()
         {
             let id = cx.next_id();

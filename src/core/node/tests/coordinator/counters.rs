@@ -299,3 +299,16 @@ fn assignment_needs_a_majority_but_not_all_replicas() {
     scene.up(a, c);
     assert_eq!(visible(&mut scene), ["10"]);
 }
+
+#[test]
+fn delay_of_a_purge_does_not_grow_with_the_length_of_an_outage() {
+    let mut scene = Scene::of(4);
+    let [a, ..] = scene.primaries();
+    let [fallback] = scene.fallbacks();
+    scene.run(a, increment("k", 1));
+    written(scene.run(a, delete(None)));
+    pass_seconds(&mut scene, 300, &[fallback]);
+    assert_eq!(keys(&mut scene), [1; 3]);
+    pass_seconds(&mut scene, 30, &[]);
+    assert_eq!(keys(&mut scene), [0; 3]);
+}
