@@ -6,18 +6,19 @@ use super::coordinator::{ListingContext, Listings};
 use super::local::{HintBudget, LocalStore, ReadablePartitions};
 use super::shard::Shard;
 use super::sharding::{Route, Sharding};
+use super::shutdown::{ExpiryChecks, MAX_SAVED_EXPIRIES, SavedState};
 use super::strong::SharedTransactions;
 use super::watch::{ChangeLog, Follower, FollowerContext};
 use crate::control::View;
 use crate::replication::{
     AntiEntropyMessage, Failure, Message, Outcome, ReadReply, StrongMessage, StrongRequest, StrongResponse,
 };
-use dunlin_model::base::{Key, NodeId, Nodes, Now, Random, Time};
+use dunlin_model::base::{ClusterVersion, Key, NodeId, Nodes, Now, Random, Time};
 use dunlin_model::causal::{Actor, DotSet};
 use dunlin_model::ring::PartitionId;
 use dunlin_store::{RecordLocation, RecordOwner, Recovered};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// One node of a cluster or, after [`Node::into_parts`], one of its shards.
@@ -40,6 +41,8 @@ pub struct Node {
     view: Arc<View>,
     /// The last actor whose replacement was requested. Each actor has only one successor, so that none is used twice.
     replaced_actor: Option<Actor>,
+    /// One entry for each shard that has stopped. All parts share it.
+    stopped: Arc<Mutex<Vec<ExpiryChecks>>>,
 }
 
 /// Startup parameters of a node.
@@ -114,7 +117,8 @@ impl Node {
         }
         let activity = ClientActivity::default();
         let log_random = Random::from_seed(options.seed ^ options.boot_id.rotate_left(32)).fork();
-        let change_log = ChangeLog::new(log_random, recovered.change_log.as_deref());
+        let saved = SavedState::decode(recovered.change_log.as_deref());
+        let change_log = ChangeLog::new(log_random, saved.change_log.as_deref());
         let transactions = SharedTransactions::new(options.node, random.u64());
         let hint_budget = HintBudget::new(options.config.hint_bytes);
         let new_shard = |shard| {
@@ -135,9 +139,25 @@ impl Node {
                 shard.recover_hint(sequence, hint);
             }
         }
+        for (at, hash) in saved.expiries {
+            if let Some(shard) = shards.get_mut(sharding.of(sharding.partitioning().partition_of_hash(hash))) {
+                shard.expiry_mut().add(at, hash);
+            }
+        }
         let listings = Listings::for_shards(sharding.shards(), &mut random);
         let follower = Follower::new(change_log, &view).with_ticks();
-        Self { shards, offset: 0, sharding, listings, follower, readable, activity, view, replaced_actor: None }
+        Self {
+            shards,
+            offset: 0,
+            sharding,
+            listings,
+            follower,
+            readable,
+            activity,
+            view,
+            replaced_actor: None,
+            stopped: Arc::default(),
+        }
     }
 
     /// Splits the node into one `Node` per shard, so that each can run on its own thread.
@@ -146,7 +166,7 @@ impl Node {
     /// part. The first part also requests actor rotations. It must receive [`Input::Corrupted`] last, because all shards
     /// must have stopped allocating dots before the rotation is requested.
     pub fn into_parts(self) -> Vec<Node> {
-        let Node { shards, sharding, listings, follower, readable, activity, view, .. } = self;
+        let Node { shards, sharding, listings, follower, readable, activity, view, stopped, .. } = self;
         let change_log = follower.log().clone();
         let mut follower = Some(follower);
         let part = |(offset, (shard, listings)): (usize, (Shard, Listings))| Node {
@@ -158,6 +178,7 @@ impl Node {
             activity: activity.clone(),
             view: Arc::clone(&view),
             replaced_actor: None,
+            stopped: Arc::clone(&stopped),
             shards: vec![shard],
         };
         shards.into_iter().zip(listings).enumerate().map(part).collect()
@@ -165,13 +186,23 @@ impl Node {
 
     /// Prepares a clean shutdown. Call it once, after the last input and after the node has disconnected from its peers.
     ///
-    /// The last part of a node to stop returns the change log, if watches have used it. The driver should pass it to
-    /// [`dunlin_store::Log::save_change_log`] after all appends, so that these watches have no gap.
+    /// The last part of a node to stop returns the change log and the pending TTLs, if any. The driver should pass them to
+    /// [`dunlin_store::Log::save_change_log`] after all appends, so that the next run continues with them.
     pub fn stop(&mut self) -> Option<Vec<u8>> {
-        for shard in &self.shards {
-            self.follower.log().on_shard_stopped(shard.store().appended_keys().flatten());
+        let shards = self.sharding.shards();
+        let mut stopped = self.stopped.lock().unwrap_or_else(PoisonError::into_inner);
+        for shard in &mut self.shards {
+            let store = shard.store();
+            self.follower.log().on_shard_stopped(store.appended_keys().flatten());
+            let appended = store.appended_keys().flatten().map(Key::hash64);
+            let in_flight = appended.chain(store.loads().expiry_reads()).collect();
+            stopped.push(shard.expiry_mut().pending_checks(in_flight).take(MAX_SAVED_EXPIRIES / shards).collect());
         }
-        self.follower.log().save(&self.view, self.sharding.shards())
+        if stopped.len() < shards || self.view.layouts.newest().cluster_version < ClusterVersion::V3 {
+            return None;
+        }
+        let change_log = self.follower.log().save(&self.view, shards).map(Into::into);
+        SavedState { change_log, expiries: stopped.concat() }.encode()
     }
 
     /// Returns a handle that lets background threads check whether the node is serving clients.

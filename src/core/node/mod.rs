@@ -33,6 +33,7 @@ mod rebalance;
 mod replica;
 mod shard;
 mod sharding;
+mod shutdown;
 mod strong;
 #[cfg(test)]
 mod tests;

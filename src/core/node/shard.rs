@@ -84,6 +84,10 @@ impl Shard {
         &mut self.cx.peers
     }
 
+    pub(super) fn expiry_mut(&mut self) -> &mut Expiry {
+        &mut self.expiry
+    }
+
     pub(super) fn recover_partition(&mut self, partition: PartitionId, table: PartitionTable) {
         self.store.recover_partition(partition, table);
     }
@@ -499,13 +503,7 @@ impl Shard {
         for partition in self.cx.owned_partitions() {
             self.restart_bootstrap(partition, RestartCause::Rollback);
         }
-        let Self { cx, store, .. } = self;
-        // The node may have owned further partitions after the snapshot, under voter ids that it still has.
-        let voting = store.replicas().filter(|(_, replica)| replica.pending_vote().voter.is_some());
-        let voting: Vec<PartitionId> = voting.map(|(partition, _)| partition).collect();
-        for partition in voting {
-            store.mark_restored(cx, partition);
-        }
+        Resync::discard_votes(&mut self.cx, &mut self.store);
     }
 
     /// Aborts the sessions in which this node pulls. Peers that pull from it abort theirs when a response carries the

@@ -1,4 +1,4 @@
-//! The file in which a node passes its change log to its next run. The store does not interpret the contents.
+//! The file in which a node passes its change log and pending TTLs to its next run. The store does not interpret them.
 
 use super::directory::LogDirectory;
 use crate::cipher::CipherPosition;
@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 const MAGIC: &[u8; 8] = b"DUNLINCL";
 
-/// Covers the contents too. A file with another format is ignored, which only gives watches a gap.
-const FORMAT: u32 = 1;
+/// Covers the contents too. A file with another format is ignored, as if the node had crashed.
+const FORMAT: u32 = 2;
 
 /// A larger file is ignored.
 const MAX_FILE_BYTES: u64 = 256 << 20;

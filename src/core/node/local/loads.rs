@@ -71,12 +71,12 @@ impl Loads {
         self.in_flight.keys().next().copied()
     }
 
-    /// Returns the number of disk reads in flight for expiry.
-    pub(crate) fn expiry_reads(&self) -> usize {
-        let is_expiry = |load: &&Load| {
-            matches!(load.purpose, Purpose::Slot { tag: ReadTag::Expiry(_), .. } | Purpose::Read(_, ReadTag::Expiry(_)))
-        };
-        self.in_flight.values().filter(is_expiry).count()
+    /// Iterates over the key hashes of the disk reads in flight for expiry.
+    pub(crate) fn expiry_reads(&self) -> impl Iterator<Item = u64> {
+        self.in_flight.values().filter_map(|load| match load.purpose {
+            Purpose::Slot { tag: ReadTag::Expiry(hash), .. } | Purpose::Read(_, ReadTag::Expiry(hash)) => Some(hash),
+            _ => None,
+        })
     }
 
     /// Iterates over the keys that have updates waiting.

@@ -30,4 +30,14 @@ impl Resync {
             cx.push(Effect::ResyncStarted { shard: cx.me.shard, rollback: self.started });
         }
     }
+
+    /// Treats all partitions with a vote as restored. The node may have owned further partitions after the snapshot,
+    /// under voter ids that it still has.
+    pub(crate) fn discard_votes(cx: &mut Context, store: &mut LocalStore) {
+        let voting = store.replicas().filter(|(_, replica)| replica.pending_vote().voter.is_some());
+        let voting: Vec<_> = voting.map(|(partition, _)| partition).collect();
+        for partition in voting {
+            store.mark_restored(cx, partition);
+        }
+    }
 }

@@ -3,7 +3,7 @@
 //! A replica removes expired versions with an ordinary delete whose context covers only those versions. Every replica
 //! schedules each TTL, a little later than the replica before it, and retries until the version is gone. So the duty
 //! passes on whatever keeps a replica from performing it. A sweep over all keys finds the TTLs that the schedule has
-//! lost in a restart or an overflow, or has postponed because the cluster time moved back.
+//! lost in a crash or an overflow, or has postponed because the cluster time moved back.
 
 use super::hint_rounds::{HintRounds, serve_hint_query};
 use super::markers::{Marker, Markers};
@@ -110,7 +110,7 @@ impl Expiry {
         if self.last_retry.take_if(|at| at.0.saturating_sub(cx.now.wall.0) > RETRY_DELAY_MS).is_some() {
             self.first_unscheduled = Some(WallTime(0));
         }
-        let free_slots = MAX_IN_FLIGHT.saturating_sub(deletes_in_flight + store.loads().expiry_reads());
+        let free_slots = MAX_IN_FLIGHT.saturating_sub(deletes_in_flight + store.loads().expiry_reads().count());
         self.read_due(cx, store, free_slots);
         let has_backlog = self.schedule.first().is_some_and(|(at, _)| *at <= cx.now.wall);
         if has_backlog || self.sweep(cx, store, free_slots) {
@@ -197,7 +197,15 @@ impl Expiry {
         }
     }
 
-    fn add(&mut self, at: WallTime, hash: u64) {
+    /// Returns the checks that the next run must schedule, earliest first. `in_flight` has the hashes of the keys that
+    /// are being appended or checked.
+    pub(crate) fn pending_checks(&self, in_flight: Vec<u64>) -> impl Iterator<Item = (WallTime, u64)> {
+        let unscheduled = in_flight.into_iter().chain(self.markers.key_hashes());
+        unscheduled.map(|hash| (WallTime(0), hash)).chain(self.schedule.iter().copied())
+    }
+
+    /// Schedules a check of the key with `hash`.
+    pub(crate) fn add(&mut self, at: WallTime, hash: u64) {
         self.schedule.insert((at, hash));
         if self.schedule.len() > self.max_scheduled
             && let Some((last, _)) = self.schedule.pop_last()

@@ -84,6 +84,12 @@ impl Markers {
         timed_out.map(|request| request.markers).unwrap_or_default()
     }
 
+    /// Iterates over the key hashes of the markers that wait for a check.
+    pub(super) fn key_hashes(&self) -> impl Iterator<Item = u64> {
+        let requested = self.request.iter().flat_map(|request| request.markers.keys());
+        self.waiting.keys().chain(requested).map(|marker| marker.key_hash)
+    }
+
     /// Ends the request `id` and returns its markers.
     pub(super) fn finish_request(&mut self, id: u64) -> Option<Batch> {
         self.request.take_if(|request| request.id == id).map(|request| request.markers)

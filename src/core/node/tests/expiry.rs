@@ -254,3 +254,25 @@ fn expiry_of_an_expired_version_is_not_kept() {
     let result = written(scene.run(node, keeping(put("k", "new"))));
     assert_eq!(result.expires_at, Some(WallTime(result.written_at.wall().0 + DEFAULT_TTL_MS)));
 }
+
+#[test]
+fn clean_restart_keeps_the_ttls_that_the_sweep_has_not_reached() {
+    let (mut scene, node) = (Scene::new(4, &[3]), NodeId(1));
+    let numbered = |number: usize, command| Command { key: Key::new(number.to_string()).unwrap(), ..command };
+    for number in 0..1_000 {
+        scene.run(node, numbered(number, put("k", "stays")));
+    }
+    for number in 1_000..1_010 {
+        scene.run(node, numbered(number, expiring(put("k", "scheduled"), 100)));
+    }
+    for number in 1_010..1_020 {
+        scene.command(node, numbered(number, expiring(put("k", "in flight"), 100)));
+    }
+    scene.stop_and_restart(node, 2);
+    assert_eq!(scene.status(node).keys, 1_020);
+    for _ in 0..2 {
+        scene.wait(300);
+        scene.settle();
+    }
+    assert_eq!(scene.status(node).keys, 1_000);
+}

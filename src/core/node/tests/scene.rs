@@ -212,6 +212,19 @@ impl Scene {
 
     /// Restarts a node cleanly through a real store, with a new actor.
     pub(super) fn restart(&mut self, id: NodeId) {
+        self.restart_with(id, None);
+    }
+
+    /// Like [`Scene::restart`], with `shards` shards, the appends in flight and the result of [`Node::stop`].
+    pub(super) fn stop_and_restart(&mut self, id: NodeId, shards: usize) {
+        self.shards.insert(id, shards);
+        let test_node = self.test_node(id);
+        let saved = test_node.node.stop();
+        test_node.log.extend(test_node.appends.drain(..).map(|(_, _, record)| record));
+        self.restart_with(id, saved);
+    }
+
+    fn restart_with(&mut self, id: NodeId, change_log: Option<Vec<u8>>) {
         let disk = Arc::new(MemoryDisk::default());
         let options = OpenOptions::new(self.actor(id), 1 << 16);
         let mut log = open(disk.clone(), options.clone()).unwrap().log;
@@ -219,7 +232,7 @@ impl Scene {
         log.close().unwrap();
         let fresh = Actor(self.actor(id).0 + (1 << 32));
         let Opened { reader, recovered, .. } = open(disk, options).unwrap().renew_actor(fresh).unwrap();
-        self.start(id, recovered, Vec::new(), Some(reader));
+        self.start(id, Recovered { change_log, ..recovered }, Vec::new(), Some(reader));
     }
 
     /// Restarts a node as if it had found corruption but lost no current record. It gets a new actor and must
