@@ -248,6 +248,7 @@ pub(super) fn kind_of(message: &Message) -> &'static str {
         Message::Report(_) => "quota",
         Message::ReadAnnouncement(_) => "read announcement",
         Message::HintCheck(_) => "hint check",
+        Message::PermitRequest { .. } | Message::PermitGrant { .. } => "permit",
         Message::BulkProgress => "bulk progress",
         Message::LatencyQuery { .. } => "latency query",
         Message::LatencyResponse { .. } => "latency response",

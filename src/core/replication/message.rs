@@ -103,6 +103,22 @@ pub enum Message {
     ReplicateChosen(Stamp, Box<ReplicateRequest>),
     /// A message of the check that precedes the purge of deleted counters. Requires cluster version 3.
     HintCheck(HintCheckMessage),
+    /// Requests the receiver's permit to coordinate conditional writes (permit rule). Requires cluster version 3.
+    PermitRequest {
+        /// The partition of the writes.
+        partition: PartitionId,
+        /// The sender's id for the request.
+        request: u64,
+    },
+    /// The response to [`Message::PermitRequest`], once the sender's conditional writes in the partition have ended.
+    PermitGrant {
+        /// The partition from the request.
+        partition: PartitionId,
+        /// The id from the request.
+        request: u64,
+        /// The nodes that are connected to the sender and have requested its permit for the partition.
+        coordinators: BTreeSet<NodeId>,
+    },
 }
 
 impl Message {

@@ -3,6 +3,7 @@
 use super::ids::{ForwardId, SessionId};
 use crate::replication::{ReadId, WriteId};
 use dunlin_model::base::Time;
+use dunlin_model::ring::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Identifies a timer and the component that handles it. Timers that are due at the same time fire in this order.
@@ -39,6 +40,8 @@ pub(crate) enum CoordinatorTimer {
     ReadHedge(ReadId),
     /// A forwarded write, or the probe before it, has no response.
     ForwardDeadline(ForwardId),
+    /// Grant or request the permits for conditional writes, or stop waiting for them.
+    Permits(PartitionId),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

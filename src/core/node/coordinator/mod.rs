@@ -7,6 +7,7 @@ mod counter;
 mod forward;
 mod hybrid_clock;
 mod listing;
+mod permits;
 mod quorum;
 mod read;
 mod read_repair;
@@ -19,17 +20,18 @@ use crate::control::ActorGcMode;
 use crate::node::context::{Context, CoordinatorTimer, ForwardId, NodeEvent, Origin, Work};
 use crate::node::local::{Base, Found, LocalStore, UpdateError};
 use crate::replication::{
-    Command, Eligibility, Failure, Forwarding, Operation, Outcome, ReadId, ReadReply, RequestId, Sloppiness,
+    Command, Eligibility, Failure, Forwarding, Message, Operation, Outcome, ReadId, ReadReply, RequestId, Sloppiness,
     StoreReply, TallyRow, WriteId,
 };
 use copies::{Copies, NewVersion};
 use dunlin_model::base::limits::MAX_OPEN_COMMANDS;
-use dunlin_model::base::{Key, NodeId};
+use dunlin_model::base::{ClusterVersion, Key, NodeId};
 use dunlin_model::causal::Actor;
 use dunlin_model::ring::PartitionId;
 use dunlin_store::DiskSpace;
 use forward::{Forwards, LocalAttempt};
 use hybrid_clock::HybridClock;
+use permits::{Permits, WaitingWrite};
 use quorum::write_quorums;
 use read::Read;
 use std::collections::BTreeMap;
@@ -42,6 +44,9 @@ pub(crate) struct Coordinator {
     writes: BTreeMap<WriteId, Box<Write>>,
     reads: BTreeMap<ReadId, Box<Read>>,
     forwards: Forwards,
+    permits: BTreeMap<PartitionId, Permits>,
+    /// The number of writes in `permits`.
+    waiting_writes: usize,
     clock: HybridClock,
 }
 
@@ -148,7 +153,67 @@ impl Coordinator {
         self.coordinate(cx, store, origin, command, quorums, Forwarding::default());
     }
 
+    /// Opens a write on this node. A conditional write first needs the permits of the other owners (permit rule).
     fn coordinate(
+        &mut self,
+        cx: &mut Context,
+        store: &mut LocalStore,
+        origin: Origin,
+        command: Command,
+        quorums: Vec<TallyRow>,
+        forwarding: Forwarding,
+    ) {
+        if !command.operation.is_conditional() || cx.view.layouts.newest().cluster_version < ClusterVersion::V3 {
+            return self.open_write(cx, store, origin, command, quorums, forwarding);
+        }
+        let partition = cx.partition_of(&command.key);
+        let write = WaitingWrite { origin, command, forwarding, since: cx.now.time };
+        self.permits.entry(partition).or_default().enqueue(write);
+        self.waiting_writes += 1;
+        self.advance_permits(cx, store, partition);
+    }
+
+    /// Handles a request for a permit, or a grant.
+    pub(crate) fn on_permit(&mut self, cx: &mut Context, store: &mut LocalStore, from: NodeId, message: Message) {
+        match message {
+            Message::PermitRequest { partition, request } if partition.0 < cx.view.layout().partitioning.count() => {
+                self.permits.entry(partition).or_default().on_request(cx, from, request);
+                self.advance_permits(cx, store, partition);
+            }
+            Message::PermitGrant { partition, request, coordinators } => {
+                if let Some(permits) = self.permits.get_mut(&partition) {
+                    permits.on_grant(cx, from, request, &coordinators);
+                }
+                self.advance_permits(cx, store, partition);
+            }
+            _ => {}
+        }
+    }
+
+    /// Grants the permits that no open write needs, and opens the writes that have theirs.
+    fn advance_permits(&mut self, cx: &mut Context, store: &mut LocalStore, partition: PartitionId) {
+        let Some(permits) = self.permits.get_mut(&partition) else { return };
+        if permits.has_requests()
+            && !self.writes.values().any(|write| write.partition() == partition && write.is_conditional())
+        {
+            permits.grant(cx, partition);
+        }
+        for WaitingWrite { origin, command, forwarding, since } in permits.take_ready(cx, partition) {
+            self.waiting_writes -= 1;
+            // The layout may have changed during the wait (freeze rule, switch rule).
+            let is_writable = cx.view.layouts.is_writable(&command.key) && !cx.is_strong(&command.key);
+            if !is_writable || (since < cx.now.time && !cx.is_replica(partition)) {
+                cx.fail(origin, Failure::NotReady);
+                continue;
+            }
+            match write_quorums(cx, partition, &command.options, forwarding.zone_or(cx.view.zone())) {
+                Ok(quorums) => self.open_write(cx, store, origin, command, quorums, forwarding),
+                Err(failure) => cx.fail(origin, failure),
+            }
+        }
+    }
+
+    fn open_write(
         &mut self,
         cx: &mut Context,
         store: &mut LocalStore,
@@ -182,7 +247,11 @@ impl Coordinator {
         for timer in [CoordinatorTimer::WriteDeadline, CoordinatorTimer::WriteContexts, CoordinatorTimer::WriteHint] {
             cx.timers.cancel(timer(id));
         }
-        self.writes.remove(&id)
+        let write = self.writes.remove(&id)?;
+        if write.is_conditional() && self.permits.get(&write.partition()).is_some_and(Permits::has_requests) {
+            cx.timers.set(cx.now.time, CoordinatorTimer::Permits(write.partition()));
+        }
+        Some(write)
     }
 
     /// Ends a write with a failure. If the cause is local to this node, a client's write is forwarded to another
@@ -223,6 +292,7 @@ impl Coordinator {
                     write.resend(cx);
                 }
             }
+            CoordinatorTimer::Permits(partition) => self.advance_permits(cx, store, partition),
             CoordinatorTimer::ReadDeadline(id) => self.step_read(id, |read| read.on_deadline(cx)),
             CoordinatorTimer::ReadHedge(id) => self.step_read(id, |read| read.hedge(cx, store)),
             CoordinatorTimer::ForwardDeadline(id) => {
@@ -393,7 +463,7 @@ impl Coordinator {
     }
 
     pub(crate) fn open_commands(&self) -> usize {
-        self.writes.len() + self.reads.len() + self.forwards.len()
+        self.writes.len() + self.reads.len() + self.forwards.len() + self.waiting_writes
     }
 
     /// Returns the number of open writes that the node has started itself.

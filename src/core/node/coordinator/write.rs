@@ -147,6 +147,10 @@ impl Write {
         self.revision
     }
 
+    pub(super) fn is_conditional(&self) -> bool {
+        self.condition != Condition::Always || matches!(self.change, Change::Patch(_))
+    }
+
     pub(super) fn is_finished(&self) -> bool {
         matches!(self.phase, Phase::Finished)
     }

@@ -350,6 +350,13 @@ impl Scene {
         self.outcome(request).expect("the command must have an outcome once the scene is idle")
     }
 
+    /// Lets the first primary acquire the permits for conditional writes, and waits until it uses forwarded contexts.
+    pub(super) fn acquire_permits(&mut self) {
+        self.run(self.primaries()[0], delete("absent").only_if(Condition::Exists));
+        self.wait(2_000);
+        self.settle();
+    }
+
     /// Returns a command's outcome if it has one. Panics if it has several.
     pub(super) fn outcome(&self, request: u64) -> Option<Outcome> {
         let responses = self.responses.get(&request)?;

@@ -1,10 +1,11 @@
 //! Racing conditional writes have one winner, and versions record how they were written.
 
+use crate::control::{PeerState, View};
 use crate::node::Input;
 use crate::node::tests::scene::{CommandExt, Scene, delete, failure, get, put, put_sibling, values, written};
 use crate::replication::{Command, Condition, Failure, Message, Outcome, Quorum};
-use dunlin_model::base::NodeId;
 use dunlin_model::base::limits::MAX_SIBLINGS;
+use dunlin_model::base::{NodeId, Random};
 use dunlin_model::causal::{DotSet, WriteMode, live_hash};
 
 /// Starts `command` twice on each of the nodes at the same instant, and returns how many attempts succeeded.
@@ -129,4 +130,79 @@ fn plain_writes_pass_the_sibling_limit_and_leave_one_version_per_coordinator() {
     scene.settle();
     requests.into_iter().for_each(|request| _ = written(scene.outcome(request).unwrap()));
     assert_eq!(values(&scene.run(nodes[0], get("k"))), ["new"; 3]);
+}
+
+/// Starts a put of an absent key on each of `nodes`, between random deliveries and syncs. Returns how many succeeded.
+fn winners_in_random_order(scene: &mut Scene, mut nodes: [NodeId; 3], seed: u64) -> usize {
+    let mut random = Random::from_seed(seed);
+    let mut requests = Vec::new();
+    for node in nodes {
+        requests.push(scene.command(node, put("k", "1").only_if(Condition::Absent)));
+        for _ in 0..seed {
+            random.shuffle(&mut nodes);
+            scene.deliver(nodes[0], nodes[1]);
+            if random.chance(0.2) {
+                scene.flush(nodes[2]);
+            }
+        }
+    }
+    scene.settle();
+    requests.iter().filter(|request| matches!(scene.outcome(**request).unwrap(), Outcome::Written(_))).count()
+}
+
+#[test]
+fn conditional_writes_have_one_winner_while_the_first_primary_stops() {
+    for seed in 0..40 {
+        let mut scene = Scene::of(3);
+        let [a, b, c] = scene.primaries();
+        if seed % 2 == 0 {
+            scene.acquire_permits();
+        }
+        let mut view = View::clone(&scene.view(b, &[]));
+        view.peers.insert(a, PeerState::Leaving { boot_id: 0 });
+        scene.feed(b, Input::View(view.into()));
+        if seed % 4 >= 2 {
+            scene.run(b, delete("absent").only_if(Condition::Exists));
+        }
+        assert_eq!(winners_in_random_order(&mut scene, [a, b, c], seed / 4), 1, "seed {seed}");
+    }
+}
+
+#[test]
+fn conditional_writes_have_one_winner_while_the_first_primary_returns() {
+    for seed in 0..20 {
+        let mut scene = Scene::of(3);
+        let [a, b, c] = scene.primaries();
+        scene.down(c, a);
+        scene.down(a, c);
+        assert_eq!(winners_in_random_order(&mut scene, [c, b, a], seed), 1, "seed {seed}");
+    }
+}
+
+#[test]
+fn returning_primary_waits_for_a_coordinator_that_it_is_not_connected_to() {
+    let mut scene = Scene::of(3);
+    let [a, b, _] = scene.primaries();
+    scene.down(a, b);
+    scene.down(b, a);
+    written(scene.run(b, put("other", "1").only_if(Condition::Absent)));
+    let request = scene.command(a, put("k", "1").only_if(Condition::Absent));
+    scene.settle();
+    assert_eq!(scene.outcome(request), None);
+    scene.up(a, b);
+    scene.up(b, a);
+    scene.wait(50);
+    scene.settle();
+    written(scene.outcome(request).unwrap());
+}
+
+#[test]
+fn missing_permit_delays_a_write_by_a_quarter_of_its_timeout() {
+    let mut scene = Scene::of(3);
+    let [a, _, c] = scene.primaries();
+    let request = scene.command(a, put("k", "1").only_if(Condition::Absent).with(|o| o.timeout_ms = 400));
+    scene.settle_without(&[c]);
+    scene.wait(100);
+    scene.settle_without(&[c]);
+    written(scene.outcome(request).unwrap());
 }
