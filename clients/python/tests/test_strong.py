@@ -18,7 +18,7 @@ import pytest
 from dev_cluster import Cluster, wait_until
 from proxy import Call, Reply, proxy
 
-from dunlin import AsyncClient, Client, Get, Increment, Options, Put, Touch, errors
+from dunlin import AsyncClient, Client, Compare, Get, Increment, Options, Put, Touch, errors
 
 PATIENT = Options(timeout=30.0, retry_for=60.0)
 
@@ -276,3 +276,25 @@ def test_default_quorum_affects_only_eventual_keys(cluster: Cluster, key: str, d
         db.delete(key)
         assert db.txn(then=[Put(key, "")])
         assert db.delete_prefix(key) == 1
+
+
+def test_txn_is_repeated_only_if_it_cannot_write_twice(cluster: Cluster, other: Client, key: str) -> None:
+    bodies = []
+
+    def lose_first_response(call: Call) -> Reply:
+        reply = call.forward(cluster.urls[0])
+        if call.method != "POST":
+            return reply
+        bodies.append(call.body)
+        return Reply(502) if bodies.count(call.body) == 1 else reply
+
+    other.put(key, "0")
+    options = Options(timeout=30.0, retry_for=60.0, repeat_writes=True)
+    with proxy(lose_first_response) as front, Client(front.url, options=options) as db:
+        with pytest.raises(errors.OutcomeUnknown):
+            db.txn([Compare(key, exists=True)], [Increment(key)])
+        with pytest.raises(errors.OutcomeUnknown):
+            db.txn([Compare(key, value="1")], [Put(key, "2")], [Put(key, "refused")])
+        with pytest.raises(errors.OutcomeUnknown, match="comparison is false"):
+            db.txn([Compare(key + "/marker", exists=False)], [Put(key + "/marker", ""), Increment(key)])
+    assert other.get(key).text == "3"

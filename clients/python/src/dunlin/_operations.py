@@ -313,7 +313,7 @@ class Operations:
         """Runs a one-shot transaction."""
         if self.active_transaction() is not None:
             raise ValueError("txn() commits at once, so it cannot be part of another transaction")
-        response = yield from self.send_txn(compare, then, otherwise)
+        response = yield from self.send_txn([*compare], then, otherwise)
         outcome = response.json()
         succeeded = outcome["succeeded"]
         if response.is_repeat and not succeeded:
@@ -322,7 +322,7 @@ class Operations:
         return TxnResult(succeeded, [result_of(*pair) for pair in zip(branch, outcome["results"], strict=True)])
 
     def send_txn(
-        self, compare: Iterable[Compare], then: Sequence[Operation], otherwise: Sequence[Operation]
+        self, compare: Sequence[Compare], then: Sequence[Operation], otherwise: Sequence[Operation]
     ) -> Steps[Response]:
         """Sends a one-shot transaction, and returns the unparsed response."""
         txn = {
@@ -332,8 +332,10 @@ class Operations:
         }
         writes = any(not isinstance(operation, Get) for operation in (*then, *otherwise))
         body = json.dumps(txn).encode()
-        # A comparison can make a repetition safe, as with a commit marker.
-        sender = self._repeating_only_idempotent(otherwise if txn["if"] else then)
+        sender = self if _succeeds_only_once(compare, then) else self._repeating_only_idempotent(then)
+        if any(not isinstance(operation, Get) for operation in otherwise):
+            # A repetition could apply the writes of both branches.
+            sender = self.with_options(repeat_writes=False)
         if len(then) == 1 and isinstance(then[0], Increment) and not txn["if"] and not otherwise:
             # The key may be a convergent counter, to which the quorums apply.
             return (yield from sender.send("POST", "/txn", body=body, key=key_bytes(then[0].key)))
@@ -426,6 +428,13 @@ class Operations:
 def _check_headers_stored(put: Put, response: Response) -> None:
     if put.headers and "dunlin-cluster" not in response.headers:
         raise errors.DunlinError(f"{response.url} has stored the value without its headers: upgrade the cluster")
+
+
+def _succeeds_only_once(compare: Sequence[Compare], then: Sequence[Operation]) -> bool:
+    """Returns whether the writes make one of the comparisons false, as with a commit marker."""
+    stored = {key_bytes(each.key) for each in then if isinstance(each, Put | Patch | Increment)}
+    stored -= {key_bytes(each.key) for each in then if isinstance(each, Delete)}
+    return any(key_bytes(each.key) in stored for each in compare if each.exists is False or each.revision is not None)
 
 
 def _may_have_written(operation: Operation, result: Result) -> bool:
