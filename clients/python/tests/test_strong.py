@@ -298,3 +298,17 @@ def test_txn_is_repeated_only_if_it_cannot_write_twice(cluster: Cluster, other: 
         with pytest.raises(errors.OutcomeUnknown, match="comparison is false"):
             db.txn([Compare(key + "/marker", exists=False)], [Put(key + "/marker", ""), Increment(key)])
     assert other.get(key).text == "3"
+
+
+def test_client_of_a_transaction_belongs_to_it_in_other_threads(db: Client, key: str) -> None:
+    with ThreadPoolExecutor(1) as pool:
+        with suppress(KeyError), db.transaction() as tx:
+            pool.submit(tx.put, key, "discarded").result()
+            pool.submit(tx.transact, lambda: tx.put(key, "nested")).result()
+            assert not pool.submit(db.get, key).result()
+            with tx.lock(key + "/lock", ttl=60):
+                assert pool.submit(db.get, key + "/lock").result()
+            raise KeyError
+        with pytest.raises(errors.TransactionNotFound):
+            tx.put(key, "late")
+    assert not db.get(key)

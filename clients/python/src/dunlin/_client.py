@@ -466,6 +466,7 @@ class Client(Connection):
 
         It includes this client's requests from the current thread or task. New tasks inherit it, and signal handlers
         do not. In a process that is forked within the block, requests and the commit raise `RuntimeError`.
+        The target of `as` is a client that belongs to the transaction in every thread, and fails once that has ended.
         A transaction can contain 63 nested blocks, not counting those that were discarded.
         The commit raises `TransactionConflict` if a key has changed since it was read: see `transact`. That error
         also replaces an exception of the block, which may then have been caused by inconsistent values.
@@ -479,7 +480,7 @@ class Client(Connection):
         level = Transaction(self._operations, marker_prefix)
         try:
             with self._level(level, ttl, exclusive):
-                yield self
+                yield self._with_operations(level.bind(self._operations))
         finally:
             level.deactivate()
 

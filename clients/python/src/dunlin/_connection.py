@@ -114,8 +114,11 @@ class Connection:
 
     def with_options(self: C, **changes: Unpack[OptionChanges]) -> C:
         """Returns a client with different `Options` that shares this pool, e.g. `db.with_options(w="all")`."""
+        return self._with_operations(self._operations.with_options(**changes))
+
+    def _with_operations(self: C, operations: Operations) -> C:
         other = copy.copy(self)
-        other._operations = self._operations.with_options(**changes)
+        other._operations = operations
         return other
 
     def _request(self, attempt: Attempt) -> httpx.Request:

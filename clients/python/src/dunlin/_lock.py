@@ -39,7 +39,7 @@ class Lock:
     """A lock on a strong key, which the client renews in the background."""
 
     def __init__(self, operations: Operations, key: str | bytes, ttl: Ttl, wait: Ttl | None) -> None:
-        outside = replace(operations, transaction=ContextVar("dunlin_transaction", default=None))
+        outside = replace(operations, transaction=ContextVar("dunlin_transaction", default=None), bound=None)
         # All requests of a lock are safe to repeat.
         self._operations = outside.with_options(r=None, w=None, sloppy=None, repeat_writes=True)
         self._key, self._holder = key_bytes(key), uuid.uuid4().hex

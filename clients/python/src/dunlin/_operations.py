@@ -120,6 +120,8 @@ class Operations:
         default_factory=lambda: ContextVar("dunlin_transaction", default=None)
     )
     """The transaction that is active in the current thread or task."""
+    bound: OpenTransaction | None = None
+    """The transaction that these operations belong to in every thread and task."""
     preferred: str | None = None
     """The URL of a node that is tried first."""
     delay: float = 0.0
@@ -132,6 +134,9 @@ class Operations:
     def active_transaction(self) -> OpenTransaction | None:
         """Returns the caller's transaction. A signal handler is not part of the transaction that it interrupts."""
         transaction = self.transaction.get()
+        if self.bound is not None and self.bound.signal_handler is current_signal_handler():
+            is_same = transaction is not None and transaction.id == self.bound.id
+            transaction = transaction if is_same else self.bound
         if transaction is None or transaction.signal_handler is not current_signal_handler():
             return None
         transaction.check_process()

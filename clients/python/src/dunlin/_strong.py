@@ -37,10 +37,10 @@ class CommitMarker:
         # Unlike the monotonic clock, this one also advances while the machine is suspended.
         self._created = time.time()
 
-    def write(self) -> Steps[None]:
-        """Adds the marker to the active transaction."""
+    def write(self, transaction: Operations) -> Steps[None]:
+        """Adds the marker to a transaction."""
         put = Put(self._key, "committed", ttl=COMMITTED_TTL_SECONDS, only_if=Condition.ABSENT)
-        yield from self._operations.put(put)
+        yield from transaction.put(put)
 
     def resolve(self) -> Steps[bool | None]:
         """Returns whether the transaction has committed, or `None` if unknown. After `False` it never commits."""
@@ -95,20 +95,24 @@ class Transaction:
         )
         self._open, self._depth = OpenTransaction(response.json()["id"], response.url, self._reads), 1
 
+    def bind(self, operations: Operations) -> Operations:
+        """Returns operations that are part of the transaction in every thread and task."""
+        return dataclasses.replace(operations, bound=self._open)
+
     def activate(self) -> None:
         """Makes the requests of the current thread or task part of the transaction."""
         self._operations.transaction.set(self._open)
 
     def deactivate(self) -> None:
         """Undoes `activate`. Callers repeat it, because an exception from a signal handler can skip any one call."""
-        if self._depth == 1 and self._operations.transaction.get() is self._open:
+        if self._depth > 0 and self._operations.transaction.get() is self._open:
             self._operations.transaction.set(self._previous)
 
     def write_marker(self) -> Steps[None]:
-        """Adds the commit marker, if the transaction has a prefix for it. The level must be active."""
+        """Adds the commit marker, if the transaction has a prefix for it."""
         if self._marker_prefix is not None:
             self._marker = CommitMarker(self._operations, self._marker_prefix)
-            yield from self._marker.write()
+            yield from self._marker.write(self.bind(self._operations))
 
     def keep(self) -> Steps[None]:
         """Commits the outermost level. A nested level stays open, and is committed or discarded with its parent."""
