@@ -312,3 +312,18 @@ def test_client_of_a_transaction_belongs_to_it_in_other_threads(db: Client, key:
         with pytest.raises(errors.TransactionNotFound):
             tx.put(key, "late")
     assert not db.get(key)
+
+
+def test_rollback_beside_a_write_of_another_thread_prevents_the_commit(db: Client, key: str) -> None:
+    def run(*, is_within: bool) -> None:
+        with ThreadPoolExecutor(1) as pool, db.transaction() as outer:
+            db.put(key, "outer")
+            with suppress(KeyError), db.transaction() as inner:
+                pool.submit((inner if is_within else outer).put, key, "thread").result()
+                raise KeyError
+
+    with pytest.raises(errors.TransactionNotFound, match="one at a time"):
+        run(is_within=False)
+    assert not db.get(key)
+    run(is_within=True)
+    assert db.get(key).text == "outer"

@@ -89,6 +89,31 @@ LISTINGS = frozenset({("GET", "/kv"), ("POST", "/query")})
 """The requests that list keys. They take no write quorum."""
 
 
+class Overlaps:
+    """Detects which requests and nested levels of a transaction run concurrently.
+
+    A node has one stack of levels, so a rollback also discards the concurrent writes of other threads and tasks.
+    """
+
+    def __init__(self) -> None:
+        self._running: set[object] = set()
+        self._overlapped: set[object] = set()
+
+    def start(self, work: object, enclosing: frozenset[object]) -> None:
+        """Records the start of a request or a level within the levels `enclosing`."""
+        self._running.add(work)
+        concurrent = self._running - enclosing
+        if len(concurrent) > 1:
+            self._overlapped.update(concurrent)
+
+    def finish(self, work: object) -> bool:
+        """Records the end of a request or a level, and returns whether anything outside of it has run meanwhile."""
+        self._running.discard(work)
+        has_overlapped = work in self._overlapped
+        self._overlapped.discard(work)
+        return has_overlapped
+
+
 @dataclass(frozen=True)
 class OpenTransaction:
     """The state that the requests of an interactive transaction share."""
@@ -103,6 +128,17 @@ class OpenTransaction:
     """The call of a signal handler that began the transaction, if any."""
     unfinished: set[object] = field(default_factory=set)
     """The nested levels that are neither kept nor known to be discarded."""
+    overlaps: Overlaps = field(default_factory=Overlaps)
+    enclosing: frozenset[object] = frozenset()
+    """The nested levels that contain the caller. Only this field differs between the levels."""
+
+    def track(self, request: Steps[Response]) -> Steps[Response]:
+        """Runs a request, and records it in `overlaps`."""
+        self.overlaps.start(request, self.enclosing)
+        try:
+            return (yield from request)
+        finally:
+            self.overlaps.finish(request)
 
     def check_process(self) -> None:
         """Raises `RuntimeError` in a process that has inherited the transaction."""
@@ -408,7 +444,8 @@ class Operations:
             prefix=key_bytes(prefix),
             preferred=operations.preferred,
         )
-        response = yield from deliver(request, self.nodes, operations.options, self.delay)
+        steps = deliver(request, self.nodes, operations.options, self.delay)
+        response = yield from (steps if transaction is None else transaction.track(steps))
         if transaction is not None and request.key is not None and not request.writes:
             # The response to a HEAD has no error code to check. The 404 of a key without a value has a context, and
             # strong keys have no siblings.

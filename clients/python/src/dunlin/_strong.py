@@ -75,10 +75,15 @@ class Transaction:
     def begin(self, ttl: Ttl | None, exclusive: str | bytes | None) -> Steps[None]:
         """Opens the level."""
         if outer := self._operations.active_transaction():
-            self._open = outer
+            self._open = dataclasses.replace(outer, enclosing=outer.enclosing | {self})
             if (ttl, exclusive, self._marker_prefix) != (None, None, None):
                 raise ValueError("only the outermost transaction can have ttl, exclusive or marker_prefix")
-            self._depth = yield from self._change_depth("begin")
+            outer.overlaps.start(self, outer.enclosing)
+            try:
+                self._depth = yield from self._change_depth("begin")
+            except errors.TransactionTooLarge:
+                outer.overlaps.finish(self)
+                raise
             outer.unfinished.add(self)
             return
         operations = self._operations
@@ -118,11 +123,15 @@ class Transaction:
         """Commits the outermost level. A nested level stays open, and is committed or discarded with its parent."""
         self._open.check_process()
         if self._depth > 1:
+            self._open.overlaps.finish(self)
             self._open.unfinished.discard(self)
             return
         if self._open.unfinished:
             yield from self._abort()
-            raise errors.TransactionNotFound("the transaction was aborted, because a nested block has not finished")
+            raise errors.TransactionNotFound(
+                "the transaction was aborted, because a nested block has not finished, or has failed while another "
+                "task used the transaction: run nested blocks one at a time"
+            )
         last_start, unknown = time.monotonic() + self._operations.options.retry_for, None
         operations = self._operations.at_node_of(self._open)
         self.may_have_committed = True
@@ -178,7 +187,9 @@ class Transaction:
         try:
             while (yield from self._change_depth("rollback")) >= self._depth:
                 pass
-            self._open.unfinished.discard(self)
+            # Otherwise the rollback may have discarded other writes too, so the transaction must not commit.
+            if not self._open.overlaps.finish(self):
+                self._open.unfinished.discard(self)
         except errors.DunlinError:
             if isinstance(cause, Exception):
                 raise
