@@ -21,6 +21,7 @@ RULES = {
     r"an `async with`": "a `with`",
     r"\b(async|await) ": "",
     r"\basyncio\b": "time",
+    r"from contextlib import": "from ._blocks import",
     r"\basynccontextmanager\b": "contextmanager",
     r"\bAwaitable, ": "",
     r"\bAwaitable\[(\w+)\]": r"\1",

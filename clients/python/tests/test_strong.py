@@ -327,3 +327,14 @@ def test_rollback_beside_a_write_of_another_thread_prevents_the_commit(db: Clien
     assert not db.get(key)
     run(is_within=True)
     assert db.get(key).text == "outer"
+
+
+def test_synchronous_lock_and_transaction_refuse_a_coroutine_function(db: Client, key: str) -> None:
+    async def view() -> None:
+        pass
+
+    protectors: list[Any] = [db.lock(key), db.transaction(), db.transact]
+    for protect in protectors:
+        with pytest.raises(TypeError, match="the function"):
+            protect(view)
+    assert db.lock(key, ttl=60)(db.get)(key)

@@ -11,6 +11,7 @@ from typing import Any, BinaryIO, Literal, TypeVar, cast, overload
 
 import httpx
 
+from ._blocks import check_finished
 from ._concurrency import AsyncSession, AsyncSessions, PoolSettings
 from ._connection import GRACE_SECONDS, POLL_SECONDS, Connection, failure_of, may_be_truncated
 from ._delivery import Attempt, ConnectionFailure, Outcome, Response, Steps
@@ -505,7 +506,7 @@ class AsyncClient(Connection):
             level = Transaction(self._operations, marker_prefix, reruns.reads)
             try:
                 async with self._level(level, ttl, exclusive):
-                    return await body()
+                    return check_finished(await body())
             except Reruns.ERRORS as error:
                 if level.may_have_committed:
                     raise

@@ -6,12 +6,13 @@ from __future__ import annotations
 
 import time
 from collections.abc import Generator, Iterator, Callable, Iterable, Mapping, Sequence
-from contextlib import contextmanager
+from ._blocks import contextmanager
 from dataclasses import replace
 from typing import Any, BinaryIO, Literal, TypeVar, cast, overload
 
 import httpx
 
+from ._blocks import check_finished
 from ._concurrency import Session, Sessions, PoolSettings
 from ._connection import GRACE_SECONDS, POLL_SECONDS, Connection, failure_of, may_be_truncated
 from ._delivery import Attempt, ConnectionFailure, Outcome, Response, Steps
@@ -506,7 +507,7 @@ class Client(Connection):
             level = Transaction(self._operations, marker_prefix, reruns.reads)
             try:
                 with self._level(level, ttl, exclusive):
-                    return body()
+                    return check_finished(body())
             except Reruns.ERRORS as error:
                 if level.may_have_committed:
                     raise

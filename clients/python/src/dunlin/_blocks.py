@@ -1,0 +1,42 @@
+"""Keeps the locks and transactions of the synchronous client from ending before the code that they protect starts."""
+
+from __future__ import annotations
+
+import functools
+import inspect
+from collections.abc import Callable, Iterator
+from contextlib import _GeneratorContextManager
+from typing import Any, ParamSpec, TypeVar
+
+P = ParamSpec("P")
+T = TypeVar("T")
+F = TypeVar("F", bound=Callable[..., Any])
+
+
+# A wrapper instead of a subclass would add points at which a signal handler can skip the end of a block.
+class Block(_GeneratorContextManager[T]):
+    """A context manager that can decorate only functions whose code runs during the call."""
+
+    def __call__(self, func: F) -> F:
+        if inspect.iscoroutinefunction(func) or inspect.isgeneratorfunction(func) or inspect.isasyncgenfunction(func):
+            raise TypeError("the function would run after the lock or transaction has ended: use a with block in it")
+        return super().__call__(func)
+
+
+def contextmanager(function: Callable[P, Iterator[T]]) -> Callable[P, Block[T]]:
+    """Like `contextlib.contextmanager`, but the result is a `Block`."""
+    generator: Callable[..., Any] = function
+
+    @functools.wraps(function)
+    def create(*args: P.args, **named: P.kwargs) -> Block[T]:
+        return Block(generator, args, named)
+
+    return create
+
+
+def check_finished(result: T) -> T:
+    """Returns the result of a transaction's function. Raises `TypeError` if it is a coroutine."""
+    if inspect.iscoroutine(result):
+        result.close()
+        raise TypeError("the function returned a coroutine: await it within a transaction of AsyncClient")
+    return result
