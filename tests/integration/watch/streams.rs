@@ -40,6 +40,11 @@ fn events_carry_items_and_resume_at_another_node(cluster: &Cluster, prefix: &str
     send(cluster, put("lease", "x").query("ttl", "1h"));
     let event = until(&mut summaries, "put", "lease");
     assert!(event.data["expires_at"].is_string() && event.data["value"].is_null(), "{event:?}");
+    if prefix.starts_with("strong/") {
+        let touch = json!({"then": [{"op": "touch", "key": format!("{prefix}lease"), "ttl": "none"}]});
+        send(cluster, Request::raw(Method::POST, "/txn").json(&touch));
+        while !until(&mut summaries, "put", "lease").data["expires_at"].is_null() {}
+    }
     send(cluster, put("lease", "x").query("ttl", "100ms"));
     until(&mut summaries, "delete", "lease");
 }

@@ -8,7 +8,7 @@ use crate::replication::{
     WatchedKeys, WatchedPrefixes,
 };
 use bytes::Bytes;
-use dunlin_model::base::{Key, NodeId, successor};
+use dunlin_model::base::{Key, NodeId, WallTime, successor};
 use dunlin_model::causal::{Filled, is_deleted};
 use dunlin_model::ring::Layout;
 use dunlin_store::KeyQuery;
@@ -74,8 +74,16 @@ pub struct Watch {
     starts_with_existing_keys: bool,
     batch: Option<Batch>,
     is_synced: bool,
-    /// The live hash in the last event of recent keys, in two generations with the newer one first.
-    sent: [BTreeMap<Key, u64>; 2],
+    /// The state in the last event of recent keys, in two generations with the newer one first.
+    sent: [BTreeMap<Key, SentState>; 2],
+}
+
+/// Identifies the state of a key in an event.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct SentState {
+    live_hash: u64,
+    /// A touch changes the expiry of a strong key, but not its live hash (touch rule).
+    expires_at: Option<WallTime>,
 }
 
 /// Keys that wait to be read.
@@ -266,7 +274,7 @@ impl Watch {
             }
             let Some((key, reason)) = self.batch.as_mut().and_then(|batch| batch.keys.pop_front()) else { break };
             let is_needed = reason == Reason::Changed || !state.versions.is_empty();
-            if is_needed && self.remember(&key, state.live_hash()) {
+            if is_needed && self.remember(&key, &state) {
                 events.push(WatchEvent::Changed(key, state));
             }
         }
@@ -281,13 +289,15 @@ impl Watch {
     }
 
     /// Records the state that the watcher is about to have. Returns `false` if the watcher is known to have it already.
-    fn remember(&mut self, key: &Key, live_hash: u64) -> bool {
+    fn remember(&mut self, key: &Key, state: &Filled) -> bool {
+        let expires_at = state.versions.first().and_then(|version| version.content.expires_at);
+        let sent = SentState { live_hash: state.live_hash(), expires_at };
         let [newer, older] = &mut self.sent;
-        let previous = newer.insert(key.clone(), live_hash).or_else(|| older.remove(key));
+        let previous = newer.insert(key.clone(), sent).or_else(|| older.remove(key));
         if newer.len() >= REMEMBERED_KEYS {
             *older = std::mem::take(newer);
         }
-        previous != Some(live_hash)
+        previous != Some(sent)
     }
 }
 
