@@ -2,9 +2,13 @@
 # Builds the container image and runs it: alone, with joined nodes, with Compose, and with the command line and
 # environment of the Kubernetes manifest. Containers are killed and volumes deleted on the way.
 #
-# Usage: tests/containers.sh [single] [compose] [kubernetes]     (default: all three)
+# Usage: tests/containers.sh [single] [compose] [kubernetes] [kubelet]     (default: the first three)
 #
 # Needs Docker or Podman with Compose, curl, Python 3 with PyYAML, and free ports 8101 to 8103.
+#
+# The kubelet suite runs the manifest on a temporary Kubernetes cluster. It needs root on Linux, the Debian packages
+# containerd, containernetworking-plugins and iptables, and the conda-forge packages kubernetes-server,
+# kubernetes-client, etcd and coredns on the PATH.
 #
 #   ENGINE          docker or podman (default: the first that works)
 #   COMPOSE         the Compose command (default: "$ENGINE compose")
@@ -163,6 +167,22 @@ kubernetes() {
     eventually has_three_replicas 8101 first
 }
 
+with_kubelet() {
+    hash containerd coredns etcd iptables kube-apiserver kubectl kubelet openssl
+    # The sandbox of a pod needs an image that only waits.
+    mkdir "$scratch/pause"
+    printf 'FROM %s\nENTRYPOINT ["sleep", "1d"]\n' "$DUNLIN_IMAGE" > "$scratch/pause/Dockerfile"
+    "$engine" build --tag "$DUNLIN_IMAGE:pause" "$scratch/pause"
+    "$engine" tag "$DUNLIN_IMAGE" "$DUNLIN_IMAGE:node"
+    for image in node pause; do
+        "$engine" save --output "$scratch/$image.tar" "$DUNLIN_IMAGE:$image"
+        "$engine" rmi "$DUNLIN_IMAGE:$image"
+    done
+    "$engine" create --name "$prefix-binary" "$DUNLIN_IMAGE"
+    "$engine" cp "$prefix-binary:/usr/local/bin/dunlin" "$scratch/dunlin"
+    unshare --net --pid --mount-proc --kill-child tests/kubelet.sh "$scratch"
+}
+
 if [ -n "${DUNLIN_BINARY:-}" ]; then
     mkdir "$scratch/binary"
     cp "$DUNLIN_BINARY" "$scratch/binary/dunlin"
@@ -176,6 +196,7 @@ for suite in "$@"; do
     case $suite in
     single | kubernetes) $suite ;;
     compose) with_compose ;;
+    kubelet) with_kubelet ;;
     *) fail "unknown suite: $suite" ;;
     esac
     remove_all
