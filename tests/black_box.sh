@@ -3,6 +3,7 @@
 #
 # Usage: tests/black_box.sh [conformance] [openapi] [python-client] [console] [example] [proxies] [typescript] [recipes] [walkthrough]     (default: all)
 #        DUNLIN_OLD_BINARY=FILE DUNLIN_OLD_SOURCE=DIR tests/black_box.sh upgrade
+#        tests/black_box.sh traces     (needs a binary built with `--features otlp`)
 #
 # Needs Python 3 and a package index, and installs its tools in target/python.
 # The console, example, proxies and typescript suites need Chromium on the PATH or in CHROMIUM. As root on Debian, they install it.
@@ -138,6 +139,11 @@ run() (
         [ -d "$old_client/dunlin" ] || { echo "$old_client has no Python client" >&2; exit 1; }
         "$tools/ruff" check --quiet tests/upgrade
         PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 PYTHONPATH=$old_client "$tools/python" -m pytest --quiet tests/upgrade
+        ;;
+    traces)
+        install 'ddapm-test-agent>=1.69,<2'
+        "$tools/ruff" check --quiet tests/traces
+        "$tools/python" -m pytest --quiet tests/traces
         ;;
     walkthrough)
         PATH="$(dirname "$DUNLIN_BINARY"):$PATH" tests/walkthrough.sh

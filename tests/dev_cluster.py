@@ -26,6 +26,9 @@ class Cluster:
     def admin_token(self, node: str) -> str:
         return (self._directory / node / "data/admin-token").read_text().strip()
 
+    def log(self, node: str) -> str:
+        return (self._directory / node / "log").read_text()
+
     def pid(self, node: str) -> int:
         return int((self._directory / node / "pid").read_text())
 

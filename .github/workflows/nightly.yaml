@@ -110,7 +110,9 @@ jobs:
                 cargo run --release --manifest-path chaos/porcupine/Cargo.toml -- target/$scenario.ndjson
               done
           - name: otlp
-            run: cargo test --locked --workspace --features otlp --test integration traces
+            run: |
+              cargo test --locked --workspace --features otlp --test integration traces
+              DUNLIN_BINARY=$PWD/target/debug/dunlin tests/black_box.sh traces
           - name: upgrade
             run: DUNLIN_OLD_BINARY=target/release/dunlin-old DUNLIN_OLD_SOURCE=target/old-source tests/black_box.sh upgrade
           - name: black-box
