@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import os
-import random
 import socket
 import subprocess
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import httpx
@@ -19,6 +18,8 @@ NEW = os.environ["DUNLIN_BINARY"]
 # The key also encrypts cluster backups. The old binary ignores variables that it does not know.
 ENVIRONMENT = os.environ | {"DUNLIN_STORAGE_ENCRYPTION_KEY": "5a" * 32, "DUNLIN_LIMITS_DRAIN_PERIOD": "0"}
 
+MAX_PORT_ATTEMPTS = 100
+
 
 class Cluster:
     """Nodes are numbered from 0. `token` is the credential of all commands and requests."""
@@ -29,11 +30,11 @@ class Cluster:
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
         self._directory = directory
         self._http = httpx.Client(trust_env=False, timeout=TIMEOUT_SECONDS, headers={"Connection": "close"})
-        port = free_ports(2 * size)
-        self.urls = [f"http://127.0.0.1:{port + node}" for node in self.nodes]
-        peers = ",".join(f"node{node}=127.0.0.1:{port + 2 * node}" for node in self.nodes)
-        options = f"--nodes {peers} --replicas {size} --partitions 16 --http-port-base {port}"
-        self.run(binary, f"cluster init {options} --dir", directory)
+        self._http_ports = ExitStack()
+        self.urls = [f"http://127.0.0.1:{reserve_http_port(self._http_ports)}" for _ in self.nodes]
+        with ExitStack() as sockets:
+            peers = ",".join(f"node{node}=127.0.0.1:{reserve_peer_port(sockets)}" for node in self.nodes)
+            self.run(binary, f"cluster init --nodes {peers} --replicas {size} --partitions 16 --dir", directory)
 
     def __enter__(self) -> Cluster:
         return self
@@ -42,12 +43,14 @@ class Cluster:
         for node in list(self.processes):
             self.kill(node)
         self._http.close()
+        self._http_ports.close()
 
     def directory(self, node: int) -> Path:
         return self._directory / f"node{node}"
 
     def start(self, node: int, binary: str) -> None:
         command = [binary, "serve", "--config", self.directory(node) / "node.toml"]
+        command += ["--node-http-address", self.urls[node].removeprefix("http://")]
         with (self.directory(node) / "log").open("a") as log:
             self.processes[node] = subprocess.Popen(command, env=ENVIRONMENT, stdout=log, stderr=log)
 
@@ -115,15 +118,21 @@ class Refused(Exception):
     """A command or request has failed with this message."""
 
 
-def free_ports(count: int) -> int:
-    """Returns the first of `count` free ports. They are not ephemeral, so no connection takes one during a restart."""
-    for first in random.sample(range(10_000, 30_000), 100):
-        with ExitStack() as sockets:
-            try:
-                for port in range(first, first + count):
-                    for kind in (socket.SOCK_STREAM, socket.SOCK_DGRAM):
-                        sockets.enter_context(socket.socket(type=kind)).bind(("127.0.0.1", port))
-            except OSError:
-                continue
-            return first
-    raise OSError("found no free ports")
+def reserve_http_port(sockets: ExitStack) -> int:
+    """Returns a port that a node can listen on. The kernel gives it to no other socket, also during a restart."""
+    holder = sockets.enter_context(socket.socket())
+    holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    holder.bind(("127.0.0.1", 0))
+    return holder.getsockname()[1]
+
+
+def reserve_peer_port(sockets: ExitStack) -> int:
+    """Returns a UDP port that the kernel has picked. Also reserves the next one, which a node uses for membership."""
+    for _ in range(MAX_PORT_ATTEMPTS):
+        holder = sockets.enter_context(socket.socket(type=socket.SOCK_DGRAM))
+        holder.bind(("127.0.0.1", 0))
+        port = holder.getsockname()[1]
+        with suppress(OSError, OverflowError):
+            sockets.enter_context(socket.socket(type=socket.SOCK_DGRAM)).bind(("127.0.0.1", port + 1))
+            return port
+    raise OSError("found no two adjacent free ports")
