@@ -338,3 +338,57 @@ def test_synchronous_lock_and_transaction_refuse_a_coroutine_function(db: Client
         with pytest.raises(TypeError, match="the function"):
             protect(view)
     assert db.lock(key, ttl=60)(db.get)(key)
+
+
+def test_write_after_the_rollback_of_its_block_is_refused(db: Client, key: str) -> None:
+    with ThreadPoolExecutor(1) as pool, db.transaction():
+        db.put(key, "outer")
+        with suppress(KeyError), db.transaction() as inner:
+            raise KeyError
+        with pytest.raises(errors.TransactionNotFound, match="discarded"):
+            pool.submit(inner.put, key, "late").result()
+    assert db.get(key).text == "outer"
+
+
+def test_write_that_a_rollback_overtakes_prevents_the_commit(cluster: Cluster, other: Client, key: str) -> None:
+    steps = []
+
+    def delay_put(call: Call) -> Reply:
+        if call.method == "PUT":
+            steps.append("sent")
+            wait_until(lambda: "rolled back" in steps)
+        return call.forward(cluster.urls[0])
+
+    def run(db: Client) -> None:
+        with db.transaction(), ThreadPoolExecutor(1) as pool:
+            with suppress(KeyError), db.transaction() as inner:
+                pool.submit(inner.put, key, "late")
+                wait_until(lambda: "sent" in steps)
+                raise KeyError
+            steps.append("rolled back")
+
+    with proxy(delay_put) as front, Client(front.url, options=PATIENT) as db, pytest.raises(errors.TransactionNotFound):
+        run(db)
+    assert not other.get(key)
+
+
+def test_write_with_an_unknown_outcome_prevents_the_commit(cluster: Cluster, other: Client, key: str) -> None:
+    puts = []
+
+    def lose_response(call: Call) -> Reply:
+        reply = call.forward(cluster.urls[0])
+        if call.method != "PUT":
+            return reply
+        puts.append(call)
+        return Reply(502)
+
+    with (
+        proxy(lose_response) as front,
+        Client(front.url, options=PATIENT) as db,
+        pytest.raises(errors.TransactionNotFound, match="a write"),
+        db.transaction(),
+        suppress(errors.OutcomeUnknown),
+    ):
+        db.with_options(repeat_writes=True).put(key, "unknown")
+    assert len(puts) == 1
+    assert not other.get(key)

@@ -127,18 +127,32 @@ class OpenTransaction:
     signal_handler: object = field(default_factory=current_signal_handler)
     """The call of a signal handler that began the transaction, if any."""
     unfinished: set[object] = field(default_factory=set)
-    """The nested levels that are neither kept nor known to be discarded."""
+    """The nested levels and the writes whose effect is unknown. Each prevents the commit."""
+    discarded: set[object] = field(default_factory=set)
+    """The nested levels whose rollback has started."""
     overlaps: Overlaps = field(default_factory=Overlaps)
     enclosing: frozenset[object] = frozenset()
     """The nested levels that contain the caller. Only this field differs between the levels."""
 
-    def track(self, request: Steps[Response]) -> Steps[Response]:
-        """Runs a request, and records it in `overlaps`."""
+    def track(self, request: Steps[Response], *, writes: bool) -> Steps[Response]:
+        """Runs a request, and records it in `overlaps` and `unfinished`."""
+        if self.enclosing & self.discarded:
+            raise errors.TransactionNotFound("the nested block of this request has been discarded")
         self.overlaps.start(request, self.enclosing)
+        if writes:
+            self.unfinished.add(request)
         try:
-            return (yield from request)
+            response = yield from request
+        except errors.DunlinError as error:
+            if not isinstance(error, errors.OutcomeUnknown):
+                self.unfinished.discard(request)
+            raise
         finally:
             self.overlaps.finish(request)
+        # A write that reaches the node after the rollback of its level becomes part of the outer level.
+        if not self.enclosing & self.discarded:
+            self.unfinished.discard(request)
+        return response
 
     def check_process(self) -> None:
         """Raises `RuntimeError` in a process that has inherited the transaction."""
@@ -182,7 +196,8 @@ class Operations:
         """Returns the operations for the requests of a transaction."""
         # A rerun on another node is faster than waiting for this one.
         operations = self if transaction.reads is None else self.with_options(retry_for=0.0)
-        return replace(operations, preferred=transaction.url)
+        # The first attempt of a repeated write could arrive after a later write or a rollback.
+        return replace(operations.with_options(repeat_writes=False), preferred=transaction.url)
 
     def get(self, key: str | bytes) -> Steps[Entry]:
         """Reads a key."""
@@ -445,7 +460,7 @@ class Operations:
             preferred=operations.preferred,
         )
         steps = deliver(request, self.nodes, operations.options, self.delay)
-        response = yield from (steps if transaction is None else transaction.track(steps))
+        response = yield from (steps if transaction is None else transaction.track(steps, writes=request.writes))
         if transaction is not None and request.key is not None and not request.writes:
             # The response to a HEAD has no error code to check. The 404 of a key without a value has a context, and
             # strong keys have no siblings.

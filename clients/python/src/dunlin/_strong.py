@@ -129,8 +129,8 @@ class Transaction:
         if self._open.unfinished:
             yield from self._abort()
             raise errors.TransactionNotFound(
-                "the transaction was aborted, because a nested block has not finished, or has failed while another "
-                "task used the transaction: run nested blocks one at a time"
+                "the transaction was aborted, because a write or a nested block has not finished, or a nested block "
+                "has failed while another task used the transaction: await each write, and run blocks one at a time"
             )
         last_start, unknown = time.monotonic() + self._operations.options.retry_for, None
         operations = self._operations.at_node_of(self._open)
@@ -184,6 +184,7 @@ class Transaction:
         if self._depth == 1:
             yield from self._abort()
             return
+        self._open.discarded.add(self)
         try:
             while (yield from self._change_depth("rollback")) >= self._depth:
                 pass
