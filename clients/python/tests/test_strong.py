@@ -18,7 +18,7 @@ import pytest
 from dev_cluster import Cluster, wait_until
 from proxy import Call, Reply, proxy
 
-from dunlin import AsyncClient, Client, Compare, Get, Increment, Options, Put, Touch, errors
+from dunlin import AsyncClient, Client, Compare, Condition, Get, Increment, Options, Put, Touch, errors
 
 PATIENT = Options(timeout=30.0, retry_for=60.0)
 
@@ -392,3 +392,11 @@ def test_write_with_an_unknown_outcome_prevents_the_commit(cluster: Cluster, oth
         db.with_options(repeat_writes=True).put(key, "unknown")
     assert len(puts) == 1
     assert not other.get(key)
+
+
+def test_failed_operation_of_a_batch_discards_the_transaction(db: Client, key: str) -> None:
+    with pytest.raises(errors.NotIncrementable), db.transaction():
+        db.batch([Put(key, "text"), Increment(key)])
+    with db.transaction():
+        [result] = db.batch([Put(key, "", only_if=Condition.PRESENT)])
+    assert isinstance(result, errors.PreconditionFailed)

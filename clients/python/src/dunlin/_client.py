@@ -257,7 +257,7 @@ class Client(Connection):
         """Runs many operations in few requests and returns their results in order.
 
         The result of a failed operation is its error, which is not raised. Operations on the same key run in order.
-        A batch is not atomic.
+        A batch is not atomic. In a transaction, it raises the first error other than a false condition.
         """
         return self._run(self._operations.batch([*operations]))
 

@@ -326,6 +326,8 @@ class Operations:
                 raise errors.OutcomeUnknown(f"a part of the batch has run, and the rest failed: {error}") from error
             raise
         self._record_reads(key_bytes(result.key) for result in results if isinstance(result, Entry))
+        if self.active_transaction() is not None:
+            _raise_first_failure(results)
         return results
 
     def _send_batch(self, operations: Sequence[Operation], items: list[dict[str, Any]]) -> Steps[list[Result]]:
@@ -492,6 +494,14 @@ def _succeeds_only_once(compare: Sequence[Compare], then: Sequence[Operation]) -
     stored = {key_bytes(each.key) for each in then if isinstance(each, Put | Patch | Increment)}
     stored -= {key_bytes(each.key) for each in then if isinstance(each, Delete)}
     return any(key_bytes(each.key) in stored for each in compare if each.exists is False or each.revision is not None)
+
+
+def _raise_first_failure(results: Sequence[Result]) -> None:
+    """Keeps a transaction from committing a part of a batch unnoticed. A false condition is not a failure."""
+    for result in results:
+        is_false_condition = isinstance(result, errors.PreconditionFailed | errors.PatchTestFailed)
+        if isinstance(result, errors.DunlinError) and not is_false_condition:
+            raise result
 
 
 def _may_have_written(operation: Operation, result: Result) -> bool:
