@@ -400,3 +400,10 @@ def test_failed_operation_of_a_batch_discards_the_transaction(db: Client, key: s
     with db.transaction():
         [result] = db.batch([Put(key, "", only_if=Condition.PRESENT)])
     assert isinstance(result, errors.PreconditionFailed)
+
+
+def test_protected_function_must_not_return_a_generator(db: Client, key: str) -> None:
+    with pytest.raises(TypeError, match="generator"):
+        db.transact(lambda: db.entries(key))
+    with pytest.raises(TypeError, match="generator"):
+        db.lock(key, ttl=60)(lambda: db.entries(key))()

@@ -6,7 +6,7 @@ import functools
 import inspect
 from collections.abc import Callable, Iterator
 from contextlib import _GeneratorContextManager
-from typing import Any, ParamSpec, TypeVar
+from typing import Any, ParamSpec, TypeVar, cast
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -20,7 +20,13 @@ class Block(_GeneratorContextManager[T]):
     def __call__(self, func: F) -> F:
         if inspect.iscoroutinefunction(func) or inspect.isgeneratorfunction(func) or inspect.isasyncgenfunction(func):
             raise TypeError("the function would run after the lock or transaction has ended: use a with block in it")
-        return super().__call__(func)
+
+        # Another decorator can hide the kind of the function.
+        @functools.wraps(func)
+        def checked(*args: Any, **named: Any) -> Any:
+            return check_finished(func(*args, **named))
+
+        return super().__call__(cast(F, checked))
 
 
 def contextmanager(function: Callable[P, Iterator[T]]) -> Callable[P, Block[T]]:
@@ -35,8 +41,10 @@ def contextmanager(function: Callable[P, Iterator[T]]) -> Callable[P, Block[T]]:
 
 
 def check_finished(result: T) -> T:
-    """Returns the result of a transaction's function. Raises `TypeError` if it is a coroutine."""
+    """Returns the result of a protected function. Raises `TypeError` if it is a coroutine or a generator."""
     if inspect.iscoroutine(result):
         result.close()
-        raise TypeError("the function returned a coroutine: await it within a transaction of AsyncClient")
+        raise TypeError("the function returned a coroutine: await it within a lock or transaction of AsyncClient")
+    if inspect.isgenerator(result) or inspect.isasyncgen(result):
+        raise TypeError("the function returned a generator, which would run unprotected: return a list")
     return result
