@@ -119,3 +119,9 @@ def test_update_refuses_text_for_an_encoded_value(db: Any, key: str) -> None:
     assert gzip.decompress(db.get(key).only.value) == b"old"
     db.update(key, lambda _: Sibling(b"new"))
     assert db.get(key).only.headers == {}
+
+
+def test_update_keeps_metadata_with_a_tab(db: Any, key: str) -> None:
+    db.put(key, "1", metadata={"title": "a\tb"})
+    db.update(key, lambda _: "2")
+    assert db.get(key).only.metadata == {"title": "a\tb"}

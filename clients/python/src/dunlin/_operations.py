@@ -446,7 +446,7 @@ class Operations:
         # All keys of a transaction are strong.
         quorum = self._quorum_query(listing=(method, path) in LISTINGS) if transaction is None else ""
         for name, text in (headers or {}).items():
-            if not re.fullmatch("[ -~]*", text):
+            if not re.fullmatch("[\t -~]*", text):
                 raise ValueError(f"{name} is {text!r}: header values must be printable ASCII")
         request = Request(
             method=method,
