@@ -68,6 +68,18 @@ impl Namespace {
         self.settings.is_empty() || !self.settings.keys().all(is_permanent)
     }
 
+    /// Gives the namespace the type `counter`, and returns the names of the settings that this removes.
+    pub(super) fn make_counter(&mut self) -> Vec<&'static str> {
+        self.settings.insert("type".into(), "counter".into());
+        let mut removed = Vec::new();
+        for name in ["conflicts", "blind_writes"] {
+            if self.settings.remove(name).is_some() {
+                removed.push(name);
+            }
+        }
+        removed
+    }
+
     /// Makes the namespace strong, and returns the names of the settings that this removes.
     pub(super) fn make_strong(&mut self) -> Vec<&'static str> {
         self.settings.insert("consistency".into(), "strong".into());

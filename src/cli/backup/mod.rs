@@ -177,6 +177,12 @@ impl Restore {
         let summary = block_on(backup.restore(&session, self.existing()))
             .map_err(|error| cannot_start(&error))?
             .map_err(|error| anyhow!("cannot restore into {}: {error}", self.cluster.url()))?;
+        if !summary.is_complete() {
+            bail!(
+                "{summary}. The failed keys are counters in this cluster, which cannot hold their values from the \
+                 backup. Everything else was restored. To read those values, restore the backup into a new cluster"
+            );
+        }
         let done = json!({"contents": contents, "keys": summary});
         self.format.print(&done, &format!("restored {description}: {summary}\n"))
     }

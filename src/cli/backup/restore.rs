@@ -106,7 +106,8 @@ impl VerifiedBackup {
         self.manifest.contents(self.keys)
     }
 
-    /// Writes the backup into the cluster. Keys and policies that are not in the backup are kept.
+    /// Writes the backup into the cluster. Keys and policies that are not in the backup are kept. The summary
+    /// has failures only for the keys that are counters in the cluster and cannot hold their values.
     pub(super) async fn restore(self, session: &Arc<Session>, existing: Existing) -> Result<Summary> {
         let VerifiedBackup { id, mut manifest, line_count, lines, .. } = self;
         let prefix = manifest.key_prefix().to_vec();
@@ -127,6 +128,7 @@ impl VerifiedBackup {
         let rules = missing_partition_rules(session, &manifest.namespaces, &target.namespaces).await?;
         let counters = missing_counters(session, &manifest, &target.namespaces).await?;
         keep_outer_namespaces(session, &mut manifest.namespaces, &prefix, &target.namespaces).await?;
+        check_strong_namespaces(&manifest.namespaces, &target.namespaces)?;
         let incomplete =
             |error: anyhow::Error| anyhow!("{error}; the restore is incomplete, so run the same command again");
         // Only a restore that began without keys may continue without --force.
@@ -159,7 +161,7 @@ impl VerifiedBackup {
             never = keep_renewing(session, &start) => match never {},
         };
         let summary = imported.map_err(|error| incomplete(error.into()))?;
-        if !summary.is_complete() {
+        if summary.has_retryable_failures() {
             return Err(incomplete(anyhow!("{summary}; users and tokens were not restored")));
         }
 
@@ -250,6 +252,19 @@ async fn missing_counters(session: &Session, backup: &Manifest, present: &[Names
     Ok(missing)
 }
 
+/// Fails if a strong namespace in `restored` overlaps counters of the cluster.
+fn check_strong_namespaces(restored: &[Namespace], present: &[Namespace]) -> Result<()> {
+    for Namespace { prefix, .. } in restored.iter().filter(|namespace| namespace.is_strong()) {
+        if present.iter().any(|other| other.is_counter() && other.prefix.overlaps(prefix)) {
+            bail!(
+                "nothing was written, because namespace {prefix:?} is strong in the backup, but has counters in this \
+                 cluster; restore into a new cluster, or restore other keys with --prefix"
+            );
+        }
+    }
+    Ok(())
+}
+
 /// Removes the namespaces from `restored` that extend beyond `prefix`, unless they are absent and have no keys in the
 /// cluster. Fails if strong keys would then become eventual.
 async fn keep_outer_namespaces(
@@ -292,6 +307,14 @@ async fn restore_namespaces(
             for name in namespace.make_strong() {
                 eprintln!(
                     "namespace {:?} is strong in this cluster, so its setting {name} is left out",
+                    namespace.prefix
+                );
+            }
+        }
+        if present.iter().any(|outer| outer.is_counter() && outer.contains(namespace.prefix.as_bytes())) {
+            for name in namespace.make_counter() {
+                eprintln!(
+                    "namespace {:?} has counters in this cluster, so its setting {name} is left out",
                     namespace.prefix
                 );
             }

@@ -58,6 +58,9 @@ pub(crate) struct Summary {
     written: usize,
     expired: usize,
     failed: usize,
+    /// The failed keys that are counters, which cannot hold their values.
+    #[serde(skip)]
+    wrong_type: usize,
     /// Keys with a value that was already incomplete when it was exported.
     #[serde(skip_serializing_if = "is_zero")]
     incomplete: usize,
@@ -335,6 +338,11 @@ impl<'a> Importer<'a> {
                 self.summary.written += 1;
                 "it has siblings, but its namespace returns only the newest".to_owned()
             }
+            Err(ReplaceError::WrongType(error)) => {
+                self.summary.failed += 1;
+                self.summary.wrong_type += 1;
+                error
+            }
             Err(ReplaceError::Key(error)) => {
                 self.summary.failed += 1;
                 error
@@ -364,11 +372,16 @@ impl Summary {
     pub(crate) fn is_complete(&self) -> bool {
         self.failed == 0
     }
+
+    /// Returns whether a key has failed for another reason than the permanent type of its namespace.
+    pub(crate) fn has_retryable_failures(&self) -> bool {
+        self.failed > self.wrong_type
+    }
 }
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Summary { written, expired, failed, incomplete, skipped, stopped } = self;
+        let Summary { written, expired, failed, incomplete, skipped, stopped, .. } = self;
         write!(f, "{written} keys written, {expired} expired, {failed} failed")?;
         if *incomplete > 0 {
             write!(f, ", {incomplete} incomplete")?;

@@ -113,6 +113,7 @@ pub(super) fn missing_part() -> ReplaceError {
 
 fn classify(error: RequestError) -> ReplaceError {
     match error {
+        RequestError::Refused(problem) if problem.code == "wrong_type" => ReplaceError::WrongType(problem.to_string()),
         RequestError::Refused(problem) if problem.status == 413 => {
             ReplaceError::Key(format!("413: {problem}; raise limits.max_value_bytes"))
         }

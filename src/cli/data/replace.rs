@@ -33,6 +33,8 @@ pub(super) enum Replaced {
 pub(super) enum ReplaceError {
     /// This key was refused.
     Key(String),
+    /// The key is a counter, which cannot hold the value. The type is permanent, so every retry fails too.
+    WrongType(String),
     /// The cluster cannot take any writes.
     Cluster(String),
 }
@@ -112,7 +114,11 @@ impl KeyWriter<'_> {
                 // The key is a counter. Unlike an increment, a reset is safe to repeat. It reads all reachable replicas,
                 // whatever the namespace says, because the increments that it misses would count twice.
                 let reset = || put(self.key, sibling).query("reset", "true").query("r", "all");
-                return succeeded(sibling, &self.send(reset).await?);
+                let response = self.send(reset).await?;
+                if matches!(response.status, StatusCode::BAD_REQUEST | StatusCode::PAYLOAD_TOO_LARGE) {
+                    return Err(ReplaceError::WrongType(describe_problem(&response)));
+                }
+                return succeeded(sibling, &response);
             }
             if response.status != StatusCode::PRECONDITION_FAILED {
                 return succeeded(sibling, &response);

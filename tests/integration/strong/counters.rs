@@ -160,3 +160,28 @@ fn repeated_restore_does_not_add_to_a_counter() {
         }
     }
 }
+
+#[test]
+fn restore_completes_without_the_values_that_counters_cannot_hold() {
+    let (cluster, node) = single_node(&[]);
+    expect(200, set(&node, "c/", &json!({"conflicts": "newest"})));
+    expect(201, node.send(put("c/number", "7")));
+    expect(201, node.send(put("c/text", "x")));
+    expect(201, node.send(put("c/long", &"x".repeat(2000))));
+    expect(201, node.send(put("c/large", &"x".repeat(1_100_000))));
+    let file = cluster.path("backup");
+    let file = file.to_str().unwrap();
+    run(&node, &["backup", "--to", file]).unwrap();
+
+    let (_other, new) = single_node(&[]);
+    expect(200, set(&new, "c/", &counter_type()));
+    let report = run(&new, &["restore", file]).unwrap_err();
+    assert!(report.contains("3 failed") && report.contains("Everything else was restored"), "{report}");
+    assert_eq!(new.send(get("c/number")).body, "7");
+    assert!(new.get_json("/admin/restore")["backup"].is_null());
+
+    expect(200, set(&node, "s/", &json!({"consistency": "strong"})));
+    expect(200, set(&new, "s/a/", &counter_type()));
+    run(&node, &["backup", "--to", file, "--force"]).unwrap();
+    assert!(run(&new, &["restore", file, "--force"]).unwrap_err().contains("nothing was written"));
+}
