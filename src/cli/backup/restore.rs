@@ -19,7 +19,7 @@ use crate::data::pages::{Pages, RangeArgs};
 use crate::data::session::Session;
 use crate::process::escape::Escaped;
 use anyhow::{Result, anyhow, bail};
-use dunlin_api::{ClusterStatus, RecoveryRequest, RestoreRequest, RestoreStatus};
+use dunlin_api::{Authentication, ClusterStatus, RecoveryRequest, RestoreRequest, RestoreStatus};
 use dunlin_client::{Method, Request, escaped};
 use dunlin_model::base::KeyPrefix;
 use dunlin_model::ring::PartitionRule;
@@ -165,13 +165,7 @@ impl VerifiedBackup {
             return Err(incomplete(anyhow!("{summary}; users and tokens were not restored")));
         }
 
-        let mut credentials = manifest.credentials;
-        if existing == Existing::Refuse {
-            keep_existing("user", &mut credentials.users, &target.credentials.users);
-            keep_existing("token", &mut credentials.tokens, &target.credentials.tokens);
-        }
-        send_json(session, Method::POST, "/admin/restore/complete", &credentials).await.map_err(incomplete)?;
-        report_access(&target.credentials, &credentials);
+        restore_credentials(session, manifest.credentials, &target.credentials, existing).await.map_err(incomplete)?;
         Ok(summary)
     }
 }
@@ -184,6 +178,29 @@ async fn keep_renewing(session: &Session, start: &RestoreRequest) -> Infallible 
             eprintln!("warning: cannot record that the restore is still running: {error}");
         }
     }
+}
+
+/// Adds the `restored` credentials to a cluster that has the `present` ones, and ends the restore.
+async fn restore_credentials(
+    session: &Session,
+    mut restored: StoredCredentials,
+    present: &StoredCredentials,
+    existing: Existing,
+) -> Result<()> {
+    if existing == Existing::Refuse {
+        keep_existing("user", &mut restored.users, &present.users);
+        keep_existing("token", &mut restored.tokens, &present.tokens);
+    }
+    // Version 0.1.0 lacks this route, and always requires authentication while it has credentials.
+    let ends_anonymous_access = present.enables_authentication()
+        && restored.enables_authentication()
+        && fetch_json::<Authentication>(session, "/admin/auth").await.is_ok_and(|before| !before.enabled);
+    send_json(session, Method::POST, "/admin/restore/complete", &restored).await?;
+    report_access(present, &restored);
+    if ends_anonymous_access {
+        eprintln!("the cluster now requires authentication; to turn it off again, run `dunlin auth disable`");
+    }
+    Ok(())
 }
 
 /// Reports how the `restored` credentials have changed the access to a cluster that had the `present` ones.

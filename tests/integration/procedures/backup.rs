@@ -95,6 +95,9 @@ fn incomplete_restore_continues_after_a_restart_and_keeps_the_operators_password
     succeeds(&[&restore[..], &["--force"]].concat());
     let accepts = |user| run(&["get", "plain", "--user", user, "--url", &node.url()]).0 == Some(0);
     assert_eq!(["root:old", "root:new"].map(accepts), [true, false]);
+
+    succeeds(&["auth", "disable", "--user", "root:old", "--url", &node.url()]);
+    assert!(succeeds(&["restore", &file, "--force", "--url", &node.url()]).contains("now requires authentication"));
 }
 
 #[test]
