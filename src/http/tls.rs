@@ -6,7 +6,7 @@ use dunlin_host::process::error::ServeError;
 use dunlin_host::settings::{HostPattern, Tls};
 use dunlin_host::tls::certificates::{CertificateError, expires_at, provider};
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig};
 use std::path::PathBuf;
@@ -80,9 +80,21 @@ impl HttpTls {
         self.expires_at.load(Ordering::Relaxed)
     }
 
-    /// Reloads the files whenever they change. Never returns.
+    fn has_expired(&self, now: UnixTime) -> bool {
+        i128::from(self.expires_at()) < i128::from(now.as_secs())
+    }
+
+    /// Reloads the files whenever they change, and logs the expiry of the certificate once. Never returns.
     pub(super) async fn watch_files(self: Arc<Self>) {
+        let mut had_expired = false;
         loop {
+            // An expired certificate stays in use, because the local clock may be wrong.
+            let has_expired = self.has_expired(UnixTime::now());
+            if has_expired && !had_expired {
+                let file = self.files.certificate.display().to_string();
+                tracing::error!(%file, "the HTTPS certificate or one in its chain has expired; replace the file");
+            }
+            had_expired = has_expired;
             next_tick(RELOAD_INTERVAL).await;
             let tls = Arc::clone(&self);
             // File reads can block.
@@ -195,6 +207,9 @@ mod tests {
         write(&files, "one");
         let tls = HttpTls::load(files.clone()).unwrap();
         assert!(!tls.reload().unwrap());
+        let end = u64::try_from(tls.expires_at()).unwrap();
+        let has_expired = |seconds| tls.has_expired(UnixTime::since_unix_epoch(Duration::from_secs(seconds)));
+        assert_eq!([end, end + 1].map(has_expired), [false, true]);
         let old_key = std::fs::read(&files.key).unwrap();
         write(&files, "two");
         let new_key = std::fs::read(&files.key).unwrap();
