@@ -11,6 +11,7 @@ import uuid
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from contextvars import copy_context
 from typing import Any
 
 import httpx
@@ -407,3 +408,10 @@ def test_protected_function_must_not_return_a_generator(db: Client, key: str) ->
         db.transact(lambda: db.entries(key))
     with pytest.raises(TypeError, match="generator"):
         db.lock(key, ttl=60)(lambda: db.entries(key))()
+
+
+def test_unused_transaction_that_ends_in_another_context_warns(db: Client) -> None:
+    block = db.transaction()
+    copy_context().run(block.__enter__)
+    with pytest.warns(RuntimeWarning, match="as tx"):
+        block.__exit__(None, None, None)

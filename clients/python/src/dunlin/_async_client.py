@@ -567,6 +567,7 @@ class AsyncClient(Connection):
         try:
             level.activate()
             yield
+            level.warn_if_bypassed()
             await self._run(level.write_marker())
             level.deactivate()
         except BaseException as error:

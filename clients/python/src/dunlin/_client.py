@@ -568,6 +568,7 @@ class Client(Connection):
         try:
             level.activate()
             yield
+            level.warn_if_bypassed()
             self._run(level.write_marker())
             level.deactivate()
         except BaseException as error:

@@ -98,9 +98,11 @@ class Overlaps:
     def __init__(self) -> None:
         self._running: set[object] = set()
         self._overlapped: set[object] = set()
+        self.has_started_any = False
 
     def start(self, work: object, enclosing: frozenset[object]) -> None:
         """Records the start of a request or a level within the levels `enclosing`."""
+        self.has_started_any = True
         self._running.add(work)
         concurrent = self._running - enclosing
         if len(concurrent) > 1:

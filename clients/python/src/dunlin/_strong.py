@@ -6,6 +6,7 @@ import dataclasses
 import json
 import time
 import uuid
+import warnings
 from contextlib import suppress
 from typing import Any
 
@@ -112,6 +113,19 @@ class Transaction:
         """Undoes `activate`. Callers repeat it, because an exception from a signal handler can skip any one call."""
         if self._depth > 0 and self._operations.transaction.get() is self._open:
             self._operations.transaction.set(self._previous)
+
+    def warn_if_bypassed(self) -> None:
+        """Warns if the block had no requests, and ends in another context than it began in.
+
+        That is not an error, because an endpoint may return before it uses its transaction.
+        """
+        if self._operations.transaction.get() is not self._open and not self._open.overlaps.has_started_any:
+            warnings.warn(
+                "a transaction without requests has ended in another thread or task, where the original client is not "
+                "part of it: use the client `tx` of `with db.transaction() as tx`",
+                RuntimeWarning,
+                stacklevel=1,
+            )
 
     def write_marker(self) -> Steps[None]:
         """Adds the commit marker, if the transaction has a prefix for it."""
