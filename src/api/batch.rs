@@ -84,7 +84,7 @@ pub enum BatchOperation {
         #[serde(skip_serializing_if = "Option::is_none")]
         key_b64: Option<String>,
         /// The number to add. The default is 1.
-        #[serde(skip_serializing_if = "Option::is_none")]
+        #[serde(default, deserialize_with = "integer", skip_serializing_if = "Option::is_none")]
         by: Option<i64>,
         /// The time to live if the key is created. An existing key keeps its expiry.
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -241,6 +241,11 @@ pub struct BatchResult {
     /// The error, if the operation failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<Box<ProblemDetails>>,
+}
+
+/// Refuses `null`, which is how JavaScript encodes `NaN`, so that it does not select the default.
+fn integer<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<i64>, D::Error> {
+    i64::deserialize(deserializer).map(Some)
 }
 
 /// Keeps at most `MAX_BATCH_OPERATIONS + 1` operations: enough to detect an oversized batch without allocating all of it.

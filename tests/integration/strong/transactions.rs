@@ -225,6 +225,7 @@ fn check_increment_and_touch([a, b, c]: &[Node; 3]) {
     let increment = |by: i64| json!({"op": "increment", "key": "bank/count", "by": by, "ttl": "1h"});
     let touch = |ttl: &str| batch(json!({"op": "touch", "key": "bank/count", "ttl": ttl}));
     assert_eq!(result(a.send(touch("1m")))["status"], 404);
+    expect(400, a.send(batch(json!({"op": "increment", "key": "bank/count", "by": null}))));
     let [created, counted] = [5, -7].map(|by| result(b.send(batch(increment(by)))));
     assert_eq!([&created["value"], &counted["value"]], ["5", "-2"]);
     assert_eq!(created["expires_at"].as_str().unwrap(), counted["expires_at"]);
