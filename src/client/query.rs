@@ -85,6 +85,9 @@ pub enum ConditionError {
     /// The text has no operator.
     #[error("expected an operator, as in '/age>=18', '/tags contains red' or '/email exists'")]
     NoOperator,
+    /// The whole value would be ordered as text against a number, so that 10 would be less than 5.
+    #[error("the comparison is ambiguous: write '#>5' to compare numbers, or '>\"5\"' to compare text")]
+    AmbiguousNumber,
     /// The text before the operator is not a JSON Pointer.
     #[error(transparent)]
     Pointer(#[from] PointerError),
@@ -349,6 +352,10 @@ impl FromStr for Condition {
         let field = field.trim();
         let operand = operand.trim();
         let field = if field.is_empty() { None } else { Some(Pointer::try_from(field.to_owned())?) };
+        let is_ordering = matches!(operator, Operator::Lt | Operator::Le | Operator::Gt | Operator::Ge);
+        if field.is_none() && is_ordering && operand.parse::<serde_json::Number>().is_ok() {
+            return Err(ConditionError::AmbiguousNumber);
+        }
         let is_text = operator != Operator::Exists
             && (field.is_none() || matches!(operator, Operator::StartsWith | Operator::Matches));
         let operand = match operand.parse::<JsonText>() {
@@ -412,6 +419,14 @@ mod tests {
         ];
         let all = run(Query::default().start(b"a").delimiter(b"-").limit(3), &pages).await;
         assert_eq!(Vec::from_iter(all.items.iter().map(|found| &found.key[..])), [&b"a-"[..], b"b\xff-", b"c-"]);
+    }
+
+    #[test]
+    fn ordering_of_the_whole_value_needs_an_explicit_type() {
+        assert_eq!(">5".parse::<Condition>(), Err(ConditionError::AmbiguousNumber));
+        for text in ["#>5", ">\"5\"", ">2024-01-01", "=5"] {
+            assert!(text.parse::<Condition>().is_ok(), "{text}");
+        }
     }
 
     #[tokio::test]
