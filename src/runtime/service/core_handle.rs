@@ -3,6 +3,7 @@
 use super::consistency::ConsistencyMap;
 use crate::fairness::{Coalescer, current_tenant};
 use crate::telemetry::request_sampler::RequestSampler;
+use crate::usage::SharedCharges;
 use bytes::Bytes;
 use dunlin_api::ClusterStatus;
 use dunlin_core::listing::RegisterScan;
@@ -42,8 +43,8 @@ pub enum ClientRequest {
     Changes(Box<ChangesCommand>),
 }
 
-/// A request, the channel for its outcome, and the tenant to which it is charged.
-pub type CoreRequest = (ClientRequest, oneshot::Sender<Outcome>, Tenant);
+/// A request, the channel for its outcome, its tenant, and the quota charges to keep until it has ended.
+pub type CoreRequest = (ClientRequest, oneshot::Sender<Outcome>, Tenant, SharedCharges);
 
 /// The requests for pending and locked keys that listings share.
 type UnstoredKeys = Coalescer<(Tenant, RegisterScan, Bytes), Vec<Key>>;
@@ -197,7 +198,7 @@ impl CoreHandle {
         let timeout = Duration::from_millis(options.timeout_ms) + RESPONSE_GRACE;
         let (sender, receiver) = oneshot::channel();
         let Some(commands) = self.commands.get(shard) else { return Outcome::Failed(Failure::NotReady) };
-        match commands.try_send((request, sender, current_tenant())) {
+        match commands.try_send((request, sender, current_tenant(), SharedCharges::current())) {
             Ok(()) => {}
             Err(TrySendError::Full(_)) => return Outcome::Failed(Failure::Overloaded),
             Err(TrySendError::Closed(_)) => return Outcome::Failed(Failure::NotReady),
@@ -308,7 +309,12 @@ mod tests {
         run(async {
             let (core, mut requests) = handle();
             core.commands[0]
-                .try_send((ClientRequest::Command(delete()), oneshot::channel().0, Tenant::SYSTEM))
+                .try_send((
+                    ClientRequest::Command(delete()),
+                    oneshot::channel().0,
+                    Tenant::SYSTEM,
+                    SharedCharges::default(),
+                ))
                 .unwrap();
             assert_eq!(core.execute(delete()).await, Outcome::Failed(Failure::Overloaded));
             requests.close();

@@ -8,6 +8,7 @@ use super::preconditions::Preconditions;
 use super::request::{RequestOptions, WriteRequest};
 use super::response::{IncrementResponse, Reply, WriteResponse};
 use crate::auth::Caller;
+use crate::usage::with_charges;
 use bytes::Bytes;
 use dunlin_api::{Consistency, Role};
 use dunlin_core::replication::{CounterOperation, NewExpiry, Operation, Outcome};
@@ -102,8 +103,9 @@ impl<'a> Counters<'a> {
         }
         let mode = Mode::of(service.core(), self.caller, key, &options)?;
         let options = options.for_write(service.config().defaults, &service.namespace(key));
-        let _charges = service.quotas().charge(self.caller, &[(key, MAX_COUNTER_BYTES)]).await?;
-        let (outcome, explanation) = service.execute(&mode, key, Operation::Counter(operation), options).await;
+        let charges = service.quotas().charge(self.caller, &[(key, MAX_COUNTER_BYTES)]).await?;
+        let (outcome, explanation) =
+            with_charges(charges, service.execute(&mode, key, Operation::Counter(operation), options)).await;
         service.metrics().count_quorum("counter", &outcome);
         let result = match outcome {
             Outcome::Failed(failure) => Err(failed(failure, service.core(), None)),

@@ -16,7 +16,7 @@ use crate::auth::{AuthError, Authenticator, Caller, Delegation};
 use crate::cluster::clock::ClusterClock;
 use crate::fairness::FairSemaphore;
 use crate::telemetry::metrics::Metrics;
-use crate::usage::{Quotas, UsageExchange, UsageScope};
+use crate::usage::{Quotas, UsageExchange, UsageScope, with_charges};
 use bytes::Bytes;
 use dunlin_api::{Consistency, Role};
 use dunlin_core::listing::{ItemFormat, ListingMode, Pager};
@@ -283,10 +283,10 @@ impl KeyValueService {
         let PreparedWrite { key, mode, options, conditions, .. } =
             self.prepare_write(caller, request, WriteKind::Patch)?;
         let copying = if patch.has_copy() { BTreeSet::from([&key]) } else { BTreeSet::new() };
-        let _charges = self.quotas.charge_copying(caller, &[(&key, patch.bytes())], &copying).await?;
+        let charges = self.quotas.charge_copying(caller, &[(&key, patch.bytes())], &copying).await?;
         let patch = content_patch(patch, ttl, self.max_inline_value_bytes(), self.core())?;
         let operation = replication::Operation::Patch(patch, conditions.condition);
-        let (outcome, explanation) = self.execute(&mode, &key, operation, options).await;
+        let (outcome, explanation) = with_charges(charges, self.execute(&mode, &key, operation, options)).await;
         self.config.metrics.count_quorum("write", &outcome);
         let result = match outcome {
             Outcome::Read(read) => Ok(ReadResponse::of_operation(key.clone(), read, &self.config.secrets)),
@@ -588,10 +588,10 @@ impl PreparedPut<'_> {
             Ok(empty) => NewContent { value, ..empty },
             Err(error) => return error.into(),
         };
-        let _charges = match self.service.quotas.charge(&self.caller, &[(self.key(), content.bytes())]).await {
+        let charges = match self.service.quotas.charge(&self.caller, &[(self.key(), content.bytes())]).await {
             Ok(charges) => charges,
             Err(error) => return ServiceError::from(error).into(),
         };
-        self.service.write(self.write, Some(content)).await
+        with_charges(charges, self.service.write(self.write, Some(content))).await
     }
 }

@@ -11,7 +11,7 @@ use super::request::{Operation, RequestOptions, Update};
 use super::response::{OperationReply, ReadResponse, Reply, WriteResponse};
 use super::spans::CallSpans;
 use crate::auth::{ACCESS_CHECK_INTERVAL, Caller};
-use crate::usage::Charge;
+use crate::usage::{Charge, with_charges};
 use dunlin_api::{Consistency, Role};
 use dunlin_core::replication::{
     Comparison, Explain, Explanation, Failure, InteractiveOperation, InteractiveRequest, KeyOperation, OpenTransaction,
@@ -99,9 +99,9 @@ impl<'a> Transactions<'a> {
         let timeout_ms = self.await_switch(&keys, self.timeout_ms()).await?;
         let branches = [&transaction.then, &transaction.otherwise];
         let writes: Vec<_> = branches.into_iter().flatten().filter_map(stored_bytes).collect();
-        let _charges = self.service.quotas().charge_copying(self.caller, &writes, &transaction.copying_keys()).await?;
+        let charges = self.service.quotas().charge_copying(self.caller, &writes, &transaction.copying_keys()).await?;
         let [then, otherwise] = branches.map(|branch| branch.iter().map(|(key, _)| key.clone()).collect::<Vec<_>>());
-        let outcome = self.run(StrongOperation::Execute(transaction), timeout_ms).await;
+        let outcome = with_charges(charges, self.run(StrongOperation::Execute(transaction), timeout_ms)).await;
         self.service.metrics().count_quorum("transaction", &outcome);
         match outcome {
             Outcome::Strong(StrongOutcome::Executed { succeeded, results }) => {
@@ -170,7 +170,7 @@ impl<'a> Transactions<'a> {
 
     /// Continues one of the caller's transactions, and returns its new depth. At depth 0 it has ended.
     pub async fn step(&self, id: TransactionId, step: TransactionStep) -> Result<usize, ServiceError> {
-        let _charges = if step == TransactionStep::Commit { self.charge_commit(id).await? } else { Vec::new() };
+        let charges = if step == TransactionStep::Commit { self.charge_commit(id).await? } else { Vec::new() };
         let operation = match step {
             TransactionStep::Validate => InteractiveOperation::Validate,
             TransactionStep::Begin => InteractiveOperation::Begin,
@@ -180,7 +180,8 @@ impl<'a> Transactions<'a> {
                 InteractiveOperation::Commit { writable: grants.map(|grant| grant.prefix).collect() }
             }
         };
-        let outcome = self.run(Session::new(id, self.caller).operation(operation), self.timeout_ms()).await;
+        let operation = Session::new(id, self.caller).operation(operation);
+        let outcome = with_charges(charges, self.run(operation, self.timeout_ms())).await;
         if step == TransactionStep::Commit {
             self.service.metrics().count_quorum("transaction", &outcome);
         }

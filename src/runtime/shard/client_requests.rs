@@ -4,6 +4,7 @@ use super::request_cost::{RecordSizes, RequestCosts};
 use super::request_queue::RequestQueue;
 use crate::service::{ClientRequest, CoreRequest};
 use crate::transport::limits::{IDLE_TIMEOUT, KEEP_ALIVE};
+use crate::usage::SharedCharges;
 use dunlin_core::node::Input;
 use dunlin_core::replication::{Failure, Outcome};
 use dunlin_model::base::{Tenant, Time};
@@ -20,7 +21,7 @@ pub(super) struct ClientRequests {
     incoming: mpsc::Receiver<CoreRequest>,
     queue: RequestQueue,
     /// The response channels of the started requests, by request number.
-    in_flight: BTreeMap<u64, (oneshot::Sender<Outcome>, Tenant)>,
+    in_flight: BTreeMap<u64, (oneshot::Sender<Outcome>, Tenant, SharedCharges)>,
     costs: RequestCosts,
     last_number: u64,
     /// When the shard last ran.
@@ -96,16 +97,16 @@ impl ClientRequests {
         self.queue.on_start(self.last_number, claim, now);
     }
 
-    fn submit(&mut self, (request, client, tenant): CoreRequest, inputs: &mut Vec<Input>) {
+    fn submit(&mut self, (request, client, tenant, charges): CoreRequest, inputs: &mut Vec<Input>) {
         self.last_number += 1;
-        self.in_flight.insert(self.last_number, (client, tenant));
+        self.in_flight.insert(self.last_number, (client, tenant, charges));
         inputs.push(request.into_input(self.last_number));
     }
 
     /// Sends the outcome of a request to its client.
     pub(super) fn respond(&mut self, number: u64, outcome: Outcome, now: Time) {
         self.queue.on_finish(number, now);
-        if let Some((client, tenant)) = self.in_flight.remove(&number) {
+        if let Some((client, tenant, _charges)) = self.in_flight.remove(&number) {
             self.costs.observe(&outcome, tenant);
             // The client may have disconnected.
             let _ = client.send(outcome);
@@ -130,7 +131,7 @@ impl ClientRequests {
     pub(super) fn close(&mut self) {
         self.incoming.close();
         let arrived = std::iter::from_fn(|| self.incoming.try_recv().ok());
-        for (_, client, _) in arrived.chain(self.queue.take_all()) {
+        for (_, client, ..) in arrived.chain(self.queue.take_all()) {
             // The client may have disconnected.
             let _ = client.send(Outcome::Failed(Failure::NotReady));
         }
@@ -147,7 +148,7 @@ mod tests {
     fn get() -> (CoreRequest, oneshot::Receiver<Outcome>) {
         let command = Command { key: Key::new("k").unwrap(), operation: Operation::Get, options: Options::default() };
         let (client, outcome) = oneshot::channel();
-        ((ClientRequest::Command(command), client, Tenant::SYSTEM), outcome)
+        ((ClientRequest::Command(command), client, Tenant::SYSTEM, SharedCharges::default()), outcome)
     }
 
     #[test]

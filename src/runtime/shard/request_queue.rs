@@ -162,7 +162,7 @@ impl RequestQueue {
     }
 }
 
-fn shed((_, client_tx, _): CoreRequest) {
+fn shed((_, client_tx, ..): CoreRequest) {
     // The client may have disconnected.
     let _ = client_tx.send(Outcome::Failed(Failure::Overloaded));
 }
@@ -171,6 +171,7 @@ fn shed((_, client_tx, _): CoreRequest) {
 mod tests {
     use super::*;
     use crate::service::ClientRequest;
+    use crate::usage::SharedCharges;
     use dunlin_core::replication::{Command, Operation, Options};
     use dunlin_model::base::Key;
     use tokio::sync::oneshot;
@@ -187,7 +188,7 @@ mod tests {
         let options = Options { timeout_ms, ..Options::default() };
         let command = Command { key: Key::new(key).unwrap(), operation: Operation::Get, options };
         let (client_tx, outcome) = oneshot::channel();
-        ((ClientRequest::Command(command), client_tx, Tenant::SYSTEM), outcome)
+        ((ClientRequest::Command(command), client_tx, Tenant::SYSTEM, SharedCharges::default()), outcome)
     }
 
     fn started(request: Option<CoreRequest>) -> Option<(String, u64)> {
@@ -226,8 +227,8 @@ mod tests {
     fn other_tenant_passes_a_full_queue() {
         let mut queue = full();
         (0..MAX_WAITING).for_each(|_| assert!(queue.offer(client("k", 1_000).0, NOW).is_none()));
-        let ((request, client, _), _outcome) = client("k", 1_000);
-        assert!(queue.offer((request, client, Tenant::named("bob")), NOW).is_some());
+        let ((request, client, _, charges), _outcome) = client("k", 1_000);
+        assert!(queue.offer((request, client, Tenant::named("bob"), charges), NOW).is_some());
     }
 
     #[test]

@@ -60,7 +60,7 @@ pub(crate) fn http_state(
 impl FakeCore {
     /// Responds to requests until the channel closes.
     pub(crate) async fn run(core: Arc<Mutex<FakeCore>>, mut requests: mpsc::Receiver<CoreRequest>, clock: WallClock) {
-        while let Some((request, reply, _)) = requests.recv().await {
+        while let Some((request, reply, ..)) = requests.recv().await {
             let mut core = core.lock().unwrap_or_else(PoisonError::into_inner);
             let outcome = match request {
                 ClientRequest::Command(command) => {
