@@ -132,7 +132,7 @@ impl<'a> Transactions<'a> {
                 .ok_or(ServiceError::UnexpectedOutcome { in_doubt: true });
         };
         let write = self.authorize(operation)?;
-        // The update can arrive after a concurrent commit has been charged.
+        // Like a put, an increment is refused at once in a full namespace.
         let stored = stored_bytes(&write);
         let _charges = self.service.quotas().charge(self.caller, stored.as_slice()).await?;
         let (key, operation) = write;

@@ -168,3 +168,20 @@ fn namespace_over_its_quota_is_restored_completely() {
     wait_for_usage(&target, "q/", 3 * MIB);
     expect_refused(&target, put("q/a", "x"));
 }
+
+#[test]
+fn put_after_the_charge_of_a_commit_is_a_conflict() {
+    let (_cluster, node) = single_node(&LONG_TIMEOUT);
+    expect(200, make_strong(&node, "q/"));
+    run(&node, &["namespace", "set", "q/", "--max-bytes", "1000"]);
+    let transaction = begin(&node, "/transactions", &json!({"ttl": "60s"}));
+    let write =
+        |key: &str, bytes: usize| node.send(with_header(put(key, vec![0; bytes]), "dunlin-transaction", &transaction));
+    let commit = post(&format!("/transactions/{transaction}/commit"), &Value::Null);
+    expect(201, write("q/a", 600));
+    expect(201, write("q/b", 600));
+    expect_refused(&node, commit.clone());
+    expect(204, write("q/b", 1));
+    expect(409, node.send(commit));
+    expect(404, node.send(get("q/a")));
+}

@@ -72,6 +72,16 @@ struct Interactive {
     snapshot: BTreeMap<Key, Option<Version>>,
     /// Numbers the buffered writes. It starts at a hash of the id, so that entity tags differ between transactions.
     writes: u64,
+    sizes: Sizes,
+}
+
+/// Whether the sizes with which commits are charged to quotas cover the buffered writes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Sizes {
+    Unlisted,
+    Listed,
+    /// A value was written after a listing. This is final, because a commit does not say which listing it has used.
+    Outdated,
 }
 
 struct Read {
@@ -135,6 +145,7 @@ pub(crate) async fn begin(
         prefetch,
         snapshot: BTreeMap::new(),
         writes,
+        sizes: Sizes::Unlisted,
     };
     transaction.update_summary();
     request.io().spawn(transaction.run(operations));
@@ -342,7 +353,10 @@ impl Interactive {
         Ok(Outcome::Strong(StrongOutcome::Depth(self.levels.len())))
     }
 
-    fn list_sizes(&self) -> Outcome {
+    fn list_sizes(&mut self) -> Outcome {
+        if self.sizes == Sizes::Unlisted {
+            self.sizes = Sizes::Listed;
+        }
         let is_touch = |operation: &KeyOperation| matches!(operation, KeyOperation::Touch(_));
         let mut sizes = BTreeMap::<Key, usize>::new();
         // All levels count, because a rollback can arrive between this request and the commit.
@@ -421,6 +435,16 @@ impl Interactive {
                 ..write_result(before.as_ref(), &KeyChange { revision: 0, content }, wall)
             })
         };
+        self.buffer(key, operation, version);
+        Ok(outcome)
+    }
+
+    /// Adds a write, which results in `version`, to the innermost level.
+    fn buffer(&mut self, key: Key, mut operation: KeyOperation, version: Option<Version>) {
+        if self.sizes == Sizes::Listed && matches!(operation, KeyOperation::Put(_) | KeyOperation::Increment { .. }) {
+            self.sizes = Sizes::Outdated;
+        }
+        let replaces = matches!(operation, KeyOperation::Put(_) | KeyOperation::Delete);
         if let KeyOperation::Put(content) = &mut operation
             && let NewExpiry::Keep(if_absent) = content.expiry
             && let Some(replaced) = self.buffered().remove(&key)
@@ -435,7 +459,6 @@ impl Interactive {
         if let Some(level) = self.levels.last_mut() {
             level.insert(key, Write { operations, version });
         }
-        Ok(outcome)
     }
 
     fn check_size(&self, key: &Key, bytes: usize) -> Result<(), TransactionError> {
@@ -508,10 +531,12 @@ impl Interactive {
     /// Commits all levels. The transaction stays open only after a failure that the client may simply retry.
     async fn commit(&mut self, request: &Request, writable: &[KeyPrefix]) -> Result<(), Failure> {
         let is_writable = |key: &Key| writable.iter().any(|prefix| key.as_bytes().starts_with(prefix.as_bytes()));
-        if !self.buffered().into_keys().all(is_writable) {
+        let is_allowed = self.buffered().into_keys().all(is_writable);
+        if !is_allowed || self.sizes == Sizes::Outdated {
             self.levels.clear();
             self.abort_record(request).await;
-            return Err(TransactionError::Forbidden.into());
+            let error = if is_allowed { TransactionError::Conflict } else { TransactionError::Forbidden };
+            return Err(error.into());
         }
         let operations = |(key, write): (&Key, &Write)| -> Vec<_> {
             write.operations.iter().map(|operation| (key.clone(), operation.clone())).collect()
