@@ -153,7 +153,11 @@ impl<'a> Transactions<'a> {
     ) -> Result<TransactionId, ServiceError> {
         prefetch.iter().try_for_each(|key| self.caller.authorize(Role::Read, key.as_bytes()))?;
         let mut timeout_ms = self.timeout_ms();
-        if let Some((prefix, _)) = &exclusive {
+        if let Some((prefix, writers)) = &exclusive {
+            // Paused writes keep their quota charges, and so delay all other visitors of the namespace.
+            if self.caller.is_scoped() && matches!(writers, OtherWriters::Wait) {
+                self.caller.authorize(Role::Admin, prefix.as_bytes())?;
+            }
             self.caller.authorize(Role::Write, prefix.as_bytes())?;
             let allowed_ms = self.timeout_ms.unwrap_or(timeout_ms.max(EXCLUSIVE_TIMEOUT_MS));
             timeout_ms = self.await_switch(&[prefix.as_bytes()], allowed_ms).await?;

@@ -50,6 +50,8 @@ fn visitors_are_confined_and_separated_until_their_creator_is_revoked() {
     assert_eq!(link.header("cache-control"), Some("private, no-store, no-transform"));
     assert_eq!(link.header("referrer-policy"), Some("no-referrer"));
     expect(403, visit(&ada, Request::get(ada.as_bytes())));
+    let pause = json!({"exclusive": "a%/", "pause_writers": true});
+    expect(403, visit(&ada, Request::raw(Method::POST, "/transactions").json(&pause)));
     expect(401, visit(&backend, Request::get(b"a%/k")));
     expect(400, visit(&ada, bearer(&backend, Request::get(b"a%/k"))));
 
