@@ -8,7 +8,6 @@ use crate::routing::ApiRequest;
 use crate::streaming;
 use dunlin_api::{Code, PartInfo, UploadBegun, UploadInfo, UploadRequest, text_or_base64};
 use dunlin_core::large::{Upload, UploadError};
-use dunlin_core::replication::Quorum;
 use dunlin_model::base::limits::MAX_UPLOAD_PARTS;
 use dunlin_model::causal::UploadId;
 use dunlin_runtime::large::ClusterStore;
@@ -65,7 +64,7 @@ pub(super) async fn put_part(request: ApiRequest) -> Result<Response, Problem> {
     })?;
     let state = &request.state;
     let upload = open(&request).await?;
-    let writer = state.large.writer(&request.caller, &upload, Quorum::Majority);
+    let writer = state.large.part_writer(&request.caller, &upload);
     let mut body = request.body.lock().await;
     let part = streaming::receive_part(state, &request.head.headers, &mut body, &upload.settings().key, writer).await?;
     upload.add_part(number, part).await?;

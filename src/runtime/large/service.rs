@@ -155,8 +155,13 @@ impl LargeValues {
         Ok(upload)
     }
 
+    /// Starts a new part of an upload that other requests can complete or abort.
+    pub fn part_writer(&self, caller: &Caller, upload: &Upload<ClusterStore>) -> ChunkWriter {
+        self.writer(caller, upload, Quorum::Majority).while_open(upload.id())
+    }
+
     /// Starts a new part of `upload`, whose chunks wait for `w` copies and at least for a majority.
-    pub fn writer(&self, caller: &Caller, upload: &Upload<ClusterStore>, w: Quorum) -> ChunkWriter {
+    fn writer(&self, caller: &Caller, upload: &Upload<ClusterStore>, w: Quorum) -> ChunkWriter {
         let quota = (Arc::clone(&self.quotas), caller.clone(), upload.settings().key.clone());
         ChunkWriter::new(
             upload.writer(w),
@@ -203,7 +208,7 @@ impl LargeValues {
                 NamedUpload::begin(self.store.clone(), name.as_bytes(), settings).await?
             }
         };
-        named.append(self.writer(caller, named.upload(), Quorum::Majority).write_all(piece).await?).await?;
+        named.append(self.part_writer(caller, named.upload()).write_all(piece).await?).await?;
         Ok(named.upload().id())
     }
 

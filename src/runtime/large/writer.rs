@@ -7,11 +7,11 @@ use crate::service::ServiceError;
 use crate::telemetry::metrics::LargeValueMetrics;
 use crate::usage::Quotas;
 use bytes::Bytes;
-use dunlin_core::large::{PartWriter, Upload, UploadError};
+use dunlin_core::large::{PartWriter, Upload, UploadError, UploadState};
 use dunlin_core::replication::Failure;
 use dunlin_model::base::Key;
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
-use dunlin_model::causal::Part;
+use dunlin_model::causal::{Part, UploadId};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinHandle;
@@ -33,6 +33,8 @@ pub struct ChunkWriter {
     quotas: Arc<Quotas>,
     caller: Caller,
     key: Key,
+    /// The upload, if another request can close it during the transfer.
+    closable: Option<UploadId>,
     metrics: LargeValueMetrics,
 }
 
@@ -51,13 +53,28 @@ impl ChunkWriter {
         (quotas, caller, key): (Arc<Quotas>, Caller, Key),
         metrics: LargeValueMetrics,
     ) -> Self {
-        ChunkWriter { writer, permits, store, quotas, caller, key, metrics }
+        ChunkWriter { writer, permits, store, quotas, caller, key, closable: None, metrics }
+    }
+
+    /// Checks before each chunk under a quota that `upload` is open. No measurement counts the chunks of a closed one.
+    pub(super) fn while_open(mut self, upload: UploadId) -> Self {
+        self.closable = Some(upload);
+        self
     }
 
     /// Starts to write the next chunk. All but the last must have [`CHUNK_BYTES`] bytes.
     pub async fn write(&mut self, chunk: Bytes) -> Result<(), ServiceError> {
         // An empty part is also charged, because it stores a record.
         let charges = self.writer.alongside(self.quotas.charge(&self.caller, &[(&self.key, chunk.len())])).await??;
+        if let Some(id) = self.closable
+            && !charges.is_empty()
+        {
+            let found = self.writer.alongside(Box::pin(Upload::find(self.store.clone(), id))).await?;
+            // Other failures are left to the write, which retries for longer.
+            if matches!(found, Ok(UploadState::Completed(..)) | Err(UploadError::NotFound)) {
+                return Err(UploadError::NotFound.into());
+            }
+        }
         if chunk.is_empty() {
             return Ok(());
         }
