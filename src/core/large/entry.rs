@@ -121,6 +121,12 @@ pub(crate) fn has_result(version: &Version) -> bool {
     rmp_serde::from_slice(&version.content.value).is_ok_and(|record: Completion| record.result.is_some())
 }
 
+/// Returns the key of the upload if a version of [`Entry::Completion`] is kept for repeated requests.
+pub(crate) fn retained_key(version: &Version) -> Option<Key> {
+    let record: Completion = rmp_serde::from_slice(&version.content.value).ok()?;
+    (record.retention_ms > 0).then_some(record.key)
+}
+
 /// Returns the prefix of all keys of an upload.
 pub(super) fn upload_prefix(upload: UploadId) -> Vec<u8> {
     Keyspace::Uploads.prefix(&upload.0.to_be_bytes())

@@ -23,8 +23,8 @@ mod upload;
 mod writer;
 
 pub use collector::{Collector, Pass, PassScope};
-pub(crate) use entry::has_result;
 pub use entry::{Entry, UploadOwner, UploadSettings};
+pub(crate) use entry::{has_result, retained_key};
 pub use named::NamedUpload;
 pub use objects::{CollectionDuty, ObjectStore, UploadError};
 pub use reader::{ChunkRange, ChunkRanges};

@@ -1,6 +1,7 @@
 //! Caches the totals of key ranges until one of their keys is written.
 
 use crate::large::UploadSettings;
+use dunlin_model::base::Key;
 use dunlin_model::causal::UploadId;
 use dunlin_model::ring::PartitionId;
 use dunlin_store::{Body, Record};
@@ -30,6 +31,8 @@ pub(super) struct Totals {
     pub(super) bytes: PartitionBytes,
     /// In key order. The first and the last upload may have more objects in the adjacent ranges.
     pub(super) uploads: Vec<UploadTotal>,
+    /// The client's key, the partition and the bytes of each completion record that is kept for repeated requests.
+    pub(super) completions: Vec<(Key, PartitionId, u64)>,
 }
 
 /// The objects of one upload within a range.

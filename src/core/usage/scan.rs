@@ -3,12 +3,14 @@
 use super::cache::{OpenUpload, PartitionBytes, Range, Totals, UploadTotal, UsageCache};
 use super::largest::LargestPartitionKeys;
 use crate::control::View;
-use crate::large::{Entry, UploadSettings, has_result};
-use dunlin_model::base::limits::{MAX_KEY_BYTES, MAX_STORED_KEY_BYTES};
-use dunlin_model::base::{KeyPrefix, Keyspace};
+use crate::large::{Entry, UploadSettings, has_result, retained_key};
+use dunlin_model::base::limits::{MAX_INLINE_VALUE_BYTES, MAX_KEY_BYTES, MAX_STORED_KEY_BYTES};
+use dunlin_model::base::{Key, KeyPrefix, Keyspace};
+use dunlin_model::causal::UploadId;
 use dunlin_model::policy::PrefixMap;
-use dunlin_model::ring::PartitionRule;
+use dunlin_model::ring::{PartitionId, PartitionRule};
 use dunlin_store::{Disk, KeyFinder, KeySnapshot, ListError, NewestEntry};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Maximum number of keys in a range. After a write, the next scan reads this many entries of the key files.
@@ -78,8 +80,17 @@ impl UsageScan {
         let mut range = cache.get_or_reserve(start, end);
         if range.totals.is_none() {
             let mut totals = Totals::default();
-            let visit = |entry: &NewestEntry| add_entry(&mut totals, finder, entry);
+            let mut completions = BTreeMap::new();
+            let visit = |entry: &NewestEntry| {
+                add_entry(&mut totals, finder, entry);
+                select_completion(&mut completions, entry);
+            };
             let end = finder.visit_live(&snapshot()?, start..&range.end, RANGE_KEYS, visit)?;
+            for entry in completions.values() {
+                if let Some(key) = finder.versions(entry).iter().find_map(retained_key) {
+                    totals.completions.push((key, entry.partition, entry_bytes(entry)));
+                }
+            }
             range = Range { end, totals: Some(Arc::new(totals)) };
             cache.fill(start, range.clone());
         }
@@ -106,10 +117,19 @@ impl UsageScan {
                 self.uploads.pop();
             }
             let Some(open) = self.uploads.last().filter(|open| open.id == upload.id) else { continue };
-            for (_, position) in self.positions.matches(open.settings.key.as_bytes()) {
-                if let Some(sizes) = self.bytes.get_mut(*position) {
-                    *sizes.entry(upload.partition).or_default() += upload.bytes;
-                }
+            let settings = Arc::clone(&open.settings);
+            self.add_for_key(&settings.key, upload.partition, upload.bytes);
+        }
+        for (key, partition, bytes) in &totals.completions {
+            self.add_for_key(key, *partition, *bytes);
+        }
+    }
+
+    /// Adds the bytes of internal objects to each prefix of the client's `key`.
+    fn add_for_key(&mut self, key: &Key, partition: PartitionId, bytes: u64) {
+        for (_, position) in self.positions.matches(key.as_bytes()) {
+            if let Some(sizes) = self.bytes.get_mut(*position) {
+                *sizes.entry(partition).or_default() += bytes;
             }
         }
     }
@@ -134,9 +154,25 @@ fn bounds(prefix: &[u8], max_bytes: usize) -> (Vec<u8>, Vec<u8>) {
     (prefix.to_vec(), [prefix, &padding, &[0]].concat())
 }
 
+fn entry_bytes(entry: &NewestEntry) -> u64 {
+    entry.key.as_bytes().len() as u64 + entry.content_bytes
+}
+
+/// Collects the completion records of uploads without a full chunk. The others are negligible beside their chunks, and
+/// would cost a read for each large value.
+fn select_completion(completions: &mut BTreeMap<UploadId, NewestEntry>, entry: &NewestEntry) {
+    match Entry::parse(&entry.key) {
+        Some((id, Entry::Completion)) => _ = completions.insert(id, entry.clone()),
+        Some((id, Entry::Chunk { .. })) if entry.content_bytes >= MAX_INLINE_VALUE_BYTES as u64 => {
+            completions.remove(&id);
+        }
+        _ => {}
+    }
+}
+
 fn add_entry<D: Disk>(totals: &mut Totals, finder: &KeyFinder<D>, entry: &NewestEntry) {
     let partition = entry.partition;
-    let bytes = entry.key.as_bytes().len() as u64 + entry.content_bytes;
+    let bytes = entry_bytes(entry);
     let Some((id, kind)) = Entry::parse(&entry.key) else {
         *totals.bytes.entry(partition).or_default() += bytes;
         return;

@@ -185,3 +185,14 @@ fn put_after_the_charge_of_a_commit_is_a_conflict() {
     expect(409, node.send(commit));
     expect(404, node.send(get("q/a")));
 }
+
+#[test]
+fn outcome_of_an_upload_counts_after_its_value_is_deleted() {
+    let (_cluster, node) = single_node(&LONG_TIMEOUT);
+    let upload = begin(&node, "/uploads", &json!({"key": "q/a"}));
+    expect(204, node.send(Request::raw(Method::PUT, format!("/uploads/{upload}/1")).body(vec![0; 1])));
+    expect(201, node.send(post(&format!("/uploads/{upload}/complete"), &Value::Null)));
+    expect(204, node.send(Request::delete(b"q/a")));
+    run(&node, &["namespace", "set", "q/", "--max-bytes", "1000"]);
+    expect_refused(&node, put("q/a", "x"));
+}
