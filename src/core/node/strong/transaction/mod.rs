@@ -6,7 +6,7 @@
 //! | `contention` | Tracks contended keys, and groups those that need the same queue |
 //! | `queue` | Combines transactions that share keys into batches |
 //! | `commit`, `snapshot` | Execute a batch with two-phase commit, or without locks if it only reads |
-//! | `interactive`, `open_transactions` | Interactive transactions |
+//! | `interactive`, `open_transactions`, `outcomes` | Interactive transactions |
 //! | `exclusive` | The prefix locks of exclusive transactions |
 
 pub(super) mod commit;
@@ -15,5 +15,6 @@ pub(super) mod coordinator;
 pub(super) mod exclusive;
 pub(super) mod interactive;
 pub(super) mod open_transactions;
+mod outcomes;
 mod queue;
 mod snapshot;

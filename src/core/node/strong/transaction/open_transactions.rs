@@ -1,5 +1,6 @@
 //! The table of a node's interactive transactions, and the routing of requests to them.
 
+use super::outcomes::Outcomes;
 use crate::node::context::NodeLimit;
 use crate::node::local::StrongCaller;
 use crate::node::strong::consensus::executor::{Io, lock};
@@ -13,9 +14,6 @@ use dunlin_model::base::{NodeId, Shares, Tenant};
 use futures_channel::mpsc::{Receiver, Sender, channel};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
-
-/// Number of ended transactions whose outcome a repeated commit can still return.
-const MAX_REMEMBERED_OUTCOMES: usize = 65_536;
 
 /// Maximum number of requests that wait for one transaction. Further requests fail as overloaded.
 const MAX_WAITING_REQUESTS: usize = 256;
@@ -46,8 +44,7 @@ struct Table {
     count: Shares,
     memory: Shares,
     committing: NodeLimit,
-    /// The user of each recently ended transaction, and the outcome of committing it.
-    ended: BTreeMap<u64, (String, Outcome)>,
+    ended: Outcomes,
 }
 
 fn not_found() -> Outcome {
@@ -111,7 +108,7 @@ impl OpenTransactions {
             committing: NodeLimit::new(MAX_COMMITTING_BYTES),
             count: Shares::new(MAX_OPEN_TRANSACTIONS),
             memory: Shares::new(MAX_OPEN_TRANSACTION_BYTES),
-            ended: BTreeMap::new(),
+            ended: Outcomes::default(),
         })))
     }
 
@@ -183,10 +180,7 @@ impl OpenTransactions {
         let Some((summary, _, bytes)) = table.open.remove(&id.number) else { return };
         table.count.remove(Tenant::named(&summary.user), 1);
         table.memory.remove(Tenant::named(&summary.user), bytes);
-        table.ended.insert(id.number, (summary.user, committed.unwrap_or_else(not_found)));
-        if table.ended.len() > MAX_REMEMBERED_OUTCOMES {
-            table.ended.pop_first();
-        }
+        table.ended.insert(id.number, summary.user, committed.unwrap_or_else(not_found));
     }
 
     pub(crate) fn list(&self) -> Vec<OpenTransaction> {
@@ -200,7 +194,7 @@ impl OpenTransactions {
         let id = interactive.id;
         let is_commit = matches!(interactive.operation, InteractiveOperation::Commit { .. });
         let is_allowed = |owner: &String| interactive.user.as_ref().is_none_or(|user| user == owner);
-        let outcome = match (table.open.get_mut(&id.number), table.ended.get(&id.number)) {
+        let outcome = match (table.open.get_mut(&id.number), table.ended.get(id.number)) {
             _ if id.process != table.last.process => {
                 Outcome::Failed(unavailable(&interactive, TransactionError::NotFound))
             }
