@@ -1,14 +1,14 @@
 //! Tracks a shard's client requests from arrival to response.
 
 use super::request_cost::{RecordSizes, RequestCosts};
-use super::request_queue::RequestQueue;
+use super::request_queue::{RequestQueue, shed};
 use crate::service::{ClientRequest, CoreRequest};
 use crate::transport::limits::{IDLE_TIMEOUT, KEEP_ALIVE};
 use crate::usage::SharedCharges;
 use dunlin_core::node::Input;
 use dunlin_core::replication::{Failure, Outcome};
-use dunlin_model::base::{Tenant, Time};
-use std::collections::BTreeMap;
+use dunlin_model::base::{Shares, Tenant, Time};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
@@ -16,12 +16,18 @@ use tokio::sync::{mpsc, oneshot};
 /// handshakes, and three quarters of the default timeout remain.
 const RECONNECT_TIME: Duration = Duration::from_millis(500);
 
+/// The number of waiting watch requests that tenants share. A request waits on after its client has disconnected.
+const MAX_WATCH_REQUESTS: usize = 32_768;
+
 /// Receives client requests, passes them through the request queue, and returns each outcome to its client.
 pub(super) struct ClientRequests {
     incoming: mpsc::Receiver<CoreRequest>,
     queue: RequestQueue,
     /// The response channels of the started requests, by request number.
     in_flight: BTreeMap<u64, (oneshot::Sender<Outcome>, Tenant, SharedCharges)>,
+    /// The numbers of the started requests of watches.
+    watches: BTreeSet<u64>,
+    watch_shares: Shares,
     costs: RequestCosts,
     last_number: u64,
     /// When the shard last ran.
@@ -35,6 +41,8 @@ impl ClientRequests {
             incoming,
             queue,
             in_flight: BTreeMap::new(),
+            watches: BTreeSet::new(),
+            watch_shares: Shares::new(MAX_WATCH_REQUESTS),
             costs: RequestCosts::default(),
             last_number: 0,
             awake_at: None,
@@ -51,7 +59,7 @@ impl ClientRequests {
         self.hold_after_suspension(now);
         // A watch spends its time waiting. It must not occupy a slot or count toward the typical latency.
         if matches!(request.0, ClientRequest::Changes(_)) {
-            self.submit(request, inputs);
+            self.start_watch(request, inputs);
         } else if let Some(request) = self.queue.offer(request, now) {
             self.start(request, now, sizes, inputs);
         }
@@ -97,6 +105,16 @@ impl ClientRequests {
         self.queue.on_start(self.last_number, claim, now);
     }
 
+    fn start_watch(&mut self, request: CoreRequest, inputs: &mut Vec<Input>) {
+        let tenant = request.2;
+        if self.watch_shares.shortfall(tenant, 1) > 0 {
+            return shed(request);
+        }
+        self.watch_shares.add(tenant, 1);
+        self.submit(request, inputs);
+        self.watches.insert(self.last_number);
+    }
+
     fn submit(&mut self, (request, client, tenant, charges): CoreRequest, inputs: &mut Vec<Input>) {
         self.last_number += 1;
         self.in_flight.insert(self.last_number, (client, tenant, charges));
@@ -107,6 +125,9 @@ impl ClientRequests {
     pub(super) fn respond(&mut self, number: u64, outcome: Outcome, now: Time) {
         self.queue.on_finish(number, now);
         if let Some((client, tenant, _charges)) = self.in_flight.remove(&number) {
+            if self.watches.remove(&number) {
+                self.watch_shares.remove(tenant, 1);
+            }
             self.costs.observe(&outcome, tenant);
             // The client may have disconnected.
             let _ = client.send(outcome);
@@ -142,7 +163,7 @@ impl ClientRequests {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunlin_core::replication::{Command, Operation, Options};
+    use dunlin_core::replication::{ChangesCommand, Command, Operation, Options, Wait, WatchedKeys};
     use dunlin_model::base::Key;
 
     fn get() -> (CoreRequest, oneshot::Receiver<Outcome>) {
@@ -169,5 +190,28 @@ mod tests {
         assert_eq!(clients.deadline(), resumed + RECONNECT_TIME);
         clients.start_ready(8, resumed + RECONNECT_TIME, &|_| 0, &mut inputs);
         assert_eq!(inputs.len(), 2);
+    }
+
+    #[test]
+    fn abandoned_watches_leave_a_share_for_other_users() {
+        let mut clients = ClientRequests::new(mpsc::channel(1).1, 8);
+        let starts = |clients: &mut ClientRequests, user: &str| {
+            let keys = WatchedKeys::Key(Key::new("k").unwrap());
+            let command = ChangesCommand {
+                keys,
+                after: None,
+                wait: Wait::ForChange,
+                timeout_ms: 1,
+                get_quorums: BTreeMap::new(),
+            };
+            let request = ClientRequest::Changes(Box::new(command));
+            let request = (request, oneshot::channel().0, Tenant::named(user), SharedCharges::default());
+            let mut inputs = Vec::new();
+            clients.offer(request, Time(0), &|_| 0, &mut inputs);
+            !inputs.is_empty()
+        };
+        assert!((0..MAX_WATCH_REQUESTS).all(|_| starts(&mut clients, "eve")));
+        clients.respond(1, Outcome::Failed(Failure::NotReady), Time(0));
+        assert_eq!(["eve", "eve", "bob"].map(|user| starts(&mut clients, user)), [true, false, true]);
     }
 }

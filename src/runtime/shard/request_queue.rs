@@ -162,7 +162,7 @@ impl RequestQueue {
     }
 }
 
-fn shed((_, client_tx, ..): CoreRequest) {
+pub(super) fn shed((_, client_tx, ..): CoreRequest) {
     // The client may have disconnected.
     let _ = client_tx.send(Outcome::Failed(Failure::Overloaded));
 }

@@ -2,6 +2,7 @@
 
 mod long_poll;
 mod node_io;
+mod reservation;
 mod stream;
 
 pub use long_poll::{MAX_WAIT_MS, get_when_changed};

@@ -1,5 +1,6 @@
 //! Passes the requests of watches to the core, and lets watches of the same key share their reads.
 
+use super::reservation::MAX_PREFIX_BYTES;
 use crate::fairness::{FairSemaphore, as_tenant, current_tenant};
 use crate::service::CoreHandle;
 use dunlin_core::node::{WatchIo, WatchRequest};
@@ -24,12 +25,22 @@ struct Shared {
     /// For each key that a user or its scoped tokens are reading, the watches that wait for its next read.
     readers: Mutex<Readers>,
     permits: FairSemaphore,
+    prefix_memory: FairSemaphore,
 }
 
 impl NodeIo {
     /// Creates the connection to `core`.
     pub fn new(core: CoreHandle) -> NodeIo {
-        NodeIo(Arc::new(Shared { core, readers: Mutex::default(), permits: FairSemaphore::new(MAX_READS_IN_FLIGHT) }))
+        NodeIo(Arc::new(Shared {
+            core,
+            readers: Mutex::default(),
+            permits: FairSemaphore::new(MAX_READS_IN_FLIGHT),
+            prefix_memory: FairSemaphore::new(MAX_PREFIX_BYTES),
+        }))
+    }
+
+    pub(super) fn prefix_memory(&self) -> &FairSemaphore {
+        &self.0.prefix_memory
     }
 
     fn readers(&self) -> MutexGuard<'_, Readers> {

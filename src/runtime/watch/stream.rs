@@ -1,6 +1,7 @@
 //! An authorized watch of prefixes, with its events in the form of listing items.
 
 use super::node_io::NodeIo;
+use super::reservation::Reservation;
 use crate::auth::{AccessDenied, Caller};
 use crate::service::{KeyValueService, ListDetail, ListItem, ListRequest, Listing, ServiceError};
 use crate::telemetry::metrics::ActiveWatcher;
@@ -52,6 +53,7 @@ pub struct EventStream {
     listing: Listing,
     failing_since: Option<Instant>,
     _counted: ActiveWatcher,
+    _reservation: Reservation,
 }
 
 impl EventStream {
@@ -66,9 +68,12 @@ impl EventStream {
         authorize(&caller, &prefixes)?;
         let prefix = prefixes.as_slice().first().cloned().unwrap_or_default();
         let listing = service.list(&caller, &ListRequest { prefix, detail, ..ListRequest::default() })?;
+        let Some(_reservation) = Reservation::new(io.prefix_memory(), &prefixes) else {
+            return Err(ServiceError::Failed { failure: Failure::Overloaded, coordinator: None, context: None });
+        };
         let watch = Watch::new(prefixes, start).with_get_options(|prefix| service.read_defaults(prefix));
         let _counted = service.metrics().watches().start();
-        Ok(EventStream { watch, io, caller, listing, failing_since: None, _counted })
+        Ok(EventStream { watch, io, caller, listing, failing_since: None, _counted, _reservation })
     }
 
     /// Returns the cursor that covers all events so far, or `None` if the watch is not established yet.

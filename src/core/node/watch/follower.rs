@@ -14,8 +14,8 @@ use dunlin_model::base::{NodeId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Maximum number of waiting requests. Each watch has at most one.
-const MAX_WAITING: usize = 32_768;
+/// Maximum number of waiting requests. Each watch has at most one. It covers the shares that the runtime gives to tenants.
+const MAX_WAITING: usize = 65_536;
 
 /// When all requests must be checked, the thread pauses for other work after this many.
 const MAX_CHECKS: usize = 128;
