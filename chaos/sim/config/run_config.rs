@@ -336,7 +336,7 @@ impl RunConfig {
         }
     }
 
-    /// Makes the clients race in half of the runs without faults. Only such runs check that racing conditional writes
+    /// Makes the clients race in half of the runs without faults. Such runs check that racing conditional writes
     /// have one winner.
     fn draw_racing(&mut self, random: &mut Random) {
         self.racing = self.is_fault_free() && random.chance(0.5);

@@ -532,7 +532,8 @@ impl Workload {
         let known = self.oracle.causal_past(&[id].into_iter().collect());
         let live_hash = dunlin_model::causal::live_hash(result.live.dots());
         self.remember(pending, Token { context: result.context, live: result.live, live_hash, known });
-        let second_winner = self.config.is_fault_free().then(|| check_one_winner(&self.oracle, &self.conditions, id));
+        let has_one_winner = self.config.is_fault_free() || self.config.racing;
+        let second_winner = has_one_winner.then(|| check_one_winner(&self.oracle, &self.conditions, id));
         violation.into_iter().chain(second_winner.flatten()).collect()
     }
 
