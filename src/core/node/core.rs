@@ -288,9 +288,10 @@ impl Node {
                     message: AntiEntropyMessage::ClockQuery { session, clocks }.into(),
                 })
             }),
-            Input::Message { from, message: message @ (Message::BulkProgress | Message::Strong(_)) }
-                if sharding.route_message(&message) == Route::All =>
-            {
+            Input::Message {
+                from,
+                message: message @ (Message::BulkProgress | Message::Strong(_) | Message::HintCheck(_)),
+            } if sharding.route_message(&message) == Route::All => {
                 self.broadcast(now, effects, |_| Some(Input::Message { from, message: message.clone() }))
             }
             input => {
