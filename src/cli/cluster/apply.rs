@@ -80,8 +80,8 @@ struct ChangeArgs {
     /// to continue waiting
     #[arg(long)]
     wait: bool,
-    /// Proceed without the votes of the nodes that are declared dead, and without enough free space. This can lose
-    /// acknowledged writes
+    /// Proceed without the votes of the nodes that are declared dead, without a surviving replica of each partition,
+    /// and without enough free space. This can lose acknowledged writes
     #[arg(long)]
     force: bool,
     /// Do not ask for confirmation of --force

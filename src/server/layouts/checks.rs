@@ -17,7 +17,7 @@ const MAX_MISSED_REPORTS: usize = 4;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Force {
     No,
-    /// The change needs no majority and no free space, and fences the nodes that it declares dead.
+    /// The change needs no majority, surviving replica or free space, and fences the nodes that it declares dead.
     Yes,
 }
 
@@ -34,6 +34,12 @@ pub(crate) enum Obstacle {
          good, repeat the command with --force, which can lose acknowledged writes"
     )]
     NoMajority { dead: usize, nodes: usize },
+    #[error(
+        "this change loses all data in {lost} of {partitions} partitions, because it declares all their complete \
+         replicas dead. If one of those nodes can return, start it and run `dunlin cluster abort`. To accept the loss, \
+         run `dunlin cluster apply --force`"
+    )]
+    NoReplica { lost: usize, partitions: u32 },
     #[error(
         "the cluster uses encryption at rest, but {0} has no key or has not reported one; run it with the current \
          release, and with storage.encryption_key_file or storage.allow_unencrypted = true"
@@ -65,6 +71,14 @@ pub(super) fn check_space(plan: &ChangePlan, reports: &NodeReports) -> Result<()
     };
     let shortages: Vec<String> = plan.nodes.iter().filter_map(shortage).collect();
     if shortages.is_empty() { Ok(()) } else { Err(Obstacle::NoSpace(shortages.join("; "))) }
+}
+
+/// Checks that each partition keeps a complete replica. In a large cluster, a minority of nodes can have them all.
+pub(super) fn check_replicas(plan: &ChangePlan) -> Result<(), Obstacle> {
+    match plan.risk.no_copy.len() {
+        0 => Ok(()),
+        lost => Err(Obstacle::NoReplica { lost, partitions: plan.partitions }),
+    }
 }
 
 /// Checks that a majority of the voters is left without the unreachable nodes that `next` declares dead.
@@ -137,4 +151,26 @@ pub(super) fn check_quorums(cluster: &ClusterSnapshot, next: &Layout) -> Result<
         }
     }
     if quorums.is_empty() { Ok(()) } else { Err(Obstacle::QuorumTooLarge { replicas, quorums: quorums.join(", ") }) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dunlin_model::base::ClusterId;
+    use dunlin_model::ring::{Estimates, LayoutNode, PartitionId, Partitioning};
+
+    #[test]
+    fn declaring_all_replicas_of_a_partition_dead_is_refused() {
+        let nodes: Vec<LayoutNode> = (1..=9).map(LayoutNode::numbered).collect();
+        let from = Layout::first(ClusterId(7), Partitioning::new(16).unwrap(), 3, nodes.clone()).unwrap();
+        let check = |count: usize| {
+            let dead = &from.primaries(PartitionId(0))[..count];
+            let mut living = nodes.clone();
+            living.retain(|node| !dead.contains(&node.id));
+            let to = from.change(living, 3).unwrap().declaring_dead(dead.iter().copied()).unwrap();
+            check_replicas(&ChangePlan::of(&from, &to, &Estimates::default()))
+        };
+        assert_eq!(check(2), Ok(()));
+        assert!(matches!(check(3), Err(Obstacle::NoReplica { partitions: 16, .. })));
+    }
 }

@@ -1,7 +1,7 @@
 //! The admin service for layout changes: staging, planning and applying them.
 
 use super::checks::{
-    Force, Obstacle, check_majority, check_new_nodes, check_quorums, check_space, find_blocking_nodes,
+    Force, Obstacle, check_majority, check_new_nodes, check_quorums, check_replicas, check_space, find_blocking_nodes,
 };
 use super::staged_file::StagedFile;
 use super::transfer_estimate::TransferEstimate;
@@ -248,7 +248,10 @@ impl LayoutService {
     /// Commits the staged changes and returns the new layout version. Fails if the layout has changed since they were
     /// staged. Waits for a round of actor GC that is in the way.
     pub(crate) async fn apply(&self, force: Force, after: AfterRemoval) -> Result<Applied, LayoutServiceError> {
-        self.plan(force).await?;
+        let plan = self.plan(force).await?;
+        if force == Force::No {
+            check_replicas(&plan)?;
+        }
         let mut retries = 0;
         loop {
             let (current, next) = self.planned()?;

@@ -35,8 +35,8 @@ const FORCE: Parameter = Parameter {
     location: Location::Query,
     kind: Kind::Boolean,
     example: Example::Value("false"),
-    description: "Skips the check of free space, and needs no votes of the nodes that the change declares dead. \
-                  Acknowledged writes that only those nodes have are lost.",
+    description: "Skips the checks of free space and surviving replicas, and needs no votes of the nodes that the \
+                  change declares dead. Acknowledged writes that only those nodes have are lost.",
 };
 
 /// Create a ticket with which new nodes can join
@@ -216,6 +216,7 @@ impl From<LayoutServiceError> for Problem {
             | Error::Change(ChangeError::Outdated { .. } | ChangeError::NothingToRevert)
             | Error::Obstacle(
                 Obstacle::NoMajority { .. }
+                | Obstacle::NoReplica { .. }
                 | Obstacle::NoKey(_)
                 | Obstacle::NotDurable(_)
                 | Obstacle::QuorumTooLarge { .. },
