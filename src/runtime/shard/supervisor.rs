@@ -72,6 +72,13 @@ impl NodeSupervisor {
     pub(super) fn on_snapshot(&mut self, context: &ShardContext, snapshot: &Arc<ClusterSnapshot>) {
         context.consistency.update(&snapshot.view.layouts);
         let previous = self.status_builder.replace_snapshot(Arc::clone(snapshot));
+        // The transport also dials the nodes of the layout that have been down since this process started.
+        let layouts = &previous.view.layouts;
+        for node in layouts.versions.iter().chain(&layouts.ending).flat_map(|layout| &layout.nodes) {
+            if snapshot.members.get(&node.id).is_none() && !snapshot.needs_connection(node.id) {
+                context.transport.remove_peer(node.id);
+            }
+        }
         for (node, member) in snapshot.members.iter() {
             let is_needed = snapshot.needs_connection(*node);
             // Skip unchanged members, because setting an address also ends the peer's dial backoff.
