@@ -241,7 +241,7 @@ pub enum MemberState {
     Suspect,
     /// The member did not refute the suspicion in time.
     Down,
-    /// The member announced that it was shutting down.
+    /// The member announced that it was shutting down, or was removed.
     Left,
 }
 

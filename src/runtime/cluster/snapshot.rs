@@ -8,7 +8,7 @@ use dunlin_core::membership::MemberTable;
 use dunlin_core::replication::LayoutTracker;
 use dunlin_host::process::error::ServeError;
 use dunlin_model::base::{ClusterVersion, NodeId};
-use dunlin_model::policy::Policies;
+use dunlin_model::policy::{PeerRules, Policies};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -64,6 +64,11 @@ impl ClusterSnapshot {
         let layouts = &self.view.layouts;
         self.members.get(&node).is_some_and(|member| member.state.is_reachable())
             || layouts.versions.iter().chain(&layouts.ending).any(|layout| layout.node(node).is_some())
+    }
+
+    /// Returns whether `node` is revoked, unreachable and in no layout.
+    pub(crate) fn is_former_member(&self, node: NodeId) -> bool {
+        !self.needs_connection(node) && self.policies.get(&PeerRules::revocation_name(node)).is_some()
     }
 
     /// Returns the nodes that are down and keep a layout change in progress from finishing.

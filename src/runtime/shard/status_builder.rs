@@ -110,7 +110,7 @@ impl StatusBuilder {
             self.rows_version = view.layout().version;
         }
         let members: Vec<MemberStatus> =
-            self.members.members.values().map(|member| member_status(member, view)).collect();
+            self.members.members.values().map(|member| member_status(member, view, &self.members)).collect();
         let actors =
             self.members.members.values().map(|m| (Actor(m.identity.actor), m.identity.name.clone())).collect();
         let transfers: Vec<TransferStatus> = node.transfers.iter().map(|of| self.transfer(of)).collect();
@@ -287,7 +287,7 @@ pub(super) fn partition_status(partition: PartitionId, report: &PartitionReport)
     }
 }
 
-fn member_status(member: &Member, view: &View) -> MemberStatus {
+fn member_status(member: &Member, view: &View, snapshot: &ClusterSnapshot) -> MemberStatus {
     let identity = &member.identity;
     // A layout change can give a node another zone and capacity than it advertises.
     let placed = view.layouts.newest().node(identity.node);
@@ -295,6 +295,8 @@ fn member_status(member: &Member, view: &View) -> MemberStatus {
         name: identity.name.clone(),
         id: identity.node,
         state: match member.state {
+            // A revoked node cannot announce its departure, and must not count as a failure forever.
+            _ if snapshot.is_former_member(identity.node) => MemberState::Left,
             dunlin_core::membership::MemberState::Alive => MemberState::Alive,
             dunlin_core::membership::MemberState::Suspect => MemberState::Suspect,
             dunlin_core::membership::MemberState::Down => MemberState::Down,

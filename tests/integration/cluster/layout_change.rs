@@ -309,6 +309,9 @@ fn node_that_dies_while_leaving_is_declared_dead_and_cannot_return() {
     operate(&b, &["resume"]);
     wait_for_layout(3, &[&a, &b, &d]);
     read_everything(&[&a, &b, &d]);
+    wait_for("c to no longer count as down", || {
+        a.members().iter().any(|(name, _, state)| name == "c" && state == "left").then_some(())
+    });
 
     let mut c = cluster.serve("c", &[]);
     assert_eq!(wait_for("the dead node to exit", || c.exit_status()), Some(2), "{}", c.log());
