@@ -7,6 +7,7 @@ import os
 import uuid
 from typing import Any
 
+import anyio
 import pytest
 from dev_cluster import Cluster
 from proxy import Call, Reply, proxy
@@ -102,3 +103,23 @@ def test_large_put_of_a_strong_key_works_with_a_default_quorum(
     db.with_options(w="all").put("strong/" + key, "text")
     value = db.get("strong/" + key).only
     assert (value.text, value.content_type) == ("text", "text/plain; charset=utf-8")
+
+
+def test_download_continues_after_a_short_write(db: Any, key: str) -> None:
+    received = bytearray()
+
+    class Socket(io.RawIOBase):
+        def write(self, data: Any) -> int:
+            received.append(data[0])
+            return 1
+
+    db.put(key, "abc")
+    assert db.get_file(key, Socket()) == 3
+    assert received == b"abc"
+
+
+def test_asynchronous_file_is_refused(db: Any, key: str) -> None:
+    db.put(key, "abc")
+    for transfer in (db.get_file, db.put_file):
+        with pytest.raises(TypeError, match="asynchronous"):
+            transfer(key, anyio.wrap_file(io.BytesIO()))

@@ -16,7 +16,7 @@ from ._blocks import check_finished
 from ._concurrency import Session, Sessions, PoolSettings
 from ._connection import GRACE_SECONDS, POLL_SECONDS, Connection, failure_of, may_be_truncated
 from ._delivery import Attempt, ConnectionFailure, Outcome, Response, Steps
-from ._large import Download, Uploads
+from ._large import Download, Uploads, write_all
 from ._listing import Listing, Where
 from ._lock import Lock
 from ._strong import Reruns, Transaction
@@ -182,10 +182,10 @@ class Client(Connection):
         return self._run(Uploads(self._operations).put_file(file, put))
 
     def get_file(self, key: str | bytes, file: BinaryIO, *, sibling: str | None = None) -> int:
-        """Writes the pieces of `stream` to a binary file, and returns the size of the value."""
+        """Writes the pieces of `stream` to a blocking binary file, and returns the size of the value."""
         size = 0
         for data in self.stream(key, sibling=sibling):
-            file.write(data)
+            write_all(file, data)
             size += len(data)
         return size
 

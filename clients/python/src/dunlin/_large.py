@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import inspect
 import io
 import json
 from collections.abc import Mapping
@@ -146,12 +147,32 @@ def _total_size(response: Response) -> int:
     return len(response.body) if content_range is None else int(content_range.rpartition("/")[2])
 
 
+def write_all(file: BinaryIO | io.RawIOBase, data: bytes) -> None:
+    """Writes all of `data`, even to an unbuffered pipe or socket that accepts less at a time."""
+    if not isinstance(file, io.RawIOBase):
+        _check_not_awaitable(file.write(data))
+        return
+    while data:
+        count = file.write(data)
+        if count is None:
+            raise ValueError("the file must be in blocking mode")
+        data = data[count:]
+
+
+def _check_not_awaitable(result: object) -> None:
+    if inspect.iscoroutine(result):
+        result.close()
+    if inspect.isawaitable(result):
+        raise TypeError("the file is asynchronous: pass a blocking file, or use stream() or put_part()")
+
+
 def _read_part(file: BinaryIO) -> bytes:
     """Reads a whole part, even from a pipe or socket that returns less at a time."""
     part = bytearray()
     while len(part) < PART_BYTES and (data := file.read(PART_BYTES - len(part))) != b"":
         if data is None:
             raise ValueError("the file must be in blocking mode")
+        _check_not_awaitable(data)
         check_type("the file's content", data, (bytes, bytearray, memoryview), 'bytes; open the file with mode "rb"')
         part += data
     return bytes(part)
