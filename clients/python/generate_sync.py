@@ -20,6 +20,8 @@ RULES = {
     r"import asyncio\n": "",
     r"an `async with`": "a `with`",
     r"\b(async|await) ": "",
+    # Cleanup is shielded because AnyIO, and so Starlette, repeats a cancellation at every `await`.
+    r"\basyncio\.shield\((.*)\)": r"\1",
     r"\basyncio\b": "time",
     r"from contextlib import": "from ._blocks import",
     r"\basynccontextmanager\b": "contextmanager",

@@ -14,6 +14,7 @@ from contextlib import suppress
 from contextvars import copy_context
 from typing import Any
 
+import anyio
 import httpx
 import pytest
 from dev_cluster import Cluster, wait_until
@@ -415,3 +416,16 @@ def test_unused_transaction_that_ends_in_another_context_warns(db: Client) -> No
     copy_context().run(block.__enter__)
     with pytest.warns(RuntimeWarning, match="as tx"):
         block.__exit__(None, None, None)
+
+
+def test_cancel_scope_ends_a_lock_and_a_transaction(cluster: Cluster, key: str) -> None:
+    async def run() -> None:
+        async with AsyncClient(cluster.urls, options=PATIENT) as db:
+            with anyio.CancelScope() as scope:
+                async with db.lock(f"{key}/lock", ttl=600), db.transaction(exclusive=f"{key}/data/", ttl=300):
+                    scope.cancel()
+                    await anyio.sleep_forever()
+            async with db.lock(f"{key}/lock", ttl=600, wait=60):
+                await db.transact(lambda: db.put(f"{key}/data/a", "writable"))
+
+    asyncio.run(run())

@@ -533,16 +533,16 @@ class AsyncClient(Connection):
                 while (pause := await self._run(lock._try_acquire(), is_limited=False)) is not None:
                     await asyncio.sleep(pause)
         except BaseException:
-            await self._drive(lock._give_up(), is_limited=False)
+            await asyncio.shield(self._drive(lock._give_up(), is_limited=False))
             raise
         try:
             async with session.renewing(lock):
                 await self._drive(lock._waiter.leave(), is_limited=False)
                 yield lock
         except BaseException as error:
-            await self._drive(lock._release(error), is_limited=False)
+            await asyncio.shield(self._drive(lock._release(error), is_limited=False))
             raise
-        await self._drive(lock._release(None), is_limited=False)
+        await asyncio.shield(self._drive(lock._release(None), is_limited=False))
 
     async def create_scoped_token(self, prefix: Prefixes, *, role: Literal["read", "write"], ttl: Ttl) -> str:
         """Returns a token for a browser or a link, which has `role` for one prefix or a list of up to 64.
@@ -575,7 +575,7 @@ class AsyncClient(Connection):
             try:
                 await self._drive(level.validate(error))
             finally:
-                await self._drive(level.discard(error))
+                await asyncio.shield(self._drive(level.discard(error)))
             raise
         await self._run(level.keep())
 
