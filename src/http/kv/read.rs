@@ -23,6 +23,8 @@ pub(super) fn render(read: &ReadResponse<'_>, accept: &Accept, service: &KeyValu
         ReadStatus::Ok => representation(read, accept, service),
         ReadStatus::NotModified { context } => KeyResponse {
             status: StatusCode::NOT_MODIFIED,
+            // A touch changes the expiry but not the ETag, and a cache updates its stored headers from this response.
+            expires_at: raw_value(read, accept).and_then(|value| value.content.expires_at).map(Timestamp),
             token: Some(ResponseToken::Context(context.clone())),
             ..KeyResponse::default()
         },

@@ -212,7 +212,7 @@ const HINTED_COPIES: ResponseHeader =
     header("Dunlin-Hinted", WRITTEN, "Number of copies that are stored as hints on fallback nodes, if any");
 const WRITTEN_AT: ResponseHeader = header("Last-Modified", WRITTEN, "Time of the write");
 const EXPIRES_AT: ResponseHeader =
-    header("Dunlin-Expires-At", &[200, 201, 204, 206], "Expiry time of the value, if it has one");
+    header("Dunlin-Expires-At", &[200, 201, 204, 206, 304], "Expiry time of the value, if it has one");
 const SIBLINGS: ResponseHeader = header(
     "Dunlin-Siblings",
     &[200, 206],

@@ -152,6 +152,9 @@ fn expired_value_is_hidden_and_live_value_reports_its_expiry() {
         let put = api.put("/kv/k?ttl=10m", "v").await;
         assert!(put.header("dunlin-expires-at").unwrap().ends_with('Z'));
         assert_eq!(api.get("/kv/k").await.header("dunlin-expires-at"), put.header("dunlin-expires-at"));
+        let unchanged = api.send(Request::get(b"k").header(header("if-none-match"), "*")).await;
+        assert_eq!(unchanged.status, 304);
+        assert_eq!(unchanged.header("dunlin-expires-at"), put.header("dunlin-expires-at"));
         let content = Content {
             value: "old".into(),
             content_type: "text/plain".into(),
