@@ -75,6 +75,12 @@ impl Coordinator {
             {
                 cx.fail(origin, Failure::NotReady)
             }
+            // A gateway that was unreachable may not know yet that the key is a counter.
+            Operation::Write { content: Some(_), .. } | Operation::Patch(..)
+                if !command.key.is_internal() && cx.view.layouts.newest().counters.covers(command.key.as_bytes()) =>
+            {
+                cx.fail(origin, Failure::NotReady)
+            }
             Operation::Get => match Read::start(cx, store, origin, command) {
                 Ok(read) if read.is_finished() => {}
                 Ok(read) => _ = self.reads.insert(read.id(), read),

@@ -1,16 +1,17 @@
 //! Convergent counters count each increment once, and deletes remove only what they have seen.
 
-use crate::control::{ClusterTime, View};
+use crate::control::{ClusterTime, LiveLayouts, View};
 use crate::node::Input;
 use crate::node::tests::scene::{CommandExt, Scene, failure, get, increment, put, written};
 use crate::replication::{
     Command, Condition, CounterOperation, Failure, HintCheckMessage, KeyView, Message, Operation, Outcome, Quorum,
     TransactionError,
 };
-use dunlin_model::base::{NodeId, Time, WallTime};
+use dunlin_model::base::{KeyPrefix, NodeId, Time, WallTime};
 use dunlin_model::causal::{Counter, DotSet, Filled, searchable_values};
 use dunlin_model::policy::Namespace;
 use dunlin_store::DiskSpace;
+use std::sync::Arc;
 
 fn command(operation: CounterOperation) -> Command {
     Command { operation: Operation::Counter(operation), ..get("k") }
@@ -311,4 +312,16 @@ fn delay_of_a_purge_does_not_grow_with_the_length_of_an_outage() {
     assert_eq!(keys(&mut scene), [1; 3]);
     pass_seconds(&mut scene, 30, &[]);
     assert_eq!(keys(&mut scene), [0; 3]);
+}
+
+#[test]
+fn put_from_a_node_with_an_outdated_layout_does_not_replace_a_counter() {
+    let mut scene = Scene::of(4);
+    let [outdated] = scene.fallbacks();
+    let layout = Arc::new(scene.first_layout().with_counter_prefix(KeyPrefix::new("k")).unwrap());
+    for node in scene.primaries() {
+        scene.set_layouts(node, LiveLayouts::single(Arc::clone(&layout)));
+    }
+    assert_eq!(failure(Some(scene.run(outdated, put("k", "text")))), Failure::NotReady);
+    assert_eq!(keys(&mut scene), [0, 0, 0]);
 }
