@@ -1,6 +1,7 @@
 //! `dunlin serve`: loads the settings, creates or joins a cluster if necessary, and runs one node.
 
 mod addresses;
+mod log_writer;
 mod logging;
 mod overrides;
 mod pid_file;
@@ -68,7 +69,7 @@ impl Serve {
         };
         let mut setup = Setup::new(sources.clone(), self.join.as_deref())?;
         let settings = setup.settings()?;
-        logging::start(&settings.log);
+        logging::start(&settings.log).map_err(|error| anyhow!("cannot start the log output: {error}"))?;
         // `dev` and `bench` warn once for all the nodes that they start.
         if !self.exit_with_parent
             && let Some(warning) = optimization::warning()
