@@ -3,6 +3,7 @@
 use bytesize::ByteSize;
 use dunlin_api::{Blocked, NodeReports};
 use dunlin_core::control::View;
+use dunlin_model::base::NodeId;
 use dunlin_model::ring::{ChangePlan, Layout, NodePlan};
 use dunlin_runtime::cluster::reports::ReportExchange;
 use dunlin_runtime::cluster::snapshot::ClusterSnapshot;
@@ -29,6 +30,11 @@ pub(crate) enum Obstacle {
          `dunlin cluster apply --force` applies it anyway, and puts then fail until there is space"
     )]
     NoSpace(String),
+    #[error(
+        "a staged change declares {0} dead, but that node has returned since; run `dunlin cluster abort`, and stage \
+         the changes that you still want"
+    )]
+    Returned(String),
     #[error(
         "no majority can agree on this change, because it declares {dead} of {nodes} nodes dead. If they are lost for \
          good, repeat the command with --force, which can lose acknowledged writes"
@@ -79,6 +85,18 @@ pub(super) fn check_replicas(plan: &ChangePlan) -> Result<(), Obstacle> {
         0 => Ok(()),
         lost => Err(Obstacle::NoReplica { lost, partitions: plan.partitions }),
     }
+}
+
+/// Checks that none of `nodes` has returned. Staged changes can be months old, and declaring a node dead is final.
+pub(super) async fn check_still_down(view: &View, nodes: &[NodeId], exchange: &ReportExchange) -> Result<(), Obstacle> {
+    for &node in nodes {
+        if view.is_up(node)
+            && let Some(report) = exchange.collect_fresh().await.of(node)
+        {
+            return Err(Obstacle::Returned(report.name.clone()));
+        }
+    }
+    Ok(())
 }
 
 /// Checks that a majority of the voters is left without the unreachable nodes that `next` declares dead.

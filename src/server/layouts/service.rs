@@ -1,9 +1,10 @@
 //! The admin service for layout changes: staging, planning and applying them.
 
 use super::checks::{
-    Force, Obstacle, check_majority, check_new_nodes, check_quorums, check_replicas, check_space, find_blocking_nodes,
+    Force, Obstacle, check_majority, check_new_nodes, check_quorums, check_replicas, check_space, check_still_down,
+    find_blocking_nodes,
 };
-use super::staged_file::StagedFile;
+use super::staged_file::{StagedFile, dead_node};
 use super::transfer_estimate::TransferEstimate;
 use dunlin_api::{Applied, Blocked, ChangeRequest, ClusterStatus, LayoutReport, NodeProgress, ShardRequest, Upgraded};
 use dunlin_core::control::{ApplyError, TransferMode, UpgradeError, upgrade_target};
@@ -166,13 +167,10 @@ impl LayoutService {
         let members = self.members();
         let layout = &with_current_addresses(&members);
         let change = change_of(&members, layout, request)?;
-        if let Change::Leave { node, declared: Departure::Dead }
-        | Change::Replace { old: node, declared: Departure::Dead, .. } = &change
-            && *node == members.view.me
+        if let Some(node) = dead_node(&change)
+            && node == members.view.me
         {
-            return Err(LayoutServiceError::Alive(
-                layout.node(*node).map(|node| node.name.clone()).unwrap_or_default(),
-            ));
+            return Err(LayoutServiceError::Alive(layout.node(node).map(|node| node.name.clone()).unwrap_or_default()));
         }
         self.update_staged(Arc::new(layout.clone()), move |layout, staged| {
             // Changes staged before another change was applied are stale, and using them returns an error.
@@ -192,6 +190,7 @@ impl LayoutService {
     pub(crate) async fn plan(&self, force: Force) -> Result<ChangePlan, LayoutServiceError> {
         let (layout, next) = self.planned()?;
         let plan = self.preview(&layout, &next);
+        check_still_down(&self.members().view, &self.staged.down_nodes(), &self.reports).await?;
         self.check_new_nodes(&next).await?;
         if force == Force::No {
             check_quorums(&self.members(), &next)?;
@@ -409,7 +408,10 @@ impl LayoutService {
         + 'static,
     ) -> Result<(), LayoutServiceError> {
         let file = Arc::clone(&self.staged);
-        let updated = tokio::task::spawn_blocking(move || file.update(&layout, |staged| change(&layout, staged)));
+        let view = Arc::clone(&self.members().view);
+        let updated = tokio::task::spawn_blocking(move || {
+            file.update(&layout, |node| view.is_up(node), |staged| change(&layout, staged))
+        });
         updated.await.map_err(|_| LayoutServiceError::ShuttingDown)?
     }
 }

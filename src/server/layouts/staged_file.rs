@@ -5,7 +5,7 @@ use dunlin_host::data_dir::STAGED_CHANGES_FILE;
 use dunlin_host::data_dir::identity::write_durably;
 use dunlin_host::process::error::ServeError;
 use dunlin_model::base::NodeId;
-use dunlin_model::ring::{Layout, StagedChanges};
+use dunlin_model::ring::{Change, Departure, Layout, StagedChanges};
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -32,6 +32,9 @@ struct Saved {
     /// The replication factor of that layout.
     replicas: usize,
     staged: StagedChanges,
+    /// The nodes that the changes declare dead, and that were down during staging.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    down: Vec<NodeId>,
 }
 
 impl StagedFile {
@@ -54,18 +57,27 @@ impl StagedFile {
         Some(StagedChanges { base, ..saved.staged.clone() })
     }
 
+    /// Returns the nodes that the changes declare dead, and that were down during staging.
+    pub(super) fn down_nodes(&self) -> Vec<NodeId> {
+        self.saved.load_full().map(|saved| saved.down.clone()).unwrap_or_default()
+    }
+
     /// Durably replaces the staged changes with the result of `change`, which must be based on `layout`. Blocks. After an
     /// error the previous changes remain.
     pub(super) fn update<E: From<ServeError>>(
         &self,
         layout: &Layout,
+        is_up: impl Fn(NodeId) -> bool,
         change: impl FnOnce(Option<StagedChanges>) -> Result<Option<StagedChanges>, E>,
     ) -> Result<(), E> {
         let _updating = self.updating.lock().unwrap_or_else(PoisonError::into_inner);
+        let down_before = self.down_nodes();
+        let was_down = |node: &NodeId| down_before.contains(node) || !is_up(*node);
         let saved = change(self.get(layout))?.map(|staged| Saved {
             format: FORMAT,
             nodes: nodes_of(layout),
             replicas: layout.replicas,
+            down: staged.changes.iter().filter_map(dead_node).filter(was_down).collect(),
             staged,
         });
         let path = self.directory.join(STAGED_CHANGES_FILE);
@@ -83,6 +95,15 @@ impl StagedFile {
         }
         self.saved.store(saved.map(Arc::new));
         Ok(())
+    }
+}
+
+/// Returns the node that `change` declares dead.
+pub(super) fn dead_node(change: &Change) -> Option<NodeId> {
+    match change {
+        Change::Leave { node, declared: Departure::Dead }
+        | Change::Replace { old: node, declared: Departure::Dead, .. } => Some(*node),
+        _ => None,
     }
 }
 
@@ -107,7 +128,7 @@ fn read(path: &Path) -> io::Result<Option<Saved>> {
 mod tests {
     use super::*;
     use dunlin_core::control::LayoutState;
-    use dunlin_model::ring::{Change, ChangeError};
+    use dunlin_model::ring::ChangeError;
 
     #[test]
     fn staged_changes_outlast_actor_gc_but_not_another_change() {
@@ -115,12 +136,30 @@ mod tests {
         let (layout, directory) = (state.newest(), tempfile::tempdir().unwrap());
         let weight = Change::Weight { node: layout.nodes[0].id, capacity: 77 };
         let staged = StagedChanges { base: layout.version, changes: vec![weight] };
-        StagedFile::load(directory.path()).update(layout, |_| Ok::<_, ServeError>(Some(staged))).unwrap();
+        StagedFile::load(directory.path()).update(layout, |_| true, |_| Ok::<_, ServeError>(Some(staged))).unwrap();
         let file = StagedFile::load(directory.path());
         let collected = layout.next_for_actor_gc(layout.nodes.iter().map(|node| node.id.0).collect()).unwrap();
         let changed = file.get(&collected).unwrap().plan(&collected).unwrap();
         assert!(matches!(file.get(&changed).unwrap().plan(&changed), Err(ChangeError::Outdated { .. })));
-        file.update(layout, |_| Ok::<_, ServeError>(None)).unwrap();
+        file.update(layout, |_| true, |_| Ok::<_, ServeError>(None)).unwrap();
         assert_eq!(StagedFile::load(directory.path()).get(layout), None);
+    }
+
+    #[test]
+    fn node_that_was_down_is_remembered_until_the_changes_are_discarded() {
+        let state: LayoutState = serde_json::from_str(include_str!("../../../tests/golden/layouts-1.json")).unwrap();
+        let (layout, directory) = (state.newest(), tempfile::tempdir().unwrap());
+        let node = layout.nodes[0].id;
+        let staged =
+            StagedChanges { base: layout.version, changes: vec![Change::Leave { node, declared: Departure::Dead }] };
+        let save = |is_up: bool, next: Option<StagedChanges>| {
+            let file = StagedFile::load(directory.path());
+            file.update(layout, |_| is_up, |_| Ok::<_, ServeError>(next)).unwrap();
+            file.down_nodes()
+        };
+        assert_eq!(save(false, Some(staged.clone())), [node]);
+        assert_eq!(save(true, Some(staged.clone())), [node]);
+        assert!(save(true, None).is_empty());
+        assert!(save(true, Some(staged)).is_empty());
     }
 }

@@ -217,6 +217,7 @@ impl From<LayoutServiceError> for Problem {
             | Error::Obstacle(
                 Obstacle::NoMajority { .. }
                 | Obstacle::NoReplica { .. }
+                | Obstacle::Returned(_)
                 | Obstacle::NoKey(_)
                 | Obstacle::NotDurable(_)
                 | Obstacle::QuorumTooLarge { .. },
