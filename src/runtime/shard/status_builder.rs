@@ -8,7 +8,7 @@ use dunlin_api::{
     Blocked, BootstrapStatus, ClusterStatus, ClusterVersions, Consistency, MemberAddresses, MemberState, MemberStatus,
     NodeStatus, PartitionRow, PartitionStatus, SettingDifference, TransferStatus,
 };
-use dunlin_core::control::{LayoutFreshness, StoreCheck, View};
+use dunlin_core::control::{LayoutFreshness, StoreCheck, TransferMode, View};
 use dunlin_core::membership::Member;
 use dunlin_core::node::{PartitionReport, Transfer};
 use dunlin_host::data_dir::removal::REMOVAL_ADVICE;
@@ -221,7 +221,11 @@ impl StatusBuilder {
             node.bootstrapping.iter().filter(|partition| view.layout().is_primary(**partition, view.me)).count();
         if bootstrapping > 0 {
             let BootstrapStatus { percent, seconds_left, .. } = bootstrap.unwrap_or_default();
-            let progress = format!("{percent}%, {}", time_left(seconds_left));
+            let progress = if view.layouts.transfers == TransferMode::Paused {
+                format!("{percent}%, paused until `dunlin cluster resume`")
+            } else {
+                format!("{percent}%, {}", time_left(seconds_left))
+            };
             reasons.push(format!("{bootstrapping} partitions are bootstrapping from other replicas ({progress})"));
         }
         if node.transfer_idle >= TRANSFER_STALL_TIMEOUT {
