@@ -60,16 +60,18 @@ jobs:
     timeout-minutes: 45
     env:
       SCENARIO: ${{ matrix.scenario }}
+      # The soak test needs at least twelve rounds to detect a leak.
+      DURATION: ${{ matrix.scenario == 'soak' && '30m' || '60s' }}
     steps:
       - uses: actions/download-artifact@v4
         with: {name: binaries}
-      - run: tar -xf binaries.tar && sudo apt-get update && sudo apt-get install --yes strace
+      - run: tar -xf binaries.tar && sudo apt-get update && sudo apt-get install --yes strace haproxy
       # Some scenarios need root to mount a file system or to attach strace. A skipped scenario fails the job.
       - name: Run the scenario
         run: |
           mkdir run
           trap 'sudo chown --recursive "$USER" run' EXIT
-          sudo TMPDIR="$PWD/run" target/release/chaos live --scenario "$SCENARIO" --duration 60s --seed "$SEED" \
+          sudo TMPDIR="$PWD/run" target/release/chaos live --scenario "$SCENARIO" --duration "$DURATION" --seed "$SEED" \
             --old-binary target/release/dunlin-old --report run/report.json --html run/report.html
       - uses: actions/upload-artifact@v4
         if: failure()

@@ -6,15 +6,22 @@ use super::process::NodeProcess;
 use super::proxy::{Network, next_port};
 use super::run_error::RunError;
 use super::small_disk::SmallDisk;
-use dunlin_client::Client;
+use dunlin_client::{Client, Security};
 use dunlin_host::process::reserved_port::ReservedPort;
 use dunlin_model::base::Random;
 use dunlin_model::causal::TokenSecret;
-use std::fs::DirBuilder;
+use std::fs::{DirBuilder, File, OpenOptions};
+use std::io::Read;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+
+/// The `NAME:PASSWORD` of the admin in a cluster with users.
+pub(crate) const ADMIN_LOGIN: &str = "operator:the password of the operator";
+
+/// The setting that lists the key files for encryption at rest.
+pub(crate) const KEY_FILES: &str = "DUNLIN_STORAGE_ENCRYPTION_KEY_FILE";
 
 /// Replication factor. A cluster with fewer nodes stores every key on all of them.
 const REPLICAS: usize = 3;
@@ -36,6 +43,7 @@ pub(crate) struct Topology {
 impl Topology {
     pub(crate) const TWO_SITES: Topology = Topology { nodes: 6, zones: 2, replicas: 6 };
     pub(crate) const THREE_SITES: Topology = Topology { nodes: 6, zones: 3, replicas: 3 };
+    pub(crate) const UNEVEN_ZONES: Topology = Topology { nodes: 5, zones: 3, replicas: 3 };
 
     pub(crate) fn single_zone(nodes: usize) -> Topology {
         Topology { nodes, zones: 1, replicas: REPLICAS.min(nodes) }
@@ -59,6 +67,10 @@ pub(crate) struct Cluster {
     pub(crate) network: Option<Network>,
     /// HTTP addresses of all nodes, including those that join later.
     http: Vec<SocketAddr>,
+    /// The addresses on which the first nodes listen for their peers.
+    peers: Vec<SocketAddr>,
+    /// The `NAME:PASSWORD` of all clients and commands.
+    login: Option<&'static str>,
     binary: PathBuf,
     /// The small file system of one node. Declared after `nodes` so that it is unmounted after they exit.
     small_disk: Option<SmallDisk>,
@@ -82,13 +94,22 @@ impl Cluster {
         let directory = RunDirectory::create(keep)?;
         // From here on, an early return drops `directory` and removes it.
         let http = free_tcp(nodes + more)?;
+        let peers = free_udp_pairs(nodes)?;
         let nodes_to_be = Vec::new();
         let binary = binary.to_path_buf();
-        let mut cluster =
-            Cluster { nodes: nodes_to_be, replicas, network: None, http, binary, small_disk: None, directory };
+        let mut cluster = Cluster {
+            nodes: nodes_to_be,
+            replicas,
+            network: None,
+            http,
+            peers: peers.clone(),
+            login: None,
+            binary,
+            small_disk: None,
+            directory,
+        };
         let home = cluster.home();
         let names: Vec<String> = (1..=nodes).map(|number| format!("node{number}")).collect();
-        let peers = free_udp_pairs(nodes)?;
         cluster.network = link_random.map(|random| Network::start(&peers, random)).transpose()?;
         let known = cluster.network.as_ref().map_or(&peers[..], Network::proxy_addresses);
         init_cluster(&cluster.binary, &home, &names, known, topology, partitions)?;
@@ -121,6 +142,47 @@ impl Cluster {
         node.start()?;
         self.nodes.push(node);
         Ok(())
+    }
+
+    /// Starts a new node that joins with `ticket`, with the index, addresses and settings of a node that has exited.
+    pub(crate) fn reinstall(&mut self, node: usize, name: &str, ticket: String) -> Result<(), String> {
+        let directory = self.home().join(name);
+        DirBuilder::new()
+            .mode(0o700)
+            .create(&directory)
+            .map_err(|error| format!("{}: {error}", directory.display()))?;
+        let process = &mut self.nodes[node];
+        if let Some(network) = &self.network {
+            process.set("DUNLIN_NODE_ADVERTISE_ADDRESS", &network.proxy_addresses()[node].to_string());
+        }
+        process.reinstall(name, directory, ticket, self.peers[node]);
+        process.start()
+    }
+
+    /// Gives each node an encryption key and small buffers, which would otherwise hide a leak. Call it before they start.
+    pub(crate) fn prepare_soak(&mut self) -> Result<(), String> {
+        self.log_in_as_admin();
+        for node in 0..self.nodes.len() {
+            let key = self.create_key(&self.nodes[node].name)?;
+            self.nodes[node].set(KEY_FILES, &key);
+            self.nodes[node].set("DUNLIN_STORAGE_CACHE_BYTES", "1MiB");
+            self.nodes[node].set("DUNLIN_STORAGE_CHUNK_GRACE", "5s");
+        }
+        Ok(())
+    }
+
+    /// Makes new clients and commands use [`ADMIN_LOGIN`].
+    pub(crate) fn log_in_as_admin(&mut self) {
+        self.login = Some(ADMIN_LOGIN);
+    }
+
+    /// Creates a file with a random encryption key, and returns its path.
+    pub(crate) fn create_key(&self, name: &str) -> Result<String, String> {
+        let path = self.directory().join(format!("{name}.key"));
+        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
+        file.and_then(|mut file| std::io::copy(&mut File::open("/dev/urandom")?.take(32), &mut file))
+            .map_err(|error| format!("{}: {error}", path.display()))?;
+        Ok(path.display().to_string())
     }
 
     /// Moves the data directory of a node that has not started yet to a small file system.
@@ -156,10 +218,11 @@ impl Cluster {
 
     /// Returns a runner for the admin commands of this cluster.
     pub(crate) fn operator(&self) -> Operator {
-        Operator::new(&self.binary, self.home())
+        Operator::new(&self.binary, self.home(), self.login)
     }
 
-    fn home(&self) -> PathBuf {
+    /// Returns the directory that `dunlin cluster init` has created.
+    pub(crate) fn home(&self) -> PathBuf {
         self.directory.path().join("cluster")
     }
 
@@ -176,7 +239,11 @@ impl Cluster {
 
     /// Returns a client for all nodes, including those that join later.
     pub(crate) fn client(&self) -> Result<Client, String> {
-        Client::new(self.urls()).map_err(|error| error.to_string())
+        let mut security = Security::default();
+        if let Some(login) = self.login {
+            security = security.user(login).map_err(|error| error.to_string())?;
+        }
+        Client::with_security(self.urls(), security).map_err(|error| error.to_string())
     }
 
     /// Returns the URLs of all nodes, including those that join later.
@@ -187,6 +254,11 @@ impl Cluster {
     /// Returns the directory with the nodes' data and logs and the request history.
     pub(crate) fn directory(&self) -> &Path {
         self.directory.path()
+    }
+
+    /// Returns the binary that has created the cluster.
+    pub(crate) fn binary(&self) -> &Path {
+        &self.binary
     }
 
     /// Keeps the directory after the run.

@@ -2,6 +2,7 @@
 
 pub(crate) mod clock;
 pub(crate) mod directory;
+pub(crate) mod haproxy;
 pub(crate) mod link;
 pub(crate) mod local;
 pub(crate) mod memory;

@@ -4,23 +4,37 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use tokio::process::Command;
 
-/// Runs `dunlin cluster` and `dunlin certs` commands for one cluster.
+/// Runs `dunlin` commands for one cluster.
 #[derive(Debug, Clone)]
 pub(crate) struct Operator {
     binary: PathBuf,
     /// The directory created by `dunlin cluster init`.
     home: PathBuf,
+    /// The `NAME:PASSWORD` of all commands.
+    login: Option<&'static str>,
 }
 
 impl Operator {
     /// Creates a runner for `binary`. `home` contains the cluster's certificate authority.
-    pub(crate) fn new(binary: &Path, home: PathBuf) -> Operator {
-        Operator { binary: binary.into(), home }
+    pub(crate) fn new(binary: &Path, home: PathBuf, login: Option<&'static str>) -> Operator {
+        Operator { binary: binary.into(), home, login }
     }
 
     /// Returns a runner that uses another binary.
     pub(crate) fn with_binary(self, binary: &Path) -> Operator {
         Operator { binary: binary.into(), ..self }
+    }
+
+    /// Runs `dunlin <words> --url <url>`, and returns its output.
+    pub(crate) async fn command(&self, url: &str, words: &[&str]) -> Result<String, String> {
+        Ok(self.run(Command::new(&self.binary).args(words).args(["--url", url])).await?.trim().to_owned())
+    }
+
+    /// Issues an HTTPS certificate for 127.0.0.1. Returns the directory of `http.pem` and `http-key.pem`.
+    pub(crate) async fn issue_http_certificate(&self, name: &str) -> Result<PathBuf, String> {
+        let mut command = Command::new(&self.binary);
+        command.args(["certs", "http", "--hosts", "127.0.0.1", "--node", name, "--dir"]).arg(&self.home);
+        self.run(&mut command).await.map(|_| self.home.join(name))
     }
 
     /// Runs `dunlin cluster <words> --url <url>`.
@@ -57,6 +71,9 @@ impl Operator {
     }
 
     async fn run(&self, command: &mut Command) -> Result<String, String> {
+        if let Some(login) = self.login {
+            command.env("DUNLIN_USER", login);
+        }
         let output = command.stdin(Stdio::null()).kill_on_drop(true).output().await;
         let output = output.map_err(|error| format!("{}: {error}", self.binary.display()))?;
         if output.status.success() {

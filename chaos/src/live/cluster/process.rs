@@ -4,6 +4,7 @@ use super::clock::WrongClock;
 use super::memory::{MemoryMonitor, Usage};
 use clap::ValueEnum;
 use rustix::process::{Pid, Signal, kill_process};
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::OpenOptions;
 use std::net::SocketAddr;
@@ -36,7 +37,7 @@ pub(crate) struct NodeProcess {
     directory: PathBuf,
     join_mode: JoinMode,
     /// Settings passed to the node as environment variables.
-    environment: Vec<(&'static str, String)>,
+    environment: BTreeMap<&'static str, String>,
     /// The node's clock fault. `None` means the system clock.
     clock: Option<WrongClock>,
     child: Option<Child>,
@@ -63,7 +64,7 @@ impl NodeProcess {
             binary: binary.into(),
             directory,
             join_mode: JoinMode::Configured,
-            environment: Vec::new(),
+            environment: BTreeMap::new(),
             clock: None,
             child: None,
             log_offset: 0,
@@ -77,9 +78,21 @@ impl NodeProcess {
         self
     }
 
+    /// Turns a node that has exited into a new one, which joins with `ticket` on its next start.
+    pub(crate) fn reinstall(&mut self, name: &str, directory: PathBuf, ticket: String, peer: SocketAddr) {
+        self.name = name.into();
+        self.directory = directory;
+        self.join_mode = JoinMode::Invited { ticket, peer };
+    }
+
+    /// Returns the value that [`NodeProcess::set`] has given to an environment variable.
+    pub(crate) fn setting(&self, variable: &str) -> Option<&str> {
+        self.environment.get(variable).map(String::as_str)
+    }
+
     /// Sets an environment variable, effective from the next start.
     pub(crate) fn set(&mut self, variable: &'static str, value: &str) {
-        self.environment.push((variable, value.into()));
+        self.environment.insert(variable, value.into());
     }
 
     /// Replaces the binary, effective from the next start.
@@ -132,7 +145,7 @@ impl NodeProcess {
             .env("DUNLIN_NODE_SHARDS", std::env::var_os("DUNLIN_NODE_SHARDS").unwrap_or_else(|| "1".into()))
             // No load balancer is in front of the nodes. An older binary would refuse a flag, but ignores a variable.
             .env("DUNLIN_LIMITS_DRAIN_PERIOD", "0")
-            .envs(self.environment.iter().map(|(variable, value)| (variable, value)))
+            .envs(&self.environment)
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(log)

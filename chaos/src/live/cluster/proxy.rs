@@ -116,7 +116,8 @@ impl Proxy {
         loop {
             // An error here reports that an earlier datagram could not be delivered.
             let Ok((length, from)) = self.socket.recv_from(&mut datagram).await else { continue };
-            let Some(sender) = senders.get(&from).copied() else { continue };
+            // A node sends its join request from a temporary port. It gets a link that never has faults.
+            let sender = senders.get(&from).copied().unwrap_or(self.node);
             let route = match backs.entry(from) {
                 Entry::Occupied(route) => route.into_mut(),
                 Entry::Vacant(entry) => {

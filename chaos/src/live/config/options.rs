@@ -63,7 +63,7 @@ pub(crate) struct Options {
     /// Number of concurrent clients that write records
     #[arg(long, default_value_t = 32, value_parser = clap::value_parser!(u64).range(1..=1024))]
     pub(crate) connections: u64,
-    /// Maximum number of records started per second [default: unlimited]
+    /// Maximum number of records started per second. In `soak` it paces all clients [default: unlimited; 20 in `soak`]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     pub(crate) rate: Option<u64>,
     /// Number of additional clients that overwrite, delete and read registers and add to sets; 0 disables them

@@ -41,13 +41,11 @@ pub enum Scenario {
     /// Give all nodes faulty wall clocks (ahead, behind, jumping, strobing, stuck) and restart one with another fault:
     /// requests succeed
     Clocks,
-    /// Stop each node in turn with SIGTERM and restart it: no request fails
+    /// Renew each node's certificate, then stop each node in turn with SIGTERM and restart it: no request fails
     RollingRestart,
     /// Upgrade three nodes from --old-binary to --binary, downgrade and upgrade them with kills, and raise the cluster
     /// version: no write or watch event is lost, and the Rust client hides the restarts
     Upgrade,
-    /// Renew each node's certificate, then restart each node in turn: no request fails
-    Certificates,
     /// Kill and restart one node, then kill the node that is delivering hints to it: no write is lost
     Hints,
     /// Partition a minority from the other nodes for --cut: both sides detect it, and replicas converge after it heals
@@ -121,7 +119,8 @@ pub enum Scenario {
     /// Transfer money in one-shot and nested transactions under the faults of `register`: the history is strictly
     /// serializable, and no lock or record remains
     Bank,
-    /// Rewrite the same records for --duration, with occasional short faults of one node: memory stays bounded
+    /// Use all features on five nodes during faults and administration for --duration (needs HAProxy): after each round,
+    /// all data is correct, all clients make progress, and memory, descriptors and disk usage have not grown
     Soak,
     /// Combine random network, process and clock faults with layout changes for --cut: requests may fail, acknowledged
     /// writes survive
@@ -140,6 +139,7 @@ impl Scenario {
         match self {
             Scenario::ThreeSites => Some(Topology::THREE_SITES),
             Scenario::TwoSites => Some(Topology::TWO_SITES),
+            Scenario::Soak => Some(Topology::UNEVEN_ZONES),
             _ => None,
         }
     }
@@ -147,12 +147,12 @@ impl Scenario {
     /// Returns whether the scenario needs the network proxy.
     pub(crate) fn disturbs_links(self) -> bool {
         use Scenario::{BadNetwork, Bridge, Clogged, Flapping, Lossy, OneWay, Partition, Ring, SlowLink};
-        use Scenario::{Bank, Counters, Everything, Hints, LayoutFaults, Register, Soak, Watch};
+        use Scenario::{Bank, Counters, Everything, Hints, LayoutFaults, Register, Watch};
         let by_links =
             matches!(self, Partition | OneWay | Flapping | Bridge | Ring | SlowLink | Clogged | Lossy | BadNetwork);
         by_links
             || self.sites().is_some()
-            || matches!(self, Hints | LayoutFaults | Register | Bank | Watch | Counters | Soak | Everything)
+            || matches!(self, Hints | LayoutFaults | Register | Bank | Watch | Counters | Everything)
     }
 
     /// Returns how many of the nodes have a faulty clock. These run the harness executable, not the binary under test.
@@ -172,7 +172,7 @@ impl Scenario {
     /// Returns an environment variable and its value that the scenario sets on all nodes.
     pub(crate) fn setting(self) -> Option<(&'static str, &'static str)> {
         match self {
-            Scenario::Rot | Scenario::Truncation | Scenario::Upgrade => {
+            Scenario::Rot | Scenario::Truncation | Scenario::Upgrade | Scenario::Soak => {
                 Some(("DUNLIN_STORAGE_SEGMENT_BYTES", SEGMENT_BYTES))
             }
             Scenario::LongAbsence => Some(("DUNLIN_REPAIR_HINT_BYTES", FEW_HINT_BYTES)),
@@ -199,13 +199,13 @@ impl Scenario {
             Scenario::LongAbsence | Scenario::Clocks | Scenario::SyncError | Scenario::Upgrade => {
                 Strictness::ShortWindow
             }
-            Scenario::RollingRestart | Scenario::Certificates | Scenario::HostileUser => Strictness::NoFailures,
+            Scenario::RollingRestart | Scenario::HostileUser => Strictness::NoFailures,
             Scenario::Partition | Scenario::OneWay | Scenario::Flapping => Strictness::SmallShare,
             Scenario::Lossy | Scenario::BadNetwork | Scenario::ThreeSites | Scenario::TwoSites => {
                 Strictness::SmallShare
             }
             Scenario::LayoutChanges | Scenario::LayoutFaults | Scenario::TwoOperators => Strictness::SmallShare,
-            Scenario::Outage | Scenario::HotKey | Scenario::Soak | Scenario::DiskFull => Strictness::SmallShare,
+            Scenario::Outage | Scenario::HotKey | Scenario::DiskFull => Strictness::SmallShare,
             Scenario::SlowLink | Scenario::Clogged => Strictness::SteadyLatency,
             Scenario::SlowCpu | Scenario::SlowDisk | Scenario::IdleConnections => Strictness::SteadyLatency,
             Scenario::Counters | Scenario::Watch | Scenario::DiskReserve | Scenario::Syscalls => {
@@ -214,7 +214,7 @@ impl Scenario {
             Scenario::Overload => Strictness::Refusals,
             // The availability guarantee does not cover partial partitions.
             Scenario::Bridge | Scenario::Ring => Strictness::AnyFailures,
-            Scenario::KillMajority | Scenario::Register | Scenario::Bank | Scenario::Everything => {
+            Scenario::KillMajority | Scenario::Register | Scenario::Bank | Scenario::Soak | Scenario::Everything => {
                 Strictness::AnyFailures
             }
         }

@@ -14,6 +14,21 @@ const DETECTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The one-way delay of an intercontinental link.
+pub(crate) const SLOW: Link = Link { delay: Duration::from_millis(100), ..Link::HEALTHY };
+
+/// A link that drops 5 % of datagrams.
+pub(crate) const LOSSY: Link = Link { loss: 0.05, ..Link::HEALTHY };
+
+/// A link with a moderate amount of every fault.
+pub(crate) const BAD: Link = Link {
+    loss: 0.02,
+    duplication: 0.05,
+    delay: Duration::from_millis(2),
+    jitter: Duration::from_millis(10),
+    bytes_per_second: Some(4 << 20),
+};
+
 /// Partitions `side` from the other nodes. Clients avoid a single isolated node, because it cannot accept writes.
 pub(crate) fn cut_off(harness: &mut Harness, side: &[usize]) -> Result<(), String> {
     if side.len() == 1 {

@@ -2,6 +2,7 @@
 
 pub(crate) mod external;
 pub(crate) mod single_node;
+pub(crate) mod transactions;
 
 use crate::live::checkers::convergence::{CONVERGENCE_LIMIT, wait_for_convergence};
 use crate::live::checkers::read_back::{Agreement, ReadQuorum, read_back};
@@ -32,6 +33,9 @@ use tokio::time::sleep;
 
 /// Time allowed for all nodes to recover, become ready and report each other alive.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// In `soak`, a node may first have to bootstrap large values, which can take as long as a layout change.
+const SOAK_READY_TIMEOUT: Duration = Duration::from_secs(600);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -93,7 +97,11 @@ impl Harness {
         let more = scenario.joining_nodes();
         let link_random = if scenario.disturbs_links() { Some(random.fork()) } else { None };
         let first = options.old_binary.as_ref().filter(|_| scenario == Scenario::Upgrade).unwrap_or(&binary);
-        let cluster = Cluster::create(first, (topology, more), options.partitions, options.keep_policy(), link_random)?;
+        let mut cluster =
+            Cluster::create(first, (topology, more), options.partitions, options.keep_policy(), link_random)?;
+        if scenario == Scenario::Soak {
+            cluster.prepare_soak()?;
+        }
         let history = Arc::new(History::create(&cluster.directory().join("history.ndjson"))?);
         let tracker = Arc::new(NodeTracker::new(nodes, more));
         let registers = Registers::new(
@@ -298,6 +306,7 @@ impl Harness {
 
     async fn poll_until_ready(&mut self) -> Result<(), String> {
         let begun = Instant::now();
+        let timeout = if self.scenario == Scenario::Soak { SOAK_READY_TIMEOUT } else { READY_TIMEOUT };
         let mut starts = 1;
         loop {
             if let Some(message) = self.cluster.unexpected_exits().into_iter().next() {
@@ -309,8 +318,8 @@ impl Harness {
             }
             match self.not_ready().await {
                 None => break,
-                Some(why) if begun.elapsed() >= READY_TIMEOUT => {
-                    return Err(format!("not ready after {} s: {why}", READY_TIMEOUT.as_secs()));
+                Some(why) if begun.elapsed() >= timeout => {
+                    return Err(format!("not ready after {} s: {why}", timeout.as_secs()));
                 }
                 Some(_) => sleep(POLL_INTERVAL).await,
             }
@@ -432,7 +441,8 @@ impl Harness {
         self.report.violations.extend(self.cluster.nodes.iter().flat_map(|node| node.panics()));
         let (registers, wrong) =
             self.registers.check(self.scenario.disks(), &self.cluster.directory().join("registers"));
-        self.report.registers = registers;
+        let checked_earlier = std::mem::replace(&mut self.report.registers, registers);
+        self.report.registers.add(&checked_earlier);
         self.report.violations.extend(wrong);
         if self.cluster_failure.is_none() {
             let checked = verdict::check(&self.report, self.options.strictness(self.scenario));

@@ -4,6 +4,10 @@ use crate::live::config::options::Options;
 use crate::live::faults::{admin, disk, network, process};
 use crate::live::harness::Harness;
 use crate::live::workload::counters::{COUNTER_PREFIX, COUNTERS, Copies, CounterClients};
+use std::time::Duration;
+
+/// Pause between two increments of a client.
+const INTERVAL: Duration = Duration::from_millis(20);
 
 /// One node more than there are replicas can leave the layout, and coordinates as a fallback when it is cut off.
 const MIN_NODES: u64 = 4;
@@ -17,7 +21,7 @@ pub(super) fn adjust(options: &Options) -> Options {
 /// Each fault lasts until every running node has acknowledged increments.
 pub(super) async fn counters(harness: &mut Harness) -> Result<(), String> {
     harness.cluster.operator().make_counters(&harness.cluster.nodes[0].url(), COUNTER_PREFIX).await?;
-    let clients = &mut CounterClients::start(harness.cluster.client()?, &mut harness.random);
+    let clients = &mut CounterClients::start(harness.cluster.client()?, INTERVAL, &mut harness.random);
     harness.run_baseline().await;
     wait_for_increments(harness, clients).await?;
     kill(harness, clients).await?;

@@ -1,28 +1,13 @@
 //! Scenarios with network faults: partitions and slow or lossy links.
 
 use crate::live::cluster::link::Link;
-use crate::live::faults::network;
+use crate::live::faults::network::{self, BAD, LOSSY, SLOW};
 use crate::live::harness::Harness;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// The one-way delay of an intercontinental link.
-pub(super) const SLOW: Link = Link { delay: Duration::from_millis(100), ..Link::HEALTHY };
-
-/// A link that drops 5 % of datagrams.
-pub(super) const LOSSY: Link = Link { loss: 0.05, ..Link::HEALTHY };
-
 /// A link with less bandwidth than a node needs at a few thousand puts per second.
 const CLOGGED: Link = Link { bytes_per_second: Some(64 << 10), ..Link::HEALTHY };
-
-/// A link with a moderate amount of every fault.
-pub(super) const BAD: Link = Link {
-    loss: 0.02,
-    duplication: 0.05,
-    delay: Duration::from_millis(2),
-    jitter: Duration::from_millis(10),
-    bytes_per_second: Some(4 << 20),
-};
 
 /// Range of the time between changes of a flapping partition, which spans the failure detection time.
 const FLAP_MS: (u64, u64) = (500, 5_000);

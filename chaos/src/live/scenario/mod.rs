@@ -39,6 +39,7 @@ pub(crate) async fn run(scenario: Scenario, options: &Options) -> Result<Report,
         Scenario::Syscalls => return syscalls::run(options).await,
         Scenario::Upgrade => upgrade::adjust(options)?,
         Scenario::Counters => counters::adjust(options),
+        Scenario::Soak => soak::adjust(options)?,
         _ => options.clone(),
     };
     // Each client may keep a connection to every node. A failure to open one would count against the cluster.
@@ -76,7 +77,6 @@ async fn play(scenario: Scenario, options: &Options, harness: &mut Harness) -> R
             let faults = async |harness: &mut Harness, _: &_| upgrade::upgrade(harness, options).await;
             strong::with_faults(harness, StrongWorkload::Bank, &history, faults).await
         }
-        Scenario::Certificates => processes::certificates(harness).await,
         Scenario::Hints => processes::hints(harness).await,
         Scenario::Partition => links::partition(harness).await,
         Scenario::OneWay => links::one_way(harness).await,
@@ -106,7 +106,7 @@ async fn play(scenario: Scenario, options: &Options, harness: &mut Harness) -> R
         Scenario::IdleConnections => clients::idle_connections(harness).await,
         Scenario::Register => strong::strong(harness, StrongWorkload::Register, &history).await,
         Scenario::Bank => strong::strong(harness, StrongWorkload::Bank, &history).await,
-        Scenario::Soak => soak::soak(harness).await,
+        Scenario::Soak => soak::soak(harness, options).await,
         Scenario::Everything => everything::everything(harness).await,
         Scenario::DiskReserve | Scenario::Syscalls => unreachable!("single-node scenarios start their own nodes"),
     }

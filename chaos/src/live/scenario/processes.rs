@@ -123,12 +123,6 @@ pub(super) async fn long_absence(harness: &mut Harness) -> Result<(), String> {
 
 pub(super) async fn rolling_restart(harness: &mut Harness) -> Result<(), String> {
     harness.begin_rounds(Fraction::WHOLE).await;
-    restart_in_turn(harness).await?;
-    harness.end_rounds().await
-}
-
-pub(super) async fn certificates(harness: &mut Harness) -> Result<(), String> {
-    harness.begin_rounds(Fraction::WHOLE).await;
     for node in 0..harness.cluster.nodes.len() {
         admin::renew_certificate(harness, node).await?;
     }

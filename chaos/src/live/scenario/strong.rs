@@ -1,6 +1,7 @@
 //! Scenarios with clients of strong keys, which run beside the usual load on eventual keys.
 
 use crate::live::faults::{admin, network, process};
+use crate::live::harness::transactions::wait_for_cleanup;
 use crate::live::harness::{Fraction, Harness};
 use crate::live::workload::strong::{STRONG_PREFIX, StrongClients, StrongReport, StrongWorkload};
 use std::path::Path;
@@ -16,15 +17,6 @@ const CALM: Duration = Duration::from_millis(300);
 
 /// On a slow machine the faults continue for up to this much longer, until the clients have made enough progress.
 const MAX_EXTENSION: Duration = Duration::from_secs(120);
-
-/// Time allowed for locks and records to disappear: ten times the lease of a transaction.
-const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Longer than the 200 ms for which a node caches its status.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
-
-/// The metric that counts a node's pending writes, locks and transaction records.
-const ENTRIES: &str = "dunlin_register_entries";
 
 #[derive(Debug, Clone, Copy)]
 enum Fault {
@@ -48,7 +40,7 @@ pub(super) async fn with_faults(
     faults: impl AsyncFnOnce(&mut Harness, &StrongClients) -> Result<u64, String>,
 ) -> Result<(), String> {
     admin::make_strong(harness, STRONG_PREFIX).await?;
-    let mut clients = StrongClients::start(workload, harness.cluster.client()?, harness.random.fork());
+    let mut clients = StrongClients::start(workload, harness.cluster.client()?, Duration::ZERO, harness.random.fork());
     let finished = run_and_read_back(harness, &mut clients, faults).await;
     clients.save(history)?;
     let (healed_ms, live_keys) = finished?;
@@ -139,28 +131,4 @@ async fn inject_and_heal(harness: &mut Harness, fault: Fault) -> Result<u64, Str
     };
     harness.wait_until_ready().await?;
     Ok(healed_ms)
-}
-
-/// Waits until no node has a pending write, a lock, a transaction record or an open transaction.
-async fn wait_for_cleanup(harness: &mut Harness) -> Result<(), String> {
-    let begun = Instant::now();
-    let mut peak = 0;
-    loop {
-        sleep(POLL_INTERVAL).await;
-        let mut left = 0;
-        for node in 0..harness.cluster.nodes.len() {
-            left += harness.probe().metric(node, ENTRIES).await?;
-        }
-        let open = harness.probe().open_transactions().await?;
-        peak = peak.max(left);
-        if left == 0 && open == 0 {
-            let ms = begun.elapsed().as_millis();
-            harness.log_event(&format!("{peak} pending writes, locks and records disappeared within {ms} ms"));
-            return Ok(());
-        }
-        if begun.elapsed() >= CLEANUP_TIMEOUT {
-            let why = format!("{left} pending writes, locks and records and {open} open transactions remain");
-            return Err(harness.fail_cluster(why));
-        }
-    }
 }

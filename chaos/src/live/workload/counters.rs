@@ -22,8 +22,7 @@ const MAX_AMOUNT: u64 = 1_000_000;
 /// Time within which a running node must acknowledge increments, also during a fault.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Pause between two increments of a client.
-const INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The write quorum of the increments.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -66,12 +65,12 @@ struct ExpectedSum {
 }
 
 impl CounterClients {
-    /// Starts the clients. The namespace must exist.
-    pub(crate) fn start(client: Client, random: &mut Random) -> CounterClients {
+    /// Starts clients that pause for `interval` after each increment. The namespace must exist.
+    pub(crate) fn start(client: Client, interval: Duration, random: &mut Random) -> CounterClients {
         let shared = Arc::new(Shared { client, state: Mutex::default() });
         let mut tasks = JoinSet::new();
         for node in 0..shared.client.nodes() {
-            tasks.spawn(Arc::clone(&shared).run_client(node, random.fork()));
+            tasks.spawn(Arc::clone(&shared).run_client(node, interval, random.fork()));
         }
         CounterClients { shared, tasks }
     }
@@ -90,7 +89,7 @@ impl CounterClients {
                     self.stop().await?;
                     return Err(format!("node{} does not acknowledge increments", node + 1));
                 }
-                sleep(INTERVAL).await;
+                sleep(POLL_INTERVAL).await;
             }
         }
         Ok(())
@@ -133,12 +132,12 @@ impl Shared {
         self.state.lock().expect("no code panics while holding this lock")
     }
 
-    async fn run_client(self: Arc<Self>, node: usize, mut random: Random) -> Result<(), String> {
+    async fn run_client(self: Arc<Self>, node: usize, interval: Duration, mut random: Random) -> Result<(), String> {
         let mut counter = 0;
         while !self.state().is_halted {
             self.increment(node, counter, random.between(1, MAX_AMOUNT) as i64).await?;
             counter = (counter + 1) % COUNTERS;
-            sleep(INTERVAL).await;
+            sleep(interval).await;
         }
         Ok(())
     }

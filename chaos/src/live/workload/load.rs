@@ -172,6 +172,11 @@ impl Load {
         inner.rounds = Rounds::Endless(inner.next);
     }
 
+    /// Like [`Load::repeat_records`], for the first `count` records.
+    pub(crate) fn repeat_first(&self, count: usize) {
+        self.inner().rounds = Rounds::Endless(count);
+    }
+
     /// Waits until `count` records are acknowledged or abandoned.
     pub(crate) async fn wait_until_settled(&self, count: usize) {
         // This cannot fail, because `self` owns the sender.

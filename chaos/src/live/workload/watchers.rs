@@ -10,7 +10,7 @@ use tokio::sync::watch as latest;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-const PREFIX: &str = "watched/";
+pub(crate) const WATCHED_PREFIX: &str = "watched/";
 
 /// The number of watched keys. Most are written at most once per fault, so a later write does not hide a missed one.
 const KEYS: u64 = 900;
@@ -38,7 +38,8 @@ impl Watchers {
         let mut copies = Vec::new();
         for _ in 0..count {
             let options = WatchOptions { initial: true, ..WatchOptions::default() };
-            let watch = Watch::start(cluster, PREFIX.as_bytes(), options).await.map_err(|error| error.to_string())?;
+            let watch =
+                Watch::start(cluster, WATCHED_PREFIX.as_bytes(), options).await.map_err(|error| error.to_string())?;
             let (sender, copy) = latest::channel((Contents::new(), 0));
             tasks.spawn(apply_events(watch, sender));
             copies.push(copy);
@@ -89,7 +90,7 @@ impl Watchers {
 
 /// Returns one of the watched keys.
 pub(crate) fn random_key(random: &mut Random) -> Vec<u8> {
-    format!("{PREFIX}{}", random.below(KEYS)).into_bytes()
+    format!("{WATCHED_PREFIX}{}", random.below(KEYS)).into_bytes()
 }
 
 /// Returns a put or a delete of a watched key.
@@ -118,7 +119,8 @@ async fn apply_events(mut watch: Watch, copy: latest::Sender<(Contents, usize)>)
 
 /// Lists the watched keys, or returns `None` if that fails or takes more than one page.
 async fn list(cluster: &Cluster) -> Option<Contents> {
-    let request = Request::raw(Method::GET, "/kv").query("prefix", PREFIX).query("limit", "1000").query("r", "all");
+    let request =
+        Request::raw(Method::GET, "/kv").query("prefix", WATCHED_PREFIX).query("limit", "1000").query("r", "all");
     let page = cluster.send(request).await.ok()?.parse::<Page>().ok().filter(|page| page.next.is_none())?;
     let entry = |item: &Item| Some((Bytes::from(item.key_bytes()?), state_of(item)));
     page.items.iter().map(entry).collect()

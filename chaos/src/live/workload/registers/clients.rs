@@ -71,6 +71,7 @@ pub(crate) struct Registers {
     /// The secret for decoding context tokens, if the harness has access to it.
     secret: Option<TokenSecret>,
     max_padding: u64,
+    interval: Option<Duration>,
     halted: AtomicBool,
     inner: Mutex<Inner>,
 }
@@ -121,7 +122,17 @@ impl Registers {
         let client = client.with_timeout(RESPONSE_TIMEOUT);
         let inner = Mutex::new(inner);
         let halted = AtomicBool::new(false);
-        Registers { client, tracker, history, prefix, secret: None, max_padding: MAX_PADDING, halted, inner }
+        Registers {
+            client,
+            tracker,
+            history,
+            prefix,
+            secret: None,
+            max_padding: MAX_PADDING,
+            interval: None,
+            halted,
+            inner,
+        }
     }
 
     /// Enables decoding of context tokens, which the dot checker needs.
@@ -132,6 +143,16 @@ impl Registers {
     /// Sets the maximum number of padding bytes in a value.
     pub(crate) fn with_max_padding(self, max_padding: u64) -> Registers {
         Registers { max_padding, ..self }
+    }
+
+    /// Makes each client pause for `interval` before each operation.
+    pub(crate) fn with_interval(self, interval: Duration) -> Registers {
+        Registers { interval: Some(interval), ..self }
+    }
+
+    /// Returns the number of acknowledged puts so far.
+    pub(crate) fn puts(&self) -> u64 {
+        self.inner().report.puts
     }
 
     /// Sends one write without a context. The error is the result of a write that was not acknowledged.
@@ -159,6 +180,9 @@ impl Registers {
     async fn run_client(&self) {
         let mut contexts = BTreeMap::new();
         while !self.halted.load(Ordering::Relaxed) {
+            if let Some(interval) = self.interval {
+                sleep(interval).await;
+            }
             if self.inner().random.chance(SHARE_OF_ADDITIONS) {
                 if self.add().await.is_none() {
                     sleep(PAUSE).await;

@@ -1,9 +1,9 @@
 //! The bank workload: transfers between accounts, and audits of all accounts, in one-shot and interactive transactions.
 
-use super::history::{Entry, Group, Operation, amount_of};
+use super::history::{Entry, Group, Operation, STRONG_PREFIX, amount_of};
 use super::session::{Failure, Session};
 use dunlin_api::{BatchOperation, BeginRequest, Begun, Txn, TxnComparison, TxnResults, header};
-use dunlin_client::{Method, Request, Response};
+use dunlin_client::{Cluster, Method, Query, Request, Response};
 use dunlin_sim::checkers::ValueId;
 
 pub(super) const ACCOUNTS: usize = 10;
@@ -62,6 +62,21 @@ pub(super) fn check_total(operations: &[Operation]) -> Result<(), String> {
         if total != ACCOUNTS as u64 * OPENING_BALANCE {
             return Err(format!("bank: an audit found a total of {total}: {audit:?}"));
         }
+    }
+    Ok(())
+}
+
+/// Checks that the accounts in a restored backup contain no part of a transfer.
+pub(crate) async fn check_restored_accounts(cluster: &Cluster) -> Result<(), String> {
+    let query = Query::default().prefix(format!("{STRONG_PREFIX}bank/").as_bytes()).with_values();
+    let accounts = cluster.find(&query).await.map_err(|error| error.to_string())?;
+    let mut total = 0;
+    for value in accounts.iter().flat_map(|account| &account.values) {
+        total +=
+            amount_of(String::from_utf8_lossy(value).parse().map_err(|_| format!("bank: {value:?} is not a balance"))?);
+    }
+    if accounts.is_empty() || total != accounts.len() as u64 * OPENING_BALANCE {
+        return Err(format!("bank: the backup has {} accounts with a total of {total}", accounts.len()));
     }
     Ok(())
 }

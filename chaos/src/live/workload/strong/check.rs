@@ -1,6 +1,6 @@
 //! Checks a history with the simulator's search for a serial order, and with the invariant of each workload.
 
-use super::history::{Group, History, Operation};
+use super::history::{Group, History, MIN_WRITES, Operation};
 use super::{bank, counter};
 use dunlin_model::base::Time;
 use dunlin_sim::checkers::{ObservedTransaction, StrongHistory, check_serializable};
@@ -29,6 +29,18 @@ pub(crate) struct StrongReport {
     pub(crate) live_keys: u64,
     /// Whether the run had enough acknowledged writes to be meaningful.
     pub(crate) conclusive: bool,
+}
+
+impl StrongReport {
+    /// Adds the numbers of groups and operations of another history.
+    pub(crate) fn add(&mut self, other: &StrongReport) {
+        self.groups += other.groups;
+        self.reads += other.reads;
+        self.writes += other.writes;
+        self.unknown += other.unknown;
+        self.refused += other.refused;
+        self.conclusive = self.writes >= MIN_WRITES as u64;
+    }
 }
 
 impl fmt::Display for StrongReport {

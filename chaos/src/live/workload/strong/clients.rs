@@ -47,16 +47,18 @@ pub(crate) struct StrongClients {
     client: Arc<Client>,
     history: Arc<Mutex<History>>,
     random: Random,
+    interval: Duration,
     is_halted: Arc<AtomicBool>,
     tasks: JoinSet<()>,
 }
 
 impl StrongClients {
-    /// Starts the clients. The strong namespace must exist.
-    pub(crate) fn start(workload: StrongWorkload, client: Client, random: Random) -> StrongClients {
+    /// Starts clients that pause for `interval` after each operation. The strong namespace must exist.
+    pub(crate) fn start(workload: StrongWorkload, client: Client, interval: Duration, random: Random) -> StrongClients {
         let client = Arc::new(client);
         let history = Arc::new(Mutex::new(History::new()));
-        let mut clients = StrongClients { client, history, random, is_halted: Arc::default(), tasks: JoinSet::new() };
+        let mut clients =
+            StrongClients { client, history, random, interval, is_halted: Arc::default(), tasks: JoinSet::new() };
         match workload {
             StrongWorkload::Bank => (0..BANK_CLIENTS).for_each(|index| clients.spawn(Role::Bank, index)),
             StrongWorkload::Register => {
@@ -75,6 +77,7 @@ impl StrongClients {
     fn spawn(&mut self, role: Role, index: usize) {
         let mut session = self.session(index);
         let is_halted = Arc::clone(&self.is_halted);
+        let interval = self.interval;
         self.tasks.spawn(async move {
             while !is_halted.load(Ordering::Relaxed) {
                 let result = match role {
@@ -85,6 +88,9 @@ impl StrongClients {
                 if let Err(failure) = result {
                     sleep(failure.pause()).await;
                 }
+                if !interval.is_zero() {
+                    sleep(interval).await;
+                }
             }
         });
     }
@@ -92,6 +98,11 @@ impl StrongClients {
     /// Returns whether enough writes were acknowledged for the checks to be meaningful.
     pub(crate) fn is_conclusive(&self) -> bool {
         lock(&self.history).is_conclusive()
+    }
+
+    /// Returns the number of acknowledged writes so far.
+    pub(crate) fn writes(&self) -> u64 {
+        lock(&self.history).acknowledged_writes().count() as u64
     }
 
     /// Lets each client finish its current operation, and stops it.

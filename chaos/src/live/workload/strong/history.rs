@@ -19,7 +19,7 @@ const MAX_GROUP_COST: u64 = 1_000;
 const UNKNOWN_COST: u64 = 125;
 
 /// A run needs this many acknowledged writes, and as many increments if it has a counter.
-const MIN_WRITES: usize = 50;
+pub(super) const MIN_WRITES: usize = 50;
 
 /// A key's index in its group, and its value.
 pub(super) type Entry = (usize, ValueId);
@@ -146,9 +146,13 @@ impl History {
         self.groups.entry(operation.group).or_default().push(operation);
     }
 
+    pub(super) fn acknowledged_writes(&self) -> impl Iterator<Item = &Operation> {
+        self.groups.values().flatten().filter(|write| write.end_us.is_some() && !write.writes.is_empty())
+    }
+
     /// Returns whether enough writes were acknowledged for the checks to be meaningful.
     pub(super) fn is_conclusive(&self) -> bool {
-        let writes = self.groups.values().flatten().filter(|write| write.end_us.is_some() && !write.writes.is_empty());
+        let writes = self.acknowledged_writes();
         let (increments, others): (Vec<_>, Vec<_>) = writes.partition(|write| write.group == Group::Counter);
         others.len() >= MIN_WRITES && (increments.len() >= MIN_WRITES || !self.groups.contains_key(&Group::Counter))
     }

@@ -11,6 +11,7 @@ mod history;
 mod register;
 mod session;
 
+pub(crate) use bank::check_restored_accounts;
 pub(crate) use check::StrongReport;
 pub(crate) use clients::{StrongClients, StrongWorkload};
 pub(crate) use history::STRONG_PREFIX;
