@@ -47,7 +47,7 @@ pub fn memory_restarts(seed: u64, nodes: usize, restarts: usize) -> RestartRepor
     for restart in 0..restarts {
         restart_in_memory(&mut simulation.world, restart % nodes);
         wait_until_stable(&mut simulation);
-        simulation.run_for(LOAD_TIME);
+        run_load(&mut simulation);
         max_actors = max_actors.max(largest_clock(&simulation.world.nodes).entries);
     }
     restart_all_in_memory(&mut simulation.world);
@@ -55,4 +55,14 @@ pub fn memory_restarts(seed: u64, nodes: usize, restarts: usize) -> RestartRepor
     simulation.run_for(LOAD_TIME);
     simulation.run_liveness_phase();
     RestartReport { max_actors, violations: simulation.world.cx.violations().to_vec() }
+}
+
+/// Runs the load for [`LOAD_TIME`], and again if the operator has forced a recovery, which cancels a round of actor GC.
+fn run_load(simulation: &mut Simulation) {
+    let generation = |simulation: &Simulation| simulation.world.nodes.newest_layout().strong_generation();
+    let before = generation(simulation);
+    simulation.run_for(LOAD_TIME);
+    if generation(simulation) != before {
+        simulation.run_for(LOAD_TIME);
+    }
 }
