@@ -76,7 +76,14 @@ def test_node_backups_are_restored(source: Source) -> None:
         (cluster.directory(node) / "secret").write_bytes(secret)
         cluster.start(node, NEW)
     cluster.wait_until_connected()
-    cluster.run(NEW, "cluster recover --yes")
+
+    def recover() -> bool:
+        response = cluster.request("POST", "/admin/recover", json={"accept_data_loss": True})
+        assert response.is_success or response.status_code == 503, response.text
+        return response.is_success
+
+    # A node refuses the recovery until it has synchronized with its peers, and it is ready only after the recovery.
+    wait_until(recover)
     cluster.wait_until_ready()
     source.check(cluster)
     source.policies.check(cluster)
