@@ -11,6 +11,10 @@ use std::time::Duration;
 /// Minimum time between the starts of two rounds.
 const ROUND_INTERVAL: Duration = Duration::from_secs(10);
 
+/// See [`batch_delay`].
+const BATCH_DELAY_PER_NODE: Duration = Duration::from_millis(150);
+const MAX_BATCH_DELAY: Duration = Duration::from_secs(60);
+
 /// A round that takes longer has no result.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -38,11 +42,13 @@ struct Round {
 }
 
 impl HintRounds {
-    pub(super) fn on_request(&mut self, cx: &mut Context, from: NodeId, request: u64) {
+    pub(super) fn on_request(&mut self, cx: &Context, from: NodeId, request: u64) {
+        if self.requests.is_empty() {
+            self.next_start = self.next_start.max(cx.now.time + batch_delay(cx));
+        }
         if self.requests.len() < MAX_REQUESTS {
             self.requests.insert((from, request));
         }
-        self.start_if_due(cx);
     }
 
     /// Starts a round for the waiting requests. If it cannot succeed, they are left to time out.
@@ -96,6 +102,12 @@ pub(super) fn serve_hint_query(cx: &mut Context, store: &LocalStore, from: NodeI
         let hinted = store.hints().keys().map(|key| cx.partition_of(key)).collect();
         cx.send(&[from], HintCheckMessage::Report { round, shard: cx.me.shard, shards: cx.me.shards, hinted });
     }
+}
+
+/// Returns how long a request waits for further markers, and a round for further requests. The cost of a round is
+/// proportional to the number of nodes, so a proportional number of purges must share it.
+pub(super) fn batch_delay(cx: &Context) -> Duration {
+    (BATCH_DELAY_PER_NODE * cx.view.layouts.members().len() as u32).min(MAX_BATCH_DELAY)
 }
 
 /// Returns the layout version if it is the only live one and supports counters.

@@ -1,6 +1,6 @@
 //! The markers of deleted counters that wait for a hint check (purge rule).
 
-use super::hint_rounds::purge_layout;
+use super::hint_rounds::{batch_delay, purge_layout};
 use crate::node::context::Context;
 use crate::replication::{CounterOperation, HintCheckMessage};
 use dunlin_model::base::Time;
@@ -13,7 +13,7 @@ const MAX_BATCH_MARKERS: usize = 32_768;
 /// Markers whose check has failed may take this much of a request. The rest is for markers of other partitions.
 const MAX_REPEATED_MARKERS: usize = MAX_BATCH_MARKERS / 2;
 
-/// Covers the wait for the next round, and the round itself.
+/// Covers the wait for the next round, and the round itself. The batch delay is added.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long after a hint check its markers may be purged.
@@ -33,6 +33,8 @@ pub(super) type Batch = BTreeMap<Marker, u64>;
 pub(super) struct Markers {
     /// The markers for the next request. A check counts only for markers that existed before it was requested.
     waiting: Batch,
+    /// The earliest time for the next request, once markers wait.
+    next_request: Option<Time>,
     request: Option<Request>,
     passed: Option<Passed>,
 }
@@ -71,14 +73,18 @@ impl Markers {
     pub(super) fn on_timer(&mut self, cx: &mut Context) -> Batch {
         self.passed.take_if(|passed| passed.until < cx.now.time);
         let timed_out = self.request.take_if(|request| request.deadline < cx.now.time);
+        if self.next_request.is_none() && !self.waiting.is_empty() {
+            self.next_request = Some(cx.now.time + batch_delay(cx));
+        }
         if self.request.is_none()
-            && !self.waiting.is_empty()
+            && self.next_request.is_some_and(|at| at <= cx.now.time)
             && purge_layout(cx).is_some()
             && let Some(first) = cx.view.layouts.members().into_iter().min()
         {
             let id = cx.next_id();
             let markers = std::mem::take(&mut self.waiting);
-            self.request = Some(Request { id, deadline: cx.now.time + REQUEST_TIMEOUT, markers });
+            self.next_request = None;
+            self.request = Some(Request { id, deadline: cx.now.time + batch_delay(cx) + REQUEST_TIMEOUT, markers });
             cx.send(&[first], HintCheckMessage::Request { request: id });
         }
         timed_out.map(|request| request.markers).unwrap_or_default()

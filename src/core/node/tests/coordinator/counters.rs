@@ -258,13 +258,36 @@ fn marker_stays_while_a_fallback_can_add_to_a_deleted_share() {
     assert_eq!(keys(&mut scene), [0; 3]);
 }
 
+fn request_hint_check(scene: &mut Scene, from: NodeId, to: NodeId) {
+    scene.feed(to, Input::Message { from, message: Message::HintCheck(HintCheckMessage::Request { request: 1 }) });
+}
+
+#[test]
+fn requests_share_a_round_over_a_longer_time_in_a_larger_cluster() {
+    let responses = [3, 24].map(|nodes| {
+        let mut scene = Scene::of(nodes);
+        let [a, b, c] = scene.primaries();
+        request_hint_check(&mut scene, b, a);
+        pass_seconds(&mut scene, 3, &[]);
+        request_hint_check(&mut scene, c, a);
+        scene.wait(2_000);
+        for node in scene.recipients(a) {
+            scene.deliver(a, node);
+            scene.deliver(node, a);
+        }
+        scene.recipients(a).len()
+    });
+    // In the small cluster, the first round has ended and the second request waits for the next one.
+    assert_eq!(responses, [0, 2]);
+}
+
 #[test]
 fn hint_check_does_not_use_a_round_that_began_before_its_request() {
     let mut scene = Scene::of(3);
     let [a, b, c] = scene.primaries();
-    for from in [b, c] {
-        scene.feed(a, Input::Message { from, message: Message::HintCheck(HintCheckMessage::Request { request: 1 }) });
-    }
+    request_hint_check(&mut scene, b, a);
+    scene.wait(2_000);
+    request_hint_check(&mut scene, c, a);
     for node in [b, c] {
         scene.deliver(a, node);
     }
