@@ -99,7 +99,7 @@ fn update_merges_concurrent_values() {
 
 #[test]
 fn racing_updates_all_apply_and_keep_the_attributes() {
-    let (_files, node) = single_node(&["--defaults-timeout", "30s"]);
+    let (_files, node) = single_node(&[]);
     assert!(make_strong(&node, "strong").status.is_success());
     let add_one = |siblings: &[dunlin_client::Sibling]| vec![siblings.first().map_or(0, |one| one.value[0]) + 1];
     runtime().block_on(async {

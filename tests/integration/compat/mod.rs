@@ -21,9 +21,7 @@ fn ok(response: &Response) -> Value {
 
 #[test]
 fn compatibility_routes_read_write_and_check_access() {
-    let cluster = Cluster::start(2, |dev| {
-        dev.env("DUNLIN_DEFAULTS_TIMEOUT", "30s");
-    });
+    let cluster = Cluster::start(2, |_| {});
     run_examples(include_str!("../../../docs/guide/compatibility-routes.md"), &cluster.urls[0]);
     check_invalid_requests(&cluster);
     check_reads(&cluster);

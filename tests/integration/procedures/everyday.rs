@@ -34,7 +34,7 @@ fn at_terminal(node: &Node, line: &str, input: &str) -> String {
 
 #[test]
 fn kept_expiry_is_not_that_of_a_value_which_reads_hide() {
-    let (_cluster, node) = single_node(&["--defaults-timeout", "30s"]);
+    let (_cluster, node) = single_node(&[]);
     let absent = node.send(Request::get(b"k")).context().unwrap().to_owned();
     send(&node, Request::put(b"k", "permanent").context(&absent));
     send(&node, Request::put(b"k", "newest").context(&absent).query("ttl", "1h"));
@@ -132,7 +132,7 @@ fn prefix_is_not_deleted_through_two_clusters() {
 
 #[test]
 fn quorum_options_work_on_a_prefix_with_strong_keys() {
-    let (cluster, node) = single_node(&["--defaults-timeout", "30s"]);
+    let (cluster, node) = single_node(&[]);
     assert!(make_strong(&node, "p/strong/").status.is_success());
     let url = node.url();
     let file = super::commands::path(&cluster, "backup");

@@ -43,7 +43,7 @@ fn data_directory_and_backup_of_every_cluster_version_are_readable() {
         let saved = read_json(&golden.join("node.json"));
         check_data_directory(&golden.join("node"), version, &saved);
 
-        let (_cluster, node) = single_node(&["--defaults-timeout", "30s"]);
+        let (_cluster, node) = single_node(&[]);
         succeeds(&["restore", golden.join("backup").to_str().unwrap(), "--url", &node.url()]);
         check_contents(&node, &saved);
     }

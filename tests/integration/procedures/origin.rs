@@ -61,7 +61,7 @@ fn connect(runtime: &Runtime, urls: &str) -> Cluster {
 
 #[test]
 fn node_of_another_cluster_gets_no_write_and_replaces_no_backup() {
-    let [(files, right), (_files, wrong)] = [(); 2].map(|()| single_node(&["--defaults-timeout", "30s"]));
+    let [(files, right), (_files, wrong)] = [(); 2].map(|()| single_node(&[]));
     let id = right.cluster_id();
     let tie = format!("{},{}", wrong.url(), right.url());
     let majority = format!("{tie},{}", right.url().replace("127.0.0.1", "localhost"));
@@ -104,7 +104,7 @@ fn node_of_another_cluster_gets_no_write_and_replaces_no_backup() {
 
 #[test]
 fn response_of_another_server_or_endpoint_is_no_result() {
-    let (files, node) = single_node(&["--defaults-timeout", "30s"]);
+    let (files, node) = single_node(&[]);
     send(&node, Request::put(b"k", "v"));
     for (status, headers) in [(200, ""), (204, ""), (404, ""), (503, ""), (404, NODE)] {
         let server = FakeServer::start(move |_| response(status, headers, ""));

@@ -20,7 +20,6 @@ fn shards_keep_their_keys_through_the_loss_of_a_node() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start_with(|dev| {
         dev.args(["--sharding", SHARDING_FILE, "--consistency", "eventual", "--data"]).arg(directory.path().join("c"));
-        dev.env("DUNLIN_DEFAULTS_TIMEOUT", "30s").env("DUNLIN_NODE_SHARDS", "1");
     });
     assert_eq!(cluster.urls.len(), 8);
     run_examples(include_str!("../../../docs/guide/static-shards.md"), &cluster.urls[0]);

@@ -141,9 +141,7 @@ fn losing_access_ends_the_stream(cluster: &Cluster) {
 
 #[test]
 fn watches_and_long_polls_report_changes_to_authorized_clients() {
-    let cluster = Cluster::start_with_strong_namespace(3, |dev| {
-        dev.env("DUNLIN_DEFAULTS_TIMEOUT", "30s");
-    });
+    let cluster = Cluster::start_with_strong_namespace(3, |_| {});
     long_poll_returns_when_the_key_differs(&cluster, b"polled");
     long_poll_returns_when_the_key_differs(&cluster, b"strong/polled");
     events_carry_items_and_resume_at_another_node(&cluster, "e/");
