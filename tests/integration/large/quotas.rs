@@ -40,7 +40,7 @@ fn begin(node: &Node, path: &str, settings: &Value) -> String {
 
 #[test]
 fn full_namespace_refuses_every_write_that_stores_bytes() {
-    let (_cluster, node) = single_node(&LONG_TIMEOUT);
+    let (_cluster, node) = single_node(&[]);
     expect(200, make_strong(&node, "q/"));
     expect(200, node.send(set_namespace("q/inner/", &json!({"max_bytes": 100 * MIB}))));
     expect(201, node.send(put("q/inner/large", vec![0; 2 * MIB])));
@@ -139,7 +139,7 @@ fn overwritten_and_expired_values_do_not_count_in_memory() {
 
 #[test]
 fn usage_is_exact_across_cached_ranges() {
-    let (_cluster, node) = single_node(&LONG_TIMEOUT);
+    let (_cluster, node) = single_node(&[]);
     let write = |number| json!({"op": "put", "key": format!("q/{number:04}"), "value": "x", "content_type": "a/b"});
     let expect_usage = |all: u64, inner: u64| {
         let expected = json!({"q/": 10 * all, "q/49": 10 * inner});
@@ -158,7 +158,7 @@ fn usage_is_exact_across_cached_ranges() {
 
 #[test]
 fn namespace_over_its_quota_is_restored_completely() {
-    let [(cluster, source), (_cluster, target)] = [(); 2].map(|()| single_node(&LONG_TIMEOUT));
+    let [(cluster, source), (_cluster, target)] = [(); 2].map(|()| single_node(&[]));
     expect(201, source.send(put("q/small", vec![0; MIB])));
     expect(201, source.send(put("q/large", vec![0; 2 * MIB])));
     run(&source, &["namespace", "set", "q/", "--max-bytes", "1000"]);
@@ -171,7 +171,7 @@ fn namespace_over_its_quota_is_restored_completely() {
 
 #[test]
 fn put_after_the_charge_of_a_commit_is_a_conflict() {
-    let (_cluster, node) = single_node(&LONG_TIMEOUT);
+    let (_cluster, node) = single_node(&[]);
     expect(200, make_strong(&node, "q/"));
     run(&node, &["namespace", "set", "q/", "--max-bytes", "1000"]);
     let transaction = begin(&node, "/transactions", &json!({"ttl": "60s"}));
@@ -188,7 +188,7 @@ fn put_after_the_charge_of_a_commit_is_a_conflict() {
 
 #[test]
 fn outcome_of_an_upload_counts_after_its_value_is_deleted() {
-    let (_cluster, node) = single_node(&LONG_TIMEOUT);
+    let (_cluster, node) = single_node(&[]);
     let upload = begin(&node, "/uploads", &json!({"key": "q/a"}));
     expect(204, node.send(Request::raw(Method::PUT, format!("/uploads/{upload}/1")).body(vec![0; 1])));
     expect(201, node.send(post(&format!("/uploads/{upload}/complete"), &Value::Null)));
