@@ -37,6 +37,15 @@ impl Signals {
     }
 }
 
+/// Keeps SIGHUP from terminating the process. Requires a Tokio runtime.
+///
+/// Tools send it to request a reload, often to all nodes at once, and systemd does not restart a process that it has
+/// terminated. Treating it as a shutdown request would also override `nohup`.
+pub(crate) fn ignore_hangups() -> io::Result<()> {
+    // Tokio keeps the handler installed after the stream is dropped.
+    signal(SignalKind::hangup()).map(drop)
+}
+
 /// Returns the shutdown requests for [`dunlin_server::run`]. The first signal sends a message. The second one, or the exit
 /// of the parent, closes the channel. A further signal terminates the process immediately.
 pub(crate) fn requests(mut signals: Signals, parent: Parent) -> mpsc::Receiver<()> {
@@ -72,4 +81,16 @@ pub(crate) async fn end_of_input(parent: Parent) {
         let _ = ended.send(());
     });
     let _ = end.await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ignore_hangups;
+    use rustix::process::{Signal, getpid, kill_process};
+
+    #[tokio::test]
+    async fn process_survives_a_hangup() {
+        ignore_hangups().unwrap();
+        kill_process(getpid(), Signal::HUP).unwrap();
+    }
 }

@@ -10,7 +10,7 @@ mod setup;
 use crate::process::block_on::{block_on, cannot_start};
 use crate::process::exit::usage;
 use crate::process::optimization;
-use crate::process::shutdown::{Parent, Signals, requests};
+use crate::process::shutdown::{Parent, Signals, ignore_hangups, requests};
 use anyhow::{Result, anyhow};
 use dunlin_host::process::wall_clock::WallClock;
 use dunlin_host::settings::{Settings, Sources};
@@ -105,6 +105,7 @@ fn serve(settings: &Settings, clock: WallClock, setup: &mut Setup, parent: Paren
     })?;
     block_on(async {
         let signals = Signals::new().map_err(|error| anyhow!("cannot install signal handlers: {error}"))?;
+        ignore_hangups().map_err(|error| anyhow!("cannot ignore SIGHUP: {error}"))?;
         let mut shutdown = requests(signals, parent);
         let settings = tokio::select! {
             settings = setup.finish() => settings?,
