@@ -15,6 +15,9 @@ const MAX_FIRST_ATTEMPTS: u32 = 8;
 /// Maximum attempts for a later request. They outlast a node's restart.
 const MAX_ATTEMPTS: u32 = 30;
 
+/// The number of failed attempts after which a request causes a warning.
+const WARNING_ATTEMPTS: u32 = 2;
+
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Maximum size of a response. A listing page can hold 32 values of the maximum size, and JSON can take six bytes for
@@ -39,6 +42,20 @@ pub(crate) struct Session {
     timeout: Option<String>,
     /// Until a request has succeeded, a connection failure probably means a wrong URL and is not retried.
     has_succeeded: AtomicBool,
+    retry_warning: RetryWarning,
+}
+
+/// Limits the warning about retries to one per command, because many requests can fail together.
+#[derive(Default)]
+struct RetryWarning {
+    is_taken: AtomicBool,
+}
+
+impl RetryWarning {
+    /// Returns whether to print the warning for a request that has failed `attempts` times.
+    fn take(&self, attempts: u32) -> bool {
+        attempts >= WARNING_ATTEMPTS && !self.is_taken.swap(true, Ordering::Relaxed)
+    }
 }
 
 impl ClusterArgs {
@@ -55,7 +72,14 @@ impl ClusterArgs {
 impl Session {
     pub(super) fn new(connection: ConnectionArgs, timeout: Option<String>) -> Result<Session> {
         let nodes = Nodes::new(connection.client()?.with_max_response_bytes(MAX_PAGE_RESPONSE_BYTES));
-        Ok(Session { nodes, connection, cluster: OnceCell::new(), timeout, has_succeeded: AtomicBool::new(false) })
+        Ok(Session {
+            nodes,
+            connection,
+            cluster: OnceCell::new(),
+            timeout,
+            has_succeeded: AtomicBool::new(false),
+            retry_warning: RetryWarning::default(),
+        })
     }
 
     /// Returns the client for the listed nodes.
@@ -112,6 +136,9 @@ impl Session {
             if attempts >= if has_succeeded { MAX_ATTEMPTS } else { MAX_FIRST_ATTEMPTS } {
                 bail!(failure);
             }
+            if has_succeeded && self.retry_warning.take(attempts) {
+                eprintln!("warning: retrying a request, for up to {MAX_ATTEMPTS} attempts: {failure}");
+            }
             tokio::time::sleep(RETRY_DELAY).await;
         }
     }
@@ -126,4 +153,15 @@ fn is_transient(status: StatusCode) -> bool {
 pub(super) fn describe_problem(response: &Response) -> String {
     let Some(problem) = response.problem() else { return response.status.to_string() };
     format!("{}: {}: {}", response.status.as_u16(), problem.title, problem.detail)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::RetryWarning;
+
+    #[test]
+    fn only_the_first_repeated_failure_causes_a_warning() {
+        let warning = RetryWarning::default();
+        assert_eq!([1, 1, 2, 2, 3].map(|attempts| warning.take(attempts)), [false, false, true, false, false]);
+    }
 }
