@@ -2,7 +2,7 @@
 
 use super::join_files::is_join_file;
 use super::layouts::{LAYOUTS_FILE, PROGRESS_FILE, load_layouts};
-use super::policies::{POLICIES_FILE, PolicyHistory, SavedPolicies, load_policies};
+use super::policies::{POLICIES_FILE, PolicyHistory, SavedPolicies, create_missing_policies, load_policies};
 use super::removal::{REMOVED_FILE, load_removal};
 use super::runs::RUNS_FILE;
 use super::{ADDRESSES_FILE, ADMIN_TOKEN_FILE, IN_MEMORY_FILE, SCRUB_POSITION_FILE, STAGED_CHANGES_FILE};
@@ -106,7 +106,6 @@ impl NodeIdentity {
         create_data_dir(directory)?;
         let (initial, first) = layout(settings, directory)?;
         let layouts = load_layouts(directory)?.unwrap_or_else(|| LayoutState::new(Arc::new(initial)));
-        let SavedPolicies { policies, history: policy_history } = load_policies(directory)?;
         let layout = Layout::clone(layouts.newest());
         check(settings, &layout)?;
         let node = node_of(settings, &layout, directory)?;
@@ -119,6 +118,10 @@ impl NodeIdentity {
         if let Some(text) = first {
             write_durably(directory, LAYOUT_FILE, text.as_bytes())?;
         }
+        if layout.nodes.iter().all(|member| member.id == node) {
+            create_missing_policies(directory, node, wall)?;
+        }
+        let SavedPolicies { policies, history: policy_history } = load_policies(directory)?;
         let (reset_key, connection_key) = endpoint_secret(directory)?;
         let incarnation = next_incarnation(directory, wall)?;
         Ok(NodeIdentity {

@@ -1,10 +1,12 @@
 //! The file `policies.json`, which holds this node's copy of the cluster's policies.
 
 use super::checksum::{REMEDY, is_intact, read_or_copy, write_with_copy};
+use super::runs::RUNS_FILE;
 use crate::process::error::{ServeError, kind_of};
 use crate::process::log_throttle::LogThrottle;
 use dunlin_core::control::PolicyInput;
-use dunlin_model::policy::Policies;
+use dunlin_model::base::{NodeId, WallTime};
+use dunlin_model::policy::{AUTHENTICATION_ENTRY, Policies};
 use dunlin_store::DiskErrorKind;
 use serde::{Deserialize, Serialize};
 use std::io::{self, ErrorKind};
@@ -13,8 +15,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Created when the node first synchronizes its policies. Only the owner can read it, because it contains password
-/// hashes.
+/// Created when the node first synchronizes its policies, or starts without peers. Only the owner can read it, because
+/// it contains password hashes.
 pub(crate) const POLICIES_FILE: &str = "policies.json";
 
 /// The file's format version.
@@ -176,6 +178,29 @@ pub fn load_policies(directory: &Path) -> Result<SavedPolicies, ServeError> {
     parse(&text).map_err(|why| ServeError::Refused(format!("{}: {why}. {REMEDY}", path.display())))
 }
 
+/// Creates the file, if it and its copy are missing, for a node that has no peer to get the policies from.
+///
+/// Call it before the run is recorded. A node with an earlier run has then lost the files, and may have had users, so
+/// its new policies require authentication.
+pub(super) fn create_missing_policies(directory: &Path, node: NodeId, now: WallTime) -> Result<(), ServeError> {
+    let path = directory.join(POLICIES_FILE);
+    let exists = |path: &Path| path.try_exists().map_err(|error| ServeError::from_io(path, &error));
+    if exists(&path)? || exists(&path.with_extension("json.copy"))? {
+        return Ok(());
+    }
+    let mut policies = Policies::default();
+    if exists(&directory.join(RUNS_FILE))? {
+        tracing::error!(
+            file = %path.display(),
+            "the users, tokens and namespace settings are lost, so authentication is now on. Restore the file, or run \
+             `dunlin token create` or `dunlin auth disable` with the admin-token file in the data directory"
+        );
+        let written = policies.write(now, node, AUTHENTICATION_ENTRY, Some("true".into()));
+        written.map_err(|error| ServeError::Failed(error.to_string()))?;
+    }
+    write(directory, &policies, PolicyHistory::NeverSynchronized).map_err(|error| ServeError::from_io(&path, &error))
+}
+
 /// Atomically replaces the saved policies with a complete copy of the cluster's.
 pub fn save_policies(directory: &Path, policies: &Policies) -> Result<(), ServeError> {
     let written = write(directory, policies, PolicyHistory::Synchronized);
@@ -225,6 +250,23 @@ mod tests {
         assert_eq!(policies.get("namespace/logs/"), Some(r#"{"ttl_ms":600000}"#));
         assert_eq!((policies.get("token/a1"), policies.version("token/a1").is_some()), (None, true));
         assert_eq!(serialize(&policies, history).unwrap(), GOLDEN.trim_end());
+    }
+
+    #[test]
+    fn loss_of_both_files_turns_authentication_on() {
+        let directory = tempfile::tempdir().unwrap();
+        let directory = directory.path();
+        let starts_with_authentication = || {
+            create_missing_policies(directory, NodeId(1), WallTime(1_000)).unwrap();
+            std::fs::write(directory.join(RUNS_FILE), "").unwrap();
+            load_policies(directory).unwrap().policies.get(AUTHENTICATION_ENTRY).is_some()
+        };
+        assert!(!starts_with_authentication());
+        std::fs::remove_file(directory.join(POLICIES_FILE)).unwrap();
+        assert!(!starts_with_authentication());
+        std::fs::remove_file(directory.join("policies.json.copy")).unwrap();
+        assert!(starts_with_authentication());
+        assert!(starts_with_authentication(), "the change is saved");
     }
 
     #[test]
