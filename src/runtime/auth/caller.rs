@@ -1,7 +1,8 @@
 //! The identity of a request's sender, and the check of its permissions.
 
+use super::scoped_token::Claims;
 use dunlin_api::{Grant, Role};
-use dunlin_model::base::Tenant;
+use dunlin_model::base::{Tenant, WallTime};
 use dunlin_model::policy::KeyPrefix;
 use std::sync::Arc;
 
@@ -157,6 +158,14 @@ impl Caller {
     /// Returns whether the caller has presented a scoped token.
     pub fn is_scoped(&self) -> bool {
         split_credential(self.credential()).1.starts_with(SCOPED_PROOF)
+    }
+
+    /// Returns the time at which the caller's scoped token expires, or `None` for other credentials.
+    pub(crate) fn scoped_token_expiry(&self) -> Option<WallTime> {
+        if !self.is_scoped() {
+            return None;
+        }
+        Claims::from_credential(self.credential()).map(|claims| claims.expires_at())
     }
 
     /// Returns text that identifies the caller's credential on all nodes, and contains no secret. It consists of the name

@@ -107,6 +107,10 @@ impl Claims {
         rmp_serde::from_slice(&URL_SAFE_NO_PAD.decode(claims).ok()?).ok()
     }
 
+    pub(super) fn expires_at(&self) -> WallTime {
+        self.delegation.expires_at
+    }
+
     /// Returns whether the token was created while authentication was off.
     pub(super) fn is_anonymous(&self) -> bool {
         self.creator == ANONYMOUS

@@ -76,6 +76,8 @@ fn token_has_the_share_and_at_most_the_current_grants_of_its_creator() {
     let [token, ..] = cluster.tokens();
     let holder = cluster.holder(&token, NOW).unwrap();
     assert_eq!([holder.tenant(), Tenant::named(holder.name())].map(Tenant::user), [Tenant::named("user ada"); 2]);
+    assert_eq!(holder.scoped_token_expiry(), Some(EXPIRY));
+    assert_eq!(cluster.node().resolve(PASSWORD, NOW).scoped_token_expiry(), None);
     let tenant_of = |grant| cluster.holder(&cluster.create(PASSWORD, grant).unwrap(), NOW).unwrap().tenant();
     assert_eq!(tenant_of("read:a/b/"), holder.tenant());
     assert_ne!(tenant_of("write:a/c/"), holder.tenant());

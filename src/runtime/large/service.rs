@@ -12,10 +12,10 @@ use crate::telemetry::metrics::Metrics;
 use crate::usage::{Quotas, UsageExchange};
 use bytes::Bytes;
 use dunlin_api::Role;
-use dunlin_core::large::{NamedUpload, Upload, UploadError, UploadSettings, UploadState};
+use dunlin_core::large::{NamedUpload, ObjectStore, Upload, UploadError, UploadSettings, UploadState};
 use dunlin_core::replication::{NewContent, Outcome, Quorum};
-use dunlin_model::base::Key;
 use dunlin_model::base::limits::MAX_STORED_KEY_BYTES;
+use dunlin_model::base::{Key, WallTime};
 use dunlin_model::causal::{Content, Part, UploadId};
 use std::num::NonZeroU32;
 use std::ops::Range;
@@ -24,6 +24,9 @@ use std::time::Duration;
 
 /// An upload expires after this many milliseconds without new data. Its outcome is remembered for as long.
 const UPLOAD_IDLE_MS: u64 = 24 * 3_600_000;
+
+/// The least lifetime of an upload in milliseconds. It allows for the offsets between clocks.
+const MIN_UPLOAD_IDLE_MS: u64 = 60_000;
 
 /// Maximum number of chunks that a node writes at once. They must fit into the send queue of one peer.
 const MAX_CHUNK_WRITES: usize = 16;
@@ -303,12 +306,13 @@ impl LargeValues {
         self.quotas.charge(caller, &[(&key, MAX_STORED_KEY_BYTES + attributes.bytes())]).await?;
         let chunk_bytes = const { NonZeroU32::new(CHUNK_BYTES as u32).expect("a chunk is not empty") };
         let owner = self.authenticator.upload_owner(caller);
+        let lifetime_ms = upload_lifetime_ms(caller.scoped_token_expiry(), self.store.now().wall);
         Ok(UploadSettings {
             key: self.store.place(key),
             attributes,
             chunk_bytes,
-            idle_ms: UPLOAD_IDLE_MS,
-            retention_ms: UPLOAD_IDLE_MS,
+            idle_ms: lifetime_ms,
+            retention_ms: lifetime_ms,
             owner,
         })
     }
@@ -319,10 +323,31 @@ impl LargeValues {
     }
 }
 
+/// Returns how long an idle upload, its name and its outcome are kept. No request can delete the outcome, so a visitor
+/// could otherwise keep a shared quota full for a day after its token has expired.
+fn upload_lifetime_ms(token_expiry: Option<WallTime>, now: WallTime) -> u64 {
+    match token_expiry {
+        Some(expiry) => expiry.0.saturating_sub(now.0).clamp(MIN_UPLOAD_IDLE_MS, UPLOAD_IDLE_MS),
+        None => UPLOAD_IDLE_MS,
+    }
+}
+
 /// Hides an upload from all scoped tokens except the one that began it.
 fn check_owner(caller: &Caller, upload: &UploadSettings) -> Result<(), UploadError> {
     if caller.is_scoped() && caller.credential() != upload.owner.credential {
         return Err(UploadError::NotFound);
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn upload_of_a_scoped_token_is_kept_for_the_remaining_lifetime_of_the_token() {
+        let expiries = [None, Some(u64::MAX), Some(901_000), Some(0)];
+        let lifetimes = expiries.map(|expiry| upload_lifetime_ms(expiry.map(WallTime), WallTime(1_000)));
+        assert_eq!(lifetimes, [UPLOAD_IDLE_MS, UPLOAD_IDLE_MS, 900_000, MIN_UPLOAD_IDLE_MS]);
+    }
 }
