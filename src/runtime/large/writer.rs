@@ -10,7 +10,7 @@ use bytes::Bytes;
 use dunlin_core::large::{PartWriter, Upload, UploadError, UploadState};
 use dunlin_core::replication::Failure;
 use dunlin_model::base::Key;
-use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
+use dunlin_model::base::limits::{MAX_INLINE_VALUE_BYTES, MAX_STORED_KEY_BYTES};
 use dunlin_model::causal::{Part, UploadId};
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +18,9 @@ use tokio::task::JoinHandle;
 
 /// The size of a chunk in bytes.
 pub const CHUNK_BYTES: usize = MAX_INLINE_VALUE_BYTES;
+
+/// The size of the internal keys of a chunk and of its part's record, which count toward quotas.
+const CHUNK_OVERHEAD_BYTES: usize = 2 * MAX_STORED_KEY_BYTES;
 
 /// The upload of a PUT expires this long after its node has failed. Until then the node renews it at the interval.
 pub(super) const STREAM_LEASE: Duration = Duration::from_secs(12);
@@ -65,7 +68,8 @@ impl ChunkWriter {
     /// Starts to write the next chunk. All but the last must have [`CHUNK_BYTES`] bytes.
     pub async fn write(&mut self, chunk: Bytes) -> Result<(), ServiceError> {
         // An empty part is also charged, because it stores a record.
-        let charges = self.writer.alongside(self.quotas.charge(&self.caller, &[(&self.key, chunk.len())])).await??;
+        let bytes = chunk.len() + CHUNK_OVERHEAD_BYTES;
+        let charges = self.writer.alongside(self.quotas.charge(&self.caller, &[(&self.key, bytes)])).await??;
         if let Some(id) = self.closable
             && !charges.is_empty()
         {
