@@ -44,6 +44,24 @@ pub(super) struct UploadTotal {
     /// Present if the range has the open record.
     pub(super) settings: Option<Arc<UploadSettings>>,
     pub(super) is_complete: bool,
+    /// Whether the range has the activity record, which remains until a closed upload is collected.
+    pub(super) has_activity: bool,
+    /// The client's key, if the upload has not been collected and its completion has no result yet.
+    pub(super) completing_key: Option<Key>,
+}
+
+impl UploadTotal {
+    pub(super) fn new(id: UploadId, partition: PartitionId) -> UploadTotal {
+        UploadTotal {
+            id,
+            partition,
+            bytes: 0,
+            settings: None,
+            is_complete: false,
+            has_activity: false,
+            completing_key: None,
+        }
+    }
 }
 
 #[derive(Debug, Clone)]

@@ -24,6 +24,8 @@ pub struct UsageScan {
     /// The start and the exclusive end of the remaining key ranges. The last one is next. The range of a prefix has the
     /// position of that prefix.
     remaining: Vec<(Vec<u8>, Vec<u8>)>,
+    /// The last upload whose objects count, with the client's key. It may continue in the next range.
+    counted_upload: Option<(UploadId, Key)>,
     /// The bytes found so far under each prefix, including those of its open uploads.
     pub bytes: Vec<PartitionBytes>,
     /// The open uploads found so far.
@@ -46,6 +48,7 @@ impl UsageScan {
         UsageScan {
             positions: PrefixMap::new(prefixes.iter().cloned().zip(0..)),
             remaining,
+            counted_upload: None,
             bytes: vec![PartitionBytes::new(); prefixes.len()],
             uploads: Vec::new(),
             largest: None,
@@ -111,14 +114,18 @@ impl UsageScan {
         for upload in &totals.uploads {
             if let Some(settings) = &upload.settings {
                 self.uploads.push(OpenUpload { id: upload.id, settings: Arc::clone(settings) });
+                self.counted_upload = Some((upload.id, settings.key.clone()));
+            } else if let Some(key) = &upload.completing_key {
+                // An abort does not stop a completion that has begun.
+                self.counted_upload = Some((upload.id, key.clone()));
             }
             // The chunks of a completed upload count as part of the value.
             if upload.is_complete && self.uploads.last().is_some_and(|open| open.id == upload.id) {
                 self.uploads.pop();
+                self.counted_upload = None;
             }
-            let Some(open) = self.uploads.last().filter(|open| open.id == upload.id) else { continue };
-            let settings = Arc::clone(&open.settings);
-            self.add_for_key(&settings.key, upload.partition, upload.bytes);
+            let Some((_, key)) = self.counted_upload.clone().filter(|(id, _)| *id == upload.id) else { continue };
+            self.add_for_key(&key, upload.partition, upload.bytes);
         }
         for (key, partition, bytes) in &totals.completions {
             self.add_for_key(key, *partition, *bytes);
@@ -177,15 +184,39 @@ fn add_entry<D: Disk>(totals: &mut Totals, finder: &KeyFinder<D>, entry: &Newest
         *totals.bytes.entry(partition).or_default() += bytes;
         return;
     };
-    // The open record sorts first, so an upload without one is closed, unless it began in an earlier range.
-    if kind == Entry::Open || totals.uploads.is_empty() {
-        totals.uploads.push(UploadTotal { id, partition, bytes: 0, settings: None, is_complete: false });
+    // These two records sort first, so an upload without them does not count, unless it began in an earlier range.
+    if totals.uploads.last().is_none_or(|last| last.id != id && matches!(kind, Entry::Open | Entry::Activity)) {
+        totals.uploads.push(UploadTotal::new(id, partition));
     }
     let Some(upload) = totals.uploads.last_mut().filter(|upload| upload.id == id) else { return };
     upload.bytes += bytes;
     match kind {
         Entry::Open => upload.settings = finder.versions(entry).iter().find_map(UploadSettings::of).map(Arc::new),
-        Entry::Completion => upload.is_complete = finder.versions(entry).iter().any(has_result),
-        Entry::Activity | Entry::Part(_) | Entry::Chunk { .. } => {}
+        Entry::Activity => upload.has_activity = true,
+        Entry::Completion => {
+            let versions = finder.versions(entry);
+            upload.is_complete = versions.iter().any(has_result);
+            if upload.has_activity && !upload.is_complete {
+                upload.completing_key = versions.iter().find_map(retained_key);
+            }
+        }
+        Entry::Part(_) | Entry::Chunk { .. } => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn closed_upload_counts_across_ranges_while_its_completion_has_no_result() {
+        let upload = |id, bytes| UploadTotal { bytes, ..UploadTotal::new(UploadId(id), PartitionId(0)) };
+        let completing = UploadTotal { completing_key: Some(Key::new("q/a").unwrap()), ..upload(1, 1) };
+        let mut scan = UsageScan::of_prefixes(&[KeyPrefix::new("q/")]);
+        for uploads in [vec![completing], vec![upload(1, 10), upload(2, 100)]] {
+            scan.add(1, &Totals { uploads, ..Totals::default() });
+        }
+        assert_eq!(scan.bytes, [PartitionBytes::from([(PartitionId(0), 11)])]);
+        assert!(scan.uploads.is_empty());
     }
 }
