@@ -101,7 +101,7 @@ class Connection:
         if user is not None:
             self._credentials = {"authorization": "Basic " + base64.b64encode(":".join(user).encode()).decode()}
         idle = max(MIN_IDLE_CONNECTIONS, max_connections // len(self._operations.nodes.ordered()))
-        self._open(PoolSettings(_tls_context(ca, certificate), max_connections, idle))
+        self._open(PoolSettings(_tls_context(urls, ca, certificate), max_connections, idle))
 
     @property
     def cluster_id(self) -> str | None:
@@ -169,8 +169,12 @@ def failure_of(error: httpx.TransportError) -> ConnectionFailure:
     return ConnectionFailure(not unsent, str(error) or type(error).__name__)
 
 
-def _tls_context(ca: Path | None, certificate: tuple[Path, Path] | None) -> ssl.SSLContext:
-    context = ssl.create_default_context(cafile=ca)
+def _tls_context(urls: list[str], ca: Path | None, certificate: tuple[Path, Path] | None) -> ssl.SSLContext:
+    if ca is None and all(httpx.URL(url).scheme == "http" for url in urls):
+        # Loading the system's root CAs is slow. This context trusts no certificate.
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    else:
+        context = ssl.create_default_context(cafile=ca)
     if certificate is not None:
         context.load_cert_chain(*certificate)
     return context
