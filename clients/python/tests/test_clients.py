@@ -233,7 +233,8 @@ def test_delete_prefix_deletes_only_its_keys(cluster: Cluster, monkeypatch: pyte
     url, steps = cluster.urls[0], list[int]()
     with Client(url) as db:
         db.batch(Put(key, "") for key in (b"old/a", b"old/b c", b"old/\xff", b"old0"))
-        httpx.put(f"{url}/admin/namespaces/old/", json={"blind_writes": "reject"}, trust_env=False).raise_for_status()
+        settings = {"blind_writes": "reject"}
+        httpx.put(f"{url}/admin/namespaces/old/", json=settings, trust_env=False, timeout=60).raise_for_status()
         with pytest.raises(ValueError, match="empty prefix"):
             db.delete_prefix("")
         assert db.delete_prefix("old/", progress=steps.append) == steps[-1] == 3

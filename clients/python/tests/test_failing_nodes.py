@@ -72,13 +72,12 @@ async def write_with_retries(urls: list[str], tally: Tally) -> None:
 def test_both_clients_fail_over_when_a_node_is_killed(own_cluster: Cluster) -> None:
     plain, steady = Tally(), Tally()
     with ThreadPoolExecutor() as pool:
-        writing = [
-            pool.submit(write_without_retries, own_cluster.urls, plain),
-            pool.submit(lambda: asyncio.run(write_with_retries(own_cluster.urls, steady))),
-        ]
+        writing = [pool.submit(lambda: asyncio.run(write_with_retries(own_cluster.urls, steady)))]
         try:
-            for tally in (plain, steady):
-                assert tally.under_way.wait(60)
+            # The threads start second, because they would take most of the interpreter's time from the event loop.
+            assert steady.under_way.wait(60)
+            writing.append(pool.submit(write_without_retries, own_cluster.urls, plain))
+            assert plain.under_way.wait(60)
             own_cluster.kill("node2")
         finally:
             for tally in (plain, steady):

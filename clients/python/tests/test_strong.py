@@ -202,7 +202,11 @@ def test_waiters_are_served_in_order_and_do_not_block_renewals(cluster: Cluster,
     assert not [*other.list(key)]
 
 
-def test_lock_and_transaction_survive_a_frozen_node(own_cluster: Cluster, key: str) -> None:
+def test_lock_and_transaction_survive_a_frozen_node(
+    own_cluster: Cluster, key: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # The failover must work with the real default timeout.
+    monkeypatch.undo()
     frozen: list[str] = []
 
     def freeze_own_node(db: Client) -> int:
