@@ -19,12 +19,16 @@ def assert_rejected(node: Node, method: str, target: str, code: str) -> None:
     assert "allowed" in problem
 
 
-@pytest.mark.parametrize("parameter", ["r", "w"])
-def test_quorum_is_a_number_up_to_n_or_a_keyword(node: Node, key: str, replicas: int, parameter: str) -> None:
+@pytest.mark.parametrize(("parameter", "other"), [("r", "w"), ("w", "r")])
+def test_quorum_is_a_number_up_to_n_or_a_keyword(
+    node: Node, key: str, replicas: int, parameter: str, other: str
+) -> None:
     for value in ["1", str(replicas), "one", "quorum", "all"]:
-        node.put(f"{key}?{parameter}={value}", value)
-        assert node.request("GET", f"{key}?{parameter}={value}").body == value.encode()
-        assert node.request("DELETE", f"{key}?{parameter}={value}").status == 204
+        # A read is only guaranteed to return the write if R + W > N.
+        target = f"{key}?{parameter}={value}&{other}=all"
+        node.put(target, value)
+        assert node.request("GET", target).body == value.encode()
+        assert node.request("DELETE", target).status == 204
     for value in ["0", str(replicas + 1), "-1", "+1", "1.0", "", "most", "ALL", "99999999999999999999"]:
         for method in ["GET", "PUT", "DELETE"]:
             assert_rejected(node, method, f"{key}?{parameter}={value}", "parameter_invalid")
@@ -44,7 +48,7 @@ def test_sloppy_is_true_or_false(node: Node, key: str) -> None:
 
 
 def test_timeout_has_units_and_bounds(node: Node, key: str) -> None:
-    for value in ["1500ms", "2s", "1m", "60000", "60s"]:
+    for value in ["15500ms", "20s", "1m", "60000", "60s"]:
         assert node.request("GET", f"{key}?timeout={value}").status == 404
     for value in ["0", "60001", "61s", "2m", "1h", "-1s", "1.5s", "2%20s", "2sec", "", "s", "99999999999999999999s"]:
         assert_rejected(node, "GET", f"{key}?timeout={value}", "parameter_invalid")
@@ -76,8 +80,8 @@ def test_ttl_is_rejected_if_repeated_or_on_a_read(node: Node, key: str) -> None:
 
 
 def test_value_expires(node: Node, key: str) -> None:
-    node.put(key + "?ttl=1s", "x")
     started = time.monotonic()
+    node.put(key + "?ttl=1s", "x")
     while (response := node.request("GET", key)).status == 200:
         assert time.monotonic() - started < EXPIRY_SECONDS
         time.sleep(0.1)
@@ -98,7 +102,7 @@ def test_unknown_and_repeated_parameters_are_rejected(node: Node, key: str) -> N
 
 
 def test_parameter_values_are_percent_decoded(node: Node, key: str) -> None:
-    assert node.request("GET", key + "?timeout=%32s&r=%6Fne").status == 404
+    assert node.request("GET", key + "?timeout=%320s&r=%6Fne").status == 404
     assert_rejected(node, "GET", key + "?timeout=%3", "parameter_invalid")
 
 

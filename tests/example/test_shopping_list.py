@@ -59,7 +59,9 @@ def network() -> Iterator[Network]:
 
 @pytest.fixture(scope="module")
 def url(network: Network) -> Iterator[str]:
-    with TemporaryDirectory() as data:
+    with TemporaryDirectory() as data, pytest.MonkeyPatch.context() as patch:
+        # A slow machine must not make requests time out. The page itself waits for 10 seconds.
+        patch.setenv("DUNLIN_DEFAULTS_TIMEOUT", "9s")
         network.create_cluster(Path(data))
         with subprocess.Popen([RUN, "--port", "0", "--data", data], stdout=subprocess.PIPE, text=True) as example:
             try:
@@ -103,7 +105,8 @@ def test_token_gives_access_to_only_one_list(url: str) -> None:
         access = http.post(f"/lists/{own}/tokens").json()
         lists = f"{access['nodes'][0]}/kv/lists"
         token = {"access_token": access["token"]}
-        assert http.get(f"{lists}/{own}/details", params=token).status_code == 200
+        # The list was written with a quorum of 1.
+        assert http.get(f"{lists}/{own}/details", params={**token, "r": "all"}).status_code == 200
         assert http.get(f"{lists}/{other}/details", params=token).status_code == 403
         assert http.get(f"{lists}/{own}/details").status_code == 401
 
@@ -138,6 +141,8 @@ def test_both_sides_of_a_partition_work_and_converge(
     ada.add("bread", "bread", "coffee", "coffee", "milk", "milk", "tea")
     for visitor in (ada, bob):
         visitor.sees(bread=2, coffee=2, milk=2, tea=1)
+        # A patch needs a majority, so it must finish before the partition.
+        expect(visitor.page.get_by_label("Note")).to_have_value("The market closes at two")
 
     network.isolated = "node3"
     ada.add("apples", "milk")
