@@ -164,7 +164,8 @@ impl Decoder {
     /// Returns buffer space for the next read, at most [`READ_BYTES`]. The buffer grows only with received data, never
     /// based on the length in a header.
     pub fn read_buffer(&mut self) -> bytes::buf::Limit<&mut BytesMut> {
-        if self.buffer.is_empty() && self.buffer.capacity() > RETAINED_BUFFER_BYTES {
+        // `capacity` omits the bytes that have been decoded, whereas `try_reclaim` considers the whole allocation.
+        if self.buffer.is_empty() && self.buffer.try_reclaim(RETAINED_BUFFER_BYTES + 1) {
             self.buffer = BytesMut::new();
         }
         self.buffer.reserve(READ_BYTES);

@@ -55,6 +55,19 @@ fn complete_frames_are_counted_up_to_a_limit() {
 }
 
 #[test]
+fn decoder_frees_its_buffer_after_a_large_frame() {
+    let message = replicate(&vec![0; RETAINED_BUFFER_BYTES]);
+    let frame = Encoder::default().encode(&message, ClusterVersion::V2, usize::MAX).unwrap();
+    let mut decoder = Decoder::new(frame.len());
+    for piece in frame.chunks(READ_BYTES) {
+        fed(&mut decoder, piece);
+    }
+    assert!(decoder.next_message().unwrap().is_some());
+    fed(&mut decoder, &[]);
+    assert!(!decoder.buffer.try_reclaim(RETAINED_BUFFER_BYTES));
+}
+
+#[test]
 fn values_are_encoded_as_binary() {
     let frame =
         |length| Encoder::default().encode(&replicate(&vec![0xff; length]), ClusterVersion::V2, 1 << 20).unwrap();
