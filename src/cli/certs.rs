@@ -239,9 +239,22 @@ fn add_authority(home: &Path, authority: &Authority, trust: &Trust) -> Result<()
         bail!("{} lacks this CA; nothing was written. Pass --url, or append the CA to that file", path.display());
     }
     create_directory(home)?;
-    replace_file(&path, &format!("{}\n{trusted}", authority.certificate_pem().trim_end()))?;
+    replace_file(&path, &merge_certificates(authority.certificate_pem(), &trusted))?;
     eprintln!("added the CA to {}; append that file to the node's ca.pem if it runs elsewhere", path.display());
     Ok(())
+}
+
+/// Concatenates two PEM files without repeating a certificate. The file of a rotated CA also has the earlier CAs.
+fn merge_certificates(first: &str, second: &str) -> String {
+    const END: &str = "-----END CERTIFICATE-----";
+    let mut sections = Vec::new();
+    for section in first.split_inclusive(END).chain(second.split_inclusive(END)) {
+        let section = section.trim();
+        if !section.is_empty() && !sections.contains(&section) {
+            sections.push(section);
+        }
+    }
+    format!("{}\n", sections.join("\n"))
 }
 
 fn check_name(kind: &str, name: &str) -> Result<()> {

@@ -41,6 +41,8 @@ fn cluster_issues_tickets_and_certificates_after_its_only_issuer_is_removed() {
     }
     succeeds(&["certs", "issue", "--node=c", "--dir", &dir, "--url", &url]);
     assert_eq!(fs::read(cluster.home().join("c/previous-key.pem")).unwrap(), before);
+    let authorities = |file: &str| fs::read_to_string(cluster.home().join(file)).unwrap().matches("-BEGIN ").count();
+    assert_eq!(authorities("c/ca.pem"), authorities("ca.pem"), "no CA is listed twice");
     let c = cluster.serve("c", &[]);
     let ticket = succeeds(&["cluster", "invite", "--url", &c.wait_ready().url()]);
     cluster.serve_in(&cluster.path("d"), free_port_pair(), &["--join", ticket.lines().next().unwrap()]).wait_ready();
