@@ -167,6 +167,8 @@ impl Cluster {
             self.nodes[node].set(KEY_FILES, &key);
             self.nodes[node].set("DUNLIN_STORAGE_CACHE_BYTES", "1MiB");
             self.nodes[node].set("DUNLIN_STORAGE_CHUNK_GRACE", "5s");
+            // Otherwise the allocator's unused memory keeps growing after the rounds that set the baseline.
+            self.nodes[node].set("MIMALLOC_PURGE_DELAY", "0");
         }
         Ok(())
     }
