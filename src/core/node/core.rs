@@ -118,7 +118,7 @@ impl Node {
         let activity = ClientActivity::default();
         let log_random = Random::from_seed(options.seed ^ options.boot_id.rotate_left(32)).fork();
         let saved = SavedState::decode(recovered.change_log.as_deref());
-        let change_log = ChangeLog::new(log_random, saved.change_log.as_deref());
+        let change_log = ChangeLog::new(log_random, saved.change_log.as_deref(), options.config.change_log_bytes);
         let transactions = SharedTransactions::new(options.node, random.u64());
         let hint_budget = HintBudget::new(options.config.hint_bytes);
         let new_shard = |shard| {

@@ -53,6 +53,8 @@ pub struct NodeConfig {
     /// Budget for hints, on disk and in memory together, in bytes. Above it, the node refuses new hints and the
     /// coordinator tries another fallback.
     pub hint_bytes: u64,
+    /// Maximum size of the change log and of each copy of a log, in bytes. Values above 4 MiB count as 4 MiB.
+    pub change_log_bytes: usize,
     /// Maximum number of scheduled expiries per shard, at about 25 bytes each. The latest ones are left to a sweep.
     pub max_scheduled_expiries: usize,
     /// When the store acknowledges appends. A node with [`Durability::Os`] does not vote on strong keys.
@@ -78,6 +80,7 @@ impl Default for NodeConfig {
             max_transfer_rate: None,
             max_unmeasured_cost: 1 << 20,
             hint_bytes: 256 << 20,
+            change_log_bytes: 4 << 20,
             max_scheduled_expiries: 1 << 20,
             durability: Durability::Fsync,
         }

@@ -1,5 +1,6 @@
 //! The change log that the shards of a node share: starts, ends and saves the recording.
 
+use super::entries::MAX_LOG_BYTES;
 use super::recording::{Outgoing, Recording};
 use crate::control::View;
 use crate::node::context::{Context, Effect};
@@ -19,6 +20,7 @@ struct Shared {
     is_recording: AtomicBool,
     /// Writes of keys that nobody watches take only the shared lock.
     state: RwLock<State>,
+    max_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -42,11 +44,18 @@ pub(super) fn has_sessions(view: &View) -> bool {
 
 impl ChangeLog {
     /// Creates a log that continues `saved`, which is the result of [`Self::save`] in the previous run.
-    pub(crate) fn new(mut random: Random, saved: Option<&[u8]>) -> ChangeLog {
+    pub(crate) fn new(mut random: Random, saved: Option<&[u8]>, max_bytes: usize) -> ChangeLog {
+        let max_bytes = max_bytes.min(MAX_LOG_BYTES);
         let recording = saved.and_then(|bytes| rmp_serde::from_slice::<Recording>(bytes).ok());
-        let recording = recording.map(|recording| recording.continue_as(random.u64().max(1)));
+        let recording = recording.map(|recording| recording.continue_as(random.u64().max(1), max_bytes));
         let is_recording = AtomicBool::new(recording.is_some());
-        ChangeLog(Arc::new(Shared { is_recording, state: RwLock::new(State { recording, stopped_shards: 0, random }) }))
+        let state = RwLock::new(State { recording, stopped_shards: 0, random });
+        ChangeLog(Arc::new(Shared { is_recording, state, max_bytes }))
+    }
+
+    /// Returns the maximum size of the entries in bytes.
+    pub(super) fn max_bytes(&self) -> usize {
+        self.0.max_bytes
     }
 
     fn read(&self) -> RwLockReadGuard<'_, State> {
@@ -136,7 +145,7 @@ impl ChangeLog {
     fn start<'a>(&self, state: &'a mut State) -> &'a mut Recording {
         state.recording.get_or_insert_with(|| {
             self.0.is_recording.store(true, Ordering::SeqCst);
-            Recording::new(state.random.u64().max(1))
+            Recording::new(state.random.u64().max(1), self.max_bytes())
         })
     }
 }

@@ -1,7 +1,6 @@
 //! A follower's copies of all change logs, and the rules by which a request reads them.
 
 use super::change_log::{ChangeLog, delivery, has_sessions};
-use super::entries::MAX_LOG_BYTES;
 use super::requests::Request;
 use super::scope::{ScopeNodes, TallyCache, overlaps_strong_keys};
 use super::source::{Health, Source};
@@ -186,7 +185,7 @@ impl Copies {
         let mut is_starting = false;
         for node in owners.nodes() {
             let source = self.sources.entry(*node).or_insert_with(|| {
-                let max_bytes = MAX_LOG_BYTES.min(MAX_COPIES_BYTES / cx.view.layout().nodes.len().max(1));
+                let max_bytes = self.log.max_bytes().min(MAX_COPIES_BYTES / cx.view.layout().nodes.len().max(1));
                 let session = has_sessions(cx.view).then(|| self.log.draw_id());
                 let mut source = Source::new(cx.now, session, cx.view.boot_id_of(*node), max_bytes);
                 if let Some(time) = self.down_since.get(node) {

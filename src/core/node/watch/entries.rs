@@ -54,6 +54,11 @@ impl<T: Default> Entries<T> {
         Entries { patterns: PatternMap::default(), pattern_bytes: 0, arrivals: VecDeque::new(), bytes: 0, max_bytes }
     }
 
+    /// Changes the limit, with effect from the next entry.
+    pub(super) fn set_max_bytes(&mut self, max_bytes: usize) {
+        self.max_bytes = max_bytes;
+    }
+
     /// Returns the size of the patterns in bytes.
     pub(super) fn pattern_bytes(&self) -> usize {
         self.pattern_bytes

@@ -1,6 +1,6 @@
 //! The contents of a change log, and the sessions of its followers.
 
-use super::entries::{Entries, MAX_LOG_BYTES, entry_bytes};
+use super::entries::{Entries, entry_bytes};
 use super::session::{MAX_MESSAGE_BYTES, Session};
 use crate::control::View;
 use crate::replication::{KeyPattern, LogPosition, LogRequest, LogUpdate, SessionBatch, Wait, WatchMessage};
@@ -77,11 +77,11 @@ struct Subscriber {
 }
 
 impl Recording {
-    pub(super) fn new(log: u64) -> Recording {
+    pub(super) fn new(log: u64, max_bytes: usize) -> Recording {
         Recording {
             end: LogPosition { log, offset: 0 },
             predecessors: Vec::new(),
-            entries: Entries::new(MAX_LOG_BYTES),
+            entries: Entries::new(max_bytes),
             age: Duration::ZERO,
             last_used: Duration::ZERO,
             last_sweep: Duration::ZERO,
@@ -91,7 +91,8 @@ impl Recording {
     }
 
     /// Continues a saved log under a new id, because a reverted disk can continue it a second time (continuation rule).
-    pub(super) fn continue_as(mut self, log: u64) -> Recording {
+    pub(super) fn continue_as(mut self, log: u64, max_bytes: usize) -> Recording {
+        self.entries.set_max_bytes(max_bytes);
         self.predecessors.insert(0, self.end.log);
         self.predecessors.truncate(MAX_PREDECESSORS);
         self.end.log = log;

@@ -76,7 +76,7 @@ impl Harness {
             View::initial(me, &LayoutReplicator::new(me, LayoutTimings::default(), state, Random::from_seed(1)));
         view = view.with_layouts(Arc::new(LiveLayouts::single(layout.into())));
         view.peers = (2..=8).map(|id| (NodeId(id), PeerState::Up { boot_id: 1 })).collect();
-        let logs: Vec<_> = (0..8).map(|seed| ChangeLog::new(Random::from_seed(seed), None)).collect();
+        let logs: Vec<_> = (0..8).map(|seed| ChangeLog::new(Random::from_seed(seed), None, MAX_LOG_BYTES)).collect();
         Harness {
             now: Time(0),
             follower: Follower::new(logs[0].clone(), &view),
@@ -179,7 +179,7 @@ impl Harness {
 
     fn restart(&mut self, node: usize, saved: Option<&[u8]>) {
         let boot_id = self.now.0 + 100;
-        self.logs[node] = ChangeLog::new(Random::from_seed(boot_id), saved);
+        self.logs[node] = ChangeLog::new(Random::from_seed(boot_id), saved, MAX_LOG_BYTES);
         if node == 0 {
             self.replace_follower();
         } else {
