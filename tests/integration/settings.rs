@@ -31,7 +31,7 @@ fn every_setting_enforces_its_bounds_and_takes_effect() {
     let parts = |settings: &Settings| {
         (
             HttpLimits::from(&settings.limits),
-            settings.repair.timings(),
+            settings.node_config(),
             settings.membership.detector(1),
             settings.defaults.options(),
         )
@@ -41,11 +41,13 @@ fn every_setting_enforces_its_bounds_and_takes_effect() {
     for spec in bounded {
         let Bounds { min, max } = spec.bounds;
         let below = min.checked_sub(1);
+        // The default of this setting is its maximum.
+        let changed = if spec.name() == "limits.change_log_bytes" { min } else { max };
         for size in below.into_iter().chain([min, min + 1, max - 1, max, max + 1]) {
             let flags = vec![(spec.flag(), flag_of(spec, size))];
             let read = Sources { flags, ..Sources::default() }.read();
             assert_eq!(read.is_ok(), spec.bounds.contains(size), "{} = {size}", spec.name());
-            if size == max && ["limits", "repair", "membership", "defaults"].contains(&spec.section) {
+            if size == changed && ["limits", "repair", "membership", "defaults"].contains(&spec.section) {
                 assert_ne!(parts(&read.unwrap()), parts(&defaults()), "{}", spec.name());
             }
         }
@@ -65,6 +67,6 @@ fn defaults_match_the_component_defaults() {
     assert_eq!(settings.defaults.options(), Options::default());
     assert_eq!(HttpLimits::from(&settings.limits), HttpLimits::default());
     assert_eq!(settings.membership.detector(1), DetectorConfig::default());
-    assert_eq!(settings.repair.timings(), NodeConfig::default());
+    assert_eq!(settings.node_config(), NodeConfig::default());
     assert_eq!(settings.storage.segment_bytes.0, 64 << 20);
 }

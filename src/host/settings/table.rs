@@ -296,6 +296,11 @@ settings! {
 }
 
 impl Settings {
+    /// Returns the core's configuration, with defaults for the values that depend on the store.
+    pub fn node_config(&self) -> NodeConfig {
+        NodeConfig { change_log_bytes: self.limits.change_log_bytes.0 as usize, ..self.repair.timings() }
+    }
+
     /// Returns the membership listen address. Returns `None` if it would need port 65536, which validated settings
     /// never do.
     pub fn membership_address(&self) -> Option<SocketAddr> {

@@ -100,9 +100,7 @@ impl Drivers {
         let (storage, flusher) = storage.map_err(cannot_start)?;
         let scanner = Scanner::start(&finder, &flusher).map_err(cannot_start)?;
 
-        let change_log_bytes = settings.limits.change_log_bytes.0 as usize;
-        let config =
-            NodeConfig { durability, change_log_bytes, cached_versions: cache.versions, ..settings.repair.timings() };
+        let config = NodeConfig { durability, cached_versions: cache.versions, ..settings.node_config() };
         let config = memory.as_ref().map_or(config, |memory| memory.fit_config(config));
         let options = NodeOptions { node: view.me, boot_id, shards, seed: rand::random(), config };
         let node = Node::new(options, Arc::clone(&view), recovered);
