@@ -173,6 +173,23 @@ fn hold_is_lost_if_another_proposer_writes() {
 }
 
 #[test]
+fn hold_stays_lost_after_its_proposer_wins_a_new_ballot() {
+    let (mut scene, [a, b, _]) = strong_scene();
+    let hold = held(run(&mut scene, a, hold_for(1_000)));
+    scene.down(b, a);
+    let within = write(&mut scene, b, "s/g/1");
+    scene.up(b, a);
+    // Another step must meet the rejection, because ending the hold removes it even if that round fails.
+    let outside = write(&mut scene, a, "s/other/1");
+    for _ in 0..20 {
+        scene.wait(20);
+        scene.settle();
+    }
+    assert!(is_written(&scene, within) && is_written(&scene, outside));
+    assert!(!is_snapshot(&mut scene, a, SnapshotOperation::EndHold(hold.id)));
+}
+
+#[test]
 fn hold_shows_the_unreleased_writes_of_a_committed_transaction() {
     let (mut scene, [a, b, _]) = strong_scene();
     let attempt = Attempt { started: 1, id: 1 };
