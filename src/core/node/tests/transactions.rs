@@ -12,7 +12,7 @@ use crate::replication::{
 use dunlin_model::base::limits::MAX_OPEN_TRANSACTIONS;
 use dunlin_model::base::{Key, KeyPrefix, NodeId};
 use dunlin_model::register::{Attempt, KeyChange};
-use dunlin_model::ring::{Layout, PartitionKeys, PartitionRule};
+use dunlin_model::ring::{Layout, PartitionId, PartitionKeys, PartitionRule};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -349,6 +349,25 @@ fn contended_reader_does_not_wait_for_paused_writers() {
     run_for(&mut scene, 400, &[]);
     assert!(matches!(scene.outcome(read), Some(Outcome::Strong(_))));
     assert_eq!(writes.map(|write| scene.outcome(write)), [None, None]);
+}
+
+#[test]
+fn queue_opens_no_attempt_for_the_keys_of_a_stalled_batch() {
+    let (mut scene, [a, b, _]) = strong_scene(4);
+    let within = begin(&mut scene, a, OtherWriters::Wait);
+    // The first write has the locks and is paused. The second waits for them in a batch. The third stays in the queue,
+    // also after `MAX_GROUP_WAIT`.
+    let mut writes = Vec::new();
+    let [_, with_batch, with_waiter] = [40, 40, 700].map(|ms| {
+        writes.push(scene.start_strong(b, StrongCommand::new(on_four_keys(&put_of(1)), 10_000)));
+        run_for(&mut scene, ms, &[]);
+        [0, 1, 2, 3].map(|partition| scene.report_of(a, PartitionId(partition)).register_entries)
+    });
+    assert_eq!(scene.outcome(writes[1]), None);
+    assert_eq!(with_waiter, with_batch);
+    run(&mut scene, a, within(InteractiveOperation::Abort));
+    run_for(&mut scene, 500, &[]);
+    assert!(writes.into_iter().all(|write| matches!(scene.outcome(write), Some(Outcome::Strong(_)))));
 }
 
 #[test]
