@@ -145,7 +145,7 @@ pub(crate) async fn race_changes(harness: &mut Harness) -> Result<String, String
     Ok(leaving[winner].clone())
 }
 
-/// Waits until all nodes use only the layout `version`.
+/// Waits until all nodes use only the layout `version`, or the same later one.
 pub(crate) async fn wait_for_layout(harness: &mut Harness, version: u64) -> Result<(), String> {
     let begun = Instant::now();
     poll_layouts(harness.probe(), harness.cluster.nodes.len(), version)
@@ -188,13 +188,22 @@ pub(crate) async fn measure_baseline(harness: &mut Harness, length: Duration) {
     harness.report.layout.get_or_insert_default().quiet.push(puts);
 }
 
-/// Polls until all nodes use only the layout `version` for writes and reads.
-async fn poll_layouts(probe: &Probe, nodes: usize, version: u64) -> Result<(), String> {
+/// Polls until all nodes use only one layout for writes and reads: `version`, or the newest that any node has.
+///
+/// Actor GC also adds layouts, which can come between the plan and the change, or directly after the change.
+async fn poll_layouts(probe: &Probe, nodes: usize, mut version: u64) -> Result<(), String> {
     let begun = Instant::now();
     loop {
-        let mut behind = Vec::new();
+        let mut responses = Vec::new();
         for node in 0..nodes {
-            match probe.layouts(node).await {
+            responses.push(probe.layouts(node).await);
+        }
+        for layouts in responses.iter().flatten() {
+            version = layouts.live.iter().copied().fold(version, u64::max);
+        }
+        let mut behind = Vec::new();
+        for (node, response) in responses.into_iter().enumerate() {
+            match response {
                 Ok(layouts) if layouts.live == [version] && layouts.read_version == version => {}
                 Ok(layouts) => behind.push(format!(
                     "node{} writes to layouts {:?} and reads from {}",
