@@ -12,9 +12,9 @@ use std::process::ExitCode;
 /// Introduce one deliberate bug in the core at a time and check that a seed or a test detects it
 #[derive(Args)]
 pub(crate) struct MutantsCommand {
-    /// Test only this bug: a patch in chaos/mutants/ without its extension
-    #[arg(long)]
-    only: Option<String>,
+    /// Test only these bugs: patches in chaos/mutants/ without their extension
+    #[arg(long, value_name = "NAME,NAME...", value_delimiter = ',')]
+    only: Vec<String>,
     /// Test only the bugs that the tests of this package detect
     #[arg(long)]
     package: Option<String>,
@@ -38,7 +38,12 @@ impl MutantsCommand {
     /// Returns whether every selected bug was detected.
     fn check_all(&self) -> io::Result<bool> {
         let mut patches = Patch::all()?;
-        patches.retain(|patch| self.only.as_ref().is_none_or(|only| *only == patch.name));
+        for name in &self.only {
+            if !patches.iter().any(|patch| patch.name == *name) {
+                return Err(io::Error::other(format!("chaos/mutants/{name}.patch does not exist")));
+            }
+        }
+        patches.retain(|patch| self.only.is_empty() || self.only.contains(&patch.name));
         patches.retain(|patch| self.package.is_none() || self.package.as_ref() == patch.package.first());
         if patches.is_empty() {
             return Err(io::Error::other("no patch in chaos/mutants/ matches the options"));
