@@ -32,6 +32,8 @@ pub(crate) enum SyncKind {
     PrecopyDots,
     /// The clocks are equal but the data differs.
     Diverged,
+    /// The clocks are equal, but the data differs from that of a majority of the primaries.
+    Outvoted,
 }
 
 /// The state of a source's replica at the start of a session.
@@ -116,8 +118,9 @@ impl Session {
         let id = SessionId(cx.next_id());
         let partition = report.partition;
         // The source cannot map more dots to keys than it remembers.
-        let is_full_sync = matches!(kind, SyncKind::Bootstrap | SyncKind::Precopy | SyncKind::Diverged)
-            || missing.len() > cx.config.recent_dots as u64;
+        let is_full_sync =
+            matches!(kind, SyncKind::Bootstrap | SyncKind::Precopy | SyncKind::Diverged | SyncKind::Outvoted)
+                || missing.len() > cx.config.recent_dots as u64;
         cx.emit(NodeEvent::AntiEntropyStarted);
         cx.emit(if is_full_sync { NodeEvent::AntiEntropyFullSync } else { NodeEvent::AntiEntropyByDots });
         cx.timers.set(cx.now.time + cx.config.session_timeout, AntiEntropyTimer::Session(id));

@@ -131,7 +131,7 @@ impl SyncSessions {
         let kind = if is_repair {
             // An incomplete source may hold versions without their full contexts (clock-reset rule). Their dots would
             // enter this clock without their full effect, and no later session would fix that.
-            let has_work = report.complete && (kind == SyncKind::Diverged || !missing.is_empty());
+            let has_work = report.complete && (kind != SyncKind::Dots || !missing.is_empty());
             if has_work && self.request_repair_slot(cx, partition, peer) { Some(kind) } else { None }
         } else if (is_precopy || rebalance.may_bootstrap(cx, partition)) && cx.primaries(partition).contains(&peer) {
             self.bootstrap.on_report(&report);

@@ -673,6 +673,30 @@ fn recent_delete_removes_nothing_when_equal_clocks_hide_different_data() {
     scene.settle();
     assert!(scene.event_count(b, NodeEvent::DataHashesDiffer) > 0);
     assert_eq!([a, b, c].map(|at| scene.report(at).keys), [0, 1, 1]);
+    scene.up(b, c);
+    scene.anti_entropy();
+    assert_eq!([a, b, c].map(|at| scene.report(at).keys), [0, 1, 1]);
+}
+
+#[test]
+fn key_that_a_majority_lacks_under_equal_clocks_is_removed() {
+    let mut scene = Scene::of(3);
+    let [a, b, c] = scene.primaries();
+    written(scene.run(b, strictly(put("kept", "1"), &DotSet::EMPTY)));
+    scene.command(b, strictly(put("k", "1"), &DotSet::EMPTY));
+    scene.flush(b);
+    // This state arises if `b` accepts an overwritten version after a clock reset, and its successor then expires.
+    for mut packet in [scene.lose(b, a), scene.lose(b, c)].concat() {
+        let Message::Replicate(ReplicateRequest { state, .. }) = &mut packet.message else { continue };
+        state.versions.clear();
+        scene.deliver_packet(packet);
+    }
+    scene.settle();
+    assert_eq!([a, b, c].map(|at| scene.report(at).keys), [1, 2, 1]);
+    scene.anti_entropy();
+    assert_eq!([a, b, c].map(|at| scene.report(at).keys), [1, 1, 1]);
+    assert_eq!(scene.report(b), scene.report(a));
+    assert_eq!(at(&mut scene, b, "kept"), ["1"]);
 }
 
 #[test]
