@@ -12,22 +12,54 @@ const FIELD: &str = r#","checksum":"#;
 
 /// The advice for a file that cannot be used. Without the file, a node would serve wrong layouts or no access control.
 pub(super) const REMEDY: &str =
-    "If the file is corrupt, do not remove it; restore a backup of this node, or treat its disk as lost";
+    "Do not remove a corrupt file. Restore a backup of this node, or treat its disk as lost";
 
 /// Atomically replaces the file `name` with a JSON object. The copy is written first, so it is never older.
 pub(super) fn write_with_copy(directory: &Path, name: &str, object: &str) -> io::Result<()> {
     let text = with_checksum(object);
-    [&format!("{name}.copy"), name].into_iter().try_for_each(|name| replace_file(directory, name, text.as_bytes()))
+    [&copy_of(name), name].into_iter().try_for_each(|name| replace_file(directory, name, text.as_bytes()))
 }
 
-/// Reads a file, or its copy if the file exists but is corrupt. The caller must still check [`is_intact`].
-pub(super) fn read_or_copy(path: &Path) -> io::Result<String> {
-    let text = String::from_utf8_lossy(&fs::read(path)?).into_owned();
-    if is_intact(&text) && serde_json::from_str::<IgnoredAny>(&text).is_ok() {
+/// Reads the file `name`, or its copy if the file is missing or corrupt. Returns `None` if both are missing. The caller must
+/// still check [`is_intact`].
+pub(super) fn read_or_copy(directory: &Path, name: &str) -> io::Result<Option<String>> {
+    let text = read(&directory.join(name))?;
+    if text.as_deref().is_some_and(is_valid) {
         return Ok(text);
     }
-    tracing::error!(file = %path.display(), "the file is corrupt; reading its copy");
-    Ok(fs::read_to_string(path.with_extension("json.copy")).unwrap_or(text))
+    Ok(read(&directory.join(copy_of(name)))?.or(text))
+}
+
+/// Rewrites the file `name` or its copy if it is missing or corrupt, and the other one is valid. Without this, a second
+/// fault would lose a file that rarely changes. The caller must have locked the directory.
+pub(super) fn repair(directory: &Path, name: &str) -> io::Result<()> {
+    let copy = copy_of(name);
+    let read_valid = |name: &str| read(&directory.join(name)).map(|text| text.filter(|text| is_valid(text)));
+    match (read_valid(name)?, read_valid(&copy)?) {
+        (None, Some(text)) => {
+            tracing::error!(file = %directory.join(name).display(), "the file is missing or corrupt; using its copy");
+            replace_file(directory, name, text.as_bytes())
+        }
+        // Backups of version 0.1.0 have no copies, so this is not necessarily a fault.
+        (Some(text), None) => replace_file(directory, &copy, text.as_bytes()),
+        (Some(_), Some(_)) | (None, None) => Ok(()),
+    }
+}
+
+fn copy_of(name: &str) -> String {
+    format!("{name}.copy")
+}
+
+fn read(path: &Path) -> io::Result<Option<String>> {
+    match fs::read(path) {
+        Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+fn is_valid(text: &str) -> bool {
+    is_intact(text) && serde_json::from_str::<IgnoredAny>(text).is_ok()
 }
 
 /// Adds the checksum to a non-empty JSON object.
@@ -46,14 +78,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn copy_replaces_a_corrupt_file() {
+    fn either_file_replaces_and_repairs_the_other() {
         let directory = tempfile::tempdir().unwrap();
-        write_with_copy(directory.path(), "a.json", r#"{"a":{"t/":1}}"#).unwrap();
-        let path = directory.path().join("a.json");
-        let text = fs::read_to_string(&path).unwrap();
-        for corrupt in [text.replace("t/", "u/"), "{".into()] {
-            fs::write(&path, corrupt).unwrap();
-            assert_eq!(read_or_copy(&path).unwrap(), text);
+        let directory = directory.path();
+        repair(directory, "a.json").unwrap();
+        assert_eq!(read_or_copy(directory, "a.json").unwrap(), None);
+        write_with_copy(directory, "a.json", r#"{"a":{"t/":1}}"#).unwrap();
+        let text = fs::read_to_string(directory.join("a.json")).unwrap();
+        for path in ["a.json", "a.json.copy"].map(|name| directory.join(name)) {
+            for remainder in [Some(text.replace("t/", "u/")), Some("{".into()), None] {
+                match remainder {
+                    Some(corrupt) => fs::write(&path, corrupt).unwrap(),
+                    None => fs::remove_file(&path).unwrap(),
+                }
+                assert_eq!(read_or_copy(directory, "a.json").unwrap().as_ref(), Some(&text));
+                repair(directory, "a.json").unwrap();
+                assert_eq!(fs::read_to_string(&path).unwrap(), text);
+            }
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Loads a node's identity from its data directory, and initializes the directory on the first start.
 
+use super::checksum::repair;
 use super::join_files::is_join_file;
 use super::layouts::{LAYOUTS_FILE, PROGRESS_FILE, load_layouts};
 use super::policies::{POLICIES_FILE, PolicyHistory, SavedPolicies, create_missing_policies, load_policies};
@@ -36,9 +37,24 @@ const ENDPOINT_SECRET_FILE: &str = "endpoint-secret";
 /// The SWIM incarnation number of the last start.
 pub(super) const INCARNATION_FILE: &str = "incarnation";
 
+/// The files that have a second copy, and those copies.
+const FILES_WITH_COPIES: [&str; 3] = [LAYOUTS_FILE, PROGRESS_FILE, POLICIES_FILE];
+const LAYOUTS_COPY: &str = "layouts.json.copy";
+const PROGRESS_COPY: &str = "layout-progress.json.copy";
+const POLICIES_COPY: &str = "policies.json.copy";
+
 /// The files that a backup includes. The endpoint secret, incarnation and addresses are regenerated after a restore.
-pub const BACKED_UP_FILES: [&str; 6] =
-    [NODE_FILE, LAYOUT_FILE, PROGRESS_FILE, LAYOUTS_FILE, POLICIES_FILE, REMOVED_FILE];
+pub const BACKED_UP_FILES: [&str; 9] = [
+    NODE_FILE,
+    LAYOUT_FILE,
+    PROGRESS_FILE,
+    PROGRESS_COPY,
+    LAYOUTS_FILE,
+    LAYOUTS_COPY,
+    POLICIES_FILE,
+    POLICIES_COPY,
+    REMOVED_FILE,
+];
 
 /// Size of the endpoint secret: 64 bytes for the reset key and 8 for connection ids.
 const ENDPOINT_SECRET_BYTES: usize = 72;
@@ -46,26 +62,17 @@ const ENDPOINT_SECRET_BYTES: usize = 72;
 /// Returns whether the runtime creates a file with this name, including temporary `.new` files.
 pub fn is_own_file(name: &FileName) -> bool {
     let name = name.0.strip_suffix(".new").unwrap_or(&name.0);
-    let own = [
-        LAYOUT_FILE,
-        LAYOUTS_FILE,
-        POLICIES_FILE,
-        PROGRESS_FILE,
-        "layouts.json.copy",
-        "layout-progress.json.copy",
-        "policies.json.copy",
-        NODE_FILE,
+    let not_backed_up = [
         ENDPOINT_SECRET_FILE,
         ADMIN_TOKEN_FILE,
         INCARNATION_FILE,
         RUNS_FILE,
-        REMOVED_FILE,
         ADDRESSES_FILE,
         IN_MEMORY_FILE,
         SCRUB_POSITION_FILE,
         STAGED_CHANGES_FILE,
     ];
-    own.contains(&name) || is_join_file(name)
+    BACKED_UP_FILES.contains(&name) || not_backed_up.contains(&name) || is_join_file(name)
 }
 
 /// The persistent state of a node outside its store.
@@ -136,6 +143,16 @@ impl NodeIdentity {
             incarnation,
             removal: load_removal(directory)?,
         })
+    }
+}
+
+/// Rewrites each missing or corrupt file that has a valid copy. The caller must have locked the directory.
+pub(super) fn repair_files(directory: &Path) {
+    for name in FILES_WITH_COPIES {
+        // The node can run with one valid file, and must start with a full disk.
+        if let Err(error) = repair(directory, name) {
+            tracing::error!(file = %directory.join(name).display(), %error, "cannot repair the file or its copy");
+        }
     }
 }
 
@@ -227,7 +244,7 @@ fn no_first_layout(directory: &Path, path: &Path, error: &std::io::Error) -> Ser
     ))
 }
 
-fn has_store(directory: &Path) -> Result<bool, ServeError> {
+pub(super) fn has_store(directory: &Path) -> Result<bool, ServeError> {
     let entries = fs::read_dir(directory).and_then(Iterator::collect::<std::io::Result<Vec<_>>>);
     let entries = entries.map_err(|error| ServeError::from_io(directory, &error))?;
     Ok(entries.iter().any(|entry| is_store_file(&FileName(entry.file_name().to_string_lossy().into_owned()))))

@@ -11,7 +11,6 @@ use dunlin_model::base::ClusterVersion;
 use dunlin_store::{OpenOutcome, Recovered};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -86,24 +85,29 @@ impl LayoutWriter {
     }
 }
 
-/// Loads the layout state, or returns `None` if none was saved. Fails if a file and its copy are corrupt.
+/// Loads the layout state, or returns `None` if none was saved. Fails if a file and its copy are corrupt, or if there
+/// is progress without a snapshot.
 pub fn load_layouts(directory: &Path) -> Result<Option<LayoutState>, ServeError> {
-    let Some((header, snapshot)) = load::<LayoutState>(&directory.join(LAYOUTS_FILE))? else { return Ok(None) };
-    let path = directory.join(PROGRESS_FILE);
-    match load::<LayoutProgress>(&path)? {
+    // A running node saves its first snapshot before any progress, so this order never finds only the progress.
+    let progress = load::<LayoutProgress>(directory, PROGRESS_FILE)?;
+    let Some((header, snapshot)) = load::<LayoutState>(directory, LAYOUTS_FILE)? else {
+        if progress.is_some() {
+            return Err(unusable(&directory.join(LAYOUTS_FILE), &ParseError::Missing));
+        }
+        return Ok(None);
+    };
+    match progress {
         Some((Header { snapshot_id, .. }, progress)) if snapshot_id == header.snapshot_id => {
-            snapshot.with_progress(&progress).map(Some).map_err(|why| unusable(&path, &why))
+            snapshot.with_progress(&progress).map(Some).map_err(|why| unusable(&directory.join(PROGRESS_FILE), &why))
         }
         _ => Ok(Some(snapshot)),
     }
 }
 
-fn load<T: DeserializeOwned>(path: &Path) -> Result<Option<(Header, T)>, ServeError> {
-    match read_or_copy(path) {
-        Ok(text) => parse(&text).map(Some).map_err(|why| unusable(path, &why)),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(ServeError::from_io(path, &error)),
-    }
+fn load<T: DeserializeOwned>(directory: &Path, name: &str) -> Result<Option<(Header, T)>, ServeError> {
+    let path = directory.join(name);
+    let text = read_or_copy(directory, name).map_err(|error| ServeError::from_io(&path, &error))?;
+    text.map(|text| parse(&text).map_err(|why| unusable(&path, &why))).transpose()
 }
 
 fn unusable(path: &Path, why: &dyn std::error::Error) -> ServeError {
@@ -176,6 +180,8 @@ enum ParseError {
     Format(u32),
     #[error("the checksum does not match")]
     Checksum,
+    #[error("the file and its copy are missing, although the node has changed its layout")]
+    Missing,
 }
 
 fn parse<T: DeserializeOwned>(text: &str) -> Result<(Header, T), ParseError> {
@@ -213,7 +219,7 @@ mod tests {
     async fn snapshot_after(writer: &mut LayoutWriter, state: &LayoutState) -> LayoutState {
         writer.save_with_retry(state.clone(), PersistStall::new(None)).await.unwrap();
         assert_eq!(load_layouts(&writer.directory).unwrap().as_ref(), Some(state));
-        load(&writer.directory.join(LAYOUTS_FILE)).unwrap().unwrap().1
+        load(&writer.directory, LAYOUTS_FILE).unwrap().unwrap().1
     }
 
     #[tokio::test]
@@ -253,6 +259,21 @@ mod tests {
         fs::write(&path, &corrupt).unwrap();
         assert_eq!(load_layouts(directory.path()).unwrap(), Some(second));
         fs::write(path.with_extension("json.copy"), &corrupt).unwrap();
+        assert!(matches!(load_layouts(directory.path()), Err(ServeError::Refused(_))));
+    }
+
+    #[tokio::test]
+    async fn missing_snapshot_is_read_from_its_copy_or_refused() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut writer = LayoutWriter::new(directory.path().into());
+        let first = state_with(2, ClusterVersion::V3);
+        snapshot_after(&mut writer, &first).await;
+        let second = first.after_loss(DiskLoss::Empty);
+        snapshot_after(&mut writer, &second).await;
+        let path = directory.path().join(LAYOUTS_FILE);
+        fs::remove_file(&path).unwrap();
+        assert_eq!(load_layouts(directory.path()).unwrap(), Some(second));
+        fs::remove_file(path.with_extension("json.copy")).unwrap();
         assert!(matches!(load_layouts(directory.path()), Err(ServeError::Refused(_))));
     }
 

@@ -1,6 +1,7 @@
 //! The file `policies.json`, which holds this node's copy of the cluster's policies.
 
 use super::checksum::{REMEDY, is_intact, read_or_copy, write_with_copy};
+use super::identity::{GENESIS_FILE, has_store};
 use super::runs::RUNS_FILE;
 use crate::process::error::{ServeError, kind_of};
 use crate::process::log_throttle::LogThrottle;
@@ -9,7 +10,7 @@ use dunlin_model::base::{NodeId, WallTime};
 use dunlin_model::policy::{AUTHENTICATION_ENTRY, Policies};
 use dunlin_store::DiskErrorKind;
 use serde::{Deserialize, Serialize};
-use std::io::{self, ErrorKind};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -163,25 +164,16 @@ impl PolicyWriter {
 /// Loads the policies. If the file and its copy are missing, they count as empty and never synchronized.
 pub fn load_policies(directory: &Path) -> Result<SavedPolicies, ServeError> {
     let path = directory.join(POLICIES_FILE);
-    let mut read = read_or_copy(&path);
-    if read.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
-        // The loss of one file must not turn authentication off.
-        read = std::fs::read_to_string(path.with_extension("json.copy"));
-    }
-    let text = match read {
-        Ok(text) => text,
-        Err(error) if error.kind() == ErrorKind::NotFound => {
-            return Ok(SavedPolicies { policies: Policies::default(), history: PolicyHistory::NeverSynchronized });
-        }
-        Err(error) => return Err(ServeError::from_io(&path, &error)),
+    let Some(text) = read_or_copy(directory, POLICIES_FILE).map_err(|error| ServeError::from_io(&path, &error))? else {
+        return Ok(SavedPolicies { policies: Policies::default(), history: PolicyHistory::NeverSynchronized });
     };
     parse(&text).map_err(|why| ServeError::Refused(format!("{}: {why}. {REMEDY}", path.display())))
 }
 
 /// Creates the file, if it and its copy are missing, for a node that has no peer to get the policies from.
 ///
-/// Call it before the run is recorded. A node with an earlier run has then lost the files, and may have had users, so
-/// its new policies require authentication.
+/// Call it before the store is created and the run is recorded. A node that has either has then lost the files, and may
+/// have had users, so its new policies require authentication.
 pub(super) fn create_missing_policies(directory: &Path, node: NodeId, now: WallTime) -> Result<(), ServeError> {
     let path = directory.join(POLICIES_FILE);
     let exists = |path: &Path| path.try_exists().map_err(|error| ServeError::from_io(path, &error));
@@ -189,7 +181,9 @@ pub(super) fn create_missing_policies(directory: &Path, node: NodeId, now: WallT
         return Ok(());
     }
     let mut policies = Policies::default();
-    if exists(&directory.join(RUNS_FILE))? {
+    // A node in in-memory mode has no store, and a restored backup has no runs.
+    let has_created_store = has_store(directory)? && !exists(&directory.join(GENESIS_FILE))?;
+    if has_created_store || exists(&directory.join(RUNS_FILE))? {
         tracing::error!(
             file = %path.display(),
             "the users, tokens and namespace settings are lost, so authentication is now on. Restore the file, or run \

@@ -2,7 +2,7 @@
 //!
 //! Backups omit the file, so a restored directory never claims to continue an earlier run.
 
-use super::identity::{NodeIdentity, write_durably};
+use super::identity::{NodeIdentity, repair_files, write_durably};
 use super::layouts::{PersistStall, layouts_after_recovery, retry_while_full};
 use crate::process::error::ServeError;
 use crate::settings::Settings;
@@ -32,6 +32,7 @@ pub fn start_run<D: Disk>(
     boot_id: u64,
 ) -> Result<(LayoutState, RunHistory), ServeError> {
     let directory = &settings.node.data_dir;
+    repair_files(directory);
     let (layouts, mut history) = match load(directory)? {
         Some(history) => (identity.layouts.clone(), history),
         None => (layouts_after_recovery(directory, identity, &store.recovered)?, RunHistory::default()),

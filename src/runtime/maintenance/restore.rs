@@ -1,9 +1,8 @@
 //! Restores the backup of one node into a data directory. See docs/guide/backup.md.
 
+use super::backup::check_metadata;
 use crate::storage::disk::RealDisk;
 use dunlin_host::data_dir::identity::load_node_id;
-use dunlin_host::data_dir::layouts::load_layouts;
-use dunlin_host::data_dir::policies::load_policies;
 use dunlin_store::{Disk, DiskErrorKind, Encryption, InspectDepth, OpenOutcome, RotationReason};
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write};
@@ -47,7 +46,7 @@ pub fn verify_node(backup: &Path, encryption: Option<&Encryption>) -> io::Result
             "the directory is corrupt, or was not written by `dunlin backup`; `dunlin inspect --verify` shows details",
         ));
     }
-    load_layouts(backup).and_then(|_| load_policies(backup)).map(drop).map_err(io::Error::other)
+    check_metadata(backup)
 }
 
 /// Copies a verified backup into the data directory `data`. Returns the directory to which the previous files were

@@ -1,7 +1,8 @@
 //! `dunlin backup` of a whole cluster, and `dunlin restore`.
 
 use super::commands::{contents, fails, path, run, send, set_namespace, succeeds, write_samples};
-use crate::support::manual_cluster::{Cluster, free_port_pair, single_node};
+use crate::support::manual_cluster::{Cluster, Node, free_port_pair, single_node};
+use crate::support::requests::with_header;
 use dunlin_client::{Method, Request};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -138,4 +139,43 @@ fn node_backup_is_verified_and_never_silently_replaces_data() {
     succeeds(&["restore", &backup, "--to", &data]);
     let node = cluster.serve("a", &[]);
     assert_eq!(node.wait_ready().send(Request::get(b"key")).body, "before");
+}
+
+#[test]
+fn layouts_and_policies_survive_the_loss_of_one_file_and_a_node_backup() {
+    let (cluster, node) = single_node(&[]);
+    let [data, backup, unusable] = ["cluster/a/data", "backup", "unusable"].map(|name| path(&cluster, name));
+    let file = |name: &str| format!("{data}/{name}");
+    set_namespace(&node, "orders/", r#"{"partition_segments": 1}"#);
+    let keys = Vec::from_iter((0..10).map(|number| format!("orders/ada/{number}")));
+    keys.iter().for_each(|key| send(&node, Request::put(key.as_bytes(), "value")));
+    let token = succeeds(&["token", "create", "--role", "admin", "--url", &node.url()]);
+    let check = |node: &Node| {
+        assert_eq!(node.wait_ready().send(Request::get(b"orders/ada/0")).status, 401);
+        for key in &keys {
+            send(node, with_header(Request::get(key.as_bytes()), "authorization", &format!("Bearer {}", token.trim())));
+        }
+    };
+    drop(node);
+
+    fs::remove_file(file("layouts.json")).unwrap();
+    fs::write(file("policies.json"), "{").unwrap();
+    let node = cluster.serve("a", &[]);
+    check(&node);
+    drop(node);
+
+    // The node has repaired the first file, so the second is no longer needed.
+    fs::remove_file(file("layouts.json.copy")).unwrap();
+    fs::remove_file(file("policies.json")).unwrap();
+    succeeds(&["backup", &data, "--to", &backup]);
+    fs::write(file("policies.json.copy"), "{").unwrap();
+    fails(&["backup", &data, "--to", &unusable], "invalid policies file");
+    succeeds(&["restore", &backup, "--to", &data, "--force"]);
+    let node = cluster.serve("a", &[]);
+    check(&node);
+    drop(node);
+
+    fs::remove_file(format!("{backup}/policies.json.copy")).unwrap();
+    succeeds(&["restore", &backup, "--to", &data, "--force"]);
+    assert_eq!(cluster.serve("a", &[]).wait_ready().send(Request::get(b"orders/ada/0")).status, 401);
 }
