@@ -388,7 +388,13 @@ impl DunlinProcess {
 
 impl Process for DunlinProcess {
     fn handle(&mut self, now: Now, input: Input, effects: &mut Vec<Effect>) {
-        self.quotas.handle(now, input, &mut self.node, |prefixes| scan(&self.log, &self.finder, prefixes), effects);
+        self.quotas.handle(
+            now,
+            input,
+            &mut self.node,
+            |prefixes| scan(now.wall, &self.log, &self.finder, prefixes),
+            effects,
+        );
     }
 
     fn save_change_log(&mut self) -> bool {

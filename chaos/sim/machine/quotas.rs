@@ -4,7 +4,7 @@ use dunlin_core::control::View;
 use dunlin_core::node::{Effect, Input, Node};
 use dunlin_core::replication::{Command, Failure, Message, Operation, Outcome};
 use dunlin_core::usage::{QuotaDecision, QuotaEffect, QuotaInput, QuotaNode, UsageCache, UsageScan};
-use dunlin_model::base::{KeyPrefix, Now, Time};
+use dunlin_model::base::{KeyPrefix, Now, Time, WallTime};
 use dunlin_model::policy::Namespaces;
 use dunlin_store::{Disk, KeyFinder, ListError, Log};
 use std::collections::{BTreeMap, VecDeque};
@@ -132,13 +132,14 @@ impl QuotaDriver {
 
 /// Measures `prefixes` in a store, without cached ranges.
 pub(super) fn scan<D: Disk>(
+    now: WallTime,
     log: &Log<D>,
     finder: &KeyFinder<D>,
     prefixes: &[KeyPrefix],
 ) -> Result<UsageScan, ListError> {
     let mut scan = UsageScan::of_prefixes(prefixes);
     while !scan.is_finished() {
-        scan.step(&UsageCache::default(), finder, || Ok(log.key_snapshot()))?;
+        scan.step(now, &UsageCache::default(), finder, || Ok(log.key_snapshot()))?;
     }
     Ok(scan)
 }

@@ -28,7 +28,7 @@ const MAX_WAITING: usize = 1 << 20;
 /// The least time between closing an upload whose completion is in doubt and collecting it. A proposer may have queued
 /// the write of a strong key while the upload was open, and drops it after at most half this time. A
 /// coordinator may have sent the version to its peers just before it lost its disk.
-const IN_DOUBT_DELAY: Duration = Duration::from_millis(2 * MAX_TIMEOUT_MS);
+pub(crate) const IN_DOUBT_DELAY: Duration = Duration::from_millis(2 * MAX_TIMEOUT_MS);
 
 /// An open upload counts as [`Pass::active`] if it can close within this time.
 const ACTIVE_TIME: Duration = Duration::from_secs(60);

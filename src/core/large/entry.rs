@@ -7,6 +7,7 @@ use dunlin_model::policy::PolicyVersion;
 use dunlin_model::ring::{PartitionId, Partitioning};
 use serde::{Deserialize, Serialize};
 use std::num::NonZeroU32;
+use std::time::Duration;
 
 /// One object of an upload. All of them are in the partition of the upload's key, and they sort in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -121,10 +122,29 @@ pub(crate) fn has_result(version: &Version) -> bool {
     rmp_serde::from_slice(&version.content.value).is_ok_and(|record: Completion| record.result.is_some())
 }
 
-/// Returns the key of the upload if a version of [`Entry::Completion`] is kept for repeated requests.
-pub(crate) fn retained_key(version: &Version) -> Option<Key> {
-    let record: Completion = rmp_serde::from_slice(&version.content.value).ok()?;
-    (record.retention_ms > 0).then_some(record.key)
+/// A version of [`Entry::Completion`] that is kept for repeated requests.
+#[derive(Debug, Clone)]
+pub(crate) struct RetainedCompletion {
+    /// The client's key.
+    pub(crate) key: Key,
+    pub(crate) started_at: WallTime,
+    pub(crate) retention: Duration,
+}
+
+impl RetainedCompletion {
+    /// Returns `None` for an upload whose id no client knows.
+    pub(crate) fn of(version: &Version) -> Option<RetainedCompletion> {
+        let Completion { key, started_at, retention_ms, .. } = rmp_serde::from_slice(&version.content.value).ok()?;
+        if retention_ms == 0 {
+            return None;
+        }
+        Some(RetainedCompletion { key, started_at, retention: Duration::from_millis(retention_ms) })
+    }
+
+    /// Returns the time since the completion began. A time in the future comes from a wrong clock, and counts as past.
+    pub(crate) fn age(&self, now: WallTime) -> Duration {
+        Duration::from_millis(now.0.abs_diff(self.started_at.0))
+    }
 }
 
 /// Returns the prefix of all keys of an upload.

@@ -22,9 +22,10 @@ mod reader;
 mod upload;
 mod writer;
 
+pub(crate) use collector::IN_DOUBT_DELAY;
 pub use collector::{Collector, Pass, PassScope};
 pub use entry::{Entry, UploadOwner, UploadSettings};
-pub(crate) use entry::{has_result, retained_key};
+pub(crate) use entry::{RetainedCompletion, has_result};
 pub use named::NamedUpload;
 pub use objects::{CollectionDuty, ObjectStore, UploadError};
 pub use reader::{ChunkRange, ChunkRanges};

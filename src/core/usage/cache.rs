@@ -1,7 +1,6 @@
 //! Caches the totals of key ranges until one of their keys is written.
 
-use crate::large::UploadSettings;
-use dunlin_model::base::Key;
+use crate::large::{RetainedCompletion, UploadSettings};
 use dunlin_model::causal::UploadId;
 use dunlin_model::ring::PartitionId;
 use dunlin_store::{Body, Record};
@@ -31,8 +30,8 @@ pub(super) struct Totals {
     pub(super) bytes: PartitionBytes,
     /// In key order. The first and the last upload may have more objects in the adjacent ranges.
     pub(super) uploads: Vec<UploadTotal>,
-    /// The client's key, the partition and the bytes of each completion record that is kept for repeated requests.
-    pub(super) completions: Vec<(Key, PartitionId, u64)>,
+    /// Each completion record that is kept for repeated requests, with its partition and its bytes.
+    pub(super) completions: Vec<(RetainedCompletion, PartitionId, u64)>,
 }
 
 /// The objects of one upload within a range.
@@ -46,8 +45,8 @@ pub(super) struct UploadTotal {
     pub(super) is_complete: bool,
     /// Whether the range has the activity record, which remains until a closed upload is collected.
     pub(super) has_activity: bool,
-    /// The client's key, if the upload has not been collected and its completion has no result yet.
-    pub(super) completing_key: Option<Key>,
+    /// The completion record, if it has no result and the upload has not been collected.
+    pub(super) unfinished_completion: Option<RetainedCompletion>,
 }
 
 impl UploadTotal {
@@ -59,7 +58,7 @@ impl UploadTotal {
             settings: None,
             is_complete: false,
             has_activity: false,
-            completing_key: None,
+            unfinished_completion: None,
         }
     }
 }

@@ -3,9 +3,9 @@
 use super::cache::{OpenUpload, PartitionBytes, Range, Totals, UploadTotal, UsageCache};
 use super::largest::LargestPartitionKeys;
 use crate::control::View;
-use crate::large::{Entry, UploadSettings, has_result, retained_key};
+use crate::large::{Entry, IN_DOUBT_DELAY, RetainedCompletion, UploadSettings, has_result};
 use dunlin_model::base::limits::{MAX_INLINE_VALUE_BYTES, MAX_KEY_BYTES, MAX_STORED_KEY_BYTES};
-use dunlin_model::base::{Key, KeyPrefix, Keyspace};
+use dunlin_model::base::{Key, KeyPrefix, Keyspace, WallTime};
 use dunlin_model::causal::UploadId;
 use dunlin_model::policy::PrefixMap;
 use dunlin_model::ring::{PartitionId, PartitionRule};
@@ -66,9 +66,10 @@ impl UsageScan {
         self.remaining.is_empty()
     }
 
-    /// Adds the next range. `snapshot` must take a new snapshot. A step that fails can be repeated.
+    /// Adds the next range at the cluster time `now`. `snapshot` must take a new snapshot. A step that fails can be repeated.
     pub fn step<D: Disk>(
         &mut self,
+        now: WallTime,
         cache: &UsageCache,
         finder: &KeyFinder<D>,
         snapshot: impl FnOnce() -> Result<KeySnapshot, ListError>,
@@ -90,8 +91,8 @@ impl UsageScan {
             };
             let end = finder.visit_live(&snapshot()?, start..&range.end, RANGE_KEYS, visit)?;
             for entry in completions.values() {
-                if let Some(key) = finder.versions(entry).iter().find_map(retained_key) {
-                    totals.completions.push((key, entry.partition, entry_bytes(entry)));
+                if let Some(completion) = finder.versions(entry).iter().find_map(RetainedCompletion::of) {
+                    totals.completions.push((completion, entry.partition, entry_bytes(entry)));
                 }
             }
             range = Range { end, totals: Some(Arc::new(totals)) };
@@ -99,13 +100,13 @@ impl UsageScan {
         }
         *start = range.end;
         if let Some(totals) = &range.totals {
-            self.add(self.remaining.len() - 1, totals);
+            self.add(now, self.remaining.len() - 1, totals);
         }
         self.remaining.pop_if(|(start, end)| start >= end);
         Ok(())
     }
 
-    fn add(&mut self, position: usize, totals: &Totals) {
+    fn add(&mut self, now: WallTime, position: usize, totals: &Totals) {
         if let Some(sizes) = self.bytes.get_mut(position) {
             for (partition, bytes) in &totals.bytes {
                 *sizes.entry(*partition).or_default() += bytes;
@@ -115,9 +116,11 @@ impl UsageScan {
             if let Some(settings) = &upload.settings {
                 self.uploads.push(OpenUpload { id: upload.id, settings: Arc::clone(settings) });
                 self.counted_upload = Some((upload.id, settings.key.clone()));
-            } else if let Some(key) = &upload.completing_key {
+            } else if let Some(completion) = &upload.unfinished_completion
+                && completion.age(now) < IN_DOUBT_DELAY
+            {
                 // An abort does not stop a completion that has begun.
-                self.counted_upload = Some((upload.id, key.clone()));
+                self.counted_upload = Some((upload.id, completion.key.clone()));
             }
             // The chunks of a completed upload count as part of the value.
             if upload.is_complete && self.uploads.last().is_some_and(|open| open.id == upload.id) {
@@ -127,8 +130,11 @@ impl UsageScan {
             let Some((_, key)) = self.counted_upload.clone().filter(|(id, _)| *id == upload.id) else { continue };
             self.add_for_key(&key, upload.partition, upload.bytes);
         }
-        for (key, partition, bytes) in &totals.completions {
-            self.add_for_key(key, *partition, *bytes);
+        for (completion, partition, bytes) in &totals.completions {
+            // Collection comes much later, and needs all primaries.
+            if completion.age(now) < completion.retention {
+                self.add_for_key(&completion.key, *partition, *bytes);
+            }
         }
     }
 
@@ -197,7 +203,7 @@ fn add_entry<D: Disk>(totals: &mut Totals, finder: &KeyFinder<D>, entry: &Newest
             let versions = finder.versions(entry);
             upload.is_complete = versions.iter().any(has_result);
             if upload.has_activity && !upload.is_complete {
-                upload.completing_key = versions.iter().find_map(retained_key);
+                upload.unfinished_completion = versions.iter().find_map(RetainedCompletion::of);
             }
         }
         Entry::Part(_) | Entry::Chunk { .. } => {}
@@ -207,16 +213,38 @@ fn add_entry<D: Disk>(totals: &mut Totals, finder: &KeyFinder<D>, entry: &Newest
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::time::Duration;
+
+    const RETENTION: Duration = Duration::from_secs(600);
+
+    fn completion() -> RetainedCompletion {
+        RetainedCompletion { key: Key::new("q/a").unwrap(), started_at: WallTime(0), retention: RETENTION }
+    }
+
+    /// Returns the bytes under `q/` in `ranges`, at `age` after the start of [`completion`].
+    fn usage_at(age: Duration, ranges: &[Totals]) -> u64 {
+        let mut scan = UsageScan::of_prefixes(&[KeyPrefix::new("q/")]);
+        for totals in ranges {
+            scan.add(WallTime(age.as_millis() as u64), 1, totals);
+        }
+        assert!(scan.uploads.is_empty());
+        scan.bytes[0].values().sum()
+    }
 
     #[test]
-    fn closed_upload_counts_across_ranges_while_its_completion_has_no_result() {
+    fn closed_upload_counts_across_ranges_while_its_completion_can_take_effect() {
         let upload = |id, bytes| UploadTotal { bytes, ..UploadTotal::new(UploadId(id), PartitionId(0)) };
-        let completing = UploadTotal { completing_key: Some(Key::new("q/a").unwrap()), ..upload(1, 1) };
-        let mut scan = UsageScan::of_prefixes(&[KeyPrefix::new("q/")]);
-        for uploads in [vec![completing], vec![upload(1, 10), upload(2, 100)]] {
-            scan.add(1, &Totals { uploads, ..Totals::default() });
-        }
-        assert_eq!(scan.bytes, [PartitionBytes::from([(PartitionId(0), 11)])]);
-        assert!(scan.uploads.is_empty());
+        let completing = UploadTotal { unfinished_completion: Some(completion()), ..upload(1, 1) };
+        let ranges = [vec![completing], vec![upload(1, 10), upload(2, 100)]];
+        let ranges = ranges.map(|uploads| Totals { uploads, ..Totals::default() });
+        assert_eq!(usage_at(IN_DOUBT_DELAY - Duration::from_millis(1), &ranges), 11);
+        assert_eq!(usage_at(IN_DOUBT_DELAY, &ranges), 0);
+    }
+
+    #[test]
+    fn completion_record_counts_until_its_retention_ends() {
+        let ranges = [Totals { completions: vec![(completion(), PartitionId(0), 7)], ..Totals::default() }];
+        assert_eq!(usage_at(RETENTION - Duration::from_millis(1), &ranges), 7);
+        assert_eq!(usage_at(RETENTION, &ranges), 0);
     }
 }

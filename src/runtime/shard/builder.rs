@@ -98,7 +98,7 @@ impl Drivers {
         let storage =
             StorageHandle::start(&finder, log, &reader, shards, cache.records_bytes, memory.clone(), &metrics);
         let (storage, flusher) = storage.map_err(cannot_start)?;
-        let scanner = Scanner::start(&finder, &flusher).map_err(cannot_start)?;
+        let scanner = Scanner::start(&finder, &flusher, parts.clock.clone()).map_err(cannot_start)?;
 
         let config = NodeConfig { durability, cached_versions: cache.versions, ..settings.node_config() };
         let config = memory.as_ref().map_or(config, |memory| memory.fit_config(config));

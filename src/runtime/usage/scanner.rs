@@ -1,5 +1,6 @@
 //! A thread that runs the usage scans of this node's store in rotation.
 
+use crate::cluster::clock::ClusterClock;
 use crate::storage::flusher::FlushRequest;
 use crate::storage::listing_pool::{NodeFinder, key_snapshot};
 use dunlin_core::usage::UsageScan;
@@ -27,11 +28,15 @@ struct Job {
 }
 
 impl Scanner {
-    pub(crate) fn start(finder: &Arc<NodeFinder>, flusher: &Sender<FlushRequest>) -> std::io::Result<Scanner> {
+    pub(crate) fn start(
+        finder: &Arc<NodeFinder>,
+        flusher: &Sender<FlushRequest>,
+        clock: ClusterClock,
+    ) -> std::io::Result<Scanner> {
         let (sender, requests) = sync_channel(MAX_SCANS);
         let finder = Arc::clone(finder);
         let flusher = flusher.clone();
-        std::thread::Builder::new().name("usage".into()).spawn(move || run(&requests, &finder, &flusher))?;
+        std::thread::Builder::new().name("usage".into()).spawn(move || run(&requests, &finder, &flusher, &clock))?;
         Ok(Scanner(sender))
     }
 
@@ -42,7 +47,7 @@ impl Scanner {
     }
 }
 
-fn run(requests: &Receiver<Job>, finder: &NodeFinder, flusher: &Sender<FlushRequest>) {
+fn run(requests: &Receiver<Job>, finder: &NodeFinder, flusher: &Sender<FlushRequest>, clock: &ClusterClock) {
     let mut jobs = VecDeque::<Job>::new();
     let mut busy_until = Instant::now();
     while let Some(mut job) = jobs.pop_front().or_else(|| requests.recv().ok()) {
@@ -52,7 +57,7 @@ fn run(requests: &Receiver<Job>, finder: &NodeFinder, flusher: &Sender<FlushRequ
             }
         }
         let mut started = Instant::now();
-        let result = job.scan.step(finder.usage(), finder.keys(), || {
+        let result = job.scan.step(clock.now(), finder.usage(), finder.keys(), || {
             let snapshot = key_snapshot(flusher);
             // Waiting for the flusher takes no CPU time.
             started = Instant::now();
