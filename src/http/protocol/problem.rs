@@ -151,7 +151,9 @@ impl From<AccessDenied> for Problem {
         match denied {
             AccessDenied::NotSynchronized | AccessDenied::SavedRules => Problem::transient(Code::NotReady, detail),
             AccessDenied::Unauthenticated => Problem::unauthenticated(detail),
-            AccessDenied::CannotDelegate => Problem::new(Code::Forbidden, detail).not_retryable(),
+            AccessDenied::CannotDelegate | AccessDenied::CannotAppend => {
+                Problem::new(Code::Forbidden, detail).not_retryable()
+            }
             AccessDenied::Forbidden { role, .. } => Problem::new(Code::Forbidden, detail)
                 .with(|details| details.role = Some(role.name().into()))
                 .not_retryable(),

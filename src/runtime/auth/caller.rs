@@ -69,6 +69,9 @@ pub enum AccessDenied {
          certificate that `dunlin certs list` shows"
     )]
     CannotDelegate,
+    /// A scoped token tried to append to a value. The parts would end with the token, and the protocol could not report that.
+    #[error("a scoped token cannot send a value in several requests on this route; send it at once, or use /uploads")]
+    CannotAppend,
     /// The caller lacks the role.
     #[error("{caller} does not have the {} role{scope}", role.name())]
     Forbidden {

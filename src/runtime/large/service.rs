@@ -5,7 +5,7 @@ use super::reader::ValueReader;
 use super::revocation;
 use super::store::ClusterStore;
 use super::writer::{CHUNK_BYTES, ChunkWriter, STREAM_LEASE, StreamedUpload};
-use crate::auth::{Authenticator, Caller};
+use crate::auth::{AccessDenied, Authenticator, Caller};
 use crate::fairness::{FairSemaphore, as_tenant, current_tenant};
 use crate::service::{KeyValueService, PreparedPut, Reply, ServiceError, Ttl, ValueAttributes, WriteResponse};
 use crate::telemetry::metrics::Metrics;
@@ -201,8 +201,11 @@ impl LargeValues {
     }
 
     /// Adds `piece` to the upload that `name` and `key` address, which begins with its first piece. The pieces of one
-    /// upload must be sent one at a time. Requires the `write` role for the key.
+    /// upload must be sent one at a time. Requires the `write` role for the key, and a credential other than a scoped token.
     pub async fn append(&self, caller: &Caller, name: &str, key: &Key, piece: Bytes) -> Result<UploadId, ServiceError> {
+        if caller.is_scoped() {
+            return Err(AccessDenied::CannotAppend.into());
+        }
         self.check_size(piece.len() as u64)?;
         let named = match self.find_named(caller, name, key).await? {
             Some(named) => named,

@@ -52,6 +52,10 @@ fn visitors_are_confined_and_separated_until_their_creator_is_revoked() {
     expect(403, visit(&ada, Request::get(ada.as_bytes())));
     let pause = json!({"exclusive": "a%/", "pause_writers": true});
     expect(403, visit(&ada, Request::raw(Method::POST, "/transactions").json(&pause)));
+    for (status, is_last) in [(403, false), (200, true)] {
+        let part = json!({"key": "a%/parts", "value": "x", "finish_value": is_last});
+        expect(status, cluster.send(bearer(&ada, post("/compat/add_value", &part).at(1))));
+    }
     expect(401, visit(&backend, Request::get(b"a%/k")));
     expect(400, visit(&ada, bearer(&backend, Request::get(b"a%/k"))));
 
