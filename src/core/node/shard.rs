@@ -260,7 +260,7 @@ impl Shard {
                 self.restart_bootstrap(partition, RestartCause::StaleClock);
             }
             self.rebalance.on_peer_clock(&self.cx, from, &report);
-            let kind = diverged.get(&partition).copied().unwrap_or(SyncKind::Dots);
+            let kind = if diverged.contains(&partition) { SyncKind::Diverged } else { SyncKind::Dots };
             self.sessions.start(&mut self.cx, &mut self.store, &self.rebalance, (from, source), report, kind);
         }
         self.sessions.schedule_repair(&mut self.cx);

@@ -4,30 +4,27 @@
 //! contexts, the missing write may still be in flight. It may also never arrive, if its coordinator lost the partition
 //! after one replica had pulled its effect. So a full sync also starts if the difference persists under the same clock.
 //!
-//! Such a sync deletes the keys that the peer lacks only if this replica differs from a majority. One faulty replica
-//! therefore cannot delete the data of the others.
+//! Such a sync deletes a key only if a majority of the primaries lacks it, so a faulty replica cannot delete the data of
+//! the others.
 
 use crate::replication::ClockReport;
-use dunlin_model::base::NodeId;
+use dunlin_model::base::{Key, NodeId};
 use dunlin_model::ring::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// Maximum number of absent keys that are tracked in one partition. Further ones wait for a later sync.
+const MAX_ABSENT_KEYS: usize = 64;
+
 /// The local state of a partition at the time of a clock query.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy)]
 pub(super) struct Compared {
     pub(super) clock_hash: u64,
-    pub(super) data_hash: u64,
     pub(super) has_residuals: bool,
 }
 
-/// The differences that earlier comparisons have found.
+/// For each partition and peer with residual contexts, the hash of the clock under which the data last differed.
 #[derive(Debug, Default)]
-pub(super) struct Divergence {
-    /// For each partition and peer with residual contexts, the hash of the clock under which the data last differed.
-    with_residuals: BTreeMap<(PartitionId, NodeId), u64>,
-    /// For each partition, a local state and the peers that were inconsistent with it.
-    inconsistent: BTreeMap<PartitionId, (Compared, BTreeSet<NodeId>)>,
-}
+pub(super) struct Divergence(BTreeMap<(PartitionId, NodeId), u64>);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum DataCheck {
@@ -48,32 +45,35 @@ impl Divergence {
             return DataCheck::Inconsistent;
         }
         // If only this node has residual contexts, it has the newer data, and the peer starts the full sync.
-        if report.has_residuals
-            && self.with_residuals.insert((report.partition, peer), local.clock_hash) == Some(local.clock_hash)
-        {
+        if report.has_residuals && self.0.insert((report.partition, peer), local.clock_hash) == Some(local.clock_hash) {
             return DataCheck::StillDifferent;
         }
         DataCheck::Inconclusive
     }
+}
 
-    /// Records that `peer` is inconsistent with the state `local`, and returns whether a majority of `primaries` is.
-    pub(super) fn is_outvoted(
-        &mut self,
-        partition: PartitionId,
-        local: Compared,
-        peer: NodeId,
-        primaries: &[NodeId],
-    ) -> bool {
-        let mut peers = match self.inconsistent.remove(&partition) {
-            Some((earlier, peers)) if earlier == local => peers,
-            _ => BTreeSet::new(),
-        };
+/// The local keys of one partition that peers lack under one clock. A peer cannot gain such a key while it has that clock.
+#[derive(Debug, Default)]
+pub(super) struct AbsentKeys {
+    clock_hash: u64,
+    peers: BTreeMap<Key, BTreeSet<NodeId>>,
+}
+
+impl AbsentKeys {
+    /// Records that `peer` lacks `key` under the clock with this hash. Returns whether a majority of `primaries` does.
+    pub(super) fn confirm(&mut self, clock_hash: u64, key: &Key, peer: NodeId, primaries: &[NodeId]) -> bool {
+        if clock_hash != self.clock_hash {
+            *self = AbsentKeys { clock_hash, peers: BTreeMap::new() };
+        }
+        let mut peers = self.peers.remove(key).unwrap_or_default();
         peers.insert(peer);
         peers.retain(|peer| primaries.contains(peer));
         if 2 * peers.len() > primaries.len() {
             return true;
         }
-        self.inconsistent.insert(partition, (local, peers));
+        if self.peers.len() < MAX_ABSENT_KEYS {
+            self.peers.insert(key.clone(), peers);
+        }
         false
     }
 }
@@ -94,7 +94,7 @@ mod tests {
             keys: 0,
             bytes: 0,
         };
-        divergence.check(NodeId(7), Compared { clock_hash, data_hash: 0, has_residuals: local }, &report)
+        divergence.check(NodeId(7), Compared { clock_hash, has_residuals: local }, &report)
     }
 
     #[test]
@@ -115,14 +115,13 @@ mod tests {
     }
 
     #[test]
-    fn replica_is_outvoted_only_by_a_majority_of_the_primaries_in_one_state() {
-        let mut divergence = Divergence::default();
-        let mut is_outvoted = |(peer, data_hash)| {
-            let local = Compared { clock_hash: 1, data_hash, has_residuals: false };
-            divergence.is_outvoted(PartitionId(3), local, NodeId(peer), &[1, 2, 3].map(NodeId))
+    fn absence_is_confirmed_by_a_majority_of_the_primaries_for_one_key_and_clock() {
+        let mut absent = AbsentKeys::default();
+        let confirm = |(clock_hash, key, peer)| {
+            absent.confirm(clock_hash, &Key::new(key).unwrap(), NodeId(peer), &[1, 2, 3].map(NodeId))
         };
-        let reports = [(2, 10), (2, 10), (4, 10), (3, 11), (2, 11), (3, 11)];
-        assert_eq!(reports.map(&mut is_outvoted), [false, false, false, false, true, false]);
+        let reports = [(7, "k", 2), (7, "k", 2), (7, "k", 4), (7, "l", 3), (8, "k", 3), (8, "k", 2)];
+        assert_eq!(reports.map(confirm), [false, false, false, false, false, true]);
     }
 
     #[test]

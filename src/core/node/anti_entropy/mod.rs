@@ -204,11 +204,9 @@ impl AntiEntropy {
             // A bootstrapping replica's data need not match its clock yet.
             let data_hash = replica.is_healthy().then_some(replica.table().hash);
             // Only in this case does a response with an equal clock imply that the data differs.
-            if let Some(data_hash) = data_hash
-                && need == ClockNeed::IfDifferent
-            {
-                let has_residuals = !replica.table().residuals.is_empty();
-                compared.insert(partition, Compared { clock_hash, data_hash, has_residuals });
+            if need == ClockNeed::IfDifferent && data_hash.is_some() {
+                compared
+                    .insert(partition, Compared { clock_hash, has_residuals: !replica.table().residuals.is_empty() });
             }
             clocks.push(ClockEntry { partition, clock_hash, data_hash, need });
         }
@@ -221,37 +219,28 @@ impl AntiEntropy {
         cx.send(&[peer], AntiEntropyMessage::ClockQuery { session: id.0, clocks });
     }
 
-    /// Returns the reported partitions whose data differs under equal clocks, each with the session that it needs. Returns
-    /// `None` if the response is stale.
+    /// Returns the reported partitions whose data differs under equal clocks, or `None` if the response is stale.
     pub(crate) fn on_clocks(
         &mut self,
         cx: &mut Context,
         from: NodeId,
         id: QueryId,
         reports: &[ClockReport],
-    ) -> Option<BTreeMap<PartitionId, SyncKind>> {
+    ) -> Option<BTreeSet<PartitionId>> {
         // Each of the peer's shards responds separately, so the query stays open.
         let query = self.queries.get(&id).filter(|query| query.peer == from)?;
         if query.revision != cx.view.layouts.revision {
             return None;
         }
-        let mut diverged = BTreeMap::new();
+        let mut diverged = BTreeSet::new();
         for report in reports {
-            let partition = report.partition;
-            let Some(&compared) = query.compared.get(&partition) else { continue };
-            let kind = match self.divergence.check(from, compared, report) {
+            let Some(compared) = query.compared.get(&report.partition) else { continue };
+            match self.divergence.check(from, *compared, report) {
                 DataCheck::Inconclusive => continue,
-                DataCheck::StillDifferent => SyncKind::Diverged,
-                DataCheck::Inconsistent => {
-                    cx.emit(NodeEvent::DataHashesDiffer);
-                    if self.divergence.is_outvoted(partition, compared, from, cx.primaries(partition)) {
-                        SyncKind::Outvoted
-                    } else {
-                        SyncKind::Diverged
-                    }
-                }
-            };
-            diverged.insert(partition, kind);
+                DataCheck::Inconsistent => cx.emit(NodeEvent::DataHashesDiffer),
+                DataCheck::StillDifferent => {}
+            }
+            diverged.insert(report.partition);
         }
         Some(diverged)
     }

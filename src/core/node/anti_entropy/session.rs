@@ -32,8 +32,6 @@ pub(crate) enum SyncKind {
     PrecopyDots,
     /// The clocks are equal but the data differs.
     Diverged,
-    /// The clocks are equal, but the data differs from that of a majority of the primaries.
-    Outvoted,
 }
 
 /// The state of a source's replica at the start of a session.
@@ -118,9 +116,8 @@ impl Session {
         let id = SessionId(cx.next_id());
         let partition = report.partition;
         // The source cannot map more dots to keys than it remembers.
-        let is_full_sync =
-            matches!(kind, SyncKind::Bootstrap | SyncKind::Precopy | SyncKind::Diverged | SyncKind::Outvoted)
-                || missing.len() > cx.config.recent_dots as u64;
+        let is_full_sync = matches!(kind, SyncKind::Bootstrap | SyncKind::Precopy | SyncKind::Diverged)
+            || missing.len() > cx.config.recent_dots as u64;
         cx.emit(NodeEvent::AntiEntropyStarted);
         cx.emit(if is_full_sync { NodeEvent::AntiEntropyFullSync } else { NodeEvent::AntiEntropyByDots });
         cx.timers.set(cx.now.time + cx.config.session_timeout, AntiEntropyTimer::Session(id));
@@ -162,6 +159,11 @@ impl Session {
     /// Returns whether the session started too early to count toward a bootstrap (complete-replica rule).
     pub(super) fn is_precopy(&self) -> bool {
         matches!(self.kind, SyncKind::Precopy | SyncKind::PrecopyDots)
+    }
+
+    /// Returns the hash of the source's clock if the session repairs different data under equal clocks.
+    pub(super) fn diverged_clock_hash(&self) -> Option<u64> {
+        (self.kind == SyncKind::Diverged).then(|| self.report.clock.hash64())
     }
 
     pub(super) fn is_joining(&self) -> bool {
@@ -264,12 +266,14 @@ impl Session {
                     None => self.stage = Stage::LastPage,
                 }
                 if self.kind == SyncKind::Diverged {
-                    // One of the clocks overstates its data, so a key's absence does not prove a delete (data-hash
+                    // One of the clocks overstates its data, so one absence does not prove a delete (data-hash
                     // rule). Neither does an empty state whose context is only that clock.
                     objects.retain(|object| {
                         !object.state.versions.is_empty() || !object.state.context.is_subset(&self.report.clock)
                     });
-                } else {
+                }
+                // A diverged source does not send the deleted keys that had residual contexts.
+                if self.kind != SyncKind::Diverged || !self.report.has_residuals {
                     range = Some(HashRange { from, next });
                 }
             }
@@ -370,8 +374,8 @@ impl Session {
         self.page.checking = Some(checking);
         self.page.unchecked = rest.map(|from| HashRange { from, next: range.next });
         self.pending += slots.len() + pending_keys.len() + 1;
-        // The source's clock would make the skipped values look deleted.
-        if !self.has_skipped {
+        // The source's clock would make the skipped values, and the keys that a diverged source lacks, look deleted.
+        if !self.has_skipped && self.kind != SyncKind::Diverged {
             store.full_syncs_mut().advance(self.partition, checking, self.report.clock.clone());
         }
         for slot in slots {

@@ -1,6 +1,7 @@
 //! Starts and ends the anti-entropy sessions in which this node pulls from peers.
 
 use super::bootstrap::{Bootstrap, RestartCause, is_bootstrap_paused};
+use super::divergence::AbsentKeys;
 use super::progress::BootstrapProgress;
 use super::pull_queue::PullQueue;
 use super::session::{Session, SessionStep, SyncKind};
@@ -40,6 +41,7 @@ pub(crate) struct SyncSessions {
     yields_to_hints_until: Time,
     /// The partitions whose values did not fit, each with the time of its next session if the disk is still full.
     paused_until: BTreeMap<PartitionId, Time>,
+    absent_keys: BTreeMap<PartitionId, AbsentKeys>,
 }
 
 impl SyncSessions {
@@ -53,6 +55,7 @@ impl SyncSessions {
             pulls,
             backlog: BTreeMap::new(),
             paused_until: BTreeMap::new(),
+            absent_keys: BTreeMap::new(),
             yields_to_hints_until: Time::default(),
         }
     }
@@ -131,7 +134,7 @@ impl SyncSessions {
         let kind = if is_repair {
             // An incomplete source may hold versions without their full contexts (clock-reset rule). Their dots would
             // enter this clock without their full effect, and no later session would fix that.
-            let has_work = report.complete && (kind != SyncKind::Dots || !missing.is_empty());
+            let has_work = report.complete && (kind == SyncKind::Diverged || !missing.is_empty());
             if has_work && self.request_repair_slot(cx, partition, peer) { Some(kind) } else { None }
         } else if (is_precopy || rebalance.may_bootstrap(cx, partition)) && cx.primaries(partition).contains(&peer) {
             self.bootstrap.on_report(&report);
@@ -309,10 +312,14 @@ impl SyncSessions {
     pub(crate) fn on_local_key(&mut self, cx: &mut Context, store: &mut LocalStore, id: SessionId, key: Option<Key>) {
         let Some(session) = self.sessions.get(&id) else { return };
         let Some(key) = key else { return self.fail(cx, store, id, TransferError::LocalStore) };
-        match session.delete_if_absent(key) {
-            Some(delete) => self.merge(cx, store, id, delete),
-            None => self.finish_one(cx, store, id),
+        let Some(delete) = session.delete_if_absent(key) else { return self.finish_one(cx, store, id) };
+        if let Some(clock_hash) = session.diverged_clock_hash() {
+            let absent = self.absent_keys.entry(delete.partition).or_default();
+            if !absent.confirm(clock_hash, &delete.key, session.peer(), cx.primaries(delete.partition)) {
+                return self.finish_one(cx, store, id);
+            }
         }
+        self.merge(cx, store, id, delete);
     }
 
     fn finish_one(&mut self, cx: &mut Context, store: &mut LocalStore, id: SessionId) {

@@ -544,6 +544,8 @@ fn write_delayed_into_a_full_sync_stays_deleted() {
     scene.anti_entropy();
     let (left, right) = (scene.report(a), scene.report(c));
     assert_eq!((left.clock, left.data_hash, left.keys), (right.clock, right.data_hash, right.keys));
+    // The data-hash rule would also remove the key, but only after an alarm.
+    assert_eq!(scene.event_count(c, NodeEvent::DataHashesDiffer), 0);
 }
 
 fn strictly(command: Command, seen: &DotSet) -> Command {
@@ -678,25 +680,31 @@ fn recent_delete_removes_nothing_when_equal_clocks_hide_different_data() {
     assert_eq!([a, b, c].map(|at| scene.report(at).keys), [0, 1, 1]);
 }
 
-#[test]
-fn key_that_a_majority_lacks_under_equal_clocks_is_removed() {
-    let mut scene = Scene::of(3);
-    let [a, b, c] = scene.primaries();
-    written(scene.run(b, strictly(put("kept", "1"), &DotSet::EMPTY)));
-    scene.command(b, strictly(put("k", "1"), &DotSet::EMPTY));
-    scene.flush(b);
-    // This state arises if `b` accepts an overwritten version after a clock reset, and its successor then expires.
-    for mut packet in [scene.lose(b, a), scene.lose(b, c)].concat() {
-        let Message::Replicate(ReplicateRequest { state, .. }) = &mut packet.message else { continue };
-        state.versions.clear();
-        scene.deliver_packet(packet);
+/// Writes `key` at `coordinator`. The nodes in `lacking` get its dot without its version.
+fn write_and_hide(scene: &mut Scene, key: &'static str, coordinator: NodeId, lacking: &[NodeId]) {
+    scene.command(coordinator, strictly(put(key, "1"), &DotSet::EMPTY));
+    scene.flush(coordinator);
+    for node in lacking {
+        for mut packet in scene.lose(coordinator, *node) {
+            let Message::Replicate(ReplicateRequest { state, .. }) = &mut packet.message else { continue };
+            state.versions.clear();
+            scene.deliver_packet(packet);
+        }
     }
     scene.settle();
-    assert_eq!([a, b, c].map(|at| scene.report(at).keys), [1, 2, 1]);
+}
+
+#[test]
+fn only_a_key_that_a_majority_lacks_under_equal_clocks_is_removed() {
+    let mut scene = Scene::of(3);
+    let [a, b, c] = scene.primaries();
+    // This state arises if `b` accepts an overwritten version after a clock reset, and its successor then expires.
+    write_and_hide(&mut scene, "stray", b, &[a, c]);
+    write_and_hide(&mut scene, "kept", a, &[c]);
+    assert_eq!([a, b, c].map(|at| scene.report(at).keys), [1, 2, 0]);
     scene.anti_entropy();
-    assert_eq!([a, b, c].map(|at| scene.report(at).keys), [1, 1, 1]);
+    assert_eq!([a, b, c].map(|at| scene.report(at).keys), [1, 1, 0]);
     assert_eq!(scene.report(b), scene.report(a));
-    assert_eq!(at(&mut scene, b, "kept"), ["1"]);
 }
 
 #[test]
