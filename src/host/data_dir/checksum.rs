@@ -20,29 +20,32 @@ pub(super) fn write_with_copy(directory: &Path, name: &str, object: &str) -> io:
     [&copy_of(name), name].into_iter().try_for_each(|name| replace_file(directory, name, text.as_bytes()))
 }
 
-/// Reads the file `name`, or its copy if the file is missing or corrupt. Returns `None` if both are missing. The caller must
+/// Reads the file `name`, or its copy if the file is missing, unreadable or corrupt. Returns `None` if both are missing. The caller must
 /// still check [`is_intact`].
 pub(super) fn read_or_copy(directory: &Path, name: &str) -> io::Result<Option<String>> {
-    let text = read(&directory.join(name))?;
-    if text.as_deref().is_some_and(is_valid) {
-        return Ok(text);
+    let copy = copy_of(name);
+    if let Some(text) = read_valid(directory, name).or_else(|| read_valid(directory, &copy)) {
+        return Ok(Some(text));
     }
-    Ok(read(&directory.join(copy_of(name)))?.or(text))
+    // An unreadable file must not count as missing.
+    match read(&directory.join(name))? {
+        Some(text) => Ok(Some(text)),
+        None => read(&directory.join(copy)),
+    }
 }
 
-/// Rewrites the file `name` or its copy if it is missing or corrupt, and the other one is valid. Without this, a second
+/// Makes the file `name` and its copy equal to the result of [`read_or_copy`], if that is valid. Without this, a second
 /// fault would lose a file that rarely changes. The caller must have locked the directory.
 pub(super) fn repair(directory: &Path, name: &str) -> io::Result<()> {
     let copy = copy_of(name);
-    let read_valid = |name: &str| read(&directory.join(name)).map(|text| text.filter(|text| is_valid(text)));
-    match (read_valid(name)?, read_valid(&copy)?) {
+    match (read_valid(directory, name), read_valid(directory, &copy)) {
         (None, Some(text)) => {
             tracing::error!(file = %directory.join(name).display(), "the file is missing or corrupt; using its copy");
             replace_file(directory, name, text.as_bytes())
         }
-        // Backups of version 0.1.0 have no copies, so this is not necessarily a fault.
-        (Some(text), None) => replace_file(directory, &copy, text.as_bytes()),
-        (Some(_), Some(_)) | (None, None) => Ok(()),
+        // This need not be a fault: a write may have been interrupted, or an operator may have restored only the file.
+        (Some(text), other) if other.as_ref() != Some(&text) => replace_file(directory, &copy, text.as_bytes()),
+        _ => Ok(()),
     }
 }
 
@@ -58,8 +61,10 @@ fn read(path: &Path) -> io::Result<Option<String>> {
     }
 }
 
-fn is_valid(text: &str) -> bool {
-    is_intact(text) && serde_json::from_str::<IgnoredAny>(text).is_ok()
+/// Returns `None` if the file is missing, unreadable or corrupt.
+fn read_valid(directory: &Path, name: &str) -> Option<String> {
+    let text = read(&directory.join(name)).ok()??;
+    (is_intact(&text) && serde_json::from_str::<IgnoredAny>(&text).is_ok()).then_some(text)
 }
 
 /// Adds the checksum to a non-empty JSON object.
@@ -96,5 +101,25 @@ mod tests {
                 assert_eq!(fs::read_to_string(&path).unwrap(), text);
             }
         }
+    }
+
+    #[test]
+    fn outdated_copy_is_replaced() {
+        let directory = tempfile::tempdir().unwrap();
+        let directory = directory.path();
+        write_with_copy(directory, "a.json", r#"{"a":1}"#).unwrap();
+        fs::write(directory.join("a.json"), r#"{"a":2}"#).unwrap();
+        repair(directory, "a.json").unwrap();
+        assert_eq!(fs::read_to_string(directory.join("a.json.copy")).unwrap(), r#"{"a":2}"#);
+    }
+
+    #[test]
+    fn unreadable_file_is_read_from_its_copy_but_never_counts_as_missing() {
+        let directory = tempfile::tempdir().unwrap();
+        let directory = directory.path();
+        fs::create_dir(directory.join("a.json")).unwrap();
+        assert!(read_or_copy(directory, "a.json").is_err());
+        fs::write(directory.join("a.json.copy"), "{}").unwrap();
+        assert_eq!(read_or_copy(directory, "a.json").unwrap().unwrap(), "{}");
     }
 }

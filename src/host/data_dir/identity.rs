@@ -196,11 +196,24 @@ pub fn mark_as_new_cluster(directory: &Path, cluster: ClusterId) -> Result<(), S
 
 /// Returns whether the directory's node was in the layout from its first start, and therefore did not join.
 pub fn is_founder(directory: &Path) -> Result<bool, ServeError> {
+    let layout = load_initial_layout(directory)?;
+    Ok(load_node_id(directory)?.is_some_and(|(node, _)| layout.node(node).is_some()))
+}
+
+/// Checks that an initialized directory has a readable identity, layouts and policies.
+pub fn check_metadata(directory: &Path) -> Result<(), ServeError> {
+    if load_node_id(directory)?.is_some() {
+        load_initial_layout(directory)?;
+    }
+    load_layouts(directory)?;
+    load_policies(directory).map(drop)
+}
+
+fn load_initial_layout(directory: &Path) -> Result<Layout, ServeError> {
     let path = directory.join(LAYOUT_FILE);
     let text = fs::read_to_string(&path).map_err(|error| ServeError::from_io(&path, &error))?;
-    let layout: Layout = serde_json::from_str(&text)
-        .map_err(|error| ServeError::Refused(format!("{}: invalid layout: {error}", path.display())))?;
-    Ok(load_node_id(directory)?.is_some_and(|(node, _)| layout.node(node).is_some()))
+    serde_json::from_str(&text)
+        .map_err(|error| ServeError::Refused(format!("{}: invalid layout: {error}", path.display())))
 }
 
 /// Creates the data directory if it does not exist.

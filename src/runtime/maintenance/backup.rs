@@ -2,10 +2,8 @@
 
 use crate::storage::disk::RealDisk;
 use dunlin_host::data_dir::IN_MEMORY_FILE;
-use dunlin_host::data_dir::identity::BACKED_UP_FILES;
+use dunlin_host::data_dir::identity::{BACKED_UP_FILES, check_metadata};
 use dunlin_host::data_dir::join_files::JOINED_FILES;
-use dunlin_host::data_dir::layouts::load_layouts;
-use dunlin_host::data_dir::policies::load_policies;
 use dunlin_host::process::error::kind_of;
 use dunlin_store::{BackupError, BackupSummary, DiskError, DiskErrorKind, FileName, Linked};
 use std::fs::{self, DirBuilder, File};
@@ -22,17 +20,12 @@ pub fn back_up(data: &Path, to: &Path) -> Result<BackupSummary, BackupError> {
         let why = "this node keeps its data in memory, so back up the cluster with --url instead";
         return Err(failure("back up", data, &io::Error::other(why)).into());
     }
-    check_metadata(data).map_err(|error| failure("back up", data, &error))?;
+    check_metadata(data).map_err(|error| failure("back up", data, &io::Error::other(error)))?;
     make(data, to).map_err(|error| failure("make", to, &error))?;
     let target = RealDisk::open(to)?;
     let beside: Vec<FileName> =
         BACKED_UP_FILES.iter().chain(&JOINED_FILES).map(|name| FileName((*name).into())).collect();
     dunlin_store::back_up(&source, &target, &beside, &mut |name| link(&source, &target, name))
-}
-
-/// Checks that a node could load the layouts and the policies in `directory`.
-pub(super) fn check_metadata(directory: &Path) -> io::Result<()> {
-    load_layouts(directory).and_then(|_| load_policies(directory)).map(drop).map_err(io::Error::other)
 }
 
 /// Creates the target directory with owner-only permissions, because a backup contains the node's secrets.

@@ -1,8 +1,7 @@
 //! Restores the backup of one node into a data directory. See docs/guide/backup.md.
 
-use super::backup::check_metadata;
 use crate::storage::disk::RealDisk;
-use dunlin_host::data_dir::identity::load_node_id;
+use dunlin_host::data_dir::identity::{check_metadata, load_node_id};
 use dunlin_store::{Disk, DiskErrorKind, Encryption, InspectDepth, OpenOutcome, RotationReason};
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write};
@@ -46,7 +45,7 @@ pub fn verify_node(backup: &Path, encryption: Option<&Encryption>) -> io::Result
             "the directory is corrupt, or was not written by `dunlin backup`; `dunlin inspect --verify` shows details",
         ));
     }
-    check_metadata(backup)
+    check_metadata(backup).map_err(io::Error::other)
 }
 
 /// Copies a verified backup into the data directory `data`. Returns the directory to which the previous files were

@@ -170,6 +170,8 @@ fn layouts_and_policies_survive_the_loss_of_one_file_and_a_node_backup() {
     succeeds(&["backup", &data, "--to", &backup]);
     fs::write(file("policies.json.copy"), "{").unwrap();
     fails(&["backup", &data, "--to", &unusable], "invalid policies file");
+    fs::write(file("layout.json"), "{").unwrap();
+    fails(&["backup", &data, "--to", &unusable], "invalid layout");
     succeeds(&["restore", &backup, "--to", &data, "--force"]);
     let node = cluster.serve("a", &[]);
     check(&node);
