@@ -61,6 +61,18 @@ fn due_salts(unsalted: &[NodeId], since: &mut BTreeMap<NodeId, Instant>) -> Vec<
     changes
 }
 
+/// Returns the rules to enforce. Revocations take effect even if they cannot be saved, or have not been written yet.
+fn effective_rules(rules: &PeerRules, changes: &[PolicyChange], view: &View) -> PeerRules {
+    let mut effective =
+        rules.clone().with(changes.iter().filter_map(|(name, value)| Some((name.as_str(), value.as_deref()?))));
+    for (node, reason) in effective.due_revocations(&view.layouts.versions) {
+        if reason == Revocation::Dead && node != view.me {
+            effective.revoked.insert(node, reason);
+        }
+    }
+    effective
+}
+
 impl AdmissionTask {
     /// Applies the saved secrets, and then runs in the background until the control thread exits.
     pub(crate) fn start(self) {
@@ -82,10 +94,8 @@ impl AdmissionTask {
                 rules = PeerRules::of(&snapshot.policies);
             }
             self.apply_salts(&rules);
-            let mut changes = self.membership_changes(&rules, &snapshot.view, &mut due_since);
-            // Revocations take effect even if they cannot be saved.
-            let effective =
-                rules.clone().with(changes.iter().filter_map(|(name, value)| Some((name.as_str(), value.as_deref()?))));
+            let mut changes = self.membership_changes(&rules, &snapshot, &mut due_since);
+            let effective = effective_rules(&rules, &changes, &snapshot.view);
             if **self.admission.rules.borrow() != effective {
                 self.admission.rules.send_replace(Arc::new(effective));
             }
@@ -133,9 +143,14 @@ impl AdmissionTask {
     fn membership_changes(
         &self,
         rules: &PeerRules,
-        view: &View,
+        snapshot: &ClusterSnapshot,
         due_since: &mut BTreeMap<NodeId, (Instant, Option<PeerState>)>,
     ) -> Vec<PolicyChange> {
+        // A wiped node can learn the layouts first. Without the policies, it would assume that a dead node had the CA key.
+        if !snapshot.credentials_synced {
+            return Vec::new();
+        }
+        let view = &snapshot.view;
         // Outdated state could revoke a node that has been readmitted.
         let is_current = self.is_current(view);
         let mut changes = if is_current {

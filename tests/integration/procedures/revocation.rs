@@ -127,6 +127,23 @@ fn authority_key_of_a_dead_node_gives_no_access() {
 }
 
 #[test]
+fn wiped_node_does_not_rotate_the_authority_for_a_dead_node_without_the_key() {
+    let (cluster, [a, b, c]) = three_nodes();
+    drop(c);
+    run(&a, "cluster leave c --dead");
+    run(&a, "cluster apply --wait");
+    drop(b);
+    fs::remove_dir_all(cluster.home().join("b/data")).unwrap();
+    let b = cluster.serve("b", &[]);
+    // The document that carries this change also has all earlier changes of the wiped node.
+    run(b.wait_ready(), "namespace set later/ --ttl 1h");
+    let policies = wait_for("the change to replicate", || {
+        fs::read_to_string(cluster.home().join("a/data/policies.json")).ok().filter(|text| text.contains("later/"))
+    });
+    assert!(policies.contains("revoked/") && !policies.contains("rotation/"), "{policies}");
+}
+
+#[test]
 fn cluster_grows_after_its_founder_is_removed() {
     let home = tempfile::tempdir().unwrap();
     let start = |name, more: &[&str]| Node::start(serve(home.path(), name, more));
