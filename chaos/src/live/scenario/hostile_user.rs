@@ -52,7 +52,7 @@ const PHASES: [(Phase, usize); 10] = [
 ];
 
 pub(super) async fn hostile_user(harness: &mut Harness) -> Result<(), String> {
-    // The clients of the harness are anonymous, so they write before the users exist, and read after their removal.
+    // The clients of the harness are anonymous, so they write before the users exist, and read once authentication is off.
     harness.start_load(Fraction::WHOLE);
     harness.join_clients().await;
     let url = harness.cluster.urls().next().unwrap_or_default();
@@ -81,9 +81,8 @@ pub(super) async fn hostile_user(harness: &mut Harness) -> Result<(), String> {
         let (latencies, errors) = light_load(&ordinary, length).await;
         record(harness, phase, latencies, &errors, attackers.await.map_err(|error| error.to_string())??);
     }
-    remove_user(&admin, "ordinary").await?;
-    remove_user(&admin, "admin").await?;
-    let ended_ms = harness.log_event("users removed");
+    succeed(&admin, Request::raw(Method::PUT, "/admin/auth").json(&json!({"enabled": false}))).await?;
+    let ended_ms = harness.log_event("turned authentication off");
     harness.finish_and_verify(ended_ms).await
 }
 
