@@ -222,6 +222,17 @@ mod tests {
         load(&writer.directory, LAYOUTS_FILE).unwrap().unwrap().1
     }
 
+    /// Returns a directory with a snapshot and later progress, and the state that they hold together.
+    async fn directory_with_progress() -> (tempfile::TempDir, LayoutState) {
+        let directory = tempfile::tempdir().unwrap();
+        let mut writer = LayoutWriter::new(directory.path().into());
+        let first = state_with(2, ClusterVersion::V3);
+        snapshot_after(&mut writer, &first).await;
+        let second = first.after_loss(DiskLoss::Empty);
+        snapshot_after(&mut writer, &second).await;
+        (directory, second)
+    }
+
     #[tokio::test]
     async fn snapshot_is_replaced_only_for_a_new_layout_or_after_a_restart() {
         let directory = tempfile::tempdir().unwrap();
@@ -248,31 +259,21 @@ mod tests {
 
     #[tokio::test]
     async fn corrupt_progress_is_read_from_its_copy_or_refused() {
-        let directory = tempfile::tempdir().unwrap();
-        let mut writer = LayoutWriter::new(directory.path().into());
-        let first = state_with(2, ClusterVersion::V3);
-        snapshot_after(&mut writer, &first).await;
-        let second = first.after_loss(DiskLoss::Empty);
-        snapshot_after(&mut writer, &second).await;
+        let (directory, state) = directory_with_progress().await;
         let path = directory.path().join(PROGRESS_FILE);
         let corrupt = fs::read_to_string(&path).unwrap().replace("empty", "restored");
         fs::write(&path, &corrupt).unwrap();
-        assert_eq!(load_layouts(directory.path()).unwrap(), Some(second));
+        assert_eq!(load_layouts(directory.path()).unwrap(), Some(state));
         fs::write(path.with_extension("json.copy"), &corrupt).unwrap();
         assert!(matches!(load_layouts(directory.path()), Err(ServeError::Refused(_))));
     }
 
     #[tokio::test]
     async fn missing_snapshot_is_read_from_its_copy_or_refused() {
-        let directory = tempfile::tempdir().unwrap();
-        let mut writer = LayoutWriter::new(directory.path().into());
-        let first = state_with(2, ClusterVersion::V3);
-        snapshot_after(&mut writer, &first).await;
-        let second = first.after_loss(DiskLoss::Empty);
-        snapshot_after(&mut writer, &second).await;
+        let (directory, state) = directory_with_progress().await;
         let path = directory.path().join(LAYOUTS_FILE);
         fs::remove_file(&path).unwrap();
-        assert_eq!(load_layouts(directory.path()).unwrap(), Some(second));
+        assert_eq!(load_layouts(directory.path()).unwrap(), Some(state));
         fs::remove_file(path.with_extension("json.copy")).unwrap();
         assert!(matches!(load_layouts(directory.path()), Err(ServeError::Refused(_))));
     }
