@@ -73,6 +73,42 @@ fn effective_rules(rules: &PeerRules, changes: &[PolicyChange], view: &View) -> 
     effective
 }
 
+/// A node without a key publishes its settings only after the check against the synchronized policies, because its
+/// entry would replace the evidence that it had a key.
+fn settings_changes(snapshot: &ClusterSnapshot, is_synchronized: bool) -> Vec<PolicyChange> {
+    let me = snapshot.view.me;
+    let is_checked = !snapshot.own_settings.lacks_key() || is_synchronized;
+    let is_member = snapshot.halted.is_none() && snapshot.policies.get(&PeerRules::revocation_name(me)).is_none();
+    if is_checked && is_member { snapshot.settings.changes(me, &snapshot.own_settings) } else { Vec::new() }
+}
+
+/// Returns the new owners, revocations and CA rotations that the layouts require. The `rules` must be synchronized.
+fn membership_changes(
+    rules: &PeerRules,
+    view: &View,
+    due_since: &mut BTreeMap<NodeId, (Instant, Option<PeerState>)>,
+) -> Vec<PolicyChange> {
+    // Outdated state could revoke a node that has been readmitted.
+    let is_current = view.layouts.freshness == LayoutFreshness::Current;
+    let mut changes = if is_current {
+        [rules.new_owners(view.me, view.layout()), rules.deferred_rotations()].concat()
+    } else {
+        Vec::new()
+    };
+    let due = rules.due_revocations(&view.layouts.versions);
+    due_since.retain(|node, _| due.contains_key(node));
+    for (node, reason) in due.into_iter().filter(|(node, _)| *node != view.me) {
+        // The state includes the boot id, so a restart ends the grace period.
+        let state = view.peers.get(&node).copied();
+        let (since, first_state) = *due_since.entry(node).or_insert_with(|| (Instant::now(), state));
+        let has_grace = view.is_up(node) && state == first_state && since.elapsed() < REMOVAL_GRACE;
+        if reason == Revocation::Dead || (is_current && !has_grace) {
+            changes.extend(rules.revoke(node, reason));
+        }
+    }
+    changes
+}
+
 impl AdmissionTask {
     /// Applies the saved secrets, and then runs in the background until the control thread exits.
     pub(crate) fn start(self) {
@@ -88,24 +124,30 @@ impl AdmissionTask {
         let mut unsalted_since = BTreeMap::new();
         let mut retry_at = Instant::now();
         loop {
+            // In this order, the snapshot has the peers' policies whenever the flag is set.
+            let is_synchronized = self.service.authenticator.is_synchronized();
             let snapshot = Arc::clone(&cluster.borrow_and_update());
             if !Arc::ptr_eq(&parsed, &snapshot.policies) {
                 parsed = Arc::clone(&snapshot.policies);
                 rules = PeerRules::of(&snapshot.policies);
             }
             self.apply_salts(&rules);
-            let mut changes = self.membership_changes(&rules, &snapshot, &mut due_since);
+            // Outdated policies could lack a revocation, or the evidence that a dead node had no CA key. Repeating the
+            // revocation would invalidate all scoped tokens, and could rotate the CA.
+            let mut changes =
+                if is_synchronized { membership_changes(&rules, &snapshot.view, &mut due_since) } else { Vec::new() };
             let effective = effective_rules(&rules, &changes, &snapshot.view);
             if **self.admission.rules.borrow() != effective {
                 self.admission.rules.send_replace(Arc::new(effective));
             }
             changes.extend(self.ended_tickets(&rules, snapshot.view.me));
-            if self.service.authenticator.is_synchronized() {
+            if is_synchronized {
                 changes.extend(self.service.authenticator.rules().unsaved_authentication());
                 changes.extend(due_salts(&rules.unsalted_revocations(&snapshot.policies), &mut unsalted_since));
             }
-            changes.extend(self.settings_changes(&snapshot));
-            if self.is_current(&snapshot.view) && successor(&rules, &snapshot) == Some(snapshot.view.me) {
+            changes.extend(settings_changes(&snapshot, is_synchronized));
+            let is_current = is_synchronized && snapshot.view.layouts.freshness == LayoutFreshness::Current;
+            if is_current && successor(&rules, &snapshot) == Some(snapshot.view.me) {
                 changes.push(PeerRules::appoint(snapshot.view.me));
             }
             if Instant::now() >= retry_at
@@ -125,51 +167,6 @@ impl AdmissionTask {
     fn apply_salts(&self, rules: &PeerRules) {
         let (signing, accepted) = rules.salts(self.clock.now());
         self.secrets.set_salts(self.service.snapshot().common_secret(), signing, &accepted);
-    }
-
-    /// A node without a key publishes its settings only after the check against the synchronized policies, because its
-    /// entry would replace the evidence that it had a key.
-    fn settings_changes(&self, snapshot: &ClusterSnapshot) -> Vec<PolicyChange> {
-        let me = snapshot.view.me;
-        let is_checked = !snapshot.own_settings.lacks_key() || self.service.authenticator.is_synchronized();
-        let is_member = snapshot.halted.is_none() && snapshot.policies.get(&PeerRules::revocation_name(me)).is_none();
-        if is_checked && is_member { snapshot.settings.changes(me, &snapshot.own_settings) } else { Vec::new() }
-    }
-
-    fn is_current(&self, view: &View) -> bool {
-        self.service.authenticator.is_synchronized() && view.layouts.freshness == LayoutFreshness::Current
-    }
-
-    fn membership_changes(
-        &self,
-        rules: &PeerRules,
-        snapshot: &ClusterSnapshot,
-        due_since: &mut BTreeMap<NodeId, (Instant, Option<PeerState>)>,
-    ) -> Vec<PolicyChange> {
-        // A wiped node can learn the layouts first. Without the policies, it would assume that a dead node had the CA key.
-        if !snapshot.credentials_synced {
-            return Vec::new();
-        }
-        let view = &snapshot.view;
-        // Outdated state could revoke a node that has been readmitted.
-        let is_current = self.is_current(view);
-        let mut changes = if is_current {
-            [rules.new_owners(view.me, view.layout()), rules.deferred_rotations()].concat()
-        } else {
-            Vec::new()
-        };
-        let due = rules.due_revocations(&view.layouts.versions);
-        due_since.retain(|node, _| due.contains_key(node));
-        for (node, reason) in due.into_iter().filter(|(node, _)| *node != view.me) {
-            // The state includes the boot id, so a restart ends the grace period.
-            let state = view.peers.get(&node).copied();
-            let (since, first_state) = *due_since.entry(node).or_insert_with(|| (Instant::now(), state));
-            let has_grace = view.is_up(node) && state == first_state && since.elapsed() < REMOVAL_GRACE;
-            if reason == Revocation::Dead || (is_current && !has_grace) {
-                changes.extend(rules.revoke(node, reason));
-            }
-        }
-        changes
     }
 
     /// Only a ticket's issuer is certain to know the creator, so other nodes remove only the tickets of revoked issuers.

@@ -144,6 +144,41 @@ fn wiped_node_does_not_rotate_the_authority_for_a_dead_node_without_the_key() {
 }
 
 #[test]
+fn restored_node_does_not_revoke_a_dead_node_again() {
+    let (cluster, [a, b, c]) = three_nodes();
+    let policies_with = |node: &str, text: &str| {
+        let path = cluster.home().join(node).join("data/policies.json");
+        wait_for(text, || fs::read_to_string(&path).ok().filter(|policies| policies.contains(text)))
+    };
+    // A node with saved tokens is ready before it has synchronized its policies.
+    let token = run(&a, "token create --role admin");
+    policies_with("b", "token/");
+    let locally = |line: &str| {
+        let output = dunlin().current_dir(cluster.home()).args(line.split(' ')).output().unwrap();
+        assert!(output.status.success(), "{line}: {output:?}");
+    };
+    locally("backup b/data --to backup");
+    drop(c);
+    run(&a, &format!("cluster leave c --dead --token {token}"));
+    run(&a, &format!("cluster apply --wait --token {token}"));
+    // The document that carries the change of a namespace also has all earlier changes of its node.
+    let revocation_after_change = |node: &Node, prefix: &str| {
+        run(node, &format!("namespace set {prefix} --ttl 1h --token {token}"));
+        let policies = policies_with("a", prefix);
+        let (_, entry) = policies.split_once("\"revoked/").unwrap();
+        entry.split_once('}').unwrap().0.to_owned()
+    };
+    policies_with("a", "revoked/");
+    policies_with("b", "revoked/");
+    let first = revocation_after_change(&b, "earlier/");
+    drop(b);
+    locally("restore backup --to b/data --force");
+    let b = cluster.serve("b", &[]);
+    policies_with("b", "earlier/");
+    assert_eq!(revocation_after_change(b.wait_ready(), "later/"), first);
+}
+
+#[test]
 fn cluster_grows_after_its_founder_is_removed() {
     let home = tempfile::tempdir().unwrap();
     let start = |name, more: &[&str]| Node::start(serve(home.path(), name, more));
