@@ -389,10 +389,12 @@ pub(super) fn replace_file(directory: &Path, name: &str, bytes: &[u8]) -> std::i
     let path = directory.join(name);
     let scratch = directory.join(format!("{name}.new"));
     let mut file = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&scratch)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    drop(file);
-    fs::rename(&scratch, &path)?;
+    if let Err(error) = file.write_all(bytes).and_then(|()| file.sync_all()).and_then(|()| fs::rename(&scratch, &path))
+    {
+        // A partial file would keep the last free space of a full disk. The first error matters more than that of the removal.
+        let _ = fs::remove_file(&scratch);
+        return Err(error);
+    }
     fs::File::open(directory)?.sync_all()
 }
 
@@ -405,5 +407,13 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let start = |wall| next_incarnation(directory.path(), WallTime(wall)).unwrap();
         assert_eq!([1_000, 1_000, 7, 5_000].map(start), [1_000, 1_001, 1_002, 5_000]);
+    }
+
+    #[test]
+    fn failed_replacement_leaves_no_temporary_file() {
+        let directory = tempfile::tempdir().unwrap();
+        fs::create_dir(directory.path().join("a")).unwrap();
+        assert!(replace_file(directory.path(), "a", b"contents").is_err());
+        assert!(!directory.path().join("a.new").exists());
     }
 }
