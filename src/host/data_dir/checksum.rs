@@ -24,8 +24,10 @@ pub(super) fn write_with_copy(directory: &Path, name: &str, object: &str) -> io:
 /// still check [`is_intact`].
 pub(super) fn read_or_copy(directory: &Path, name: &str) -> io::Result<Option<String>> {
     let copy = copy_of(name);
-    if let Some(text) = read_valid(directory, name).or_else(|| read_valid(directory, &copy)) {
-        return Ok(Some(text));
+    for name in [name, &copy] {
+        if let Some(text) = valid_text(read(&directory.join(name)))? {
+            return Ok(Some(text));
+        }
     }
     // An unreadable file must not count as missing.
     match read(&directory.join(name))? {
@@ -38,7 +40,8 @@ pub(super) fn read_or_copy(directory: &Path, name: &str) -> io::Result<Option<St
 /// fault would lose a file that rarely changes. The caller must have locked the directory.
 pub(super) fn repair(directory: &Path, name: &str) -> io::Result<()> {
     let copy = copy_of(name);
-    match (read_valid(directory, name), read_valid(directory, &copy)) {
+    let read_valid = |name: &str| valid_text(read(&directory.join(name)));
+    match (read_valid(name)?, read_valid(&copy)?) {
         (None, Some(text)) => {
             tracing::error!(file = %directory.join(name).display(), "the file is missing or corrupt; using its copy");
             replace_file(directory, name, text.as_bytes())
@@ -61,10 +64,14 @@ fn read(path: &Path) -> io::Result<Option<String>> {
     }
 }
 
-/// Returns `None` if the file is missing, unreadable or corrupt.
-fn read_valid(directory: &Path, name: &str) -> Option<String> {
-    let text = read(&directory.join(name)).ok()??;
-    (is_intact(&text) && serde_json::from_str::<IgnoredAny>(&text).is_ok()).then_some(text)
+/// Returns `None` if the file is missing, unreadable or corrupt. Fails if access is denied: the file is then intact, and is
+/// newer than its copy if another user has restored it or has run an older release.
+fn valid_text(contents: io::Result<Option<String>>) -> io::Result<Option<String>> {
+    match contents {
+        Ok(text) => Ok(text.filter(|text| is_intact(text) && serde_json::from_str::<IgnoredAny>(text).is_ok())),
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Err(error),
+        Err(_) => Ok(None),
+    }
 }
 
 /// Adds the checksum to a non-empty JSON object.
@@ -121,5 +128,12 @@ mod tests {
         assert!(read_or_copy(directory, "a.json").is_err());
         fs::write(directory.join("a.json.copy"), "{}").unwrap();
         assert_eq!(read_or_copy(directory, "a.json").unwrap().unwrap(), "{}");
+    }
+
+    #[test]
+    fn denied_access_does_not_count_as_corruption() {
+        use rustix::io::Errno;
+        assert!(valid_text(Err(Errno::ACCESS.into())).is_err());
+        assert_eq!(valid_text(Err(Errno::IO.into())).unwrap(), None);
     }
 }
