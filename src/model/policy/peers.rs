@@ -182,16 +182,13 @@ impl PeerRules {
         due
     }
 
-    /// Returns the changes that revoke a node, and that rotate the CA if its disk may have a CA key.
+    /// Returns the changes that revoke a node, and that rotate the CA if it is known to have had a CA key.
     pub fn revoke(&self, node: NodeId, reason: Revocation) -> Vec<PolicyChange> {
         let mut changes = vec![change("revoked", node, Some(reason)), change("owner", node, None::<u64>)];
         let keys = self.nodes.get(&node);
         // The ticket may still be in the command that starts the node.
         changes.extend(keys.and_then(|keys| keys.ticket.as_ref()).map(|id| Self::set_ticket(id, None)));
-        // A node without an entry has never connected. `cluster init` gives the key to one node only.
-        let had_key =
-            keys.map_or_else(|| !self.nodes.values().any(|keys| keys.had_authority_key), |keys| keys.had_authority_key);
-        if had_key && self.can_rotate_authority() {
+        if keys.is_some_and(|keys| keys.had_authority_key) && self.can_rotate_authority() {
             // All nodes choose the same id, so that one removal causes one rotation.
             let earlier = self.rotations_for(node);
             changes.push(change("rotation", format!("{node}-{earlier}"), Some(())));
@@ -204,10 +201,15 @@ impl PeerRules {
         self.rotations.iter().filter(|id| id.starts_with(&format!("{node}-"))).count()
     }
 
-    /// Returns the CA rotations that were impossible at the time of their revocations, once they are possible.
-    pub fn deferred_rotations(&self) -> Vec<PolicyChange> {
+    /// Returns the CA rotations that were impossible, or not known to be necessary, at the time of their revocations.
+    /// `members` are the nodes of the live layouts.
+    pub fn deferred_rotations(&self, members: impl IntoIterator<Item = NodeId>) -> Vec<PolicyChange> {
+        // `cluster init` gives the key to one node, which has never connected if no entry shows it. The entries must be
+        // complete for this conclusion: rebuilt nodes lack those of the survivor, and a rotation would lock it out.
+        let is_complete = members.into_iter().all(|id| self.nodes.contains_key(&id) || self.revoked.contains_key(&id));
+        let holder_has_no_entry = is_complete && !self.nodes.values().any(|keys| keys.had_authority_key);
         let is_due = |node: &&NodeId| {
-            self.nodes.get(node).is_some_and(|keys| keys.had_authority_key)
+            self.nodes.get(node).map_or(holder_has_no_entry, |keys| keys.had_authority_key)
                 && self.rotations_for(**node) == 0
                 && self.can_rotate_authority()
         };
@@ -322,10 +324,10 @@ mod tests {
             let changes = rules.revoke(NodeId(node), Revocation::Removed);
             assert!(changes.contains(&PeerRules::set_ticket("t", None)));
             rules = apply(&rules, &changes);
-            rules = apply(&rules, &rules.deferred_rotations());
+            rules = apply(&rules, &rules.deferred_rotations([]));
             assert_eq!(rules.generation().is_some(), node == 2);
         }
-        assert_eq!(rules.deferred_rotations(), []);
+        assert_eq!(rules.deferred_rotations([]), []);
     }
 
     #[test]
@@ -338,5 +340,18 @@ mod tests {
         let once = without(&rules, 1);
         assert!(once.generation().is_some());
         assert_ne!(without(&once, 1).generation(), once.generation(), "a readmitted node is removed again");
+    }
+
+    #[test]
+    fn node_without_an_entry_counts_as_the_key_holder_only_if_all_others_are_known_to_lack_the_key() {
+        let members @ [rebuilt, survivor, dead] = [1, 2, 3].map(NodeId);
+        let rules = apply(&PeerRules::default(), &[PeerRules::set_keys(rebuilt, &NodeKeys::default())]);
+        let rules = apply(&rules, &rules.revoke(dead, Revocation::Dead));
+        assert_eq!((rules.generation(), rules.deferred_rotations(members)), (None, vec![]));
+        for had_authority_key in [false, true] {
+            let keys = NodeKeys { had_authority_key, ..NodeKeys::default() };
+            let rules = apply(&rules, &[PeerRules::set_keys(survivor, &keys)]);
+            assert_eq!(rules.deferred_rotations(members).is_empty(), had_authority_key);
+        }
     }
 }

@@ -91,7 +91,7 @@ fn membership_changes(
     // Outdated state could revoke a node that has been readmitted.
     let is_current = view.layouts.freshness == LayoutFreshness::Current;
     let mut changes = if is_current {
-        [rules.new_owners(view.me, view.layout()), rules.deferred_rotations()].concat()
+        [rules.new_owners(view.me, view.layout()), rules.deferred_rotations(view.layouts.members())].concat()
     } else {
         Vec::new()
     };
@@ -132,8 +132,7 @@ impl AdmissionTask {
                 rules = PeerRules::of(&snapshot.policies);
             }
             self.apply_salts(&rules);
-            // Outdated policies could lack a revocation, or the evidence that a dead node had no CA key. Repeating the
-            // revocation would invalidate all scoped tokens, and could rotate the CA.
+            // Outdated policies could lack a revocation, and repeating it would invalidate all scoped tokens.
             let mut changes =
                 if is_synchronized { membership_changes(&rules, &snapshot.view, &mut due_since) } else { Vec::new() };
             let effective = effective_rules(&rules, &changes, &snapshot.view);
