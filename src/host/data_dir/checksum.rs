@@ -41,15 +41,16 @@ pub(super) fn read_or_copy(directory: &Path, name: &str) -> io::Result<Option<St
 pub(super) fn repair(directory: &Path, name: &str) -> io::Result<()> {
     let copy = copy_of(name);
     let read_valid = |name: &str| valid_text(read(&directory.join(name)));
-    match (read_valid(name)?, read_valid(&copy)?) {
-        (None, Some(text)) => {
-            tracing::error!(file = %directory.join(name).display(), "the file is missing or corrupt; using its copy");
-            replace_file(directory, name, text.as_bytes())
+    if let Some(text) = read_valid(name)? {
+        // A difference need not be a fault: a write may have been interrupted, or an operator may have restored only the file.
+        if !read_valid(&copy).is_ok_and(|other| other.as_ref() == Some(&text)) {
+            replace_file(directory, &copy, text.as_bytes())?;
         }
-        // This need not be a fault: a write may have been interrupted, or an operator may have restored only the file.
-        (Some(text), other) if other.as_ref() != Some(&text) => replace_file(directory, &copy, text.as_bytes()),
-        _ => Ok(()),
+    } else if let Some(text) = read_valid(&copy)? {
+        tracing::error!(file = %directory.join(name).display(), "the file is missing or corrupt; using its copy");
+        replace_file(directory, name, text.as_bytes())?;
     }
+    Ok(())
 }
 
 fn copy_of(name: &str) -> String {

@@ -388,6 +388,8 @@ pub fn write_durably(directory: &Path, name: &str, bytes: &[u8]) -> Result<(), S
 pub(super) fn replace_file(directory: &Path, name: &str, bytes: &[u8]) -> std::io::Result<()> {
     let path = directory.join(name);
     let scratch = directory.join(format!("{name}.new"));
+    // A leftover file may belong to another user. If it cannot be removed, opening it reports any error that matters.
+    let _ = fs::remove_file(&scratch);
     let mut file = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&scratch)?;
     if let Err(error) = file.write_all(bytes).and_then(|()| file.sync_all()).and_then(|()| fs::rename(&scratch, &path))
     {
