@@ -222,6 +222,7 @@ impl Apply {
     fn wait_for_revocations(&self, mut nodes: Vec<String>, report: &LayoutReport) {
         nodes.retain(|name| !self.keep && report.layout.node_named(name).is_none());
         let started = Instant::now();
+        let mut has_unnamed = false;
         while !nodes.is_empty()
             && started.elapsed() < REVOCATION_TIMEOUT
             && let Ok(revoked) = self.revoked()
@@ -241,7 +242,16 @@ impl Apply {
                 }
             }
             nodes.retain(|name| revoked.nodes.iter().all(|node| node.name != *name));
+            has_unnamed = revoked.nodes.iter().any(|node| node.name == node.id);
             sleep(POLL_INTERVAL);
+        }
+        // A node that has never connected is listed under its id.
+        if has_unnamed {
+            for name in nodes {
+                eprintln!(
+                    "the cluster does not know whether {name} had a CA key. If it had one, run `dunlin cluster rotate`"
+                );
+            }
         }
     }
 

@@ -179,6 +179,19 @@ fn restored_node_does_not_revoke_a_dead_node_again() {
 }
 
 #[test]
+fn authority_is_rotated_for_a_first_node_that_never_connected() {
+    let cluster =
+        Cluster::init_with_replicas(&NAMES.map(|name| format!("{name}=127.0.0.1:{}", free_port_pair())), 8, 2);
+    let [b, _c] = ["b", "c"].map(|name| cluster.serve(name, &[]));
+    run(b.wait_ready(), "cluster leave a --dead");
+    let output = dunlin().args(["cluster", "apply", "--wait", "--url", &b.url()]).output().unwrap();
+    let advice = String::from_utf8_lossy(&output.stderr).contains("does not know whether a had a CA key");
+    assert!(output.status.success() && advice, "{output:?}");
+    let path = cluster.home().join("b/data/policies.json");
+    wait_for("the rotation", || fs::read_to_string(&path).ok().filter(|policies| policies.contains("rotation/")));
+}
+
+#[test]
 fn cluster_grows_after_its_founder_is_removed() {
     let home = tempfile::tempdir().unwrap();
     let start = |name, more: &[&str]| Node::start(serve(home.path(), name, more));
