@@ -43,6 +43,7 @@ pub(super) fn check(world: &mut World) -> Vec<Violation> {
     violations.extend(check_policies(&nodes.iter().filter_map(policies).collect::<Vec<_>>()));
     violations.extend(nodes.iter().filter_map(unreported_job_failure));
     violations.extend(nodes.iter().filter_map(still_measuring_clocks));
+    violations.extend(nodes.iter().filter_map(refused_binary));
     violations.extend(nodes.iter().filter(|node| !node.stays_down() && !node.is_running()).map(|node| {
         let detail = format!("node {} is not running after {} start attempts", node.index(), node.boot());
         Violation::new(Property::Convergence, detail)
@@ -84,6 +85,12 @@ fn policies(node: &SimNode) -> Option<NodePolicies<'_>> {
         acknowledged: node.metadata.acknowledged_policies(),
         synced: control.policies_synced(),
     })
+}
+
+/// A node whose binary is too old for its layouts exits at its next poll, and restarts with the new one.
+fn refused_binary(node: &SimNode) -> Option<Violation> {
+    let error = node.view()?.layouts.check_binary(node.versions().supported).err()?;
+    Some(Violation::new(Property::Compatibility, format!("node {} still runs: {error}", node.index())))
 }
 
 fn still_measuring_clocks(node: &SimNode) -> Option<Violation> {
