@@ -22,7 +22,7 @@ pub use history::{
     check_lost, check_one_winner, check_resurrected, check_resurrected_at_end, check_siblings, check_stale, covers,
     is_in_range,
 };
-pub use quorum::{check_durable, check_quorum};
+pub use quorum::{QuorumChecker, check_durable};
 pub use responses::{InFlightRequests, RequestStatus};
 pub use serializability::{
     MajorityLoss, ObservedTransaction, StrongHistory, ValueId, check_serializable, check_serializable_around,

@@ -1,11 +1,45 @@
 //! Durability: a successful request reached its quorum, and a strict request counted no hints.
 
 use super::violation::{Property, Violation};
-use dunlin_core::replication::{Outcome, Quorum, Sloppiness};
+use dunlin_core::replication::{Options, Outcome, Quorum, Sloppiness};
+use std::collections::BTreeMap;
+
+/// Checks the responses to commands against the quorums that they requested.
+#[derive(Debug, Default)]
+pub struct QuorumChecker {
+    /// The number of fenced members in the last view of each node.
+    fenced: BTreeMap<usize, usize>,
+    /// The options of each command in flight, and the largest number of fenced members in any view since it was sent.
+    open: BTreeMap<u64, (Options, usize)>,
+}
+
+impl QuorumChecker {
+    /// Records a command.
+    pub fn sent(&mut self, request: u64, options: Options) {
+        self.open.insert(request, (options, self.fenced.values().copied().max().unwrap_or(0)));
+    }
+
+    /// Records how many members of the live layouts are fenced in the view of `node`.
+    pub fn note_fenced(&mut self, node: usize, fenced: usize) {
+        self.fenced.insert(node, fenced);
+        self.open.values_mut().for_each(|(_, largest)| *largest = fenced.max(*largest));
+    }
+
+    /// Records that a request will get no response.
+    pub fn abandoned(&mut self, request: u64) {
+        self.open.remove(&request);
+    }
+
+    /// Checks a response. Ignores requests that were not commands.
+    pub fn responded(&mut self, request: u64, outcome: &Outcome) -> Vec<Violation> {
+        let Some((options, fenced)) = self.open.remove(&request) else { return Vec::new() };
+        check_quorum(outcome, [options.w, options.r], options.sloppiness, fenced)
+    }
+}
 
 /// Checks the counts in a successful response against the requested W and R, using the N in the response.
 /// `fenced` is the number of replicas that may have been fenced. A quorum is limited to the others.
-pub fn check_quorum(outcome: &Outcome, [w, r]: [Quorum; 2], sloppiness: Sloppiness, fenced: usize) -> Vec<Violation> {
+fn check_quorum(outcome: &Outcome, [w, r]: [Quorum; 2], sloppiness: Sloppiness, fenced: usize) -> Vec<Violation> {
     let (got, requested, hinted, replicas) = match outcome {
         Outcome::Read(read) => (read.responses, r, read.hinted, read.replicas),
         Outcome::Written(written) => (written.acks, w, written.hinted, written.replicas),

@@ -11,7 +11,9 @@ use super::outcomes::outcome_name;
 use super::strong::StrongClients;
 use super::strong_keys::STRONG_PREFIX;
 use super::surviving::{AcceptedWrites, SurvivingStates};
-use crate::checkers::{InFlightRequests, MajorityLoss, RequestStatus, Violation, check_available, check_durable};
+use crate::checkers::{
+    InFlightRequests, MajorityLoss, QuorumChecker, RequestStatus, Violation, check_available, check_durable,
+};
 use crate::config::{RunConfig, strong_key};
 use crate::engine::{Context, Event, Phase, ProcessEvent};
 use crate::node::{Nodes, SimNode};
@@ -50,6 +52,7 @@ pub(crate) struct Clients {
     cluster_restores: usize,
     partitioning: Partitioning,
     in_flight: InFlightRequests,
+    quorums: QuorumChecker,
     copies: DurableCopies,
     accepted: AcceptedWrites,
     executions: Executions,
@@ -74,6 +77,7 @@ impl Clients {
             cluster_restores: 0,
             partitioning,
             in_flight: InFlightRequests::default(),
+            quorums: QuorumChecker::default(),
             copies: DurableCopies::default(),
             accepted: AcceptedWrites::default(),
             executions: Executions::default(),
@@ -332,6 +336,11 @@ impl Clients {
         request
     }
 
+    /// Records how many members of the live layouts are fenced in the view of `node`.
+    pub(crate) fn note_fenced(&mut self, node: usize, fenced: usize) {
+        self.quorums.note_fenced(node, fenced);
+    }
+
     /// Must be called before `node` handles an input.
     pub(crate) fn observe_input(&mut self, now: Time, node: NodeId, input: &Input) {
         let write = if let Input::Command { request, .. } = input { self.write_of(*request) } else { None };
@@ -369,6 +378,9 @@ impl Clients {
     fn send(&mut self, cx: &mut Context, node: &SimNode, request: u64, timeout_ms: u64, input: Input) {
         let deadline = cx.now().max(node.paused_until()) + Duration::from_millis(timeout_ms) + RESPONSE_MARGIN;
         self.in_flight.sent(request, node.index(), deadline);
+        if let Input::Command { command, .. } = &input {
+            self.quorums.sent(request, command.options);
+        }
         let write = self.write_of(request).map_or(u64::MAX, |write| u64::from(write.0));
         cx.record(node.index(), "request", request, write);
         cx.schedule(deadline, Event::RequestDeadline { request });
@@ -391,6 +403,7 @@ impl Clients {
         if let Some(violation) = self.in_flight.responded(request, node) {
             return cx.report([violation]);
         }
+        cx.report(self.quorums.responded(request, &outcome));
         if let Some(call) = BulkReaders::call_of(request) {
             self.bulk.end_call(call, Some(outcome));
             return self.run_bulk_readers(cx, nodes);
@@ -471,6 +484,7 @@ impl Clients {
     pub(crate) fn node_stopped(&mut self, cx: &mut Context, node: usize) {
         self.chunked.iter_mut().for_each(|chunked| chunked.node_stopped(node));
         for request in self.in_flight.abandon_all(node) {
+            self.quorums.abandoned(request);
             if let Some(call) = BulkReaders::call_of(request) {
                 cx.after(Duration::ZERO, Event::BulkRead { call });
                 continue;

@@ -7,8 +7,7 @@ use super::bulk::{Guarantee, Observation};
 use super::generator::{FINAL_OPTIONS, HARNESS};
 use super::quorums::{draw_options, size, zone_of};
 use crate::checkers::{
-    ObservedRead, Property, check_accurate_errors, check_available, check_quorum, check_resurrected, check_stale,
-    is_in_range,
+    ObservedRead, Property, check_accurate_errors, check_available, check_resurrected, check_stale, is_in_range,
 };
 use crate::config::{RunConfig, eventual_key, pick};
 use crate::engine::Context;
@@ -198,7 +197,6 @@ impl CounterClients {
         wall: WallTime,
     ) -> Option<usize> {
         let pending = self.open.remove(&request)?;
-        cx.report(check_quorum(&outcome, [pending.options.w, pending.options.r], pending.options.sloppiness, 0));
         if cx.config().is_fault_free() {
             cx.report(check_available(&outcome));
         }

@@ -6,8 +6,7 @@ use super::pages::{PageRequest, Pages};
 use super::quorums::{draw_options, size, zone_of};
 use crate::checkers::{
     Lineage, ObservedPage, ObservedRead, Property, Superseded, Violation, check_accurate_errors, check_available,
-    check_integrity, check_listing, check_one_winner, check_quorum, check_resurrected, check_siblings, check_stale,
-    covers,
+    check_integrity, check_listing, check_one_winner, check_resurrected, check_siblings, check_stale, covers,
 };
 use crate::config::{RunConfig, eventual_key};
 use crate::oracle::{Oracle, Seen, Write, WriteId, WriteKind, WriteSet, WriteStatus, value_of, write_of};
@@ -76,8 +75,6 @@ struct PendingRequest {
     zone: Option<u8>,
     strict: bool,
     begun: Time,
-    /// The largest number of fenced members in any view since the request began.
-    fenced: usize,
 }
 
 /// A generated request.
@@ -108,8 +105,6 @@ pub(crate) struct Workload {
     oracle: Oracle,
     /// The number of requests that remain to be sent.
     remaining: usize,
-    /// The number of fenced members in the last view of each node.
-    fenced: BTreeMap<usize, usize>,
 }
 
 impl Workload {
@@ -130,7 +125,6 @@ impl Workload {
             // With the largest N, two quorums whose sum exceeds it overlap in every layout.
             oracle: Oracle::new(config.keys + config.counters, replicas.max(config.max_replicas)),
             remaining: config.operations,
-            fenced: BTreeMap::new(),
         }
     }
 
@@ -224,8 +218,7 @@ impl Workload {
         let copies = count(options.w);
         let reads = count(options.r);
         let quorums = [options.w, options.r];
-        let fenced = self.fenced.values().copied().max().unwrap_or(0);
-        PendingRequest { client, key, write: None, copies, reads, quorums, zone: None, strict, begun, fenced }
+        PendingRequest { client, key, write: None, copies, reads, quorums, zone: None, strict, begun }
     }
 
     fn draw_key(&mut self) -> usize {
@@ -322,12 +315,6 @@ impl Workload {
         }
     }
 
-    /// Records how many members of the live layouts are fenced in the view of `node`.
-    pub(crate) fn note_fenced(&mut self, node: usize, fenced: usize) {
-        self.fenced.insert(node, fenced);
-        self.open.values_mut().for_each(|pending| pending.fenced = pending.fenced.max(fenced));
-    }
-
     /// Records and checks a response. Returns the client that sent the request, and any violations.
     pub(super) fn check_response(
         &mut self,
@@ -340,8 +327,7 @@ impl Workload {
             return (Some(pending.client), self.check_page(&pending, outcome, now));
         }
         let Some(pending) = self.open.remove(&request) else { return (None, Vec::new()) };
-        let sloppiness = if pending.strict { Sloppiness::Strict } else { Sloppiness::Sloppy };
-        let mut violations = check_quorum(&outcome, pending.quorums, sloppiness, pending.fenced);
+        let mut violations = Vec::new();
         if self.config.is_fault_free() {
             violations.extend(check_available(&outcome));
         }

@@ -518,7 +518,7 @@ impl World {
                 check_confirmation(cx, &nodes[node], &view);
                 let fenced =
                     view.layouts.members().into_iter().filter(|member| view.layouts.is_fenced(*member)).count();
-                self.clients.workload_mut().note_fenced(node, fenced);
+                self.clients.note_fenced(node, fenced);
                 cx.record(node, "view", bit_mask(nodes.iter().map(|peer| view.is_up(peer.id()))), 0);
                 self.feed(node, Input::View(view));
             }
