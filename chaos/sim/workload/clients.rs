@@ -403,7 +403,7 @@ impl Clients {
         if let Some(violation) = self.in_flight.responded(request, node) {
             return cx.report([violation]);
         }
-        cx.report(self.quorums.responded(request, &outcome));
+        let missed_quorums = self.quorums.responded(request, &outcome);
         if let Some(call) = BulkReaders::call_of(request) {
             self.bulk.end_call(call, Some(outcome));
             return self.run_bulk_readers(cx, nodes);
@@ -421,6 +421,8 @@ impl Clients {
             }
             return;
         }
+        // The requests above may be for strong keys, which use a majority whatever their options say.
+        cx.report(missed_quorums);
         self.check_copies(cx, request, &outcome);
         if self.counters.key_of(request).is_some() {
             let wall = nodes[node].cluster_time(cx.now()).wall;
