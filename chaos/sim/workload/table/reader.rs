@@ -7,7 +7,7 @@ use crate::checkers::{Position, PossibleStates, RangeQuery, Row, SortedMap, Viol
 use crate::workload::bulk::{ClusterIo, JobError, NodeIo};
 use bytes::Bytes;
 use dunlin_core::listing::{ItemFormat, ListItem, ListPage, ListingMode, Pager};
-use dunlin_core::replication::{InteractiveOperation, Options, OtherWriters};
+use dunlin_core::replication::{Failure, InteractiveOperation, Options, OtherWriters, TransactionError};
 use dunlin_model::base::Direction;
 use dunlin_model::causal::TokenSecret;
 use dunlin_model::filter::{Filter, Pointer, ValueCondition};
@@ -44,7 +44,18 @@ pub(crate) async fn check_random_listing(cluster: &ClusterIo, table: &Table, opt
     if cluster.chance(COUNTS) {
         reader.check_count().await
     } else if reader.node.is_strong_prefix(&reader.query.prefix) && cluster.chance(TRANSACTIONS) {
-        reader.check_transaction(group).await
+        let first = table.acknowledged();
+        let writers = cluster.pick(&[OtherWriters::Fail, OtherWriters::Wait]);
+        match reader.check_transaction(group, writers).await {
+            // A writer that has waited too long ends the pause.
+            Err(JobError::Failed(Failure::Transaction(TransactionError::Conflict)))
+                if writers == OtherWriters::Wait && !table.states_since(first).is_exact() =>
+            {
+                cluster.count("ranges: pause ended by a writer");
+                Ok(())
+            }
+            result => result,
+        }
     } else {
         reader.check_pages().await
     }
@@ -98,9 +109,9 @@ impl Reader<'_> {
     }
 
     /// Lists in an exclusive transaction, after writes that it later rolls back. All pages must show one state.
-    async fn check_transaction(mut self, group: &str) -> Result<(), JobError> {
+    async fn check_transaction(mut self, group: &str, writers: OtherWriters) -> Result<(), JobError> {
         let cluster = self.node.cluster().clone();
-        let id = self.node.begin(&self.query.prefix, cluster.pick(&[OtherWriters::Fail, OtherWriters::Wait])).await?;
+        let id = self.node.begin(&self.query.prefix, writers).await?;
         self.mode = ListingMode::Transaction { id, user: String::new() };
         self.node.apply(id, InteractiveOperation::Begin).await?;
         let mut own_writes = SortedMap::new();
