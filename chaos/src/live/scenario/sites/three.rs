@@ -16,17 +16,21 @@ const PUT_BYTES: usize = 100_000;
 type Build = fn(&[u8], &Response) -> Request;
 
 /// The measured requests, with the number of round trips between zones that the median may take.
-const REQUESTS: [(&str, u32, Build); 7] = [
+const REQUESTS: [(&str, u32, Build); 8] = [
     ("default GET", 1, |key, _| Request::get(key)),
     ("GET r=1", 0, |key, _| Request::get(key).query("r", "1")),
     ("PUT w=1&r=1", 0, |key, _| Request::put(key, "a").query("w", "1").query("r", "1")),
     ("PUT r=1", 1, |key, _| Request::put(key, "b").query("r", "1")),
     ("PUT with a context", 1, |key, read| Request::put(key, "c").context(read.context().unwrap_or_default())),
     ("default PUT", 2, |key, _| Request::put(key, "d")),
-    ("If-Match PUT", 3, |key, read| {
-        Request::put(key, "e").header(HeaderName::from_static("if-match"), read.header("etag").unwrap_or_default())
-    }),
+    // The coordinator of each partition first needs the permits of the other owners (permit rule).
+    ("first If-Match PUT", 5, |key, read| put_if_match(key, "e", read)),
+    ("If-Match PUT", 3, |key, read| put_if_match(key, "f", read)),
 ];
+
+fn put_if_match(key: &[u8], value: &'static str, read: &Response) -> Request {
+    Request::put(key, value).header(HeaderName::from_static("if-match"), read.header("etag").unwrap_or_default())
+}
 
 pub(crate) async fn three_sites(harness: &mut Harness) -> Result<(), String> {
     let client = prepare(harness, SITES).await?;
