@@ -15,6 +15,8 @@ impl ClusterVersion {
     /// Users and namespaces merge per field, the policy document is larger, values can have stored HTTP headers, and
     /// keys can have partition keys.
     pub const V3: Self = Self(3);
+    /// The formats of release 0.3.0.
+    pub const V4: Self = Self(4);
 }
 
 impl Default for ClusterVersion {
@@ -34,7 +36,7 @@ pub struct VersionRange {
 
 impl VersionRange {
     /// The range of this binary.
-    pub const SUPPORTED: Self = Self { oldest: ClusterVersion::V1, newest: ClusterVersion::V3 };
+    pub const SUPPORTED: Self = Self { oldest: ClusterVersion::V1, newest: ClusterVersion::V4 };
 
     /// Returns the versions in ascending order.
     pub fn iter(self) -> impl Iterator<Item = ClusterVersion> {
