@@ -23,7 +23,7 @@ class Echo(BaseHTTPRequestHandler):
         certificate = self.connection.getpeercert() or {}
         body = f"{self.headers['authorization']} {'subjectAltName' in certificate}".encode()
         self.send_response(200)
-        self.send_header("Dunlin-Node", "echo")
+        self.send_header("Dunlin-Cluster", "7" * 32)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)

@@ -127,13 +127,6 @@ def test_url_with_a_wrong_path_is_refused(connect: Any, cluster: Cluster, path: 
     assert_all_fail(connect(cluster.urls[0] + path, options=ONCE), errors.Misdirected, errors.Misdirected)
 
 
-def test_nodes_without_a_cluster_id_are_accepted(connect: Any, cluster: Cluster, key: str) -> None:
-    with proxy(old_node(cluster.urls[0])) as old:
-        connect(old.url).put(key, "value")
-        assert connect(old.url, cluster_id=id_of(cluster.urls[0])).get(key)
-        assert connect([old.url, cluster.urls[1]]).get(key)
-
-
 @pytest.mark.parametrize("has_length", [True, False])
 def test_truncated_body_is_not_a_value(connect: Any, cluster: Cluster, key: str, has_length: bool) -> None:
     def truncate(call: Call) -> Reply:
@@ -171,48 +164,3 @@ def test_dunlin_problem_from_a_proxy_is_retried(connect: Any, cluster: Cluster, 
             connect(front.url, options=ONCE).put(key, "value")
         connect(front.url).put(key, "value")
     assert not refusals
-
-
-def old_node(url: str) -> Callable[[Call], Reply]:
-    """Imitates version 0.1.0, which neither checks nor sends the cluster id."""
-
-    def respond(call: Call) -> Reply:
-        call.headers.pop("dunlin-cluster", None)
-        reply = call.forward(url)
-        del reply.headers["dunlin-cluster"]
-        return reply
-
-    return respond
-
-
-def test_nodes_without_an_id_are_compared_by_members(connect: Any, cluster: Cluster, stray: str, key: str) -> None:
-    old = old_node(cluster.urls[0])
-    with proxy(old) as first, proxy(old) as second, proxy(old) as third, proxy(old_node(stray)) as old_stray:
-        urls = [first.url, second.url, third.url]
-        running = connect(urls)
-        running.put(key, "value")
-        single = connect(first.url, options=ONCE)
-        assert single.get(key)
-        first.respond = lambda call: call.forward(stray)
-        for db in (running, connect(urls), connect([old_stray.url, *urls[1:]])):
-            for _ in urls:
-                db.put(key, "value")
-                assert db.get(key)
-            assert db.cluster_id is None
-        for db in (single, connect(urls[:2], options=ONCE)):
-            with pytest.raises(errors.WrongCluster):
-                db.put(key, "value")
-    assert not connect(stray).get(key)
-
-
-def test_upgrade_and_rollback_cause_no_error(connect: Any, cluster: Cluster, key: str) -> None:
-    def new(call: Call) -> Reply:
-        return call.forward(cluster.urls[0])
-
-    old = old_node(cluster.urls[0])
-    with proxy(old) as first, proxy(old) as second:
-        clients = [connect(urls, options=ONCE) for urls in (first.url, [first.url, second.url])]
-        for first.respond, second.respond in [(old, old), (new, old), (new, new), (old, new), (old, old)]:
-            for db in clients * 2:
-                db.put(key, "value")
-        assert {db.cluster_id for db in clients} == {id_of(cluster.urls[0])}

@@ -21,6 +21,7 @@ def test_batch_encodes_headers_as_json_fields() -> None:
         "value_b64": "dg==",
         "content_type": "a/b",
         "metadata": {"c": "d"},
+        "headers": {},
         "ttl": "60000ms",
         "context": "old",
         "if_match": '"token"',

@@ -5,7 +5,6 @@ from __future__ import annotations
 import gzip
 import io
 from concurrent.futures import ThreadPoolExecutor
-from datetime import timedelta
 from typing import Any
 
 import pytest
@@ -55,25 +54,6 @@ def test_resolve_keeps_attributes_and_values_are_not_decoded(db: Any, key: str) 
     assert [*db.stream(key)] == [packed]
 
 
-def test_update_uses_the_remaining_time_if_keep_is_refused(cluster: Cluster, key: str) -> None:
-    paths = []
-
-    def refuse_keep(call: Call) -> Reply:
-        call.path = call.path.replace("ttl=keep", "ttl=unknown")
-        paths.append(call.path)
-        reply = call.forward(cluster.urls[0])
-        reply.headers["cache-control"] = "no-store"
-        return reply
-
-    with proxy(refuse_keep) as front, Client(front.url) as db, Client(cluster.urls) as direct:
-        before: Any = db.put(key, "0", ttl=6000).expires_at
-        assert abs(db.update(key, add_one).expires_at - before) < timedelta(seconds=60)
-        assert direct.get(key).only.headers == {}
-        db.put(key, "0")
-        db.update(key, add_one)
-        assert "ttl=none" in paths[-1]
-
-
 def test_applied_write_without_a_response_has_an_unknown_outcome(connect: Any, cluster: Cluster, key: str) -> None:
     applied = set()
 
@@ -97,19 +77,12 @@ def test_applied_write_without_a_response_has_an_unknown_outcome(connect: Any, c
 @pytest.mark.parametrize("ttl", [6000, None])
 @pytest.mark.parametrize("merge", [add_one, lambda values: values[0], lambda _: Sibling(b"3")])
 def test_merge_keeps_the_latest_expiry(cluster: Cluster, key: str, ttl: int | None, merge: Any) -> None:
-    def refuse_keep(call: Call) -> Reply:
-        call.path = call.path.replace("ttl=keep", "ttl=unknown")
-        return call.forward(cluster.urls[0])
-
-    with proxy(refuse_keep) as front, Client(front.url) as db:
+    with Client(cluster.urls) as db:
         absent = db.get(key)
-        latest: Any = db.put(key, "1", context=absent, ttl=ttl).expires_at
+        latest = db.put(key, "1", context=absent, ttl=ttl).expires_at
         db.put(key, "2", context=absent, ttl=600)
         kept = db.resolve(key, merge).only.expires_at
-    if ttl is None:
-        assert kept is None
-    else:
-        assert abs(kept - latest) < timedelta(seconds=60)
+    assert kept == latest
 
 
 def test_update_refuses_text_for_an_encoded_value(db: Any, key: str) -> None:

@@ -90,7 +90,7 @@ class AsyncClient(Connection):
         ttl: seconds, or a timedelta, until the value expires. "keep" keeps the expiry of the superseded value, and
         "none" overrides the default of the namespace.
         headers: `Content-Encoding`, `Content-Disposition`, `Content-Language` or `Cache-Control`, to store with the
-        value. These and "keep" need cluster version 3.
+        value.
         """
         put = Put(key, value, content_type, metadata, ttl, context, only_if, headers)
         return await self._run(Uploads(self._operations).put(put))
@@ -617,7 +617,7 @@ class AsyncClient(Connection):
         if not attempt.request.is_checked:
             return None
         await self._discover(session)
-        return await self._drive(self._identity.verify(attempt.url), is_limited=False)
+        return self._identity.refusal(attempt.url)
 
     async def _drive(self, steps: Steps[T], *, is_limited: bool = True) -> T:
         try:
@@ -631,14 +631,6 @@ class AsyncClient(Connection):
     async def _send(self, attempt: Attempt, *, is_limited: bool) -> Outcome:
         if attempt.after:
             await asyncio.sleep(attempt.after)
-        had_id = self.cluster_id is not None
-        outcome = await self._send_once(attempt, is_limited=is_limited)
-        if not had_id and isinstance(outcome, ConnectionFailure) and outcome.status == 421:
-            # The first upgraded node refuses the all-zero id. That is no failure, so `retry_for` does not apply.
-            return await self._send_once(attempt, is_limited=is_limited)
-        return outcome
-
-    async def _send_once(self, attempt: Attempt, *, is_limited: bool) -> Outcome:
         session = await self._sessions.current()
         if refusal := await self._refusal(attempt, session):
             return refusal

@@ -91,7 +91,7 @@ class Client(Connection):
         ttl: seconds, or a timedelta, until the value expires. "keep" keeps the expiry of the superseded value, and
         "none" overrides the default of the namespace.
         headers: `Content-Encoding`, `Content-Disposition`, `Content-Language` or `Cache-Control`, to store with the
-        value. These and "keep" need cluster version 3.
+        value.
         """
         put = Put(key, value, content_type, metadata, ttl, context, only_if, headers)
         return self._run(Uploads(self._operations).put(put))
@@ -618,7 +618,7 @@ class Client(Connection):
         if not attempt.request.is_checked:
             return None
         self._discover(session)
-        return self._drive(self._identity.verify(attempt.url), is_limited=False)
+        return self._identity.refusal(attempt.url)
 
     def _drive(self, steps: Steps[T], *, is_limited: bool = True) -> T:
         try:
@@ -632,14 +632,6 @@ class Client(Connection):
     def _send(self, attempt: Attempt, *, is_limited: bool) -> Outcome:
         if attempt.after:
             time.sleep(attempt.after)
-        had_id = self.cluster_id is not None
-        outcome = self._send_once(attempt, is_limited=is_limited)
-        if not had_id and isinstance(outcome, ConnectionFailure) and outcome.status == 421:
-            # The first upgraded node refuses the all-zero id. That is no failure, so `retry_for` does not apply.
-            return self._send_once(attempt, is_limited=is_limited)
-        return outcome
-
-    def _send_once(self, attempt: Attempt, *, is_limited: bool) -> Outcome:
         session = self._sessions.current()
         if refusal := self._refusal(attempt, session):
             return refusal

@@ -128,8 +128,8 @@ class Connection:
         timeout = httpx.Timeout(waiting, connect=CONNECT_SECONDS, read=reading)
         # Without Accept-Encoding, proxies do not compress, so a response has the stored bytes.
         headers = {"user-agent": "dunlin-python", **self._credentials, **request.headers}
-        if cluster_id := self._identity.id_to_send(request):
-            headers["dunlin-cluster"] = cluster_id
+        if self.cluster_id is not None:
+            headers["dunlin-cluster"] = self.cluster_id
         if request.method in ("GET", "HEAD"):
             # The stored Cache-Control of a value may allow a proxy to cache it.
             headers["cache-control"] = "no-cache, no-transform"

@@ -121,7 +121,7 @@ class Response:
     @property
     def is_from_node(self) -> bool:
         """Whether a Dunlin node of any cluster has sent the response."""
-        return "dunlin-node" in self.headers or "dunlin-cluster" in self.headers
+        return "dunlin-cluster" in self.headers
 
     def json(self) -> dict[str, Any]:
         """Returns the body as a JSON object, or an empty one if it is not an object."""
@@ -343,10 +343,7 @@ def deliver(request: Request, nodes: Nodes, options: Options, after: float = 0.0
 
 def is_quorum_of_strong_key(problem: Mapping[str, Any]) -> bool:
     """Returns whether an error says that `r`, `w` or `sloppy` was given for a strong key."""
-    if problem.get("parameter") not in ("r", "w", "sloppy"):
-        return False
-    # Version 0.1.0 increments only strong keys, so it does not know these parameters for an increment.
-    return "strong key" in problem.get("detail", "") or problem.get("code") == "parameter_unknown"
+    return problem.get("parameter") in ("r", "w", "sloppy") and "strong key" in problem.get("detail", "")
 
 
 def _refuses_quorum(url: str, request: Request, outcome: Outcome) -> Steps[bool]:

@@ -95,5 +95,4 @@ class Listing:
             fields["limit"] = min(self.limit, page_size)
         elif not self.count:
             fields["limit"] = page_size
-        # Nodes of version 0.1.0 refuse the parameters that they do not know, even with their default values.
         return {name: given for name, given in fields.items() if given}

@@ -239,7 +239,6 @@ class Operations:
         headers, ttl = put_attributes(put)
         results = frozenset({201, 204})
         response = yield from self.send("PUT", path_of(put.key), ttl, headers, body_of(put.value), results)
-        _check_headers_stored(put, response)
         return written(put.key, response)
 
     def post(self, prefix: str | bytes | None, put: Put) -> Steps[Written]:
@@ -252,11 +251,7 @@ class Operations:
         once = self.with_options(repeat_writes=False)
         body = body_of(put.value)
         response = yield from once.send("POST", "/kv", parameters, headers, body, frozenset({201}), prefix=prefix or "")
-        _check_headers_stored(put, response)
-        if prefix is not None:
-            return written(key_of(response.json()), response)
-        # Nodes of version 0.1.0 send no body. A proxy may make the location absolute. Random keys contain no slash.
-        return written(response.headers["location"].rpartition("/")[2], response)
+        return written(key_of(response.json()), response)
 
     def patch(self, patch: Patch) -> Steps[Entry]:
         """Changes a JSON value."""
@@ -484,11 +479,6 @@ class Operations:
         parameters = {"r": r, "w": None if listing else w, "sloppy": None if sloppy is None else str(sloppy).lower()}
         given = {name: value for name, value in parameters.items() if value is not None}
         return "&" + urlencode(given) if given else ""
-
-
-def _check_headers_stored(put: Put, response: Response) -> None:
-    if put.headers and "dunlin-cluster" not in response.headers:
-        raise errors.DunlinError(f"{response.url} has stored the value without its headers: upgrade the cluster")
 
 
 def _succeeds_only_once(compare: Sequence[Compare], then: Sequence[Operation]) -> bool:

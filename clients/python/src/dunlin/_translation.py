@@ -117,11 +117,7 @@ def attribute_fields(put: Put) -> dict[str, Any]:
     """Returns the attributes of a put as the JSON fields of a batch operation or an upload."""
     headers, ttl = put_attributes(put)
     metadata = {name.removeprefix(META): text for name, text in headers.items() if name.startswith(META)}
-    fields = {"content_type": headers["content-type"], "metadata": metadata, **ttl}
-    # Nodes of version 0.1.0 refuse the field even if it is empty.
-    if stored := _stored_headers(headers):
-        fields["headers"] = stored
-    return fields
+    return {"content_type": headers["content-type"], "metadata": metadata, "headers": _stored_headers(headers), **ttl}
 
 
 def _stored_headers(headers: Mapping[str, str]) -> dict[str, str]:

@@ -31,7 +31,6 @@ class Update:
         self._key = key
         self._last_start = time.monotonic() + CONFLICT_RETRY_FACTOR * operations.options.retry_for
         self._backoff = 0.0
-        self._can_keep_expiry = True
 
     def apply(self, change: Merge) -> Steps[Written]:
         """Replaces the key's values with the result of `change`."""
@@ -84,12 +83,8 @@ class Update:
             value = replace(newest, value=body_of(value), expires_at=expiry)
         elif not _changes_expiry(value, entry):
             value = replace(value, expires_at=expiry)
-        if value.expires_at == expiry and self._can_keep_expiry:
-            try:
-                return (yield from self._uploads.put(Put(self._key, value, ttl="keep", only_if=entry)))
-            except errors.ParameterInvalid:
-                # Clusters before version 3 refuse `keep`. Any other invalid parameter fails again below.
-                self._can_keep_expiry = False
+        if value.expires_at == expiry:
+            return (yield from self._uploads.put(Put(self._key, value, ttl="keep", only_if=entry)))
         put = Put(self._key, value, ttl="none" if value.expires_at is None else None, only_if=entry)
         return (yield from self._uploads.put(put))
 

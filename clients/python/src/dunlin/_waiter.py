@@ -21,7 +21,7 @@ QUEUE_SUFFIX = b"#dunlin-queue"
 """The queue key is the key of the lock with this suffix."""
 
 QUEUE_TTL_SECONDS = 5.0
-"""The TTL of the queue key and of waiter keys."""
+"""The TTL of the queue key."""
 
 RENEWAL_SECONDS = 1.5
 """A waiter renews its entry if no other has for this long, and the first waiter after half of this time."""
@@ -47,12 +47,6 @@ MAX_BACKOFF_SECONDS = 0.5
 
 MAX_LEAVE_ATTEMPTS = 16
 """Maximum number of attempts to remove an entry. After that, it expires."""
-
-LEGACY_JOIN_SECONDS = 0.1
-"""The time that a client of version 0.1.0 has to write its waiter key, after it has written the queue key."""
-
-LEGACY_ID = 0
-"""The id of a waiter of version 0.1.0."""
 
 NOW = 0
 """In a stored entry, the time of the write that has stored it."""
@@ -81,17 +75,12 @@ class Queue:
         expiry = read.get("expires_at")
         now = round(1000 * datetime.fromisoformat(expiry.replace("Z", "+00:00")).timestamp()) if expiry else 0
         self.revision = read.get("revision", 0)
-        if read.get("value") == "":
-            # A client of version 0.1.0 has joined, and has erased the entries. Only later clients restore their own.
-            self.waiters = {ticket: now for ticket in self.waiters if ticket.id == LEGACY_ID}
-            self.waiters[Ticket(self.revision, LEGACY_ID)] = now
-            return
         self.waiters = {}
         # An invalid value counts as empty, and the waiters enter again.
         with suppress(ValueError, TypeError):
             for revision, waiter_id, stored in json.loads(read.get("value", "[]")):
                 renewed = now if stored == NOW else stored
-                if waiter_id == LEGACY_ID or now - renewed < LEASE_MS:
+                if now - renewed < LEASE_MS:
                     self.waiters[Ticket(int(revision), int(waiter_id))] = renewed
 
     def encode(self, writer: Ticket) -> str:
@@ -102,8 +91,8 @@ class Queue:
         return json.dumps(entries, separators=(",", ":"))
 
     def is_first(self, ticket: Ticket) -> bool:
-        """Returns whether only waiters of version 0.1.0 are before `ticket`."""
-        return all(earlier.id == LEGACY_ID for earlier in self.before(ticket))
+        """Returns whether no waiter is before `ticket`."""
+        return not self.before(ticket)
 
     def before(self, ticket: Ticket) -> list[Ticket]:
         """Returns the earlier waiters, in order."""
@@ -120,14 +109,13 @@ class Waiter:
         self._lock_key = lock_key
         self._queue_key = lock_key + QUEUE_SUFFIX
         self._give_up_at = math.inf if wait is None else time.monotonic() + seconds_of(wait)
-        self._has_queue = len(self._waiter_key(0)) <= MAX_KEY_BYTES
+        self._has_queue = len(self._queue_key) <= MAX_KEY_BYTES
         self._queue = Queue()
         self._ticket: Ticket | None = None
         self._renewed: int | None = None
         self._renew_at = -math.inf
         self._read_seconds = 0.0
         self._tags: dict[bytes, str | None] = {}
-        self._has_waiter_key = False
 
     def remaining(self) -> float:
         """Returns the seconds until the waiting time ends."""
@@ -165,21 +153,15 @@ class Waiter:
             self.check_time()
 
     def leave(self) -> Steps[None]:
-        """Removes the entry and the waiter key. After a failure, they expire."""
+        """Removes the entry. After a failure, it expires."""
         if self._ticket is None:
             return
         self._queue_operations = self._operations.with_options(retry_for=0.0)
         with suppress(errors.DunlinError):
-            if self._has_waiter_key:
-                yield from self._queue_operations.execute(Delete(self._waiter_key(0)))
             for _ in range(MAX_LEAVE_ATTEMPTS):
                 self._queue.waiters.pop(self._ticket, None)
                 if (yield from self._write(self._ticket)):
                     return
-
-    def _waiter_key(self, number: int) -> bytes:
-        """Returns the key of a waiter of version 0.1.0. Such a waiter waits until no key has a lower number."""
-        return b"%s/%016x" % (self._queue_key, 2**64 - 1 - number)
 
     def _await_front(self) -> Steps[None]:
         """Returns when no earlier waiter is left."""
@@ -189,24 +171,13 @@ class Waiter:
         while True:
             ticket = yield from self._refresh()
             if not (earlier := self._queue.before(ticket)):
-                break
-            if self._queue.is_first(ticket):
-                paused = replace(self._queue_operations, delay=LEGACY_JOIN_SECONDS)
-                if (yield from self._poll(paused, self._waiter_key(earlier[0].revision), "*")).status == 404:
-                    del self._queue.waiters[earlier[0]]
-                    yield from self._write(ticket)
-                else:
-                    self.check_time()
-                continue
+                return
             self.check_time()
             # Every renewal changes the queue key, so only the next waiter polls it.
             key = self._queue_key if len(earlier) == 1 else self._lock_key
             pause = min(self._read_seconds * READS_PER_POSITION * (len(earlier) - 1), self._poll_seconds())
             response = yield from self._poll(replace(self._queue_operations, delay=pause), key, self._tags.get(key))
             self._tags[key] = response.headers.get("etag")
-        if any(ticket.id == LEGACY_ID for ticket in self._queue.waiters):
-            self._has_waiter_key = True
-            yield from self._queue_operations.execute(Put(self._waiter_key(0), "", ttl=QUEUE_TTL_SECONDS))
 
     def _refresh(self) -> Steps[Ticket]:
         """Reads the queue, and adds or renews this waiter's entry if necessary. Returns its ticket."""
@@ -219,7 +190,7 @@ class Waiter:
             self._read_seconds = max(0.0, time.monotonic() - sent_at)
             self._queue.update(read)
             if self._ticket is None:
-                self._ticket = Ticket(self._queue.revision, RANDOM.randrange(LEGACY_ID + 1, 2**32))
+                self._ticket = Ticket(self._queue.revision, RANDOM.randrange(1, 2**32))
             position = len(self._queue.before(self._ticket))
             is_missing = self._ticket not in self._queue.waiters and position < MAX_WAITERS
             is_stale = is_due and self._queue.waiters.get(self._ticket) == self._renewed
