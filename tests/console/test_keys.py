@@ -166,14 +166,6 @@ def test_folders_come_in_one_response_and_can_be_reversed_and_bounded(admin: Con
     expect_names(admin, r"b\xff/", "b0", "b/")
 
 
-def test_node_without_delimiters_gives_a_flat_list(admin: Console, cluster: Cluster) -> None:
-    cluster.put("flat/a/1", "")
-    refusal = {"status": 400, "json": {"code": "parameter_unknown"}, "headers": {"Dunlin-Node": "old"}}
-    admin.page.route(re.compile("delimiter="), lambda route: route.fulfill(**refusal))
-    admin.open("keys", prefix="flat/")
-    expect_names(admin, "a/1")
-
-
 def test_new_key_can_be_generated(admin: Console) -> None:
     admin.open("keys", prefix="posted/")
     admin.button("New key").click()

@@ -12,7 +12,7 @@ import { Editor } from './editor.js';
 import { FindForm, searchOf } from './find.js';
 import { DeletePrefix, KeyCount } from './prefix.js';
 import { RangeForm } from './range.js';
-import { folderOf, listFolder, listKeys, readKey, watch } from './store.js';
+import { folderOf, listKeys, readKey, watch } from './store.js';
 
 const RECONNECT_MS = 2000;
 
@@ -109,7 +109,7 @@ export function KeysPage({ parameters: { prefix = '', key, where, order = '', st
 }
 
 async function list(query, pages) {
-  if (can('read', query.prefix)) return query.conditions ? listKeys(query, pages) : listFolder(query, pages);
+  if (can('read', query.prefix)) return query.conditions ? listKeys(query, pages) : listKeys(query, pages, '/');
   const granted = [...new Set(prefixesWith('read'))].sort();
   return { entries: granted.map((key) => ({ key, isFolder: true })), isRestricted: true };
 }

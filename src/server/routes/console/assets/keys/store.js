@@ -116,11 +116,7 @@ export async function writeKey(key, base, blob, options) {
   if (ttl || !original) {
     await putWith(ttl);
   } else if (base.siblings.length === 1 && base.siblings[0] === original) {
-    await putWith('keep').catch((error) => {
-      // During an upgrade, the cluster may not support `keep` yet.
-      if (error.status !== 400) throw error;
-      return putWith(remainingTtl(original));
-    });
+    await putWith('keep');
   } else {
     await putWith(remainingTtl(original));
   }
@@ -231,17 +227,6 @@ export async function listKeys(query, pages, delimiter) {
     if (query.reverse) entries.reverse();
   }
   return { entries, hasMore: Boolean(page.next), plan: page.plan };
-}
-
-/** Like `listKeys`, with `/` as the delimiter. */
-export async function listFolder(query, pages) {
-  try {
-    return await listKeys(query, pages, '/');
-  } catch (error) {
-    // During an upgrade, a load balancer may choose a node of version 0.1.0, which lists no folders.
-    if (error.code !== 'parameter_unknown') throw error;
-    return listKeys(query, pages);
-  }
 }
 
 /** Yields the number of keys in each page of `query`. */

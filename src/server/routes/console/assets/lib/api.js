@@ -47,8 +47,7 @@ function noResponse(method, explanation = '') {
 /** Returns an error unless the response is from a node of the page's cluster. `header` returns one of its headers. */
 function originError(method, status, header) {
   const found = header('Dunlin-Cluster');
-  // A node of version 0.1.0 sends only its name.
-  if (!found) return header('Dunlin-Node') ? null : noResponse(method, ` A proxy or server sent status ${status}.`);
+  if (!found) return noResponse(method, ` A proxy or server sent status ${status}.`);
   clusterId ??= found;
   if (found === clusterId) return null;
   return new ApiError({
