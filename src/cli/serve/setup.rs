@@ -3,6 +3,7 @@
 use super::addresses::{PortClaim, detect_advertised, listener_for, local_ip_toward};
 use crate::process::exit::usage;
 use anyhow::{Result, anyhow};
+use dunlin_host::data_dir::identity::check_cluster_version;
 use dunlin_host::process::listener::listen;
 use dunlin_host::settings::{Settings, SettingsError, Sources};
 use dunlin_server::join::{
@@ -49,6 +50,10 @@ impl Setup {
                 )));
             }
             return Ok(Setup { sources, step: Step::Configured, _lock: None, _ports: None });
+        }
+        if has_directory || ticket.is_none() {
+            // A refused directory must not even get a lock file.
+            check_cluster_version(&given)?;
         }
         let lock = match (has_directory, ticket) {
             (true, _) => DirectoryLock::acquire(&given.node.data_dir)?,
