@@ -13,7 +13,7 @@ use dunlin_api::{
     Authentication, Consistency, Grant, NamespacePatch, Namespaces, NewToken, ScopedToken, ScopedTokenRequest,
     TokenRequest, UserInfo, UserRequest, Users, ValueType,
 };
-use dunlin_client::{Method, StatusCode, escaped};
+use dunlin_client::{Method, escaped};
 use dunlin_host::settings::parse_duration;
 use dunlin_model::policy::{BlindWrites, Conflicts, KeyPrefix, Namespace};
 use dunlin_runtime::auth::BearerToken;
@@ -256,7 +256,7 @@ impl SetNamespace {
         let own = applied.as_ref().filter(|applied| applied.prefix == *prefix);
         let before = own.map(|own| own.settings.clone()).unwrap_or_default();
         let changes = self.patch()?;
-        let set: Value = patch(admin, &namespace_path(prefix), &json!(changes), &changes.applied_to(&before))?;
+        let set: Value = admin.request(Method::PATCH, &namespace_path(prefix), Some(json!(changes).to_string()))?;
         if !self.indexes.is_empty() {
             for index in before.indexes.iter().flat_map(|all| all.iter()).filter(|old| !self.indexes.contains(old)) {
                 eprintln!("removed the index {index:?}, because --index names all indexes");
@@ -405,16 +405,7 @@ const USER_COLUMNS: [&str; 3] = ["name", "grants", "has_password"];
 const TOKEN_COLUMNS: [&str; 6] = ["id", "grants", "created_at", "expires_at", "created_by", "note"];
 
 fn update_user(admin: &AdminArgs, name: &str, request: &UserRequest) -> Result<()> {
-    patch(admin, &user_path(name), &json!(request), &json!(request))
-}
-
-/// Sends a PATCH with `changes`. A node of version 0.1 lacks that method, and gets a PUT with `replacement`.
-fn patch<T: DeserializeOwned>(admin: &AdminArgs, path: &str, changes: &Value, replacement: &Value) -> Result<T> {
-    let response = admin.send(Method::PATCH, path, Some(changes.to_string()))?;
-    if response.status == StatusCode::METHOD_NOT_ALLOWED {
-        return admin.request(Method::PUT, path, Some(replacement.to_string()));
-    }
-    admin.parse(path, &response)
+    admin.request(Method::PATCH, &user_path(name), Some(json!(request).to_string()))
 }
 
 fn user_path(name: &str) -> String {

@@ -380,17 +380,8 @@ impl Cluster {
             only.headers = self.stored_headers(key).await?;
         }
         let write = read.replacement(key, change(&read.siblings).into())?;
-        let expiry = |sibling: &&super::Sibling| sibling.expires_at.map_or(u64::MAX, |at| at.0.0);
-        let Some(last_to_expire) = read.siblings.iter().max_by_key(expiry) else {
-            return self.send(write).await.map(drop);
-        };
-        match self.send(write.clone().keep_ttl()).await {
-            // The cluster does not support `ttl=keep` yet.
-            Err(RequestError::Refused(problem)) if problem.status == StatusCode::BAD_REQUEST => {
-                self.send(write.query("ttl", &last_to_expire.remaining_ttl(&response))).await.map(drop)
-            }
-            sent => sent.map(drop),
-        }
+        let write = if read.siblings.is_empty() { write } else { write.keep_ttl() };
+        self.send(write).await.map(drop)
     }
 
     /// Reads the stored headers of the newest value as JSON, because nodes and proxies add to the headers of a response.

@@ -1,11 +1,10 @@
 //! The low-level client, which sends each request once over pooled connections.
 
-use super::identity::{DifferentClusters, Identity, Origin, UNKNOWN_CLUSTER, WrongCluster};
+use super::identity::{DifferentClusters, Identity, UNKNOWN_CLUSTER, WrongCluster};
 use super::request::{InvalidResponse, Request, Response};
 use super::security::Security;
-use dunlin_api::{ClusterStatus, header};
+use dunlin_api::header;
 use dunlin_model::base::ClusterId;
-use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Body, Incoming};
@@ -159,7 +158,7 @@ impl Client {
         Self::for_cluster(urls, security, None)
     }
 
-    /// Like [`Client::with_security`], for the cluster with this id. Nodes of version 0.1.0 report no id, and are accepted.
+    /// Like [`Client::with_security`], for the cluster with this id.
     ///
     /// Without an id, the client takes the cluster of the URLs that respond at first. If they disagree, it takes that of
     /// a majority of `urls`, or fails with [`ClientError::DifferentClusters`]. It never changes its cluster.
@@ -292,7 +291,6 @@ impl Client {
         self.identify().await?;
         // An accepted refusal has taught the client its cluster id, so there are at most two rounds.
         loop {
-            self.identity().check_url(base)?;
             let id = self.identity().id_to_send();
             let mut sent = request.clone();
             if sent.method.is_safe() && !sent.headers.contains_key(CACHE_CONTROL) {
@@ -315,26 +313,22 @@ impl Client {
 
     async fn check_origin(&self, base: &str, request: &Request, response: &Response) -> Result<(), ClientError> {
         let foreign = || ClientError::ForeignResponse { url: base.to_owned(), status: response.status };
-        let Some(origin) = Origin::of(&response.headers) else {
+        let Some(origin) = cluster_of(response) else {
             return if response.is_connection_refusal() { Ok(()) } else { Err(foreign()) };
         };
-        if self.identity().needs_survey_for(base, &origin) {
-            Box::pin(self.survey(BTreeMap::from([(base.to_owned(), origin.clone())]))).await;
-            // A node without an id has executed the request, and may yet turn out to be in the intended cluster.
-            if origin.id().is_none() && self.identity().check_agreement().is_err() {
-                return Err(foreign());
-            }
+        if self.identity().id_to_send() == Some(UNKNOWN_CLUSTER) {
+            Box::pin(self.survey(BTreeMap::from([(base.to_owned(), origin)]))).await;
         }
-        self.identity().check_response(base, &origin)?;
+        self.identity().check_response(base, origin)?;
         if request.can_have(response) { Ok(()) } else { Err(foreign()) }
     }
 
     /// Adds the origins of the configured URLs to `found`, and records them.
-    async fn survey(&self, mut found: BTreeMap<String, Origin>) {
+    async fn survey(&self, mut found: BTreeMap<String, ClusterId>) {
         let mut probes = FuturesUnordered::new();
         for url in self.identity().seeds().clone() {
             probes.push(async move {
-                let origin = Origin::of(&self.probe(&url, "/livez").await?.headers)?;
+                let origin = cluster_of(&self.probe(&url).await?)?;
                 Some((url, origin))
             });
         }
@@ -345,26 +339,12 @@ impl Client {
                 deadline = deadline.min(Instant::now() + SURVEY_GRACE);
             }
         }
-        if self.identity().needs_members(&found) {
-            join_all(found.iter_mut().map(|(url, origin)| self.read_members(url, origin))).await;
-        }
         self.identity().record_survey(&found);
     }
 
-    /// Leaves the members unknown after a failure.
-    async fn read_members(&self, url: &str, origin: &mut Origin) {
-        // Behind a load balancer, this response may be from another node, so it replaces the whole origin.
-        if let Some(response) = self.probe(url, "/cluster").await
-            && let Some(current) = Origin::of(&response.headers)
-            && let Ok(status) = response.parse::<ClusterStatus>()
-        {
-            *origin = current;
-            origin.set_members(status.members.iter().map(|member| member.id));
-        }
-    }
-
-    async fn probe(&self, url: &str, path: &str) -> Option<Response> {
-        let (response, mut body) = self.exchange(url, Request::raw(Method::GET, path), SURVEY_TIMEOUT).await.ok()?;
+    async fn probe(&self, url: &str) -> Option<Response> {
+        let (response, mut body) =
+            self.exchange(url, Request::raw(Method::GET, "/livez"), SURVEY_TIMEOUT).await.ok()?;
         within(url, SURVEY_TIMEOUT, body.collect_into(response, MAX_RESPONSE_BYTES)).await.ok()
     }
 
@@ -539,6 +519,11 @@ fn base(url: String) -> Result<String, ClientError> {
     }
 }
 
+/// Returns `None` unless the response is from a Dunlin node.
+fn cluster_of(response: &Response) -> Option<ClusterId> {
+    response.header(header::CLUSTER)?.parse().ok()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -560,7 +545,7 @@ mod tests {
             let [mut put, mut probe] = [(); 2].map(|()| listener.accept().unwrap().0);
             probe.read_exact(&mut [0]).unwrap();
             probe.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").unwrap();
-            put.write_all(b"HTTP/1.1 200 OK\r\nDunlin-Node: a\r\nContent-Length: 30\r\n\r\n").unwrap();
+            write!(put, "HTTP/1.1 200 OK\r\nDunlin-Cluster: {}\r\nContent-Length: 30\r\n\r\n", ClusterId(1)).unwrap();
             for _ in 0..30 {
                 std::thread::sleep(Duration::from_millis(50));
                 put.write_all(b"x").unwrap();

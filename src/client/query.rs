@@ -160,12 +160,12 @@ impl Query {
         self
     }
 
-    /// Sorts by the indexed field with this JSON Pointer, and omits keys without it. Needs cluster version 3.
+    /// Sorts by the indexed field with this JSON Pointer, and omits keys without it.
     pub fn order_by(self, pointer: &str) -> Query {
         Query { order_by: Some(pointer.to_owned()), ..self }
     }
 
-    /// Sorts in descending order. Needs cluster version 3.
+    /// Sorts in descending order.
     pub fn reverse(self) -> Query {
         Query { is_reverse: true, ..self }
     }
@@ -204,7 +204,7 @@ impl Query {
         Query { start: Vec::new(), end: Vec::new(), cursor: Some(cursor.into()), ..self }
     }
 
-    /// Returns the request for the first page. It omits unset options, which nodes of version 0.1.0 may not know.
+    /// Returns the request for the first page.
     pub fn request(&self) -> Request {
         if self.value.is_none() && self.conditions.is_empty() && self.order_by.is_none() {
             return self.listing_request().routed_by(&self.prefix);

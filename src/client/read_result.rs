@@ -4,12 +4,8 @@ use super::request::{InvalidResponse, Request, Response};
 use bytes::Bytes;
 use dunlin_api::{Siblings, Timestamp, header};
 use hyper::StatusCode;
-use hyper::header::{CONTENT_TYPE, DATE, HeaderName, IF_MATCH, IF_NONE_MATCH};
+use hyper::header::{CONTENT_TYPE, HeaderName, IF_MATCH, IF_NONE_MATCH};
 use std::collections::BTreeMap;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
-
-/// How far the `Date` header of a new response can lag, because it is rounded down and cached.
-const MAX_DATE_AGE: Duration = Duration::from_secs(2);
 
 /// The values of a key: none, one, or several siblings from concurrent writes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -96,20 +92,6 @@ impl ReadResult {
             [only] if self.omitted.is_empty() => Some(&only.value),
             _ => None,
         }
-    }
-}
-
-impl Sibling {
-    /// Returns the `ttl` parameter that gives a new value about the same expiry. `response` is that of the read.
-    pub(super) fn remaining_ttl(&self, response: &Response) -> String {
-        let Some(Timestamp(expires_at)) = self.expires_at else { return "none".into() };
-        let mut now = SystemTime::now();
-        // The local clock may be wrong, and the node's has only whole seconds.
-        if let Some(date) = response.header(DATE).and_then(|date| httpdate::parse_http_date(date).ok()) {
-            now = now.clamp(date, date + MAX_DATE_AGE);
-        }
-        let left = (UNIX_EPOCH + Duration::from_millis(expires_at.0)).duration_since(now).unwrap_or_default();
-        format!("{}ms", left.as_millis().max(1))
     }
 }
 

@@ -172,7 +172,7 @@ impl Request {
         self.header(header::CONTEXT, token)
     }
 
-    /// Makes a write keep the expiry of the value that it replaces. Nodes of version 0.1.0 refuse it.
+    /// Makes a write keep the expiry of the value that it replaces.
     pub fn keep_ttl(self) -> Request {
         self.query("ttl", "keep")
     }
@@ -260,8 +260,8 @@ impl Response {
         self.parse().ok()
     }
 
-    /// Returns whether this is the 503 of a node that closes a connection without reading the request. In version 0.1.0,
-    /// only the body shows that it comes from a node.
+    /// Returns whether this is the 503 of a node that closes a connection without reading the request, or of a shipped
+    /// proxy that has found no node.
     pub(super) fn is_connection_refusal(&self) -> bool {
         self.status == StatusCode::SERVICE_UNAVAILABLE
             && self.problem().is_some_and(|problem| problem.type_uri.starts_with("urn:dunlin:problem:"))

@@ -44,7 +44,6 @@ pub(super) async fn create(session: &Session, options: &Backup, key: Option<&Sec
     let mut write_line = |line: &Value| {
         if let Some(Value::Array(siblings)) = line.get("siblings") {
             keys += 1;
-            previous.compare(line);
             if siblings.iter().any(|sibling| sibling.get("incomplete").is_some()) {
                 incomplete += 1;
             }
@@ -57,7 +56,7 @@ pub(super) async fn create(session: &Session, options: &Backup, key: Option<&Sec
     source.export(directory, &mut write_line).await?;
     // A URL that was down at the start may now show that the command has chosen the wrong cluster.
     session.client().verify_urls().await?;
-    previous.check_replaceable()?;
+    previous.check_replaceable(keys)?;
     let file = archive.finish()?;
     file.as_file().sync_all()?;
     if is_replacing && incomplete > 0 {

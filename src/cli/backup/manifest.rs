@@ -19,7 +19,7 @@ use std::{fmt, io};
 pub(super) struct Manifest {
     /// When the policies were read, in RFC 3339 format.
     pub(super) created_at: String,
-    /// Absent if the command or the nodes had version 0.1.0.
+    /// Absent in a backup from before release 0.2.0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) cluster_id: Option<String>,
     pub(super) namespaces: Vec<Namespace>,

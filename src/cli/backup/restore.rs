@@ -191,10 +191,9 @@ async fn restore_credentials(
         keep_existing("user", &mut restored.users, &present.users);
         keep_existing("token", &mut restored.tokens, &present.tokens);
     }
-    // Version 0.1.0 lacks this route, and always requires authentication while it has credentials.
     let ends_anonymous_access = present.enables_authentication()
         && restored.enables_authentication()
-        && fetch_json::<Authentication>(session, "/admin/auth").await.is_ok_and(|before| !before.enabled);
+        && !fetch_json::<Authentication>(session, "/admin/auth").await?.enabled;
     send_json(session, Method::POST, "/admin/restore/complete", &restored).await?;
     report_access(present, &restored);
     if ends_anonymous_access {

@@ -87,9 +87,7 @@ fn status_table(status: &ClusterStatus) -> String {
     let ready = if status.ready { "ready" } else { "not ready" };
     let _ =
         writeln!(out, "\nreported by {node} ({ready}): layout {layout}, {partitions} partitions, {replicas} replicas");
-    if !status.cluster_id.is_empty() {
-        let _ = writeln!(out, "cluster id: {}", status.cluster_id);
-    }
+    let _ = writeln!(out, "cluster id: {}", status.cluster_id);
     out.push_str(&versions(status));
     for difference in &status.setting_differences {
         let _ = writeln!(out, "WARNING: {difference}");

@@ -95,7 +95,7 @@ impl KeyWriter<'_> {
                 let request = put(key, sibling).context(context);
                 if has_equal { request.header(IF_MATCH, "*") } else { request }
             };
-            succeeded(sibling, &self.send(write).await?)?;
+            succeeded(&self.send(write).await?)?;
         }
         if live.len() > MAX_SIBLINGS {
             let all = live.len();
@@ -118,10 +118,10 @@ impl KeyWriter<'_> {
                 if matches!(response.status, StatusCode::BAD_REQUEST | StatusCode::PAYLOAD_TOO_LARGE) {
                     return Err(ReplaceError::WrongType(describe_problem(&response)));
                 }
-                return succeeded(sibling, &response);
+                return succeeded(&response);
             }
             if response.status != StatusCode::PRECONDITION_FAILED {
-                return succeeded(sibling, &response);
+                return succeeded(&response);
             }
         }
         Err(ReplaceError::Key("other clients keep creating and deleting the key".into()))
@@ -144,16 +144,9 @@ fn has_one_value(read: &Response) -> bool {
     read.header(header::CONSISTENCY) == Some("strong") || read.header(header::TYPE) == Some("counter")
 }
 
-fn succeeded(sibling: &Sibling, response: &Response) -> Result<(), ReplaceError> {
+fn succeeded(response: &Response) -> Result<(), ReplaceError> {
     if !response.status.is_success() {
         return Err(refused(response));
-    }
-    if !sibling.headers.is_empty() && response.header(header::CLUSTER).is_none() {
-        let names = Vec::from_iter(sibling.headers.keys().map(String::as_str)).join(", ");
-        return Err(ReplaceError::Key(format!(
-            "a node of version 0.1.0 has stored the value without its headers ({names}); upgrade the cluster, or use \
-             the command of version 0.1.0 to accept that"
-        )));
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 use super::admin::AdminArgs;
 use anyhow::{Result, bail};
 use dunlin_api::{Authorities, RevokedNodes};
-use dunlin_client::{Method, StatusCode};
+use dunlin_client::Method;
 use dunlin_host::data_dir::policies::load_policies;
 use dunlin_host::tls::certificates::{Authority, fingerprint};
 use dunlin_host::tls::inspect::certificates_in;
@@ -26,18 +26,9 @@ impl Trust {
     pub(crate) fn find(directory: &Path, admin: Option<&AdminArgs>) -> Result<Trust> {
         let Some(admin) = admin else { return Ok(Self::from_files(directory)) };
         let revoked: RevokedNodes = admin.request(Method::GET, "/admin/revoked-nodes", None)?;
-        let response = admin.send(Method::GET, AUTHORITIES, None)?;
-        // Release 0.1.0 lacks the route.
-        let authorities = if response.status == StatusCode::NOT_FOUND {
-            Self::from_files(directory).authorities
-        } else {
-            Some(admin.parse(AUTHORITIES, &response)?)
-        };
-        let is_rotated = match &authorities {
-            Some(authorities) => authorities.rotated,
-            None => revoked.nodes.iter().any(|node| node.authority_rotated == Some(true)),
-        };
-        Ok(Trust { authorities, is_rotated, revoked: revoked.nodes.into_iter().map(|node| node.id).collect() })
+        let authorities: Authorities = admin.request(Method::GET, AUTHORITIES, None)?;
+        let revoked = revoked.nodes.into_iter().map(|node| node.id).collect();
+        Ok(Trust { is_rotated: authorities.rotated, authorities: Some(authorities), revoked })
     }
 
     /// Unreadable directories are skipped, because the nodes may run on other machines or as another user.

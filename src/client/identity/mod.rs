@@ -4,26 +4,22 @@
 //! that respond, or else that of a majority of all seeds. The choice is never replaced. Until a majority has confirmed
 //! it, one seed in another cluster stops the client, because either cluster could be the intended one.
 
-mod origin;
-
-pub(crate) use origin::Origin;
-
 use dunlin_model::base::ClusterId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// No cluster has this id. A client sends it while it knows no id, so that a node that has one refuses the request
+/// No cluster has this id. A client sends it while it knows no id, so that a node refuses the request
 /// until the client has checked that node.
 pub(crate) const UNKNOWN_CLUSTER: ClusterId = ClusterId(0);
 
 /// The node at a URL is not in the client's cluster.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{url} is in the wrong cluster: expected {expected}, found {found}; check the URL and that node's data directory"
+    "{url} is in the wrong cluster: expected {expected}, found cluster {found}; check the URL and that node's data directory"
 )]
 pub struct WrongCluster {
     url: String,
     expected: String,
-    found: String,
+    found: ClusterId,
 }
 
 /// The client cannot tell which of the clusters at its URLs is the intended one.
@@ -34,12 +30,12 @@ pub struct WrongCluster {
 )]
 pub struct DifferentClusters(String);
 
-/// The cluster of a client, and the latest origin of each seed.
+/// The cluster of a client, and the cluster that each seed has last reported.
 #[derive(Debug)]
 pub(crate) struct Identity {
     seeds: BTreeSet<String>,
-    origins: BTreeMap<String, Origin>,
-    chosen: Option<Origin>,
+    origins: BTreeMap<String, ClusterId>,
+    chosen: Option<ClusterId>,
     /// Whether the user or a majority of the seeds has named the chosen cluster.
     is_confirmed: bool,
     has_surveyed: bool,
@@ -51,7 +47,7 @@ impl Identity {
         Identity {
             seeds: seeds.iter().cloned().collect(),
             origins: BTreeMap::new(),
-            chosen: expected.map(|id| Origin { id: Some(id), ..Origin::default() }),
+            chosen: expected,
             is_confirmed: expected.is_some(),
             has_surveyed: false,
             warn: |_| {},
@@ -63,7 +59,7 @@ impl Identity {
     }
 
     pub(crate) fn id(&self) -> Option<ClusterId> {
-        self.chosen.as_ref()?.id
+        self.chosen
     }
 
     pub(crate) fn seeds(&self) -> &BTreeSet<String> {
@@ -75,22 +71,9 @@ impl Identity {
         !self.is_confirmed && self.seeds.len() > 1 && (!self.has_surveyed || self.check_agreement().is_err())
     }
 
-    /// Returns whether a response cannot be checked without a survey.
-    pub(crate) fn needs_survey_for(&self, url: &str, origin: &Origin) -> bool {
-        if origin.id.is_some() {
-            return self.id_to_send() == Some(UNKNOWN_CLUSTER);
-        }
-        self.seeds.len() > 1 && self.seeds.contains(url) && !self.origins.contains_key(url)
-    }
-
-    /// Returns whether a survey must read the member lists, because ids alone cannot be compared.
-    pub(crate) fn needs_members(&self, found: &BTreeMap<String, Origin>) -> bool {
-        found.values().chain(&self.chosen).any(|origin| origin.id.is_none())
-    }
-
     /// Returns whether a majority of the seeds has reported one id, so that a survey need not wait for the others.
-    pub(crate) fn is_decisive(&self, found: &BTreeMap<String, Origin>) -> bool {
-        let ids = Vec::from_iter(self.seeds.iter().filter_map(|url| found.get(url)?.id));
+    pub(crate) fn is_decisive(&self, found: &BTreeMap<String, ClusterId>) -> bool {
+        let ids = Vec::from_iter(self.seeds.iter().filter_map(|url| found.get(url)));
         ids.iter().any(|id| self.is_majority(ids.iter().filter(|other| *other == id).count()))
     }
 
@@ -103,27 +86,20 @@ impl Identity {
     }
 
     /// Records the origins of some URLs, and chooses the cluster if that has become possible.
-    pub(crate) fn record_survey(&mut self, found: &BTreeMap<String, Origin>) {
+    pub(crate) fn record_survey(&mut self, found: &BTreeMap<String, ClusterId>) {
         let known_errors = self.wrong_seeds();
         self.has_surveyed = true;
         for (url, origin) in found {
-            let has_news =
-                !origin.members.is_empty() || self.origins.get(url).is_none_or(|known| known.id != origin.id);
-            if self.seeds.contains(url) && has_news {
-                self.origins.insert(url.clone(), origin.clone());
+            if self.seeds.contains(url) {
+                self.origins.insert(url.clone(), *origin);
             }
         }
         if self.chosen.is_none() {
             self.choose();
         }
-        let Some(mut chosen) = self.chosen.take() else { return };
-        for origin in found.values() {
-            chosen.learn_from(origin);
-        }
-        if self.is_majority(self.support(&chosen)) {
+        if self.chosen.is_some_and(|chosen| self.is_majority(self.support(chosen))) {
             self.is_confirmed = true;
         }
-        self.chosen = Some(chosen);
         for error in self.wrong_seeds() {
             if self.is_confirmed && !known_errors.contains(&error) {
                 (self.warn)(&error.to_string());
@@ -132,22 +108,14 @@ impl Identity {
     }
 
     /// Records the origin of a response, and fails unless it is the chosen cluster.
-    pub(crate) fn check_response(&mut self, url: &str, origin: &Origin) -> Result<(), WrongCluster> {
-        if self.seeds.contains(url) && self.origins.get(url).is_none_or(|known| known.id != origin.id) {
-            self.record_survey(&BTreeMap::from([(url.to_owned(), origin.clone())]));
+    pub(crate) fn check_response(&mut self, url: &str, origin: ClusterId) -> Result<(), WrongCluster> {
+        if self.seeds.contains(url) && self.origins.get(url) != Some(&origin) {
+            self.record_survey(&BTreeMap::from([(url.to_owned(), origin)]));
         }
-        if self.chosen.is_none() || (origin.id.is_some() && origin.id != self.id()) {
+        if self.chosen != Some(origin) {
             return Err(self.wrong_cluster(url, origin));
         }
-        self.check_url(url)
-    }
-
-    /// Fails if the node at `url` is in another cluster, and is too old to refuse a request itself.
-    pub(crate) fn check_url(&self, url: &str) -> Result<(), WrongCluster> {
-        match self.origins.get(url) {
-            Some(origin) if origin.id.is_none() && self.is_wrong(url) => Err(self.wrong_cluster(url, origin)),
-            _ => Ok(()),
-        }
+        Ok(())
     }
 
     /// Fails if the seeds are in several clusters, and the chosen one, if any, is not confirmed.
@@ -155,22 +123,21 @@ impl Identity {
         if self.is_confirmed || self.origins.is_empty() || (self.chosen.is_some() && self.wrong_seeds().is_empty()) {
             return Ok(());
         }
-        let mut facts = Vec::from_iter(self.origins.iter().map(|(url, origin)| format!("{url} is in {origin}")));
+        let mut facts =
+            Vec::from_iter(self.origins.iter().map(|(url, origin)| format!("{url} is in cluster {origin}")));
         if let Some(chosen) = &self.chosen {
-            facts.push(format!("and this client has been using {chosen}"));
+            facts.push(format!("and this client has been using cluster {chosen}"));
         }
         Err(DifferentClusters(facts.join(", ")))
     }
 
     /// Returns whether the seed `url` is known to be in another cluster.
     pub(crate) fn is_wrong(&self, url: &str) -> bool {
-        self.origins.get(url).zip(self.chosen.as_ref()).is_some_and(|(origin, chosen)| origin.differs_from(chosen))
+        self.origins.get(url).zip(self.chosen.as_ref()).is_some_and(|(origin, chosen)| origin != chosen)
     }
 
     fn choose(&mut self) {
-        // An origin that cannot be compared with the others would have the support of all.
-        let rank = |origin: &&Origin| (!origin.members.is_empty(), origin.is_same(origin), self.support(origin));
-        let Some(best) = self.origins.values().max_by_key(rank) else { return };
+        let Some(best) = self.origins.values().copied().max_by_key(|origin| self.support(*origin)) else { return };
         let support = self.support(best);
         if support < self.origins.len() && !self.is_majority(support) {
             return;
@@ -178,15 +145,15 @@ impl Identity {
         let seeds = self.seeds.len();
         if 2 * support < seeds {
             (self.warn)(&format!(
-                "using {best}, although only {support} of {seeds} URLs responded; set the cluster id to rule out a \
+                "using cluster {best}, although only {support} of {seeds} URLs responded; set the cluster id to rule out a \
                  wrong cluster"
             ));
         }
-        self.chosen = Some(best.clone());
+        self.chosen = Some(best);
     }
 
-    fn support(&self, cluster: &Origin) -> usize {
-        self.origins.values().filter(|origin| !origin.differs_from(cluster)).count()
+    fn support(&self, cluster: ClusterId) -> usize {
+        self.origins.values().filter(|origin| **origin == cluster).count()
     }
 
     fn is_majority(&self, seeds: usize) -> bool {
@@ -195,34 +162,25 @@ impl Identity {
 
     fn wrong_seeds(&self) -> Vec<WrongCluster> {
         let wrong = self.origins.iter().filter(|(url, _)| self.is_wrong(url));
-        wrong.map(|(url, origin)| self.wrong_cluster(url, origin)).collect()
+        wrong.map(|(url, origin)| self.wrong_cluster(url, *origin)).collect()
     }
 
-    fn wrong_cluster(&self, url: &str, found: &Origin) -> WrongCluster {
-        let expected = self.chosen.as_ref().map_or("the cluster of the other URLs".into(), Origin::to_string);
-        WrongCluster { url: url.to_owned(), expected, found: found.to_string() }
+    fn wrong_cluster(&self, url: &str, found: ClusterId) -> WrongCluster {
+        let expected = self.chosen.map_or("the cluster of the other URLs".into(), |id| format!("cluster {id}"));
+        WrongCluster { url: url.to_owned(), expected, found }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunlin_model::base::NodeId;
-
-    fn cluster(id: u128) -> Origin {
-        Origin { id: Some(ClusterId(id)), ..Origin::default() }
-    }
-
-    fn with_member(id: Option<u128>, member: u64) -> Origin {
-        Origin { id: id.map(ClusterId), members: [NodeId(member)].into() }
-    }
 
     /// Returns the origins of the seeds a, b and c, in that order.
-    fn found(origins: &[Origin]) -> BTreeMap<String, Origin> {
-        ["a", "b", "c"].map(String::from).into_iter().zip(origins.iter().cloned()).collect()
+    fn found(origins: &[ClusterId]) -> BTreeMap<String, ClusterId> {
+        ["a", "b", "c"].map(String::from).into_iter().zip(origins.iter().copied()).collect()
     }
 
-    fn surveyed(expected: Option<u128>, origins: &[Origin]) -> Identity {
+    fn surveyed(expected: Option<u128>, origins: &[ClusterId]) -> Identity {
         let mut identity = Identity::new(&["a", "a", "a", "b", "c"].map(String::from), expected.map(ClusterId));
         identity.record_survey(&found(origins));
         identity
@@ -230,49 +188,34 @@ mod tests {
 
     #[test]
     fn majority_of_distinct_seeds_decides_and_is_never_replaced() {
-        let mut identity = surveyed(None, &[9, 1, 1].map(cluster));
-        assert!(identity.check_response("a", &cluster(9)).is_err());
-        identity.record_survey(&found(&[9, 9, 9].map(cluster)));
+        let mut identity = surveyed(None, &[9, 1, 1].map(ClusterId));
+        assert!(identity.check_response("a", ClusterId(9)).is_err());
+        identity.record_survey(&found(&[9, 9, 9].map(ClusterId)));
         assert_eq!((identity.id_to_send(), identity.check_agreement()), (Some(ClusterId(1)), Ok(())));
-        assert_eq!(identity.check_response("a", &cluster(1)), Ok(()));
+        assert_eq!(identity.check_response("a", ClusterId(1)), Ok(()));
     }
 
     #[test]
     fn explicit_id_overrules_the_majority() {
-        let identity = surveyed(Some(1), &[9, 9, 1].map(cluster));
+        let identity = surveyed(Some(1), &[9, 9, 1].map(ClusterId));
         assert_eq!((identity.id(), identity.check_agreement()), (Some(ClusterId(1)), Ok(())));
     }
 
     #[test]
     fn tie_is_an_error_until_another_seed_responds() {
-        let mut identity = surveyed(None, &[9, 1].map(cluster));
+        let mut identity = surveyed(None, &[9, 1].map(ClusterId));
         assert!(identity.check_agreement().is_err() && identity.needs_survey());
-        identity.record_survey(&found(&[9, 1, 1].map(cluster)));
+        identity.record_survey(&found(&[9, 1, 1].map(ClusterId)));
         assert_eq!((identity.id(), identity.check_agreement()), (Some(ClusterId(1)), Ok(())));
     }
 
     #[test]
     fn choice_of_a_minority_is_unusable_once_a_seed_contradicts_it() {
-        let mut identity = surveyed(None, &[cluster(9)]);
+        let mut identity = surveyed(None, &[ClusterId(9)]);
         assert_eq!(identity.check_agreement(), Ok(()));
         for url in ["b", "c"] {
-            assert!(identity.check_response(url, &cluster(1)).is_err());
+            assert!(identity.check_response(url, ClusterId(1)).is_err());
             assert!(identity.check_agreement().is_err());
         }
-    }
-
-    #[test]
-    fn nodes_without_a_cluster_id_are_compared_by_their_members() {
-        let old = with_member(None, 1);
-        let mut identity = surveyed(None, &[with_member(None, 9), old.clone(), old]);
-        assert!(identity.check_url("a").is_err() && identity.check_url("b").is_ok());
-        for wrong in [cluster(9), with_member(Some(9), 9)] {
-            identity.record_survey(&found(&[wrong]));
-            assert_eq!(identity.id_to_send(), Some(UNKNOWN_CLUSTER));
-            assert!(identity.check_response("a", &cluster(9)).is_err());
-        }
-        identity.record_survey(&found(&[with_member(Some(1), 1)]));
-        assert_eq!(identity.id_to_send(), Some(ClusterId(1)));
-        assert_eq!(identity.check_response("b", &Origin::default()), Ok(()));
     }
 }

@@ -16,9 +16,6 @@ const LEASE_MS: u64 = 3_500;
 /// In a stored entry, the time of the write that has stored it.
 const NOW: u64 = 0;
 
-/// The id of a waiter of version 0.1.0.
-const LEGACY_ID: u32 = 0;
-
 /// Identifies and orders the waiters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Ticket {
@@ -35,31 +32,18 @@ pub(super) struct Queue {
     waiters: BTreeMap<Ticket, u64>,
 }
 
-impl Ticket {
-    /// Returns the number in the waiter key of a client of version 0.1.0, or `None` for a later client.
-    pub(super) fn legacy_number(self) -> Option<u64> {
-        (self.id == LEGACY_ID).then_some(self.revision)
-    }
-}
-
 impl Queue {
     /// Replaces the contents with the result of a read, without the expired entries.
     pub(super) fn update(&mut self, read: &BatchResult) {
         let now = read.expires_at.map_or(0, |time| time.0.0);
         self.revision = read.revision.unwrap_or_default();
-        if read.value.as_deref() == Some("") {
-            // A client of version 0.1.0 has joined, and has erased the entries. Only later clients restore their own.
-            self.waiters.retain(|ticket, _| ticket.id == LEGACY_ID);
-            self.waiters.insert(Ticket { revision: self.revision, id: LEGACY_ID }, now);
-            return;
-        }
         self.waiters.clear();
         // An invalid value counts as empty, and the waiters enter again.
         let entries: Vec<(u64, u32, u64)> =
             serde_json::from_str(read.value.as_deref().unwrap_or("[]")).unwrap_or_default();
         for (revision, id, renewed) in entries {
             let renewed = if renewed == NOW { now } else { renewed };
-            if id == LEGACY_ID || now.saturating_sub(renewed) < LEASE_MS {
+            if now.saturating_sub(renewed) < LEASE_MS {
                 self.waiters.insert(Ticket { revision, id }, renewed);
             }
         }
@@ -86,7 +70,7 @@ impl Queue {
     }
 
     pub(super) fn new_ticket(&self) -> Ticket {
-        Ticket { revision: self.revision, id: rand::random_range(LEGACY_ID + 1..=u32::MAX) }
+        Ticket { revision: self.revision, id: rand::random_range(1..=u32::MAX) }
     }
 
     /// Adds or renews an entry.
@@ -108,18 +92,14 @@ impl Queue {
         self.waiters.get(&ticket).copied()
     }
 
-    /// Returns whether only waiters of version 0.1.0 are before `ticket`.
+    /// Returns whether no waiter is before `ticket`.
     pub(super) fn is_first(&self, ticket: Ticket) -> bool {
-        self.waiters.range(..ticket).all(|(earlier, _)| earlier.id == LEGACY_ID)
+        self.waiters.range(..ticket).next().is_none()
     }
 
     /// Returns the earlier waiters, in order.
     pub(super) fn before(&self, ticket: Ticket) -> Vec<Ticket> {
         self.waiters.range(..ticket).map(|(earlier, _)| *earlier).collect()
-    }
-
-    pub(super) fn has_legacy_waiters(&self) -> bool {
-        self.waiters.keys().any(|ticket| ticket.id == LEGACY_ID)
     }
 }
 
@@ -160,15 +140,5 @@ mod tests {
         let value = queue.encode(first);
         store(&mut queue, value, 3);
         assert_eq!(queue.renewed(second), Some(3));
-    }
-
-    #[test]
-    fn empty_value_is_a_legacy_waiter_whose_entry_does_not_expire() {
-        let mut queue = Queue::default();
-        let first = join(&mut queue, 1);
-        store(&mut queue, Some(String::new()), 2);
-        let last = join(&mut queue, 10 * LEASE_MS);
-        assert!(queue.lacks(first) && queue.before(first).is_empty());
-        assert_eq!(queue.before(last), [Ticket { revision: 2, id: LEGACY_ID }]);
     }
 }

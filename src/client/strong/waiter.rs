@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 /// The queue key is the key of the lock with this suffix.
 const QUEUE_SUFFIX: &[u8] = b"#dunlin-queue";
 
-/// The TTL of the queue key and of waiter keys.
+/// The TTL of the queue key.
 const QUEUE_TTL: Duration = Duration::from_secs(5);
 
 /// A waiter renews its entry if no other has for this long, and the first waiter after half of this time. No long poll
@@ -36,9 +36,6 @@ const MAX_BACKOFF: Duration = Duration::from_millis(500);
 /// Maximum number of attempts to remove an entry. After that, it expires.
 const MAX_LEAVE_ATTEMPTS: usize = 16;
 
-/// The time that a client of version 0.1.0 has to write its waiter key, after it has written the queue key.
-const LEGACY_JOIN_TIME: Duration = Duration::from_millis(100);
-
 /// One client's position in the queue of a lock. Mutual exclusion does not depend on the queue.
 pub(super) struct Waiter<'a> {
     cluster: &'a Cluster,
@@ -55,8 +52,6 @@ pub(super) struct Waiter<'a> {
     read_time: Duration,
     /// The last entity tags of the lock key and the queue key.
     tags: BTreeMap<Vec<u8>, String>,
-    /// Whether this waiter has written the waiter key for which clients of version 0.1.0 wait.
-    has_waiter_key: bool,
 }
 
 impl<'a> Waiter<'a> {
@@ -73,7 +68,6 @@ impl<'a> Waiter<'a> {
             read_time: Duration::ZERO,
             renew_at: Instant::now(),
             tags: BTreeMap::new(),
-            has_waiter_key: false,
         }
     }
 
@@ -104,13 +98,10 @@ impl<'a> Waiter<'a> {
         }
     }
 
-    /// Removes the entry and the waiter key. After a failure, they expire.
+    /// Removes the entry. After a failure, it expires.
     pub(super) async fn leave(mut self) {
         let Some(ticket) = self.ticket else { return };
         self.queue_cluster = self.cluster.without_retries();
-        if self.has_waiter_key {
-            let _ = self.queue_cluster.apply(delete(&self.waiter_key(0))).await;
-        }
         for _ in 0..MAX_LEAVE_ATTEMPTS {
             self.queue.remove(ticket);
             if self.write(ticket).await != Ok(false) {
@@ -120,12 +111,7 @@ impl<'a> Waiter<'a> {
     }
 
     fn has_queue(&self) -> bool {
-        self.waiter_key(0).len() <= MAX_KEY_BYTES
-    }
-
-    /// Returns the key of a waiter of version 0.1.0. Such a waiter waits until no key has a lower number than its own.
-    fn waiter_key(&self, number: u64) -> Vec<u8> {
-        [&self.queue_key, format!("/{:016x}", u64::MAX - number).as_bytes()].concat()
+        self.queue_key.len() <= MAX_KEY_BYTES
     }
 
     /// Returns when no earlier waiter is left.
@@ -137,18 +123,8 @@ impl<'a> Waiter<'a> {
         loop {
             let ticket = self.refresh().await?;
             let earlier = self.queue.before(ticket);
-            let Some(first) = earlier.first() else { break };
-            if let Some(number) = first.legacy_number()
-                && self.queue.is_first(ticket)
-            {
-                sleep(LEGACY_JOIN_TIME).await;
-                if self.poll(&self.queue_cluster, &self.waiter_key(number), Some("*")).await?.status
-                    == StatusCode::NOT_FOUND
-                {
-                    self.queue.remove(*first);
-                    self.write(ticket).await?;
-                }
-                continue;
+            if earlier.is_empty() {
+                return Ok(());
             }
             // Every renewal changes the queue key, so only the next waiter polls it.
             let key = if earlier.len() == 1 { self.queue_key.clone() } else { self.lock_key.to_vec() };
@@ -159,11 +135,6 @@ impl<'a> Waiter<'a> {
                 self.tags.insert(key, tag.to_owned());
             }
         }
-        if self.queue.has_legacy_waiters() {
-            self.has_waiter_key = true;
-            self.queue_cluster.apply(put(&self.waiter_key(0), "", QUEUE_TTL)).await?;
-        }
-        Ok(())
     }
 
     /// Reads the queue, and adds or renews this waiter's entry if necessary. Returns its ticket.

@@ -14,8 +14,8 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::runtime::Runtime;
 
-const NODE: &str = "dunlin-node: fake\r\n";
-const KEY: &str = "dunlin-node: fake\r\ndunlin-context: token\r\n";
+const NODE: &str = "dunlin-cluster: 77777777777777777777777777777777\r\n";
+const KEY: &str = "dunlin-cluster: 77777777777777777777777777777777\r\ndunlin-context: token\r\n";
 
 /// A server that maps each request line to a response. It stops on drop.
 struct FakeServer {
@@ -95,19 +95,19 @@ fn node_of_another_cluster_gets_no_write_and_replaces_no_backup() {
     is_kept(&format!("backup of cluster {id}"));
     fails(&["backup", "--force", "--to", &file, "--url", &majority, "--prefix", "none/"], "the new backup has none");
 
-    // A backup of version 0.1.0 has no cluster id.
+    // A backup of cluster version 2 has no cluster id.
     fs::copy(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/v2/backup"), &file).unwrap();
-    is_kept("seems to be of another cluster");
-    succeeds(&["restore", &file, "--url", &wrong.url()]);
-    succeeds(&["backup", "--force", "--to", &file, "--url", &wrong.url(), "--user", "root:golden"]);
+    is_kept("records no cluster id");
 }
 
 #[test]
 fn response_of_another_server_or_endpoint_is_no_result() {
     let (files, node) = single_node(&[]);
     send(&node, Request::put(b"k", "v"));
-    for (status, headers) in [(200, ""), (204, ""), (404, ""), (503, ""), (404, NODE)] {
-        let server = FakeServer::start(move |_| response(status, headers, ""));
+    let same_cluster = format!("dunlin-cluster: {}\r\n", node.cluster_id());
+    for (status, headers) in [(200, ""), (204, ""), (404, ""), (503, ""), (404, &same_cluster)] {
+        let headers = headers.to_owned();
+        let server = FakeServer::start(move |_| response(status, &headers, ""));
         for line in ["get k", "put k v", "delete k"] {
             let (exit, output) = run(&Vec::from_iter(line.split(' ').chain(["--url", &server.url])));
             assert!(exit == Some(3) && output.contains("may or may not"), "{status}, {line}: {output}");
@@ -203,17 +203,4 @@ fn change_with_an_unknown_outcome_is_not_applied_again() {
         assert!(matches!(transaction.commit().await, Err(RequestError::Unavailable(_))));
         assert_eq!(COMMITS.load(Ordering::Relaxed), 2);
     });
-}
-
-#[test]
-fn update_computes_the_ttl_for_a_node_that_cannot_keep_it() {
-    let server = FakeServer::start(|line| {
-        if line.starts_with("GET") {
-            let times = "date: Sat, 01 Jan 2000 00:00:00 GMT\r\ndunlin-expires-at: 2000-01-01T00:01:00.000Z\r\n";
-            return response(200, &format!("{KEY}{times}"), "old");
-        }
-        response(if line.contains("?ttl=58000ms ") { 204 } else { 400 }, KEY, "")
-    });
-    let runtime = runtime();
-    assert_eq!(runtime.block_on(connect(&runtime, &server.url).update(b"k", |_| "new")), Ok(()));
 }
