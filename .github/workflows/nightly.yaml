@@ -16,8 +16,8 @@ defaults:
 env:
   # A million seeds for each run.
   SEED: ${{ github.run_number }}000000
-  # Release 0.1.0, the last one without the newest cluster version.
-  PREVIOUS_RELEASE: 5accb8035daee11421fa987d8d0747361935d26b
+  # Release 0.2.0, the last one without the newest cluster version.
+  PREVIOUS_RELEASE: f6d5c8d730b6c63c3546346ea5d0f32622c47a17
 
 jobs:
   # A new security advisory can fail these checks without any change.

@@ -25,6 +25,8 @@ EXPIRY_TOLERANCE_SECONDS = 20
 def create_namespaces(cluster: Cluster, binary: str) -> None:
     cluster.run(binary, "namespace set strong/ --consistency strong")
     cluster.run(binary, "namespace set indexed/ --index /city --compression zstd")
+    cluster.run(binary, "namespace set counted/ --type counter")
+    cluster.run(binary, "namespace set grouped/ --partition-segments 1")
 
 
 def secure(cluster: Cluster) -> None:
@@ -52,6 +54,8 @@ class Keys:
             db.put_file(f"{prefix}/large", io.BytesIO(LARGE))
         db.txn(then=[Put(f"strong/{name}-number", "40")])
         db.increment(f"strong/{name}-number", 2)
+        db.increment(f"counted/{name}", 7)
+        db.put(f"grouped/{name}/key", "text")
         for user, city in [("ada", "Rome"), ("bob", "Oslo"), ("ada", "Oslo"), ("bob", "Rome")]:
             db.put(f"indexed/{name}/{user}", json.dumps({"city": city}))
         wait_until(lambda: not any(db.get(f"{prefix}/expired") for prefix in self._expiries))
@@ -71,6 +75,8 @@ class Keys:
         assert len(list(db.list(f"strong/{name}/"))) == 2
         assert db.get(f"strong/{name}-number").text == "42"
         assert db.get(f"strong/{name}-number").revision
+        assert db.get(f"counted/{name}").text == "7"
+        assert [entry.text for entry in db.entries(f"grouped/{name}/")] == ["text"]
         found = db.find(where=[{"field": "/city", "eq": "Oslo"}], prefix=f"indexed/{name}/")
         assert [item.key for item in found] == [f"indexed/{name}/ada"]
 

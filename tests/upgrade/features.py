@@ -1,4 +1,4 @@
-"""The features of the newest cluster version. Each function uses one through node 0, and checks its result."""
+"""Features that depend on formats. Each function uses one through node 0, and checks its result."""
 
 import httpx
 from dev_cluster import wait_until
@@ -85,7 +85,11 @@ def disable_authentication(cluster: Cluster) -> None:
     wait_until(lambda: httpx.get(cluster.urls[0] + "/kv", trust_env=False).is_success)
 
 
-FEATURES = [
+# These are refused until the cluster has the newest version.
+NEW_FEATURES = []
+
+# These work between nodes of both binaries.
+SHARED_FEATURES = [
     keep_ttl,
     stored_headers,
     stored_headers_in_transaction,

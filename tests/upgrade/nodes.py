@@ -15,7 +15,7 @@ from dunlin import Client
 OLD = os.environ["DUNLIN_OLD_BINARY"]
 NEW = os.environ["DUNLIN_BINARY"]
 
-# The key also encrypts cluster backups. The old binary ignores variables that it does not know.
+# The key also encrypts cluster backups.
 ENVIRONMENT = os.environ | {"DUNLIN_STORAGE_ENCRYPTION_KEY": "5a" * 32, "DUNLIN_LIMITS_DRAIN_PERIOD": "0"}
 
 MAX_PORT_ATTEMPTS = 100

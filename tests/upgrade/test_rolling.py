@@ -7,7 +7,7 @@ from dev_cluster import wait_until
 from dunlin import Client, errors
 
 from dataset import Keys, Policies, Unfinished, create_namespaces, secure
-from features import FEATURES, disable_authentication
+from features import NEW_FEATURES, SHARED_FEATURES, disable_authentication
 from load import under_load
 from nodes import NEW, OLD, Cluster, Refused
 
@@ -45,15 +45,17 @@ class Rollout:
 
 
 def check_features_are_refused(cluster: Cluster) -> None:
-    for feature in [*FEATURES, disable_authentication]:
+    for feature in NEW_FEATURES:
         with pytest.raises(Refused, match="dunlin cluster upgrade"):
             feature(cluster)
 
 
-def check_upgrade_is_refused(cluster: Cluster) -> None:
+def check_mixed_binaries(cluster: Cluster) -> None:
     with pytest.raises(Refused, match="older binary"):
         cluster.run(NEW, "cluster upgrade")
     check_features_are_refused(cluster)
+    for feature in SHARED_FEATURES:
+        feature(cluster)
 
 
 def test_data_survives_upgrade_downgrade_and_new_cluster_version(tmp_path: Path) -> None:
@@ -64,14 +66,14 @@ def test_data_survives_upgrade_downgrade_and_new_cluster_version(tmp_path: Path)
         with cluster.client() as db:
             rollout = Rollout(cluster, db)
             with db.lock("strong/lock", ttl=60) as lock:
-                rollout.restart_all("up", NEW, check_upgrade_is_refused)
+                rollout.restart_all("up", NEW, check_mixed_binaries)
                 check_features_are_refused(cluster)
                 rollout.restart_all("back", OLD)
                 rollout.restart_all("again", NEW)
                 unfinished = Unfinished(cluster, db, "raise")
                 with under_load(cluster, "raise"):
                     cluster.run(NEW, "cluster upgrade")
-                    for feature in FEATURES:
+                    for feature in NEW_FEATURES:
                         feature(cluster)
                 unfinished.finish(cluster, db)
                 # The stores switch their format at this restart.
