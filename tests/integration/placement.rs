@@ -35,7 +35,7 @@ fn equal_nodes(count: usize) -> Vec<LayoutNode> {
 
 fn first(partitions: u32, replicas: usize, nodes: Vec<LayoutNode>) -> Layout {
     let layout = Layout::first(ClusterId(7), Partitioning::new(partitions).unwrap(), replicas, nodes).unwrap();
-    Layout { cluster_version: ClusterVersion::V1, ..layout }
+    Layout { cluster_version: ClusterVersion::FIRST, ..layout }
 }
 
 fn load(layout: &Layout, id: NodeId) -> usize {

@@ -316,7 +316,7 @@ impl RunConfig {
         let has_restarts = self.faults.contains(&Fault::Crash) && self.durability != Durability::Memory;
         self.mixed_versions = self.detection == Detection::Real && has_restarts && fork.chance(0.7);
         self.draw_counters(&mut fork.clone().fork());
-        self.partition_keys = !self.mixed_versions && fork.chance(0.5);
+        self.partition_keys = fork.chance(0.5);
         self.watched_prefixes = draw_watched_prefixes(self, &mut fork);
     }
 

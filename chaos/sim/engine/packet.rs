@@ -9,23 +9,22 @@ use dunlin_model::base::ClusterVersion;
 use std::rc::Rc;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// A message in transit. All its receivers share one copy.
+/// A message in transit, and the cluster version of its format. All its receivers share one copy.
 #[derive(Debug, Clone)]
 pub(crate) enum Packet {
-    Direct(Rc<Message>),
-    Encoded(Rc<[u8]>),
+    Direct(Rc<Message>, ClusterVersion),
+    Encoded(Rc<[u8]>, ClusterVersion),
 }
 
 impl Packet {
     /// Wraps a message. Fails if encoding and decoding do not reproduce it.
     pub(crate) fn pack(message: Message, encoding: Encoding, version: ClusterVersion) -> Result<Packet, String> {
         if encoding == Encoding::Direct {
-            return Ok(Packet::Direct(Rc::new(as_received(message, version))));
+            return Ok(Packet::Direct(Rc::new(message), version));
         }
         let mut bytes = Vec::new();
         message.encode(version, &mut bytes).map_err(|error| format!("cannot encode {message:?}: {error}"))?;
-        let packet = Packet::Encoded(bytes.into());
-        let message = as_received(message, version);
+        let packet = Packet::Encoded(bytes.into(), version);
         match packet.unpack(version)? {
             back if back == message => Ok(packet),
             back => Err(format!("{message:?} was decoded as {back:?}")),
@@ -35,41 +34,23 @@ impl Packet {
     /// Returns the encoded size in bytes, or 0 if the message is not encoded.
     pub(crate) fn size(&self) -> usize {
         match self {
-            Packet::Direct(_) => 0,
-            Packet::Encoded(bytes) => bytes.len(),
+            Packet::Direct(..) => 0,
+            Packet::Encoded(bytes, _) => bytes.len(),
         }
     }
 
     /// Returns a copy of the message, as a binary that supports cluster versions up to `newest` decodes it.
     pub(crate) fn unpack(&self, newest: ClusterVersion) -> Result<Message, String> {
         match self {
-            Packet::Direct(message) => Ok(Message::clone(message)),
-            Packet::Encoded(bytes) => {
-                Message::decode(bytes, newest).map_err(|error| format!("cannot decode a message: {error}"))
+            Packet::Direct(_, version) | Packet::Encoded(_, version) if *version > newest => {
+                Err(format!("cannot decode a message of cluster version {version}"))
+            }
+            Packet::Direct(message, _) => Ok(Message::clone(message)),
+            Packet::Encoded(bytes, _) => {
+                Message::decode(bytes).map_err(|error| format!("cannot decode a message: {error}"))
             }
         }
     }
-}
-
-/// Removes the fields that the formats of `version` lack. A listing must be correct without them.
-fn as_received(mut message: Message, version: ClusterVersion) -> Message {
-    if version >= ClusterVersion::V3 {
-        return message;
-    }
-    match &mut message {
-        Message::List(ListMessage::Request { query, known, .. }) => {
-            query.end.clear();
-            query.delimiter.clear();
-            query.copies = None;
-            *known = None;
-        }
-        Message::List(ListMessage::Response { page: Some(page), .. }) => {
-            page.copies.clear();
-            page.revisions = Default::default();
-        }
-        _ => {}
-    }
-    message
 }
 
 /// Returns a cheap hash of a message's main fields for the trace.
@@ -126,10 +107,6 @@ pub(crate) fn fingerprint(message: &Message) -> u64 {
         Message::Watch(WatchMessage::Close(session)) => [*session, 0, 0, 0],
         Message::Watch(WatchMessage::Requests(batch)) => [batch.session, batch.received, batch.first, 0],
         Message::Watch(WatchMessage::Updates(log, batch)) => [batch.session, batch.received, batch.first, *log],
-        Message::Watch(WatchMessage::Poll { next, .. }) => [next.log, next.offset, 0, 0],
-        Message::Watch(WatchMessage::Entries { first, keys, end }) => {
-            [first.log, first.offset, keys.len() as u64, *end]
-        }
         Message::Layout(message) => [hash_of_numbers(message), 0, 0, 0],
         Message::Run(report) => [report.serial, report.sender.position.log, u64::from(report.admits), 0],
         Message::Policy(message) => [hash_of_numbers(message), 0, 0, 0],
@@ -152,10 +129,12 @@ mod tests {
     #[test]
     fn truncated_encoding_is_reported() {
         let message = Message::AntiEntropy(AntiEntropyMessage::ClockQuery { session: 7, clocks: Vec::new() });
-        let Ok(Packet::Encoded(bytes)) = Packet::pack(message.clone(), Encoding::Wire, ClusterVersion::V2) else {
+        let Ok(Packet::Encoded(bytes, _)) = Packet::pack(message.clone(), Encoding::Wire, ClusterVersion::V3) else {
             panic!("expected an encoded packet")
         };
-        assert_eq!(Packet::Encoded(bytes.clone()).unpack(ClusterVersion::V2), Ok(message));
-        assert!(Packet::Encoded(bytes[..bytes.len() - 1].into()).unpack(ClusterVersion::V2).is_err());
+        assert_eq!(Packet::Encoded(bytes.clone(), ClusterVersion::V3).unpack(ClusterVersion::V3), Ok(message));
+        assert!(
+            Packet::Encoded(bytes[..bytes.len() - 1].into(), ClusterVersion::V3).unpack(ClusterVersion::V3).is_err()
+        );
     }
 }

@@ -2,7 +2,7 @@
 
 use dunlin_core::control::View;
 use dunlin_core::node::{Effect, Input, Node};
-use dunlin_core::replication::{Command, Failure, Message, Operation, Outcome};
+use dunlin_core::replication::{Command, Failure, Message, Operation, Outcome, ReportMessage};
 use dunlin_core::usage::{QuotaDecision, QuotaEffect, QuotaInput, QuotaNode, UsageCache, UsageScan};
 use dunlin_model::base::{KeyPrefix, Now, Time, WallTime};
 use dunlin_model::policy::Namespaces;
@@ -55,7 +55,10 @@ impl QuotaDriver {
             for effect in self.quotas.handle(now.time, input) {
                 match effect {
                     QuotaEffect::Send(to, message) => {
-                        effects.push(Effect::Send { to: to.into_iter().collect(), message: Message::Report(message) });
+                        effects.push(Effect::Send {
+                            to: to.into_iter().collect(),
+                            message: Message::Report(ReportMessage::Quota(message)),
+                        });
                     }
                     QuotaEffect::Scan(id, prefixes) => {
                         let Ok(scan) = scan(&prefixes) else { continue };
@@ -81,7 +84,7 @@ impl QuotaDriver {
     /// Returns the input if the core must handle it now.
     fn intercept(&mut self, now: Time, input: Input, effects: &mut Vec<Effect>) -> Option<Input> {
         match &input {
-            Input::Message { from, message: Message::Report(message) } => {
+            Input::Message { from, message: Message::Report(ReportMessage::Quota(message)) } => {
                 self.inputs.push_back(QuotaInput::Message(*from, message.clone()));
                 return None;
             }

@@ -1,14 +1,14 @@
 //! Format compatibility: every checked-in golden data directory must open with its expected contents.
 
-use dunlin_model::base::{ClusterVersion, VersionRange};
+use dunlin_model::base::VersionRange;
 use dunlin_sim::crash::golden::{EXPECTED, formats, make, read};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::PathBuf;
 
-/// Returns the files and the expected contents of a version's golden store.
-fn golden(version: ClusterVersion) -> (BTreeMap<String, Vec<u8>>, String) {
-    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("../../tests/golden/v{version}/store"));
+/// Returns the files and the expected contents of the store in a golden directory.
+fn golden(directory: &str) -> (BTreeMap<String, Vec<u8>>, String) {
+    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("../../tests/golden/{directory}/store"));
     let files = fs::read_dir(path).expect("run `chaos golden --dir tests/golden/vN/store`").map(|entry| entry.unwrap());
     let mut files: BTreeMap<String, Vec<u8>> =
         files.map(|file| (file.file_name().into_string().unwrap(), fs::read(file.path()).unwrap())).collect();
@@ -18,11 +18,11 @@ fn golden(version: ClusterVersion) -> (BTreeMap<String, Vec<u8>>, String) {
 
 #[test]
 fn store_of_every_earlier_version_opens_with_all_keys_clocks_and_hints() {
-    for version in (VersionRange { oldest: ClusterVersion::V1, ..VersionRange::SUPPORTED }).iter() {
-        let (files, expected) = golden(version);
-        assert_eq!(read(&files).unwrap(), expected, "{version}");
-        assert!(expected.starts_with("actor 0000000000000007, SameActor, found ["), "{version}: {expected}");
-        assert!(expected.contains("partition 0: complete") && expected.contains(" bytes, xxh3 "), "{version}");
+    for directory in VersionRange::SUPPORTED.iter().map(|version| format!("v{version}")).chain(["upgraded".into()]) {
+        let (files, expected) = golden(&directory);
+        assert_eq!(read(&files).unwrap(), expected, "{directory}");
+        assert!(expected.starts_with("actor 0000000000000007, SameActor, found ["), "{directory}: {expected}");
+        assert!(expected.contains("partition 0: complete") && expected.contains(" bytes, xxh3 "), "{directory}");
     }
 }
 
@@ -32,13 +32,13 @@ fn store_writes_the_formats_of_its_cluster_version() {
         let written = formats(&make(version).0);
         let kinds: BTreeSet<&str> = written.iter().map(|(kind, _)| kind.as_str()).collect();
         assert_eq!(kinds, ["checkpoint", "frame", "keys", "manifest", "segment"].into());
-        assert_eq!(written, formats(&golden(version).0), "see \"Changing a format\" in CONTRIBUTING.md");
+        assert_eq!(written, formats(&golden(&format!("v{version}")).0), "see \"Changing a format\" in CONTRIBUTING.md");
     }
 }
 
 #[test]
 fn changed_golden_directory_is_detected() {
-    let (mut files, expected) = make(ClusterVersion::V1);
+    let (mut files, expected) = make(VersionRange::SUPPORTED.newest);
     assert_eq!(read(&files).unwrap(), expected);
     files.retain(|name, _| !name.starts_with("checkpoint-"));
     assert_ne!(read(&files).unwrap(), expected);

@@ -159,10 +159,7 @@ impl BulkReaders {
         let prefix = self.cluster.pick(prefixes);
         let bound = || if self.cluster.chance(BOUNDS) { self.cluster.pick(bounds).into() } else { Bytes::new() };
         let mut query = KeyQuery { prefix: prefix.into(), from: bound(), end: bound(), ..KeyQuery::default() };
-        // The oldest cluster version cannot list in reverse.
-        if !config.mixed_versions {
-            query.direction = self.cluster.pick(&[Direction::Ascending, Direction::Descending]);
-        }
+        query.direction = self.cluster.pick(&[Direction::Ascending, Direction::Descending]);
         if self.random.chance(QUERIES)
             && let Some(value) = self.random.pick(&self.recent_values)
         {

@@ -188,7 +188,7 @@ fn only_namespace_changes_publish_a_view_and_only_once_durable() {
 fn upgrade_needs_all_nodes_of_the_layout_and_all_reachable_gateways() {
     let layout =
         Layout::first(CLUSTER, Partitioning::new(1).unwrap(), 2, [1, 2].map(LayoutNode::numbered).into()).unwrap();
-    let layout = Arc::new(Layout { cluster_version: ClusterVersion::V1, ..layout });
+    let layout = Arc::new(Layout { cluster_version: ClusterVersion::FIRST, ..layout });
     let target = |binaries: [u8; 3], down: u64| {
         let member = |(node, newest)| {
             let mut identity = Identity::clone(&control(&layout, node).members().get(&NodeId(node)).unwrap().identity);

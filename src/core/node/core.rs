@@ -13,7 +13,7 @@ use crate::control::View;
 use crate::replication::{
     AntiEntropyMessage, Failure, Message, Outcome, ReadReply, StrongMessage, StrongRequest, StrongResponse,
 };
-use dunlin_model::base::{ClusterVersion, Key, NodeId, Nodes, Now, Random, Time};
+use dunlin_model::base::{Key, NodeId, Nodes, Now, Random, Time};
 use dunlin_model::causal::{Actor, DotSet};
 use dunlin_model::ring::PartitionId;
 use dunlin_store::{RecordLocation, RecordOwner, Recovered};
@@ -198,10 +198,10 @@ impl Node {
             let in_flight = appended.chain(store.loads().expiry_reads()).collect();
             stopped.push(shard.expiry_mut().pending_checks(in_flight).take(MAX_SAVED_EXPIRIES / shards).collect());
         }
-        if stopped.len() < shards || self.view.layouts.newest().cluster_version < ClusterVersion::V3 {
+        if stopped.len() < shards {
             return None;
         }
-        let change_log = self.follower.log().save(&self.view, shards).map(Into::into);
+        let change_log = self.follower.log().save(shards).map(Into::into);
         SavedState { change_log, expiries: stopped.concat() }.encode()
     }
 

@@ -119,7 +119,6 @@ impl Sharding {
                     self.of(self.partitioning.partition_of_hash(*hash))
                 }
                 StrongRequest::ListOpen => self.of_id(*id),
-                StrongRequest::Execute { .. } => 0,
             },
             Message::List(ListMessage::Request { request, .. }) => self.spread(*request),
             Message::List(ListMessage::Response { request, .. } | ListMessage::Unchanged { request }) => {

@@ -44,10 +44,10 @@ pub enum Operation {
         /// A precondition, checked against a quorum read before anything is written.
         condition: Condition,
     },
-    /// Writes a convergent counter. Requires cluster version 3 and an eventual key.
+    /// Writes a convergent counter. Requires an eventual key.
     Counter(CounterOperation),
     /// Changes the JSON value of the key if the condition holds. The outcome is that of reading the new version, with the
-    /// durable copies as `responses`. Requires cluster version 3.
+    /// durable copies as `responses`.
     Patch(ContentPatch, Condition),
 }
 
@@ -106,7 +106,7 @@ pub struct NewContent {
     pub value: Bytes,
     /// The content type, as given by the client.
     pub content_type: String,
-    /// The `Dunlin-Meta-*` headers as (name, value), sorted by name. From cluster version 3, a name that starts with `:`
+    /// The `Dunlin-Meta-*` headers as (name, value), sorted by name. A name that starts with `:`
     /// is that of a stored standard header.
     pub metadata: Vec<(String, String)>,
     /// When the value expires.
@@ -122,7 +122,7 @@ pub struct NewContent {
 pub enum NewExpiry {
     /// A time to live in milliseconds, counted from the write. With `None` the version does not expire.
     Ttl(Option<u64>),
-    /// The expiry time of the superseded version, which may have none. Requires cluster version 3.
+    /// The expiry time of the superseded version, which may have none.
     Keep(IfAbsent),
 }
 
@@ -490,7 +490,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ttl_has_the_encoding_of_cluster_version_1_and_keep_has_another() {
+    fn ttl_is_encoded_as_an_optional_number_and_keep_is_not() {
         for ttl_ms in [None, Some(1), Some(u64::MAX)] {
             assert_eq!(rmp_serde::to_vec(&NewExpiry::Ttl(ttl_ms)).unwrap(), rmp_serde::to_vec(&ttl_ms).unwrap());
             for expiry in [NewExpiry::Ttl(ttl_ms), NewExpiry::Keep(IfAbsent { ttl_ms })] {

@@ -4,16 +4,14 @@ use super::{
     AntiEntropyMessage, Command, LayoutMessage, Outcome, PolicyMessage, QuotaMessage, RunReport, StrongMessage,
     TimeMessage, WatchMessage,
 };
-use bytes::Bytes;
-use dunlin_model::base::{ClusterVersion, Direction, Key, KeyPrefix, NodeId, Tenant};
+use dunlin_model::base::{ClusterVersion, Key, NodeId};
 use dunlin_model::causal::{Actor, DotSet, Filled, Outline};
-use dunlin_model::filter::Filter;
 use dunlin_model::register::Stamp;
 use dunlin_model::ring::PartitionId;
-use dunlin_store::{KeyPage, KeyQuery, PageEnd};
+use dunlin_store::{KeyPage, KeyQuery};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// The tags of [`Message::encode`]. In MessagePack they are negative integers, with which no other message starts.
 const READ: u8 = 0xe0;
@@ -101,9 +99,9 @@ pub enum Message {
     /// Like [`Message::Replicate`], for a large strong write. The receiver takes the state from the chosen register with
     /// this stamp, so that the value crosses the link only once.
     ReplicateChosen(Stamp, Box<ReplicateRequest>),
-    /// A message of the check that precedes the purge of deleted counters. Requires cluster version 3.
+    /// A message of the check that precedes the purge of deleted counters.
     HintCheck(HintCheckMessage),
-    /// Requests the receiver's permit to coordinate conditional writes (permit rule). Requires cluster version 3.
+    /// Requests the receiver's permit to coordinate conditional writes (permit rule).
     PermitRequest {
         /// The partition of the writes.
         partition: PartitionId,
@@ -125,42 +123,31 @@ impl Message {
     /// Maximum nesting depth of an encoded message. Valid messages reach about ten.
     const MAX_DEPTH: usize = 32;
 
-    /// Appends the message to `buffer` in the wire encoding of `version`, which is MessagePack.
+    /// Appends the message to `buffer` in the wire encoding of a cluster version. All supported versions use the same MessagePack.
     ///
-    /// A message is a map from the name of its variant to its fields. From cluster version 2, the four messages of quorum
-    /// reads and writes are a one-byte tag followed by the fields. Version 3 appends fields to those of listings.
-    pub fn encode(&self, version: ClusterVersion, buffer: &mut Vec<u8>) -> Result<(), rmp_serde::encode::Error> {
+    /// A message is a map from the name of its variant to its fields. The four messages of quorum reads and writes are a
+    /// one-byte tag followed by the fields.
+    pub fn encode(&self, _version: ClusterVersion, buffer: &mut Vec<u8>) -> Result<(), rmp_serde::encode::Error> {
         fn tagged(buffer: &mut Vec<u8>, tag: u8, fields: impl Serialize) -> Result<(), rmp_serde::encode::Error> {
             buffer.push(tag);
             rmp_serde::encode::write(buffer, &fields)
         }
-        if version < ClusterVersion::V3
-            && let Message::List(message) = self
-            && let Some(message) = message.as_v2()
-        {
-            return rmp_serde::encode::write(buffer, &BTreeMap::from([("List", message)]));
-        }
-        match (version >= ClusterVersion::V2, self) {
-            (true, Message::Read(request)) => tagged(buffer, READ, request),
-            (true, Message::ReadResponse { request, reply }) => tagged(buffer, READ_RESPONSE, (request, reply)),
-            (true, Message::Replicate(request)) => tagged(buffer, REPLICATE, request),
-            (true, Message::ReplicateResponse { request, reply }) => {
-                tagged(buffer, REPLICATE_RESPONSE, (request, reply))
-            }
+        match self {
+            Message::Read(request) => tagged(buffer, READ, request),
+            Message::ReadResponse { request, reply } => tagged(buffer, READ_RESPONSE, (request, reply)),
+            Message::Replicate(request) => tagged(buffer, REPLICATE, request),
+            Message::ReplicateResponse { request, reply } => tagged(buffer, REPLICATE_RESPONSE, (request, reply)),
             _ => rmp_serde::encode::write(buffer, self),
         }
     }
 
-    /// Reverses [`Message::encode`] for any version up to `newest`, because nodes do not switch at the same time. Fails
+    /// Reverses [`Message::encode`] for any supported version, because nodes do not switch at the same time. Fails
     /// if the message is malformed or nested too deeply.
-    pub fn decode(bytes: &[u8], newest: ClusterVersion) -> Result<Message, rmp_serde::decode::Error> {
+    pub fn decode(bytes: &[u8]) -> Result<Message, rmp_serde::decode::Error> {
         fn value<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, rmp_serde::decode::Error> {
             let mut deserializer = rmp_serde::Deserializer::from_read_ref(bytes);
             deserializer.set_max_depth(Message::MAX_DEPTH);
             T::deserialize(&mut deserializer)
-        }
-        if newest < ClusterVersion::V2 {
-            return value(bytes);
         }
         match bytes.split_first() {
             Some((&READ, fields)) => value(fields).map(Message::Read),
@@ -191,26 +178,12 @@ pub enum ReportMessage {
         /// The report, in the format of the HTTP API.
         json: String,
     },
-    /// Requests the size of the receiver's data under a prefix. It is repeated until the response arrives.
-    UsageRequest {
-        /// A random id for the request.
-        request: u64,
-        /// The prefix of a namespace.
-        prefix: KeyPrefix,
-    },
-    /// The response to [`ReportMessage::UsageRequest`].
-    UsageResponse {
-        /// The id from the request.
-        request: u64,
-        /// The uncompressed bytes in each partition that has any.
-        bytes: BTreeMap<PartitionId, u64>,
-    },
     /// Samples and events for the receiver's history of the cluster.
     History {
         /// JSON, so that a receiver can ignore the parts that a later version adds.
         json: String,
     },
-    /// Replaces the messages about usage from cluster version 3 on.
+    /// A message about quotas and the sizes of namespaces.
     Quota(QuotaMessage),
 }
 
@@ -473,7 +446,6 @@ pub enum ListMessage {
         /// The layout version that the sender uses for reads.
         layout: u64,
         /// The fingerprint of the sender's own replicas of these partitions, if it lists them too.
-        #[serde(default)]
         known: Option<u64>,
     },
     /// The response to [`ListMessage::Request`].
@@ -491,35 +463,4 @@ pub enum ListMessage {
         /// The id from the request.
         request: u64,
     },
-}
-
-/// A [`ListMessage`] with only the fields of cluster versions 1 and 2.
-#[derive(Serialize)]
-enum ListMessageV2<'a> {
-    Request(u64, (&'a Bytes, &'a Bytes, usize, Option<&'a Filter>, Tenant), &'a [PartitionId], u64),
-    Response(u64, Option<(&'a [Key], &'a PageEnd, &'a [u64])>, &'a [PartitionId]),
-}
-
-impl ListMessage {
-    /// Omits the fields of cluster version 3. The coordinator applies the upper bound and the delimiter itself.
-    ///
-    /// Returns `None` if that would change the order. Such a listing starts only under version 3, so all nodes can decode it,
-    /// even if the sender has not switched yet.
-    fn as_v2(&self) -> Option<ListMessageV2<'_>> {
-        match self {
-            ListMessage::Request { query, .. } if query.direction == Direction::Descending || query.order.is_some() => {
-                None
-            }
-            ListMessage::Unchanged { .. } => None,
-            ListMessage::Request { request, query, partitions, layout, .. } => {
-                let query = (&query.prefix, &query.from, query.limit, query.filter.as_deref(), query.tenant);
-                Some(ListMessageV2::Request(*request, query, partitions, *layout))
-            }
-            ListMessage::Response { page: Some(page), .. } if !page.terms.is_empty() => None,
-            ListMessage::Response { request, page, refused } => {
-                let page = page.as_ref().map(|page| (page.keys.as_slice(), &page.reach, page.entry_hashes.as_slice()));
-                Some(ListMessageV2::Response(*request, page, refused))
-            }
-        }
-    }
 }

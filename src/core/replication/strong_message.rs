@@ -57,28 +57,18 @@ pub enum StrongRequest {
         #[serde(default, skip_serializing_if = "Explain::is_no")]
         explain: Explain,
     },
-    /// Like `Enqueue`, for the only queue of a cluster below version 3.
-    Execute {
-        /// The transaction.
-        transaction: Transaction,
-        /// The time in milliseconds for which the sender waits.
-        timeout_ms: u64,
-        /// Whether the response should be [`StrongResponse::Explained`].
-        #[serde(default, skip_serializing_if = "Explain::is_no")]
-        explain: Explain,
-    },
     /// Requests the receiver's open interactive transactions.
     ListOpen,
-    /// Like `ListUnstored`, for one partition. Requires cluster version 3.
+    /// Like `ListUnstored`, for one partition.
     ReadRegister(PartitionId, Bytes),
-    /// Like `ListUnstored`, without the heads of the registers. Requires cluster version 3.
+    /// Like `ListUnstored`, without the heads of the registers.
     SummarizeUnstored {
         /// The prefix of the keys.
         prefix: Bytes,
         /// The sender's only live layout version.
         layout: u64,
     },
-    /// Queues a contended transaction at the receiver. Transports must deliver it at most once. Requires cluster version 3.
+    /// Queues a contended transaction at the receiver. Transports must deliver it at most once.
     Enqueue {
         /// The [`KeyGroup::root`] of the transaction's keys. Its partition selects the shard.
         root: u64,
@@ -91,7 +81,7 @@ pub enum StrongRequest {
         /// Whether the response should be [`StrongResponse::Explained`].
         explain: Explain,
     },
-    /// Moves the key with this hash to a group, unless it is in an older one. Requires cluster version 3.
+    /// Moves the key with this hash to a group, unless it is in an older one.
     JoinGroup(u64, KeyGroup),
 }
 
@@ -128,7 +118,7 @@ pub enum StrongResponse {
     Unstored(Vec<(PartitionId, VoteReport<Vec<Key>>)>),
     /// The response to [`StrongRequest::Propose`].
     Proposed(Result<StepResult, Failure>),
-    /// The response to [`StrongRequest::Continue`], [`StrongRequest::Execute`], [`StrongRequest::Enqueue`] or
+    /// The response to [`StrongRequest::Continue`], [`StrongRequest::Enqueue`] or
     /// [`StrongRequest::ListOpen`].
     Outcome(Outcome),
     /// The response to a [`super::Message::Replicate`] of a pending write.
@@ -226,7 +216,7 @@ pub enum Step {
     Flush,
     /// Like `Flush`, but the proposer also moves the voters toward the newest owners.
     Enroll,
-    /// Makes the proposer delay writes (hold rule). Returns [`StepResult::Held`]. Requires cluster version 3.
+    /// Makes the proposer delay writes (hold rule). Returns [`StepResult::Held`].
     Hold {
         /// The prefix of the keys.
         prefix: Bytes,
@@ -298,13 +288,7 @@ pub enum StepResult {
 impl StrongRequest {
     /// Returns whether a duplicate of the request could be executed twice.
     pub fn is_at_most_once(&self) -> bool {
-        matches!(
-            self,
-            StrongRequest::Propose { .. }
-                | StrongRequest::Continue { .. }
-                | StrongRequest::Execute { .. }
-                | StrongRequest::Enqueue { .. }
-        )
+        matches!(self, StrongRequest::Propose { .. } | StrongRequest::Continue { .. } | StrongRequest::Enqueue { .. })
     }
 }
 

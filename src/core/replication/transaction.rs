@@ -156,7 +156,7 @@ pub enum KeyOperation {
     /// Sets the TTL in milliseconds, or removes it. The key keeps its revision. For an absent key, the outcome is that of
     /// reading it.
     Touch(Option<u64>),
-    /// Changes a JSON value. The outcome is that of reading the new value. Requires cluster version 3.
+    /// Changes a JSON value. The outcome is that of reading the new value.
     Patch(ContentPatch),
 }
 

@@ -66,7 +66,7 @@ fn read(path: &Path) -> io::Result<Option<String>> {
 }
 
 /// Returns `None` if the file is missing, unreadable or corrupt. Fails if access is denied: the file is then intact, and is
-/// newer than its copy if another user has restored it or has run an older release.
+/// newer than its copy if another user has restored it.
 fn valid_text(contents: io::Result<Option<String>>) -> io::Result<Option<String>> {
     match contents {
         Ok(text) => Ok(text.filter(|text| is_intact(text) && serde_json::from_str::<IgnoredAny>(text).is_ok())),

@@ -1,13 +1,12 @@
 //! The files that hold the live layouts and the Paxos acceptor state for the next one.
 //!
-//! `layouts.json` is a snapshot of the whole state. From cluster version 3, a later state with no new layout is saved in
+//! `layouts.json` is a snapshot of the whole state. A later state with no new layout is saved in
 //! the much smaller `layout-progress.json`, which applies only to the snapshot whose id it has.
 
 use super::checksum::{REMEDY, is_intact, read_or_copy, write_with_copy};
 use super::identity::{NodeIdentity, PriorMembership};
 use crate::process::error::ServeError;
 use dunlin_core::control::{DiskLoss, LayoutProgress, LayoutState};
-use dunlin_model::base::ClusterVersion;
 use dunlin_store::{OpenOutcome, Recovered};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -43,7 +42,7 @@ struct FileContents<'a, T> {
 #[derive(Debug, Serialize, Deserialize)]
 struct Header {
     format: u32,
-    /// A random number. Absent before cluster version 3.
+    /// A random number. Absent in a snapshot that no progress can follow.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     snapshot_id: Option<u64>,
 }
@@ -71,9 +70,7 @@ impl LayoutWriter {
     ) -> impl Future<Output = Result<(), ServeError>> + use<> {
         let progress = self.snapshot.as_ref().and_then(|(_, snapshot)| state.progress_since(snapshot));
         if progress.is_none() {
-            // An older binary would ignore the progress, and with it Paxos promises (version rule).
-            let allows_progress = state.newest().cluster_version >= ClusterVersion::V3;
-            self.snapshot = if allows_progress { Some((rand::random(), state.clone())) } else { None };
+            self.snapshot = Some((rand::random(), state.clone()));
         }
         let snapshot_id = self.snapshot.as_ref().map(|(id, _)| *id);
         let directory = self.directory.clone();
@@ -211,8 +208,8 @@ mod tests {
         super::parse(text).map(|(_, state)| state)
     }
 
-    fn state_with(version: u64, cluster_version: ClusterVersion) -> LayoutState {
-        LayoutState::new(Layout { version, cluster_version, ..Layout::clone(parse(GOLDEN).unwrap().newest()) }.into())
+    fn state_with(version: u64) -> LayoutState {
+        LayoutState::new(Layout { version, ..Layout::clone(parse(GOLDEN).unwrap().newest()) }.into())
     }
 
     /// Saves `state`, checks that it can be loaded, and returns the state in the snapshot.
@@ -226,7 +223,7 @@ mod tests {
     async fn directory_with_progress() -> (tempfile::TempDir, LayoutState) {
         let directory = tempfile::tempdir().unwrap();
         let mut writer = LayoutWriter::new(directory.path().into());
-        let first = state_with(2, ClusterVersion::V3);
+        let first = state_with(2);
         snapshot_after(&mut writer, &first).await;
         let second = first.after_loss(DiskLoss::Empty);
         snapshot_after(&mut writer, &second).await;
@@ -238,23 +235,12 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let mut writer = LayoutWriter::new(directory.path().into());
         for version in [2, 3] {
-            let state = state_with(version, ClusterVersion::V3);
+            let state = state_with(version);
             assert_eq!(snapshot_after(&mut writer, &state).await, state);
             assert_eq!(snapshot_after(&mut writer, &state.clone().after_loss(DiskLoss::Empty)).await, state);
         }
         // The old progress must not apply to a new snapshot, even if that has the same contents.
-        snapshot_after(&mut LayoutWriter::new(directory.path().into()), &state_with(3, ClusterVersion::V3)).await;
-    }
-
-    #[tokio::test]
-    async fn whole_state_is_in_one_file_before_cluster_version_3() {
-        let directory = tempfile::tempdir().unwrap();
-        let mut writer = LayoutWriter::new(directory.path().into());
-        let first = state_with(2, ClusterVersion::V2);
-        for state in [first.clone(), first.after_loss(DiskLoss::Empty)] {
-            assert_eq!(snapshot_after(&mut writer, &state).await, state);
-        }
-        assert!(!directory.path().join(PROGRESS_FILE).exists());
+        snapshot_after(&mut LayoutWriter::new(directory.path().into()), &state_with(3)).await;
     }
 
     #[tokio::test]

@@ -15,7 +15,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use dunlin_api::header::NEXT;
 use dunlin_api::{Count, Folder, Page, Query, text_or_base64};
-use dunlin_model::base::{ClusterVersion, Direction};
+use dunlin_model::base::Direction;
 use dunlin_runtime::service::{ListPage, Listing, ServiceError};
 use futures_util::{Stream, stream};
 use hyper::{Method, StatusCode};
@@ -75,8 +75,7 @@ async fn respond(request: ApiRequest, query: ListQuery) -> Result<Response, Prob
     let mut listing = state.service.list(&caller, &request)?;
     let is_query = request.filter.is_some() || head.method == Method::POST;
     let plan = is_query.then(|| listing.plan().name());
-    let version = ClusterVersion(state.service.core().status().cluster_version);
-    let cursor = |next: Option<&[u8]>| next.map(|next| encode_cursor(next, &request, version));
+    let cursor = |next: Option<&[u8]>| next.map(|next| encode_cursor(next, &request));
     let problem = |error| match error {
         ServiceError::InvalidPattern(error) => {
             invalid_at(field_paths.get(error.condition).map_or("where", String::as_str), error)

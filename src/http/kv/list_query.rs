@@ -11,7 +11,7 @@ use dunlin_api::Code;
 use dunlin_core::replication::MAX_PAGE_KEYS;
 use dunlin_model::base::limits::MAX_KEY_BYTES;
 use dunlin_model::base::varint::{put_varint, take_bytes, take_varint};
-use dunlin_model::base::{ClusterVersion, Direction, successor};
+use dunlin_model::base::{Direction, successor};
 use dunlin_model::filter::{Filter, JsonText, Pointer};
 use dunlin_runtime::service::{ListDetail, ListRequest, RequestOptions};
 use serde_json::Value;
@@ -177,13 +177,12 @@ fn parameter_bytes(name: &str, value: Value) -> Result<Vec<u8>, Problem> {
     }
 }
 
-/// Returns a cursor that resumes the listing of `request` at the bound `next`, and that all nodes of `version` can read if
-/// they can serve the request.
+/// Returns a cursor that resumes the listing of `request` at the bound `next`.
 ///
 /// The cursor is base64url of the format byte, a checksum and the fields. It is not signed, because forging one is equivalent to
 /// choosing the bounds. The checksum detects truncation, and the use in another kind of listing.
-pub(super) fn encode_cursor(next: &[u8], request: &ListRequest, version: ClusterVersion) -> String {
-    let has_bounds = !request.end.is_empty() || (!request.start.is_empty() && version >= ClusterVersion::V3);
+pub(super) fn encode_cursor(next: &[u8], request: &ListRequest) -> String {
+    let has_bounds = !request.end.is_empty() || !request.start.is_empty();
     let (format, fields) = match next.strip_suffix(&[0]) {
         Some(last) if is_plain(request) && !has_bounds => (KEY_CURSOR, last.to_vec()),
         _ => {
@@ -283,7 +282,7 @@ mod tests {
         for kind in kinds {
             for bounds in ["", r#""start":"a","#, r#""start":"a","end_b64":"/w==","#] {
                 let first = parse(kind, bounds, "").unwrap();
-                let cursor = encode_cursor(b"b\0", &first, ClusterVersion::V3);
+                let cursor = encode_cursor(b"b\0", &first);
                 let second = Some(ListRequest { resume: "b\0".into(), ..first });
                 assert_eq!(parse(kind, bounds, &cursor), second);
                 assert_eq!(parse(kind, "", &cursor), second);
@@ -297,7 +296,7 @@ mod tests {
     fn cursor_resumes_after_its_key_and_only_with_its_prefix() {
         let checksum = xxh3_64_with_seed(b"ab", xxh3_64(b"a")).to_le_bytes();
         let cursor = URL_SAFE_NO_PAD.encode([&[1][..], &checksum, b"ab"].concat());
-        assert_eq!(encode_cursor(b"ab\0", &parse("prefix=a&start=aa").unwrap().request, ClusterVersion::V2), cursor);
+        assert_eq!(encode_cursor(b"ab\0", &parse("prefix=a").unwrap().request), cursor);
         assert_eq!(&parse(&format!("prefix=a&cursor={cursor}")).unwrap().request.resume[..], b"ab\0");
         assert!(parse(&format!("prefix=b&cursor={cursor}")).is_err());
         assert!(parse(&format!("prefix=a&cursor={}", &cursor[1..])).is_err());

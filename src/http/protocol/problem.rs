@@ -178,9 +178,6 @@ impl From<ServiceError> for Problem {
             ServiceError::QuorumOfStrongKey(name) => {
                 Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some(name.into()))
             }
-            ServiceError::UpgradeRequired { parameter, .. } => {
-                Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some(parameter))
-            }
             ServiceError::WriteOfCounter => Problem::new(Code::WrongType, detail).not_applied().not_retryable(),
             ServiceError::CounterInTransaction => Problem::new(Code::NotStrong, detail).not_applied().not_retryable(),
             ServiceError::NotCounter(key) => {

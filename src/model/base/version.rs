@@ -3,17 +3,17 @@
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
+/// The release that raises a cluster to the oldest version of [`VersionRange::SUPPORTED`].
+const PREVIOUS_RELEASE: &str = "0.2.0";
+
 /// A set of message and file formats. The layout names the version in effect, which never decreases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ClusterVersion(pub u8);
 
 impl ClusterVersion {
-    /// The first version.
-    pub const V1: Self = Self(1);
-    /// Records and checkpoints have no dot counters, and the messages of reads and writes have one-byte tags.
-    pub const V2: Self = Self(2);
-    /// Users and namespaces merge per field, the policy document is larger, values can have stored HTTP headers, and
-    /// keys can have partition keys.
+    /// The version of a layout that names none. A cluster keeps its first layout and its records when its version rises.
+    pub const FIRST: Self = Self(1);
+    /// The formats of release 0.2.0.
     pub const V3: Self = Self(3);
     /// The formats of release 0.3.0.
     pub const V4: Self = Self(4);
@@ -21,7 +21,7 @@ impl ClusterVersion {
 
 impl Default for ClusterVersion {
     fn default() -> Self {
-        Self::V1
+        Self::FIRST
     }
 }
 
@@ -36,7 +36,7 @@ pub struct VersionRange {
 
 impl VersionRange {
     /// The range of this binary.
-    pub const SUPPORTED: Self = Self { oldest: ClusterVersion::V1, newest: ClusterVersion::V4 };
+    pub const SUPPORTED: Self = Self { oldest: ClusterVersion::V3, newest: ClusterVersion::V4 };
 
     /// Returns the versions in ascending order.
     pub fn iter(self) -> impl Iterator<Item = ClusterVersion> {
@@ -116,8 +116,8 @@ pub enum VersionError {
     },
     /// The cluster needs an intermediate upgrade.
     #[error(
-        "this binary is too new: the cluster version is {version}, and it supports {supported}. First install the last \
-         release that supports cluster version {version} on all nodes, and run `dunlin cluster upgrade`"
+        "this binary is too new: the cluster version is {version}, and it supports {supported}. First install release \
+         {PREVIOUS_RELEASE} on all nodes, and run `dunlin cluster upgrade`"
     )]
     TooNew {
         /// The range of the binary.

@@ -17,7 +17,7 @@ pub struct Content {
     pub value: Bytes,
     /// The content type, as given by the client.
     pub content_type: String,
-    /// The `Dunlin-Meta-*` headers as (name, value), sorted by name. From cluster version 3, a name that starts with `:`
+    /// The `Dunlin-Meta-*` headers as (name, value), sorted by name. A name that starts with `:`
     /// is that of a stored standard header.
     pub metadata: Vec<(String, String)>,
     /// When the coordinator created the version. Used only to select the newest sibling.
@@ -46,7 +46,7 @@ pub enum WriteMode {
     /// Only the expiry of a strong key was changed. Clients still see this earlier revision.
     Touch(u64),
     /// The value is an encoded [`super::Counter`], which readers join with its siblings. The expiry time only schedules
-    /// its cleanup. Requires cluster version 3.
+    /// its cleanup.
     Counter,
 }
 

@@ -2,11 +2,11 @@
 
 use super::entry::PolicyEntry;
 use super::limits::{
-    AUTHENTICATION_ENTRY, KindLimit, MAX_DECODED_BYTES, MAX_DECODED_ENTRIES, MAX_NAME_BYTES, MAX_TOMBSTONES,
-    MAX_VALUE_BYTES, PolicyError, RESERVED_BYTES, max_document_bytes,
+    AUTHENTICATION_ENTRY, KindLimit, MAX_DECODED_BYTES, MAX_DECODED_ENTRIES, MAX_DOCUMENT_BYTES, MAX_NAME_BYTES,
+    MAX_TOMBSTONES, MAX_VALUE_BYTES, PolicyError, RESERVED_BYTES,
 };
 use super::updates::PolicyVersion;
-use crate::base::{ClusterVersion, HybridTime, NodeId, VersionRange, WallTime};
+use crate::base::{HybridTime, NodeId, WallTime};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::cmp::Ordering;
@@ -43,7 +43,7 @@ pub enum PolicyEdit {
     Set(String),
     /// Sets fields of a JSON object, and removes those that are null. Fails if the entry does not exist.
     ///
-    /// From cluster version 3 on, it merges with concurrent updates of other fields, and a concurrent removal wins.
+    /// It merges with concurrent updates of other fields, and a concurrent removal wins.
     Update(Map<String, Value>),
     /// Like `Update`, but creates an absent entry.
     Upsert(Map<String, Value>),
@@ -102,7 +102,7 @@ impl Policies {
         self.entries.is_empty() && self.horizon == HybridTime::default()
     }
 
-    /// Sets an entry, or removes it if `value` is `None`. Fails like [`Self::edited`] under the newest cluster version.
+    /// Sets an entry, or removes it if `value` is `None`. Fails like [`Self::edited`].
     pub fn write(
         &mut self,
         now: WallTime,
@@ -110,11 +110,11 @@ impl Policies {
         name: &str,
         value: Option<String>,
     ) -> Result<(), PolicyError> {
-        *self = self.edited(now, writer, VersionRange::SUPPORTED.newest, &[(name.to_owned(), value.into())])?;
+        *self = self.edited(now, writer, &[(name.to_owned(), value.into())])?;
         Ok(())
     }
 
-    /// Returns the document after all `edits`, in the format of `cluster_version`.
+    /// Returns the document after all `edits`.
     ///
     /// # Errors
     /// Fails if a name, a value, a kind of entry or the document would exceed its limit, or if an updated entry does not
@@ -123,26 +123,22 @@ impl Policies {
         &self,
         now: WallTime,
         writer: NodeId,
-        cluster_version: ClusterVersion,
         edits: &[(String, PolicyEdit)],
     ) -> Result<Policies, PolicyError> {
         let mut edited = self.clone();
         let mut version = PolicyVersion { time: self.next_time(now), writer };
         for (name, edit) in edits {
             check_name(name)?;
-            let Some(mut entry) = edited.entry_after(name, edit, version)? else { continue };
-            if let Some(value) = entry.value() {
-                if value.len() > MAX_VALUE_BYTES {
-                    return Err(PolicyError::Value(value.len()));
-                }
-                if cluster_version < ClusterVersion::V3 {
-                    entry = PolicyEntry::new(version, Some(value.to_owned()));
-                }
+            let Some(entry) = edited.entry_after(name, edit, version)? else { continue };
+            if let Some(value) = entry.value()
+                && value.len() > MAX_VALUE_BYTES
+            {
+                return Err(PolicyError::Value(value.len()));
             }
             edited.entries.insert(name.as_str().into(), entry);
             version.time = successor(version.time);
         }
-        edited.check_growth(self, edits, cluster_version)?;
+        edited.check_growth(self, edits)?;
         edited.prune_tombstones();
         Ok(edited)
     }
@@ -175,12 +171,7 @@ impl Policies {
     }
 
     /// Checks the limits that apply to the entries that `edits` have added to `before` or enlarged.
-    fn check_growth(
-        &self,
-        before: &Policies,
-        edits: &[(String, PolicyEdit)],
-        version: ClusterVersion,
-    ) -> Result<(), PolicyError> {
+    fn check_growth(&self, before: &Policies, edits: &[(String, PolicyEdit)]) -> Result<(), PolicyError> {
         let mut max_bytes = usize::MAX;
         let mut checked = Vec::new();
         for (name, _) in edits {
@@ -188,9 +179,9 @@ impl Policies {
             if size(self) <= size(before) {
                 continue;
             }
-            max_bytes = max_bytes.min(max_document_bytes(version));
-            let Some(limit) = KindLimit::of(name, version) else { continue };
-            max_bytes = max_document_bytes(version) - RESERVED_BYTES;
+            max_bytes = max_bytes.min(MAX_DOCUMENT_BYTES);
+            let Some(limit) = KindLimit::of(name) else { continue };
+            max_bytes = MAX_DOCUMENT_BYTES - RESERVED_BYTES;
             if before.get(name).is_none() && !checked.contains(&limit) {
                 self.check_kind(limit)?;
                 checked.push(limit);
@@ -348,12 +339,12 @@ mod tests {
     use serde_json::json;
 
     fn edit(policies: &Policies, now: u64, writer: u64, name: &str, edit: PolicyEdit) -> Policies {
-        policies.edited(WallTime(now), NodeId(writer), ClusterVersion::V3, &[(name.into(), edit)]).unwrap()
+        policies.edited(WallTime(now), NodeId(writer), &[(name.into(), edit)]).unwrap()
     }
 
     fn edit_tokens(policies: &Policies, now: u64, count: usize, edit: &PolicyEdit) -> Policies {
         let edits = Vec::from_iter((0..count).map(|number| (format!("token/{number}"), edit.clone())));
-        policies.edited(WallTime(now), NodeId(1), ClusterVersion::V3, &edits).unwrap()
+        policies.edited(WallTime(now), NodeId(1), &edits).unwrap()
     }
 
     fn upsert(fields: Value) -> PolicyEdit {
@@ -456,18 +447,8 @@ mod tests {
             let recreated = edit(&removed, 3, 1, "n", upsert(json!({"c": 2})));
             assert_eq!(merged(&updated, &recreated).get("n"), Some(r#"{"c":2}"#));
             let update = [("n".into(), PolicyEdit::Update(Map::new()))];
-            assert_eq!(removed.edited(WallTime(3), NodeId(1), ClusterVersion::V3, &update), Err(PolicyError::Removed));
+            assert_eq!(removed.edited(WallTime(3), NodeId(1), &update), Err(PolicyError::Removed));
         }
-    }
-
-    #[test]
-    fn update_before_version_3_writes_the_whole_value() {
-        let mut policies = Policies::default();
-        put(&mut policies, 1, 1, "n", Some(r#"{"a":0}"#));
-        let edits = [("n".into(), upsert(json!({"b": 1})))];
-        let updated = policies.edited(WallTime(2), NodeId(1), ClusterVersion::V2, &edits).unwrap();
-        put(&mut policies, 2, 1, "n", Some(r#"{"a":0,"b":1}"#));
-        assert_eq!(updated, policies);
     }
 
     #[test]
@@ -526,37 +507,30 @@ mod tests {
 
     #[test]
     fn limit_on_tokens_refuses_only_new_tokens() {
-        for version in [ClusterVersion::V2, ClusterVersion::V3] {
-            let limit = KindLimit::of("token/a", version).unwrap();
-            let full = edit_tokens(&Policies::default(), 1, limit.entries, &PolicyEdit::Set("x".into()));
-            let write = |policies: &Policies, name: &str| {
-                policies.edited(WallTime(2), NodeId(1), version, &[(name.into(), PolicyEdit::Set("longer".into()))])
-            };
-            assert_eq!(write(&full, "token/new").err(), Some(PolicyError::TooMany(limit)));
-            for name in ["token/0", "user/a", "namespace/a", "ticket/a", "revoked/a", AUTHENTICATION_ENTRY] {
-                assert_eq!(write(&full, name).err(), None, "{name}");
-            }
-            assert_eq!(write(&edit(&full, 2, 1, "token/0", PolicyEdit::Remove), "token/new").err(), None);
+        let limit = KindLimit::of("token/a").unwrap();
+        let full = edit_tokens(&Policies::default(), 1, limit.entries, &PolicyEdit::Set("x".into()));
+        let write = |policies: &Policies, name: &str| {
+            policies.edited(WallTime(2), NodeId(1), &[(name.into(), PolicyEdit::Set("longer".into()))])
+        };
+        assert_eq!(write(&full, "token/new").err(), Some(PolicyError::TooMany(limit)));
+        for name in ["token/0", "user/a", "namespace/a", "ticket/a", "revoked/a", AUTHENTICATION_ENTRY] {
+            assert_eq!(write(&full, name).err(), None, "{name}");
         }
+        assert_eq!(write(&edit(&full, 2, 1, "token/0", PolicyEdit::Remove), "token/new").err(), None);
     }
 
     #[test]
     fn total_size_is_limited_and_leaves_room_for_revocations() {
-        let mut policies = Policies::default();
-        let mut fill = |kind: &str| {
-            let mut count = 0;
-            loop {
-                let edits = [(format!("{kind}/{count}"), PolicyEdit::Set("x".repeat(MAX_VALUE_BYTES)))];
-                match policies.edited(WallTime(1), NodeId(1), ClusterVersion::V2, &edits) {
-                    Ok(edited) => policies = edited,
-                    Err(error) => return (count, error),
-                }
-                count += 1;
-            }
+        let add = |policies: &Policies, kind: &str, count: usize| {
+            let edit = |number| (format!("{kind}/{number}"), PolicyEdit::Set("x".repeat(MAX_VALUE_BYTES)));
+            policies.edited(WallTime(1), NodeId(1), &Vec::from_iter((0..count).map(edit)))
         };
-        assert!(matches!(fill("token"), (127, PolicyError::TooLarge(_))));
-        assert_eq!(fill("user"), (128, PolicyError::Full(2 << 20)));
-        assert_eq!(fill("revoked"), (128, PolicyError::Full(3 << 20)));
+        assert!(matches!(add(&Policies::default(), "token", 768).err(), Some(PolicyError::TooLarge(_))));
+        let tokens = add(&Policies::default(), "token", 760).unwrap();
+        let full = add(&tokens, "node", 900).unwrap();
+        assert_eq!(add(&full, "user", 4).err(), Some(PolicyError::Full(13 << 20)));
+        assert_eq!(add(&full, "revoked", 128).err(), None);
+        assert_eq!(add(&full, "revoked", 132).err(), Some(PolicyError::Full(14 << 20)));
     }
 
     #[test]

@@ -26,7 +26,6 @@ struct Stored {
     version: PolicyVersion,
     /// `None` after a removal.
     value: Option<String>,
-    /// Exists only from cluster version 3 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     updates: Option<Updates>,
 }

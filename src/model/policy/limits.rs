@@ -1,7 +1,5 @@
 //! The limits of the policy document. Each kind of entry has its own, so that one kind cannot displace another.
 
-use crate::base::ClusterVersion;
-
 /// Maximum length of an entry name, in bytes. A name is a kind followed by an escaped key prefix or id.
 pub(super) const MAX_NAME_BYTES: usize = 1024;
 
@@ -10,9 +8,6 @@ pub(super) const MAX_VALUE_BYTES: usize = 8 << 10;
 
 /// Maximum total size of the live entries, in bytes. The response to a join contains all of them.
 pub const MAX_DOCUMENT_BYTES: usize = 14 << 20;
-
-/// The same limit before cluster version 3. Binaries without that version refuse documents above 4 MiB.
-const MAX_DOCUMENT_BYTES_V2: usize = 3 << 20;
 
 /// The part of the document that only entries without a [`KindLimit`] can use, such as revocations and the keys of nodes.
 pub(super) const RESERVED_BYTES: usize = 1 << 20;
@@ -24,8 +19,8 @@ pub(super) const MAX_TOMBSTONES: usize = 4096;
 pub(super) const MAX_DECODED_BYTES: usize = 4 * MAX_DOCUMENT_BYTES;
 pub(super) const MAX_DECODED_ENTRIES: usize = 1 << 17;
 
-/// Starts like the name of a token, so that binaries without cluster version 3 also require authentication while the
-/// entry exists. It is not a token, and does not count as one.
+/// The entry that keeps authentication on without credentials. Every entry under `token/` turns authentication on, but this
+/// one is not a token, and does not count as one.
 pub const AUTHENTICATION_ENTRY: &str = "token/authentication-required";
 
 /// The limit on new entries of one kind.
@@ -42,13 +37,10 @@ pub struct KindLimit {
 
 impl KindLimit {
     /// Returns the limit that applies to the entry `name`, if any.
-    pub fn of(name: &str, version: ClusterVersion) -> Option<KindLimit> {
+    pub fn of(name: &str) -> Option<KindLimit> {
         let limit = |kind, entries, bytes, remedy| Some(KindLimit { kind, entries, bytes, remedy });
         match name.split_once('/')?.0 {
             "token" if name == AUTHENTICATION_ENTRY => None,
-            "token" if version < ClusterVersion::V3 => {
-                limit("token", 4096, 1 << 20, "revoke some, or raise the limit with `dunlin cluster upgrade`")
-            }
             "token" => limit("token", 16_384, 6 << 20, "revoke some, or wait until some expire"),
             "user" => limit("user", 4096, 2 << 20, "remove some"),
             "namespace" => limit("namespace", 4096, 2 << 20, "remove some"),
@@ -57,10 +49,6 @@ impl KindLimit {
             _ => None,
         }
     }
-}
-
-pub(super) fn max_document_bytes(version: ClusterVersion) -> usize {
-    if version < ClusterVersion::V3 { MAX_DOCUMENT_BYTES_V2 } else { MAX_DOCUMENT_BYTES }
 }
 
 /// Why a write or a received document was rejected.

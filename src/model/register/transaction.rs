@@ -41,7 +41,7 @@ pub enum PrefixLock {
         /// The hash of the prefix, seeded with the id of the attempt.
         hash: u64,
     },
-    /// A prefix within one partition key. No other partition has the lock. Requires cluster version 3.
+    /// A prefix within one partition key. No other partition has the lock.
     Local(KeyPrefix, Tenant),
 }
 

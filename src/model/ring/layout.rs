@@ -410,8 +410,8 @@ impl Layout {
         if self.strong.prefixes.len() > MAX_STRONG_PREFIXES {
             return Err(LayoutError::TooManyStrongPrefixes);
         }
-        self.partition_keys.validate(self.cluster_version)?;
-        self.counters.validate(&self.strong, self.cluster_version)?;
+        self.partition_keys.validate()?;
+        self.counters.validate(&self.strong)?;
         let epoch = self.epoch;
         let actors = self.actors.len();
         if epoch > MAX_EPOCH || (actors > 0 && (epoch == 0 || actors != self.nodes.len())) {

@@ -2,7 +2,7 @@
 
 use super::{PartitionId, Partitioning};
 use crate::base::limits::{MAX_COUNTER_PREFIXES, MAX_PARTITION_RULES, MAX_PARTITION_SEGMENTS};
-use crate::base::{ClusterVersion, Key, KeyPrefix, PartitionKey};
+use crate::base::{Key, KeyPrefix, PartitionKey};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use xxhash_rust::xxh3::Xxh3;
@@ -42,11 +42,6 @@ pub enum CounterKeysError {
     /// There are more than [`MAX_COUNTER_PREFIXES`] prefixes.
     #[error("a cluster can have at most {MAX_COUNTER_PREFIXES} counter namespaces")]
     TooMany,
-    /// The cluster has this version, whose formats have no counters.
-    #[error(
-        "counters need cluster version 3, but the cluster has version {0}; upgrade all nodes, and run `dunlin cluster upgrade`"
-    )]
-    ClusterVersion(ClusterVersion),
 }
 
 /// The partition keys of a cluster. They are part of the layout, so that all nodes switch a prefix at the same version.
@@ -99,11 +94,6 @@ pub enum PartitionRuleError {
     /// There are more than [`MAX_PARTITION_RULES`] rules.
     #[error("a cluster can have at most {MAX_PARTITION_RULES} namespaces with partition keys")]
     TooMany,
-    /// The cluster has this version, whose formats have no partition keys.
-    #[error(
-        "partition keys need cluster version 3, but the cluster has version {0}; upgrade all nodes, and run `dunlin cluster upgrade`"
-    )]
-    ClusterVersion(ClusterVersion),
 }
 
 impl CounterKeys {
@@ -123,12 +113,9 @@ impl CounterKeys {
         next
     }
 
-    pub(super) fn validate(&self, strong: &StrongKeys, version: ClusterVersion) -> Result<(), CounterKeysError> {
+    pub(super) fn validate(&self, strong: &StrongKeys) -> Result<(), CounterKeysError> {
         if self.0.len() > MAX_COUNTER_PREFIXES {
             return Err(CounterKeysError::TooMany);
-        }
-        if !self.0.is_empty() && version < ClusterVersion::V3 {
-            return Err(CounterKeysError::ClusterVersion(version));
         }
         for counter in &self.0 {
             if let Some(strong) = strong.prefixes.iter().find(|strong| strong.overlaps(counter)) {
@@ -258,13 +245,10 @@ impl PartitionKeys {
         next
     }
 
-    pub(super) fn validate(&self, version: ClusterVersion) -> Result<(), PartitionRuleError> {
+    pub(super) fn validate(&self) -> Result<(), PartitionRuleError> {
         let mut checked = Vec::new();
         for rule in self.rules.iter().chain(self.pending.iter().map(|pending| &pending.rule)) {
             rule.check(&checked)?;
-            if version < ClusterVersion::V3 {
-                return Err(PartitionRuleError::ClusterVersion(version));
-            }
             checked.push(rule.clone());
         }
         Ok(())
@@ -373,7 +357,5 @@ mod tests {
         ] {
             assert_eq!(with_rule(&chat, refused), Err(error.into()));
         }
-        let old = Layout { cluster_version: ClusterVersion::V2, ..first };
-        assert_eq!(with_rule(&old, rule("a/", 1)), Err(PartitionRuleError::ClusterVersion(ClusterVersion::V2).into()));
     }
 }

@@ -55,7 +55,7 @@ impl From<Layout> for LayoutRecord {
         // An unknown node gets an index that decoding rejects.
         let rows = layout.placement.rows().map(|row| row.iter().map(|&id| index(id).unwrap_or(u16::MAX)).collect());
         let counters = Some(layout.counters.clone()).filter(|counters| !counters.prefixes().is_empty());
-        let cluster_version = Some(layout.cluster_version).filter(|version| *version != ClusterVersion::V1);
+        let cluster_version = Some(layout.cluster_version).filter(|version| *version != ClusterVersion::FIRST);
         let fenced = Some(layout.fenced.clone()).filter(|fenced| !fenced.is_empty() || cluster_version.is_some());
         let groups = Some(layout.groups.clone()).filter(|groups| !groups.is_empty() || fenced.is_some());
         let strong = Some(layout.strong.clone()).filter(|strong| *strong != StrongKeys::default() || groups.is_some());
@@ -161,7 +161,7 @@ pub(super) fn hash(layout: &Layout) -> u64 {
         hash.update(group.name.as_bytes());
         group.nodes.iter().for_each(|id| hash.update(&id.0.to_le_bytes()));
     }
-    if layout.cluster_version > ClusterVersion::V1 {
+    if layout.cluster_version > ClusterVersion::FIRST {
         hash.update(&[layout.cluster_version.0]);
     }
     layout.partition_keys.hash(&mut hash);

@@ -7,8 +7,8 @@ use dunlin_host::tls::client_certificate::ClientCertificate;
 use dunlin_host::tls::inspect::is_signed_by;
 use dunlin_model::base::WallTime;
 use dunlin_model::policy::{
-    AUTHENTICATION_ENTRY, KeyPrefix, Namespaces, PeerRules, Policies, PolicyChange, PolicyEntry, PolicyVersion,
-    REVOKED_CERTIFICATE, parse_namespaces,
+    AUTHENTICATION_ENTRY, KeyPrefix, Namespaces, PeerRules, Policies, PolicyEntry, PolicyVersion, REVOKED_CERTIFICATE,
+    parse_namespaces,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -175,14 +175,6 @@ impl AccessRules {
         rules
     }
 
-    /// Returns the change that saves that authentication is on, if that follows only from the credentials of an older binary.
-    pub fn unsaved_authentication(&self) -> Option<PolicyChange> {
-        if !self.requires_authentication || self.has_policy(AUTHENTICATION_ENTRY) {
-            return None;
-        }
-        Some((AUTHENTICATION_ENTRY.into(), Some("true".into())))
-    }
-
     /// Returns whether there is any user or token.
     pub fn has_credentials(&self) -> bool {
         !self.users.is_empty() || !self.tokens.is_empty()
@@ -215,7 +207,7 @@ impl AccessRules {
         }
     }
 
-    /// Returns the version at which a policy was last created, replaced or removed. From cluster version 3 on, a change of a
+    /// Returns the version at which a policy was last created, replaced or removed. A change of a
     /// user keeps it.
     pub(super) fn creation_of(&self, policy: &str) -> Option<PolicyVersion> {
         self.policies.version(policy)
@@ -260,8 +252,8 @@ impl AccessRules {
     }
 }
 
-/// Besides [`AUTHENTICATION_ENTRY`], every user and token counts, even an invalid one. Older binaries create them without
-/// that entry, and a node that has not learned that authentication is off does not write it again.
+/// Besides [`AUTHENTICATION_ENTRY`], every user and token counts, even an invalid one. A node that has not learned that
+/// authentication is off creates them without writing that entry again.
 fn requires_authentication(policies: &Policies) -> bool {
     let disabled = policies.get(AUTHENTICATION_DISABLED).and(policies.version(AUTHENTICATION_DISABLED));
     policies.with_prefix(USER).chain(policies.with_prefix(TOKEN)).any(|(name, _)| policies.modified(name) > disabled)
@@ -337,7 +329,7 @@ pub(crate) fn policy_of_token(id: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunlin_model::base::{ClusterVersion, NodeId};
+    use dunlin_model::base::NodeId;
     use dunlin_model::policy::PolicyEdit;
 
     fn policies(entries: &[(&str, &str)]) -> Policies {
@@ -393,7 +385,7 @@ mod tests {
         let grant = |policies: &Policies, writer, text| {
             let fields = [("grants".into(), serde_json::json!(parse(text)))].into_iter().collect();
             let edits = [("user/a".into(), PolicyEdit::Update(fields))];
-            policies.edited(WallTime(writer), NodeId(writer), ClusterVersion::V3, &edits).unwrap()
+            policies.edited(WallTime(writer), NodeId(writer), &edits).unwrap()
         };
         let start = policies(&[("user/a", r#"{"grants":[{"role":"admin"}]}"#)]);
         let cases = [

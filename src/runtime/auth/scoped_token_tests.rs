@@ -1,7 +1,7 @@
 //! Tests of the permissions and the end of scoped tokens.
 
 use super::*;
-use dunlin_model::base::{ClusterVersion, NodeId, Tenant, WallTime};
+use dunlin_model::base::{NodeId, Tenant, WallTime};
 use dunlin_model::causal::TokenSecret;
 use dunlin_model::policy::{PeerRules, Policies, PolicyChange, PolicyEdit, Revocation};
 use serde_json::{Value, json};
@@ -36,7 +36,7 @@ impl Cluster {
 
     fn update(&mut self, name: &str, fields: &Value) {
         let edit = PolicyEdit::Upsert(fields.as_object().unwrap().clone());
-        self.0 = self.0.edited(NOW, NodeId(1), ClusterVersion::V3, &[(name.into(), edit)]).unwrap();
+        self.0 = self.0.edited(NOW, NodeId(1), &[(name.into(), edit)]).unwrap();
     }
 
     fn write(&mut self, changes: impl IntoIterator<Item = PolicyChange>) {

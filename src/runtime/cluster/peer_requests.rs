@@ -46,7 +46,6 @@ impl PeerRequests {
                 id,
                 StrongRequest::Propose { timeout_ms, .. }
                 | StrongRequest::Continue { timeout_ms, .. }
-                | StrongRequest::Execute { timeout_ms, .. }
                 | StrongRequest::Enqueue { timeout_ms, .. },
             )) => (RequestId::Strong(from, *id), *timeout_ms),
             _ => return,
@@ -82,7 +81,13 @@ mod tests {
     use futures_util::FutureExt;
 
     fn with_transaction(timeout_ms: u64) -> PeerRequests {
-        let request = StrongRequest::Execute { transaction: Transaction::default(), timeout_ms, explain: Explain::No };
+        let request = StrongRequest::Enqueue {
+            root: 0,
+            may_move: false,
+            transaction: Transaction::default(),
+            timeout_ms,
+            explain: Explain::No,
+        };
         let requests = PeerRequests::default();
         requests.on_received(NodeId(1), &Message::Strong(StrongMessage::Request(7, request)));
         requests

@@ -94,7 +94,7 @@ impl ReportExchange {
     /// Handles a message from a peer, and ignores those about usage.
     pub(crate) fn on_message(&self, from: NodeId, message: ReportMessage) {
         match message {
-            ReportMessage::UsageRequest { .. } | ReportMessage::UsageResponse { .. } | ReportMessage::Quota(_) => {}
+            ReportMessage::Quota(_) => {}
             // An error means that the recorder is not running.
             ReportMessage::History { json } => _ = self.history_messages.send((from, json)),
             ReportMessage::Request { request } => {

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 /// Precedes the node's id in the name of a policy entry.
 const ENTRY_PREFIX: &str = "settings/";
 
-/// The last published settings of the nodes that are not revoked. Release 0.1.0 publishes none.
+/// The last published settings of the nodes that are not revoked.
 #[derive(Debug, Clone, Default)]
 pub struct ClusterSettings {
     nodes: BTreeMap<NodeId, NodeSettings>,

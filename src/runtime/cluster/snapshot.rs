@@ -7,7 +7,7 @@ use dunlin_core::control::{LayoutFreshness, StoreCheck, View};
 use dunlin_core::membership::MemberTable;
 use dunlin_core::replication::LayoutTracker;
 use dunlin_host::process::error::ServeError;
-use dunlin_model::base::{ClusterVersion, NodeId};
+use dunlin_model::base::NodeId;
 use dunlin_model::policy::{PeerRules, Policies};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -85,20 +85,9 @@ impl ClusterSnapshot {
         Blocked::by(self.view.down_members().filter(|node| is_awaited(node.id)).map(|node| &node.name))
     }
 
-    /// Returns whether `node` is known to run release 0.1.0, which publishes no settings.
-    pub fn has_old_binary(&self, node: NodeId) -> bool {
-        self.members.get(&node).is_some_and(|member| member.identity.cluster_versions.newest < ClusterVersion::V3)
-    }
-
-    /// Returns the settings of a node, if they are known. The entry of a downgraded node may be outdated.
+    /// Returns the settings of a node, if they are known.
     pub fn settings_of(&self, node: NodeId) -> Option<&NodeSettings> {
-        if node == self.view.me {
-            Some(&self.own_settings)
-        } else if self.has_old_binary(node) {
-            None
-        } else {
-            self.settings.get(node)
-        }
+        if node == self.view.me { Some(&self.own_settings) } else { self.settings.get(node) }
     }
 
     /// Returns the names of the nodes of the newest layout, and of the other members that are up.

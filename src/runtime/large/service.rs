@@ -108,7 +108,7 @@ impl LargeValues {
         put: &PreparedPut<'_>,
         attributes: ValueAttributes,
     ) -> Result<(StreamedUpload, ChunkWriter), ServiceError> {
-        let settings = self.check_upload(put.caller(), put.key().clone(), put.empty_content(attributes)?).await?;
+        let settings = self.check_upload(put.caller(), put.key().clone(), put.empty_content(attributes)).await?;
         let settings = UploadSettings { idle_ms: STREAM_LEASE.as_millis() as u64, retention_ms: 0, ..settings };
         let upload = Upload::begin(self.store.clone(), settings).await?;
         let writer = self.writer(put.caller(), &upload, put.options().w);
@@ -189,7 +189,7 @@ impl LargeValues {
                 check_owner(put.caller(), upload.settings())?;
                 let mut attributes = upload.settings().attributes.clone();
                 if let Some(ttl) = ttl {
-                    attributes.expiry = put.expiry(ttl)?;
+                    attributes.expiry = put.expiry(ttl);
                 }
                 self.join_parts(put, &upload, upload.consecutive_parts().await?, attributes).await
             }
@@ -233,7 +233,7 @@ impl LargeValues {
                 return Ok(self.put(put, attributes, last).await);
             };
             let upload = named.upload();
-            let attributes = put.empty_content(attributes)?;
+            let attributes = put.empty_content(attributes);
             let mut parts = upload.consecutive_parts().await?;
             // A further part belongs to a request that failed, and that its client has not repeated.
             parts.truncate(named.parts().into());

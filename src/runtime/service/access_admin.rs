@@ -245,7 +245,7 @@ impl AccessAdmin {
         edits
     }
 
-    /// Keeps `removals` from turning authentication off in a cluster whose credentials an older binary has created.
+    /// Keeps `removals` from turning authentication off if only a user or token has turned it on.
     fn with_authentication_kept(&self, removals: Edits) -> Edits {
         if self.authenticator.rules().requires_authentication {
             self.with_authentication_on(removals)

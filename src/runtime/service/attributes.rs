@@ -2,12 +2,9 @@
 //!
 //! Stored headers are entries of a version's metadata, so all code that copies, compares or measures a version includes them.
 
-use super::core_handle::CoreHandle;
-use super::error::ServiceError;
 use bytes::Bytes;
-use dunlin_api::header::{NO_CACHING, STORED};
+use dunlin_api::header::STORED;
 use dunlin_core::replication::{ContentPatch, IfAbsent, NewContent, NewExpiry};
-use dunlin_model::base::ClusterVersion;
 use dunlin_model::causal::Content;
 use dunlin_model::filter::Patch;
 use std::collections::BTreeMap;
@@ -81,14 +78,10 @@ impl Ttl {
         }
     }
 
-    /// Converts the time to live for the core. Fails if older nodes could not decode the result.
-    pub(super) fn expiry(self, default_ttl_ms: Option<u64>, core: &CoreHandle) -> Result<NewExpiry, ServiceError> {
+    /// Converts the time to live for the core.
+    pub(super) fn expiry(self, default_ttl_ms: Option<u64>) -> NewExpiry {
         let ttl_ms = self.of_new_key(default_ttl_ms);
-        if self != Ttl::Keep {
-            return Ok(NewExpiry::Ttl(ttl_ms));
-        }
-        require_version(core, ClusterVersion::V3, "ttl", "keeping the expiry")?;
-        Ok(NewExpiry::Keep(IfAbsent { ttl_ms }))
+        if self == Ttl::Keep { NewExpiry::Keep(IfAbsent { ttl_ms }) } else { NewExpiry::Ttl(ttl_ms) }
     }
 }
 
@@ -121,41 +114,20 @@ impl ValueAttributes {
         ValueAttributes { headers, ..self }
     }
 
-    pub(super) fn into_content(
-        self,
-        value: Bytes,
-        default_ttl_ms: Option<u64>,
-        core: &CoreHandle,
-    ) -> Result<NewContent, ServiceError> {
+    pub(super) fn into_content(self, value: Bytes, default_ttl_ms: Option<u64>) -> NewContent {
         let ValueAttributes { content_type, mut metadata, headers, ttl } = self;
-        let version = ClusterVersion::V3;
-        if !headers.is_empty() && has_version(core, version) {
-            headers.add_to(&mut metadata);
-        } else if let Some(name) = headers.first_significant() {
-            // An older node would serve the value without the header.
-            return Err(ServiceError::UpgradeRequired {
-                parameter: name.into(),
-                feature: "storing this header",
-                version,
-            });
-        }
+        headers.add_to(&mut metadata);
         let expiry = match ttl {
-            Some(ttl) => ttl.expiry(default_ttl_ms, core)?,
+            Some(ttl) => ttl.expiry(default_ttl_ms),
             None => NewExpiry::Ttl(default_ttl_ms),
         };
-        Ok(NewContent { value, content_type, metadata, expiry, chunks: None })
+        NewContent { value, content_type, metadata, expiry, chunks: None }
     }
 }
 
-/// Converts a patch for the core. Without `ttl` the value keeps its expiry. Fails if older nodes could not decode it.
-pub(super) fn content_patch(
-    patch: Patch,
-    ttl: Option<Ttl>,
-    max_bytes: usize,
-    core: &CoreHandle,
-) -> Result<ContentPatch, ServiceError> {
-    require_version(core, ClusterVersion::V3, "patch", "a partial update")?;
-    Ok(ContentPatch { patch, expiry: ttl.unwrap_or(Ttl::Keep).expiry(None, core)?, max_bytes })
+/// Converts a patch for the core. Without `ttl` the value keeps its expiry.
+pub(super) fn content_patch(patch: Patch, ttl: Option<Ttl>, max_bytes: usize) -> ContentPatch {
+    ContentPatch { patch, expiry: ttl.unwrap_or(Ttl::Keep).expiry(None), max_bytes }
 }
 
 /// The reason that a header cannot be stored.
@@ -207,21 +179,6 @@ impl StoredHeaders {
         Ok(StoredHeaders(stored))
     }
 
-    fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// Returns the name of a header that has no effect unless it is stored. [`NO_CACHING`] directives also have a meaning
-    /// for the request itself, and refusing them would fail ordinary writes during an upgrade.
-    fn first_significant(&self) -> Option<&str> {
-        for (name, value) in &self.0 {
-            if name != "cache-control" || !value.split(',').all(|directive| NO_CACHING.contains(&directive.trim())) {
-                return Some(name);
-            }
-        }
-        None
-    }
-
     fn add_to(self, metadata: &mut Vec<(String, String)>) {
         metadata.extend(self.0.into_iter().map(|(name, value)| (format!("{MARK}{name}"), value)));
         metadata.sort();
@@ -243,24 +200,6 @@ pub fn stored_headers(content: &Content) -> impl Iterator<Item = (&str, &str)> {
 /// Returns the stored header with this lowercase name.
 pub fn stored_header<'a>(content: &'a Content, name: &str) -> Option<&'a str> {
     stored_headers(content).find(|(stored, _)| *stored == name).map(|(_, value)| value)
-}
-
-/// Returns whether the cluster version has reached `version` (version rule).
-pub(super) fn has_version(core: &CoreHandle, version: ClusterVersion) -> bool {
-    ClusterVersion(core.status().cluster_version) >= version
-}
-
-/// Refuses the `feature` that `parameter` selects, unless the cluster version has reached `version`.
-pub(super) fn require_version(
-    core: &CoreHandle,
-    version: ClusterVersion,
-    parameter: &str,
-    feature: &'static str,
-) -> Result<(), ServiceError> {
-    if !has_version(core, version) {
-        return Err(ServiceError::UpgradeRequired { parameter: parameter.into(), feature, version });
-    }
-    Ok(())
 }
 
 fn normalize_metadata(metadata: BTreeMap<String, String>) -> Result<Vec<(String, String)>, AttributeError> {

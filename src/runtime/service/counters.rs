@@ -64,8 +64,7 @@ impl<'a> Counters<'a> {
         value: &[u8],
     ) -> Result<Reply<WriteResponse>, ServiceError> {
         let key = self.service.place(request.key);
-        let content =
-            attributes.into_content(Bytes::new(), self.service.namespace(&key).ttl_ms, self.service.core())?;
+        let content = attributes.into_content(Bytes::new(), self.service.namespace(&key).ttl_ms);
         if request.preconditions != Preconditions::default() || !content.metadata.is_empty() {
             return Err(ServiceError::InvalidReset("cannot have a context, a condition, metadata or stored headers"));
         }

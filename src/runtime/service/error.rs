@@ -6,7 +6,7 @@ use crate::usage::QuotaError;
 use dunlin_api::Blocked;
 use dunlin_core::large::UploadError;
 use dunlin_core::replication::Failure;
-use dunlin_model::base::{ClusterVersion, KeyPrefix};
+use dunlin_model::base::KeyPrefix;
 use dunlin_model::causal::TokenError;
 use dunlin_model::filter::PatternError;
 
@@ -50,19 +50,6 @@ pub enum ServiceError {
     /// The reset of a counter is invalid for this reason.
     #[error("reset {0}")]
     InvalidReset(&'static str),
-    /// The request uses a feature that older nodes may not support. Nothing was written.
-    #[error(
-        "{parameter}: {feature} requires cluster version {version}; install this release on all nodes, and run \
-         `dunlin cluster upgrade`"
-    )]
-    UpgradeRequired {
-        /// The parameter or header that selects the feature.
-        parameter: String,
-        /// A description of the feature.
-        feature: &'static str,
-        /// The first cluster version that has it.
-        version: ClusterVersion,
-    },
     /// The value exceeds the size limit.
     #[error("the value exceeds the limit of {limit} bytes")]
     ValueTooLarge {

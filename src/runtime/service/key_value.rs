@@ -1,6 +1,6 @@
 //! Get, put, patch, delete, list and batch.
 
-use super::attributes::{Ttl, ValueAttributes, content_patch, require_version};
+use super::attributes::{Ttl, ValueAttributes, content_patch};
 use super::consistency::{Mode, expiry_time};
 use super::core_handle::CoreHandle;
 use super::counters::Counters;
@@ -25,7 +25,7 @@ use dunlin_core::replication::{
     Quorum, ReadResult, Sloppiness,
 };
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
-use dunlin_model::base::{ClusterVersion, Key, KeyPrefix, WallTime};
+use dunlin_model::base::{Key, KeyPrefix, WallTime};
 use dunlin_model::causal::{DotSet, Token};
 use dunlin_model::filter::Patch;
 use dunlin_model::policy::{BlindWrites, Namespace};
@@ -261,7 +261,7 @@ impl KeyValueService {
         if self.is_counter(key) {
             return Err(ServiceError::WriteOfCounter);
         }
-        attributes.into_content(Bytes::new(), self.namespace(key).ttl_ms, self.core())
+        Ok(attributes.into_content(Bytes::new(), self.namespace(key).ttl_ms))
     }
 
     /// Returns whether the entity tag `tag` stands for the state that `read` has found.
@@ -284,7 +284,7 @@ impl KeyValueService {
             self.prepare_write(caller, request, WriteKind::Patch)?;
         let copying = if patch.has_copy() { BTreeSet::from([&key]) } else { BTreeSet::new() };
         let charges = self.quotas.charge_copying(caller, &[(&key, patch.bytes())], &copying).await?;
-        let patch = content_patch(patch, ttl, self.max_inline_value_bytes(), self.core())?;
+        let patch = content_patch(patch, ttl, self.max_inline_value_bytes());
         let operation = replication::Operation::Patch(patch, conditions.condition);
         let (outcome, explanation) = with_charges(charges, self.execute(&mode, &key, operation, options)).await;
         self.config.metrics.count_quorum("write", &outcome);
@@ -304,9 +304,8 @@ impl KeyValueService {
         }
     }
 
-    /// Returns a scoped token for access that `caller` must have. Requires cluster version 3.
+    /// Returns a scoped token for access that `caller` must have.
     pub fn create_scoped_token(&self, caller: &Caller, delegation: Delegation) -> Result<String, ServiceError> {
-        require_version(self.core(), ClusterVersion::V3, "prefix", "a scoped token")?;
         let secret = self.config.secrets.unsalted_signing();
         Ok(self.authenticator().sign_scoped_token(&secret, caller, delegation, self.now())?)
     }
@@ -558,13 +557,13 @@ impl PreparedPut<'_> {
     }
 
     /// Returns an empty value with `attributes` and the defaults of the namespace.
-    pub(crate) fn empty_content(&self, attributes: ValueAttributes) -> Result<NewContent, ServiceError> {
-        attributes.into_content(Bytes::new(), self.write.default_ttl_ms, self.service.core())
+    pub(crate) fn empty_content(&self, attributes: ValueAttributes) -> NewContent {
+        attributes.into_content(Bytes::new(), self.write.default_ttl_ms)
     }
 
     /// Returns the expiry that `ttl` stands for in the key's namespace.
-    pub(crate) fn expiry(&self, ttl: Ttl) -> Result<NewExpiry, ServiceError> {
-        ttl.expiry(self.write.default_ttl_ms, self.service.core())
+    pub(crate) fn expiry(&self, ttl: Ttl) -> NewExpiry {
+        ttl.expiry(self.write.default_ttl_ms)
     }
 
     /// Returns the command that stores `content` outside any transaction. The caller executes it and passes the outcome
@@ -584,10 +583,7 @@ impl PreparedPut<'_> {
         if value.len() > limit {
             return ServiceError::ValueTooLarge { limit }.into();
         }
-        let content = match self.empty_content(attributes) {
-            Ok(empty) => NewContent { value, ..empty },
-            Err(error) => return error.into(),
-        };
+        let content = NewContent { value, ..self.empty_content(attributes) };
         let charges = match self.service.quotas.charge(&self.caller, &[(self.key(), content.bytes())]).await {
             Ok(charges) => charges,
             Err(error) => return ServiceError::from(error).into(),

@@ -1,6 +1,5 @@
 //! Drives the listings of [`dunlin_core::listing`], and limits their concurrency and their time.
 
-use super::attributes::has_version;
 use super::consistency::expiry_time;
 use super::core_handle::CoreHandle;
 use super::error::{ServiceError, failed};
@@ -10,7 +9,7 @@ use crate::fairness::{FairSemaphore, Permit};
 use bytes::Bytes;
 use dunlin_core::listing::{ListItem, ListPage, ListingError, ListingIo, Pager, RegisterScan};
 use dunlin_core::replication::{Command, Failure, KeyView, ListCommand, Outcome, StrongCommand};
-use dunlin_model::base::{ClusterVersion, Direction, Key, KeyPrefix, WallTime};
+use dunlin_model::base::{Key, KeyPrefix, WallTime};
 use dunlin_model::causal::Filled;
 use dunlin_model::filter::{Filter, Pointer};
 use dunlin_model::policy::{Namespace, Namespaces};
@@ -176,15 +175,6 @@ fn shell_word(text: &str) -> String {
 
 impl ListingNode {
     fn check_order(&self, query: &KeyQuery) -> Result<(), ServiceError> {
-        let parameter = match (&query.order, query.direction) {
-            (Some(_), _) => "order_by",
-            (None, Direction::Descending) => "reverse",
-            (None, Direction::Ascending) => return Ok(()),
-        };
-        let version = ClusterVersion::V3;
-        if !has_version(&self.core, version) {
-            return Err(ServiceError::UpgradeRequired { parameter: parameter.into(), feature: "this order", version });
-        }
         if let Some(order) = &query.order
             && self.plan(query) == Plan::Scan
         {

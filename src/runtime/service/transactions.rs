@@ -283,7 +283,7 @@ impl<'a> Transactions<'a> {
                 (Role::Write, key, Preconditions::default(), operation)
             }
             Operation::Patch(write, patch, ttl) => {
-                let patch = content_patch(patch, ttl, self.service.max_inline_value_bytes(), self.service.core())?;
+                let patch = content_patch(patch, ttl, self.service.max_inline_value_bytes());
                 (Role::Write, write.key, write.preconditions, KeyOperation::Patch(patch))
             }
             Operation::Put(put, attributes, value) => {
@@ -291,8 +291,7 @@ impl<'a> Transactions<'a> {
                 if value.len() > limit {
                     return Err(ServiceError::ValueTooLarge { limit });
                 }
-                let content =
-                    attributes.into_content(value, self.service.namespace(&put.key).ttl_ms, self.service.core())?;
+                let content = attributes.into_content(value, self.service.namespace(&put.key).ttl_ms);
                 (Role::Write, put.key, put.preconditions, KeyOperation::Put(content))
             }
         };

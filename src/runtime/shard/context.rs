@@ -44,9 +44,7 @@ impl ShardContext {
     /// Passes a peer's message to the exchange that handles it.
     pub(super) fn on_report(&self, from: NodeId, message: ReportMessage) {
         match message {
-            ReportMessage::UsageRequest { .. } | ReportMessage::UsageResponse { .. } | ReportMessage::Quota(_) => {
-                self.usage.handle(QuotaInput::Message(from, message));
-            }
+            ReportMessage::Quota(message) => self.usage.handle(QuotaInput::Message(from, message)),
             _ => self.reports.on_message(from, message),
         }
     }

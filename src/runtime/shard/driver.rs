@@ -346,10 +346,7 @@ impl ShardDriver {
                     let refusal = StrongResponse::Proposed(Err(Failure::NotReady));
                     transport.send(&[from], &Message::Strong(StrongMessage::Response(id, refusal)));
                 }
-                Message::Strong(StrongMessage::Request(
-                    id,
-                    StrongRequest::Execute { .. } | StrongRequest::Enqueue { .. },
-                )) if is_leaving => {
+                Message::Strong(StrongMessage::Request(id, StrongRequest::Enqueue { .. })) if is_leaving => {
                     let refusal = StrongResponse::Outcome(Outcome::Failed(Failure::NotReady));
                     transport.send(&[from], &Message::Strong(StrongMessage::Response(id, refusal)));
                 }

@@ -195,8 +195,7 @@ impl Decoder {
         }
         let end = FRAME_HEADER_BYTES + length;
         let Some(body) = self.buffer.get(FRAME_HEADER_BYTES..end) else { return Ok(None) };
-        let message = Message::decode(body, VersionRange::SUPPORTED.newest)
-            .map_err(|error| FrameError::Body(error.to_string()))?;
+        let message = Message::decode(body).map_err(|error| FrameError::Body(error.to_string()))?;
         self.buffer.advance(end);
         Ok(Some((message, end)))
     }

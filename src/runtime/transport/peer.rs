@@ -354,14 +354,14 @@ pub(super) async fn process_stalled() {
     }
 }
 
-/// Returns the preamble of the hello stream and the number of the peer's sockets, which release 0.1.0 does not send.
+/// Returns the preamble of the hello stream and the number of the peer's sockets.
 async fn read_hello(connection: &Connection) -> Result<(Preamble, u8), DialError> {
     let mut stream = connection.accept_uni().await?;
     let mut bytes = [0; PREAMBLE_BYTES];
     stream.read_exact(&mut bytes).await.map_err(|error| DialError::Hello(error.to_string()))?;
     let hello = Preamble::decode(bytes).map_err(|error| DialError::Hello(error.to_string()))?;
     match hello.kind {
-        StreamKind::Hello => Ok((hello, stream.read_u8().await.unwrap_or(1))),
+        StreamKind::Hello => Ok((hello, stream.read_u8().await.map_err(|error| DialError::Hello(error.to_string()))?)),
         _ => Err(DialError::Hello(FrameError::BadPreamble.to_string())),
     }
 }

@@ -6,7 +6,7 @@ use crate::cluster::snapshot::ClusterSnapshot;
 use crate::fairness::lock;
 use crate::transport::Transport;
 use dunlin_api::ClusterStatus;
-use dunlin_core::replication::Message;
+use dunlin_core::replication::{Message, ReportMessage};
 use dunlin_core::usage::{
     OpenUpload, QuotaDecision, QuotaEffect, QuotaInput, QuotaNode, ScanId, UsageScan, local_share,
 };
@@ -123,7 +123,9 @@ impl UsageExchange {
         let deadline = state.node.deadline();
         for effect in state.node.handle(self.now(), input) {
             match effect {
-                QuotaEffect::Send(to, message) => self.transport.send(&to, &Message::Report(message)),
+                QuotaEffect::Send(to, message) => {
+                    self.transport.send(&to, &Message::Report(ReportMessage::Quota(message)))
+                }
                 QuotaEffect::Scan(id, prefixes) => self.scan_for(id, &prefixes),
                 // Sending fails only if the caller has stopped waiting.
                 QuotaEffect::Decided(charge, decision) => {

@@ -8,8 +8,7 @@ use dunlin_runtime::cluster::snapshot::ClusterSnapshot;
 pub(super) fn issuers(rules: &PeerRules, cluster: &ClusterSnapshot) -> Vec<String> {
     let mut names = Vec::new();
     for (id, name) in cluster.current_nodes() {
-        // Release 0.1.0 does not know that it was appointed.
-        if (rules.is_appointed(id) && !cluster.has_old_binary(id)) || is_configured(rules, cluster, id) {
+        if rules.is_appointed(id) || is_configured(rules, cluster, id) {
             names.push(name.to_owned());
         }
     }
@@ -32,7 +31,7 @@ pub(super) fn successor(rules: &PeerRules, cluster: &ClusterSnapshot) -> Option<
         return None;
     }
     let nodes = cluster.view.layouts.newest().nodes.iter();
-    let candidates = nodes.filter(|node| cluster.view.is_up(node.id) && !cluster.has_old_binary(node.id));
+    let candidates = nodes.filter(|node| cluster.view.is_up(node.id));
     candidates.min_by_key(|node| &node.name).map(|node| node.id)
 }
 

@@ -141,7 +141,6 @@ impl AdmissionTask {
             }
             changes.extend(self.ended_tickets(&rules, snapshot.view.me));
             if is_synchronized {
-                changes.extend(self.service.authenticator.rules().unsaved_authentication());
                 changes.extend(due_salts(&rules.unsalted_revocations(&snapshot.policies), &mut unsalted_since));
             }
             changes.extend(settings_changes(&snapshot, is_synchronized));

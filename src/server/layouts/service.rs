@@ -201,9 +201,7 @@ impl LayoutService {
 
     async fn check_new_nodes(&self, next: &Layout) -> Result<(), Obstacle> {
         let is_awaited = |cluster: &ClusterSnapshot, id| {
-            cluster.view.layouts.newest().node(id).is_none()
-                && cluster.settings_of(id).is_none()
-                && !cluster.has_old_binary(id)
+            cluster.view.layouts.newest().node(id).is_none() && cluster.settings_of(id).is_none()
         };
         let mut cluster = self.members.clone();
         let published = cluster.wait_for(|cluster| !next.nodes.iter().any(|node| is_awaited(cluster, node.id)));

@@ -11,7 +11,7 @@ pub(crate) struct Encoding {
     pub(crate) compression: Compression,
     /// The number of the data key, or 0 if the payload is not encrypted.
     pub(crate) data_key: u8,
-    /// Whether the payload was encrypted before its position was known. Requires cluster version 3.
+    /// Whether the payload was encrypted before its position was known.
     pub(crate) has_stored_nonce: bool,
 }
 

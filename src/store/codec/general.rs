@@ -1,50 +1,38 @@
 //! The MessagePack encodings of a record.
 //!
-//! Cluster version 1 writes an array of the partition and the body, and three kinds of body end with a dot counter.
-//! Later versions write the two values without the array and without counters, so the first byte tells them apart.
+//! A record is its partition followed by its body. Records outlive upgrades, so a store can also have those of cluster
+//! version 1: an array of the two values, in which three kinds of body end with a dot counter. The first byte tells them apart.
 
 use crate::{Body, HintBody, Record};
-use dunlin_model::base::{ClusterVersion, Key, NodeId};
+use dunlin_model::base::{Key, NodeId};
 use dunlin_model::causal::{DotSet, Filled, Object};
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
 
 /// The MessagePack marker of an array of two elements.
 const PAIR: u8 = 0x92;
 /// Maximum nesting depth when decoding. The deepest valid record has nine levels.
 const MAX_DEPTH: usize = 32;
 
-/// The bodies that have a counter in cluster version 1. It is written as absent or zero. No binary depends on it,
-/// because a node takes a new actor at every start.
-#[derive(Serialize, Deserialize)]
+/// The bodies that have a counter in cluster version 1. It is ignored, because a node takes a new actor at every start.
+#[derive(Deserialize)]
 enum BodyV1 {
-    Object(Key, Object, DotSet, Option<u64>),
-    Abort(DotSet, u64),
-    Hint(Vec<NodeId>, Key, Filled, DotSet, Option<u64>),
+    Object(Key, Object, DotSet, IgnoredAny),
+    Abort(DotSet, IgnoredAny),
+    Hint(Vec<NodeId>, Key, Filled, DotSet, IgnoredAny),
 }
 
-pub(super) fn encode(record: &Record, version: ClusterVersion) -> Result<Vec<u8>, rmp_serde::encode::Error> {
-    if version >= ClusterVersion::V2 {
-        let mut bytes = rmp_serde::to_vec(&record.partition)?;
-        return rmp_serde::encode::write(&mut bytes, &record.body).map(|()| bytes);
+pub(super) fn encode(record: &Record) -> Result<Vec<u8>, rmp_serde::encode::Error> {
+    let mut bytes = rmp_serde::to_vec(&record.partition)?;
+    rmp_serde::encode::write(&mut bytes, &record.body)?;
+    Ok(bytes)
+}
+
+pub(super) fn decode(bytes: &[u8]) -> Option<Record> {
+    match bytes {
+        [PAIR, values @ ..] => decode_as::<BodyV1>(values).or_else(|| decode_as::<Body>(values)),
+        _ => decode_as::<Body>(bytes),
     }
-    let body = match record.body.clone() {
-        Body::Object { key, object, dots } => BodyV1::Object(key, object, dots, None),
-        Body::Abort { dots } => BodyV1::Abort(dots, 0),
-        Body::Hint(HintBody { targets, key, state, dots }) => BodyV1::Hint(targets, key, state, dots, None),
-        _ => return rmp_serde::to_vec(record),
-    };
-    rmp_serde::to_vec(&(record.partition, body))
-}
-
-/// Decodes a record of any cluster version up to `newest`.
-pub(super) fn decode(bytes: &[u8], newest: ClusterVersion) -> Option<Record> {
-    let values = match bytes {
-        [PAIR, values @ ..] => values,
-        _ if newest < ClusterVersion::V2 => return None,
-        _ => return decode_as::<Body>(bytes),
-    };
-    decode_as::<BodyV1>(values).or_else(|| decode_as::<Body>(values))
 }
 
 fn decode_as<B: DeserializeOwned + Into<Body>>(values: &[u8]) -> Option<Record> {

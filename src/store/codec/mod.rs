@@ -20,7 +20,7 @@ pub use rules::{CompressionChoice, CompressionRules};
 use crate::cipher::{CipherPosition, DataKeys, SegmentKey};
 use crate::format::limits::{MAX_PAYLOAD_BYTES, MAX_RECORD_BYTES, TAG_BYTES};
 use crate::{Encryption, Record};
-use dunlin_model::base::{ClusterVersion, Key, NodeVersions};
+use dunlin_model::base::{Key, NodeVersions};
 
 use std::sync::Arc;
 
@@ -53,7 +53,6 @@ impl Default for CodecOptions {
 pub(crate) struct Codec {
     compression: Arc<dyn CompressionChoice>,
     keys: DataKeys,
-    versions: NodeVersions,
 }
 
 /// A serialized and possibly compressed payload. Unless it has a stored nonce, it is encrypted once its position is known.
@@ -86,11 +85,7 @@ impl Undecodable {
 
 impl Codec {
     pub(crate) fn new(compression: Arc<dyn CompressionChoice>, keys: DataKeys) -> Codec {
-        Codec { compression, keys, versions: NodeVersions::default() }
-    }
-
-    pub(crate) fn with_versions(self, versions: NodeVersions) -> Codec {
-        Codec { versions, ..self }
+        Codec { compression, keys }
     }
 
     pub(crate) fn keys(&self) -> &DataKeys {
@@ -104,16 +99,14 @@ impl Codec {
 
     /// Serializes and compresses a record.
     pub(crate) fn encode(&self, record: &Record) -> Stored {
-        let general = || general::encode(record, self.versions.written()).expect("a record is always serializable");
+        let general = || general::encode(record).expect("a record is always serializable");
         let plain = packed::pack(record).unwrap_or_else(general);
         self.stored(self.compression.of(record.body.key()), plain)
     }
 
-    /// Encrypts a result of [`Self::encode`] if the cluster version allows that before its position is known.
+    /// Encrypts a result of [`Self::encode`] before its position is known.
     pub(crate) fn encrypt_with_stored_nonce(&self, payload: &mut Stored) {
-        if self.versions.written() >= ClusterVersion::V3
-            && let Some(key) = self.keys.get(payload.encoding.data_key)
-        {
+        if let Some(key) = self.keys.get(payload.encoding.data_key) {
             key.encrypt_payload(self.keys.next_nonce(), &mut payload.bytes);
             payload.encoding.has_stored_nonce = true;
         }
@@ -148,10 +141,10 @@ impl Codec {
     }
 
     /// Decompresses and deserializes a decrypted payload.
-    pub(crate) fn decode(&self, encoding: Encoding, payload: &[u8]) -> Result<Record, Undecodable> {
+    pub(crate) fn decode(encoding: Encoding, payload: &[u8]) -> Result<Record, Undecodable> {
         match encoding.compression {
-            Compression::None => self.record_in(payload),
-            compression => self.record_in(&decompressed(compression, payload)?),
+            Compression::None => Self::record_in(payload),
+            compression => Self::record_in(&decompressed(compression, payload)?),
         }
     }
 
@@ -170,9 +163,8 @@ impl Codec {
             .unwrap_or(Stored { encoding, bytes: payload }))
     }
 
-    fn record_in(&self, plain: &[u8]) -> Result<Record, Undecodable> {
-        let newest = self.versions.supported.newest;
-        let record = if packed::is_packed(plain) { packed::unpack(plain) } else { general::decode(plain, newest) };
+    fn record_in(plain: &[u8]) -> Result<Record, Undecodable> {
+        let record = if packed::is_packed(plain) { packed::unpack(plain) } else { general::decode(plain) };
         record.ok_or(Undecodable::NotARecord)
     }
 

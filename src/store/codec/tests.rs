@@ -43,11 +43,11 @@ proptest! {
     ) {
         let record = put("k", pieces.join(" ").into_bytes());
         let Stored { encoding, bytes } = codec(written).encode(&record);
-        prop_assert_eq!(codec(since).decode(encoding, &bytes), Ok(record.clone()));
+        prop_assert_eq!(Codec::decode(encoding, &bytes), Ok(record.clone()));
         let again = codec(since).reencode(&Key::new("k").unwrap(), encoding, bytes).unwrap();
         let smallest = [since, written].map(|each| codec(each).encode(&record)).into_iter().min_by_key(|stored| stored.bytes.len());
         prop_assert_eq!(Some(&again), smallest.as_ref());
-        prop_assert_eq!(codec(written).decode(again.encoding, &again.bytes), Ok(record));
+        prop_assert_eq!(Codec::decode(again.encoding, &again.bytes), Ok(record));
     }
 
     #[test]
@@ -57,11 +57,11 @@ proptest! {
     ) {
         let plain = decompress(compression, &bytes, 1000);
         prop_assert!(plain.is_none_or(|plain| plain.len() <= 1000));
-        let record = codec(Compression::None).decode(Encoding { compression, data_key: 0, has_stored_nonce: false }, &bytes);
+        let record = Codec::decode(Encoding { compression, data_key: 0, has_stored_nonce: false }, &bytes);
         // A few short byte strings are valid records without fields.
         if let Ok(record) = record {
             let Stored { encoding, bytes } = codec(Compression::None).encode(&record);
-            prop_assert_eq!(codec(Compression::None).decode(encoding, &bytes), Ok(record));
+            prop_assert_eq!(Codec::decode(encoding, &bytes), Ok(record));
         }
     }
 }
@@ -97,7 +97,7 @@ fn block_with_wrong_length_is_rejected() {
         let honest = u32::from_le_bytes(bytes[..4].try_into().unwrap());
         for lie in [0, honest - 1, honest + 1, MAX_PAYLOAD_BYTES as u32 + 1, u32::MAX] {
             let lying = [&lie.to_le_bytes(), &bytes[4..]].concat();
-            assert_eq!(codec(Compression::None).decode(encoding, &lying), Err(Undecodable::NotCompressed), "{lie}");
+            assert_eq!(Codec::decode(encoding, &lying), Err(Undecodable::NotCompressed), "{lie}");
         }
     }
 }

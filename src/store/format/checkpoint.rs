@@ -10,13 +10,13 @@ use super::partition_meta::PartitionMeta;
 use super::sealed::CheckpointStamp;
 use crate::disk::files::remove_if_exists;
 use crate::{Disk, DiskError, DiskErrorKind};
-use dunlin_model::base::{ClusterVersion, NodeId};
+use dunlin_model::base::NodeId;
 use dunlin_model::causal::{Actor, DotSet};
 use dunlin_model::ring::PartitionId;
 use serde::{Deserialize, Serialize};
 
 const MAGIC: &[u8; 8] = b"DUNLINCP";
-/// The format of cluster version 1, which is [`CheckpointV1`].
+/// The format of cluster version 1, which is [`CheckpointV1`]. An upgraded store has it until it seals a segment.
 const FORMAT_V1: u32 = 1;
 const FORMAT: u32 = 2;
 
@@ -36,22 +36,15 @@ pub(crate) struct Checkpoint {
     votes: StoredVotes,
 }
 
-/// A checkpoint with an actor, and that actor's dot counter after each clock. Both are ignored, and written as zero.
-#[derive(Serialize, Deserialize)]
+/// A checkpoint with an actor, and that actor's dot counter after each clock. Both are ignored.
+#[derive(Deserialize)]
 struct CheckpointV1 {
     sequence: Sequence,
-    actor: Actor,
+    _actor: Actor,
     partitions: Vec<(PartitionId, (DotSet, u64, bool, Sequence))>,
     hints: Vec<(Sequence, Vec<NodeId>)>,
     #[serde(default)]
     votes: StoredVotes,
-}
-
-impl From<Checkpoint> for CheckpointV1 {
-    fn from(Checkpoint { sequence, partitions, hints, votes }: Checkpoint) -> Self {
-        let convert = |(id, PartitionMeta { clock, complete, dropped })| (id, (clock, 0, complete, dropped));
-        Self { sequence, actor: Actor(0), partitions: partitions.into_iter().map(convert).collect(), hints, votes }
-    }
 }
 
 impl From<CheckpointV1> for Checkpoint {
@@ -98,14 +91,11 @@ impl Checkpoint {
     }
 
     /// Writes and syncs the file. The caller must sync the directory.
-    pub(crate) fn write<D: Disk>(self, disk: &D, version: ClusterVersion) -> Result<CheckpointStamp, DiskError> {
+    pub(crate) fn write<D: Disk>(self, disk: &D) -> Result<CheckpointStamp, DiskError> {
         let sequence = self.sequence;
         let data_key = self.votes.data_key;
-        let (format, payload) = match version {
-            ClusterVersion::V1 => (FORMAT_V1, rmp_serde::to_vec(&CheckpointV1::from(self))),
-            _ => (FORMAT, rmp_serde::to_vec(&self)),
-        };
-        let bytes = envelope::encode(MAGIC, format, &payload.expect("a checkpoint is always serializable"));
+        let payload = rmp_serde::to_vec(&self).expect("a checkpoint is always serializable");
+        let bytes = envelope::encode(MAGIC, FORMAT, &payload);
         let name = checkpoint_name(sequence);
         remove_if_exists(disk, &name)?;
         let file = disk.create(&name)?;
@@ -150,9 +140,7 @@ mod tests {
     #[test]
     fn checkpoint_round_trips_and_detects_every_bit_flip() {
         let disk = MemoryDisk::default();
-        let stamp = checkpoint().write(&disk, ClusterVersion::V1).unwrap();
-        assert_eq!(Checkpoint::read(&disk, stamp), Ok(Some(checkpoint())));
-        let stamp = checkpoint().write(&disk, ClusterVersion::V2).unwrap();
+        let stamp = checkpoint().write(&disk).unwrap();
         assert_eq!(Checkpoint::read(&disk, stamp), Ok(Some(checkpoint())));
         assert_eq!(Checkpoint::read(&disk, CheckpointStamp { checksum: stamp.checksum + 1, ..stamp }), Ok(None));
         let file = disk.open(&checkpoint_name(Sequence(12))).unwrap();

@@ -135,7 +135,7 @@ impl Manifest {
 
     fn decode(bytes: &[u8]) -> ManifestState {
         let Some(envelope) = envelope::decode(MAGIC, bytes) else { return ManifestState::Corrupt };
-        let readable = VersionRange { oldest: ClusterVersion::V1, ..VersionRange::SUPPORTED };
+        let readable = VersionRange { oldest: ClusterVersion::FIRST, ..VersionRange::SUPPORTED };
         let Some(version) = readable.iter().find(|version| u32::from(version.0) + FORMAT_OFFSET == envelope.format)
         else {
             return ManifestState::UnknownFormat(envelope.format);
@@ -153,7 +153,7 @@ mod tests {
 
     fn manifest() -> Manifest {
         Manifest {
-            version: ClusterVersion::V1,
+            version: ClusterVersion::FIRST,
             actor: Actor(1 << 63),
             kind: DirectoryKind::Live,
             boot: 6,

@@ -501,11 +501,8 @@ mod tests {
             let found = Checkpoint::read(&**disk, stamp).unwrap().unwrap();
             let mut meta_state = found.meta_state(manifest.initial_state);
             change(&mut meta_state);
-            manifest.sealed.checkpoint = Some(
-                Checkpoint::of(&meta_state, stamp.sequence, Default::default())
-                    .write(&**disk, manifest.version)
-                    .unwrap(),
-            );
+            manifest.sealed.checkpoint =
+                Some(Checkpoint::of(&meta_state, stamp.sequence, Default::default()).write(&**disk).unwrap());
         });
     }
 

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
-/// One page of a key listing. Cluster version 2 lacks the fields after `entry_hashes`.
+/// One page of a key listing.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct KeyPage {
     /// The live keys, in the order of the query. In the order of a field, a key appears once for each of its terms.
@@ -20,13 +20,10 @@ pub struct KeyPage {
     /// several replicas, a hash shows that a read quorum has exactly those versions of its key.
     pub entry_hashes: Vec<u64>,
     /// The term of each key if the page is in the order of a field, and otherwise empty.
-    #[serde(default)]
     pub terms: Vec<Bytes>,
     /// The states of some of the keys, if the query requests them. A merged page has only those that a read quorum has.
-    #[serde(default)]
     pub copies: Vec<KeyCopy>,
     /// The strong revisions that the page reflects, if it is from one replica of one partition and has requested copies.
-    #[serde(default)]
     pub revisions: DotSet,
 }
 

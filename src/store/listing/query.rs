@@ -12,7 +12,7 @@ use dunlin_model::ring::{PartitionId, Partitioning};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The keys to list, and their order. Cluster version 2 lacks the fields after `tenant`.
+/// The keys to list, and their order.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct KeyQuery {
     /// The prefix that keys must have. Empty matches all keys of clients. Internal keys match only a prefix that
@@ -27,19 +27,14 @@ pub struct KeyQuery {
     /// The tenant to which the replicas charge the work.
     pub tenant: Tenant,
     /// The exclusive upper bound of the keys, or empty if there is none.
-    #[serde(default)]
     pub end: Bytes,
     /// The direction in which positions are read.
-    #[serde(default)]
     pub direction: Direction,
     /// Unless it is empty, only the first key of each [folder](Self::folder_of) is listed. It is ignored with `order`.
-    #[serde(default)]
     pub delimiter: Bytes,
     /// Lists the keys in the order of a field, and omits those that lack it.
-    #[serde(default)]
     pub order: Option<FieldOrder>,
     /// Also requests the states of the keys.
-    #[serde(default)]
     pub copies: Option<CopyRequest>,
 }
 

@@ -84,14 +84,7 @@ impl ManifestStore {
     /// Returns the task that seals `tail`, which must directly follow the sealed segments.
     pub(super) fn seal_task(&self, tail: Arc<TailSegment>) -> SealTask {
         let SealedLog { through, checkpoint, .. } = self.current.sealed;
-        SealTask {
-            tail,
-            before: self.meta_state.clone(),
-            through,
-            checkpoint,
-            durability: self.current.durability,
-            version: self.current.version,
-        }
+        SealTask { tail, before: self.meta_state.clone(), through, checkpoint, durability: self.current.durability }
     }
 
     /// Returns whether the state that `task` started from is still current.
@@ -157,7 +150,7 @@ impl ManifestStore {
             sealed.put(tail.sealed(key_file.into()));
         }
         let votes = encrypt_votes(&meta_state.votes, sealed.through, &key);
-        sealed.checkpoint = Some(Checkpoint::of(&meta_state, sealed.through, votes).write(disk, self.current.version)?);
+        sealed.checkpoint = Some(Checkpoint::of(&meta_state, sealed.through, votes).write(disk)?);
         disk.sync_dir()?;
         self.meta_state = Arc::new(meta_state);
         self.current.sealed = sealed;

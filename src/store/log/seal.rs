@@ -10,7 +10,6 @@ use crate::format::sealed::{CheckpointStamp, SealedSegment};
 use crate::key_file::write_key_file;
 use crate::segment::tail::TailSegment;
 use crate::{Disk, DiskError, Durability, Sequence};
-use dunlin_model::base::ClusterVersion;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -24,7 +23,6 @@ pub(super) struct SealTask {
     /// The checkpoint to replace.
     pub(super) checkpoint: Option<CheckpointStamp>,
     pub(super) durability: Durability,
-    pub(super) version: ClusterVersion,
 }
 
 /// The changes to the manifest that complete a seal.
@@ -48,7 +46,7 @@ impl SealTask {
         let checkpoint = match self.checkpoint {
             Some(stamp) if stamp.sequence == through => stamp,
             _ => Checkpoint::of(&after, through, encrypt_votes(votes, through, self.tail.run.segment_key()))
-                .write(disk, self.version)?,
+                .write(disk)?,
         };
         disk.sync_dir()?;
         Ok(SealResult { segment: self.tail.sealed(key_file.into()), after, through, checkpoint })

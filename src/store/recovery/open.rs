@@ -11,7 +11,6 @@ use crate::disk::reserve::Reserve;
 use crate::format::manifest::{DirectoryKind, Manifest, ManifestState, Shutdown};
 use crate::format::names::manifest_name;
 use crate::{AppendError, CodecOptions, Disk, DiskErrorKind, Durability, InitialState, Log, OpenError, Reader};
-use dunlin_model::base::NodeVersions;
 use dunlin_model::causal::Actor;
 use std::sync::Arc;
 
@@ -117,13 +116,12 @@ impl<D: Disk> Attempts<D> {
     /// Runs one attempt. An abandoned attempt leaves the directory in a state that a crash could also have left.
     fn attempt(&self, level: VerifyLevel) -> Result<Opened<D>, RecoveryError> {
         let dir_scan = DirectoryScan::take(&*self.disk)?;
-        let CodecOptions { compression, encryption, versions } = &self.options.codec;
+        let CodecOptions { compression, encryption, .. } = &self.options.codec;
         let keys = DataKeys::open(&*self.disk, encryption.as_ref(), &dir_scan.data_keys())?;
 
         let plan = RecoveryPlan::new(&dir_scan, self.options.boot, level);
         let manifest = next_manifest(&self.options, &dir_scan, &plan);
-        let versions = NodeVersions { current: manifest.version, ..*versions };
-        let codec = Arc::new(Codec::new(compression.clone(), keys).with_versions(versions));
+        let codec = Arc::new(Codec::new(compression.clone(), keys));
         Recovery::begin(self.disk.clone(), &self.options, manifest, dir_scan, plan, level, &codec)?.run()
     }
 }

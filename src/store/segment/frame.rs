@@ -124,9 +124,8 @@ impl Payload {
         let mut stored = codec.encode(record);
         let is_too_long = stored.bytes.len() > MAX_RECORD_BYTES;
         codec.encrypt_with_stored_nonce(&mut stored);
-        let is_final = stored.encoding.data_key == 0 || stored.encoding.has_stored_nonce;
         let is_long = stored.bytes.len() >= MIN_PARTIAL_CHECKSUM_BYTES;
-        let checksum = (is_final && is_long).then(|| PartialChecksum::of(&stored.bytes));
+        let checksum = is_long.then(|| PartialChecksum::of(&stored.bytes));
         Payload { stored, checksum, is_too_long }
     }
 }
@@ -255,7 +254,7 @@ pub(crate) fn verify(position: FramePosition, bytes: &[u8]) -> Result<Frame<'_>,
 impl Frame<'_> {
     /// Decodes the frame's record.
     pub(crate) fn record(&self, codec: &Codec) -> Result<Record, Undecodable> {
-        codec.decode(self.encoding, &self.decrypted(codec)?)
+        Codec::decode(self.encoding, &self.decrypted(codec)?)
     }
 
     /// Returns the payload re-encoded for a copy of this frame.
@@ -311,7 +310,6 @@ mod tests {
     use super::*;
     use crate::cipher::DataKeys;
     use crate::{Compression, Encryption, MemoryDisk, SecretKey};
-    use dunlin_model::base::{ClusterVersion, NodeVersions};
     use dunlin_model::causal::{Actor, Dot};
     use dunlin_model::ring::PartitionId;
     use std::collections::BTreeSet;
@@ -356,24 +354,20 @@ mod tests {
     }
 
     /// Returns the codec of a process whose random data key consists of the byte `random`.
-    fn encrypting(disk: &MemoryDisk, random: u8, version: ClusterVersion) -> Codec {
+    fn encrypting(disk: &MemoryDisk, random: u8) -> Codec {
         let encryption =
             Encryption { master_keys: vec![SecretKey::new([1; 32])], fresh_data_key: SecretKey::new([random; 32]) };
         let keys = DataKeys::open(disk, Some(&encryption), &BTreeSet::new()).unwrap();
-        Codec::new(Arc::new(Compression::Lz4), keys).with_versions(NodeVersions::at(version))
+        Codec::new(Arc::new(Compression::Lz4), keys)
     }
 
     #[test]
-    fn long_payload_is_encrypted_and_checksummed_without_a_position_from_version_3() {
+    fn long_payload_is_encrypted_and_checksummed_without_a_position() {
         let mut random = dunlin_model::base::Random::from_seed(1);
         let dots = (0..999).map(|_| Dot { actor: Actor(random.u64()), counter: 1 }).collect();
         let record = Record { partition: PartitionId(5), body: Body::Join { dots } };
         let disk = MemoryDisk::default();
-        for (codec, expected) in [
-            (codec(Compression::None), (false, true)),
-            (encrypting(&disk, 2, ClusterVersion::V2), (false, false)),
-            (encrypting(&disk, 2, ClusterVersion::V3), (true, true)),
-        ] {
+        for (codec, expected) in [(codec(Compression::None), (false, true)), (encrypting(&disk, 2), (true, true))] {
             let payload = Payload::of(&codec, &record);
             assert_eq!((payload.stored.encoding.has_stored_nonce, payload.checksum.is_some()), expected);
             let mut bytes = Vec::new();
@@ -386,22 +380,32 @@ mod tests {
     fn equal_records_have_different_ciphertexts_within_and_across_processes() {
         let (record, _) = frame_ref(Compression::None);
         let disk = MemoryDisk::default();
-        let [first, second] = [2, 3].map(|random| encrypting(&disk, random, ClusterVersion::V3));
+        let [first, second] = [2, 3].map(|random| encrypting(&disk, random));
         let starts = [&first, &first, &second].map(|codec| Payload::of(codec, &record).stored.bytes[..16].to_vec());
         assert_eq!(BTreeSet::from(starts).len(), 3);
     }
 
     #[test]
     fn decryption_fails_for_modified_or_moved_frame() {
-        check_authentication(ClusterVersion::V2);
-        check_authentication(ClusterVersion::V3);
+        check_authentication(Payload::of);
+        // A compaction encrypts its copies with their positions.
+        check_authentication(|codec, record| Payload {
+            stored: codec.encode(record),
+            checksum: None,
+            is_too_long: false,
+        });
     }
 
-    fn check_authentication(version: ClusterVersion) {
-        let codec = encrypting(&MemoryDisk::default(), 2, version);
+    fn check_authentication(encode: fn(&Codec, &Record) -> Payload) {
+        let codec = encrypting(&MemoryDisk::default(), 2);
         let (record, plain) = frame_ref(Compression::None);
         let mut bytes = Vec::new();
-        EncodedRecord::of(&codec, Sequence(4), &record).put(&codec, &mut bytes, POSITION, Sequence(2));
+        EncodedRecord::new(Sequence(4), &record, &encode(&codec, &record)).put(
+            &codec,
+            &mut bytes,
+            POSITION,
+            Sequence(2),
+        );
         let opened = |position, mut bytes: Vec<u8>| {
             let sum = checksum(position, &bytes).to_le_bytes();
             bytes[4..8].copy_from_slice(&sum);

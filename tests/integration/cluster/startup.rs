@@ -95,9 +95,10 @@ fn binary_outside_the_cluster_version_is_refused_and_changes_nothing() {
         let paths = fs::read_dir(node.data()).unwrap().map(|entry| entry.unwrap().path());
         paths.map(|path| (path.clone(), fs::metadata(path).unwrap().modified().unwrap())).collect()
     };
-    for (version, remedy) in
-        [(200, "Install a release that supports cluster version 200"), (0, "`dunlin cluster upgrade`")]
-    {
+    for (version, remedy) in [
+        (200, "Install a release that supports cluster version 200"),
+        (2, "release 0.2.0 on all nodes, and run `dunlin cluster upgrade`"),
+    ] {
         let mut layout: Layout = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
         layout.cluster_version = ClusterVersion(version);
         fs::write(&path, serde_json::to_vec(&layout).unwrap()).unwrap();

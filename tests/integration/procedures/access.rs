@@ -6,7 +6,7 @@ use crate::support::process::wait_for;
 use crate::support::requests::{expect, expect_problem, with_header};
 use dunlin_client::{Method, Request, Response};
 use dunlin_host::data_dir::policies::{load_policies, save_policies};
-use dunlin_model::base::{ClusterVersion, NodeId, WallTime};
+use dunlin_model::base::{NodeId, WallTime};
 use dunlin_model::policy::KindLimit;
 use serde_json::{Map, Value, json};
 
@@ -151,7 +151,7 @@ fn expired_tokens_make_room_and_live_tokens_block_nothing_else() {
     let admin = Admin::start(&cluster, "a");
     admin.node.wait_ready();
     admin.run("user add root --role admin --no-password");
-    let limit = KindLimit::of("token/", ClusterVersion::V3).unwrap().entries;
+    let limit = KindLimit::of("token/").unwrap().entries;
     let grants = json!([{"role": "read", "prefix": "a/"}, {"role": "write", "prefix": "b/"}]);
     let token = json!({"hash": "0".repeat(64), "grants": grants, "created_at": 1});
     let mut tokens = Map::from_iter((0..limit).map(|number| (format!("{number:016x}"), token.clone())));

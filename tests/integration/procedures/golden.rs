@@ -1,19 +1,19 @@
-//! The current binary on the data directory and the backup that each cluster version has written.
+//! The current binary on the data directories and the backups that earlier binaries have written.
 //!
 //! With `DUNLIN_GOLDEN=vN`, the test first replaces `node`, `node.json` and `backup` in that version's golden directory.
 //! It writes them with the binary `DUNLIN_BINARY`, or with the current one.
 
 use super::commands::{send, set_namespace, succeeds, write_siblings};
 use crate::support::manual_cluster::{Node, free_port_pair, make_strong, single_node};
-use crate::support::process::{dunlin, wait_for};
+use crate::support::process::{dunlin, status_and_last_line, wait_for};
 use crate::support::requests::{expect, keys, revision, with_header};
 use dunlin_client::{Method, Request, Response};
 use dunlin_host::data_dir::identity::load_node_id;
 use dunlin_host::tls::certificates::Authority;
 use dunlin_model::base::VersionRange;
-use dunlin_model::policy::AUTHENTICATION_ENTRY;
 use serde_json::{Value, json};
-use std::path::Path;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs};
 
@@ -26,27 +26,62 @@ const TTL: &str = "36000d";
 /// The number of documents, each in a segment of its own. Four sealed segments start a merge.
 const DOCUMENTS: usize = 4;
 
-/// Keys with a partition key, from cluster version 3 on.
+/// Keys with a partition key.
 const PARTITIONED: [&str; 2] = ["user/1/general", "user/1/packed"];
 
 #[test]
-fn data_directory_and_backup_of_every_cluster_version_are_readable() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
+fn backups_of_all_versions_and_directories_of_supported_ones_are_readable() {
     if let Ok(version) = env::var("DUNLIN_GOLDEN") {
-        create(&root.join(version));
+        create(&golden(&version));
     }
-    let versions = Vec::from_iter(file_names(&root).filter_map(|name| name.strip_prefix('v')?.parse::<u64>().ok()));
-    assert!(!versions.is_empty());
-    for version in versions {
+    for version in 1..=VersionRange::SUPPORTED.newest.0 {
         eprintln!("checking cluster version {version}");
-        let golden = root.join(format!("v{version}"));
+        let golden = golden(&format!("v{version}"));
         let saved = read_json(&golden.join("node.json"));
-        check_data_directory(&golden.join("node"), version, &saved);
-
+        if version >= VersionRange::SUPPORTED.oldest.0 {
+            check_data_directory(&golden.join("node"), version.into(), &saved);
+        }
         let (_cluster, node) = single_node(&[]);
         succeeds(&["restore", golden.join("backup").to_str().unwrap(), "--url", &node.url()]);
         check_contents(&node, &saved);
     }
+}
+
+#[test]
+fn upgraded_directory_with_the_files_of_version_1_is_readable() {
+    check_data_directory(&golden("upgraded/node"), 3, &read_json(&golden("upgraded/node.json")));
+}
+
+#[test]
+fn directory_of_an_unsupported_version_is_refused_unchanged() {
+    for version in 1..VersionRange::SUPPORTED.oldest.0 {
+        let directory = tempfile::tempdir().unwrap();
+        let data = directory.path();
+        unpack(&golden("upgraded/node"), &read_json(&golden("upgraded/node.json"))["lengths"], data);
+        // A start would create the lock file, and the copy of the layouts.
+        for name in file_names(data).filter(|name| name.starts_with("layout") || name == "process-lock") {
+            if name != "layout.json" {
+                fs::remove_file(data.join(name)).unwrap();
+            }
+        }
+        fs::copy(golden(&format!("v{version}/layouts.json")), data.join("layouts.json")).unwrap();
+        let files = || {
+            let modified = |name: &str| fs::metadata(data.join(name)).unwrap().modified().unwrap();
+            let file = |name: String| (name.clone(), (modified(&name), fs::read(data.join(name)).unwrap()));
+            (modified("."), BTreeMap::from_iter(file_names(data).map(file)))
+        };
+        let before = files();
+        let (status, message) = status_and_last_line(serve_command(dunlin(), data).output().unwrap());
+        assert_eq!(status, Some(2), "{message}");
+        for part in [&format!("cluster version is {version}"), "release 0.2.0", "`dunlin cluster upgrade`"] {
+            assert!(message.contains(part), "{message}");
+        }
+        assert!(files() == before, "the directory has changed");
+    }
+}
+
+fn golden(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(path)
 }
 
 /// Checks the contents, and the state that a backup does not have.
@@ -58,10 +93,10 @@ fn check_data_directory(golden: &Path, version: u64, saved: &Value) {
     check_contents(&node, saved);
     assert_eq!(get_json(&node, "/admin/layout")["staged"]["changes"][0]["zone"]["zone"], "east");
     let [before, after] = [golden, directory.path()].map(|path| read_json(&path.join("runs.json"))["history"].take());
-    assert_eq!(after["ended"][DOCUMENTS]["boot_id"].as_u64().unwrap(), before["current"]["boot_id"]);
-
-    let is_saved = || read_json(&directory.path().join("policies.json"))["entries"].get(AUTHENTICATION_ENTRY).cloned();
-    wait_for("the node to save that authentication is on", is_saved);
+    assert_eq!(
+        after["ended"].as_array().unwrap().last().unwrap()["boot_id"].as_u64().unwrap(),
+        before["current"]["boot_id"]
+    );
 
     let text = |name: &str| saved[name].as_str().unwrap();
     let page = as_root(&node, get("/kv?prefix=doc/").query("cursor", text("cursor")));
@@ -76,20 +111,15 @@ fn check_data_directory(golden: &Path, version: u64, saved: &Value) {
     let write =
         || Some(as_root(&node, Request::put(b"strong/held/key", "x"))).filter(|response| response.status != 423);
     expect(201, wait_for("the exclusive transaction to expire", write));
-    let rule = Request::raw(Method::PUT, "/admin/namespaces/new/").json(&json!({"partition_segments": 1}));
-    if version < 3 {
-        for request in [rule.clone(), rule.clone().json(&json!({"type": "counter"}))] {
-            let problem = expect(400, as_root(&node, request)).problem().unwrap();
-            assert!(problem.detail.contains("dunlin cluster upgrade"), "{problem:?}");
-        }
-    }
     let newest = VersionRange::SUPPORTED.newest.0;
     for previous in [version, newest.into()] {
         let upgraded = expect(200, as_root(&node, Request::raw(Method::POST, "/admin/upgrade"))).json().unwrap();
         assert_eq!(upgraded, json!({"previous": previous, "cluster_version": newest}));
     }
-    // The store still has the format of the old version.
-    expect(200, as_root(&node, rule));
+    expect(
+        200,
+        as_root(&node, Request::raw(Method::PUT, "/admin/namespaces/new/").json(&json!({"partition_segments": 1}))),
+    );
     expect(201, as_root(&node, Request::put(b"new/group/key", "x")));
     assert_eq!(keys(&get_json(&node, "/kv?prefix=new/group/")), ["new/group/key"]);
     let has_event = || get_json(&node, "/cluster/events").to_string().contains("upgraded");
@@ -231,12 +261,16 @@ fn unpack(golden: &Path, lengths: &Value, data: &Path) {
     fs::write(data.join("key.pem"), issued.key_pem).unwrap();
 }
 
-fn serve(mut command: Command, data: &Path) -> Node {
+fn serve_command(mut command: Command, data: &Path) -> Command {
     command.args(["serve", "--node-http-address", "127.0.0.1:0", "--node-data-dir"]).arg(data);
     command.args(["--node-peer-address", &format!("127.0.0.1:{}", free_port_pair()), "--cluster-partitions", "2"]);
     command.args(["--storage-segment-bytes", "1MiB", "--storage-compression", "zstd", "--storage-compaction", "0"]);
     command.args(["--defaults-timeout", "30s"]);
-    let node = Node::start(command);
+    command
+}
+
+fn serve(command: Command, data: &Path) -> Node {
+    let node = Node::start(serve_command(command, data));
     node.wait_ready();
     node
 }

@@ -143,7 +143,7 @@ impl NodeProcess {
             .args(self.join_arguments())
             // The default assumes that a node has the machine to itself.
             .env("DUNLIN_NODE_SHARDS", std::env::var_os("DUNLIN_NODE_SHARDS").unwrap_or_else(|| "1".into()))
-            // No load balancer is in front of the nodes. An older binary would refuse a flag, but ignores a variable.
+            // No load balancer is in front of the nodes.
             .env("DUNLIN_LIMITS_DRAIN_PERIOD", "0")
             .envs(&self.environment)
             .stdin(Stdio::piped())

@@ -116,7 +116,7 @@ impl PolicyReplicator {
         Self {
             me,
             random,
-            cluster_version: ClusterVersion::V1,
+            cluster_version: ClusterVersion::V3,
             state: Arc::clone(&saved),
             saved_hash: saved.hash(),
             saved,
@@ -139,6 +139,11 @@ impl PolicyReplicator {
     /// Selects the format and the limits of later writes.
     pub(crate) fn set_cluster_version(&mut self, version: ClusterVersion) {
         self.cluster_version = version;
+    }
+
+    /// Returns the cluster version of the newest layout.
+    pub fn cluster_version(&self) -> ClusterVersion {
+        self.cluster_version
     }
 
     /// Returns whether the initial sync has completed or was not needed.
@@ -248,7 +253,7 @@ impl PolicyReplicator {
     }
 
     fn write(&mut self, now: Now, request: u64, edits: &[(String, PolicyEdit)], effects: &mut Vec<PolicyEffect>) {
-        match self.state.edited(now.wall, self.me, self.cluster_version, edits) {
+        match self.state.edited(now.wall, self.me, edits) {
             Ok(changed) => {
                 self.state = Arc::new(changed);
                 self.deferred.push(Deferred::Written(request));

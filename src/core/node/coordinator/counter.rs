@@ -3,7 +3,7 @@
 use crate::node::context::Context;
 use crate::node::local::Replica;
 use crate::replication::{CopyKind, CounterOperation, Failure, NewExpiry, ReadTally, TransactionError};
-use dunlin_model::base::{ClusterVersion, Key, KeyPrefix, WallTime};
+use dunlin_model::base::{Key, KeyPrefix, WallTime};
 use dunlin_model::causal::{Actor, Counter, Dot, DotSet, Filled, Increment, is_deleted};
 
 /// While the cluster time is unconfirmed, a counter keeps its expired shares unless it has more shares than this.
@@ -36,9 +36,7 @@ impl CounterWrite<'_> {
         let stored = Counter::of(&self.visible.versions);
         let exists = stored.is_some();
         let mut state = stored.unwrap_or_default();
-        if self.cx.view.layouts.newest().cluster_version < ClusterVersion::V3
-            || self.cx.me.actor.epoch() < state.watermark()
-        {
+        if self.cx.me.actor.epoch() < state.watermark() {
             return Err(Failure::NotReady);
         }
         // One fast clock must not discard the increments of all nodes (expiry rule).

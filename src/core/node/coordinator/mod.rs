@@ -25,7 +25,7 @@ use crate::replication::{
 };
 use copies::{Copies, NewVersion};
 use dunlin_model::base::limits::MAX_OPEN_COMMANDS;
-use dunlin_model::base::{ClusterVersion, Key, NodeId};
+use dunlin_model::base::{Key, NodeId};
 use dunlin_model::causal::Actor;
 use dunlin_model::ring::PartitionId;
 use dunlin_store::DiskSpace;
@@ -169,7 +169,7 @@ impl Coordinator {
         quorums: Vec<TallyRow>,
         forwarding: Forwarding,
     ) {
-        if !command.operation.is_conditional() || cx.view.layouts.newest().cluster_version < ClusterVersion::V3 {
+        if !command.operation.is_conditional() {
             return self.open_write(cx, store, origin, command, quorums, forwarding);
         }
         let partition = cx.partition_of(&command.key);

@@ -3,7 +3,7 @@
 use crate::node::context::Context;
 use crate::node::local::LocalStore;
 use crate::replication::HintCheckMessage;
-use dunlin_model::base::{ClusterVersion, NodeId, Time};
+use dunlin_model::base::{NodeId, Time};
 use dunlin_model::ring::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -110,8 +110,8 @@ pub(super) fn batch_delay(cx: &Context) -> Duration {
     (BATCH_DELAY_PER_NODE * cx.view.layouts.members().len() as u32).min(MAX_BATCH_DELAY)
 }
 
-/// Returns the layout version if it is the only live one and supports counters.
+/// Returns the layout version if it is the only live one.
 pub(super) fn purge_layout(cx: &Context) -> Option<u64> {
     let newest = cx.view.layouts.newest();
-    (cx.view.layouts.versions.len() == 1 && newest.cluster_version >= ClusterVersion::V3).then_some(newest.version)
+    (cx.view.layouts.versions.len() == 1).then_some(newest.version)
 }

@@ -9,7 +9,7 @@ use crate::replication::{
     UnstoredSummary,
 };
 use bytes::Bytes;
-use dunlin_model::base::{ClusterVersion, Key, NodeId, majority};
+use dunlin_model::base::{Key, NodeId, majority};
 use dunlin_model::causal::Version;
 use dunlin_model::register::revisions_up_to;
 use dunlin_model::ring::PartitionId;
@@ -91,7 +91,7 @@ pub(super) async fn summarize_unstored(request: &Request, prefix: Bytes) -> Resu
     let io = request.io();
     let view = io.view();
     let layout = view.layout();
-    if view.layouts.versions.len() > 1 || layout.cluster_version < ClusterVersion::V3 {
+    if view.layouts.versions.len() > 1 {
         return Err(Failure::NotReady);
     }
     let up: Vec<NodeId> = layout.nodes.iter().map(|node| node.id).filter(|node| view.is_up(*node)).collect();

@@ -225,10 +225,6 @@ impl Strong {
                 let io = &io.for_request(caller.into(), explain);
                 self.transactions.table.submit(Request::new(io, Duration::from_millis(timeout_ms)), caller, *request);
             }),
-            StrongRequest::Execute { transaction, timeout_ms, explain } => self.executor.enter(cx, |io| {
-                let request = Request::new(&io.for_request(caller.into(), explain), Duration::from_millis(timeout_ms));
-                io.spawn(self.transactions.coordinator.clone().serve_queued(request, caller, None, transaction));
-            }),
             StrongRequest::Enqueue { root, may_move, transaction, timeout_ms, explain } => {
                 self.executor.enter(cx, |io| {
                     let request =
@@ -236,7 +232,7 @@ impl Strong {
                     io.spawn(self.transactions.coordinator.clone().serve_queued(
                         request,
                         caller,
-                        Some(QueueChoice { root, may_move }),
+                        QueueChoice { root, may_move },
                         transaction,
                     ));
                 })

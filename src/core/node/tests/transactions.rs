@@ -6,8 +6,9 @@ use crate::control::LiveLayouts;
 use crate::node::{Input, NodeEvent};
 use crate::replication::{
     CallKind, CallResult, Command, Condition, Explain, Explanation, Failure, InteractiveOperation, InteractiveRequest,
-    KeyOperation, LogPosition, Message, NewContent, Operation, OtherWriters, Outcome, RecordStep, Step, StrongCommand,
-    StrongOperation, StrongOutcome, Transaction, TransactionError, TransactionId, Wait, WatchMessage,
+    KeyOperation, KeyPattern, LogRequest, LogUpdate, Message, NewContent, Operation, OtherWriters, Outcome, RecordStep,
+    SessionBatch, Step, StrongCommand, StrongOperation, StrongOutcome, Transaction, TransactionError, TransactionId,
+    WatchMessage,
 };
 use dunlin_model::base::limits::MAX_OPEN_TRANSACTIONS;
 use dunlin_model::base::{Key, KeyPrefix, NodeId};
@@ -238,11 +239,15 @@ fn touches_that_exceed_a_batch_commit_in_later_ones() {
 
 /// Returns the keys in the change log of `at`. The first call starts the log.
 fn logged_keys(scene: &mut Scene, from: NodeId, at: NodeId) -> Vec<Key> {
-    let message = Message::Watch(WatchMessage::Poll { next: LogPosition { log: 0, offset: 0 }, wait: Wait::No });
-    scene.feed(at, Input::Message { from, message });
+    let items = vec![LogRequest::Subscribe(KeyPattern::all(), 0)];
+    let subscribe = WatchMessage::Requests(SessionBatch { session: 1, received: 0, first: 0, items });
+    for message in [subscribe, WatchMessage::Close(1)] {
+        scene.feed(at, Input::Message { from, message: Message::Watch(message) });
+    }
     let response = scene.lose(at, from).pop().unwrap().message;
-    let Message::Watch(WatchMessage::Entries { keys, .. }) = response else { panic!("{response:?}") };
-    keys
+    let Message::Watch(WatchMessage::Updates(_, batch)) = response else { panic!("{response:?}") };
+    let key = |update| if let LogUpdate::Entry(_, key) = update { Some(key) } else { None };
+    batch.items.into_iter().filter_map(key).collect()
 }
 
 #[test]

@@ -5,8 +5,8 @@ use super::recording::{Outgoing, Recording};
 use crate::control::View;
 use crate::node::context::{Context, Effect};
 use crate::node::local::Commit;
-use crate::replication::{LogPosition, LogRequest, Message, SessionBatch, Wait, WatchMessage};
-use dunlin_model::base::{ClusterVersion, Key, NodeId, Nodes, Random};
+use crate::replication::{LogPosition, LogRequest, Message, SessionBatch, WatchMessage};
+use dunlin_model::base::{Key, NodeId, Nodes, Random};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
@@ -35,11 +35,6 @@ struct State {
 pub(super) fn delivery(me: NodeId, to: NodeId, message: WatchMessage) -> Effect {
     let message = Message::Watch(message);
     if to == me { Effect::Loopback(message) } else { Effect::Send { to: Nodes::from_slice(&[to]), message } }
-}
-
-/// Returns whether the cluster version has sessions and saved change logs.
-pub(super) fn has_sessions(view: &View) -> bool {
-    view.layouts.newest().cluster_version >= ClusterVersion::V3
 }
 
 impl ChangeLog {
@@ -99,9 +94,9 @@ impl ChangeLog {
     }
 
     /// Returns the log in serialized form, if it is recording and all `shards` have stopped.
-    pub(crate) fn save(&self, view: &View, shards: usize) -> Option<Vec<u8>> {
+    pub(crate) fn save(&self, shards: usize) -> Option<Vec<u8>> {
         let state = self.read();
-        if state.stopped_shards < shards || !has_sessions(view) {
+        if state.stopped_shards < shards {
             return None;
         }
         rmp_serde::to_vec(state.recording.as_ref()?).ok()
@@ -119,12 +114,12 @@ impl ChangeLog {
 
     /// See [`Recording::serve`].
     pub(super) fn serve(&self, follower: NodeId, batch: SessionBatch<LogRequest>) -> Option<WatchMessage> {
-        self.start(&mut self.write()).serve(follower, batch)
-    }
-
-    /// See [`Recording::poll`].
-    pub(super) fn poll(&self, follower: NodeId, next: LogPosition, wait: Wait) -> Option<WatchMessage> {
-        self.start(&mut self.write()).poll(follower, next, wait)
+        let state = &mut *self.write();
+        let recording = state.recording.get_or_insert_with(|| {
+            self.0.is_recording.store(true, Ordering::SeqCst);
+            Recording::new(state.random.u64().max(1), self.max_bytes())
+        });
+        recording.serve(follower, batch)
     }
 
     pub(super) fn close(&self, follower: NodeId, session: u64) {
@@ -140,12 +135,5 @@ impl ChangeLog {
             self.0.is_recording.store(false, Ordering::SeqCst);
         }
         state.recording.as_mut().map(|recording| recording.on_tick(view)).unwrap_or_default()
-    }
-
-    fn start<'a>(&self, state: &'a mut State) -> &'a mut Recording {
-        state.recording.get_or_insert_with(|| {
-            self.0.is_recording.store(true, Ordering::SeqCst);
-            Recording::new(state.random.u64().max(1), self.max_bytes())
-        })
     }
 }

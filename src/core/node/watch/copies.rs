@@ -1,6 +1,6 @@
 //! A follower's copies of all change logs, and the rules by which a request reads them.
 
-use super::change_log::{ChangeLog, delivery, has_sessions};
+use super::change_log::{ChangeLog, delivery};
 use super::requests::Request;
 use super::scope::{ScopeNodes, TallyCache, overlaps_strong_keys};
 use super::source::{Health, Source};
@@ -98,12 +98,14 @@ impl Copies {
         let mut has_changed = false;
         self.sources.retain(|node, source| {
             let has_restarted = cx.view.boot_id_of(*node).is_some_and(|boot_id| source.boot_id() != Some(boot_id));
-            if has_restarted || source.session().is_some() != has_sessions(cx.view) {
+            if has_restarted {
                 has_changed = true;
                 return false;
             }
             if !source.is_needed(cx.now) {
-                cx.send(*node, source.session().filter(|_| cx.view.is_up(*node)).map(WatchMessage::Close));
+                if cx.view.is_up(*node) {
+                    cx.send(*node, Some(WatchMessage::Close(source.session())));
+                }
                 return false;
             }
             has_changed |= source.update_health(cx.now, cx.view, *node);
@@ -186,7 +188,7 @@ impl Copies {
         for node in owners.nodes() {
             let source = self.sources.entry(*node).or_insert_with(|| {
                 let max_bytes = self.log.max_bytes().min(MAX_COPIES_BYTES / cx.view.layout().nodes.len().max(1));
-                let session = has_sessions(cx.view).then(|| self.log.draw_id());
+                let session = self.log.draw_id();
                 let mut source = Source::new(cx.now, session, cx.view.boot_id_of(*node), max_bytes);
                 if let Some(time) = self.down_since.get(node) {
                     source.set_down_since(*time);

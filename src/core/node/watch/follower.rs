@@ -96,22 +96,13 @@ impl Follower {
             WatchMessage::Updates(log, batch) => self.on_updates(cx, from, log, batch),
             WatchMessage::Close(session) => {
                 self.log.close(from, session);
-                if self.copies.source_mut(from).is_some_and(|source| source.session() == Some(session)) {
+                if self.copies.source_mut(from).is_some_and(|source| source.session() == session) {
                     self.copies.remove(from);
                     self.check_all(cx.now);
                 }
             }
             WatchMessage::EndRequest(id) => cx.send(from, self.log.end().map(|end| WatchMessage::EndResponse(id, end))),
             WatchMessage::EndResponse(id, end) => self.on_end(cx, from, id, end),
-            WatchMessage::Poll { next, wait } => cx.send(from, self.log.poll(from, next, wait)),
-            WatchMessage::Entries { first, keys, end } => {
-                let Some(source) = self.copies.source_mut(from) else { return };
-                let affected = self.waiting.watching(keys.iter());
-                if source.on_entries(cx.now, first, &keys, end) {
-                    self.check_all(cx.now);
-                }
-                self.after_response(cx, from, affected);
-            }
         }
     }
 
@@ -153,7 +144,7 @@ impl Follower {
 
     fn on_updates(&mut self, cx: &mut FollowerContext<'_>, from: NodeId, log: u64, batch: SessionBatch<LogUpdate>) {
         let close = Some(WatchMessage::Close(batch.session));
-        let Some(source) = self.copies.source_mut(from).filter(|source| source.session() == Some(batch.session)) else {
+        let Some(source) = self.copies.source_mut(from).filter(|source| source.session() == batch.session) else {
             return cx.send(from, close);
         };
         let Some(updates) = source.on_updates(cx.now, log, batch) else {

@@ -1,9 +1,9 @@
 //! The contents of a change log, and the sessions of its followers.
 
-use super::entries::{Entries, entry_bytes};
+use super::entries::Entries;
 use super::session::{MAX_MESSAGE_BYTES, Session};
 use crate::control::View;
-use crate::replication::{KeyPattern, LogPosition, LogRequest, LogUpdate, SessionBatch, Wait, WatchMessage};
+use crate::replication::{KeyPattern, LogPosition, LogRequest, LogUpdate, SessionBatch, WatchMessage};
 use dunlin_model::base::{Key, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -53,9 +53,6 @@ pub(super) struct Recording {
     last_sweep: Duration,
     #[serde(skip)]
     subscribers: BTreeMap<SessionId, Subscriber>,
-    /// The followers before cluster version 3 that have all entries and wait for the next one.
-    #[serde(skip)]
-    polling: BTreeSet<NodeId>,
 }
 
 /// The use of one pattern.
@@ -86,7 +83,6 @@ impl Recording {
             last_used: Duration::ZERO,
             last_sweep: Duration::ZERO,
             subscribers: BTreeMap::new(),
-            polling: BTreeSet::new(),
         }
     }
 
@@ -125,9 +121,6 @@ impl Recording {
             if let Some(batch) = session.take_due() {
                 outgoing.push((id.0, WatchMessage::Updates(first.log, batch)));
             }
-        }
-        for node in std::mem::take(&mut self.polling) {
-            outgoing.push((node, WatchMessage::Entries { first, keys: vec![key.clone()], end: self.end.offset }));
         }
         outgoing
     }
@@ -170,28 +163,6 @@ impl Recording {
 
     pub(super) fn close(&mut self, follower: NodeId, session: u64) {
         self.subscribers.remove(&(follower, session));
-    }
-
-    /// Handles a poll for all keys, and returns the response if one is due now.
-    pub(super) fn poll(&mut self, follower: NodeId, next: LogPosition, wait: Wait) -> Option<WatchMessage> {
-        let all = KeyPattern::all();
-        self.last_used = self.age;
-        self.track(&all);
-        let LogPosition { log, offset: end } = self.end;
-        let start = self.entries.start(&all)?;
-        let is_known = next.log == log && (start..=end).contains(&next.offset);
-        let first = if is_known { next } else { LogPosition { log, offset: start } };
-        let mut bytes = 0;
-        let fits = |key: &&Key| {
-            bytes += entry_bytes(key);
-            bytes <= MAX_MESSAGE_BYTES
-        };
-        let keys: Vec<Key> =
-            self.entries.since(&all, first.offset)?.map(|(_, key)| key).take_while(fits).cloned().collect();
-        if keys.is_empty() {
-            self.polling.insert(follower);
-        }
-        (!keys.is_empty() || wait == Wait::No || !is_known).then_some(WatchMessage::Entries { first, keys, end })
     }
 
     /// Advances the time by [`TICK_INTERVAL`]. Returns the batches that must be sent again.

@@ -4,9 +4,7 @@ use super::entries::Entries;
 use super::recording::SWEEP_INTERVAL;
 use super::session::{Item, Session};
 use crate::control::View;
-use crate::replication::{
-    KeyPattern, LogPosition, LogRequest, LogUpdate, NodePosition, SessionBatch, Wait, WatchMessage,
-};
+use crate::replication::{KeyPattern, LogPosition, LogRequest, LogUpdate, NodePosition, SessionBatch, WatchMessage};
 use dunlin_model::base::{Key, NodeId, Time};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -43,12 +41,11 @@ pub(super) enum Health {
 #[derive(Debug)]
 pub(super) struct Source {
     entries: Entries<Subscription>,
-    max_bytes: usize,
     /// The copy has the entries of all confirmed subscriptions up to here. The default until the first response.
     end: LogPosition,
     /// The ids of the logs that this one continues.
     predecessors: Vec<u64>,
-    protocol: Protocol,
+    session: Session<LogRequest>,
     /// The number of requests of the session that have no response yet.
     awaited: usize,
     /// The node's process when the copy was started.
@@ -62,16 +59,6 @@ pub(super) struct Source {
     last_renewal: Time,
 }
 
-#[derive(Debug)]
-enum Protocol {
-    Session(Session<LogRequest>),
-    /// Before cluster version 3, the follower polls for all keys.
-    Polls {
-        due: Option<Wait>,
-        has_caught_up: bool,
-    },
-}
-
 #[derive(Debug, Default)]
 struct Subscription {
     /// The lowest offset of a request that has its response. The node cannot provide more for that offset.
@@ -82,17 +69,13 @@ struct Subscription {
 }
 
 impl Source {
-    /// Creates an empty copy. It uses polls if it has no `session` id.
-    pub(super) fn new(now: Time, session: Option<u64>, boot_id: Option<u64>, max_bytes: usize) -> Source {
+    /// Creates an empty copy that uses the session with the id `session`.
+    pub(super) fn new(now: Time, session: u64, boot_id: Option<u64>, max_bytes: usize) -> Source {
         Source {
             entries: Entries::new(max_bytes),
-            max_bytes,
             end: LogPosition::default(),
             predecessors: Vec::new(),
-            protocol: match session {
-                Some(id) => Protocol::Session(Session::new(id)),
-                None => Protocol::Polls { due: Some(Wait::No), has_caught_up: false },
-            },
+            session: Session::new(session),
             awaited: 0,
             boot_id,
             is_up: true,
@@ -109,11 +92,8 @@ impl Source {
         self.last_responsive = time;
     }
 
-    pub(super) fn session(&self) -> Option<u64> {
-        match &self.protocol {
-            Protocol::Session(session) => Some(session.id()),
-            Protocol::Polls { .. } => None,
-        }
+    pub(super) fn session(&self) -> u64 {
+        self.session.id()
     }
 
     pub(super) fn boot_id(&self) -> Option<u64> {
@@ -135,7 +115,7 @@ impl Source {
     /// Updates the health of `node`, whose log this is. Returns whether the waiting requests must be checked again.
     pub(super) fn update_health(&mut self, now: Time, view: &View, node: NodeId) -> bool {
         let is_up = view.is_up(node);
-        if is_up && self.awaited == 0 && self.session().is_some() {
+        if is_up && self.awaited == 0 {
             self.last_responsive = now;
         }
         let silence = SILENCE.iter().find(|(time, _)| now.since(self.last_responsive) >= *time);
@@ -156,13 +136,6 @@ impl Source {
         if self.entries.pattern_bytes() >= MAX_PATTERN_BYTES && self.entries.state(pattern).is_none() {
             return false;
         }
-        let session = match &mut self.protocol {
-            Protocol::Session(session) => session,
-            Protocol::Polls { has_caught_up, .. } => {
-                self.entries.track(pattern, Some(self.end.offset)).last_needed = now;
-                return *has_caught_up;
-            }
-        };
         let subscription = self.entries.track(pattern, None);
         subscription.last_needed = now;
         if subscription.served_from.is_some_and(|served| served <= from) {
@@ -170,7 +143,7 @@ impl Source {
         }
         if subscription.requested_from.is_none() && self.is_up {
             subscription.requested_from = Some(from);
-            session.push(LogRequest::Subscribe(pattern.clone(), from));
+            self.session.push(LogRequest::Subscribe(pattern.clone(), from));
             self.await_response(now);
         }
         false
@@ -178,10 +151,8 @@ impl Source {
 
     /// Asks where the log ends. Entries of other patterns advance it without a message.
     pub(super) fn request_end(&mut self, now: Time) {
-        if let Protocol::Session(session) = &mut self.protocol {
-            session.push(LogRequest::End);
-            self.await_response(now);
-        }
+        self.session.push(LogRequest::End);
+        self.await_response(now);
     }
 
     fn await_response(&mut self, now: Time) {
@@ -193,11 +164,10 @@ impl Source {
 
     /// Returns the message that must be sent to the node now, if any.
     pub(super) fn take_due(&mut self) -> Option<WatchMessage> {
-        match &mut self.protocol {
-            _ if !self.is_up => None,
-            Protocol::Session(session) => session.take_due().map(WatchMessage::Requests),
-            Protocol::Polls { due, .. } => Some(WatchMessage::Poll { next: self.end, wait: due.take()? }),
+        if !self.is_up {
+            return None;
         }
+        self.session.take_due().map(WatchMessage::Requests)
     }
 
     pub(super) fn on_tick(&mut self, now: Time) {
@@ -208,10 +178,7 @@ impl Source {
             self.last_renewal = now;
             self.request_end(now);
         }
-        match &mut self.protocol {
-            Protocol::Session(session) => session.on_tick(),
-            Protocol::Polls { due, .. } => *due = Some(Wait::No),
-        }
+        self.session.on_tick();
     }
 
     /// Ends the subscriptions that no request needs.
@@ -221,9 +188,8 @@ impl Source {
             if now.since(subscription.last_needed) < IDLE_TIMEOUT || subscription.requested_from.is_some() {
                 return true;
             }
-            let Protocol::Session(session) = &mut self.protocol else { return *pattern == KeyPattern::all() };
             if subscription.served_from.is_some() {
-                session.push(LogRequest::Unsubscribe(pattern.clone()));
+                self.session.push(LogRequest::Unsubscribe(pattern.clone()));
             }
             false
         });
@@ -231,11 +197,10 @@ impl Source {
 
     /// Applies a batch of the log with the id `log`, and returns its new items. Returns `None` if the session must end.
     pub(super) fn on_updates(&mut self, now: Time, log: u64, batch: SessionBatch<LogUpdate>) -> Option<Vec<LogUpdate>> {
-        let Protocol::Session(session) = &mut self.protocol else { return None };
         if self.end.log != 0 && self.end.log != log {
             return None;
         }
-        let updates = session.receive(batch)?;
+        let updates = self.session.receive(batch)?;
         self.end.log = log;
         self.last_responsive = now;
         for update in &updates {
@@ -261,26 +226,6 @@ impl Source {
     fn push(&mut self, offset: u64, key: &Key) {
         self.entries.push(offset, key);
         self.end.offset = self.end.offset.max(offset.saturating_add(1));
-    }
-
-    /// Applies the response to a poll, which may be late or a duplicate. `end` is the offset at which the log ended. Returns
-    /// whether this affects requests that watch none of the `keys`.
-    pub(super) fn on_entries(&mut self, now: Time, first: LogPosition, keys: &[Key], end: u64) -> bool {
-        let Protocol::Polls { has_caught_up: had_caught_up, .. } = self.protocol else { return false };
-        self.last_responsive = now;
-        let old_end = self.end;
-        let has_gap = first.log != old_end.log || first.offset > old_end.offset;
-        if has_gap {
-            self.entries = Entries::new(self.max_bytes);
-            self.entries.track(&KeyPattern::all(), Some(first.offset));
-            self.end = first;
-        }
-        for key in keys.iter().skip(usize::try_from(self.end.offset - first.offset).unwrap_or(usize::MAX)) {
-            self.push(self.end.offset, key);
-        }
-        let has_caught_up = had_caught_up || self.end.offset >= end;
-        self.protocol = Protocol::Polls { due: (self.end != old_end).then_some(Wait::ForChange), has_caught_up };
-        has_gap || has_caught_up != had_caught_up
     }
 
     /// Returns up to `limit` keys of `patterns` from `position` on, and advances it past them. If entries are missing, marks

@@ -9,7 +9,7 @@ use crate::replication::{
     Changes, ChangesCommand, ChangesExtent, Failure, GetQuorum, LogPosition, Message, NodePosition, Outcome, Positions,
     Quorum, StrongOutcome, Wait, WatchMessage, WatchScope, WatchedKeys, WatchedPrefixes,
 };
-use dunlin_model::base::{ClusterId, ClusterVersion, Key, KeyPrefix, NodeId, Random, Time};
+use dunlin_model::base::{ClusterId, Key, KeyPrefix, NodeId, Random, Time};
 use dunlin_model::ring::{Layout, LayoutNode, PartitionKeys, PartitionRule, Partitioning};
 use futures_util::FutureExt;
 use std::sync::{Arc, Mutex};
@@ -116,7 +116,6 @@ impl Harness {
             let response = match message {
                 _ if to == self.view.me => Some(message),
                 WatchMessage::Requests(batch) => log.serve(self.view.me, batch),
-                WatchMessage::Poll { next, wait } => log.poll(self.view.me, next, wait),
                 WatchMessage::EndRequest(id) => log.end().map(|end| WatchMessage::EndResponse(id, end)),
                 WatchMessage::Close(session) => {
                     log.close(self.view.me, session);
@@ -172,9 +171,9 @@ impl Harness {
     fn stop(&mut self, node: usize, in_flight: &[Key]) -> Option<Vec<u8>> {
         self.retain_peers(|peer| peer.0 != node as u64 + 1);
         self.logs[node].on_shard_stopped(in_flight.iter());
-        assert_eq!(self.logs[node].save(&self.view, 2), None);
+        assert_eq!(self.logs[node].save(2), None);
         self.logs[node].on_shard_stopped([].iter());
-        self.logs[node].save(&self.view, 2)
+        self.logs[node].save(2)
     }
 
     fn restart(&mut self, node: usize, saved: Option<&[u8]>) {
@@ -311,10 +310,8 @@ fn follower_and_log_stop_when_nobody_watches() {
     harness.advance(Duration::from_secs(602));
     assert_eq!(harness.follower.deadline(), Time::NEVER);
     assert_eq!(harness.logs[1].end(), None);
-    let response = harness.logs[1].poll(NodeId(1), LogPosition::default(), Wait::No);
-    assert!(
-        matches!(response, Some(WatchMessage::Entries { first, keys, .. }) if first.log != old.log && keys.is_empty())
-    );
+    let new = harness.changes(None).positions.nodes[1].next;
+    assert!(new.log != 0 && new.log != old.log);
 }
 
 #[test]
@@ -669,20 +666,6 @@ fn long_poll_does_not_follow_only_one_of_two_remaining_owners() {
     harness.retain_peers(|node| node.0 == 2);
     harness.long_poll("k", None);
     assert!(matches!(harness.responses.pop(), Some(Outcome::Failed(Failure::TooFewReplicas { .. }))));
-}
-
-#[test]
-fn watch_polls_before_cluster_version_3_and_continues_across_the_upgrade() {
-    let mut harness = Harness::with_layout(Layout { cluster_version: ClusterVersion::V2, ..layout(3) });
-    let start = harness.changes(None);
-    harness.start(Some(&start), Wait::ForChange);
-    harness.overflow("b");
-    harness.write(1, "a1");
-    let last = harness.response();
-    assert_eq!(last.keys, [key("a1")]);
-    assert!(matches!(harness.logs[2].record(&key("a2"))[..], [(_, WatchMessage::Entries { .. })]));
-    harness.adopt(Layout { version: 2, ..layout(3) });
-    assert_eq!(harness.changes(Some(&last)).keys, [key("a2")]);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use dunlin_model::ring::PartitionId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A message about quotas, from cluster version 3 on. A request is repeated until its response arrives.
+/// A message about quotas. A request is repeated until its response arrives.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum QuotaMessage {
     /// Requests the size of the receiver's data under several prefixes.

@@ -129,27 +129,11 @@ pub enum ChangesExtent {
 /// A message with which one node copies the change log of another.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WatchMessage {
-    /// Before cluster version 3: requests the entries of all keys. If there are none, the receiver also sends the next one as soon as it exists.
-    Poll {
-        /// The first entry that the sender lacks. If the log does not have it, the response starts at the oldest entry.
-        next: LogPosition,
-        /// Whether an empty response is omitted.
-        wait: Wait,
-    },
-    /// The response to [`WatchMessage::Poll`].
-    Entries {
-        /// The position of the first key.
-        first: LogPosition,
-        /// Consecutive entries.
-        keys: Vec<Key>,
-        /// The offset at which the log ends.
-        end: u64,
-    },
     /// Requests the current end of the log for the barrier with this id.
     EndRequest(u64),
     /// The response to [`WatchMessage::EndRequest`].
     EndResponse(u64, LogPosition),
-    /// A batch from a follower. The first one starts the session. Requires cluster version 3, as do the next two.
+    /// A batch from a follower. The first one starts the session.
     Requests(SessionBatch<LogRequest>),
     /// The id of the sender's log, and a batch for a follower.
     Updates(u64, SessionBatch<LogUpdate>),

@@ -1,4 +1,4 @@
-//! The contents of a session, in which a follower subscribes to a part of one node's change log. Requires cluster version 3.
+//! The contents of a session, in which a follower subscribes to a part of one node's change log.
 
 use bytes::Bytes;
 use dunlin_model::base::Key;

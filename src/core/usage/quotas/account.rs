@@ -2,7 +2,7 @@
 
 use super::context::{Context, Timer};
 use super::io::{QuotaDecision, QuotaEffect};
-use crate::replication::{AllowanceRequest, AllowanceResponse, QuotaMessage, ReportMessage};
+use crate::replication::{AllowanceRequest, AllowanceResponse, QuotaMessage};
 use dunlin_model::base::{KeyPrefix, NodeId, Time};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -103,7 +103,7 @@ impl Account {
 
     pub(super) fn on_timer(&mut self, cx: &mut Context) {
         let Some(pending) = self.pending.take_if(|pending| pending.retry_at <= cx.now) else { return };
-        self.unresponsive = cx.coordinator(&self.prefix);
+        self.unresponsive = Some(cx.coordinator(&self.prefix));
         if !self.waiting.is_empty() {
             self.send(cx, pending.request, pending.last_charge);
         }
@@ -154,12 +154,12 @@ impl Account {
     }
 
     fn send(&mut self, cx: &mut Context, request: AllowanceRequest, last_charge: Option<u64>) {
-        let coordinator = cx.coordinator(&self.prefix).unwrap_or(cx.view.me);
+        let coordinator = cx.coordinator(&self.prefix);
         let mut to = vec![coordinator];
         if self.unresponsive == Some(coordinator) {
             to.push(cx.view.me);
         }
-        cx.send(to, ReportMessage::Quota(QuotaMessage::AllowanceRequest(self.prefix.clone(), request)));
+        cx.send(to, QuotaMessage::AllowanceRequest(self.prefix.clone(), request));
         let retry_at = cx.now + REQUEST_TIMEOUT + cx.view.round_trip(coordinator);
         cx.timers.insert((retry_at, Timer::Account(self.prefix.clone())));
         self.pending = Some(PendingRequest { request, last_charge, retry_at });

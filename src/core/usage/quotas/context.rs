@@ -2,8 +2,8 @@
 
 use super::io::QuotaEffect;
 use crate::control::View;
-use crate::replication::ReportMessage;
-use dunlin_model::base::{ClusterVersion, KeyPrefix, NodeId, Random, Time};
+use crate::replication::QuotaMessage;
+use dunlin_model::base::{KeyPrefix, NodeId, Random, Time};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -31,7 +31,7 @@ pub(super) struct Context {
     pub(super) timers: BTreeSet<(Time, Timer)>,
     pub(super) effects: Vec<QuotaEffect>,
     /// The messages of this node to itself.
-    pub(super) loopback: VecDeque<ReportMessage>,
+    pub(super) loopback: VecDeque<QuotaMessage>,
 }
 
 impl Context {
@@ -53,7 +53,7 @@ impl Context {
         std::mem::replace(&mut self.view, view)
     }
 
-    pub(super) fn send(&mut self, mut to: Vec<NodeId>, message: ReportMessage) {
+    pub(super) fn send(&mut self, mut to: Vec<NodeId>, message: QuotaMessage) {
         if to.contains(&self.view.me) {
             to.retain(|node| *node != self.view.me);
             self.loopback.push_back(message.clone());
@@ -73,23 +73,15 @@ impl Context {
         bytes.div_ceil(QUOTA_DIVISOR * self.node_count())
     }
 
-    /// Returns whether all peers understand [`crate::replication::QuotaMessage`].
-    pub(super) fn has_quota_messages(&self) -> bool {
-        self.view.layouts.newest().cluster_version >= ClusterVersion::V3
-    }
-
-    /// Chooses the quota coordinator among the nodes that are up, by rendezvous hashing. Before cluster version 3, there is none.
-    pub(super) fn coordinator(&self, prefix: &KeyPrefix) -> Option<NodeId> {
-        if !self.has_quota_messages() {
-            return None;
-        }
-        self.up.iter().copied().max_by_key(|node| weight(prefix, *node))
+    /// Chooses the quota coordinator among the nodes that are up, by rendezvous hashing.
+    pub(super) fn coordinator(&self, prefix: &KeyPrefix) -> NodeId {
+        self.up.iter().copied().max_by_key(|node| weight(prefix, *node)).unwrap_or(self.view.me)
     }
 
     /// Returns whether this node is the [`Self::coordinator`]. For most prefixes, this needs only a few hashes.
     pub(super) fn is_coordinator(&self, prefix: &KeyPrefix) -> bool {
         let own = weight(prefix, self.view.me);
-        self.has_quota_messages() && self.up.iter().all(|node| weight(prefix, *node) <= own)
+        self.up.iter().all(|node| weight(prefix, *node) <= own)
     }
 }
 

@@ -1,9 +1,9 @@
 //! The inputs and effects of the quota protocol.
 
 use crate::control::View;
-use crate::replication::ReportMessage;
+use crate::replication::QuotaMessage;
 use crate::usage::cache::PartitionBytes;
-use dunlin_model::base::{ClusterVersion, KeyPrefix, NodeId};
+use dunlin_model::base::{KeyPrefix, NodeId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -29,8 +29,8 @@ pub enum QuotaInput {
     Invalidate,
     /// Measures namespaces for display. [`QuotaEffect::Listed`] follows within five minutes, and must precede the next call.
     List(Vec<KeyPrefix>),
-    /// A message from a peer. Those that do not concern usage are ignored.
-    Message(NodeId, ReportMessage),
+    /// A message from a peer.
+    Message(NodeId, QuotaMessage),
     /// The result of [`QuotaEffect::Scan`].
     Scanned {
         /// The id from the effect.
@@ -50,7 +50,7 @@ pub enum QuotaInput {
 #[derive(Debug, PartialEq, Eq)]
 pub enum QuotaEffect {
     /// Send a message to peers.
-    Send(Vec<NodeId>, ReportMessage),
+    Send(Vec<NodeId>, QuotaMessage),
     /// Measure these prefixes in the local store. A scan that fails, or repeats one in progress, needs no response.
     Scan(ScanId, Vec<KeyPrefix>),
     /// Continue or refuse the write with this charge.
@@ -73,8 +73,6 @@ pub enum QuotaDecision {
 pub struct ScanId {
     pub(super) from: NodeId,
     pub(super) request: u64,
-    /// The cluster version whose message the requester expects.
-    pub(super) format: ClusterVersion,
 }
 
 impl ScanId {

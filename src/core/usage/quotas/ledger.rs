@@ -2,7 +2,7 @@
 
 use super::context::{Context, QUOTA_DIVISOR, Timer};
 use super::rounds::{Gaps, Rounds, total};
-use crate::replication::{AllowanceRequest, AllowanceResponse, MeasurePurpose, QuotaMessage, ReportMessage};
+use crate::replication::{AllowanceRequest, AllowanceResponse, MeasurePurpose, QuotaMessage};
 use crate::usage::cache::PartitionBytes;
 use dunlin_model::base::{KeyPrefix, NodeId, Time};
 use std::collections::BTreeMap;
@@ -162,7 +162,7 @@ impl Ledger {
                 }
             };
             let response = AllowanceResponse { request: request.request, granted, usage };
-            cx.send(vec![node], ReportMessage::Quota(QuotaMessage::AllowanceResponse(self.prefix.clone(), response)));
+            cx.send(vec![node], QuotaMessage::AllowanceResponse(self.prefix.clone(), response));
         }
         if is_due || !self.waiting.is_empty() {
             self.measure(cx, rounds);

@@ -6,9 +6,9 @@ use super::io::{QuotaEffect, QuotaInput, ScanId};
 use super::ledger::Ledger;
 use super::rounds::{RoundResult, Rounds, total};
 use crate::control::View;
-use crate::replication::{MeasurePurpose, QuotaMessage, ReportMessage};
+use crate::replication::{MeasurePurpose, QuotaMessage};
 use crate::usage::cache::PartitionBytes;
-use dunlin_model::base::{ClusterVersion, KeyPrefix, NodeId, Time};
+use dunlin_model::base::{KeyPrefix, NodeId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,13 +69,8 @@ impl QuotaNode {
             QuotaInput::Invalidate => self.invalidate(),
             QuotaInput::List(prefixes) => self.list(&prefixes),
             QuotaInput::Message(from, message) => self.on_message(from, message),
-            QuotaInput::Scanned { id: ScanId { from, request, format }, mut bytes, hint_targets } => {
-                let response = if format >= ClusterVersion::V3 {
-                    ReportMessage::Quota(QuotaMessage::Measured { request, bytes, hint_targets })
-                } else {
-                    ReportMessage::UsageResponse { request, bytes: bytes.pop().unwrap_or_default() }
-                };
-                self.cx.send(vec![from], response);
+            QuotaInput::Scanned { id: ScanId { from, request }, bytes, hint_targets } => {
+                self.cx.send(vec![from], QuotaMessage::Measured { request, bytes, hint_targets });
             }
             QuotaInput::View(view) => self.on_view(view),
             QuotaInput::Tick => self.fire_timers(),
@@ -86,33 +81,27 @@ impl QuotaNode {
         std::mem::take(&mut self.cx.effects)
     }
 
-    fn on_message(&mut self, from: NodeId, message: ReportMessage) {
+    fn on_message(&mut self, from: NodeId, message: QuotaMessage) {
         match message {
-            ReportMessage::Quota(QuotaMessage::AllowanceRequest(prefix, request)) => {
+            QuotaMessage::AllowanceRequest(prefix, request) => {
                 ledger(&mut self.ledgers, prefix).on_request(&mut self.cx, &mut self.rounds, from, request);
             }
-            ReportMessage::Quota(QuotaMessage::AllowanceResponse(prefix, response)) => {
+            QuotaMessage::AllowanceResponse(prefix, response) => {
                 if let Some(account) = self.accounts.get_mut(&prefix) {
                     account.on_response(&mut self.cx, from, response);
                 }
             }
-            ReportMessage::Quota(QuotaMessage::Measure { request, prefixes, purpose }) => {
+            QuotaMessage::Measure { request, prefixes, purpose } => {
                 if purpose == MeasurePurpose::Allowances && from != self.cx.view.me {
                     for prefix in &prefixes {
                         self.on_other_ledger(prefix);
                     }
                 }
-                self.cx.effects.push(QuotaEffect::Scan(ScanId { from, request, format: ClusterVersion::V3 }, prefixes));
+                self.cx.effects.push(QuotaEffect::Scan(ScanId { from, request }, prefixes));
             }
-            ReportMessage::Quota(QuotaMessage::Measured { request, bytes, hint_targets }) => {
+            QuotaMessage::Measured { request, bytes, hint_targets } => {
                 self.on_sizes(from, request, bytes, &hint_targets);
             }
-            ReportMessage::UsageRequest { request, prefix } => {
-                let id = ScanId { from, request, format: ClusterVersion::V2 };
-                self.cx.effects.push(QuotaEffect::Scan(id, vec![prefix]));
-            }
-            ReportMessage::UsageResponse { request, bytes } => self.on_sizes(from, request, vec![bytes], &[]),
-            _ => {}
         }
     }
 
@@ -182,16 +171,11 @@ impl QuotaNode {
 
     fn on_view(&mut self, view: Arc<View>) {
         let nodes_before = self.cx.up.len();
-        let had_quota_messages = self.cx.has_quota_messages();
         let before = self.cx.replace_view(view);
         let view = &self.cx.view;
         let is_new = |node: &NodeId| !before.is_up(*node) || before.boot_id_of(*node) != view.boot_id_of(*node);
         let has_new_peer = self.cx.up.iter().any(is_new);
-        if has_new_peer
-            || self.cx.up.len() != nodes_before
-            || self.cx.has_quota_messages() != had_quota_messages
-            || !Arc::ptr_eq(&before.namespaces, &view.namespaces)
-        {
+        if has_new_peer || self.cx.up.len() != nodes_before || !Arc::ptr_eq(&before.namespaces, &view.namespaces) {
             self.update_coordinated();
         }
         // The peer may have been on another side of a network partition, with another coordinator.

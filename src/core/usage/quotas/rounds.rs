@@ -1,7 +1,7 @@
 //! Collects the sizes of prefixes from all nodes that are up.
 
 use super::context::{Context, Timer};
-use crate::replication::{MeasurePurpose, QuotaMessage, ReportMessage};
+use crate::replication::{MeasurePurpose, QuotaMessage};
 use crate::usage::cache::PartitionBytes;
 use dunlin_model::base::{KeyPrefix, NodeId};
 use dunlin_model::ring::PartitionId;
@@ -72,7 +72,7 @@ impl Rounds {
     /// Returns the maximum number of prefixes in one round.
     pub(super) fn max_prefixes(cx: &Context) -> usize {
         let partitions = cx.view.layout().partitioning.count() as usize;
-        if cx.has_quota_messages() { MAX_SIZES.div_ceil(partitions) } else { 1 }
+        MAX_SIZES.div_ceil(partitions)
     }
 
     /// Starts a round, and returns its id.
@@ -131,15 +131,8 @@ impl Rounds {
 impl Round {
     fn poll(&mut self, cx: &mut Context, request: u64) {
         if self.polls.is_multiple_of(POLLS_PER_REQUEST) {
-            let message = match self.result.sizes.as_slice() {
-                [(prefix, _)] if !cx.has_quota_messages() => {
-                    ReportMessage::UsageRequest { request, prefix: prefix.clone() }
-                }
-                sizes => {
-                    let prefixes = sizes.iter().map(|(prefix, _)| prefix.clone()).collect();
-                    ReportMessage::Quota(QuotaMessage::Measure { request, prefixes, purpose: self.result.purpose })
-                }
-            };
+            let prefixes = self.result.sizes.iter().map(|(prefix, _)| prefix.clone()).collect();
+            let message = QuotaMessage::Measure { request, prefixes, purpose: self.result.purpose };
             cx.send(cx.up.iter().copied().filter(|node| !self.responders.contains(node)).collect(), message);
         }
         self.polls += 1;

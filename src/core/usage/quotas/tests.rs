@@ -4,7 +4,7 @@ use super::QuotaDecision::{Accepted, Refused};
 use super::context::Context;
 use super::*;
 use crate::control::{LayoutReplicator, LayoutState, PeerState, View};
-use dunlin_model::base::{ClusterId, ClusterVersion, KeyPrefix, NodeId, Random, Time};
+use dunlin_model::base::{ClusterId, KeyPrefix, NodeId, Random, Time};
 use dunlin_model::policy::{Namespace, Namespaces};
 use dunlin_model::ring::{Layout, LayoutNode, PartitionId, Partitioning};
 use std::collections::{BTreeMap, VecDeque};
@@ -34,15 +34,11 @@ fn prefix(number: u64) -> KeyPrefix {
 
 impl Cluster {
     fn new(nodes: u64, namespaces: u64) -> Cluster {
-        Cluster::with_version(nodes, namespaces, ClusterVersion::V3)
-    }
-
-    fn with_version(nodes: u64, namespaces: u64, cluster_version: ClusterVersion) -> Cluster {
         let members = (0..nodes).map(LayoutNode::numbered).collect();
         let layout = Layout::first(ClusterId(7), Partitioning::new(1).unwrap(), 3, members).unwrap();
         let namespace = |number| (prefix(number), Namespace { max_bytes: Some(LIMIT), ..Namespace::default() });
         let mut cluster = Cluster {
-            layout: Arc::new(Layout { cluster_version, ..layout }),
+            layout: Arc::new(layout),
             namespaces: Arc::new(Namespaces::new((0..namespaces).map(namespace))),
             nodes: Vec::new(),
             now: Time(0),
@@ -73,7 +69,7 @@ impl Cluster {
     }
 
     fn coordinator(&self) -> u64 {
-        Context::new(self.view(0), 0).coordinator(&prefix(0)).unwrap().0
+        Context::new(self.view(0), 0).coordinator(&prefix(0)).0
     }
 
     /// Isolates a node or ends its isolation, and lets all nodes detect that.
@@ -91,8 +87,6 @@ impl Cluster {
             for effect in self.nodes[node as usize].handle(self.now, input) {
                 match effect {
                     QuotaEffect::Send(to, message) => {
-                        let is_new = matches!(message, crate::replication::ReportMessage::Quota(_));
-                        assert_eq!(is_new, self.layout.cluster_version >= ClusterVersion::V3);
                         self.messages += to.len() as u64;
                         for to in to.iter().filter(|to| self.is_linked(node, to.0)) {
                             inputs.push_back((to.0, QuotaInput::Message(NodeId(node), message.clone())));
@@ -197,14 +191,12 @@ fn refusals_share_measurements_and_end_after_a_delete() {
 
 #[test]
 fn allowances_of_idle_nodes_expire() {
-    for version in [ClusterVersion::V2, ClusterVersion::V3] {
-        let mut cluster = Cluster::with_version(5, 1, version);
-        cluster.assert_all_decide(Accepted);
-        cluster.assert_all_decide(Accepted);
-        cluster.write(0, 0, LIMIT);
-        cluster.wait(1100);
-        cluster.assert_all_decide(Refused);
-    }
+    let mut cluster = Cluster::new(5, 1);
+    cluster.assert_all_decide(Accepted);
+    cluster.assert_all_decide(Accepted);
+    cluster.write(0, 0, LIMIT);
+    cluster.wait(1100);
+    cluster.assert_all_decide(Refused);
 }
 
 #[test]

@@ -13,7 +13,6 @@ use dunlin_http::protocol::path;
 use dunlin_http::protocol::problem::Problem;
 use dunlin_http::protocol::response::{self, Response};
 use dunlin_http::routing::ApiRequest;
-use dunlin_model::base::ClusterVersion;
 use dunlin_model::policy::{KeyPrefix, Namespace};
 use dunlin_runtime::auth::{AnonymousAccess, Certificate};
 use dunlin_runtime::service::AccessAdmin;
@@ -167,12 +166,6 @@ fn check_can_disable(request: &ApiRequest) -> Result<(), Problem> {
     if service.authenticator().anonymous_access() == AnonymousAccess::Denied {
         let detail = "this node always requires credentials; for anonymous access, it must have no tls.http_client_ca, and \
                       either listen on a loopback address or have tls.allow_insecure_http = true";
-        return Err(Problem::new(Code::PreconditionFailed, detail));
-    }
-    let version = ClusterVersion(service.core().status().cluster_version);
-    if version < ClusterVersion::V3 && service.authenticator().rules().has_credentials() {
-        let detail = "nodes of older releases require authentication while users or tokens exist; remove all of them, or \
-                      run `dunlin cluster upgrade` first";
         return Err(Problem::new(Code::PreconditionFailed, detail));
     }
     Ok(())

@@ -11,8 +11,9 @@ use crate::support::watches::watch_messages;
 use dunlin_core::control::{ClusterTime, Confirmation, LiveLayouts, OwnerTable, PeerState, StoreCheck, View};
 use dunlin_core::node::{Effect, Input, Node, NodeConfig, NodeOptions, StoreResponse};
 use dunlin_core::replication::{
-    ChangesCommand, Command, Condition, Message, NewContent, Operation, Options, Positions, Quorum, StrongCommand,
-    StrongMessage, StrongOperation, Wait, WatchMessage, WatchedKeys, WatchedPrefixes,
+    ChangesCommand, Command, Condition, KeyPattern, LogUpdate, Message, NewContent, Operation, Options, Positions,
+    Quorum, SessionBatch, StrongCommand, StrongMessage, StrongOperation, Wait, WatchMessage, WatchedKeys,
+    WatchedPrefixes,
 };
 use dunlin_model::base::{Key, KeyPrefix, NodeId, Now, Time, WallTime};
 use dunlin_model::causal::Actor;
@@ -84,6 +85,8 @@ struct TestNode {
     responses: BTreeMap<u64, usize>,
     /// The receiver and the id of each strong request that the node has sent.
     calls: Vec<(NodeId, u64)>,
+    /// The id of the latest watch session with each peer.
+    sessions: BTreeMap<NodeId, u64>,
 }
 
 impl TestNode {
@@ -113,7 +116,15 @@ impl TestNode {
             recovered,
         );
         let now = Now { time: Time(1), wall: WallTime(1 << 40) };
-        TestNode { node, now, log: Vec::new(), requests: 0, responses: BTreeMap::new(), calls: Vec::new() }
+        TestNode {
+            node,
+            now,
+            log: Vec::new(),
+            requests: 0,
+            responses: BTreeMap::new(),
+            calls: Vec::new(),
+            sessions: BTreeMap::new(),
+        }
     }
 
     fn request(&mut self, key: &Key, operation: Operation) {
@@ -139,12 +150,17 @@ impl TestNode {
     }
 
     /// Delivers a message. Strong requests have random ids, so the id of a strong response counts back from the latest
-    /// request instead.
+    /// request instead. Updates of a change log belong to the latest session.
     fn receive(&mut self, mut from: NodeId, mut message: Message) {
         if let Message::Strong(StrongMessage::Response(id, _)) = &mut message
             && let Some(call) = self.calls.iter().rev().nth(*id as usize)
         {
             (from, *id) = *call;
+        }
+        if let Message::Watch(WatchMessage::Updates(_, batch)) = &mut message
+            && let Some(session) = self.sessions.get(&from)
+        {
+            batch.session = *session;
         }
         self.handle(Input::Message { from, message });
     }
@@ -190,6 +206,10 @@ impl TestNode {
                 self.calls.extend(to.iter().map(|node| (*node, id)));
                 None
             }
+            Effect::Send { to, message: Message::Watch(WatchMessage::Requests(batch)) } => {
+                self.sessions.extend(to.iter().map(|node| (*node, batch.session)));
+                None
+            }
             Effect::Loopback(message) => Some(Input::Message { from: ME, message }),
             Effect::List { id, .. } => Some(Input::Listed { id, page: None }),
             Effect::RotateActor { actor } => Some(Input::ActorRotated { actor }),
@@ -214,8 +234,10 @@ fn seeds() -> Vec<(String, Vec<u8>)> {
     let rows = encoded.chunks(MAX_MESSAGES).map(joined).collect::<Vec<_>>();
     let rows = rows.into_iter().enumerate().map(|(number, bytes)| (format!("row-{number}"), bytes));
     let single = encoded.iter().cloned().enumerate().map(|(number, bytes)| (format!("message-{number:02}"), bytes));
-    let entries = |message: &&Message| matches!(message, Message::Watch(WatchMessage::Entries { .. }));
-    let entries = rmp_serde::to_vec(messages().iter().find(entries).unwrap()).unwrap();
+    let items =
+        vec![LogUpdate::Entry(2, key("k")), LogUpdate::Subscribed { pattern: KeyPattern::all(), start: 2, end: 3 }];
+    let batch = SessionBatch { session: 0, received: 1, first: 0, items };
+    let entries = rmp_serde::to_vec(&Message::Watch(WatchMessage::Updates(1, batch))).unwrap();
     let watch = joined(&[entries.clone(), entries, rmp_serde::to_vec(&positions()).unwrap()]);
     single.chain(rows).chain([("watch".to_owned(), watch)]).collect()
 }

@@ -186,13 +186,11 @@ fn messages_and_records_of_every_version_match_their_golden_files() {
             (format!("message-{number:02}"), frame.to_vec())
         };
         assert_golden(version, "frames", hostile::messages().into_iter().enumerate().map(frame));
-        if version >= ClusterVersion::V3 {
-            assert_golden(version, "watches", hostile::watch_messages().into_iter().enumerate().map(frame));
-            assert_golden(version, "counters", hostile::counter_messages().into_iter().enumerate().map(frame));
-            assert_golden(version, "quotas", hostile::quota_messages().into_iter().enumerate().map(frame));
-            assert_golden(version, "pages", hostile::page_messages().into_iter().enumerate().map(frame));
-            assert_golden(version, "patches", hostile::patch_messages().into_iter().enumerate().map(frame));
-        }
+        assert_golden(version, "watches", hostile::watch_messages().into_iter().enumerate().map(frame));
+        assert_golden(version, "counters", hostile::counter_messages().into_iter().enumerate().map(frame));
+        assert_golden(version, "quotas", hostile::quota_messages().into_iter().enumerate().map(frame));
+        assert_golden(version, "pages", hostile::page_messages().into_iter().enumerate().map(frame));
+        assert_golden(version, "patches", hostile::patch_messages().into_iter().enumerate().map(frame));
         assert_golden(version, "records", hostile::segments(version));
     }
 }
@@ -200,6 +198,6 @@ fn messages_and_records_of_every_version_match_their_golden_files() {
 #[test]
 fn formats_that_all_versions_share_match_their_golden_files() {
     for target in [hostile::GOSSIP, hostile::LAYOUTS, hostile::POLICIES, hostile::TOKEN, hostile::VALUES] {
-        assert_golden(ClusterVersion::V1, target.name, (target.seeds)());
+        assert_golden(VersionRange::SUPPORTED.oldest, target.name, (target.seeds)());
     }
 }

@@ -96,7 +96,7 @@ pub(crate) fn status() -> ClusterStatus {
         PartitionRow { primaries: order[..3].to_vec(), fallbacks: order[3..].to_vec(), group: None }
     });
     ClusterStatus {
-        cluster_version: 1,
+        cluster_version: 3,
         unavailable: Vec::new(),
         outliers: Default::default(),
         layout_blocked: None,

@@ -1,9 +1,8 @@
 //! Headers that change the meaning of a request are honored or refused on every route.
 
 use super::fixture::with_api;
-use crate::support::requests::{expect, expect_problem, with_header};
+use crate::support::requests::with_header;
 use dunlin_client::{Method, Request};
-use serde_json::json;
 
 const DATE: &str = "Sun, 06 Nov 1994 08:49:37 GMT";
 
@@ -57,28 +56,5 @@ fn every_route_refuses_the_headers_that_it_does_not_document() {
             }
         }
         assert_eq!(api.commands(), 0);
-    });
-}
-
-#[test]
-fn features_that_older_nodes_lack_are_refused_before_cluster_version_3() {
-    with_api(async |api| {
-        let put = |bytes| Request::put(b"k", vec![0; bytes]);
-        let post = |path, body| Request::raw(Method::POST, path).json(&body);
-        let headers = json!({"content-encoding": "gzip"});
-        for request in [
-            put(1).query("ttl", "keep"),
-            with_header(put(1), "content-encoding", "gzip"),
-            with_header(put(2 << 20), "cache-control", "max-age=60"),
-            post("/uploads", json!({"key": "k", "headers": headers})),
-            post("/txn", json!({"then": [{"op": "put", "key": "k", "value": "", "ttl": "keep"}]})),
-        ] {
-            let problem = expect_problem(400, "parameter_invalid", api.send(request).await);
-            assert!(problem["detail"].as_str().unwrap().contains("dunlin cluster upgrade"), "{problem}");
-        }
-        assert_eq!(api.commands(), 0);
-        // A browser adds this header to a conditional write.
-        expect(201, api.send(with_header(put(1), "cache-control", "no-cache, no-store")).await);
-        assert_eq!(api.get("/kv/k").await.header("vary"), Some("accept"), "the header must not be stored");
     });
 }

@@ -10,7 +10,7 @@ use crate::control::View;
 use crate::node::context::{Awaited, Context, NodeEvent, Origin, Peers, Timer};
 use crate::node::local::StrongCaller;
 use crate::replication::{Explain, Message, Outcome, StrongMessage, StrongRequest, StrongResponse};
-use dunlin_model::base::{ClusterVersion, Key, NodeId, NodeMap, Nodes, Now, Random, Time};
+use dunlin_model::base::{Key, NodeId, NodeMap, Nodes, Now, Random, Time};
 use dunlin_model::ring::PartitionId;
 use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
 use futures_util::StreamExt;
@@ -303,7 +303,7 @@ impl Io {
             return response;
         }
         let is_awaited = self.lock().peers.waited(node, Awaited::StrongResponse, probe_at).is_some();
-        if is_awaited && self.view().layouts.newest().cluster_version >= ClusterVersion::V3 {
+        if is_awaited {
             let probe = StrongRequest::ReadRegister(PartitionId(0), Default::default());
             self.call_with(&[node], |id| Message::Strong(StrongMessage::Request(id, probe)), deadline);
         }

@@ -78,9 +78,7 @@ impl Traces {
             StrongRequest::Accept(..) => CallKind::Accept,
             StrongRequest::Read(_) => CallKind::State,
             StrongRequest::Propose { step, .. } => step.into(),
-            StrongRequest::Continue { .. } | StrongRequest::Execute { .. } | StrongRequest::Enqueue { .. } => {
-                CallKind::Forward
-            }
+            StrongRequest::Continue { .. } | StrongRequest::Enqueue { .. } => CallKind::Forward,
             StrongRequest::ListUnstored(_) | StrongRequest::ListOpen | StrongRequest::JoinGroup(..) => return None,
             StrongRequest::ReadRegister(..) | StrongRequest::SummarizeUnstored { .. } => return None,
         };

@@ -6,7 +6,7 @@
 use crate::node::strong::consensus::executor::{Io, lock};
 use crate::node::strong::consensus::request::Request;
 use crate::replication::{KeyGroup, StrongRequest, StrongResponse, Transaction};
-use dunlin_model::base::{ClusterVersion, NodeId, Now, Time, WallTime};
+use dunlin_model::base::{NodeId, Now, Time, WallTime};
 use futures_util::future::join_all;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -110,7 +110,7 @@ impl Contention {
         let mut lookups = 0;
         loop {
             let (group, uncached) = lock(&self.0).merge(&own, &mut related, io.now());
-            if uncached.is_empty() || lookups == MAX_LOOKUPS || io.now().time >= deadline || !has_group_queues(io) {
+            if uncached.is_empty() || lookups == MAX_LOOKUPS || io.now().time >= deadline {
                 return group.root;
             }
             lookups += 1;
@@ -225,18 +225,9 @@ async fn join_at_owner(io: &Io, key: u64, group: KeyGroup, deadline: Time) -> Op
     }
 }
 
-/// Returns whether all nodes can have the queue of a group.
-pub(super) fn has_group_queues(io: &Io) -> bool {
-    io.view().layouts.newest().cluster_version >= ClusterVersion::V3
-}
-
 /// Returns the node that has the queue and the entry of the key with this hash: its first owner that responds.
 pub(super) fn queue_node(io: &Io, key: u64) -> Option<NodeId> {
     let view = io.view();
     let responds = |node: &NodeId| view.is_up(*node) && !io.is_unresponsive(*node);
-    if has_group_queues(io) {
-        view.owners(view.layout().partitioning.partition_of_hash(key)).all().iter().copied().find(responds)
-    } else {
-        view.layout().nodes.iter().map(|node| node.id).find(responds)
-    }
+    view.owners(view.layout().partitioning.partition_of_hash(key)).all().iter().copied().find(responds)
 }

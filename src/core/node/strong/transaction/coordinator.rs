@@ -4,7 +4,7 @@
 //! keys (batch rule).
 
 use super::commit::{self, OnConflict};
-use super::contention::{Contention, has_group_queues, queue_node};
+use super::contention::{Contention, queue_node};
 use super::queue::{Executed, Member, Queue};
 use super::snapshot;
 use crate::node::context::NodeEvent;
@@ -38,7 +38,7 @@ const MAX_SNAPSHOT_RETRIES: usize = 4;
 const CONTENDED: Executed = Err(Failure::Transaction(TransactionError::Contended));
 
 /// The fields of a [`StrongRequest::Enqueue`] that select the queue.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy)]
 pub(crate) struct QueueChoice {
     pub(crate) root: u64,
     pub(crate) may_move: bool,
@@ -291,11 +291,7 @@ impl Coordinator {
         // The receiver gets less time, so that its failure arrives before the timeout.
         let timeout_ms = (request.remaining() / 16 * 15).as_millis() as u64;
         let explain = io.explain();
-        let message = if has_group_queues(io) {
-            StrongRequest::Enqueue { root, may_move, transaction: transaction.clone(), timeout_ms, explain }
-        } else {
-            StrongRequest::Execute { transaction: transaction.clone(), timeout_ms, explain }
-        };
+        let message = StrongRequest::Enqueue { root, may_move, transaction: transaction.clone(), timeout_ms, explain };
         let response = io.call_with_probe(node, message, request.deadline()).await;
         if let Some((_, StrongResponse::Moved(group))) = response {
             for key in transaction.keys() {
@@ -315,12 +311,12 @@ impl Coordinator {
         })
     }
 
-    /// Executes a transaction through the queue of this shard, and responds. `queue` is `None` below cluster version 3.
+    /// Executes a transaction through the queue of this shard, and responds.
     pub(crate) async fn serve_queued(
         self,
         request: Request,
         caller: StrongCaller,
-        queue: Option<QueueChoice>,
+        queue: QueueChoice,
         transaction: Transaction,
     ) {
         request.io().emit(NodeEvent::TransactionQueued);
@@ -333,12 +329,11 @@ impl Coordinator {
     async fn execute_queued(
         &self,
         request: &Request,
-        queue: Option<QueueChoice>,
+        QueueChoice { root, may_move }: QueueChoice,
         transaction: &Arc<Transaction>,
     ) -> Result<StrongResponse, Failure> {
         check(request, transaction)?;
-        let is_uncontended = queue.is_some() && self.commits.is_free_for(transaction);
-        let QueueChoice { root, may_move } = queue.unwrap_or_default();
+        let is_uncontended = self.commits.is_free_for(transaction);
         let mut retry = 0;
         loop {
             if may_move && let Some(group) = self.contention.merged_into(root, request.io().now()) {

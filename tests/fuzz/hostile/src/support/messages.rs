@@ -10,8 +10,7 @@ use dunlin_core::replication::{
     Options, Outcome, PolicyMessage, Positions, PullRequest, PullResponse, PulledObject, ReadId, ReadReply,
     ReadRequest, ReadResult, RecordStep, Refusal, ReplicaCall, ReplicateRequest, ReportMessage, RequestId, Run,
     RunReport, Step, StepResult, StoreReply, StrongMessage, StrongOutcome, StrongRequest, StrongResponse, TimeMessage,
-    Transaction, TransactionId, UnstoredSummary, VoteReport, VoterCoverage, Wait, Want, WatchMessage, WriteId,
-    WriteResult,
+    Transaction, TransactionId, UnstoredSummary, VoteReport, VoterCoverage, Want, WatchMessage, WriteId, WriteResult,
 };
 use dunlin_model::base::{ClusterId, ClusterVersion, HybridTime, Key, KeyPrefix, NodeId, WallTime};
 use dunlin_model::causal::{
@@ -75,7 +74,7 @@ fn node(id: u64) -> LayoutNode {
 pub(crate) fn layouts() -> Vec<Arc<Layout>> {
     let nodes = |ids: std::ops::RangeInclusive<u64>| ids.map(node).collect();
     let first = Layout::first(CLUSTER, Partitioning::new(4).unwrap(), 2, nodes(1..=3)).unwrap();
-    let first = Layout { cluster_version: ClusterVersion::V1, ..first };
+    let first = Layout { cluster_version: ClusterVersion::FIRST, ..first };
     let second = first.change(nodes(1..=4), 2).unwrap();
     let third = second.change(nodes(2..=4), 2).unwrap();
     let fourth = third.next_for_actor_gc(vec![12, 13, 14]).unwrap();
@@ -147,9 +146,6 @@ pub fn messages() -> Vec<Message> {
     messages.extend([TimeMessage::Request { sent_at: 1 }, time].map(Message::Time));
     let status = ReportMessage::Response { request: 1, json: "{}".into() };
     messages.extend([ReportMessage::Request { request: 1 }, status].map(Message::Report));
-    let usage = ReportMessage::UsageResponse { request: 1, bytes: [(PartitionId(1), 2)].into() };
-    messages
-        .extend([ReportMessage::UsageRequest { request: 1, prefix: KeyPrefix::new("k") }, usage].map(Message::Report));
     messages.extend(strong_requests().into_iter().map(|request| Message::Strong(StrongMessage::Request(1, request))));
     messages.extend(strong_responses().into_iter().map(|reply| Message::Strong(StrongMessage::Response(0, reply))));
     messages.extend(traced_step().map(Message::Strong));
@@ -234,7 +230,7 @@ fn strong_requests() -> Vec<StrongRequest> {
         Step::Get(key.clone()),
         Step::Write { key: key.clone(), content: Some(content), condition: Condition::Exists },
         Step::Lock { key: key.clone(), attempt: ATTEMPT, writes: 2, opens_record: None },
-        Step::Execute(transaction.clone().into()),
+        Step::Execute(transaction.into()),
         Step::Release(key.clone(), ATTEMPT, Some(KeyChange { revision: 4, content: None })),
         Step::LockPrefix(ATTEMPT, PrefixLock::Full(KeyPrefix::new(STRONG_PREFIX), Default::default())),
         Step::ReleasePrefixes([ATTEMPT].into()),
@@ -248,7 +244,6 @@ fn strong_requests() -> Vec<StrongRequest> {
         StrongRequest::Read(key),
         StrongRequest::ListUnstored(STRONG_PREFIX.into()),
         StrongRequest::Continue { request: Box::new(request), timeout_ms: 50, explain: Explain::No },
-        StrongRequest::Execute { transaction, timeout_ms: 50, explain: Explain::No },
         StrongRequest::ListOpen,
     ];
     requests
@@ -274,7 +269,7 @@ fn strong_responses() -> Vec<StrongResponse> {
     ]
 }
 
-/// Returns the messages of listings that require cluster version 3.
+/// Returns the messages of listings.
 pub fn page_messages() -> Vec<Message> {
     let (key, partition) = strong_key();
     let prefix = Bytes::from(STRONG_PREFIX);
@@ -455,14 +450,8 @@ fn anti_entropy_messages() -> Vec<Message> {
         Message::AntiEntropy(AntiEntropyMessage::ClocksDiffer { session }),
         Message::LatencyQuery { request: 5, period_ms: 100 },
         Message::LatencyResponse { request: 5, load: ClientLoad { per_second: 900, tail_us: 2_000 } },
-        Message::Watch(WatchMessage::Poll { next: LogPosition { log: 1, offset: 2 }, wait: Wait::ForChange }),
         Message::Watch(WatchMessage::EndRequest(1)),
         Message::Watch(WatchMessage::EndResponse(1, LogPosition { log: 1, offset: 2 })),
-        Message::Watch(WatchMessage::Entries {
-            first: LogPosition { log: 1, offset: 2 },
-            keys: Key::new("changed").into_iter().collect(),
-            end: 3,
-        }),
         Message::BulkProgress,
         Message::ReadAnnouncement(ReadId(1)),
         Message::ReplicateChosen(
@@ -479,7 +468,7 @@ fn anti_entropy_messages() -> Vec<Message> {
     ]
 }
 
-/// Returns the messages about convergent counters, which need cluster version 3.
+/// Returns the messages about convergent counters.
 pub fn counter_messages() -> Vec<Message> {
     let mut counter = Counter::default();
     counter.assign(dot(1, 1), WallTime(5), -7, None);

@@ -1,4 +1,4 @@
-//! The messages that carry patches, which need cluster version 3.
+//! The messages that carry patches.
 
 use super::messages::strong_key;
 use dunlin_core::replication::{
@@ -18,10 +18,11 @@ pub fn patch_messages() -> Vec<Message> {
     let operation = Operation::Patch(merge, Condition::Exists);
     let command = Command { key: key.clone(), operation, options: Options::default() };
     let transaction = Transaction { then: vec![(key, KeyOperation::Patch(copy))], ..Transaction::default() };
-    let execute = StrongRequest::Execute { transaction, timeout_ms: 500, explain: Explain::No };
+    let enqueue =
+        StrongRequest::Enqueue { root: 0, may_move: false, transaction, timeout_ms: 500, explain: Explain::No };
     vec![
         Message::Forward { request: 1, command: command.into(), forwarding: Forwarding::default() },
         Message::ForwardResponse { request: 1, outcome },
-        Message::Strong(StrongMessage::Request(1, execute)),
+        Message::Strong(StrongMessage::Request(1, enqueue)),
     ]
 }

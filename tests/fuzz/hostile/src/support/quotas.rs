@@ -6,7 +6,7 @@ use dunlin_core::replication::{
 use dunlin_model::base::{KeyPrefix, NodeId};
 use dunlin_model::ring::PartitionId;
 
-/// Returns each kind of message about quotas. They need cluster version 3.
+/// Returns each kind of message about quotas.
 pub fn quota_messages() -> Vec<Message> {
     let prefix = || KeyPrefix::new("k");
     let measure = |purpose| QuotaMessage::Measure { request: 1, prefixes: vec![prefix()], purpose };

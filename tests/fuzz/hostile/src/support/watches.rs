@@ -3,7 +3,7 @@
 use super::messages::key;
 use dunlin_core::replication::{KeyPattern, LogRequest, LogUpdate, Message, SessionBatch, WatchMessage};
 
-/// Returns the messages about change logs that require cluster version 3.
+/// Returns the messages of a session.
 pub fn watch_messages() -> Vec<Message> {
     let pattern = KeyPattern::Prefix("k".into());
     let requests = vec![
