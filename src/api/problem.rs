@@ -137,6 +137,9 @@ pub struct ProblemDetails {
     /// Number of replicas that responded before the timeout.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub acks: Option<usize>,
+    /// A new bearer token that is in force, but not durable yet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub token: Option<String>,
     /// Number of reachable replicas.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reachable: Option<usize>,

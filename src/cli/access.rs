@@ -347,7 +347,14 @@ impl TokenCommand {
             Self::Create(CreateToken { roles, expires, note, admin }) => {
                 let ttl_ms = expires.map(|expires| u64::try_from(expires.as_millis()).unwrap_or(u64::MAX));
                 let request = TokenRequest { grants: roles, ttl_ms, note };
-                let token: NewToken = admin.request(Method::POST, "/admin/tokens", Some(json!(request).to_string()))?;
+                let response = admin.send(Method::POST, "/admin/tokens", Some(json!(request).to_string()))?;
+                // The token works although it is not durable, and cannot be shown later.
+                if !response.status.is_success()
+                    && let Some(token) = response.problem().and_then(|problem| problem.token)
+                {
+                    admin.show(&json!({"token": token}), &format!("{token}\n"))?;
+                }
+                let token: NewToken = admin.parse("/admin/tokens", &response)?;
                 admin.show(&token, &format!("{}\n", token.token))
             }
             Self::Scoped(CreateScopedToken { roles, expires, admin }) => {

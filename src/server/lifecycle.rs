@@ -301,7 +301,9 @@ async fn secure_remote_access(
     let grants = vec![Grant { role: Role::Admin, prefix: KeyPrefix::default() }];
     let request = TokenRequest { grants, ttl_ms: None, note: "generated at startup".into() };
     let created = access.create_token(request, None).await;
-    let token = created.map_err(|error| ServeError::Failed(format!("cannot create an admin token: {error}")))?.token;
+    // A single node is its own majority.
+    let (created, _) = created.map_err(|error| ServeError::Failed(format!("cannot create an admin token: {error}")))?;
+    let token = created.token;
     // Not a log event, so that the log level cannot suppress it.
     eprintln!(
         "\nOther machines can reach this node, so clients must authenticate. This admin token is shown only once:\n\n  \

@@ -2,8 +2,8 @@
 
 use crate::config::Encoding;
 use dunlin_core::replication::{
-    AntiEntropyMessage, ListMessage, Message, PullRequest, PullResponse, ReadRequest, ReplicateRequest, RequestId,
-    StrongMessage, WatchMessage,
+    AntiEntropyMessage, ListMessage, Message, PolicyMessage, PullRequest, PullResponse, ReadRequest, ReplicateRequest,
+    RequestId, StrongMessage, WatchMessage,
 };
 use dunlin_model::base::ClusterVersion;
 use std::rc::Rc;
@@ -19,6 +19,13 @@ pub(crate) enum Packet {
 impl Packet {
     /// Wraps a message. Fails if encoding and decoding do not reproduce it.
     pub(crate) fn pack(message: Message, encoding: Encoding, version: ClusterVersion) -> Result<Packet, String> {
+        // An older binary cannot decode these messages, whichever version the sender uses.
+        let version = match message {
+            Message::Policy(PolicyMessage::Replicate { .. } | PolicyMessage::Acknowledge { .. }) => {
+                version.max(ClusterVersion::V4)
+            }
+            _ => version,
+        };
         if encoding == Encoding::Direct {
             return Ok(Packet::Direct(Rc::new(message), version));
         }

@@ -4,7 +4,6 @@ use crate::config::RunConfig;
 use crate::engine::{Event, Phase, Stream};
 use crate::node::POLICY_NAMES;
 use crate::world::World;
-use dunlin_core::control::{ControlInput, PolicyInput};
 use dunlin_model::policy::PolicyEdit;
 use std::time::Duration;
 
@@ -36,7 +35,7 @@ impl PolicyOperator {
             PolicyEdit::Upsert([((request % 3).to_string(), request.into())].into_iter().collect())
         };
         world.cx.record(node, "policy", request, u64::from(edit != PolicyEdit::Remove));
-        world.send_control(node, ControlInput::Policies(PolicyInput::Write { request, edits: vec![(name, edit)] }));
+        world.policy_clients.write(&mut world.cx, &world.nodes[node], request, vec![(name, edit)]);
         let delay = world.cx.interval(Stream::Layout, self.mean_interval);
         world.cx.after(delay, Event::ChangePolicy);
     }

@@ -14,8 +14,8 @@ pub(crate) const POLICY_NAMES: [&str; 6] = ["name/0", "name/1", "name/2", "name/
 /// The durable metadata of a node, and its copies in the node's last backup and last snapshot.
 pub(crate) struct Metadata {
     layouts: LayoutState,
-    /// Whether the layout state was ever replaced by an older one.
-    rolled_back: bool,
+    /// How often the state was replaced by an older one.
+    replacements: usize,
     policies: Policies,
     /// Policies that are being written. They are lost if the process exits first.
     unsynced_policies: Option<Arc<Policies>>,
@@ -43,7 +43,7 @@ impl Metadata {
     pub(super) fn new(first: &Arc<Layout>) -> Self {
         Self {
             layouts: LayoutState::new(Arc::clone(first)),
-            rolled_back: false,
+            replacements: 0,
             policies: Policies::default(),
             unsynced_policies: None,
             acknowledged_policies: BTreeMap::new(),
@@ -84,7 +84,16 @@ impl Metadata {
     }
 
     pub(crate) fn was_rolled_back(&self) -> bool {
-        self.rolled_back
+        self.replacements > 0
+    }
+
+    pub(crate) fn replacements(&self) -> usize {
+        self.replacements
+    }
+
+    /// Returns the policies on the disk.
+    pub(crate) fn policies(&self) -> &Policies {
+        &self.policies
     }
 
     /// Returns the policies that a new process finds on disk.
@@ -165,8 +174,8 @@ impl Metadata {
         self.must_detect_rollback = false;
         self.layouts = layouts;
         self.policies = policies;
-        self.rolled_back = true;
-        // An acknowledged policy that had not reached another node is lost with the disk.
+        self.replacements += 1;
+        // A change that had not reached another node is lost with the disk.
         self.acknowledged_policies.clear();
         self.incarnation = 0;
     }

@@ -58,3 +58,10 @@ fn every_actor_gc_mode_is_drawn_and_only_with_valid_settings() {
         assert_eq!(run.actor_gc_requests, None);
     }
 }
+
+#[test]
+fn acknowledged_policy_is_in_force_on_responsive_nodes_and_survives_a_lost_disk() {
+    let run = |seed| dunlin_sim::policy_durability(seed).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+    let acknowledged: Vec<bool> = (0..sweep::size(10, 500)).map(run).collect();
+    assert!(acknowledged.contains(&true) && acknowledged.contains(&false), "{acknowledged:?}");
+}

@@ -4,6 +4,7 @@ use super::control_monitor::{
     ControlMonitor, Removal, check_confirmation, check_rollback, count_change, count_member_event,
 };
 use super::network::Network;
+use super::policy_clients::PolicyClients;
 use super::time_monitor::TimeMonitor;
 use super::transport::Transport;
 use super::versions;
@@ -45,6 +46,7 @@ pub(crate) struct World {
     pub(crate) transport: Transport,
     pub(crate) clients: Clients,
     pub(crate) watchers: Watchers,
+    pub(crate) policy_clients: PolicyClients,
     pub(crate) monitor: ControlMonitor,
     time_monitor: TimeMonitor,
     last_admin_request: u64,
@@ -67,6 +69,7 @@ impl World {
             transport,
             clients,
             watchers,
+            policy_clients: PolicyClients::default(),
             monitor: ControlMonitor::default(),
             time_monitor: TimeMonitor::default(),
             last_admin_request: 0,
@@ -545,12 +548,7 @@ impl World {
                 nodes[node].after_io(cx, ProcessEvent::Control(Box::new(persisted)));
             }
             ControlEffect::PolicyWritten { request, result } => {
-                cx.record(node, "policy written", request, 0);
-                cx.count("policy: written");
-                match result {
-                    Ok(()) => nodes[node].metadata.acknowledge_policies(),
-                    Err(error) => cx.fail(Property::ValidEffects, format!("node {node} rejected a policy: {error}")),
-                }
+                self.policy_clients.on_written(cx, nodes, node, request, result)
             }
             ControlEffect::Policies(policies) => cx.record(node, "policies", policies.hash(), 0),
             ControlEffect::PoliciesSynced => cx.count("policy: synchronized after start"),

@@ -3,6 +3,7 @@
 mod cluster;
 mod control_monitor;
 mod network;
+mod policy_clients;
 mod saves;
 mod time_monitor;
 mod transport;

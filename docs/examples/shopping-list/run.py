@@ -10,16 +10,12 @@ import signal
 import subprocess
 import sys
 import tempfile
-import time
 from contextlib import contextmanager, suppress
 from functools import partial
 from http.server import ThreadingHTTPServer
 from pathlib import Path
-from urllib.error import HTTPError
 
 from backend import Backend, call
-
-PROPAGATION_SECONDS = 60
 
 
 def main():
@@ -36,8 +32,6 @@ def main():
         data = Path(options.data or temporary).resolve()
         with cluster(data, server.server_port) as nodes:
             token = configure(nodes[0], (data / "node1/data/admin-token").read_text().strip())
-            for node in nodes:
-                await_token(node, token)
             server.RequestHandlerClass = partial(Backend, nodes, token)
             print(f"The shopping list is at http://127.0.0.1:{server.server_port}/", flush=True)
             print(f"To lose the majority: kill $(cat {data}/node[23]/pid)", flush=True)
@@ -79,19 +73,6 @@ def configure(node, admin_token):
     admin("POST", "/admin/tokens", {"grants": [{"role": "admin"}]})
     grants = [{"role": "write", "prefix": "lists/"}, {"role": "write", "prefix": "quantities/"}]
     return admin("POST", "/admin/tokens", {"grants": grants})["token"]
-
-
-def await_token(node, token):
-    """Waits until a node has received a new token."""
-    deadline = time.monotonic() + PROPAGATION_SECONDS
-    while True:
-        try:
-            call(node, token, "GET", "/whoami")
-            return
-        except HTTPError as error:
-            if error.code != 401 or time.monotonic() > deadline:
-                raise
-        time.sleep(0.1)
 
 
 if __name__ == "__main__":

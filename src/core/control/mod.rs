@@ -40,7 +40,7 @@ pub use layouts::{
 pub(crate) use owners::Ownership;
 pub use owners::{OwnerTable, Owners};
 pub use plane::{Control, ControlEffect, ControlInput};
-pub use policies::{PolicyEffect, PolicyInput, PolicyReplicator};
+pub use policies::{PolicyEffect, PolicyInput, PolicyReplicator, RESPONSIVE_TIME};
 pub use runs::{AppendedRecords, ModeConflict, Removal, RunHistory, RunInput, StoreCheck};
 pub use upgrade::{UpgradeError, upgrade_target};
 pub use view::{PeerState, View};

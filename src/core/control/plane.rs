@@ -2,6 +2,7 @@
 
 use super::actor_gc::{ActorGcMode, ActorGcProposer, INTERNAL_REQUEST};
 use super::cluster_time::MAX_SKEW_MS;
+use super::policies::PolicyReplicas;
 use super::round_trips::RoundTrips;
 use super::runs::{ModeConflict, Removal, RunEffect, RunTracker};
 use super::time_sync::{TimeSync, round_trip};
@@ -207,11 +208,11 @@ pub enum ControlEffect {
     Policies(Arc<Policies>),
     /// The initial policy sync has completed. See [`PolicyEffect::Synced`].
     PoliciesSynced,
-    /// The response to [`PolicyInput::Write`].
+    /// See [`PolicyEffect::Written`].
     PolicyWritten {
         /// The request id from the input.
         request: u64,
-        /// `Ok` once the write is durable on this node.
+        /// The outcome of the request.
         result: Result<(), PolicyError>,
     },
     /// The response to [`ControlInput::Apply`].
@@ -450,6 +451,8 @@ impl Control {
         let mut from_policies = std::mem::take(&mut self.from_policies);
         self.policies.set_cluster_version(self.view.layouts.newest().cluster_version);
         self.policies.handle(now, input, &mut from_policies);
+        let replicas = || PolicyReplicas::new(&self.view.layouts, self.detector.members());
+        self.policies.advance_confirmations(now.time, replicas, &mut from_policies);
         for effect in from_policies.drain(..) {
             if let PolicyEffect::Publish(policies) = &effect {
                 let view = View::clone(&self.view).with_namespaces(policies);

@@ -17,4 +17,18 @@ pub enum PolicyMessage {
     Request,
     /// The whole document of a sender that has not completed its initial sync, so it may be outdated.
     UnsyncedDocument(Arc<Policies>),
+    /// Like `Delta`, but the receiver responds with `Acknowledge`. Requires cluster version 4.
+    Replicate {
+        /// A random id, which is the same if the message is repeated.
+        id: u64,
+        /// The entries that a client has changed.
+        entries: PolicyEntries,
+    },
+    /// The entries of a `Replicate` are in force on the sender.
+    Acknowledge {
+        /// The id of that message.
+        id: u64,
+        /// False if the sender's disk is full.
+        is_saved: bool,
+    },
 }

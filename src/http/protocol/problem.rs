@@ -366,6 +366,9 @@ impl From<AccessError> for Problem {
                 return problem.with(|details| details.limit = full.exceeded_limit().map(Limit::Number));
             }
             AccessError::Policy(PolicyError::DiskFull) => Code::DiskFull,
+            AccessError::Policy(PolicyError::NotDurable { acks, required }) => {
+                return Problem::new(Code::OutcomeUnknown, error.to_string()).in_doubt().quorum(*required, *acks);
+            }
             AccessError::ShuttingDown => Code::NotReady,
         };
         Problem::new(code, error.to_string())

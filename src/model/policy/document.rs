@@ -220,9 +220,18 @@ impl Policies {
         self.prune_tombstones();
     }
 
-    /// Returns whether the document has exactly these entries, among others.
+    /// Returns the entries and tombstones with these names.
+    pub fn select(&self, names: &[String]) -> PolicyEntries {
+        let found = names.iter().filter_map(|name| self.entries.get_key_value(name.as_str()));
+        found.map(|(name, entry)| (Arc::clone(name), entry.clone())).collect()
+    }
+
+    /// Returns whether the document has all changes in `delta`, or changes that supersede them.
     pub fn contains(&self, delta: &PolicyEntries) -> bool {
-        delta.iter().all(|(name, entry)| self.entries.get(name) == Some(entry))
+        delta.iter().all(|(name, entry)| match self.entries.get(name) {
+            Some(own) => own == entry || own.merged(entry) == *own,
+            None => self.may_have_removed(name, entry),
+        })
     }
 
     /// Returns whether the absence of another document's entry from this one counts as its removal.

@@ -75,6 +75,17 @@ pub enum PolicyError {
     /// The node cannot save the change.
     #[error("the disk of this node is full, so the change was not made; free some space or use another node")]
     DiskFull,
+    /// The change is in force on this node, but no majority has confirmed that it has saved the change.
+    #[error(
+        "the change is in force on this node, but is not durable yet: {acks} of the {required} required nodes have saved it. \
+         It spreads when the other nodes are reachable; repeat the request then to confirm it"
+    )]
+    NotDurable {
+        /// The number of nodes of the layout that have saved the change.
+        acks: usize,
+        /// The size of a majority.
+        required: usize,
+    },
 }
 
 impl PolicyError {
@@ -84,7 +95,11 @@ impl PolicyError {
             PolicyError::TooMany(limit) => Some(limit.entries),
             PolicyError::TooLarge(limit) => Some(limit.bytes),
             PolicyError::Full(bytes) => Some(bytes),
-            PolicyError::Name(_) | PolicyError::Value(_) | PolicyError::Removed | PolicyError::DiskFull => None,
+            PolicyError::Name(_)
+            | PolicyError::Value(_)
+            | PolicyError::Removed
+            | PolicyError::DiskFull
+            | PolicyError::NotDurable { .. } => None,
         }
     }
 }

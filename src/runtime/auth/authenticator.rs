@@ -81,8 +81,8 @@ impl Authenticator {
         }
     }
 
-    /// Marks the policies as possibly stale. Until [`mark_synchronized`](Self::mark_synchronized) is called, unknown
-    /// credentials and anonymous requests get a retryable error instead of a final decision.
+    /// Marks the policies as possibly stale. Until [`mark_synchronized`](Self::mark_synchronized) is called,
+    /// requests get a retryable error instead of a final decision.
     pub fn unsynchronized(mut self) -> Authenticator {
         self.synchronized = AtomicBool::new(false);
         self
@@ -97,11 +97,6 @@ impl Authenticator {
     /// tokens cannot be changed: see [`authorize_credential_change`](Self::authorize_credential_change).
     pub fn use_saved_rules(&self) {
         self.uses_saved_rules.store(true, Ordering::Release);
-    }
-
-    /// Returns whether clients get final decisions: the node has users or tokens, or may assume that none exist.
-    pub fn can_authenticate(&self) -> bool {
-        self.freshness() != RulesFreshness::PossiblyStale || self.rules.load().requires_authentication
     }
 
     /// Checks that `caller`, an admin, may change users and tokens. Under saved rules only the node's admin token may. Any

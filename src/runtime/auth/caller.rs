@@ -105,8 +105,8 @@ impl Caller {
             Caller::Unauthenticated => return Err(AccessDenied::Unauthenticated),
             Caller::Authenticated(principal) => principal,
         };
-        // An admin who was removed while this node was down could otherwise create a new admin for the whole cluster.
-        if role == Role::Admin && principal.freshness == RulesFreshness::PossiblyStale && self.has_role(role) {
+        // The grants and the namespaces may have changed while this node was down.
+        if role > Role::Metrics && principal.freshness == RulesFreshness::PossiblyStale {
             return Err(AccessDenied::NotSynchronized);
         }
         if principal.grants.iter().any(|grant| grant.allows(role, key)) {

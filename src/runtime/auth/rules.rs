@@ -193,6 +193,11 @@ impl AccessRules {
         names
     }
 
+    /// Returns whether the policy exists, or was removed and still has its tombstone.
+    pub(crate) fn has_had_policy(&self, name: &str) -> bool {
+        self.policies.version(name).is_some()
+    }
+
     /// Returns whether this cluster has revoked the token, and still has its tombstone.
     pub(crate) fn has_revoked_token(&self, id: &str) -> bool {
         self.policies.removed_at(&policy_of_token(id)).is_some()

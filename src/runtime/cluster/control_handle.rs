@@ -43,6 +43,13 @@ pub enum ControlRequest {
         /// Receives the result.
         response: oneshot::Sender<Result<(), PolicyError>>,
     },
+    /// Waits until the other nodes have the current state of policies.
+    ConfirmPolicies {
+        /// The names of the policies.
+        names: Vec<String>,
+        /// Receives the result.
+        response: oneshot::Sender<Result<(), PolicyError>>,
+    },
 }
 
 /// The sending side of the channel. Cheap to clone.
@@ -116,9 +123,18 @@ impl ControlHandle {
         receiver.await.ok()
     }
 
-    /// Sets or removes policies atomically. Returns `None` if the control thread has exited.
+    /// Sets or removes policies atomically on this node. Returns `None` if the control thread has exited.
     pub async fn set_policies(&self, changes: Vec<PolicyChange>) -> Option<Result<(), PolicyError>> {
         self.edit_policies(changes.into_iter().map(|(name, value)| (name, value.into())).collect()).await
+    }
+
+    /// Waits until a majority of the nodes has saved the policies with these names, and until they are in force on all
+    /// responsive nodes. Fails with [`PolicyError::NotDurable`] within five seconds. Returns `None` if the control thread
+    /// has exited.
+    pub async fn confirm_policies(&self, names: Vec<String>) -> Option<Result<(), PolicyError>> {
+        let (response, receiver) = oneshot::channel();
+        self.messages.send(ControlRequest::ConfirmPolicies { names, response }).await.ok()?;
+        receiver.await.ok()
     }
 
     /// Like [`Self::set_policies`], for any kind of edit.

@@ -53,7 +53,7 @@ pub struct ClusterSnapshot {
     pub settings: Arc<ClusterSettings>,
     /// The settings of this process, which it may not have published yet.
     pub own_settings: Arc<NodeSettings>,
-    /// Whether the node can authenticate clients: it has users or tokens, or may assume that none exist.
+    /// Whether the node has received its peers' policies, or has stopped waiting for them.
     pub credentials_synced: bool,
 }
 

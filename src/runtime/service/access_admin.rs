@@ -17,7 +17,7 @@ use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::{Mutex, MutexGuard, Semaphore};
 use utoipa::ToSchema;
 
 /// Maximum number of indexes per namespace. Each one reads every record of the namespace once more.
@@ -52,11 +52,11 @@ const MAX_CERTIFICATES_PER_USER: usize = 64;
 /// Maximum length of a token's note in bytes.
 const MAX_NOTE_BYTES: usize = 200;
 
-/// Changes the cluster's access policies. A change is durable on this node when the call returns, and reaches the other
-/// nodes within seconds.
+/// Changes the cluster's access policies. When a call succeeds, a majority of the nodes has saved the change, and it is in
+/// force on all responsive nodes. After [`PolicyError::NotDurable`], it is in force at least on this node.
 #[derive(Debug)]
 pub struct AccessAdmin {
-    /// Held from a check of the rules until the change that depends on it is durable.
+    /// Held from a check of the rules until the change that depends on it is in force on this node.
     checking: Mutex<()>,
     clock: ClusterClock,
     control: ControlHandle,
@@ -199,7 +199,7 @@ impl AccessAdmin {
             let current = self.authenticator.rules().users.get(name).and_then(|user| user.password.clone());
             fields.insert("password".into(), json!(hash_password(password, current).await?));
         }
-        let _checking = self.checking.lock().await;
+        let checking = self.checking.lock().await;
         if let Some(grants) = request.grants {
             self.check_grants(&policy_of_user(name), &grants, Lifetime::Permanent)?;
             fields.insert("grants".into(), json!(grants));
@@ -207,12 +207,12 @@ impl AccessAdmin {
         if let Some(removed_at) = self.authenticator.rules().user_removed_at(name) {
             fields.insert("certificates_from".into(), json!(removed_at));
         }
-        self.apply(self.with_authentication_on(vec![(policy_of_user(name), edit(fields))])).await
+        self.apply_checked(checking, self.with_authentication_on(vec![(policy_of_user(name), edit(fields))])).await
     }
 
     /// Removes a user, and revokes its recorded certificates.
     pub async fn remove_user(&self, name: &str) -> Result<(), AccessError> {
-        let _checking = self.checking.lock().await;
+        let checking = self.checking.lock().await;
         let policy = policy_of_user(name);
         self.check_exists(&policy, || format!("user {name:?}"))?;
         self.check_last_admin(&policy, name)?;
@@ -222,7 +222,7 @@ impl AccessAdmin {
         }
         edits.push((policy, PolicyEdit::Remove));
         edits.push((policy_of_removed_user(name), PolicyEdit::Set(String::new())));
-        self.apply(self.with_authentication_kept(edits)).await
+        self.apply_checked(checking, self.with_authentication_kept(edits)).await
     }
 
     /// Turns authentication on. Without an admin, only the admin token of a node can then create one.
@@ -232,8 +232,8 @@ impl AccessAdmin {
 
     /// Turns authentication off, until it is enabled or a user or token is written. Users and tokens are kept.
     pub async fn disable_authentication(&self) -> Result<(), AccessError> {
-        let _checking = self.checking.lock().await;
-        self.apply(switch(AUTHENTICATION_DISABLED, AUTHENTICATION_ENTRY)).await
+        let checking = self.checking.lock().await;
+        self.apply_checked(checking, switch(AUTHENTICATION_DISABLED, AUTHENTICATION_ENTRY)).await
     }
 
     /// Adds the edits that save that authentication is on, unless that is already saved.
@@ -267,7 +267,12 @@ impl AccessAdmin {
             return Ok(());
         }
         let _checking = self.checking.lock().await;
-        if is_needed() { self.register_certificate(&used.fingerprint, &used.into()).await } else { Ok(()) }
+        // The client's request must not wait for other nodes.
+        if is_needed() {
+            self.apply_locally(certificate_entries(&used.fingerprint, &used.into())?).await
+        } else {
+            Ok(())
+        }
     }
 
     /// Stores a client certificate. A revoked one stays revoked.
@@ -291,12 +296,13 @@ impl AccessAdmin {
         Ok(entries)
     }
 
-    /// Creates a token. Its lifetime starts now.
+    /// Creates a token. Its lifetime starts now. A token that is not durable yet is returned with that error, because it
+    /// may be the only credential of the cluster.
     pub async fn create_token(
         &self,
         request: TokenRequest,
         created_by: Option<String>,
-    ) -> Result<NewToken, AccessError> {
+    ) -> Result<(NewToken, Option<PolicyError>), AccessError> {
         let TokenRequest { grants, ttl_ms, note } = request;
         if note.len() > MAX_NOTE_BYTES {
             return Err(AccessError::Invalid(format!("the note must be at most {MAX_NOTE_BYTES} bytes")));
@@ -309,19 +315,23 @@ impl AccessAdmin {
         let stored =
             Token { hash: token.hash().to_hex().to_string(), grants, created_at: now, created_by, expires_at, note };
         let edits = vec![(policy_of_token(token.id()), PolicyEdit::Set(to_text(&stored)?))];
-        self.apply(self.with_authentication_on(edits)).await?;
-        Ok(NewToken { id: token.id().into(), token: token.reveal() })
+        let created = NewToken { id: token.id().into(), token: token.reveal() };
+        match self.apply(self.with_authentication_on(edits)).await {
+            Ok(()) => Ok((created, None)),
+            Err(AccessError::Policy(error @ PolicyError::NotDurable { .. })) => Ok((created, Some(error))),
+            Err(error) => Err(error),
+        }
     }
 
     /// Revokes a token.
     pub async fn revoke_token(&self, id: &str) -> Result<(), AccessError> {
-        let _checking = self.checking.lock().await;
+        let checking = self.checking.lock().await;
         let policy = policy_of_token(id);
-        if policy == AUTHENTICATION_ENTRY || !self.authenticator.rules().has_policy(&policy) {
+        if policy == AUTHENTICATION_ENTRY || !self.authenticator.rules().has_had_policy(&policy) {
             return Err(AccessError::NotFound(format!("token {id:?}")));
         }
         self.check_last_admin(&policy, id)?;
-        self.apply(self.with_authentication_kept(vec![(policy, PolicyEdit::Remove)])).await
+        self.apply_checked(checking, self.with_authentication_kept(vec![(policy, PolicyEdit::Remove)])).await
     }
 
     /// Records that the backup with this id is being restored, so that an interrupted restore can be recognized.
@@ -332,7 +342,7 @@ impl AccessAdmin {
     /// Adds or replaces `credentials` and ends the restore, in one atomic change. Other users and tokens are kept. Tokens
     /// that have expired, or that this cluster has revoked, are left out.
     pub async fn complete_restore(&self, credentials: StoredCredentials) -> Result<(), AccessError> {
-        let _checking = self.checking.lock().await;
+        let checking = self.checking.lock().await;
         let before = Arc::clone(&self.authenticator.rules());
         let mut edits = vec![(RESTORE_POLICY.to_owned(), PolicyEdit::Remove)];
         if credentials.enables_authentication() {
@@ -368,7 +378,7 @@ impl AccessAdmin {
         for (id, certificate) in &credentials.certificates {
             edits.extend(certificate_entries(id, certificate)?);
         }
-        self.apply(edits).await
+        self.apply_checked(checking, edits).await
     }
 
     /// Periodically removes tokens and certificates that expired more than a day ago, and ends an abandoned restore.
@@ -441,12 +451,32 @@ impl AccessAdmin {
         Ok(())
     }
 
+    /// Accepts an entry that was removed, so that a client can repeat a removal until it is durable.
     fn check_exists(&self, policy: &str, describe: impl FnOnce() -> String) -> Result<(), AccessError> {
-        if self.authenticator.rules().has_policy(policy) { Ok(()) } else { Err(AccessError::NotFound(describe())) }
+        if self.authenticator.rules().has_had_policy(policy) { Ok(()) } else { Err(AccessError::NotFound(describe())) }
     }
 
-    /// Makes all edits or none. If they exceed a limit, expired entries make room.
+    /// Makes all edits or none, and waits for the other nodes.
     async fn apply(&self, edits: Edits) -> Result<(), AccessError> {
+        let names = names_in(&edits);
+        self.apply_locally(edits).await?;
+        self.confirm(names).await
+    }
+
+    /// Like [`Self::apply`], but releases `checking` before the wait, so that unreachable nodes do not delay the next change.
+    async fn apply_checked(&self, checking: MutexGuard<'_, ()>, edits: Edits) -> Result<(), AccessError> {
+        let names = names_in(&edits);
+        self.apply_locally(edits).await?;
+        drop(checking);
+        self.confirm(names).await
+    }
+
+    async fn confirm(&self, names: Vec<String>) -> Result<(), AccessError> {
+        Ok(self.control.confirm_policies(names).await.ok_or(AccessError::ShuttingDown)??)
+    }
+
+    /// Makes all edits or none on this node. If they exceed a limit, expired entries make room.
+    async fn apply_locally(&self, edits: Edits) -> Result<(), AccessError> {
         for _ in 0..MAX_EVICTIONS {
             match self.submit(edits.clone()).await {
                 Err(AccessError::Policy(error)) if error.exceeded_limit().is_some() => {}
@@ -463,6 +493,10 @@ impl AccessAdmin {
     async fn submit(&self, edits: Edits) -> Result<(), AccessError> {
         Ok(self.control.edit_policies(edits).await.ok_or(AccessError::ShuttingDown)??)
     }
+}
+
+fn names_in(edits: &Edits) -> Vec<String> {
+    edits.iter().map(|(name, _)| name.clone()).collect()
 }
 
 /// Returns the edits that replace the policy `off` by the policy `on`.

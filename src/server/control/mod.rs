@@ -5,6 +5,7 @@
 mod addresses;
 mod gossip_gate;
 mod member_log;
+mod requests;
 pub(crate) mod settings_check;
 mod skew_log;
 pub(crate) mod task;

@@ -2,6 +2,7 @@
 
 use super::gossip_gate::GossipGate;
 use super::member_log::{MemberLog, name_of};
+use super::requests::PendingRequests;
 use super::settings_check::EncryptionGate;
 use super::skew_log::SkewLog;
 use dunlin_core::control::{
@@ -19,7 +20,7 @@ use dunlin_host::process::error::ServeError;
 use dunlin_host::process::log_throttle::LogThrottle;
 use dunlin_host::settings::{Durability, Settings};
 use dunlin_model::base::{NodeId, Time, VersionError, VersionRange};
-use dunlin_model::policy::{Policies, PolicyError};
+use dunlin_model::policy::Policies;
 use dunlin_runtime::auth::Authenticator;
 use dunlin_runtime::cluster::clock::ClusterClock;
 use dunlin_runtime::cluster::control_handle::{ControlInbox, ControlRequest};
@@ -33,7 +34,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 /// How long a leaving node keeps announcing its departure, and how long it stays connected after it has finished the
@@ -91,11 +92,7 @@ pub(super) struct ControlTask {
     saving_policies: Saving<PolicyInput>,
     saving_runs: Saving,
     persist_stall: PersistStall,
-    /// Pending layout requests by request number.
-    layout_requests: BTreeMap<u64, oneshot::Sender<Result<(), ApplyError>>>,
-    /// Pending policy writes by request number.
-    policy_requests: BTreeMap<u64, oneshot::Sender<Result<(), PolicyError>>>,
-    last_request: u64,
+    requests: PendingRequests,
     log: MemberLog,
     skew_log: SkewLog,
     durability: Durability,
@@ -136,9 +133,7 @@ impl ControlTask {
             saving_policies: None,
             saving_runs: None,
             persist_stall: watch::Sender::new(None),
-            layout_requests: BTreeMap::new(),
-            policy_requests: BTreeMap::new(),
-            last_request: 0,
+            requests: PendingRequests::default(),
             log: MemberLog::default(),
             skew_log: SkewLog::default(),
             durability: settings.storage.durability,
@@ -237,7 +232,7 @@ impl ControlTask {
         if self.control.removal().is_some() && !matches!(request, ControlRequest::Input(_)) {
             return;
         }
-        let input = self.take(request);
+        let input = self.requests.register(request);
         match self.encryption_gate.screen(input, self.control.policies(), &self.context.transport) {
             Ok(Some(input)) => self.handle(input, effects),
             Ok(None) => {}
@@ -350,37 +345,10 @@ impl ControlTask {
         let _ = tokio::time::timeout(LEAVE_GRACE, gossip).await;
     }
 
-    fn take(&mut self, request: ControlRequest) -> ControlInput {
-        match request {
-            ControlRequest::Input(input) => input,
-            ControlRequest::Apply { expected, layout, response } => {
-                ControlInput::Apply { request: self.register(response), expected, layout }
-            }
-            ControlRequest::EditPolicies { edits, response } => {
-                self.last_request += 1;
-                self.policy_requests.insert(self.last_request, response);
-                ControlInput::Policies(PolicyInput::Write { request: self.last_request, edits })
-            }
-            ControlRequest::SetTransfers { mode, response } => {
-                ControlInput::SetTransfers { request: self.register(response), mode }
-            }
-        }
-    }
-
-    /// Registers a pending layout request and returns its request number.
-    fn register(&mut self, response: oneshot::Sender<Result<(), ApplyError>>) -> u64 {
-        self.last_request += 1;
-        self.layout_requests.insert(self.last_request, response);
-        self.last_request
-    }
-
     fn respond(&mut self, request: u64, result: Result<(), ApplyError>) {
         // The request handler runs on another thread, and may read the snapshot as soon as it has the response.
         self.publish();
-        if let Some(client) = self.layout_requests.remove(&request) {
-            // The client may have disconnected.
-            let _ = client.send(result);
-        }
+        self.requests.finish_layout_request(request, result);
     }
 
     /// Saves the layouts on another thread, so that a slow disk does not make the node look dead.
@@ -469,7 +437,7 @@ impl ControlTask {
                     self.context.authenticator.publish(&policies);
                     self.policy_writer.on_published(policies);
                     self.update_settings();
-                    // Publish now, so that a writer sees its change once it has the response.
+                    // Publish now, so that the change is in force before it is acknowledged.
                     self.publish();
                 }
                 ControlEffect::PoliciesSynced => {
@@ -477,10 +445,7 @@ impl ControlTask {
                     needs_publish = true;
                 }
                 ControlEffect::PolicyWritten { request, result } => {
-                    if let Some(client) = self.policy_requests.remove(&request) {
-                        // The client may have disconnected.
-                        let _ = client.send(result);
-                    }
+                    self.requests.finish_policy_request(request, result)
                 }
                 ControlEffect::Applied { request, result } => self.respond(request, result),
                 ControlEffect::TransfersSet { request } => self.respond(request, Ok(())),
@@ -522,7 +487,7 @@ impl ControlTask {
             policies: Arc::clone(self.control.policies()),
             settings: Arc::clone(&self.settings),
             own_settings: Arc::clone(&self.own_settings),
-            credentials_synced: self.context.authenticator.can_authenticate(),
+            credentials_synced: !self.context.authenticator.awaits_rules(),
         }));
     }
 }

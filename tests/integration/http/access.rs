@@ -23,8 +23,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// Maximum time for a policy change to reach every node.
-const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum time for a periodic check of the node.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How a test server authenticates clients.
 struct HttpAccess {
@@ -186,10 +186,9 @@ fn grant_applies_only_to_its_prefix() {
     });
 }
 
-/// The admin may have been removed while the node was down, and could otherwise create a new admin for the whole
-/// cluster.
+/// The token may have been revoked while the node was down.
 #[test]
-fn admin_requests_wait_until_policies_are_synchronized() {
+fn requests_wait_until_policies_are_synchronized() {
     let ((policies, token), own) = (policies(r#"[{"role":"admin"}]"#), BearerToken::generate());
     let authenticator =
         Arc::new(Authenticator::new(&policies, AnonymousAccess::Allowed, Some(own.clone())).unsynchronized());
@@ -199,11 +198,7 @@ fn admin_requests_wait_until_policies_are_synchronized() {
             (response.status.as_u16(), String::from_utf8_lossy(&response.body).contains("not synchronized users"))
         };
         assert_eq!(status(&token, "/admin/users").await, (503, true));
-        assert_eq!(
-            status(&token, "/kv/k").await,
-            (503, false),
-            "key requests are allowed; the 503 comes from the missing core"
-        );
+        assert_eq!(status(&token, "/kv/k").await, (503, true));
         assert_eq!(
             status(&own.reveal(), "/admin/users").await.0,
             200,
@@ -281,7 +276,7 @@ fn client_that_does_not_read_is_disconnected() {
         assert_eq!(&status, b"HTTP/1.1 200 OK");
         // The server stops reading when it cannot write, so these writes block until it closes the connection.
         let writes = async { while stream.write_all(requests.as_bytes()).await.is_ok() {} };
-        assert!(tokio::time::timeout(PROPAGATION_TIMEOUT, writes).await.is_ok(), "the connection is still open");
+        assert!(tokio::time::timeout(CHECK_TIMEOUT, writes).await.is_ok(), "the connection is still open");
     });
 }
 
@@ -353,7 +348,7 @@ fn https_certificate_is_reloaded_without_a_failed_request() {
         assert!(plain.send(live()).await.is_err(), "plain HTTP must be rejected");
         put_files(directory.path(), &signed(&new, &new_pem, "two"));
         let (started, mut renewed) = (Instant::now(), false);
-        while !renewed && started.elapsed() < PROPAGATION_TIMEOUT {
+        while !renewed && started.elapsed() < CHECK_TIMEOUT {
             assert_eq!(existing.send(live()).await.unwrap().status, 200, "the existing connection should keep working");
             renewed = trusting(&new_pem).send(live()).await.is_ok();
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -373,7 +368,7 @@ fn dunlin(url: &str, token: &str, arguments: &[&str]) -> (bool, String, String) 
 fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let started = Instant::now();
     while !holds() {
-        assert!(started.elapsed() < PROPAGATION_TIMEOUT, "{what}");
+        assert!(started.elapsed() < CHECK_TIMEOUT, "{what}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }
@@ -445,9 +440,6 @@ fn namespace_compression_applies_to_later_writes_on_every_node() {
     let (before, since, other) = ("written before ", "written since ", "written elsewhere ");
     put("logs/before", before);
     assert!(dunlin(&cluster.urls[0], "", &["namespace", "set", "logs/", "--compression", "zstd"]).0);
-    until("every node has the namespace", || {
-        cluster.urls.iter().all(|url| dunlin(url, "", &["namespace", "list"]).1.contains("zstd"))
-    });
     put("logs/since", since);
     put("other", other);
     for name in ["node1", "node2", "node3"] {
@@ -459,7 +451,7 @@ fn namespace_compression_applies_to_later_writes_on_every_node() {
 #[test]
 fn namespace_settings_apply_on_other_nodes() {
     let cluster = Cluster::start(3, |_| {});
-    let (configured, other) = (&cluster.urls[0], &cluster.urls[2]);
+    let configured = &cluster.urls[0];
     let send = |request: Request| cluster.send(request.at(2));
     let status = |request: Request| send(request).status.as_u16();
     // Both writes use the same context, so they are concurrent.
@@ -477,10 +469,6 @@ fn namespace_settings_apply_on_other_nodes() {
         let (done, _, stderr) = dunlin(configured, "", &[&["namespace", "set"][..], &rule].concat());
         assert!(done, "{stderr}");
     }
-    until("the other node has the namespaces", || {
-        let listed = dunlin(other, "", &["namespace", "list"]).1;
-        rules.iter().all(|[prefix, ..]| listed.contains(prefix))
-    });
 
     let newest = send(Request::get(b"newest/a"));
     assert_eq!(
@@ -514,9 +502,9 @@ fn users_tokens_and_namespaces_replicate_to_every_node() {
         runtime.block_on(client.send(request)).unwrap().status.as_u16()
     };
     let everywhere = |token: &str, request: &Request, wanted: u16| {
-        until(&format!("status {wanted} on every node for {request:?}"), || {
-            (0..3).all(|node| status_at(node, token, request.clone()) == wanted)
-        });
+        for node in 0..3 {
+            assert_eq!(status_at(node, token, request.clone()), wanted, "node {node}: {request:?}");
+        }
     };
     let (first, last) = (&cluster.urls[0], &cluster.urls[2]);
 
@@ -529,7 +517,7 @@ fn users_tokens_and_namespaces_replicate_to_every_node() {
     assert_eq!(status_at(1, "", Request::put(b"others/a", "1")), 201);
     assert!(dunlin(last, "", &["namespace", "list"]).1.contains("accounts/"));
     assert!(dunlin(last, "", &["namespace", "remove", "accounts/"]).0);
-    until("the namespace is removed on every node", || (0..3).all(|node| status_at(node, "", put.clone()) < 300));
+    assert!((0..3).all(|node| status_at(node, "", put.clone()) < 300));
 
     let (done, _, stderr) = dunlin(first, "", &["user", "add", "alice", "--role", "write", "--password", "hunter2"]);
     assert!(!done && stderr.contains("would have no admin"), "{stderr}");

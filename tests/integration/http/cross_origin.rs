@@ -1,7 +1,6 @@
 //! Requests from the web pages of other origins. `tests/typescript/` repeats the main cases in a browser.
 
 use crate::support::dev_cluster::Cluster;
-use crate::support::process::wait_for;
 use crate::support::requests::{expect, with_header};
 use dunlin_client::{Method, Request};
 
@@ -28,7 +27,7 @@ fn preflight(origin: &str, path: &str) -> Request {
 fn add_user(cluster: &Cluster) -> &'static str {
     let user = r#"{"password": "secret", "grants": [{"role": "admin"}]}"#;
     assert!(cluster.send(Request::raw(Method::PUT, "/admin/users/root").body(user)).status.is_success());
-    wait_for("credentials to be required", || (cluster.send(Request::get(b"k")).status == 401).then_some(()));
+    expect(401, cluster.send(Request::get(b"k")));
     "Basic cm9vdDpzZWNyZXQ="
 }
 

@@ -31,5 +31,5 @@ fn configured_names_are_accepted_and_any_name_once_a_user_exists() {
         Request::raw(Method::PUT, "/admin/users/root").body(r#"{"password": "secret", "grants": [{"role": "admin"}]}"#)
     };
     wait_for("the user to be created", || client.send(user()).status.is_success().then_some(()));
-    wait_for("credentials to be required instead", || (status("other.example") == 401).then_some(()));
+    assert_eq!(status("other.example"), 401);
 }

@@ -31,6 +31,13 @@ impl Admin {
         succeeds(&Vec::from_iter(line.split(' '))).trim().to_owned()
     }
 
+    /// Makes a change while too few other nodes are running.
+    #[track_caller]
+    fn run_alone(&self, command: &str) {
+        let line = format!("{command} --url {} --token {}", self.node.url(), self.token);
+        fails(&Vec::from_iter(line.split(' ')), "not durable yet");
+    }
+
     fn send(&self, request: Request) -> Response {
         self.node.send(with_header(request, "authorization", &format!("Bearer {}", self.token)))
     }
@@ -87,27 +94,27 @@ fn authentication_stays_on_until_it_is_disabled() {
 fn changes_on_separated_nodes_merge_and_keep_removals_and_demotions() {
     let cluster = Cluster::init(&[("a", free_port_pair()), ("b", free_port_pair())]);
     let [a, b] = ["a", "b"].map(|name| Admin::start(&cluster, name));
+    a.node.wait_ready().wait_for_members(&["a", "b"]);
     for name in ["demoted", "regranted", "removed", "root"] {
         a.run(&format!("user add {name} --role admin --no-password"));
     }
     a.run("namespace set old/ --r 1");
     a.run("namespace set removed/ --r 1");
-    wait_for("b to have the policies", || (b.list("namespaces") == a.list("namespaces")).then_some(()));
     drop(b);
-    a.run("user remove removed");
-    a.run("user add demoted --role read --no-password");
-    a.run("user add regranted --role read --no-password");
-    a.run("namespace set old/ --ttl 1s --unset r");
-    a.run("namespace set new/ --ttl 1s");
-    a.run("namespace remove removed/");
+    a.run_alone("user remove removed");
+    a.run_alone("user add demoted --role read --no-password");
+    a.run_alone("user add regranted --role read --no-password");
+    a.run_alone("namespace set old/ --ttl 1s --unset r");
+    a.run_alone("namespace set new/ --ttl 1s");
+    a.run_alone("namespace remove removed/");
     drop(a);
 
     let b = Admin::start(&cluster, "b");
-    b.run("user password removed --password secret");
-    b.run("user password demoted --password secret");
-    b.run("user add regranted --role admin --no-password");
+    b.run_alone("user password removed --password secret");
+    b.run_alone("user password demoted --password secret");
+    b.run_alone("user add regranted --role admin --no-password");
     for prefix in ["old/", "new/", "removed/"] {
-        b.run(&format!("namespace set {prefix} --max-bytes 9"));
+        b.run_alone(&format!("namespace set {prefix} --max-bytes 9"));
     }
 
     let a = Admin::start(&cluster, "a");
@@ -127,6 +134,40 @@ fn changes_on_separated_nodes_merge_and_keep_removals_and_demotions() {
         expect(204, a.send(Request::raw(Method::DELETE, "/admin/users/demoted")));
     });
     assert_eq!(a.list("users")[0]["name"], "regranted");
+}
+
+#[test]
+fn revocation_is_acknowledged_only_once_it_survives_a_lost_disk() {
+    let names = ["a", "b", "c"];
+    let cluster = Cluster::init(&names.map(|name| (name, free_port_pair())));
+    let [a, b, c] = names.map(|name| Admin::start(&cluster, name));
+    a.node.wait_ready().wait_for_members(&names);
+    a.run("user add root --role admin --no-password");
+    let token = a.run("token create --role write");
+    let status = |admin: &Admin, token: &str| {
+        admin
+            .node
+            .send(with_header(Request::raw(Method::GET, "/whoami"), "authorization", &format!("Bearer {token}")))
+            .status
+    };
+    drop((b, c));
+    let revoke = Request::raw(Method::DELETE, format!("/admin/tokens/{}", token.split('_').nth(1).unwrap()));
+    let problem = expect_problem(504, "outcome_unknown", a.send(revoke.clone()));
+    assert_eq!([&problem["acks"], &problem["required"]], [1, 2]);
+    assert_eq!(status(&a, &token), 401);
+    let create = Request::raw(Method::POST, "/admin/tokens").json(&json!({"grants": [{"role": "read"}]}));
+    let problem = expect_problem(504, "outcome_unknown", a.send(create));
+    assert_eq!(status(&a, problem["token"].as_str().unwrap()), 200);
+
+    let b = Admin::start(&cluster, "b");
+    b.node.wait_ready();
+    expect(204, a.send(revoke));
+    drop(a);
+    std::fs::remove_dir_all(cluster.home().join("a/data")).unwrap();
+    for admin in &[Admin::start(&cluster, "a"), b, Admin::start(&cluster, "c")] {
+        admin.node.wait_ready();
+        assert_eq!(status(admin, &token), 401);
+    }
 }
 
 #[test]

@@ -45,7 +45,8 @@ fn lone_restarted_node_serves_anonymous_clients_but_a_wiped_one_does_not() {
     assert!(succeeds(&["backup", "--to", &path(&cluster, "backup"), "--r", "1", "--url", &url]).contains("2 keys"));
     fails(&["token", "create", "--role", "admin", "--url", &url], "admin-token");
     let own = fs::read_to_string(cluster.home().join("a/data/admin-token")).unwrap();
-    succeeds(&["token", "create", "--role", "admin", "--token", &own, "--url", &url]);
+    let output = fails(&["token", "create", "--role", "admin", "--token", &own, "--url", &url], "not durable yet");
+    succeeds(&["token", "list", "--token", output.lines().next().unwrap(), "--url", &url]);
     assert_eq!(node.send(Request::get(b"key").query("r", "1")).status, 401);
 }
 

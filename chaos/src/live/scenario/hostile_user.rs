@@ -17,8 +17,8 @@ const MEBIBYTE: usize = 1 << 20;
 /// The number of batches of 100 keys that the hostile user stores and then scans.
 const SCANNED_BATCHES: usize = 20;
 
-/// Time allowed for a change of users or namespaces to take effect on all nodes.
-const PROPAGATION_TIME: Duration = Duration::from_secs(3);
+/// The time within which the transactions of a removed user must end.
+const REVOCATION_TIME: Duration = Duration::from_secs(3);
 
 /// Pause between two requests of the ordinary user.
 const REQUEST_PAUSE: Duration = Duration::from_millis(5);
@@ -67,7 +67,7 @@ pub(super) async fn hostile_user(harness: &mut Harness) -> Result<(), String> {
     for (phase, clients) in PHASES {
         if phase == Phase::Revoked {
             remove_user(&admin, "hostile").await?;
-            sleep(PROPAGATION_TIME).await;
+            sleep(REVOCATION_TIME).await;
             let open = succeed(&admin, Request::raw(Method::GET, "/transactions")).await?.json().unwrap_or_default();
             if open["transactions"] != json!([]) {
                 harness.report.violations.push("transactions of the revoked user are still open".into());
@@ -107,7 +107,6 @@ async fn prepare(harness: &mut Harness, admin: &Client) -> Result<(), String> {
         let grant = json!({"role": "write", "prefix": format!("{name}/")});
         set(&format!("users/{name}"), json!({"password": PASSWORD, "grants": [grant]})).await?;
     }
-    sleep(PROPAGATION_TIME).await;
     Ok(())
 }
 

@@ -9,10 +9,13 @@
 //! Entry values are opaque here. Invariant: a change is durable before it is sent, published or acknowledged, so a
 //! restart never reverts it.
 
+mod confirmation;
 mod initial_sync;
 mod replicator;
 
 #[cfg(test)]
 mod tests;
 
+pub(super) use confirmation::PolicyReplicas;
+pub use confirmation::RESPONSIVE_TIME;
 pub use replicator::{PolicyEffect, PolicyInput, PolicyReplicator};

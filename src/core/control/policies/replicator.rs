@@ -1,10 +1,11 @@
 //! The policy replication state machine.
 
+use super::confirmation::{Confirmation, PolicyReplicas};
 use super::initial_sync::{InitialSync, document_of};
 use crate::replication::PolicyMessage;
 use dunlin_model::base::{ClusterVersion, NodeId, Now, Random, Time};
-use dunlin_model::policy::{PeerRules, Policies, PolicyEdit, PolicyError};
-use std::collections::BTreeSet;
+use dunlin_model::policy::{PeerRules, Policies, PolicyEdit, PolicyEntries, PolicyError};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +19,9 @@ const MAX_FANOUT: usize = 16;
 /// sent instead.
 const MAX_DELTA_ENTRIES: usize = 1024;
 
+/// Maximum number of changes that wait for acknowledgements, and of acknowledgements that wait for the disk.
+const MAX_CONFIRMATIONS: usize = 4096;
+
 /// Replicates the policy document on one node. Deterministic: the same inputs at the same times produce the same
 /// effects.
 #[derive(Debug)]
@@ -30,6 +34,8 @@ pub struct PolicyReplicator {
     /// The durable copy. Only this copy is sent and published.
     saved: Arc<Policies>,
     saved_hash: u64,
+    /// False if a full disk has kept `saved` from being written.
+    is_on_disk: bool,
     /// The copy being written.
     saving: Option<Arc<Policies>>,
     /// Actions waiting for `saving` to become durable.
@@ -37,6 +43,8 @@ pub struct PolicyReplicator {
     /// Actions waiting for `state` to become durable.
     deferred: Vec<Deferred>,
     peers: BTreeSet<NodeId>,
+    /// The changes that wait for acknowledgements, by the id of their messages.
+    confirmations: BTreeMap<u64, Confirmation>,
     next_digest: Time,
     /// `Some` from startup until the local copy has been synced with peers.
     initial_sync: Option<InitialSync>,
@@ -47,6 +55,8 @@ pub struct PolicyReplicator {
 enum Deferred {
     /// Respond to a write request.
     Written(u64),
+    /// Respond to the [`PolicyMessage::Replicate`] with this sender and id.
+    Acknowledge(NodeId, u64),
     /// Send the whole document to a peer.
     SendDocument(NodeId),
     /// Complete the initial sync.
@@ -70,6 +80,15 @@ pub enum PolicyInput {
         request: u64,
         /// The name of each entry, with its change.
         edits: Vec<(String, PolicyEdit)>,
+    },
+    /// Waits until a majority of the nodes has saved the current state of some entries, and until it is in force on all
+    /// responsive nodes. Gets exactly one [`PolicyEffect::Written`] within five seconds. A client's change is
+    /// acknowledged only after this (policy-quorum rule).
+    Confirm {
+        /// A request id chosen by the driver, unique among requests in flight.
+        request: u64,
+        /// The names of the entries.
+        names: Vec<String>,
     },
     /// The last [`PolicyEffect::Persist`] is durable.
     Persisted,
@@ -100,11 +119,11 @@ pub enum PolicyEffect {
     /// The published policies now include the changes that peers reported at startup. Emitted once, and only after
     /// [`PolicyReplicator::with_initial_sync`].
     Synced,
-    /// The response to [`PolicyInput::Write`].
+    /// The response to [`PolicyInput::Write`] or [`PolicyInput::Confirm`].
     Written {
         /// The request id from the input.
         request: u64,
-        /// `Ok` once the write is durable locally and is being gossiped.
+        /// For a write, `Ok` once it is durable locally and is being gossiped.
         result: Result<(), PolicyError>,
     },
 }
@@ -120,10 +139,12 @@ impl PolicyReplicator {
             state: Arc::clone(&saved),
             saved_hash: saved.hash(),
             saved,
+            is_on_disk: true,
             saving: None,
             deferred_by_saving: Vec::new(),
             deferred: Vec::new(),
             peers: BTreeSet::new(),
+            confirmations: BTreeMap::new(),
             next_digest: Time::NEVER,
             initial_sync: None,
         }
@@ -136,14 +157,9 @@ impl PolicyReplicator {
         self
     }
 
-    /// Selects the format and the limits of later writes.
+    /// Selects the format of later messages.
     pub(crate) fn set_cluster_version(&mut self, version: ClusterVersion) {
         self.cluster_version = version;
-    }
-
-    /// Returns the cluster version of the newest layout.
-    pub fn cluster_version(&self) -> ClusterVersion {
-        self.cluster_version
     }
 
     /// Returns whether the initial sync has completed or was not needed.
@@ -169,7 +185,11 @@ impl PolicyReplicator {
         match input {
             PolicyInput::Message { from, message } => self.screen(now.time, from, message, effects),
             PolicyInput::Write { request, edits } => self.write(now, request, &edits, effects),
-            PolicyInput::Persisted => self.persisted(effects),
+            PolicyInput::Confirm { request, names } => self.start_confirmation(now.time, request, &names),
+            PolicyInput::Persisted => {
+                self.is_on_disk = true;
+                self.persisted(effects);
+            }
             PolicyInput::DiskFull => self.on_disk_full(effects),
             PolicyInput::Peers(peers) => self.set_peers(peers, effects),
             PolicyInput::Tick => {}
@@ -186,7 +206,54 @@ impl PolicyReplicator {
 
     /// Returns the latest time at which [`Self::handle`] must be called again.
     pub fn deadline(&self) -> Time {
-        self.next_digest
+        self.confirmations.values().map(Confirmation::deadline).fold(self.next_digest, Time::min)
+    }
+
+    fn start_confirmation(&mut self, now: Time, request: u64, names: &[String]) {
+        let mut confirmation = Confirmation::new(now, request, self.saved.select(names));
+        if self.is_on_disk {
+            confirmation.on_saved(self.me);
+        } else {
+            confirmation.on_applied(self.me);
+        }
+        // Unlike the request id, a random one does not match an acknowledgement for an earlier process.
+        self.confirmations.insert(self.random.u64(), confirmation);
+    }
+
+    /// Sends the changes that wait for acknowledgements, and responds to those that have enough or have timed out. Must
+    /// follow each call of [`Self::handle`].
+    pub(crate) fn advance_confirmations(
+        &mut self,
+        now: Time,
+        replicas: impl FnOnce() -> PolicyReplicas,
+        effects: &mut Vec<PolicyEffect>,
+    ) {
+        if self.confirmations.is_empty() {
+            return;
+        }
+        let replicas = replicas();
+        let mut waiting = 0;
+        self.confirmations.retain(|&id, confirmation| {
+            let checked_at = if waiting < MAX_CONFIRMATIONS { now } else { Time::NEVER };
+            if let Some(result) = confirmation.outcome(checked_at, &replicas) {
+                effects.push(PolicyEffect::Written { request: confirmation.request(), result });
+                return false;
+            }
+            waiting += 1;
+            let to = confirmation.take_receivers(now, &self.peers);
+            if to.is_empty() {
+                return true;
+            }
+            let entries = confirmation.entries().clone();
+            if self.cluster_version >= ClusterVersion::V4 {
+                send(to, PolicyMessage::Replicate { id, entries }, effects);
+            } else {
+                // The peer's whole document serves as its acknowledgement.
+                send(to.clone(), PolicyMessage::Delta(entries), effects);
+                send(to, PolicyMessage::Request, effects);
+            }
+            true
+        });
     }
 
     /// Keeps the changes of revoked nodes out. During the initial sync, this node may not know all of those yet.
@@ -194,11 +261,22 @@ impl PolicyReplicator {
         if self.state.get(&PeerRules::revocation_name(from)).is_some() {
             return;
         }
+        if self.cluster_version < ClusterVersion::V4
+            && let Some(theirs) = document_of(&message)
+        {
+            for confirmation in self.confirmations.values_mut() {
+                if theirs.contains(confirmation.entries()) {
+                    confirmation.on_saved(from);
+                }
+            }
+        }
+        let has_new_entries = || match &message {
+            PolicyMessage::Delta(entries) | PolicyMessage::Replicate { entries, .. } => !self.state.contains(entries),
+            _ => false,
+        };
         match (&mut self.initial_sync, document_of(&message)) {
             (Some(sync), Some(theirs)) if sync.is_holding() || *theirs != *self.state => sync.hold(now, from, message),
-            (Some(_), None) if matches!(message, PolicyMessage::Delta(_)) => {
-                send(vec![from], PolicyMessage::Request, effects)
-            }
+            (Some(_), None) if has_new_entries() => send(vec![from], PolicyMessage::Request, effects),
             _ => self.receive(now, from, message, effects),
         }
     }
@@ -207,8 +285,18 @@ impl PolicyReplicator {
         match message {
             PolicyMessage::Digest(hash) if hash == self.saved_hash => {}
             PolicyMessage::Digest(_) => self.send_document(from, effects),
-            PolicyMessage::Delta(delta) if self.state.contains(&delta) => {}
-            PolicyMessage::Delta(delta) => self.update(|state| state.merge_entries(&delta)),
+            PolicyMessage::Delta(entries) => self.merge_entries(&entries),
+            PolicyMessage::Replicate { id, entries } => {
+                self.merge_entries(&entries);
+                if self.deferred.len() < MAX_CONFIRMATIONS {
+                    self.defer(Deferred::Acknowledge(from, id));
+                }
+            }
+            PolicyMessage::Acknowledge { id, is_saved } => match self.confirmations.get_mut(&id) {
+                Some(confirmation) if is_saved => confirmation.on_saved(from),
+                Some(confirmation) => confirmation.on_applied(from),
+                None => {}
+            },
             PolicyMessage::Request => self.defer(Deferred::SendDocument(from)),
             PolicyMessage::Document(theirs) => {
                 self.update(|state| state.merge(&theirs));
@@ -262,6 +350,12 @@ impl PolicyReplicator {
         }
     }
 
+    fn merge_entries(&mut self, entries: &PolicyEntries) {
+        if !self.state.contains(entries) {
+            self.update(|state| state.merge_entries(entries));
+        }
+    }
+
     /// Applies `change`, keeping the same `Arc` if nothing changed.
     fn update(&mut self, change: impl FnOnce(&mut Policies)) {
         let mut merged = Policies::clone(&self.state);
@@ -305,6 +399,7 @@ impl PolicyReplicator {
 
     fn on_disk_full(&mut self, effects: &mut Vec<PolicyEffect>) {
         if !self.deferred_by_saving.iter().any(|deferred| matches!(deferred, Deferred::Written(_))) {
+            self.is_on_disk = false;
             return self.persisted(effects);
         }
         // This also discards the unsaved changes from peers, which gossip brings again.
@@ -321,6 +416,9 @@ impl PolicyReplicator {
         for deferred in deferred {
             match deferred {
                 Deferred::Written(request) => effects.push(PolicyEffect::Written { request, result: Ok(()) }),
+                Deferred::Acknowledge(peer, id) => {
+                    send(vec![peer], PolicyMessage::Acknowledge { id, is_saved: self.is_on_disk }, effects);
+                }
                 Deferred::SendDocument(peer) => self.send_document(peer, effects),
                 Deferred::Synced => effects.extend(self.initial_sync.take().map(|_| PolicyEffect::Synced)),
             }

@@ -1,9 +1,9 @@
 //! Tests of policy replicators on a lossy network, with disks that survive restarts.
 
-use super::{PolicyEffect, PolicyInput, PolicyReplicator};
+use super::{PolicyEffect, PolicyInput, PolicyReplicas, PolicyReplicator};
 use crate::replication::PolicyMessage;
-use dunlin_model::base::{NodeId, Now, Random, Time, WallTime};
-use dunlin_model::policy::{Policies, PolicyEdit};
+use dunlin_model::base::{ClusterVersion, NodeId, Now, Random, Time, WallTime};
+use dunlin_model::policy::{Policies, PolicyEdit, PolicyError};
 use std::collections::{BTreeSet, VecDeque};
 
 fn write(request: u64, name: &str, value: Option<&str>) -> PolicyInput {
@@ -17,7 +17,10 @@ struct Cluster {
     random: Random,
     loss: f64,
     sent: usize,
-    written: Vec<u64>,
+    written: Vec<Result<(), PolicyError>>,
+    /// The nodes that receive nothing, and those whose disk is full.
+    frozen: Vec<usize>,
+    full: Vec<usize>,
     /// Each node that reported `Synced`, with its disk contents at that time.
     synced: Vec<(usize, Policies)>,
 }
@@ -27,8 +30,9 @@ impl Cluster {
         let replicator = |node| PolicyReplicator::new(NodeId(node), Policies::default(), Random::from_seed(node));
         let (replicators, disks) = ((0..nodes as u64).map(replicator).collect(), vec![Policies::default(); nodes]);
         let random = Random::from_seed(9);
-        let (written, synced) = (Vec::new(), Vec::new());
-        let mut cluster = Self { replicators, disks, now: Time(1), random, loss, sent: 0, written, synced };
+        let (written, frozen, full, synced) = Default::default();
+        let mut cluster =
+            Self { replicators, disks, now: Time(1), random, loss, sent: 0, written, frozen, full, synced };
         (0..nodes).for_each(|node| cluster.connect(node));
         cluster
     }
@@ -44,7 +48,13 @@ impl Cluster {
         while let Some((node, input)) = queue.pop_front() {
             let mut effects = Vec::new();
             let now = Now { time: self.now, wall: WallTime(self.now.0 / 1_000) };
+            if self.frozen.contains(&node) {
+                continue;
+            }
+            let everyone: BTreeSet<NodeId> = (0..self.replicators.len() as u64).map(NodeId).collect();
+            let replicas = || PolicyReplicas { layouts: vec![everyone.clone()], reachable: everyone };
             self.replicators[node].handle(now, input, &mut effects);
+            self.replicators[node].advance_confirmations(now.time, replicas, &mut effects);
             for effect in effects {
                 match effect {
                     PolicyEffect::Send { to, message } => {
@@ -57,6 +67,10 @@ impl Cluster {
                             }
                         }
                     }
+                    PolicyEffect::Persist(_) if self.full.contains(&node) => {
+                        queue.push_back((node, PolicyInput::DiskFull))
+                    }
+                    PolicyEffect::Publish(_) if self.full.contains(&node) => {}
                     PolicyEffect::Persist(policies) => {
                         self.disks[node] = Policies::clone(&policies);
                         queue.push_back((node, PolicyInput::Persisted));
@@ -66,8 +80,8 @@ impl Cluster {
                     }
                     PolicyEffect::Synced => self.synced.push((node, self.disks[node].clone())),
                     PolicyEffect::Written { request, result } => {
-                        result.unwrap();
-                        self.written.push(request);
+                        assert_eq!(request, self.written.len() as u64);
+                        self.written.push(result);
                     }
                 }
             }
@@ -77,7 +91,22 @@ impl Cluster {
     fn write(&mut self, node: usize, name: &str, value: Option<&str>) {
         let request = self.written.len() as u64;
         self.input(node, write(request, name, value));
-        assert_eq!(self.written.last(), Some(&request));
+        assert_eq!(self.written[request as usize], Ok(()));
+    }
+
+    /// Writes an entry at node 0. Returns the result of its confirmation, and the seconds that it took.
+    fn confirmed_write(&mut self, version: ClusterVersion, value: &str) -> (Result<(), PolicyError>, u64) {
+        self.replicators[0].set_cluster_version(version);
+        self.write(0, "a", Some(value));
+        let request = self.written.len();
+        self.input(0, PolicyInput::Confirm { request: request as u64, names: vec!["a".into()] });
+        for seconds in 0..10 {
+            if let Some(result) = self.written.get(request) {
+                return (*result, seconds);
+            }
+            self.pass(1);
+        }
+        panic!("no response");
     }
 
     fn restart(&mut self, node: usize) {
@@ -113,7 +142,7 @@ fn full_disk_refuses_a_local_write_but_not_a_change_from_a_peer() {
         effects
     };
     let effects = on_full_disk(write(7, "local", Some("x")));
-    let refusal = PolicyEffect::Written { request: 7, result: Err(dunlin_model::policy::PolicyError::DiskFull) };
+    let refusal = PolicyEffect::Written { request: 7, result: Err(PolicyError::DiskFull) };
     assert_eq!(effects[1..], [refusal]);
     on_full_disk(PolicyInput::Message { from: NodeId(1), message });
     assert_eq!(**node.policies(), cluster.disks[1]);
@@ -245,4 +274,28 @@ fn several_entries_are_written_together_or_not_at_all() {
     let accepted = write(["b", "c"]);
     let [PolicyEffect::Persist(policies)] = &accepted[..] else { panic!("{accepted:?}") };
     assert_eq!(policies.iter().map(|(name, _)| name).collect::<Vec<_>>(), ["b", "c"]);
+}
+
+#[test]
+fn change_waits_for_a_majority_and_briefly_for_all_other_nodes() {
+    for version in [ClusterVersion::V3, ClusterVersion::V4] {
+        let mut cluster = Cluster::new(3, 0.0);
+        assert_eq!(cluster.confirmed_write(version, "1").0, Ok(()));
+        cluster.frozen.push(2);
+        assert_eq!(cluster.confirmed_write(version, "2"), (Ok(()), 2));
+        cluster.frozen.push(1);
+        assert_eq!(cluster.confirmed_write(version, "3"), (Err(PolicyError::NotDurable { acks: 1, required: 2 }), 5));
+        assert_eq!(cluster.values("a"), [Some("3"), Some("2"), Some("1")]);
+    }
+}
+
+#[test]
+fn node_with_a_full_disk_applies_a_change_but_does_not_count_toward_the_majority() {
+    let mut cluster = Cluster::new(3, 0.0);
+    cluster.full = vec![1, 2];
+    let not_durable = PolicyError::NotDurable { acks: 1, required: 2 };
+    assert_eq!(cluster.confirmed_write(ClusterVersion::V4, "1"), (Err(not_durable), 2));
+    assert_eq!(cluster.values("a"), [Some("1"); 3]);
+    cluster.full.pop();
+    assert_eq!(cluster.confirmed_write(ClusterVersion::V4, "2"), (Ok(()), 0));
 }

@@ -2,6 +2,7 @@
 
 use super::strong;
 use crate::prefixes::Switch;
+use axum::response::IntoResponse;
 use dunlin_api::{
     Authentication, CertificateInfo, CertificateRequest, Certificates, Code, Consistency, NamespaceInfo,
     NamespacePatch, NamespaceRequest, Namespaces, NewToken, Timestamp, TokenInfo, TokenRequest, Tokens, UserInfo,
@@ -15,7 +16,7 @@ use dunlin_http::protocol::response::{self, Response};
 use dunlin_http::routing::ApiRequest;
 use dunlin_model::policy::{KeyPrefix, Namespace};
 use dunlin_runtime::auth::{AnonymousAccess, Certificate};
-use dunlin_runtime::service::AccessAdmin;
+use dunlin_runtime::service::{AccessAdmin, AccessError};
 use dunlin_runtime::usage::UsageScope;
 use hyper::StatusCode;
 use hyper::header::CACHE_CONTROL;
@@ -146,7 +147,7 @@ pub(super) async fn get_authentication(request: ApiRequest) -> Response {
 #[utoipa::path(
     put, path = "/admin/auth", tag = "access",
     request_body(content = Authentication, example = json!({"enabled": true})),
-    responses((status = 204, description = "The change is durable on this node and reaches the other nodes within seconds")),
+    responses((status = 204, description = "The change is durable, and in force on all responsive nodes")),
 )]
 pub(super) async fn set_authentication(request: ApiRequest) -> Result<Response, Problem> {
     let Authentication { enabled } = parse_json(&request.read_body(MAX_BODY_BYTES).await?.value)?;
@@ -192,7 +193,7 @@ pub(super) async fn list_users(request: ApiRequest) -> Response {
     put, path = "/admin/users/{name}", tag = "access",
     params(("name" = String, Path, description = "User name", example = "alice")),
     request_body(content = UserRequest, example = json!({"password": "correct horse battery staple", "grants": [{"role": "admin"}]})),
-    responses((status = 204, description = "The change is durable on this node and reaches the other nodes within seconds")),
+    responses((status = 204, description = "The change is durable, and in force on all responsive nodes")),
 )]
 pub(super) async fn set_user(request: ApiRequest) -> Result<Response, Problem> {
     let admin = credential_admin(&request)?;
@@ -211,7 +212,7 @@ pub(super) async fn set_user(request: ApiRequest) -> Result<Response, Problem> {
     patch, path = "/admin/users/{name}", tag = "access",
     params(("name" = String, Path, description = "User name", example = "alice")),
     request_body(content = UserRequest, example = json!({"password": "correct horse battery staple"})),
-    responses((status = 204, description = "The change is durable on this node and reaches the other nodes within seconds")),
+    responses((status = 204, description = "The change is durable, and in force on all responsive nodes")),
 )]
 pub(super) async fn update_user(request: ApiRequest) -> Result<Response, Problem> {
     let user: UserRequest = parse_json(&request.read_body(MAX_BODY_BYTES).await?.value)?;
@@ -261,8 +262,14 @@ pub(super) async fn create_token(request: ApiRequest) -> Result<Response, Proble
     let admin = credential_admin(&request)?;
     let body = request.read_body(MAX_BODY_BYTES).await?;
     let settings: TokenRequest = parse_json(&body.value)?;
-    let token = admin.create_token(settings.clone(), Some(request.caller.name().into())).await?;
-    let mut response = response::json(StatusCode::CREATED, &token);
+    let (token, error) = admin.create_token(settings.clone(), Some(request.caller.name().into())).await?;
+    let mut response = match error {
+        None => response::json(StatusCode::CREATED, &token),
+        Some(error) => {
+            let problem = Problem::from(AccessError::from(error));
+            problem.with(|details| details.token = Some(token.token)).into_response()
+        }
+    };
     response::set(&mut response, CACHE_CONTROL, "no-store");
     Ok(with_change(response, json!({"token": token.id, "created": settings})))
 }

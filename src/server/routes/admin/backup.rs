@@ -63,7 +63,7 @@ pub(super) async fn start_restore(request: ApiRequest) -> Result<Response, Probl
 #[utoipa::path(
     post, path = "/admin/restore/complete", tag = "access",
     request_body(content = StoredCredentials, example = json!({"users": {}, "tokens": {}})),
-    responses((status = 204, description = "The change is durable on this node and reaches the other nodes within seconds")),
+    responses((status = 204, description = "The change is durable, and in force on all responsive nodes")),
 )]
 pub(super) async fn complete_restore(request: ApiRequest) -> Result<Response, Problem> {
     let admin = credential_admin(&request)?;

@@ -15,8 +15,8 @@ const ADMIN: Endpoint = Endpoint::new("admin", Role::Admin);
 
 const LAYOUT_ERRORS: &[Code] = &[Code::ParameterInvalid, Code::PreconditionFailed];
 const PERSIST_ERRORS: &[Code] = &[Code::DiskFull, Code::OutcomeUnknown];
-const POLICY_ERRORS: &[Code] = &[Code::ParameterInvalid, Code::DiskFull, Code::LimitExceeded];
-const STRONG_ERRORS: &[Code] = &[Code::TooFewReplicas, Code::PreconditionFailed, Code::OutcomeUnknown];
+const POLICY_ERRORS: &[Code] = &[Code::ParameterInvalid, Code::DiskFull, Code::LimitExceeded, Code::OutcomeUnknown];
+const STRONG_ERRORS: &[Code] = &[Code::TooFewReplicas, Code::PreconditionFailed];
 const NODE_ERRORS: &[Code] = &[Code::NotFound, Code::PreconditionFailed];
 const NAME_ERRORS: &[Code] = &[Code::KeyEncoding];
 const REMOVE_ADMIN_ERRORS: &[Code] = &[Code::NotFound, Code::PreconditionFailed];

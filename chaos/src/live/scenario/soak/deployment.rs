@@ -63,17 +63,21 @@ pub(super) fn large_value(key: &str) -> Bytes {
     key.repeat(MAX_INLINE_VALUE_BYTES / key.len() + 100).into()
 }
 
-/// Waits until every node responds with `status` when `token` reads the absent key `key`.
-pub(super) async fn wait_for_status(harness: &Harness, token: &str, key: &str, status: u16) -> Result<(), String> {
+/// Checks that every node responds with `status` when `token` reads the absent key `key`.
+pub(super) async fn expect_status(harness: &Harness, token: &str, key: &str, status: u16) -> Result<(), String> {
     let client =
         Security::default().token(token).and_then(|security| Client::with_security(harness.cluster.urls(), security));
     let client = client.map_err(|error| error.to_string())?;
     for node in 0..client.nodes() {
-        eventually(async || match client.send(Request::get(key.as_bytes()).at(node)).await {
-            Ok(response) if response.status == status => Ok(()),
-            other => Err(format!("authorization: a read of {key} returned {other:?} instead of {status}")),
-        })
-        .await?;
+        // A fault can make a node unavailable, but its first decision must be right.
+        let response = eventually(async || match client.send(Request::get(key.as_bytes()).at(node)).await {
+            Ok(response) if !response.status.is_server_error() => Ok(response),
+            other => Err(format!("a read of {key} returned {other:?}")),
+        });
+        let response = response.await?;
+        if response.status != status {
+            return Err(format!("authorization: a read of {key} returned {response:?} instead of {status}"));
+        }
     }
     Ok(())
 }
@@ -124,7 +128,7 @@ impl Deployment {
             let words = Vec::from_iter(["namespace", "set", prefix].into_iter().chain(flags.split(' ')));
             command(harness, &words).await?;
         }
-        wait_for_status(harness, &token, PERMANENT, 404).await?;
+        expect_status(harness, &token, PERMANENT, 404).await?;
         let client = retrying_client(proxy.client(&token)?).await?;
         for (key, value) in permanent_keys() {
             let mut request = Request::put(key.as_bytes(), value);

@@ -3,7 +3,7 @@
 use super::actions::Action;
 use super::application::Application;
 use super::backup;
-use super::deployment::{Deployment, REGISTERS, ROUND_PREFIXES, check_permanent_keys, command, wait_for_status};
+use super::deployment::{Deployment, REGISTERS, ROUND_PREFIXES, check_permanent_keys, command, expect_status};
 use super::polling::eventually;
 use crate::live::harness::transactions::wait_for_cleanup;
 use crate::live::harness::{Fraction, Harness};
@@ -106,7 +106,7 @@ impl<'a> Round<'a> {
         }
         self.deployment.delete_round_keys().await?;
         command(harness, &["token", "revoke", &self.token.id]).await?;
-        wait_for_status(harness, &self.token.secret, REGISTERS, 401).await
+        expect_status(harness, &self.token.secret, REGISTERS, 401).await
     }
 
     async fn stop(&mut self, harness: &mut Harness) -> Result<(), String> {
@@ -147,14 +147,14 @@ impl<'a> Round<'a> {
     }
 }
 
-/// Creates a token for the prefixes of the clients, and waits until every node knows it and enforces its grants.
+/// Creates a token for the prefixes of the clients, and checks that every node knows it and enforces its grants.
 async fn create_token(harness: &Harness) -> Result<Token, String> {
     let roles =
         Vec::from_iter(ROUND_PREFIXES.iter().chain(&[WATCHED_PREFIX]).map(|prefix| format!("--role=write:{prefix}")));
     let mut words = vec!["token", "create", "--json"];
     words.extend(roles.iter().map(String::as_str));
     let token: Token = serde_json::from_str(&command(harness, &words).await?).map_err(|error| error.to_string())?;
-    wait_for_status(harness, &token.secret, "forbidden", 403).await?;
+    expect_status(harness, &token.secret, "forbidden", 403).await?;
     Ok(token)
 }
 

@@ -14,7 +14,7 @@ const takesPrefix = (role) => role === 'read' || role === 'write';
 
 export const AccessPage = () => html`
   <${PageHeader} title="Access"
-    description="The users and tokens of the cluster. Changes reach all nodes within seconds." />
+    description="The users and tokens of the cluster." />
   ${isAnonymous() && html`
     <${Notice} tone="info">
       <strong>Authentication is off.</strong> Creating a user or token turns it on for every client.
