@@ -14,7 +14,7 @@ use dunlin_model::base::limits::MAX_EPOCH;
 use dunlin_model::base::{Key, NodeId, Now, Random, Time};
 use dunlin_model::causal::{Actor, DotSet, Outline};
 use dunlin_model::filter::{IndexDefinition, Pointer};
-use dunlin_model::ring::PartitionId;
+use dunlin_model::ring::{Layout, PartitionId};
 use dunlin_store::{
     AppendError, CodecOptions, Compression, Disk, DiskSpace, Encryption, FileName, InitialState, InspectDepth,
     KeyFinder, KeyPage, KeyQuery, Linked, Log, MergeOptions, OpenError, OpenOptions, OpenOutcome, Reader, Record,
@@ -69,6 +69,8 @@ struct DunlinProcess {
     log_job: LogJobState<SimDisk>,
     reader: Reader<SimDisk>,
     finder: KeyFinder<SimDisk>,
+    /// The newest layout, by which `finder` places keys.
+    layout: Arc<std::sync::Mutex<Arc<Layout>>>,
     /// The indexes of the last query.
     indexes: Vec<IndexDefinition>,
     read_errors: Arc<std::sync::Mutex<f64>>,
@@ -214,6 +216,7 @@ impl Machine for DunlinMachine {
         let tables = opened.recovered.tables.iter().map(|(partition, table)| (*partition, table.clock.clone()));
         let opening = opened.recovered.outcome;
         let hints = opened.recovered.hints.values().map(|hint| (hint.partition, hint.dots.clone()));
+        let layout = Arc::new(std::sync::Mutex::new(Arc::clone(boot.view.layouts.newest())));
         Some(Box::new(DunlinProcess {
             disk: self.disk.clone(),
             reserve: reserve_for(boot.segment_bytes),
@@ -226,7 +229,11 @@ impl Machine for DunlinMachine {
             scrub: Scrubber::new(),
             opening,
             log_job: LogJobState::Idle,
-            finder: KeyFinder::new(self.disk.clone(), opened.reader.clone()),
+            layout: Arc::clone(&layout),
+            finder: KeyFinder::new(self.disk.clone(), opened.reader.clone()).with_placement(move |key| {
+                let layout = layout.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+                layout.partition_keys.of(key, layout.partitioning)
+            }),
             indexes: Vec::new(),
             reader: opened.reader,
             read_errors: self.read_errors.clone(),
@@ -388,6 +395,9 @@ impl DunlinProcess {
 
 impl Process for DunlinProcess {
     fn handle(&mut self, now: Now, input: Input, effects: &mut Vec<Effect>) {
+        if let Input::View(view) = &input {
+            *self.layout.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = Arc::clone(view.layouts.newest());
+        }
         self.quotas.handle(
             now,
             input,

@@ -215,7 +215,7 @@ impl Candidates {
         range: &KeyQuery,
         options: Options,
     ) -> Result<Vec<Candidate>, ListingError> {
-        let keys: Vec<Key> = self.outdated.iter().cloned().collect();
+        let keys: Vec<Key> = self.outdated.iter().filter(|key| !io.is_misplaced(key)).cloned().collect();
         let Some(order) = &range.order else {
             return Ok(keys.into_iter().map(|key| Candidate { term: Bytes::new(), key }).collect());
         };

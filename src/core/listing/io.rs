@@ -48,6 +48,9 @@ pub trait ListingIo: Sync {
     /// Returns whether all keys with `prefix` share a partition key.
     fn has_partition_key(&self, prefix: &[u8]) -> bool;
 
+    /// Returns whether `key` is from before a change of its namespace's partition keys. Clients never see such a key.
+    fn is_misplaced(&self, key: &Key) -> bool;
+
     /// Returns the replication factor N.
     fn replicas(&self) -> usize;
 

@@ -66,8 +66,7 @@ async fn read_key(
     known: &BTreeMap<Key, Outcome>,
     options: Options,
 ) -> Result<Filled, ListingError> {
-    // A key from before its namespace had partition keys is invisible to clients.
-    if key.partition_key().is_none() && io.has_partition_key(key.as_bytes()) {
+    if io.is_misplaced(key) {
         return Ok(Filled::default());
     }
     match known.get(key) {

@@ -154,6 +154,10 @@ impl ListingIo for FakeNode {
         vec![KeyPrefix::new("s")]
     }
 
+    fn is_misplaced(&self, _: &Key) -> bool {
+        false
+    }
+
     fn has_partition_key(&self, prefix: &[u8]) -> bool {
         self.has_partition_key && prefix == b"s"
     }

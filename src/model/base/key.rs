@@ -173,6 +173,14 @@ impl Key {
         }
     }
 
+    /// Returns the key that has the same bytes, and is placed by its whole name.
+    pub(crate) fn without_partition_key(self) -> Self {
+        match self.0 {
+            Repr::Partitioned(_, bytes) => Self::new(&bytes).unwrap_or(Self(Repr::Long(bytes))),
+            Repr::Short(..) | Repr::Long(_) => self,
+        }
+    }
+
     /// Returns the partition key, or `None` if the key is placed by its whole name.
     pub fn partition_key(&self) -> Option<PartitionKey> {
         match self.0 {

@@ -314,14 +314,14 @@ impl Layout {
         self.with_keys(strong, self.partition_keys.activated(&self.strong, revision_floor))
     }
 
-    /// Attaches its partition key to a client's key. Returns any other key unchanged.
+    /// Returns the key with the partition key that the rules give it, if any.
     pub fn place(&self, key: Key) -> Key {
         self.partition_keys.place(key, self.partitioning)
     }
 
-    /// Returns whether `key` lacks the partition key that [`Self::place`] attaches. Clients never see such a key.
+    /// Returns whether `key` differs from the result of [`Self::place`]. Clients never see such a key.
     pub fn is_misplaced(&self, key: &Key) -> bool {
-        key.partition_key().is_none() && self.partition_keys.of(key.as_bytes(), self.partitioning).is_some()
+        key.partition_key() != self.partition_keys.of(key.as_bytes(), self.partitioning)
     }
 
     fn with_keys(&self, strong: StrongKeys, partition_keys: PartitionKeys) -> Result<Self, LayoutError> {

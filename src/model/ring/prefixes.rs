@@ -221,11 +221,11 @@ impl PartitionKeys {
         Some(partitioning.partition_of_hash(self.of(bytes, partitioning)?.hash64(bytes)))
     }
 
-    /// Attaches its partition key to a client's key. Returns any other key unchanged.
+    /// Returns the key with the partition key that the rules give it, if any.
     pub fn place(&self, key: Key, partitioning: Partitioning) -> Key {
         match self.of(key.as_bytes(), partitioning) {
             Some(partition_key) => key.with_partition_key(partition_key),
-            None => key,
+            None => key.without_partition_key(),
         }
     }
 

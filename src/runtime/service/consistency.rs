@@ -10,7 +10,7 @@ use dunlin_core::control::LiveLayouts;
 use dunlin_core::replication::{
     Command, Failure, InteractiveOperation, InteractiveRequest, Outcome, StrongCommand, StrongOperation, TransactionId,
 };
-use dunlin_model::base::{Key, KeyPrefix, WallTime};
+use dunlin_model::base::{Key, KeyPrefix, PartitionKey, WallTime};
 use dunlin_model::ring::{CounterKeys, PartitionId, PartitionKeys, PartitionRule, Partitioning};
 use std::sync::Arc;
 use std::time::Duration;
@@ -75,9 +75,15 @@ impl ConsistencyMap {
         prefixes.partition_keys.place(key, prefixes.partitioning)
     }
 
-    /// Returns whether `key` lacks the partition key that [`Self::place`] attaches.
+    /// Returns whether `key` differs from the result of [`Self::place`].
     pub fn is_misplaced(&self, key: &Key) -> bool {
-        key.partition_key().is_none() && self.partition_of_prefix(key.as_bytes()).is_some()
+        key.partition_key() != self.partition_key_of(key.as_bytes())
+    }
+
+    /// Returns the partition key that all keys which start with `prefix` share, if there is one.
+    pub(crate) fn partition_key_of(&self, prefix: &[u8]) -> Option<PartitionKey> {
+        let prefixes = self.prefixes.load();
+        prefixes.partition_keys.of(prefix, prefixes.partitioning)
     }
 
     /// Returns the partition of all keys that start with `prefix`, if they share a partition key.

@@ -277,6 +277,10 @@ impl ListingIo for PageIo<'_> {
         self.node.core.consistency().strong_prefixes()
     }
 
+    fn is_misplaced(&self, key: &Key) -> bool {
+        self.node.core.consistency().is_misplaced(key)
+    }
+
     fn has_partition_key(&self, prefix: &[u8]) -> bool {
         self.node.core.consistency().partition_of_prefix(prefix).is_some()
     }

@@ -93,7 +93,8 @@ impl Drivers {
         let durability = settings.storage.durability;
         let cannot_start = |error| ServeError::Failed(format!("cannot start the storage threads: {error}"));
         let cache = CacheBudget::of(settings.storage.cache_bytes.0, u64::from(view.layout().partitioning.count()));
-        let finder = finder_of(&disk, &reader, parts.cluster.clone());
+        let consistency = ConsistencyMap::new(settings.cluster.consistency, &view.layouts);
+        let finder = finder_of(&disk, &reader, consistency.clone(), parts.cluster.clone());
         let memory = disk.memory().map(|disk| Arc::new(MemoryBudget::new(Arc::clone(disk), settings, shards)));
         let storage =
             StorageHandle::start(&finder, log, &reader, shards, cache.records_bytes, memory.clone(), &metrics);
@@ -142,7 +143,7 @@ impl Drivers {
             reports: Arc::new(ReportExchange::new(&transport, status.clone(), &metrics, reserve.bytes())),
             metrics,
             loopback,
-            consistency: ConsistencyMap::new(settings.cluster.consistency, &view.layouts),
+            consistency,
         };
         let mut supervisor = Some(supervisor);
         let (requests, inputs) = shard_inputs(settings, storage, parts.received, own_messages, maintenance);
@@ -182,9 +183,11 @@ fn shard_inputs(
 fn finder_of(
     disk: &Arc<NodeDisk>,
     reader: &Reader<NodeDisk>,
+    consistency: ConsistencyMap,
     cluster: watch::Receiver<Arc<ClusterSnapshot>>,
 ) -> Arc<NodeFinder> {
-    let keys = KeyFinder::new(Arc::clone(disk), reader.clone());
+    let keys =
+        KeyFinder::new(Arc::clone(disk), reader.clone()).with_placement(move |key| consistency.partition_key_of(key));
     Arc::new(NodeFinder::new(keys, move || Arc::clone(&cluster.borrow().view.namespaces)))
 }
 

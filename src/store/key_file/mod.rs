@@ -32,7 +32,7 @@ pub(crate) use error::KeyFileError;
 pub(crate) use merge::Merge;
 
 pub use newest::NewestEntry;
-pub(crate) use newest::{NewestCursor, Traversal};
+pub(crate) use newest::{EntryPlacement, NewestCursor, Traversal};
 pub(crate) use reader::{Descriptor, KeyFile};
 pub(crate) use run::KeyRun;
 

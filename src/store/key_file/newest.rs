@@ -3,8 +3,9 @@
 use super::{EntryKind, KeyCursor, KeyEntry, KeyFileError};
 use crate::{Disk, RecordLocation, Sequence};
 use bytes::Bytes;
-use dunlin_model::base::{Direction, Key, Span, successor};
+use dunlin_model::base::{Direction, Key, PartitionKey, Span, successor};
 use dunlin_model::ring::PartitionId;
+use std::sync::Arc;
 
 /// Number of older entries of one key to skip linearly before seeking through the block index.
 const MAX_LINEAR_SKIPS: usize = 64;
@@ -27,17 +28,21 @@ pub struct NewestEntry {
     pub content_bytes: u64,
 }
 
+/// Returns the partition key that an entry with these bytes has unless it is misplaced.
+pub(crate) type EntryPlacement = Arc<dyn Fn(&[u8]) -> Option<PartitionKey> + Send + Sync>;
+
 /// The entries that a reader needs from each of its sources.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub(crate) struct Traversal {
     /// The start that all entries have, which is removed from their keys. In an index it is a term or a scope.
     prefix: Bytes,
     /// Includes the prefix.
     span: Span,
     direction: Direction,
+    placement: EntryPlacement,
 }
 
-/// Yields each key of a traversal once. A key with a partition key hides the same bytes without one.
+/// Yields each key of a traversal once.
 pub(crate) struct NewestCursor<D: Disk> {
     cursor: KeyCursor<D>,
     /// While descending, its span ends before the keys that have been read.
@@ -65,9 +70,9 @@ impl NewestEntry {
 
 impl Traversal {
     /// Selects the entries that consist of `prefix` and a byte string in `span`.
-    pub(crate) fn new(prefix: &[u8], span: &Span, direction: Direction) -> Self {
+    pub(crate) fn new(prefix: &[u8], span: &Span, direction: Direction, placement: EntryPlacement) -> Self {
         let span = Span { start: [prefix, &span.start].concat().into(), end: [prefix, &span.end].concat().into() };
-        Traversal { prefix: Bytes::copy_from_slice(prefix), span, direction }
+        Traversal { prefix: Bytes::copy_from_slice(prefix), span, direction, placement }
     }
 
     /// Returns the span of the entries, including the prefix.
@@ -84,8 +89,17 @@ impl Traversal {
         if !self.span.contains(entry.key.as_bytes()) {
             return None;
         }
-        let entry = NewestEntry::of(entry.clone(), segment);
+        let entry = self.checked(entry.key.as_bytes(), NewestEntry::of(entry.clone(), segment));
         Some(if self.prefix.is_empty() { entry } else { entry.without_prefix(self.prefix.len()) })
+    }
+
+    /// Treats a misplaced entry like a hint, so that it is not live and hides no object of the same name (placement rule).
+    /// `bytes` includes the prefix.
+    fn checked(&self, bytes: &[u8], mut entry: NewestEntry) -> NewestEntry {
+        if (self.placement)(bytes) != entry.key.partition_key() {
+            entry.kind = EntryKind::Hint;
+        }
+        entry
     }
 }
 
@@ -153,7 +167,8 @@ impl<D: Disk> NewestCursor<D> {
         while newest.kind == EntryKind::Hint {
             match self.cursor.peek()? {
                 Some(meta) if self.cursor.key() == self.last => {
-                    newest = NewestEntry::of(KeyEntry::new(newest.key.as_bytes(), meta), self.cursor.segment());
+                    let next = NewestEntry::of(KeyEntry::new(newest.key.as_bytes(), meta), self.cursor.segment());
+                    newest = self.traversal.checked(&self.last, next);
                     self.cursor.consume();
                 }
                 _ => break,
@@ -173,6 +188,7 @@ impl<D: Disk> NewestCursor<D> {
                 }
                 let key = self.cursor.key().get(self.traversal.prefix.len()..).unwrap_or_default();
                 let newest = NewestEntry::of(KeyEntry::new(key, meta), self.cursor.segment());
+                let newest = self.traversal.checked(self.cursor.key(), newest);
                 self.cursor.consume();
                 return Ok(Some(newest));
             }

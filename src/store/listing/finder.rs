@@ -11,7 +11,7 @@ use crate::key_file::NewestEntry;
 use crate::merged::{KEYS_FAMILY, MergeError, MergeInput, MergeOptions, MergedFiles, Merger};
 use crate::{Disk, Reader};
 use bytes::Bytes;
-use dunlin_model::base::{Direction, Span};
+use dunlin_model::base::{Direction, PartitionKey, Span};
 use dunlin_model::causal::{Actor, Version};
 use dunlin_model::filter::{IndexDefinition, Lookup, Matcher, Pointer};
 use dunlin_model::policy::{KeyPrefix, Namespace};
@@ -43,6 +43,12 @@ impl<D: Disk> KeyFinder<D> {
     pub fn new(disk: Arc<D>, reader: Reader<D>) -> Self {
         let lister = KeyLister::new(disk.clone()).with_max_open_files(reader.max_open_segments() / 2);
         KeyFinder { indexes: Indexes::new(disk.clone()), disk, reader, lister, merger: Mutex::new(Merger::new()) }
+    }
+
+    /// Sets the function that returns the current partition key of all keys that start with the given bytes. Stored keys
+    /// with another partition key are misplaced, and are never listed. By default, no key has a partition key.
+    pub fn with_placement(self, placement: impl Fn(&[u8]) -> Option<PartitionKey> + Send + Sync + 'static) -> Self {
+        KeyFinder { lister: self.lister.with_placement(Arc::new(placement)), ..self }
     }
 
     /// Returns a page with every key in its range whose newest record has a version that matches the filter. Expiry is

@@ -3,7 +3,7 @@
 use super::memory_index::{IndexError, IndexSource, MemoryIndex};
 use super::merge::Merge;
 use super::snapshot::Segment;
-use super::{KeyQuery, KeySnapshot, ListError};
+use super::{KeySnapshot, ListError};
 use crate::disk::files::remove_if_exists;
 use crate::format::names::{index_file_name, is_index_file};
 use crate::format::sealed::SealedSegment;
@@ -113,9 +113,9 @@ impl<D: Disk> IndexReader<'_, D> {
         &self.unindexed
     }
 
-    /// Returns the keys in the range of `query` that have `term`.
-    pub(super) fn keys_of_term(&self, term: &[u8], query: &KeyQuery) -> Result<Merge<D>, KeyFileError> {
-        self.merge(&Traversal::new(term, &query.keys(), query.direction), |file| file.may_contain_term(term))
+    /// Like [`Self::entries`], for a traversal whose prefix is `term`.
+    pub(super) fn keys_of_term(&self, term: &[u8], traversal: &Traversal) -> Result<Merge<D>, KeyFileError> {
+        self.merge(traversal, |file| file.may_contain_term(term))
     }
 
     pub(super) fn entries(&self, traversal: &Traversal) -> Result<Merge<D>, KeyFileError> {

@@ -5,11 +5,11 @@ use super::page::Selection;
 use super::snapshot::Segment;
 use super::{KeyPage, KeyQuery, KeySnapshot};
 use crate::format::sealed::SealedSegment;
-use crate::key_file::{Descriptor, KeyFile, KeyFileError, NewestEntry, Traversal};
+use crate::key_file::{Descriptor, EntryPlacement, KeyFile, KeyFileError, NewestEntry, Traversal};
 use crate::merged::{KEYS_FAMILY, MergedFiles, Sources};
 use crate::{Disk, DiskErrorKind};
-use dunlin_model::base::{Direction, Span};
-use dunlin_model::filter::PatternError;
+use dunlin_model::base::{Direction, PartitionKey, Span};
+use dunlin_model::filter::{PatternError, split_entry};
 use dunlin_model::ring::PartitionId;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -23,6 +23,7 @@ pub struct KeyLister<D: Disk> {
     disk: Arc<D>,
     open: Mutex<BTreeMap<u32, Open<D>>>,
     max_open_files: usize,
+    placement: EntryPlacement,
     pub(super) merged: MergedFiles<D>,
 }
 
@@ -53,7 +54,33 @@ pub enum ListError {
 impl<D: Disk> KeyLister<D> {
     /// Creates a lister for the store on `disk`.
     pub fn new(disk: Arc<D>) -> Self {
-        KeyLister { disk, open: Mutex::default(), max_open_files: MAX_OPEN_KEY_FILES, merged: MergedFiles::new() }
+        KeyLister {
+            disk,
+            open: Mutex::default(),
+            max_open_files: MAX_OPEN_KEY_FILES,
+            placement: Arc::new(|_| None),
+            merged: MergedFiles::new(),
+        }
+    }
+
+    pub(super) fn with_placement(self, placement: EntryPlacement) -> Self {
+        KeyLister { placement, ..self }
+    }
+
+    /// Returns the partition key that all keys which start with `bytes` share, if there is one.
+    pub(super) fn partition_key_of(&self, bytes: &[u8]) -> Option<PartitionKey> {
+        (self.placement)(bytes)
+    }
+
+    /// Selects `keys` from key files.
+    pub(super) fn key_traversal(&self, keys: &Span, direction: Direction) -> Traversal {
+        Traversal::new(&[], keys, direction, Arc::clone(&self.placement))
+    }
+
+    /// Selects the index entries that consist of `prefix` and a byte string in `span`.
+    pub(super) fn index_traversal(&self, prefix: &[u8], span: &Span, direction: Direction) -> Traversal {
+        let placement = Arc::clone(&self.placement);
+        Traversal::new(prefix, span, direction, Arc::new(move |entry| placement(split_entry(entry).1)))
     }
 
     /// Keeps at most `count` key files open, or [`MAX_OPEN_KEY_FILES`] if that is fewer.
@@ -107,7 +134,7 @@ impl<D: Disk> KeyLister<D> {
         keys: &Span,
         direction: Direction,
     ) -> Result<Merge<D>, KeyFileError> {
-        let traversal = Traversal::new(&[], keys, direction);
+        let traversal = self.key_traversal(keys, direction);
         let mut merge = Merge::new(direction);
         for cursor in sources.merged_from(&keys.start) {
             merge.add_cursor(cursor, &traversal)?;

@@ -117,7 +117,7 @@ impl<D: Disk> Merge<D> {
     pub(super) fn next_key(&mut self) -> Result<Option<NewestEntry>, KeyFileError> {
         let Some(mut newest) = self.take_first()? else { return Ok(None) };
         while self.peek().is_some_and(|next| next.as_bytes() == newest.key.as_bytes()) {
-            // The newest entry comes first and wins, unless it is a hint. Entries with a partition key precede the others.
+            // The newest entry comes first and wins, unless it is a hint.
             let Some(next) = self.take_first()? else { break };
             if newest.kind == EntryKind::Hint {
                 newest = next;
@@ -154,7 +154,7 @@ impl<D: Disk> Merge<D> {
 /// Reversed, because `BinaryHeap` is a max-heap.
 impl Ord for Head {
     fn cmp(&self, other: &Self) -> Ordering {
-        let rank = |head: &Head| (Reverse((head.entry.key.partition_key(), head.entry.sequence)), head.cursor);
+        let rank = |head: &Head| (Reverse(head.entry.sequence), head.cursor);
         let order = self.direction.compare(self.entry.key.as_bytes(), other.entry.key.as_bytes());
         order.then_with(|| rank(self).cmp(&rank(other))).reverse()
     }

@@ -5,7 +5,7 @@ use super::merge::Merge;
 use super::page::{Selection, position_of};
 use super::search::{ENTRIES_PER_RECORD, FirstEntries, SearchError, Searcher, record_cost};
 use super::{ListError, PageEnd};
-use crate::key_file::{NewestEntry, Traversal};
+use crate::key_file::NewestEntry;
 use crate::{Disk, ReadError};
 use bytes::Bytes;
 use dunlin_model::base::{Direction, Key, Span};
@@ -56,7 +56,7 @@ impl<'a, D: Disk> OrderedPage<'a, D> {
         let min_cost = 2 * self.cost;
         let mut uncounted_keys = self.searcher.all_keys()?;
         let span = entries_at(self.positions.clone()).intersection(terms.clone());
-        let mut entries = index.entries(&Traversal::new(&self.searcher.scope(&uncounted_keys), &span, direction))?;
+        let mut entries = index.entries(&self.searcher.scoped_traversal(&span, direction))?;
         let mut batch = Vec::new();
         let mut batch_size = search.query.limit.min(MAX_BATCH_ENTRIES);
         let mut entries_read = 0_usize;

@@ -24,6 +24,11 @@ struct Store {
     examined: Cell<usize>,
 }
 
+/// The keys under `p/` have a partition key.
+fn partition_key_of(key: &[u8]) -> Option<PartitionKey> {
+    PartitionKey::new(1, 4).filter(|_| key.starts_with(b"p/"))
+}
+
 fn field() -> Pointer {
     Pointer::try_from("/0".to_owned()).unwrap()
 }
@@ -47,15 +52,15 @@ fn top(prefix: &'static str, limit: usize) -> KeyQuery {
 impl Store {
     fn new(segment_bytes: u32) -> Store {
         let fixture = Fixture::new(segment_bytes);
-        let finder = KeyFinder::new(fixture.disk.clone(), fixture.store.reader.clone());
+        let finder =
+            KeyFinder::new(fixture.disk.clone(), fixture.store.reader.clone()).with_placement(partition_key_of);
         let indexes = vec![IndexDefinition::new(KeyPrefix::default(), field())];
         Store { fixture, finder, indexes, model: BTreeMap::new(), is_due: false, examined: Cell::new(0) }
     }
 
-    /// The keys under `p/` have a partition key.
     fn put(&mut self, key: impl AsRef<[u8]>, ranks: &[u64]) {
         let key = key.as_ref();
-        self.append(&Key::from_parts(key, PartitionKey::new(1, 4).filter(|_| key.starts_with(b"p/"))).unwrap(), ranks);
+        self.append(&Key::from_parts(key, partition_key_of(key)).unwrap(), ranks);
         self.model.insert(key.to_vec(), ranks.to_vec());
     }
 
@@ -197,6 +202,10 @@ fn pages_equal_a_sorted_map_in_every_state_of_the_files() {
                 1..15 => drop(store.maintain()),
                 15..40 => store.fixture.hint("p"),
                 40..50 => store.append(&Key::new("p/hot").unwrap(), &[]),
+                // A value or a tombstone from the time of another rule for partition keys.
+                50..120 => {
+                    store.append(&Key::from_parts(&random_key(&mut random), PartitionKey::new(2, 4)).unwrap(), &ranks)
+                }
                 _ => {}
             }
             if step % 20 == 0 {

@@ -76,7 +76,8 @@ impl<D: Disk> Searcher<'_, D> {
     /// Reads the records that have `term`.
     pub(super) fn look_up_term(&self, index: &IndexReader<'_, D>, term: &[u8]) -> Result<Selection, KeyFileError> {
         let query = self.search.query;
-        let mut candidates = index.keys_of_term(term, query)?;
+        let traversal = self.source.lister.index_traversal(term, &query.keys(), query.direction);
+        let mut candidates = index.keys_of_term(term, &traversal)?;
         self.add_unindexed(&mut candidates, index, &query.keys())?;
         // Unlike an index entry, the entry of an unindexed segment has a hash, so it must be current (agreed-copy rule).
         let needs_check = !index.unindexed().is_empty() || candidates.has_more_than(MAX_UNCHECKED_CANDIDATES)?;
@@ -94,7 +95,7 @@ impl<D: Disk> Searcher<'_, D> {
         let query = self.search.query;
         let keys = query.keys();
         let mut unscanned = self.all_keys()?;
-        let mut entries = index.entries(&Traversal::new(&self.scope(&unscanned), terms, Direction::Ascending))?;
+        let mut entries = index.entries(&self.scoped_traversal(terms, Direction::Ascending))?;
         let mut candidates = FirstEntries::new(query.direction, MAX_RANGE_CANDIDATES);
         let mut scanned = Selection::default();
         for step in 0..MAX_STEPS {
@@ -173,20 +174,19 @@ impl<D: Disk> Searcher<'_, D> {
         index: &IndexReader<'_, D>,
         keys: &Span,
     ) -> Result<(), KeyFileError> {
-        let traversal = Traversal::new(&[], keys, self.search.query.direction);
+        let traversal = self.source.lister.key_traversal(keys, self.search.query.direction);
         for segment in index.unindexed() {
             self.source.lister.add_keys(merge, self.source.snapshot, *segment, &traversal)?;
         }
         Ok(())
     }
 
-    /// Returns the scope of the index entries to read. It is empty unless the query's prefix is within one partition key,
-    /// which any key of the range shows.
-    pub(super) fn scope(&self, all_keys: &Merge<D>) -> Vec<u8> {
-        match all_keys.peek().and_then(|key| Some(key.partition_key()?.bytes_in(key.as_bytes()))) {
-            Some(partition_key) if partition_key.len() < self.search.query.prefix.len() => scope_of(partition_key),
-            _ => Vec::new(),
-        }
+    /// Selects the index entries in `span`. If the query's prefix is within one partition key, they are from its scope.
+    pub(super) fn scoped_traversal(&self, span: &Span, direction: Direction) -> Traversal {
+        let prefix = &self.search.query.prefix;
+        let partition_key = self.source.lister.partition_key_of(prefix);
+        let scope = partition_key.map(|partition_key| scope_of(partition_key.bytes_in(prefix)));
+        self.source.lister.index_traversal(&scope.unwrap_or_default(), span, direction)
     }
 
     pub(super) fn is_wanted(&self, entry: &NewestEntry) -> bool {

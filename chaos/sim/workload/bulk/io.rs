@@ -336,6 +336,10 @@ impl ListingIo for NodeIo {
         self.state().layouts.map(|layouts| layouts.newest().strong.prefixes.clone()).unwrap_or_default()
     }
 
+    fn is_misplaced(&self, key: &Key) -> bool {
+        self.state().layouts.is_some_and(|layouts| layouts.newest().is_misplaced(key))
+    }
+
     fn has_partition_key(&self, prefix: &[u8]) -> bool {
         self.state().layouts.is_some_and(|layouts| layouts.partition_of_prefix(prefix).is_some())
     }
