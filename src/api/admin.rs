@@ -38,10 +38,10 @@ pub struct NamespaceRequest {
     /// If omitted, it is kept or inherited from a shorter prefix.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub consistency: Option<Consistency>,
-    /// The number of segments after the prefix that select the partition of a key. It is permanent.
+    /// The number of segments after the prefix that select the partition of a key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub partition_segments: Option<u8>,
-    /// The type of all values. It is permanent, and also applies to longer prefixes.
+    /// The type of all values.
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
     pub value_type: Option<ValueType>,
     /// All other settings.
@@ -81,10 +81,10 @@ pub struct NamespaceInfo {
     /// Omitted for the default, eventual consistency.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub consistency: Option<Consistency>,
-    /// The number of segments after the prefix that select the partition of a key. It is permanent.
+    /// The number of segments after the prefix that select the partition of a key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub partition_segments: Option<u8>,
-    /// The type of all values. It is permanent, and also applies to longer prefixes.
+    /// The type of all values.
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
     pub value_type: Option<ValueType>,
     /// All other settings.
@@ -101,6 +101,28 @@ pub struct Namespaces {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(value_type = BTreeMap<String, u64>)]
     pub used_bytes: BTreeMap<KeyPrefix, u64>,
+    /// Whether a namespace inherits the settings that it omits. False before cluster version 4.
+    #[serde(default)]
+    pub inheritance: bool,
+}
+
+/// The settings that apply to a key.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct EffectiveSettings {
+    /// `indexes` and `max_bytes` appear once for each namespace that has them. Settings without a value are omitted.
+    pub settings: Vec<EffectiveSetting>,
+}
+
+/// A setting with its origin.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct EffectiveSetting {
+    /// The name of the setting in a namespace.
+    pub setting: String,
+    /// The value that requests use.
+    pub value: Value,
+    /// The prefix of the namespace that sets it, or null for the node's default.
+    #[schema(required, value_type = Option<String>)]
+    pub namespace: Option<KeyPrefix>,
 }
 
 /// A user without the password.
@@ -365,7 +387,7 @@ impl PartialSchema for NamespacePatch {
     fn schema() -> RefOr<Schema> {
         let mut patch = ObjectBuilder::new().description(Some("An omitted setting is unchanged."));
         for (name, setting) in namespace_schema().build().properties {
-            let nullable = AnyOfBuilder::new().item(setting).item(field(Type::Null, "Restores the default"));
+            let nullable = AnyOfBuilder::new().item(setting).item(field(Type::Null, "Inherits the setting again"));
             patch = patch.property(name, Schema::AnyOf(nullable.build()));
         }
         patch.into()
@@ -385,8 +407,11 @@ impl PartialSchema for NamespaceInfo {
 
 fn namespace_schema() -> ObjectBuilder {
     let one_of = |values: &[&str], description| field(Type::String, description).enum_values(Some(values.to_vec()));
+    let ttl = AnyOfBuilder::new()
+        .item(field(Type::Integer, "Default time to live in milliseconds").minimum(Some(1)))
+        .item(one_of(&["none"], "Values do not expire, even if a shorter prefix has a TTL"));
     ObjectBuilder::new()
-        .description(Some("Settings for the keys with a prefix. An omitted setting takes the node's default."))
+        .description(Some("Settings for the keys with a prefix. An omitted setting is inherited."))
         .property("max_bytes", field(Type::Integer, "Quota in bytes, which also covers longer prefixes"))
         .property(
             "conflicts",
@@ -405,12 +430,12 @@ fn namespace_schema() -> ObjectBuilder {
         )
         .property(
             "partition_segments",
-            field(Type::Integer, "Keys that share this many segments after the prefix share a partition. Permanent")
+            field(Type::Integer, "Keys that share this many segments after the prefix share a partition")
                 .minimum(Some(1))
                 .maximum(Some(MAX_PARTITION_SEGMENTS)),
         )
-        .property("type", one_of(&["counter"], "Makes all keys with the prefix convergent counters. Permanent"))
-        .property("ttl_ms", field(Type::Integer, "Default time to live in milliseconds").minimum(Some(1)))
+        .property("type", one_of(&["counter"], "Makes all keys with the prefix convergent counters"))
+        .property("ttl_ms", Schema::AnyOf(ttl.build()))
         .property("r", field(Type::String, "Default read quorum: a number, `one`, `quorum`, `local_quorum` or `all`"))
         .property("w", field(Type::String, "Default write quorum: a number, `one`, `quorum`, `local_quorum` or `all`"))
         .property("sloppy", field(Type::Boolean, "Whether fallback nodes count toward quorums by default"))

@@ -66,6 +66,9 @@ pub struct ClusterStatus {
     /// The settings that should be equal on all nodes, but are not.
     #[serde(default)]
     pub setting_differences: Vec<SettingDifference>,
+    /// A warning for each default quorum of a namespace or node that exceeds the replicas. Requests use all replicas instead.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub limited_quorums: Vec<String>,
     /// The partitions of the cluster that are far larger or busier than the rest.
     #[serde(default)]
     pub outliers: PartitionOutliers,

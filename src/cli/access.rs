@@ -10,12 +10,12 @@ use anyhow::{Result, anyhow};
 use bytesize::ByteSize;
 use clap::{Args, Subcommand};
 use dunlin_api::{
-    Authentication, Consistency, Grant, NamespacePatch, Namespaces, NewToken, ScopedToken, ScopedTokenRequest,
-    TokenRequest, UserInfo, UserRequest, Users, ValueType,
+    Authentication, Consistency, EffectiveSetting, EffectiveSettings, Grant, NamespacePatch, Namespaces, NewToken,
+    ScopedToken, ScopedTokenRequest, TokenRequest, UserInfo, UserRequest, Users, ValueType,
 };
 use dunlin_client::{Method, escaped};
 use dunlin_host::settings::parse_duration;
-use dunlin_model::policy::{BlindWrites, Conflicts, KeyPrefix, Namespace};
+use dunlin_model::policy::{BlindWrites, Conflicts, DefaultTtl, KeyPrefix};
 use dunlin_runtime::auth::BearerToken;
 use dunlin_store::Compression;
 use serde::de::DeserializeOwned;
@@ -27,8 +27,11 @@ use std::time::Duration;
 pub(super) enum NamespaceCommand {
     /// Change the named settings of a key prefix, and print the result
     ///
-    /// Creates the namespace if necessary. Omitted options keep their values, and --unset restores a default.
+    /// Creates the namespace if necessary. Omitted options keep their values, and settings without a value are inherited
+    /// from shorter prefixes. The consistency, type and partition keys can change only while the prefix has no keys.
     Set(SetNamespace),
+    /// Show the settings that apply to a key, and the namespace that each comes from
+    Show(ShowSettings),
     /// List all namespaces
     List(Listed),
     /// Remove the settings for a key prefix; the keys are not deleted
@@ -89,21 +92,21 @@ pub(super) struct SetNamespace {
     /// How to handle writes without a context: overwrite, sibling or reject [default: overwrite]
     #[arg(long, value_parser = named::<BlindWrites>)]
     blind_writes: Option<BlindWrites>,
-    /// Strong makes the keys linearizable and allows transactions. It requires a prefix without keys, and is permanent
+    /// Strong makes the keys linearizable and allows transactions.
     /// [default: unchanged, or that of a shorter prefix]
     #[arg(long, value_parser = consistency_parser())]
     consistency: Option<Consistency>,
-    /// With counter, the keys are eventual counters whose concurrent increments add up. It requires a prefix without
-    /// keys, and is permanent [default: unchanged, or that of a shorter prefix]
+    /// With counter, the keys are eventual counters whose concurrent increments add up.
+    /// [default: unchanged, or that of a shorter prefix]
     #[arg(long = "type", value_name = "TYPE", value_parser = named::<ValueType>)]
     value_type: Option<ValueType>,
     /// Store the keys that share N segments after the prefix in one partition: with chat/ and 1, all keys under
-    /// chat/ROOM/. It requires a prefix without keys, and is permanent [default: each key is placed by its whole name]
+    /// chat/ROOM/. [default: each key is placed by its whole name]
     #[arg(long, value_name = "N")]
     partition_segments: Option<u64>,
-    /// Default time to live, e.g. 10m or 7d
-    #[arg(long, value_parser = duration)]
-    ttl: Option<Duration>,
+    /// Default time to live, e.g. 10m or 7d, or none to override that of a shorter prefix
+    #[arg(long, value_parser = default_ttl)]
+    ttl: Option<DefaultTtl>,
     /// Read quorum: 1..N, one, quorum, local_quorum or all
     #[arg(long)]
     r: Option<String>,
@@ -123,9 +126,17 @@ pub(super) struct SetNamespace {
     /// Quota for one copy of all data with this prefix, e.g. 1000000 or 10GiB [default: unlimited]
     #[arg(long, value_name = "SIZE")]
     max_bytes: Option<ByteSize>,
-    /// Restore the default of these settings
+    /// Remove these settings, so that they are inherited
     #[arg(long, value_name = "SETTING,...", value_delimiter = ',', value_parser = SETTINGS)]
     unset: Vec<String>,
+    #[command(flatten)]
+    admin: AdminArgs,
+}
+
+#[derive(Args)]
+pub(super) struct ShowSettings {
+    /// Key or key prefix, percent-encoded
+    key: KeyPrefix,
     #[command(flatten)]
     admin: AdminArgs,
 }
@@ -239,6 +250,7 @@ impl NamespaceCommand {
     pub(super) fn run(self) -> Result<()> {
         match self {
             Self::Set(set) => set.run(),
+            Self::Show(ShowSettings { key, admin }) => admin.print(&namespace_path(&key), settings_table),
             Self::List(Listed { admin }) => admin.print("/admin/namespaces", namespace_table),
             Self::Remove(RemoveNamespace { prefix, admin }) => {
                 admin.request(Method::DELETE, &namespace_path(&prefix), None)
@@ -250,10 +262,9 @@ impl NamespaceCommand {
 impl SetNamespace {
     fn run(self) -> Result<()> {
         let Self { prefix, admin, .. } = &self;
-        let Namespaces { namespaces, used_bytes } = admin.request(Method::GET, "/admin/namespaces", None)?;
-        // The list is sorted, so the last match has the longest prefix.
-        let applied = namespaces.into_iter().rfind(|other| prefix.as_bytes().starts_with(other.prefix.as_bytes()));
-        let own = applied.as_ref().filter(|applied| applied.prefix == *prefix);
+        let Namespaces { namespaces, used_bytes, inheritance } =
+            admin.request(Method::GET, "/admin/namespaces", None)?;
+        let own = namespaces.iter().find(|other| other.prefix == *prefix);
         let before = own.map(|own| own.settings.clone()).unwrap_or_default();
         let changes = self.patch()?;
         let set: Value = admin.request(Method::PATCH, &namespace_path(prefix), Some(json!(changes).to_string()))?;
@@ -262,12 +273,10 @@ impl SetNamespace {
                 eprintln!("removed the index {index:?}, because --index names all indexes");
             }
         }
-        if let Some(outer) = applied.filter(|outer| outer.prefix != *prefix)
-            && (Namespace { indexes: None, max_bytes: None, ..outer.settings }) != Namespace::default()
-        {
+        let is_nested = namespaces.iter().any(|outer| prefix.as_bytes().starts_with(outer.prefix.as_bytes()));
+        if !inheritance && own.is_none() && is_nested {
             eprintln!(
-                "the new namespace inherits only the consistency, type, partition keys, indexes and quota of {:?}",
-                outer.prefix
+                "warning: a namespace that is created before `dunlin cluster upgrade` inherits no TTL, quorums or conflict settings"
             );
         }
         admin.show(&set, &namespace_table(&json!({"namespaces": [set], "used_bytes": used_bytes})))
@@ -275,14 +284,13 @@ impl SetNamespace {
 
     /// Returns the changes that the options name.
     fn patch(&self) -> Result<NamespacePatch> {
-        let ttl_ms = self.ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
         let options = [
             ("conflicts", "conflicts", json!(self.conflicts)),
             ("blind-writes", "blind_writes", json!(self.blind_writes)),
             ("consistency", "consistency", json!(self.consistency)),
             ("partition-segments", "partition_segments", json!(self.partition_segments)),
             ("type", "type", json!(self.value_type)),
-            ("ttl", "ttl_ms", json!(ttl_ms)),
+            ("ttl", "ttl_ms", json!(self.ttl)),
             ("r", "r", json!(self.r)),
             ("w", "w", json!(self.w)),
             ("sloppy", "sloppy", json!(self.sloppy)),
@@ -389,8 +397,20 @@ impl PasswordArgs {
 }
 
 /// The options of `namespace set` that can be unset.
-const SETTINGS: [&str; 9] =
-    ["conflicts", "blind-writes", "ttl", "r", "w", "sloppy", "compression", "index", "max-bytes"];
+const SETTINGS: [&str; 12] = [
+    "conflicts",
+    "blind-writes",
+    "ttl",
+    "r",
+    "w",
+    "sloppy",
+    "compression",
+    "index",
+    "max-bytes",
+    "consistency",
+    "type",
+    "partition-segments",
+];
 
 const NAMESPACE_COLUMNS: [&str; 14] = [
     "prefix",
@@ -433,6 +453,15 @@ fn namespace_table(response: &Value) -> String {
     table(&joined, "namespaces", &NAMESPACE_COLUMNS)
 }
 
+fn settings_table(response: &EffectiveSettings) -> String {
+    let mut rows = vec![["SETTING", "VALUE", "ORIGIN"].map(String::from).to_vec()];
+    for EffectiveSetting { setting, value, namespace } in &response.settings {
+        let origin = namespace.as_ref().map_or("default".into(), |prefix| format!("namespace {prefix:?}"));
+        rows.push(vec![setting.clone(), cell(Some(value)), origin]);
+    }
+    columns(&rows)
+}
+
 pub(super) fn table(response: &Value, list: &str, members: &[&str]) -> String {
     let mut rows = vec![members.iter().map(|name| name.to_uppercase()).collect::<Vec<_>>()];
     for item in response.get(list).and_then(Value::as_array).into_iter().flatten() {
@@ -461,6 +490,13 @@ fn cell(value: Option<&Value>) -> String {
 /// Parses an enum from the name that it has in the HTTP API.
 fn named<T: DeserializeOwned>(text: &str) -> Result<T> {
     Ok(serde_json::from_value(Value::from(text))?)
+}
+
+fn default_ttl(text: &str) -> Result<DefaultTtl> {
+    if text == "none" {
+        return Ok(DefaultTtl::Unlimited);
+    }
+    Ok(DefaultTtl::Millis(u64::try_from(duration(text)?.as_millis()).unwrap_or(u64::MAX)))
 }
 
 /// Parses a positive duration. A bare number means seconds, as in the `Dunlin-TTL` header.

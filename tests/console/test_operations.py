@@ -28,20 +28,19 @@ def test_namespace_is_created_edited_and_removed(admin: Console, cluster: Cluste
     assert stored() == []
 
 
-def test_partition_segments_are_permanent(admin: Console, cluster: Cluster) -> None:
+def test_partition_segments_of_an_empty_prefix_are_changed(admin: Console, cluster: Cluster) -> None:
     admin.open("namespaces")
     admin.button("New namespace").click()
     admin.dialog.get_by_label("Key prefix").fill("rooms/")
     admin.dialog.get_by_label("Partition segments").fill("2")
-    admin.dialog.get_by_label("I understand").check()
     admin.submit("Save")
     row = admin.page.get_by_role("row").filter(has_text="rooms/")
-    expect(admin.button("Remove", row)).to_be_disabled()
+    expect(row.get_by_role("cell", name="2", exact=True)).to_be_visible()
     admin.button("Edit", row).click()
-    expect(admin.dialog.get_by_label("Partition segments")).to_be_disabled()
+    admin.dialog.get_by_label("Partition segments").fill("1")
     admin.submit("Save")
     namespaces = cluster.request("GET", "/admin/namespaces").json()["namespaces"]
-    assert {"prefix": "rooms/", "partition_segments": 2} in namespaces
+    assert {"prefix": "rooms/", "partition_segments": 1} in namespaces
 
 
 def test_counter_is_created_and_incremented(admin: Console, cluster: Cluster) -> None:
@@ -49,7 +48,6 @@ def test_counter_is_created_and_incremented(admin: Console, cluster: Cluster) ->
     admin.button("New namespace").click()
     admin.dialog.get_by_label("Key prefix").fill("views/")
     admin.dialog.get_by_label("Type").select_option("counter")
-    admin.dialog.get_by_label("I understand").check()
     admin.submit("Save")
     admin.open("keys", key="views/home")
     admin.button("Increment").click()

@@ -4,6 +4,7 @@ use crate::data::session::Session;
 use anyhow::{Result, anyhow};
 use dunlin_client::{Method, Request};
 use dunlin_model::policy::KeyPrefix;
+use dunlin_model::policy::{self, Quorum};
 use dunlin_model::ring::PartitionRule;
 use dunlin_runtime::service::StoredCredentials;
 use serde::de::DeserializeOwned;
@@ -23,6 +24,9 @@ pub(super) struct Manifest {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) cluster_id: Option<String>,
     pub(super) namespaces: Vec<Namespace>,
+    /// Whether a namespace inherits the settings that it omits. False before cluster version 4.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) inheritance: bool,
     pub(super) credentials: StoredCredentials,
     /// The prefix of all keys, unless the backup is of the whole cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -41,6 +45,8 @@ pub(super) struct Namespace {
 #[derive(Deserialize)]
 struct Namespaces {
     namespaces: Vec<Namespace>,
+    #[serde(default)]
+    inheritance: bool,
 }
 
 impl Namespace {
@@ -62,10 +68,10 @@ impl Namespace {
         Some(PartitionRule { prefix: self.prefix.clone(), segments })
     }
 
-    /// Returns false for a prefix that has only permanent settings, as after `dunlin dev` or an interrupted restore.
+    /// Returns false for a prefix that has only a schema, as after `dunlin dev` or an interrupted restore.
     pub(super) fn has_own_settings(&self) -> bool {
-        let is_permanent = |name: &String| matches!(name.as_str(), "consistency" | "partition_segments" | "type");
-        self.settings.is_empty() || !self.settings.keys().all(is_permanent)
+        let is_schema = |name: &String| matches!(name.as_str(), "consistency" | "partition_segments" | "type");
+        self.settings.is_empty() || !self.settings.keys().all(is_schema)
     }
 
     /// Gives the namespace the type `counter`, and returns the names of the settings that this removes.
@@ -104,13 +110,50 @@ pub(super) struct Contents {
 impl Manifest {
     /// Reads the current policies of a cluster. Requires the admin role.
     pub(super) async fn fetch(session: &Session) -> Result<Manifest> {
+        let created_at = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
+        let credentials = fetch_json(session, "/admin/credentials").await?;
+        let Namespaces { namespaces, inheritance } = fetch_json(session, "/admin/namespaces").await?;
         Ok(Manifest {
-            created_at: humantime::format_rfc3339_seconds(SystemTime::now()).to_string(),
-            credentials: fetch_json(session, "/admin/credentials").await?,
-            namespaces: fetch_json::<Namespaces>(session, "/admin/namespaces").await?.namespaces,
+            created_at,
+            credentials,
+            namespaces,
+            inheritance,
             prefix: None,
             cluster_id: session.client().cluster_id().map(|id| id.to_string()),
         })
+    }
+
+    /// Keeps the meaning of the namespaces in a `target` that differs in whether they inherit settings.
+    pub(super) fn adapt_inheritance(&mut self, target: &Manifest) -> Result<()> {
+        if self.inheritance == target.inheritance {
+            return Ok(());
+        }
+        let mut parsed = Vec::new();
+        for Namespace { prefix, settings } in &self.namespaces {
+            parsed.push((prefix.clone(), serde_json::from_value(settings.clone().into())?));
+        }
+        let all = policy::Namespaces::new(parsed);
+        // A backup does not record the default quorums of the nodes.
+        let majority = Some(Quorum::Majority);
+        let defaults =
+            policy::Namespace { r: majority, w: majority, sloppy: Some(true), ..policy::Namespace::defaults() };
+        for namespace in &mut self.namespaces {
+            let mut added = if target.inheritance {
+                all.overrides(&namespace.prefix, &defaults)
+            } else {
+                all.effective(namespace.prefix.as_bytes()).cloned().unwrap_or_default()
+            };
+            if namespace.is_strong() {
+                added = added.for_strong_keys();
+            } else if namespace.is_counter() {
+                added = added.for_counters();
+            }
+            namespace.settings.extend(added.fields());
+            if !target.inheritance && added.default_ttl_ms().is_none() {
+                namespace.settings.remove("ttl_ms");
+            }
+        }
+        Ok(())
     }
 
     /// With a `prefix`, removes the credentials and the namespaces that apply to none of its keys. Fails if the backup is
@@ -192,5 +235,22 @@ mod tests {
         manifest.limit_to(Some("s".as_ref())).unwrap();
         assert_eq!(manifest.strong_prefixes(), [b"s/b"]);
         assert!(manifest.limit_to(Some("t/".as_ref())).is_err());
+    }
+
+    #[test]
+    fn namespaces_keep_their_ttl_in_a_cluster_of_another_version() {
+        let manifest = |inheritance: bool| -> Manifest {
+            let namespaces = json!([{"prefix": "s/", "ttl_ms": 5}, {"prefix": "s/a/"}]);
+            let credentials = StoredCredentials::default();
+            let fields = json!({"created_at": "", "namespaces": namespaces, "credentials": credentials, "inheritance": inheritance});
+            serde_json::from_value(fields).unwrap()
+        };
+        for (source, target, expected) in
+            [(false, true, json!("none")), (true, false, json!(5)), (true, true, json!(null))]
+        {
+            let mut backup = manifest(source);
+            backup.adapt_inheritance(&manifest(target)).unwrap();
+            assert_eq!(json!(backup.namespaces)[1]["ttl_ms"], expected);
+        }
     }
 }

@@ -112,6 +112,7 @@ impl VerifiedBackup {
         let VerifiedBackup { id, mut manifest, line_count, lines, .. } = self;
         let prefix = manifest.key_prefix().to_vec();
         let target = Manifest::fetch(session).await?;
+        manifest.adapt_inheritance(&target)?;
         let RestoreStatus { backup: restoring } = fetch_json(session, "/admin/restore").await?;
         if existing == Existing::Refuse && restoring.as_ref() != Some(&id) && has_keys(session, &prefix).await? {
             if manifest.prefix.is_some() {

@@ -89,6 +89,9 @@ fn status_table(status: &ClusterStatus) -> String {
         writeln!(out, "\nreported by {node} ({ready}): layout {layout}, {partitions} partitions, {replicas} replicas");
     let _ = writeln!(out, "cluster id: {}", status.cluster_id);
     out.push_str(&versions(status));
+    for warning in &status.limited_quorums {
+        let _ = writeln!(out, "WARNING: {warning}");
+    }
     for difference in &status.setting_differences {
         let _ = writeln!(out, "WARNING: {difference}");
     }

@@ -373,7 +373,7 @@ impl Summary {
         self.failed == 0
     }
 
-    /// Returns whether a key has failed for another reason than the permanent type of its namespace.
+    /// Returns whether a key has failed for another reason than the type of its namespace.
     pub(crate) fn has_retryable_failures(&self) -> bool {
         self.failed > self.wrong_type
     }

@@ -33,7 +33,7 @@ pub(super) enum Replaced {
 pub(super) enum ReplaceError {
     /// This key was refused.
     Key(String),
-    /// The key is a counter, which cannot hold the value. The type is permanent, so every retry fails too.
+    /// The key is a counter, which cannot hold the value. Every retry fails too.
     WrongType(String),
     /// The cluster cannot take any writes.
     Cluster(String),

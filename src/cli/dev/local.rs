@@ -40,9 +40,9 @@ impl LocalCluster {
     }
 
     /// Creates a namespace, and returns once it is usable.
-    pub(crate) async fn create_namespace(&self, prefix: &str, permanent: &NamespaceRequest) -> Result<()> {
+    pub(crate) async fn create_namespace(&self, prefix: &str, settings: &NamespaceRequest) -> Result<()> {
         let node = self.nodes.first().context("the cluster has no nodes")?;
-        namespace::create(node, prefix, permanent).await
+        namespace::create(node, prefix, settings).await
     }
 
     /// Stops the nodes and removes the directory.

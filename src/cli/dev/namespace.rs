@@ -3,7 +3,7 @@
 use super::directory::DevNode;
 use super::readiness::authorized;
 use anyhow::{Result, anyhow};
-use dunlin_api::{Consistency, NamespaceRequest, Namespaces};
+use dunlin_api::{Consistency, NamespaceRequest};
 use dunlin_client::{Client, Method, Request, escaped};
 use std::time::Duration;
 
@@ -19,19 +19,13 @@ pub(super) async fn create_strong(node: &DevNode, prefix: &str) -> Result<()> {
     create(node, prefix, &NamespaceRequest { consistency: Some(Consistency::Strong), ..Default::default() }).await
 }
 
-/// Gives a namespace the `permanent` settings through `node`, and returns once it is usable. Keeps its other settings.
-pub(super) async fn create(node: &DevNode, prefix: &str, permanent: &NamespaceRequest) -> Result<()> {
+/// Gives a namespace the `settings` through `node`, and returns once it is usable. Keeps its other settings.
+pub(super) async fn create(node: &DevNode, prefix: &str, settings: &NamespaceRequest) -> Result<()> {
     let client = Client::new([node.url()])?;
     let mut reason = String::new();
     for _ in 0..MAX_ATTEMPTS {
-        let listed = client.send(authorized(Request::raw(Method::GET, "/admin/namespaces"), node)).await;
-        let listed = listed?.parse::<Namespaces>();
-        let mut namespaces = listed.into_iter().flat_map(|listed| listed.namespaces);
-        let existing = namespaces.find(|namespace| namespace.prefix.as_bytes() == prefix.as_bytes());
-        let settings = existing.map(|namespace| namespace.settings).unwrap_or_default();
-        let body = NamespaceRequest { settings, ..*permanent };
-        let request = Request::raw(Method::PUT, format!("/admin/namespaces/{}", escaped(prefix.as_bytes())));
-        let request = authorized(request.json(&body), node);
+        let request = Request::raw(Method::PATCH, format!("/admin/namespaces/{}", escaped(prefix.as_bytes())));
+        let request = authorized(request.json(settings), node);
         let response = client.send(request).await?;
         if response.status.is_success() {
             return Ok(());

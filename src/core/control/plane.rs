@@ -2,6 +2,7 @@
 
 use super::actor_gc::{ActorGcMode, ActorGcProposer, INTERNAL_REQUEST};
 use super::cluster_time::MAX_SKEW_MS;
+use super::layouts::NodeProgress;
 use super::policies::PolicyReplicas;
 use super::round_trips::RoundTrips;
 use super::runs::{ModeConflict, Removal, RunEffect, RunTracker};
@@ -34,7 +35,7 @@ pub struct Control {
     policies: PolicyReplicator,
     time_sync: TimeSync,
     round_trips: RoundTrips,
-    progress: Vec<ShardProgress>,
+    progress: NodeProgress,
     runs: RunTracker,
     view: Arc<View>,
     from_detector: Vec<DetectorEffect>,
@@ -43,17 +44,6 @@ pub struct Control {
     /// The store's actor, if it was rotated since startup.
     rotated_actor: Option<Actor>,
     from_policies: Vec<PolicyEffect>,
-}
-
-/// One shard's progress through a layout change.
-#[derive(Debug, Clone, Copy, Default)]
-struct ShardProgress {
-    /// The last revision reported as drained.
-    drained: u64,
-    /// The last version reported as bootstrapped, and the revision of that report.
-    bootstrapped: (u64, u64),
-    /// The last version reported as closed.
-    closed: u64,
 }
 
 /// An input to [`Control`].
@@ -243,7 +233,7 @@ impl Control {
     pub fn new(
         me: NodeId,
         layouts: LayoutReplicator,
-        policies: PolicyReplicator,
+        mut policies: PolicyReplicator,
         detector: Detector,
         runs: RunHistory,
         shards: usize,
@@ -251,14 +241,14 @@ impl Control {
         let configured_zone = detector.members().get(&me).map(|me| me.identity.zone.clone()).unwrap_or_default();
         let view =
             Arc::new(View { configured_zone, ..View::initial(me, &layouts) }.with_namespaces(policies.policies()));
-        let progress = vec![ShardProgress::default(); shards.max(1)];
+        policies.on_layout(view.layouts.newest());
         Self {
             detector,
             layouts,
             policies,
             time_sync: TimeSync::new(runs.clock_lag_ms()),
             round_trips: RoundTrips::default(),
-            progress,
+            progress: NodeProgress::new(shards),
             runs: RunTracker::new(me, runs, shards),
             view,
             from_detector: Vec::new(),
@@ -313,11 +303,11 @@ impl Control {
             }
             ControlInput::Policies(PolicyInput::Message { from, .. }) if self.view.layouts.is_fenced(from) => {}
             ControlInput::Policies(input) => to_policies = input,
-            ControlInput::Drained { shard, revision } => to_layouts = self.drained(shard, revision),
+            ControlInput::Drained { shard, revision } => self.progress.on_drained(shard, revision),
             ControlInput::Bootstrapped { shard, revision, version } => {
-                to_layouts = self.bootstrapped(shard, revision, version)
+                to_layouts = self.progress.bootstrapped(shard, revision, version)
             }
-            ControlInput::Closed { shard, version } => to_layouts = self.closed(shard, version),
+            ControlInput::Closed { shard, version } => to_layouts = self.progress.closed(shard, version),
             ControlInput::ActorRotated { actor } => {
                 self.rotated_actor = Some(actor);
                 self.update_identity(now, effects);
@@ -330,6 +320,12 @@ impl Control {
         self.run_detector(now, to_detector, effects);
         self.run_layouts(now, to_layouts, effects);
         self.run_policies(now, to_policies, effects);
+        // Writes resume once all nodes have acknowledged a schema change, and must find its other settings (freeze rule).
+        if self.policies.has_applied_layout()
+            && let Some(drained) = self.progress.take_drained()
+        {
+            self.run_layouts(now, drained, effects);
+        }
         self.run_tracker(now, to_runs, effects);
         self.runs.check_readmission(self.policies.policies());
         self.publish_peers(now, effects);
@@ -432,6 +428,7 @@ impl Control {
                 LayoutEffect::TransfersSet { request } => effects.push(ControlEffect::TransfersSet { request }),
                 LayoutEffect::Event(event) => effects.push(ControlEffect::LayoutEvent(event)),
                 LayoutEffect::Live(layouts) => {
+                    self.policies.on_layout(layouts.newest());
                     if !layouts.newest().fenced.is_empty() {
                         self.policies.on_takeover(layouts.newest().nodes.iter().map(|node| node.id));
                     }
@@ -480,37 +477,6 @@ impl Control {
             let identity = Identity { layout_version: newest.version, layout_hash: newest.hash(), actor, ..own };
             self.run_detector(now, DetectorInput::UpdateIdentity(identity), effects);
         }
-    }
-
-    /// Returns the newest revision that all shards have drained, as an input for the layout replicator.
-    fn drained(&mut self, shard: usize, revision: u64) -> LayoutInput {
-        if let Some(progress) = self.progress.get_mut(shard) {
-            progress.drained = progress.drained.max(revision);
-        }
-        match self.progress.iter().map(|progress| progress.drained).min() {
-            Some(revision) if revision > 0 => LayoutInput::Drained { revision },
-            _ => LayoutInput::Tick,
-        }
-    }
-
-    /// Returns `Complete` once the last shard has bootstrapped the version.
-    fn bootstrapped(&mut self, shard: usize, revision: u64, version: u64) -> LayoutInput {
-        if let Some(progress) = self.progress.get_mut(shard) {
-            progress.bootstrapped = (version, revision);
-        }
-        if self.progress.iter().all(|progress| progress.bootstrapped.0 == version) {
-            return LayoutInput::Complete { revision, version };
-        }
-        LayoutInput::Tick
-    }
-
-    /// Returns `Closed` once the last shard has closed the version.
-    fn closed(&mut self, shard: usize, version: u64) -> LayoutInput {
-        if let Some(progress) = self.progress.get_mut(shard) {
-            progress.closed = version;
-        }
-        let all = self.progress.iter().all(|progress| progress.closed == version);
-        if all { LayoutInput::Closed { version } } else { LayoutInput::Tick }
     }
 
     /// Returns the latest time at which [`Self::handle`] must be called again.

@@ -181,7 +181,7 @@ fn only_namespace_changes_publish_a_view_and_only_once_durable() {
         pair.input(ControlInput::Policies(PolicyInput::Persisted));
         assert_eq!(pair.views, before + new_views, "{name}");
     }
-    assert_eq!(pair.one().view().namespaces.longest_match(b"logs/a").unwrap().ttl_ms, Some(5));
+    assert_eq!(pair.one().view().namespaces.effective(b"logs/a").unwrap().default_ttl_ms(), Some(5));
 }
 
 #[test]

@@ -16,7 +16,7 @@ use super::local::{
 use super::prefetch::prefetch_keys;
 use super::rate_control::RateControl;
 use super::rebalance::{Rebalance, Resync, Transition};
-use super::replica::{Expiry, ReplicaService, discard_lost_records, refuse, respond_to_read, serve_read};
+use super::replica::{Cleanup, Expiry, ReplicaService, discard_lost_records, refuse, respond_to_read, serve_read};
 use super::sharding::{Route, Sharding};
 use super::strong::{self, SharedTransactions, Strong};
 use super::watch::ChangeLog;
@@ -392,8 +392,8 @@ impl Shard {
             ReadTag::Residual => self.actor_gc.on_local_read(cx, partition, found),
             ReadTag::Strong(caller) => strong::on_key_loaded(cx, store, partition, caller, found),
             ReadTag::Expiry(hash) => match self.expiry.on_local_read(cx, hash, found) {
-                Some(delete) if cx.is_strong(&delete.key) => self.strong.expire(cx, delete.key),
-                Some(delete) => {
+                Some(Cleanup::Strong(key)) => self.strong.expire(cx, key),
+                Some(Cleanup::Eventual(delete)) => {
                     self.coordinator.start_write(cx, store, Origin::Internal, delete, Forwarding::default())
                 }
                 None => {}

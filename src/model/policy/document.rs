@@ -7,6 +7,7 @@ use super::limits::{
 };
 use super::updates::PolicyVersion;
 use crate::base::{HybridTime, NodeId, WallTime};
+use crate::ring::{Layout, SchemaChange};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::cmp::Ordering;
@@ -304,6 +305,12 @@ impl Policies {
         }
         hasher.digest()
     }
+}
+
+/// Returns the policy entries that take effect with `layout`, as part of a change of a schema.
+pub fn entries_of_layout(layout: &Layout) -> PolicyEntries {
+    // Text that no node can parse must not block the layout change.
+    SchemaChange::applied_policies(layout).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
 }
 
 fn successor(time: HybridTime) -> HybridTime {

@@ -21,10 +21,12 @@ mod updates;
 
 pub use crate::base::{KeyPrefix, PrefixError, PrefixMap};
 pub use compression::Compression;
-pub use document::{Policies, PolicyEdit, PolicyEntries, REVOKED_CERTIFICATE};
+pub use document::{Policies, PolicyEdit, PolicyEntries, REVOKED_CERTIFICATE, entries_of_layout};
 pub use entry::PolicyEntry;
 pub use limits::{AUTHENTICATION_ENTRY, KindLimit, MAX_DOCUMENT_BYTES, PolicyError};
-pub use namespace::{BlindWrites, Conflicts, Namespace, Namespaces, namespace_entry_name, parse_namespaces};
+pub use namespace::{
+    BlindWrites, Conflicts, DefaultTtl, INHERITS_FIELD, Namespace, Namespaces, namespace_entry_name, parse_namespaces,
+};
 pub use peers::{AfterRemoval, NodeKeys, PeerRules, PolicyChange, Revocation, StoredTicket};
 pub use quorum::Quorum;
 pub use updates::PolicyVersion;

@@ -38,6 +38,12 @@ impl Quorum {
         if is_smaller { Quorum::Majority } else { self }
     }
 
+    /// Returns this quorum, or all replicas if it is a number above `replicas`.
+    #[must_use]
+    pub fn limited_to(self, replicas: usize) -> Quorum {
+        if self.of(replicas).is_some() { self } else { Quorum::All }
+    }
+
     /// Returns the quorum size among the `replicas` that count toward it, or `None` if a fixed number is out of range.
     pub fn of(self, replicas: usize) -> Option<usize> {
         match self {

@@ -1,7 +1,7 @@
 //! The layout: a versioned list of nodes with its placement table.
 
 use super::group::{self, GroupError, ReplicaGroup};
-use super::prefixes::{CounterKeys, CounterKeysError, PartitionKeys, PartitionRuleError, PendingRule};
+use super::prefixes::{CounterKeys, CounterKeysError, KeySchema, PartitionKeys, PartitionRuleError, SchemaChange};
 use super::record::{self, LayoutRecord};
 use super::spread::Spread;
 use super::{PartitionId, Partitioning, PartitioningError, Placement, StrongKeys};
@@ -56,6 +56,8 @@ pub struct Layout {
     pub partition_keys: PartitionKeys,
     /// The key prefixes of convergent counters.
     pub counters: CounterKeys,
+    /// The pending or the last applied change of a schema.
+    pub schema_change: Option<SchemaChange>,
 }
 
 /// A node's entry in a layout.
@@ -179,6 +181,11 @@ pub enum LayoutError {
     /// A prefix of counters is invalid.
     #[error(transparent)]
     Counters(#[from] CounterKeysError),
+    /// The cluster version has no format for a [`SchemaChange`].
+    #[error(
+        "changing the consistency, type or partition keys of a namespace needs cluster version 4; upgrade all nodes, and run `dunlin cluster upgrade`"
+    )]
+    UpgradeRequired,
     /// Two virtual nodes have the same position on the hash ring. This is extremely unlikely with random ids.
     #[error("two nodes collide on the hash ring; give one of them another id")]
     RingCollision,
@@ -243,8 +250,19 @@ impl Layout {
         let strong = self.strong.clone();
         let partition_keys = self.partition_keys.clone();
         let counters = self.counters.clone();
+        let schema_change = self.schema_change.clone();
         let cluster_version = self.cluster_version;
-        Self { epoch: self.epoch, cluster_version, departed, fenced, strong, partition_keys, counters, ..next }
+        Self {
+            epoch: self.epoch,
+            cluster_version,
+            departed,
+            fenced,
+            strong,
+            partition_keys,
+            counters,
+            schema_change,
+            ..next
+        }
     }
 
     /// Returns the next version, with the nodes and the placement of `earlier`.
@@ -276,42 +294,22 @@ impl Layout {
         Ok(next)
     }
 
-    /// Returns the next version, in which all keys with `prefix` are strong.
+    /// Returns the next version, in which all keys with `prefix` are strong. See [`KeySchema::set_in`].
     pub fn with_strong_prefix(&self, prefix: KeyPrefix) -> Result<Self, LayoutError> {
-        let mut prefixes = self.strong.prefixes.clone();
-        prefixes.push(prefix);
-        self.with_keys(StrongKeys { prefixes, ..self.strong }, self.partition_keys.clone())
-    }
-
-    /// Returns the next version, in which all keys with `prefix` are convergent counters.
-    pub fn with_counter_prefix(&self, prefix: KeyPrefix) -> Result<Self, LayoutError> {
-        let next = Self { counters: self.counters.with(prefix), ..self.returning_to(self)? };
-        next.validate()?;
-        Ok(next)
+        KeySchema { is_strong: true, ..KeySchema::own(self, &prefix) }.set_in(self, &prefix)
     }
 
     /// Returns the next version, which forces the recovery of all registers. New revisions start above `base_revision`,
     /// which should exceed every revision that the cluster has ever assigned.
     pub fn with_forced_recovery(&self, base_revision: u64) -> Result<Self, LayoutError> {
         let base_revision = base_revision.max(self.strong.base_revision.saturating_add(1));
-        self.with_keys(StrongKeys { base_revision, ..self.strong.clone() }, self.partition_keys.clone())
+        Ok(Self { strong: StrongKeys { base_revision, ..self.strong.clone() }, ..self.returning_to(self)? })
     }
 
-    /// Returns the next version, which freezes the prefix of `pending`. `None` cancels the pending rule.
-    pub fn with_pending_rule(&self, pending: Option<PendingRule>) -> Result<Self, LayoutError> {
-        self.with_keys(self.strong.clone(), self.partition_keys.with_pending(pending))
-    }
-
-    /// Returns the next version, in which the pending rule is in effect. Its prefix must be empty (freeze rule).
-    /// `revision_floor` must exceed all revisions so far.
-    pub fn with_activated_rule(&self, revision_floor: u64) -> Result<Self, LayoutError> {
-        let mut strong = self.strong.clone();
-        if let Some(PendingRule { rule, becomes_strong: true }) = self.partition_keys.pending()
-            && !self.is_strong(rule.prefix.as_bytes())
-        {
-            strong.prefixes.push(rule.prefix.clone());
-        }
-        self.with_keys(strong, self.partition_keys.activated(&self.strong, revision_floor))
+    /// Returns whether `key` is a client's key whose schema is being changed (freeze rule).
+    pub fn is_frozen(&self, key: &Key) -> bool {
+        SchemaChange::frozen_prefix(self)
+            .is_some_and(|prefix| !key.is_internal() && key.as_bytes().starts_with(prefix.as_bytes()))
     }
 
     /// Returns the key with the partition key that the rules give it, if any.
@@ -324,13 +322,6 @@ impl Layout {
         key.partition_key() != self.partition_keys.of(key.as_bytes(), self.partitioning)
     }
 
-    fn with_keys(&self, strong: StrongKeys, partition_keys: PartitionKeys) -> Result<Self, LayoutError> {
-        let version = self.version.checked_add(1).ok_or(LayoutError::Version(self.version))?;
-        let next = Self { version, strong, partition_keys, actors: Vec::new(), dead: Vec::new(), ..self.clone() };
-        next.validate()?;
-        Ok(next)
-    }
-
     /// Returns the next version, which only raises the cluster version.
     pub fn upgraded(&self, cluster_version: ClusterVersion) -> Result<Self, LayoutError> {
         Ok(Self { cluster_version, ..self.returning_to(self)? })
@@ -341,9 +332,11 @@ impl Layout {
         self.strong.prefixes.iter().any(|prefix| bytes.starts_with(prefix.as_bytes()))
     }
 
-    /// Returns the generation of the registers, or `None` if no key is strong.
+    /// Returns the generation of the registers, or `None` if no key has ever been strong. Registers outlive the last
+    /// strong prefix, so that no revision is used twice.
     pub fn strong_generation(&self) -> Option<u64> {
-        (!self.strong.prefixes.is_empty()).then_some(self.strong.base_revision)
+        (!self.strong.prefixes.is_empty() || self.partition_keys.revision_floor() > 0)
+            .then_some(self.strong.base_revision)
     }
 
     /// Returns the actor that `node` had when this layout was proposed, if it is an actor GC layout.
@@ -390,6 +383,7 @@ impl Layout {
             cluster_version: VersionRange::SUPPORTED.newest,
             partition_keys: PartitionKeys::default(),
             counters: CounterKeys::default(),
+            schema_change: None,
         };
         layout.validate()?;
         Ok(layout)
@@ -409,6 +403,9 @@ impl Layout {
         }
         if self.strong.prefixes.len() > MAX_STRONG_PREFIXES {
             return Err(LayoutError::TooManyStrongPrefixes);
+        }
+        if self.schema_change.is_some() && self.cluster_version < ClusterVersion::V4 {
+            return Err(LayoutError::UpgradeRequired);
         }
         self.partition_keys.validate()?;
         self.counters.validate(&self.strong)?;

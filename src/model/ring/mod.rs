@@ -33,6 +33,7 @@ pub use partition::{PartitionId, Partitioning, PartitioningError};
 pub use placement::{MAX_FALLBACKS, Placement};
 pub use preference::{Candidate, Role, preference};
 pub use prefixes::{
-    CounterKeys, CounterKeysError, PartitionKeys, PartitionRule, PartitionRuleError, PendingRule, StrongKeys,
+    CounterKeys, CounterKeysError, KeySchema, PartitionKeys, PartitionRule, PartitionRuleError, SchemaChange,
+    StrongKeys,
 };
 pub use record::LayoutRecord;

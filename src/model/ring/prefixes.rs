@@ -1,6 +1,6 @@
-//! The permanent settings of key prefixes: strong consistency, counters and partition keys.
+//! The schemas of key prefixes: strong consistency, counters and partition keys. See docs/internals/namespaces.md.
 
-use super::{PartitionId, Partitioning};
+use super::{Layout, LayoutError, PartitionId, Partitioning};
 use crate::base::limits::{MAX_COUNTER_PREFIXES, MAX_PARTITION_RULES, MAX_PARTITION_SEGMENTS};
 use crate::base::{Key, KeyPrefix, PartitionKey};
 use serde::{Deserialize, Serialize};
@@ -10,17 +10,47 @@ use xxhash_rust::xxh3::Xxh3;
 /// Ends a segment of a key.
 const SEPARATOR: u8 = b'/';
 
+/// The distance between two revision floors if the cluster time has moved back. One partition needs days to use it up.
+const FLOOR_MARGIN: u64 = 1 << 32;
+
+/// The settings that determine how keys are stored. They can change only while their prefix has no keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+pub struct KeySchema {
+    /// Whether the keys are strong.
+    pub is_strong: bool,
+    /// Whether the keys are convergent counters.
+    pub is_counter: bool,
+    /// The number of segments after the prefix that belong to the partition key.
+    #[schema(required)]
+    pub partition_segments: Option<u8>,
+}
+
+/// A change of the schema of one prefix. The prefix accepts no writes until a later layout applies or cancels the change
+/// (freeze rule).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SchemaChange {
+    /// The prefix of the namespace.
+    #[schema(value_type = String)]
+    prefix: KeyPrefix,
+    /// The new schema, without the settings of shorter prefixes.
+    schema: KeySchema,
+    /// The policy entries with the other settings of the same request, in JSON.
+    policies: String,
+    /// False while the prefix is frozen.
+    is_applied: bool,
+}
+
 /// The strong keys of a cluster. They are part of the layout, so that all nodes switch a prefix at the same version.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct StrongKeys {
-    /// Every key that starts with one of these prefixes is strong. A prefix is never removed.
+    /// Every key that starts with one of these prefixes is strong.
     #[schema(value_type = Vec<String>)]
     pub prefixes: Vec<KeyPrefix>,
     /// All new revisions are above this one. A forced recovery raises it, which starts a new *generation* of registers.
     pub base_revision: u64,
 }
 
-/// The prefixes whose keys are convergent counters. A prefix is never removed. They are part of the layout, so that
+/// The prefixes whose keys are convergent counters. They are part of the layout, so that
 /// concurrent requests cannot make a key both strong and a counter.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -47,12 +77,12 @@ pub enum CounterKeysError {
 /// The partition keys of a cluster. They are part of the layout, so that all nodes switch a prefix at the same version.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct PartitionKeys {
-    /// The rules in effect. Their prefixes do not overlap, and a rule is never removed.
+    /// The rules in effect. Their prefixes do not overlap.
     rules: Vec<PartitionRule>,
-    /// The rule that takes effect if its prefix proves to be empty.
+    /// The rule for which a node of release 0.2.0 has frozen a prefix. Later releases only cancel it.
     #[schema(required)]
     pending: Option<PendingRule>,
-    /// New revisions of keys with a partition key are above this one (revision-floor rule).
+    /// New revisions are above this one (revision-floor rule). It is 0 until strong keys have moved or become eventual.
     #[serde(default)]
     revision_floor: u64,
 }
@@ -67,13 +97,13 @@ pub struct PartitionRule {
     pub segments: u8,
 }
 
-/// A rule whose prefix accepts no writes until a later layout activates or cancels it (freeze rule).
+/// The form of a [`SchemaChange`] in cluster version 3.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct PendingRule {
+struct PendingRule {
     /// The rule.
-    pub rule: PartitionRule,
+    rule: PartitionRule,
     /// Whether the layout that activates the rule also makes its prefix strong.
-    pub becomes_strong: bool,
+    becomes_strong: bool,
 }
 
 /// Why a namespace cannot have partition keys.
@@ -84,16 +114,123 @@ pub enum PartitionRuleError {
     Segments,
     /// The prefix already has this rule.
     #[error(
-        "the namespace {:?} has partition_segments = {}, which is permanent; to place its keys differently, copy them to another prefix",
+        "the namespace {:?} has partition_segments = {}; delete its keys and remove the namespace first",
         .0.prefix, .0.segments
     )]
-    Permanent(PartitionRule),
+    Exists(PartitionRule),
     /// The prefix contains this one, or is inside it.
     #[error("namespaces with partition keys cannot be nested, and {0:?} has partition keys; choose another prefix")]
     Nested(KeyPrefix),
     /// There are more than [`MAX_PARTITION_RULES`] rules.
     #[error("a cluster can have at most {MAX_PARTITION_RULES} namespaces with partition keys")]
     TooMany,
+}
+
+impl KeySchema {
+    /// Returns the schema that `layout` sets for exactly this prefix.
+    pub fn own(layout: &Layout, prefix: &KeyPrefix) -> KeySchema {
+        let rule = layout.partition_keys.rules.iter().find(|rule| rule.prefix == *prefix);
+        KeySchema {
+            is_strong: layout.strong.prefixes.contains(prefix),
+            is_counter: layout.counters.0.contains(prefix),
+            partition_segments: rule.map(|rule| rule.segments),
+        }
+    }
+
+    /// Returns the schema of the key or prefix `bytes`, including the settings of shorter prefixes.
+    pub fn effective(layout: &Layout, bytes: &[u8]) -> KeySchema {
+        KeySchema {
+            is_strong: layout.is_strong(bytes),
+            is_counter: layout.counters.covers(bytes),
+            partition_segments: layout.partition_keys.rule_of(bytes).map(|rule| rule.segments),
+        }
+    }
+
+    /// Returns the successor of `layout` in which `prefix` has this schema. Only [`SchemaChange`] makes that safe beside
+    /// writes. Fails if the schema conflicts with another prefix or exceeds a limit.
+    pub fn set_in(self, layout: &Layout, prefix: &KeyPrefix) -> Result<Layout, LayoutError> {
+        let mut next = layout.returning_to(layout)?;
+        for (prefixes, is_set) in [(&mut next.strong.prefixes, self.is_strong), (&mut next.counters.0, self.is_counter)]
+        {
+            prefixes.retain(|other| other != prefix);
+            if is_set {
+                prefixes.push(prefix.clone());
+            }
+        }
+        next.partition_keys.rules.retain(|rule| rule.prefix != *prefix);
+        if let Some(segments) = self.partition_segments {
+            next.partition_keys.rules.push(PartitionRule { prefix: prefix.clone(), segments });
+        }
+        next.validate()?;
+        Ok(next)
+    }
+}
+
+impl SchemaChange {
+    /// Returns the successor of `layout` that freezes `prefix`. Fails if the prefix could not get `schema`.
+    pub fn begin(
+        layout: &Layout,
+        prefix: KeyPrefix,
+        schema: KeySchema,
+        policies: String,
+    ) -> Result<Layout, LayoutError> {
+        let mut next = Self::cancel(layout)?;
+        schema.set_in(&next, &prefix)?;
+        next.schema_change = Some(SchemaChange { prefix, schema, policies, is_applied: false });
+        next.validate()?;
+        Ok(next)
+    }
+
+    /// Returns the successor of `layout` that ends its freeze without any change.
+    pub fn cancel(layout: &Layout) -> Result<Layout, LayoutError> {
+        let mut next = layout.returning_to(layout)?;
+        next.schema_change = None;
+        next.partition_keys.pending = None;
+        Ok(next)
+    }
+
+    /// Returns the successor of `layout` in which its pending change is in effect. The frozen prefix must be empty.
+    /// `revision_floor` should exceed all revisions so far.
+    pub fn apply(layout: &Layout, revision_floor: u64) -> Result<Layout, LayoutError> {
+        let Some(change) = Self::pending(layout) else { return Self::cancel(layout) };
+        let SchemaChange { prefix, schema, .. } = change;
+        let mut next = schema.set_in(layout, prefix)?;
+        next.schema_change = Some(SchemaChange { is_applied: true, ..change.clone() });
+        // A key that stops being strong can move to another partition before it becomes strong again.
+        let may_move = KeySchema::own(layout, prefix).partition_segments != schema.partition_segments
+            || !next.is_strong(prefix.as_bytes());
+        if may_move && layout.strong.prefixes.iter().any(|strong| strong.overlaps(prefix)) {
+            let last = layout.partition_keys.revision_floor.max(layout.strong.base_revision);
+            next.partition_keys.revision_floor =
+                if revision_floor > last { revision_floor } else { last.saturating_add(FLOOR_MARGIN) };
+        }
+        Ok(next)
+    }
+
+    /// Returns the prefix that accepts no writes under `layout`.
+    pub fn frozen_prefix(layout: &Layout) -> Option<&KeyPrefix> {
+        match Self::pending(layout) {
+            Some(change) => Some(&change.prefix),
+            None => layout.partition_keys.pending.as_ref().map(|pending| &pending.rule.prefix),
+        }
+    }
+
+    /// Returns the policy entries that every node must merge before it acknowledges `layout`, in JSON.
+    pub fn applied_policies(layout: &Layout) -> Option<&str> {
+        layout.schema_change.as_ref().filter(|change| change.is_applied).map(|change| change.policies.as_str())
+    }
+
+    fn pending(layout: &Layout) -> Option<&SchemaChange> {
+        layout.schema_change.as_ref().filter(|change| !change.is_applied)
+    }
+
+    pub(super) fn hash(&self, hash: &mut Xxh3) {
+        let KeySchema { is_strong, is_counter, partition_segments } = self.schema;
+        hash.update(&[self.is_applied.into(), is_strong.into(), is_counter.into(), partition_segments.unwrap_or(0)]);
+        hash.update(&(self.prefix.as_bytes().len() as u64).to_le_bytes());
+        hash.update(self.prefix.as_bytes());
+        hash.update(self.policies.as_bytes());
+    }
 }
 
 impl CounterKeys {
@@ -105,12 +242,6 @@ impl CounterKeys {
     /// Returns whether all keys that start with `bytes` are counters.
     pub fn covers(&self, bytes: &[u8]) -> bool {
         self.0.iter().any(|prefix| bytes.starts_with(prefix.as_bytes()))
-    }
-
-    pub(super) fn with(&self, prefix: KeyPrefix) -> Self {
-        let mut next = self.clone();
-        next.0.push(prefix);
-        next
     }
 
     pub(super) fn validate(&self, strong: &StrongKeys) -> Result<(), CounterKeysError> {
@@ -163,7 +294,7 @@ impl PartitionRule {
         }
         for other in others {
             if other.prefix == self.prefix {
-                return Err(PartitionRuleError::Permanent(other.clone()));
+                return Err(PartitionRuleError::Exists(other.clone()));
             }
             if self.overlaps(&other.prefix) {
                 return Err(PartitionRuleError::Nested(other.prefix.clone()));
@@ -190,19 +321,9 @@ impl PartitionKeys {
         &self.rules
     }
 
-    /// Returns the rule that awaits its activation.
-    pub fn pending(&self) -> Option<&PendingRule> {
-        self.pending.as_ref()
-    }
-
-    /// Returns the revision that all new revisions of keys with a partition key exceed.
+    /// Returns the revision that all new revisions exceed.
     pub fn revision_floor(&self) -> u64 {
         self.revision_floor
-    }
-
-    /// Returns whether `key` is a client's key with the prefix of the pending rule.
-    pub fn is_frozen(&self, key: &Key) -> bool {
-        self.pending.as_ref().is_some_and(|pending| !key.is_internal() && pending.rule.covers(key.as_bytes()))
     }
 
     /// Returns the rule in effect for all keys that start with `bytes`.
@@ -227,22 +348,6 @@ impl PartitionKeys {
             Some(partition_key) => key.with_partition_key(partition_key),
             None => key.without_partition_key(),
         }
-    }
-
-    pub(super) fn with_pending(&self, pending: Option<PendingRule>) -> Self {
-        Self { pending, ..self.clone() }
-    }
-
-    /// Returns the rules with the pending one in effect. Raises the revision floor if that moves `strong` keys.
-    pub(super) fn activated(&self, strong: &StrongKeys, revision_floor: u64) -> Self {
-        let mut next = self.with_pending(None);
-        if let Some(PendingRule { rule, .. }) = &self.pending {
-            next.rules.push(rule.clone());
-            if strong.prefixes.iter().any(|prefix| rule.overlaps(prefix)) {
-                next.revision_floor = next.revision_floor.max(revision_floor);
-            }
-        }
-        next
     }
 
     pub(super) fn validate(&self) -> Result<(), PartitionRuleError> {
@@ -272,16 +377,44 @@ impl PartitionKeys {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::Keyspace;
+    use crate::base::{ClusterVersion, Keyspace};
     use crate::ring::layout::testing::{layout, nodes};
-    use crate::ring::{Layout, LayoutError};
 
     fn rule(prefix: &str, segments: u8) -> PartitionRule {
         PartitionRule { prefix: KeyPrefix::new(prefix), segments }
     }
 
+    const STRONG: KeySchema = KeySchema { is_strong: true, is_counter: false, partition_segments: None };
+
+    fn frozen(layout: &Layout, prefix: &str, schema: KeySchema) -> Layout {
+        SchemaChange::begin(layout, KeyPrefix::new(prefix), schema, "{}".into()).unwrap()
+    }
+
     fn with_rule(layout: &Layout, rule: PartitionRule) -> Result<Layout, LayoutError> {
-        layout.with_pending_rule(Some(PendingRule { rule, becomes_strong: false }))?.with_activated_rule(0)
+        let schema = KeySchema { partition_segments: Some(rule.segments), ..KeySchema::default() };
+        SchemaChange::apply(&SchemaChange::begin(layout, rule.prefix, schema, "{}".into())?, 0)
+    }
+
+    #[test]
+    fn registers_outlive_the_last_strong_prefix_and_their_floor_never_falls() {
+        let change =
+            |layout: &Layout, schema, floor| SchemaChange::apply(&frozen(layout, "s/", schema), floor).unwrap();
+        let strong = change(&layout(4, 1, nodes(1)), STRONG, 100);
+        assert_eq!(strong.partition_keys.revision_floor(), 0);
+        let eventual = change(&strong, KeySchema::default(), 200);
+        assert!(!eventual.is_strong(b"s/"));
+        assert_eq!((eventual.strong_generation(), eventual.partition_keys.revision_floor()), (Some(0), 200));
+        let moved = change(&change(&eventual, STRONG, 300), KeySchema { partition_segments: Some(1), ..STRONG }, 50);
+        assert_eq!(moved.partition_keys.revision_floor(), 200 + FLOOR_MARGIN);
+    }
+
+    #[test]
+    fn freeze_of_version_3_is_cancelled_and_no_other_begins() {
+        let mut old = Layout { cluster_version: ClusterVersion::V3, ..layout(4, 1, nodes(1)) };
+        assert_eq!(with_rule(&old, rule("a/", 1)), Err(LayoutError::UpgradeRequired));
+        old.partition_keys.pending = Some(PendingRule { rule: rule("a/", 1), becomes_strong: true });
+        assert!(old.is_frozen(&Key::new("a/b").unwrap()));
+        assert_eq!(SchemaChange::apply(&old, 0).unwrap().partition_keys, PartitionKeys::default());
     }
 
     #[test]
@@ -319,15 +452,19 @@ mod tests {
     #[test]
     fn rules_are_encoded_hashed_and_inherited() {
         let first = layout(4, 1, nodes(1));
-        let pending = PendingRule { rule: rule("chat/", 1), becomes_strong: true };
-        let frozen = first.with_pending_rule(Some(pending)).unwrap();
-        let active = frozen.with_activated_rule(0).unwrap();
+        let frozen = frozen(&first, "chat/", KeySchema { partition_segments: Some(1), ..STRONG });
+        let active = SchemaChange::apply(&frozen, 0).unwrap();
+        assert_ne!(active.hash(), Layout { partition_keys: PartitionKeys::default(), ..active.clone() }.hash());
         assert!(active.is_strong(b"chat/") && !frozen.is_strong(b"chat/"));
         for layout in [frozen, active] {
             assert_eq!(rmp_serde::from_slice::<Layout>(&rmp_serde::to_vec(&layout).unwrap()).unwrap(), layout);
-            assert_ne!(layout.hash(), Layout { partition_keys: PartitionKeys::default(), ..layout.clone() }.hash());
+            assert_ne!(layout.hash(), Layout { schema_change: None, ..layout.clone() }.hash());
             for next in [layout.change(nodes(2), 1), layout.returning_to(&first), layout.next_for_actor_gc(vec![1])] {
-                assert_eq!(next.unwrap().partition_keys, layout.partition_keys);
+                let next = next.unwrap();
+                assert_eq!(
+                    (&next.partition_keys, &next.schema_change),
+                    (&layout.partition_keys, &layout.schema_change)
+                );
             }
         }
     }
@@ -335,7 +472,8 @@ mod tests {
     #[test]
     fn counter_prefixes_are_encoded_hashed_and_inherited() {
         let first = layout(4, 1, nodes(1));
-        let layout = first.with_counter_prefix(KeyPrefix::new("c/")).unwrap();
+        let layout =
+            KeySchema { is_counter: true, ..KeySchema::default() }.set_in(&first, &KeyPrefix::new("c/")).unwrap();
         assert_eq!(rmp_serde::from_slice::<Layout>(&rmp_serde::to_vec(&layout).unwrap()).unwrap(), layout);
         assert_ne!(layout.hash(), Layout { counters: CounterKeys::default(), ..layout.clone() }.hash());
         for next in [layout.change(nodes(2), 1), layout.returning_to(&first), layout.next_for_actor_gc(vec![1])] {
@@ -349,7 +487,6 @@ mod tests {
         let chat = with_rule(&first, rule("chat/", 1)).unwrap();
         let nested = PartitionRuleError::Nested(KeyPrefix::new("chat/"));
         for (refused, error) in [
-            (rule("chat/", 2), PartitionRuleError::Permanent(rule("chat/", 1))),
             (rule("chat/a/", 1), nested.clone()),
             (rule("", 1), nested),
             (rule("a/", 0), PartitionRuleError::Segments),

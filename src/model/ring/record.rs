@@ -1,7 +1,7 @@
 //! The serialized form and the hash of a layout.
 
 use super::layout::{Layout, LayoutError, LayoutNode};
-use super::{CounterKeys, PartitionKeys, Partitioning, Placement, ReplicaGroup, StrongKeys};
+use super::{CounterKeys, PartitionKeys, Partitioning, Placement, ReplicaGroup, SchemaChange, StrongKeys};
 use crate::base::{ClusterId, ClusterVersion, NodeId};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -43,10 +43,13 @@ pub struct LayoutRecord {
     /// Omitted if no namespace has partition keys, unless `counters` follows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     partition_keys: Option<PartitionKeys>,
-    /// Omitted if no namespace has counters.
+    /// Omitted if no namespace has counters, unless `schema_change` follows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Vec<String>>)]
     counters: Option<CounterKeys>,
+    /// Omitted if there is none, as always before cluster version 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    schema_change: Option<SchemaChange>,
 }
 
 impl From<Layout> for LayoutRecord {
@@ -54,7 +57,8 @@ impl From<Layout> for LayoutRecord {
         let index = |id| layout.index_of(id).and_then(|index| u16::try_from(index).ok());
         // An unknown node gets an index that decoding rejects.
         let rows = layout.placement.rows().map(|row| row.iter().map(|&id| index(id).unwrap_or(u16::MAX)).collect());
-        let counters = Some(layout.counters.clone()).filter(|counters| !counters.prefixes().is_empty());
+        let counters = Some(layout.counters.clone())
+            .filter(|counters| !counters.prefixes().is_empty() || layout.schema_change.is_some());
         let cluster_version = Some(layout.cluster_version).filter(|version| *version != ClusterVersion::FIRST);
         let fenced = Some(layout.fenced.clone()).filter(|fenced| !fenced.is_empty() || cluster_version.is_some());
         let groups = Some(layout.groups.clone()).filter(|groups| !groups.is_empty() || fenced.is_some());
@@ -78,6 +82,7 @@ impl From<Layout> for LayoutRecord {
             partition_keys: Some(layout.partition_keys)
                 .filter(|keys| *keys != PartitionKeys::default() || counters.is_some()),
             counters,
+            schema_change: layout.schema_change,
         }
     }
 }
@@ -101,6 +106,7 @@ impl TryFrom<LayoutRecord> for Layout {
             cluster_version,
             partition_keys,
             counters,
+            schema_change,
         } = record;
         let departed = departed.unwrap_or_default();
         let strong = strong.unwrap_or_default();
@@ -124,6 +130,7 @@ impl TryFrom<LayoutRecord> for Layout {
             cluster_version: cluster_version.unwrap_or_default(),
             partition_keys: partition_keys.unwrap_or_default(),
             counters: counters.unwrap_or_default(),
+            schema_change,
         };
         layout.validate()?;
         Ok(layout)
@@ -166,6 +173,12 @@ pub(super) fn hash(layout: &Layout) -> u64 {
     }
     layout.partition_keys.hash(&mut hash);
     layout.counters.hash(&mut hash);
+    if let Some(change) = &layout.schema_change {
+        change.hash(&mut hash);
+    }
+    if layout.strong.prefixes.is_empty() && layout.strong.base_revision > 0 {
+        hash.update(&layout.strong.base_revision.to_le_bytes());
+    }
     hash.digest()
 }
 

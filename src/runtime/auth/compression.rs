@@ -17,7 +17,7 @@ pub struct NamespaceCompression {
 impl CompressionChoice for NamespaceCompression {
     fn of(&self, key: Option<&Key>) -> Compression {
         let rules = self.authenticator.rules();
-        let namespace = key.and_then(|key| rules.namespaces.longest_match(key.as_bytes()));
+        let namespace = key.and_then(|key| rules.namespaces.effective(key.as_bytes()));
         namespace.and_then(|namespace| namespace.compression).unwrap_or_else(|| self.settings.of(key))
     }
 }

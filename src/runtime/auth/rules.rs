@@ -351,7 +351,7 @@ mod tests {
         assert!(rules.requires_authentication && rules.users.is_empty());
         let rules = AccessRules::of(&policies(&[("namespace/a", r#"{"ttl_ms":5,"from_later":1}"#), ("future/x", "?")]));
         assert!(!rules.requires_authentication);
-        assert_eq!(rules.namespaces.longest_match(b"ab").unwrap().ttl_ms, Some(5));
+        assert_eq!(rules.namespaces.effective(b"ab").unwrap().default_ttl_ms(), Some(5));
     }
 
     #[test]

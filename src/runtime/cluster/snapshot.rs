@@ -9,6 +9,7 @@ use dunlin_core::replication::LayoutTracker;
 use dunlin_host::process::error::ServeError;
 use dunlin_model::base::NodeId;
 use dunlin_model::policy::{PeerRules, Policies};
+use dunlin_model::ring::Layout;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -100,6 +101,41 @@ impl ClusterSnapshot {
     /// Returns the settings that differ between the current nodes.
     pub(crate) fn setting_differences(&self) -> Vec<SettingDifference> {
         differences(&self.compared_nodes())
+    }
+
+    /// Describes each default quorum of a namespace or node that exceeds the replicas of `layout`, which is the newest
+    /// layout or its successor.
+    pub fn quorums_above(&self, layout: &Layout) -> Vec<String> {
+        let mut quorums = Vec::new();
+        for (prefix, namespace) in self.view.namespaces.iter() {
+            for (name, quorum) in [("r", namespace.r), ("w", namespace.w)] {
+                if let Some(quorum) = quorum
+                    && quorum.of(layout.copies()).is_none()
+                {
+                    quorums.push(format!("namespace {prefix:?} has {name} = {quorum}"));
+                }
+            }
+        }
+        for (id, node) in self.current_nodes() {
+            let is_leaving = self.view.layouts.newest().node(id).is_some() && layout.node(id).is_none();
+            let Some(settings) = self.settings_of(id) else { continue };
+            for (name, quorum) in settings.quorums() {
+                if !is_leaving && quorum.of(layout.copies()).is_none() {
+                    quorums.push(format!("node {node} has {name} = {quorum}"));
+                }
+            }
+        }
+        quorums
+    }
+
+    /// Returns a warning for each default quorum that requests cannot use in full.
+    pub(crate) fn limited_quorums(&self) -> Vec<String> {
+        let newest = self.view.layouts.newest();
+        let replicas = newest.copies();
+        let warning = |quorum| {
+            format!("{quorum}, but that quorum is limited to the number of replicas, {replicas}; add nodes or lower it")
+        };
+        self.quorums_above(newest).into_iter().map(warning).collect()
     }
 
     /// Fails if this node has another secret than most nodes.

@@ -11,7 +11,9 @@ use dunlin_api::{Grant, NewToken, Role, TokenRequest, UserRequest};
 use dunlin_host::tls::client_certificate::ClientCertificate;
 use dunlin_model::base::WallTime;
 use dunlin_model::filter::Pointer;
-use dunlin_model::policy::{AUTHENTICATION_ENTRY, KeyPrefix, Namespace, PolicyEdit, PolicyError, namespace_entry_name};
+use dunlin_model::policy::{
+    AUTHENTICATION_ENTRY, INHERITS_FIELD, KeyPrefix, Namespace, PolicyEdit, PolicyError, namespace_entry_name,
+};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
@@ -135,9 +137,9 @@ impl AccessAdmin {
 
     /// Checks the limits of a namespace's settings.
     pub fn check_namespace(namespace: &Namespace) -> Result<(), AccessError> {
-        if namespace.ttl_ms.is_some_and(|ttl_ms| !(1..=MAX_TTL_MS).contains(&ttl_ms)) {
+        if namespace.default_ttl_ms().is_some_and(|ttl_ms| !(1..=MAX_TTL_MS).contains(&ttl_ms)) {
             return Err(AccessError::Invalid(format!(
-                "ttl_ms must be between 1 and {MAX_TTL_MS}; omit it if values should not expire"
+                "ttl_ms must be between 1 and {MAX_TTL_MS}, or \"none\" if values should not expire"
             )));
         }
         let indexes = namespace.indexes.as_deref().unwrap_or_default();
@@ -154,17 +156,38 @@ impl AccessAdmin {
         Ok(())
     }
 
-    /// Sets the given settings for the keys with `prefix`, and resets those that are null. Creates the namespace if
-    /// necessary. The caller must have checked the result with [`Self::check_namespace`].
-    pub async fn update_namespace(&self, prefix: &KeyPrefix, fields: Map<String, Value>) -> Result<(), AccessError> {
-        self.apply(vec![(namespace_entry_name(prefix), PolicyEdit::Upsert(fields))]).await
+    /// Changes or removes the settings for the keys with `prefix`. The caller must have checked the result with
+    /// [`Self::check_namespace`].
+    pub async fn edit_namespace(&self, prefix: &KeyPrefix, edit: PolicyEdit) -> Result<(), AccessError> {
+        self.apply(vec![(namespace_entry_name(prefix), edit)]).await
     }
 
-    /// Removes the settings for the keys with `prefix`.
-    pub async fn remove_namespace(&self, prefix: &KeyPrefix) -> Result<(), AccessError> {
-        let policy = namespace_entry_name(prefix);
-        self.check_exists(&policy, || format!("namespace {prefix:?}"))?;
-        self.apply(vec![(policy, PolicyEdit::Remove)]).await
+    /// Fails unless the namespace has settings, or was removed recently.
+    pub fn check_namespace_exists(&self, prefix: &KeyPrefix) -> Result<(), AccessError> {
+        self.check_exists(&namespace_entry_name(prefix), || format!("namespace {prefix:?}"))
+    }
+
+    /// Lets the namespaces under `prefix` that are from before cluster version 4 inherit from now on. They get the
+    /// `defaults` in place of the settings that they would inherit at present.
+    pub async fn convert_namespaces(&self, prefix: &KeyPrefix, defaults: &Namespace) -> Result<(), AccessError> {
+        let checking = self.checking.lock().await;
+        let rules = Arc::clone(&self.authenticator.rules());
+        let mut edits = Edits::new();
+        for inner in rules.namespaces.unconverted() {
+            if inner.as_bytes().starts_with(prefix.as_bytes()) {
+                let mut fields = rules.namespaces.overrides(inner, defaults).fields();
+                fields.insert(INHERITS_FIELD.into(), true.into());
+                edits.push((namespace_entry_name(inner), PolicyEdit::Update(fields)));
+            }
+        }
+        if edits.is_empty() {
+            return Ok(());
+        }
+        match self.apply_checked(checking, edits).await {
+            // The change that follows must apply without a majority too, and reports this itself.
+            Err(AccessError::Policy(PolicyError::NotDurable { .. })) => Ok(()),
+            result => result,
+        }
     }
 
     /// Creates or updates a user.

@@ -11,6 +11,7 @@ use dunlin_core::replication::{
     Command, Failure, InteractiveOperation, InteractiveRequest, Outcome, StrongCommand, StrongOperation, TransactionId,
 };
 use dunlin_model::base::{Key, KeyPrefix, PartitionKey, WallTime};
+use dunlin_model::policy::{Namespace, Quorum};
 use dunlin_model::ring::{CounterKeys, PartitionId, PartitionKeys, PartitionRule, Partitioning};
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +20,7 @@ use tokio::time::Instant;
 /// How often a request checks whether its keys have finished switching to strong consistency.
 const SWITCH_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The permanent settings of the prefixes in the node's layouts. Lookups take no lock. Clones share the state.
+/// The schemas of the prefixes in the node's layouts. Lookups take no lock. Clones share the state.
 #[derive(Debug, Clone, Default)]
 pub struct ConsistencyMap {
     /// The setting `cluster.consistency`.
@@ -39,6 +40,8 @@ struct Prefixes {
     partition_keys: PartitionKeys,
     partitioning: Partitioning,
     counters: CounterKeys,
+    /// The lowest number of replicas in any live layout.
+    replicas: Option<usize>,
 }
 
 fn covers(prefixes: &[KeyPrefix], key: &[u8]) -> bool {
@@ -66,7 +69,25 @@ impl ConsistencyMap {
             partition_keys: newest.partition_keys.clone(),
             partitioning: newest.partitioning,
             counters: newest.counters.clone(),
+            replicas: layouts.versions.iter().map(|layout| layout.copies()).min(),
         }));
+    }
+
+    /// Limits a configured quorum to the number of replicas, which a forced change can lower.
+    pub(super) fn limit(&self, quorum: Quorum) -> Quorum {
+        let Quorum::Count(2..) = quorum else { return quorum };
+        self.prefixes.load().replicas.map_or(quorum, |replicas| quorum.limited_to(replicas))
+    }
+
+    /// Returns `settings` without those that have no effect on the keys with `prefix`.
+    pub fn applicable(&self, prefix: &[u8], settings: Namespace) -> Namespace {
+        if self.of(prefix) == Consistency::Strong {
+            settings.for_strong_keys()
+        } else if self.is_counter(prefix) {
+            settings.for_counters()
+        } else {
+            settings
+        }
     }
 
     /// Attaches its partition key to a client's key, if it has one (placement rule).
@@ -112,7 +133,7 @@ impl ConsistencyMap {
         self.prefixes.load().counters.prefixes().to_vec()
     }
 
-    /// Returns the prefixes that have a permanent setting, once for each setting.
+    /// Returns the prefixes that have a schema, once for each of its settings.
     pub fn prefixes(&self) -> Vec<KeyPrefix> {
         let partitioned = self.partition_rules().into_iter().map(|rule| rule.prefix);
         partitioned.chain(self.strong_prefixes()).chain(self.counter_prefixes()).collect()

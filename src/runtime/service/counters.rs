@@ -43,7 +43,7 @@ impl<'a> Counters<'a> {
         ttl: Option<Ttl>,
     ) -> Reply<IncrementResponse> {
         let key = self.service.place(key);
-        let ttl_ms = ttl.unwrap_or(Ttl::Keep).of_new_key(self.service.namespace(&key).ttl_ms);
+        let ttl_ms = ttl.unwrap_or(Ttl::Keep).of_new_key(self.service.namespace(&key).default_ttl_ms());
         let convert = |outcome| match outcome {
             Outcome::Incremented { value, written } => {
                 let written = WriteResponse::new(*written, &self.service.config().secrets.signing(), &key);
@@ -64,7 +64,7 @@ impl<'a> Counters<'a> {
         value: &[u8],
     ) -> Result<Reply<WriteResponse>, ServiceError> {
         let key = self.service.place(request.key);
-        let content = attributes.into_content(Bytes::new(), self.service.namespace(&key).ttl_ms);
+        let content = attributes.into_content(Bytes::new(), self.service.namespace(&key).default_ttl_ms());
         if request.preconditions != Preconditions::default() || !content.metadata.is_empty() {
             return Err(ServiceError::InvalidReset("cannot have a context, a condition, metadata or stored headers"));
         }
@@ -101,7 +101,7 @@ impl<'a> Counters<'a> {
             return Err(ServiceError::NotCounter(KeyPrefix::new(key.as_bytes())));
         }
         let mode = Mode::of(service.core(), self.caller, key, &options)?;
-        let options = options.for_write(service.config().defaults, &service.namespace(key));
+        let options = options.for_write(service.defaults(), &service.namespace(key));
         let charges = service.quotas().charge(self.caller, &[(key, MAX_COUNTER_BYTES)]).await?;
         let (outcome, explanation) =
             with_charges(charges, service.execute(&mode, key, Operation::Counter(operation), options)).await;

@@ -7,7 +7,7 @@ use super::counters::Counters;
 use super::error::{ServiceError, failed};
 use super::listing::{Listing, ListingPermits};
 use super::preconditions::{EntityTags, Preconditions, WriteConditions, WriteKind};
-use super::request::{GetRequest, ListDetail, ListRequest, Operation, Update, WriteRequest};
+use super::request::{GetRequest, ListDetail, ListRequest, Operation, Update, WriteRequest, listing_defaults};
 use super::response::{Acks, ConditionMode, OperationReply, ReadResponse, ReadStatus, Reply, WriteResponse};
 use super::spans::CallSpans;
 use super::token_secrets::TokenSecrets;
@@ -191,7 +191,7 @@ impl KeyValueService {
             Err(error) => return error.into(),
         };
         let namespace = self.namespace(&key);
-        let options = options.or(self.config.defaults.with_namespace(&namespace));
+        let options = options.or(self.defaults().with_namespace(&namespace));
         let (outcome, explanation) = self.execute(&mode, &key, replication::Operation::Get, options).await;
         let consistency = mode.consistency();
         self.config.metrics.count_quorum("read", &outcome);
@@ -261,7 +261,7 @@ impl KeyValueService {
         if self.is_counter(key) {
             return Err(ServiceError::WriteOfCounter);
         }
-        Ok(attributes.into_content(Bytes::new(), self.namespace(key).ttl_ms))
+        Ok(attributes.into_content(Bytes::new(), self.namespace(key).default_ttl_ms()))
     }
 
     /// Returns whether the entity tag `tag` stands for the state that `read` has found.
@@ -320,8 +320,7 @@ impl KeyValueService {
     pub fn list(&self, caller: &Caller, request: &ListRequest) -> Result<Listing, ServiceError> {
         caller.authorize(Role::Read, &request.prefix)?;
         let permits = self.listing_permits.clone();
-        let ServiceConfig { core, secrets, clock, authenticator, defaults, .. } = &self.config;
-        let rules = authenticator.rules();
+        let ServiceConfig { core, secrets, clock, authenticator, .. } = &self.config;
         let mut query = request.to_query();
         let shared = query.shared_prefix();
         if let Some(order) = &mut query.order
@@ -330,12 +329,11 @@ impl KeyValueService {
             order.field = order.field.clone().for_counters();
         }
         let is_strict = request.options.sloppiness == Some(Sloppiness::Strict);
-        let defaults = match rules.namespaces.longest_match(&shared) {
-            // Within one partition key, a listing must be as available as a read, unless its client needs all keys.
-            Some(namespace) if !is_strict && core.consistency().partition_of_prefix(&shared).is_some() => {
-                defaults.with_namespace(namespace)
-            }
-            _ => request.defaults(*defaults, &rules.namespaces, core.status().replicas),
+        // Within one partition key, a listing must be as available as a read, unless its client needs all keys.
+        let defaults = if !is_strict && core.consistency().partition_of_prefix(&shared).is_some() {
+            self.read_defaults(&shared)
+        } else {
+            listing_defaults(self.defaults(), &self.settings_of(&request.prefix), core.status().replicas)
         };
         let options = request.options.or(defaults);
         let mode = match request.options.transaction {
@@ -407,15 +405,27 @@ impl KeyValueService {
     }
 
     pub(super) fn namespace(&self, key: &Key) -> Namespace {
-        self.config.authenticator.rules().namespaces.longest_match(key.as_bytes()).cloned().unwrap_or_default()
+        self.settings_of(key.as_bytes())
+    }
+
+    /// Returns the settings that namespaces give to the keys with `prefix`, without indexes and quotas.
+    pub fn settings_of(&self, prefix: &[u8]) -> Namespace {
+        let rules = self.config.authenticator.rules();
+        let Some(settings) = rules.namespaces.effective(prefix) else { return Namespace::default() };
+        let schemas = self.core().consistency();
+        let limit = |quorum| schemas.limit(quorum);
+        schemas.applicable(prefix, Namespace { r: settings.r.map(limit), w: settings.w.map(limit), ..settings.clone() })
+    }
+
+    /// Returns the options that apply unless the request or its namespace overrides them.
+    pub fn defaults(&self) -> Options {
+        let Options { r, w, .. } = self.config.defaults;
+        Options { r: self.core().consistency().limit(r), w: self.core().consistency().limit(w), ..self.config.defaults }
     }
 
     /// Returns the default options of a GET in the namespace of `prefix`.
     pub(crate) fn read_defaults(&self, prefix: &[u8]) -> Options {
-        match self.config.authenticator.rules().namespaces.longest_match(prefix) {
-            Some(namespace) => self.config.defaults.with_namespace(namespace),
-            None => self.config.defaults,
-        }
+        self.defaults().with_namespace(&self.settings_of(prefix))
     }
 
     fn prepare_write(
@@ -443,8 +453,8 @@ impl KeyValueService {
             // A transaction validates its reads, so its writes are not blind.
             Mode::Strong | Mode::Transaction(_) => verified.for_strong_write()?,
         };
-        let options = options.for_caller(caller, self.config.defaults).for_write(self.config.defaults, &namespace);
-        Ok(PreparedWrite { key, mode, is_counter, options, conditions, default_ttl_ms: namespace.ttl_ms })
+        let options = options.for_caller(caller, self.config.defaults).for_write(self.defaults(), &namespace);
+        Ok(PreparedWrite { key, mode, is_counter, options, conditions, default_ttl_ms: namespace.default_ttl_ms() })
     }
 
     /// Executes a put, or a delete if `content` is `None`.

@@ -220,7 +220,7 @@ impl ListingNode {
         if matches!(&*state.versions, [only] if only.content.expires_at.is_none()) {
             return KeyView::new(state, WallTime(0), &Namespace::default());
         }
-        let namespace = self.authenticator.rules().namespaces.longest_match(key.as_bytes()).cloned();
+        let namespace = self.authenticator.rules().namespaces.effective(key.as_bytes()).cloned();
         let now = expiry_time(self.core.consistency().of(key.as_bytes()), self.clock.now());
         KeyView::new(state, now, &namespace.unwrap_or_default())
     }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use dunlin_core::replication::{Explain, Options, Quorum, Sloppiness, TransactionId};
 use dunlin_model::base::{Direction, Key};
 use dunlin_model::filter::{Filter, Patch, Pointer};
-use dunlin_model::policy::{Conflicts, Namespace, Namespaces};
+use dunlin_model::policy::{Conflicts, Namespace};
 use dunlin_store::{FieldOrder, KeyQuery};
 use std::sync::Arc;
 
@@ -178,20 +178,18 @@ impl ListRequest {
         query.resume_at(resume);
         query
     }
+}
 
-    /// Returns the node's `defaults`, or those of the prefix's namespace where they are stricter. Namespaces with longer
-    /// prefixes do not count, because one with `r=all` would stop every listing that includes it while a node is down.
-    pub(super) fn defaults(&self, mut defaults: Options, namespaces: &Namespaces, replicas: usize) -> Options {
-        let Some(namespace) = namespaces.longest_match(&self.prefix) else { return defaults };
-        // A local quorum can be as small as one replica.
-        let rank =
-            |quorum| if quorum == Quorum::LocalMajority { (Some(1), 1) } else { (Quorum::of(quorum, replicas), 0) };
-        defaults.r = namespace.r.filter(|r| rank(*r) > rank(defaults.r)).unwrap_or(defaults.r);
-        if namespace.sloppy == Some(false) {
-            defaults.sloppiness = Sloppiness::Strict;
-        }
-        defaults
+/// Returns the node's `defaults`, or those of a listed prefix where they are stricter. Namespaces with longer
+/// prefixes do not count, because one with `r=all` would stop every listing that includes it while a node is down.
+pub(super) fn listing_defaults(mut defaults: Options, namespace: &Namespace, replicas: usize) -> Options {
+    // A local quorum can be as small as one replica.
+    let rank = |quorum| if quorum == Quorum::LocalMajority { (Some(1), 1) } else { (Quorum::of(quorum, replicas), 0) };
+    defaults.r = namespace.r.filter(|r| rank(*r) > rank(defaults.r)).unwrap_or(defaults.r);
+    if namespace.sloppy == Some(false) {
+        defaults.sloppiness = Sloppiness::Strict;
     }
+    defaults
 }
 
 impl Selection {
@@ -217,6 +215,7 @@ impl Operation {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use dunlin_model::policy::Namespaces;
 
     #[test]
     fn write_to_a_local_quorum_reads_from_one_unless_r_is_given() {
@@ -251,7 +250,11 @@ mod tests {
         };
         let namespaces = Namespaces::new([("a/", Quorum::All), ("a/b/", Quorum::Count(1))].map(namespace));
         let of = |prefix: &'static str| {
-            ListRequest { prefix: prefix.into(), ..ListRequest::default() }.defaults(Options::default(), &namespaces, 3)
+            listing_defaults(
+                Options::default(),
+                namespaces.effective(prefix.as_bytes()).unwrap_or(&Namespace::default()),
+                3,
+            )
         };
         let strict = Options { r: Quorum::All, sloppiness: Sloppiness::Strict, ..Options::default() };
         assert_eq!(["a/", "a/c"].map(of), [strict; 2]);

@@ -58,6 +58,7 @@ pub(super) struct StatusBuilder {
     consistency: Consistency,
     votes: VoteReadiness,
     setting_differences: Vec<SettingDifference>,
+    limited_quorums: Vec<String>,
     blocked_warning: BlockedWarning,
 }
 
@@ -76,6 +77,7 @@ impl StatusBuilder {
             consistency: Consistency::default(),
             votes: VoteReadiness::default(),
             setting_differences: Vec::new(),
+            limited_quorums: Vec::new(),
             blocked_warning: BlockedWarning::default(),
         }
     }
@@ -95,6 +97,13 @@ impl StatusBuilder {
             tracing::info!("the settings of all nodes agree again");
         }
         self.setting_differences = differences;
+        let limited_quorums = snapshot.limited_quorums();
+        if limited_quorums != self.limited_quorums {
+            for warning in &limited_quorums {
+                tracing::warn!("{warning}");
+            }
+            self.limited_quorums = limited_quorums;
+        }
         std::mem::replace(&mut self.members, snapshot)
     }
 
@@ -143,6 +152,7 @@ impl StatusBuilder {
             disk_stalled: node.is_disk_stalled,
             local_quorum_default: false,
             setting_differences: self.setting_differences.clone(),
+            limited_quorums: self.limited_quorums.clone(),
             layout_blocked,
             outliers: Default::default(),
             ready: reasons.is_empty(),

@@ -57,7 +57,7 @@ pub(crate) enum Obstacle {
     )]
     NotDurable(String),
     #[error(
-        "this change leaves {replicas} replicas of each key, so requests would fail because {quorums}; first lower \
+        "this change leaves {replicas} replicas of each key, but {quorums}; first lower \
          these quorums, or set them to quorum or all"
     )]
     QuorumTooLarge { replicas: usize, quorums: String },
@@ -135,7 +135,7 @@ pub(super) fn check_new_nodes(cluster: &ClusterSnapshot, next: &Layout) -> Resul
         if cluster.settings.is_encrypted() && settings.is_none_or(|settings| settings.lacks_key()) {
             return Err(Obstacle::NoKey(node.name.clone()));
         }
-        if !next.strong.prefixes.is_empty() && settings.is_some_and(|settings| !settings.can_vote()) {
+        if next.strong_generation().is_some() && settings.is_some_and(|settings| !settings.can_vote()) {
             return Err(Obstacle::NotDurable(node.name.clone()));
         }
     }
@@ -149,25 +149,7 @@ pub(super) fn check_quorums(cluster: &ClusterSnapshot, next: &Layout) -> Result<
     if replicas >= current.copies() {
         return Ok(());
     }
-    let mut quorums = Vec::new();
-    for (prefix, namespace) in cluster.view.namespaces.iter() {
-        for (name, quorum) in [("r", namespace.r), ("w", namespace.w)] {
-            if let Some(quorum) = quorum
-                && quorum.of(replicas).is_none()
-            {
-                quorums.push(format!("namespace {prefix:?} has {name} = {quorum}"));
-            }
-        }
-    }
-    for (id, node) in cluster.current_nodes() {
-        let is_leaving = current.node(id).is_some() && next.node(id).is_none();
-        let Some(settings) = cluster.settings_of(id) else { continue };
-        for (name, quorum) in settings.quorums() {
-            if !is_leaving && quorum.of(replicas).is_none() {
-                quorums.push(format!("node {node} has {name} = {quorum}"));
-            }
-        }
-    }
+    let quorums = cluster.quorums_above(next);
     if quorums.is_empty() { Ok(()) } else { Err(Obstacle::QuorumTooLarge { replicas, quorums: quorums.join(", ") }) }
 }
 

@@ -10,12 +10,14 @@ use dunlin_core::replication::{Outcome, Quorum, Sloppiness, StrongCommand, Stron
 use dunlin_host::process::error::ServeError;
 use dunlin_host::settings::{Durability, Settings};
 use dunlin_model::base::KeyPrefix;
+use dunlin_model::policy::namespace_entry_name;
 use dunlin_model::register::revision_at;
-use dunlin_model::ring::Layout;
+use dunlin_model::ring::{Layout, SchemaChange};
 use dunlin_runtime::auth::Caller;
 use dunlin_runtime::cluster::control_handle::ControlHandle;
 use dunlin_runtime::cluster::snapshot::ClusterSnapshot;
-use dunlin_runtime::service::{KeyValueService, ListItem, ListRequest, RequestOptions, ServiceError};
+use dunlin_runtime::service::{KeyValueService, ListRequest, RequestOptions, ServiceError};
+use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -35,10 +37,7 @@ const TAKEOVER_DELAY: Duration = Duration::from_secs(3);
 /// Timeout of each request to the other nodes, in milliseconds.
 const STEP_TIMEOUT_MS: u64 = 5_000;
 
-/// Number of keys that are checked after a switch. More keys exist only if strong writes have begun in the meantime.
-const MAX_CHECKED_KEYS: usize = 1_000;
-
-/// Makes prefixes strong, gives them counters or partition keys, and forces recoveries.
+/// Changes the schemas of prefixes, and forces recoveries.
 #[derive(Debug)]
 pub(crate) struct PrefixAdmin {
     control: ControlHandle,
@@ -57,16 +56,20 @@ impl PrefixAdmin {
         Self { control, cluster, durability: settings.storage.durability, configured: settings.cluster.consistency }
     }
 
-    /// Gives a prefix its permanent settings, and returns once its keys are usable. Succeeds if it has them already.
+    /// Changes the schema of a prefix, and returns once its keys are usable. If the prefix has that schema already, the call
+    /// succeeds without changing the other settings.
     pub(crate) async fn switch(&self, service: &KeyValueService, switch: &Switch) -> Result<(), PrefixAdminError> {
         let prefix = &switch.prefix;
         let is_committed = || switch.is_in(self.view().layouts.newest());
-        let was_strong = self.view().layouts.newest().is_strong(prefix.as_bytes());
+        // A change of only the other settings must work in a minority.
+        if switch.is_strong != Some(true) && is_committed() && switch.is_in(self.view().layouts.oldest()) {
+            return Ok(());
+        }
         let started = Instant::now();
         let deadline = started + PROPOSAL_TIMEOUT + COMPLETION_TIMEOUT;
         while !is_committed() {
             let result = self.try_switch(service, switch).await;
-            let is_pending = switch.is_pending_in(self.view().layouts.newest());
+            let is_pending = SchemaChange::frozen_prefix(&self.layout()) == Some(prefix);
             match result {
                 // A concurrent request has made the same change, and its client may already be writing.
                 _ if is_committed() => {}
@@ -83,18 +86,17 @@ impl PrefixAdmin {
             }
         }
         let version = self.view().layouts.newest().version;
-        // The owners of a key do not check its type again, so gateways must know it too.
-        let is_done =
-            || switch.is_in(self.view().layouts.oldest()) && (!switch.is_counter || self.gateways_have(version));
-        self.await_completion(service, prefix, deadline, is_done).await?;
-        if was_strong || !switch.is_strong {
-            return Ok(());
-        }
-        match find_key(service, prefix, MAX_CHECKED_KEYS, |item| item.revision.is_none()).await {
-            Ok(None) => Ok(()),
-            Ok(Some(key)) => Err(PrefixAdminError::WrittenDuringSwitch(key)),
-            Err(_) => Err(PrefixAdminError::Incomplete),
-        }
+        // Layout changes do not wait for gateways.
+        let is_done = || {
+            let oldest = Arc::clone(self.view().layouts.oldest());
+            (oldest.version >= version || switch.is_in(&oldest)) && self.gateways_have(version)
+        };
+        self.await_completion(service, prefix, deadline, is_done).await
+    }
+
+    /// Returns the newest layout.
+    pub(crate) fn layout(&self) -> Arc<Layout> {
+        Arc::clone(self.view().layouts.newest())
     }
 
     /// Rebuilds the register of every partition from the data that its owners still have. Returns the revision that all
@@ -103,7 +105,10 @@ impl PrefixAdmin {
     /// This loses the acknowledged writes that were only on lost disks, and can leave transactions partially applied.
     pub(crate) async fn force_recovery(&self, service: &KeyValueService) -> Result<u64, PrefixAdminError> {
         let before = self.view().layouts.newest().strong.clone();
-        let prefix = before.prefixes.first().ok_or(PrefixAdminError::NothingToRecover)?;
+        if self.layout().strong_generation().is_none() {
+            return Err(PrefixAdminError::NothingToRecover);
+        }
+        let prefix = &before.prefixes.first().cloned().unwrap_or_default();
         let deadline = Instant::now() + PROPOSAL_TIMEOUT;
         let recovering = loop {
             let view = self.view();
@@ -129,20 +134,18 @@ impl PrefixAdmin {
     /// Makes all keys strong if `cluster.consistency` requires it, retrying until all nodes are up, and then ends
     /// abandoned freezes. Completes only if the keys cannot become strong.
     pub(crate) async fn run(&self, service: &KeyValueService) -> ServeError {
-        let all_strong =
-            Switch { prefix: KeyPrefix::default(), is_strong: true, is_counter: false, partition_segments: None };
+        let all_strong = Switch { is_strong: Some(true), ..Switch::default() };
         while self.configured == Consistency::Strong && !self.view().layouts.newest().is_strong(b"") {
             match self.switch(service, &all_strong).await {
                 Ok(()) => tracing::info!("all keys are strong now"),
-                // These errors name a key, which must not reach the log in in-memory mode.
-                Err(PrefixAdminError::NotEmpty(_) | PrefixAdminError::WrittenDuringSwitch(_))
-                    if self.durability == Durability::Memory =>
-                {
+                // This error names a key, which must not reach the log in in-memory mode.
+                Err(PrefixAdminError::NotEmpty(_)) if self.durability == Durability::Memory => {
                     return ServeError::Refused("cluster.consistency = strong: the cluster has eventual keys".into());
                 }
                 Err(
                     error @ (PrefixAdminError::NotEmpty(_)
                     | PrefixAdminError::NotDurable
+                    | PrefixAdminError::UpgradeRequired
                     | PrefixAdminError::Counters(_)),
                 ) => {
                     return ServeError::Refused(format!("cluster.consistency = strong: {error}"));
@@ -171,7 +174,7 @@ impl PrefixAdmin {
             }
             match self.end_freeze(service, &self.view()).await {
                 Ok(()) | Err(PrefixAdminError::ChangeInProgress) => {}
-                Err(error) => tracing::warn!(%error, "failed to complete the switch to partition keys"),
+                Err(error) => tracing::warn!(%error, "failed to complete the change of a namespace"),
             }
         }
         std::future::pending().await
@@ -184,14 +187,14 @@ impl PrefixAdmin {
         if switch.is_in(newest) {
             return Ok(());
         }
-        let next = switch.next_layout(newest)?;
-        if newest.partition_keys.pending().is_some() {
+        let next = self.freeze(service, newest, switch)?;
+        if SchemaChange::frozen_prefix(newest).is_some() {
             if let Some(blocked) = self.cluster.borrow().layout_blocked() {
                 return Err(LayoutServiceError::Blocked(blocked).into());
             }
             return self.end_freeze(service, &view).await;
         }
-        if switch.is_strong {
+        if switch.is_strong == Some(true) {
             self.check_durability(&view)?;
         }
         if let Some(key) = self.first_key(service, &switch.prefix).await? {
@@ -204,18 +207,30 @@ impl PrefixAdmin {
         self.propose(&view, next).await
     }
 
-    /// Activates the pending rule of `view` if its prefix is empty, and otherwise cancels it (freeze rule).
+    /// Returns the successor of `layout` that begins `switch`.
+    fn freeze(&self, service: &KeyValueService, layout: &Layout, switch: &Switch) -> Result<Layout, PrefixAdminError> {
+        if self.configured == Consistency::Strong && switch.prefix.is_empty() && switch.is_strong == Some(false) {
+            return Err(PrefixAdminError::ConfiguredStrong);
+        }
+        let cluster = Arc::clone(&self.cluster.borrow());
+        let edits = Vec::from_iter(switch.settings.clone().map(|edit| (namespace_entry_name(&switch.prefix), edit)));
+        let edited = cluster.policies.edited(service.now(), cluster.view.me, &edits)?;
+        let policies = json!(edited.changes_since(&cluster.policies)).to_string();
+        Ok(SchemaChange::begin(layout, switch.prefix.clone(), switch.schema_after(layout), policies)?)
+    }
+
+    /// Applies the pending change of `view` if its prefix is empty, and otherwise cancels it (freeze rule).
     async fn end_freeze(&self, service: &KeyValueService, view: &View) -> Result<(), PrefixAdminError> {
         let newest = view.layouts.newest();
-        let Some(pending) = newest.partition_keys.pending() else { return Ok(()) };
+        let Some(prefix) = SchemaChange::frozen_prefix(newest) else { return Ok(()) };
         if view.layouts.versions.len() > 1 {
             return Err(PrefixAdminError::ChangeInProgress);
         }
         // While a node is down, no listing can prove that the prefix is empty.
-        if check_nodes(view).is_ok() && find_key(service, &pending.rule.prefix, 1, |_| true).await?.is_none() {
-            self.propose(view, newest.with_activated_rule(revision_at(service.now()))?).await
+        if check_nodes(view).is_ok() && find_key(service, prefix).await?.is_none() {
+            self.propose(view, SchemaChange::apply(newest, revision_at(service.now()))?).await
         } else {
-            self.propose(view, newest.with_pending_rule(None)?).await
+            self.propose(view, SchemaChange::cancel(newest)?).await
         }
     }
 
@@ -255,7 +270,7 @@ impl PrefixAdmin {
         prefix: &KeyPrefix,
     ) -> Result<Option<KeyPrefix>, PrefixAdminError> {
         let mut cluster = self.cluster.clone();
-        let mut listing = std::pin::pin!(find_key(service, prefix, 1, |_| true));
+        let mut listing = std::pin::pin!(find_key(service, prefix));
         loop {
             check_nodes(&self.view())?;
             tokio::select! {
@@ -305,7 +320,7 @@ impl PrefixAdmin {
 
 /// Returns whether a prefix is frozen on all nodes.
 fn can_end_freeze(view: &View) -> bool {
-    view.layouts.versions.len() == 1 && view.layouts.newest().partition_keys.pending().is_some()
+    view.layouts.versions.len() == 1 && SchemaChange::frozen_prefix(view.layouts.newest()).is_some()
 }
 
 fn check_nodes(view: &View) -> Result<(), PrefixAdminError> {
@@ -331,13 +346,8 @@ async fn pause() {
     sleep(RETRY_INTERVAL.mul_f64(rand::random_range(0.5..1.5))).await;
 }
 
-/// Lists up to `limit` keys with `prefix` from all replicas, and returns the first one that `matches`.
-async fn find_key(
-    service: &KeyValueService,
-    prefix: &KeyPrefix,
-    mut limit: usize,
-    matches: fn(&ListItem) -> bool,
-) -> Result<Option<KeyPrefix>, ServiceError> {
+/// Returns the first key with `prefix` on any replica.
+async fn find_key(service: &KeyValueService, prefix: &KeyPrefix) -> Result<Option<KeyPrefix>, ServiceError> {
     let options = RequestOptions {
         r: Some(Quorum::All),
         sloppiness: Some(Sloppiness::Strict),
@@ -347,10 +357,9 @@ async fn find_key(
     let request = ListRequest { prefix: Bytes::copy_from_slice(prefix.as_bytes()), options, ..ListRequest::default() };
     let mut listing = service.list(&Caller::Unrestricted, &request)?;
     loop {
-        let page = listing.next_page(limit).await?;
-        let found = page.items.iter().find(|item| matches(item)).map(|item| KeyPrefix::new(item.key.as_bytes()));
-        limit = limit.saturating_sub(page.items.len());
-        if found.is_some() || limit == 0 || page.next.is_none() {
+        let page = listing.next_page(1).await?;
+        let found = page.items.first().map(|item| KeyPrefix::new(item.key.as_bytes()));
+        if found.is_some() || page.next.is_none() {
             return Ok(found);
         }
     }

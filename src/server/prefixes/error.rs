@@ -3,22 +3,27 @@
 use crate::layouts::service::LayoutServiceError;
 use dunlin_api::Blocked;
 use dunlin_model::base::KeyPrefix;
+use dunlin_model::policy::PolicyError;
 use dunlin_model::ring::{CounterKeysError, LayoutError, PartitionRuleError};
 use dunlin_runtime::service::ServiceError;
 
-/// The reason that a prefix did not get a permanent setting, or that a recovery failed.
+/// The reason that the schema of a prefix was not changed, or that a recovery failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum PrefixAdminError {
     /// The prefix has this key. Nothing was changed.
     #[error(
-        "only a prefix without keys can become strong, or get a type or partition keys, but the key {0:?} exists; choose another prefix, or export and delete its keys first"
+        "the consistency, type and partition keys of a prefix can change only while it has no keys, but the key {0:?} exists; choose another prefix, or export and delete its keys first"
     )]
     NotEmpty(KeyPrefix),
-    /// The prefix is strong now, but this key was written before all nodes knew that.
-    #[error(
-        "the namespace is strong now, but the key {0:?} was written with eventual consistency during the switch and has no strong guarantees; stop the clients of this prefix, check its keys, and repeat this request"
-    )]
-    WrittenDuringSwitch(KeyPrefix),
+    /// The nodes would make all keys strong again. Nothing was changed.
+    #[error("all keys are strong because of the setting cluster.consistency; first restart the nodes without it")]
+    ConfiguredStrong,
+    /// The cluster version is too low. Nothing was changed.
+    #[error("{}", LayoutError::UpgradeRequired)]
+    UpgradeRequired,
+    /// The other settings of the request exceed a limit. Nothing was changed.
+    #[error(transparent)]
+    Policy(#[from] PolicyError),
     /// A vote that a power failure can undo would break linearizability.
     #[error("strong keys require storage.durability = fsync or memory on all nodes")]
     NotDurable,
@@ -35,9 +40,9 @@ pub(crate) enum PrefixAdminError {
         "a layout change is in progress; nothing was changed, so repeat the request when `dunlin cluster layout` shows one live version"
     )]
     ChangeInProgress,
-    /// The change was committed, but did not complete in time.
+    /// The change has begun, but did not complete in time.
     #[error(
-        "the change was committed but is not complete yet; it continues once all nodes are up. Strong keys also need storage.durability = fsync or memory. `dunlin cluster status` shows the missing votes. Repeat a request for a namespace afterwards, because its other settings were not saved"
+        "the change has begun but is not complete yet; it continues once all nodes are up. Strong keys also need storage.durability = fsync or memory. `dunlin cluster status` shows the missing votes. A namespace gets all of its new settings or none, so repeat the request to learn the outcome"
     )]
     Incomplete,
     /// A recovery was requested in a cluster without strong keys.
@@ -62,6 +67,7 @@ impl From<LayoutError> for PrefixAdminError {
         match error {
             LayoutError::PartitionRule(error) => Self::PartitionRule(error),
             LayoutError::Counters(error) => Self::Counters(error),
+            LayoutError::UpgradeRequired => Self::UpgradeRequired,
             error => LayoutServiceError::Apply(error.into()).into(),
         }
     }

@@ -1,54 +1,45 @@
-//! The permanent settings that a request gives a prefix.
+//! The changes that one request makes to a namespace.
 
 use dunlin_model::base::KeyPrefix;
-use dunlin_model::ring::{Layout, LayoutError, PartitionRule, PendingRule};
+use dunlin_model::policy::PolicyEdit;
+use dunlin_model::ring::{KeySchema, Layout};
 
-/// The settings to add to a prefix. It keeps those that it has.
-#[derive(Debug)]
+/// A request to change the schema of a prefix. A setting that is `None` keeps its value.
+#[derive(Debug, Default)]
 pub(crate) struct Switch {
     pub(crate) prefix: KeyPrefix,
-    pub(crate) is_strong: bool,
-    pub(crate) is_counter: bool,
-    pub(crate) partition_segments: Option<u8>,
+    pub(crate) is_strong: Option<bool>,
+    pub(crate) is_counter: Option<bool>,
+    pub(crate) partition_segments: Option<Option<u8>>,
+    /// The change of the other settings, which takes effect together with the schema.
+    pub(crate) settings: Option<PolicyEdit>,
 }
 
 impl Switch {
-    /// Returns whether `layout` has all of the settings.
-    pub(super) fn is_in(&self, layout: &Layout) -> bool {
-        self.missing_rule(layout).is_none()
-            && !self.lacks_counters(layout)
-            && (!self.is_strong || layout.is_strong(self.prefix.as_bytes()))
+    /// Returns the request that removes a namespace.
+    pub(crate) fn removal(prefix: KeyPrefix) -> Switch {
+        let settings = Some(PolicyEdit::Remove);
+        Switch { prefix, is_strong: Some(false), is_counter: Some(false), partition_segments: Some(None), settings }
     }
 
-    /// Returns whether `layout` has frozen the prefix for these partition keys.
-    pub(super) fn is_pending_in(&self, layout: &Layout) -> bool {
-        let pending = layout.partition_keys.pending();
-        pending.is_some_and(|pending| Some(&pending.rule) == self.missing_rule(layout).as_ref())
-    }
-
-    /// Returns the successor of a `layout` that lacks a setting.
-    pub(super) fn next_layout(&self, layout: &Layout) -> Result<Layout, LayoutError> {
-        if self.lacks_counters(layout) {
-            let next = layout.with_counter_prefix(self.prefix.clone())?;
-            // The type is permanent, so it must not be set if the other settings are refused.
-            if !self.is_in(&next) {
-                self.next_layout(&next)?;
-            }
-            return Ok(next);
+    /// Returns the prefix's own schema after the request. Requesting an inherited setting changes nothing.
+    pub(crate) fn schema_after(&self, layout: &Layout) -> KeySchema {
+        let own = KeySchema::own(layout, &self.prefix);
+        let effective = KeySchema::effective(layout, self.prefix.as_bytes());
+        let choose = |requested, own, effective| match requested {
+            Some(true) if effective => own,
+            Some(requested) => requested,
+            None => own,
+        };
+        KeySchema {
+            is_strong: choose(self.is_strong, own.is_strong, effective.is_strong),
+            is_counter: choose(self.is_counter, own.is_counter, effective.is_counter),
+            partition_segments: self.partition_segments.unwrap_or(own.partition_segments),
         }
-        let Some(rule) = self.missing_rule(layout) else { return layout.with_strong_prefix(self.prefix.clone()) };
-        let frozen = layout.with_pending_rule(Some(PendingRule { rule, becomes_strong: self.is_strong }))?;
-        // A rule that cannot be activated must not freeze its prefix.
-        frozen.with_activated_rule(0)?;
-        Ok(frozen)
     }
 
-    fn lacks_counters(&self, layout: &Layout) -> bool {
-        self.is_counter && !layout.counters.covers(self.prefix.as_bytes())
-    }
-
-    fn missing_rule(&self, layout: &Layout) -> Option<PartitionRule> {
-        let rule = PartitionRule { prefix: self.prefix.clone(), segments: self.partition_segments? };
-        if layout.partition_keys.rules().contains(&rule) { None } else { Some(rule) }
+    /// Returns whether `layout` has the requested schema.
+    pub(crate) fn is_in(&self, layout: &Layout) -> bool {
+        self.schema_after(layout) == KeySchema::own(layout, &self.prefix)
     }
 }

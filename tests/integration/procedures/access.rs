@@ -170,18 +170,51 @@ fn revocation_is_acknowledged_only_once_it_survives_a_lost_disk() {
     }
 }
 
+/// Restarts a single node with namespace entries that the API would not create.
+fn restart_with_namespaces(cluster: &Cluster, node: Node, namespaces: &Value) -> Admin {
+    drop(node);
+    let data = cluster.home().join("a/data");
+    let mut policies = load_policies(&data).unwrap().policies;
+    for (prefix, settings) in namespaces.as_object().unwrap() {
+        policies.write(WallTime(1), NodeId(1), &format!("namespace/{prefix}"), Some(settings.to_string())).unwrap();
+    }
+    save_policies(&data, &policies).unwrap();
+
+    let admin = Admin::start(cluster, "a");
+    admin.node.wait_ready();
+    admin
+}
+
+#[test]
+fn namespace_of_an_earlier_release_gets_no_ttl_but_inherits_later_settings() {
+    let (cluster, node) = single_node(&[]);
+    let admin = restart_with_namespaces(&cluster, node, &json!({"s/": {"ttl_ms": 600_000}, "s/ann/": {}}));
+    let put = || admin.send(Request::put(b"s/ann/key", "x"));
+    assert_eq!(expect(201, put()).header("dunlin-expires-at"), None);
+    assert_eq!(admin.list("namespaces")[1], json!({"prefix": "s/ann/", "ttl_ms": "none"}));
+    admin.run("namespace set s/ann/ --compression lz4");
+    assert_eq!(expect(204, put()).header("dunlin-expires-at"), None);
+    admin.run("namespace set s/ --blind-writes reject");
+    expect(428, put());
+}
+
+#[test]
+fn configured_quorum_is_limited_to_the_replicas() {
+    let (cluster, node) = single_node(&[]);
+    let admin = restart_with_namespaces(&cluster, node, &json!({"q/": {"r": "2", "w": "3"}}));
+    admin.run("namespace set q/ --ttl 1h");
+    admin.run("put q/key value");
+    assert_eq!(admin.run("get q/key"), "value");
+    expect(200, admin.send(Request::raw(Method::GET, "/kv").query("prefix", "q/")));
+    expect(400, admin.send(Request::get(b"q/key").query("r", "2")));
+    assert!(admin.run("cluster status").contains("WARNING: namespace \"q/\" has r = 2"));
+}
+
 #[test]
 fn strong_namespace_omits_the_quorum_of_a_concurrent_change() {
     let (cluster, node) = single_node(&[]);
     expect(200, make_strong(&node, "s/"));
-    drop(node);
-    let data = cluster.home().join("a/data");
-    let mut policies = load_policies(&data).unwrap().policies;
-    policies.write(WallTime(1), NodeId(1), "namespace/s/", Some(r#"{"w":"1"}"#.into())).unwrap();
-    save_policies(&data, &policies).unwrap();
-
-    let admin = Admin::start(&cluster, "a");
-    admin.node.wait_ready();
+    let admin = restart_with_namespaces(&cluster, node, &json!({"s/": {"w": "1"}}));
     admin.run("namespace set s/ --ttl 1s");
     assert_eq!(admin.list("namespaces"), json!([{"prefix": "s/", "consistency": "strong", "ttl_ms": 1000}]));
 }

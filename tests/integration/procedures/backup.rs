@@ -67,7 +67,10 @@ fn altered_backup_or_occupied_cluster_is_refused_before_any_write() {
     send(&node, Request::put(b"extra", "kept"));
     fails(&restore(&file), "the cluster is not empty");
     assert_eq!(contents(&["--url", &url]).len(), 2);
-    assert_eq!(node.send(Request::raw(Method::GET, "/admin/namespaces")).body, r#"{"namespaces":[]}"#);
+    assert_eq!(
+        node.send(Request::raw(Method::GET, "/admin/namespaces")).body,
+        r#"{"namespaces":[],"inheritance":true}"#
+    );
 
     succeeds(&[&restore(&file)[..], &["--force"]].concat());
     assert_eq!([b"plain", b"extra"].map(|key| node.send(Request::get(key)).body), ["value", "kept"]);

@@ -58,7 +58,6 @@ fn settings_change_only_if_they_are_named() {
     assert_eq!(set("--index /u"), expected);
     let output = run("namespace set s/ --index /v");
     assert!(output.contains("60000") && output.contains("removed the index \"/u\""), "{output}");
-    assert!(run("namespace set s/inner/ --w 1").contains("inherits only"));
     fails(&words("namespace set s/ --ttl 1h --unset ttl", &url), "cannot be combined");
     assert_eq!(
         set("--unset ttl,conflicts,blind-writes,r,w,sloppy,compression,max-bytes,index"),
@@ -68,6 +67,29 @@ fn settings_change_only_if_they_are_named() {
     run("user add root --role admin --role read:a/ --password secret");
     let output = run("user add root --role admin --no-password --user root:secret");
     assert!(output.contains("true") && output.contains("removed the role read:a/"), "{output}");
+}
+
+#[test]
+fn namespace_inherits_each_setting_that_it_omits() {
+    let (_cluster, node) = single_node(&[]);
+    let url = node.url();
+    let run = |line: &str| succeeds(&words(line, &url));
+    let expires = || node.send(Request::put(b"s/ann/key", "x")).header("dunlin-expires-at").is_some();
+    run("namespace set s/ --ttl 1h --max-bytes 9000000");
+    run("namespace set s/ann/ --max-bytes 1000000");
+    assert!(expires());
+    let shown = Vec::from_iter(run("namespace show s/ann/key").split_whitespace()).join(" ");
+    for row in [
+        "ttl_ms 3600000 namespace \"s/\"",
+        "max_bytes 1000000 namespace \"s/ann/\" max_bytes 9000000 namespace \"s/\"",
+        "w quorum default",
+    ] {
+        assert!(shown.contains(row), "{shown}");
+    }
+    run("namespace set s/ann/ --ttl none");
+    assert!(!expires());
+    run("namespace set s/ann/ --unset ttl");
+    assert!(expires());
 }
 
 #[test]

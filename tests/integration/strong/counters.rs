@@ -123,7 +123,7 @@ fn check_settings(node: &Node) {
     expect(200, set(node, "c/", &counter_type()));
     expect(200, set(node, "c/", &json!({})));
     for (prefix, settings, reason) in [
-        ("c/", json!({"type": null}), "permanent"),
+        ("c/inner/", json!({"type": null}), "change it there"),
         ("c/", json!({"conflicts": "newest"}), "no siblings"),
         ("c", json!({"consistency": "strong"}), "overlap"),
         ("s/inner/", counter_type(), "overlap"),
@@ -134,7 +134,6 @@ fn check_settings(node: &Node) {
         let problem = expect_problem(400, "parameter_invalid", set(node, prefix, &settings));
         assert!(problem["detail"].to_string().contains(reason), "{problem}");
     }
-    expect(400, node.send(Request::raw(Method::DELETE, "/admin/namespaces/c/")));
     let expected = json!([{"prefix": "c/", "type": "counter"}, {"prefix": "s/", "consistency": "strong"}]);
     assert_eq!(node.get_json("/admin/namespaces")["namespaces"], expected);
 }

@@ -62,8 +62,8 @@ fn create_namespace([a, b, c]: &[Node; 3]) {
 }
 
 fn check_namespace_rules(node: &Node) {
+    expect_problem(409, "namespace_not_empty", set(node, "s/", &json!({"consistency": "eventual"})));
     for (prefix, settings) in [
-        ("s/", json!({"consistency": "eventual"})),
         ("s/inner/", json!({"consistency": "eventual"})),
         ("s/", json!({"w": "all"})),
         ("new/", json!({"consistency": "strong", "conflicts": "newest"})),
@@ -71,7 +71,7 @@ fn check_namespace_rules(node: &Node) {
     ] {
         expect_problem(400, "parameter_invalid", node.send(set_namespace(prefix, &settings)));
     }
-    expect_problem(400, "parameter_invalid", node.send(Request::raw(Method::DELETE, "/admin/namespaces/s/")));
+    expect_problem(409, "namespace_not_empty", node.send(Request::raw(Method::DELETE, "/admin/namespaces/s/")));
     expect(200, node.send(set_namespace("s/inner/", &json!({"blind_writes": "reject"}))));
     expect_problem(428, "precondition_required", node.send(put("s/inner/key", "x")));
     let listed = node.get_json("/admin/namespaces");

@@ -10,4 +10,5 @@ mod keys;
 mod markers;
 mod pages;
 mod partition_keys;
+mod schemas;
 mod transactions;

@@ -51,9 +51,14 @@ fn keys_of_a_group_share_a_partition_through_every_node() {
 fn check_refusals(node: &Node) {
     expect(200, set(node, "chat/", &one_segment()));
     expect(200, set(node, "chat/", &json!({})));
+    for segments in [json!(2), json!(null)] {
+        expect_problem(
+            409,
+            "namespace_not_empty",
+            set(node, "chat/", &json!({"partition_segments": segments, "ttl_ms": 1})),
+        );
+    }
     for (prefix, segments, reason) in [
-        ("chat/", json!(2), "permanent"),
-        ("chat/", json!(null), "permanent"),
         ("chat/inner/", json!(1), "nested"),
         ("ch", json!(1), "nested"),
         ("new/", json!(0), "1 to 16"),
@@ -64,7 +69,7 @@ fn check_refusals(node: &Node) {
         let problem = expect_problem(400, "parameter_invalid", set(node, prefix, &settings));
         assert!(problem["detail"].to_string().contains(reason), "{problem}");
     }
-    expect(400, node.send(Request::raw(Method::DELETE, "/admin/namespaces/chat/")));
+    expect(409, node.send(Request::raw(Method::DELETE, "/admin/namespaces/chat/")));
     assert_eq!(node.get_json("/admin/namespaces")["namespaces"], json!([{"prefix": "chat/", "partition_segments": 1}]));
 }
 
@@ -135,6 +140,6 @@ fn restore_applies_partition_keys_for_another_number_of_partitions() {
 
     let (_cluster, other) = single_node(&["--consistency", "strong"]);
     expect(200, set(&other, "chat/", &json!({"partition_segments": 2})));
-    assert!(run(&other, &["restore", file, "--force"]).unwrap_err().contains("permanent"));
+    assert!(run(&other, &["restore", file, "--force"]).unwrap_err().contains("remove the namespace"));
     assert!(listed_keys(other.send(list(""))).is_empty());
 }

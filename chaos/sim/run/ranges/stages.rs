@@ -1,7 +1,7 @@
 //! Compares listings with a sorted map: under faults, in a converged cluster, beside constant writes, and with a stale
 //! replica.
 
-use super::switch::{add_partition_keys, make_strong};
+use super::switch::change_schema;
 use crate::config::{Fault, NetworkFaults, RunConfig, pick};
 use crate::engine::Verbosity;
 use crate::machine::DunlinMachine;
@@ -9,12 +9,11 @@ use crate::run::report::Report;
 use crate::run::script::run_script;
 use crate::run::simulation::{STARTUP_TIME, Simulation};
 use crate::workload::{
-    ClusterIo, FIRST_GROUP, JobError, TABLE_PREFIX, Table, check_random_listing, resolve_unknown_puts, strict,
-    write_random_change,
+    ClusterIo, FIRST_GROUP, JobError, Table, check_random_listing, resolve_unknown_puts, strict, write_random_change,
 };
 use dunlin_core::replication::Options;
-use dunlin_model::base::{KeyPrefix, Random};
-use dunlin_model::ring::{PartitionRule, PendingRule};
+use dunlin_model::base::Random;
+use dunlin_model::ring::KeySchema;
 use futures_util::future::join;
 use std::cell::Cell;
 use std::time::Duration;
@@ -99,16 +98,17 @@ fn run_stages(simulation: &mut Simulation) -> Option<()> {
     })
 }
 
+/// Takes the table through up to three schemas, each of which leaves deleted keys behind.
 pub(super) fn create_namespace(simulation: &mut Simulation) -> Option<()> {
-    let random = simulation.world.cx.random();
-    let becomes_strong = random.chance(0.5);
-    let has_partition_keys = random.chance(0.7);
-    if becomes_strong && (!has_partition_keys || random.chance(0.5)) {
-        make_strong(simulation)?;
-    }
-    if has_partition_keys {
-        let rule = PartitionRule { prefix: KeyPrefix::new(TABLE_PREFIX), segments: 1 };
-        add_partition_keys(simulation, &PendingRule { rule, becomes_strong })?;
+    let mut current = KeySchema::default();
+    for _ in 0..pick(simulation.world.cx.random(), &[1, 1, 2, 3]) {
+        let random = simulation.world.cx.random();
+        let partition_segments = pick(random, &[None, Some(1), Some(1)]);
+        let next = KeySchema { is_strong: random.chance(0.5), is_counter: false, partition_segments };
+        if next != current {
+            change_schema(simulation, next)?;
+            current = next;
+        }
     }
     Some(())
 }

@@ -1,4 +1,4 @@
-//! An operator who gives the table its permanent settings, with the layouts that `dunlin namespace set` proposes.
+//! Changes the schema of the table with the layouts that `dunlin namespace set` proposes.
 
 use crate::checkers::Property;
 use crate::run::script::{run_script, wait_for};
@@ -6,10 +6,12 @@ use crate::run::simulation::{CHECK_INTERVAL, Simulation};
 use crate::workload::{ClusterIo, FIRST_GROUP, NodeIo, TABLE_PREFIX, draw_key, overwrite, strict};
 use dunlin_core::listing::{ItemFormat, ListingError, ListingMode, Pager};
 use dunlin_core::replication::{Options, Quorum};
-use dunlin_model::base::{Key, KeyPrefix};
+use dunlin_model::base::{Key, KeyPrefix, NodeId, WallTime};
 use dunlin_model::causal::DotSet;
-use dunlin_model::ring::{Layout, LayoutError, PendingRule};
+use dunlin_model::policy::{Policies, PolicyEntries};
+use dunlin_model::ring::{KeySchema, Layout, LayoutError, SchemaChange};
 use dunlin_store::KeyQuery;
+use serde_json::json;
 use std::sync::Arc;
 
 /// The number of keys that are written and deleted before the switch.
@@ -21,15 +23,21 @@ const MAX_ATTEMPTS: usize = 10;
 /// About as high as the floor that a node derives from its clock.
 const REVISION_FLOOR: u64 = 1 << 50;
 
-pub(super) fn make_strong(simulation: &mut Simulation) -> Option<()> {
-    let is_strong = |layout: &Layout| layout.is_strong(TABLE_PREFIX.as_bytes());
-    change_layout(simulation, is_strong, |layout| layout.with_strong_prefix(KeyPrefix::new(TABLE_PREFIX)))
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    Applied,
+    Cancelled,
 }
 
-/// Activates `pending` on a prefix that has had keys. Checks that this hides no acknowledged write (freeze rule).
-pub(super) fn add_partition_keys(simulation: &mut Simulation, pending: &PendingRule) -> Option<()> {
-    let mut keys = run_script(simulation, "writing before the switch", async |cluster| {
-        let keys: Vec<Key> = (0..LEFTOVERS).map(|_| unplaced_key(&cluster)).collect();
+/// Gives `schema` to a prefix that has had keys. Checks that this hides no acknowledged write, and that the other settings
+/// of the request take effect with it (freeze rule).
+pub(super) fn change_schema(simulation: &mut Simulation, schema: KeySchema) -> Option<()> {
+    let before = simulation.world.nodes.newest_layout();
+    let settings = settings_for(&before);
+    let policies = json!(settings).to_string();
+    let layout = Arc::clone(&before);
+    let mut keys = run_script(simulation, "writing before the switch", async move |cluster| {
+        let keys: Vec<Key> = (0..LEFTOVERS).map(|_| placed_key(&cluster, &layout)).collect();
         for key in &keys {
             cluster.until_success(async |node| overwrite(&node, key, Some("leftover".into())).await).await;
         }
@@ -42,49 +50,74 @@ pub(super) fn add_partition_keys(simulation: &mut Simulation, pending: &PendingR
             }
             Ok(())
         })?;
-        let is_frozen = |layout: &Layout| layout.partition_keys.pending().is_some();
-        let freeze = |layout: &Layout| layout.with_pending_rule(Some(pending.clone()));
+        let is_frozen = |layout: &Layout| SchemaChange::frozen_prefix(layout).is_some();
+        let freeze =
+            |layout: &Layout| SchemaChange::begin(layout, KeyPrefix::new(TABLE_PREFIX), schema, policies.clone());
         let mut is_written = false;
         if attempt == 0 {
             propose(simulation, is_frozen, freeze);
-            is_written = try_put(simulation)?;
+            is_written = try_put(simulation, &before)?;
         }
         change_layout(simulation, is_frozen, freeze)?;
         keys = run_script(simulation, "listing the frozen prefix", async |cluster| {
             Ok(cluster.until_success(list_everywhere).await)
         })?;
         if keys.is_empty() {
-            is_written |= try_put(simulation)?;
-            change_layout(
-                simulation,
-                |layout| !is_frozen(layout),
-                |layout| layout.with_activated_rule(REVISION_FLOOR),
-            )?;
-            is_written |= try_put(simulation)?;
+            is_written |= try_put(simulation, &before)?;
+            let apply = |layout: &Layout| SchemaChange::apply(layout, REVISION_FLOOR);
+            change_layout(simulation, |layout| !is_frozen(layout), apply)?;
+            expect_settings(simulation, &settings, Outcome::Applied);
+            if KeySchema::own(&before, &KeyPrefix::new(TABLE_PREFIX)).partition_segments != schema.partition_segments {
+                is_written |= try_put(simulation, &before)?;
+            }
             if is_written {
                 simulation.world.cx.fail(Property::Durability, "the switch hides an acknowledged write".into());
             }
             simulation.world.cx.count("ranges: switch completed");
             return Some(());
         }
-        change_layout(simulation, |layout| !is_frozen(layout), |layout| layout.with_pending_rule(None))?;
+        change_layout(simulation, |layout| !is_frozen(layout), SchemaChange::cancel)?;
+        expect_settings(simulation, &settings, Outcome::Cancelled);
         simulation.world.cx.count("ranges: switch cancelled");
     }
     simulation.world.cx.fail(Property::NoResurrection, format!("the deleted keys {keys:?} prevent the switch"));
     None
 }
 
-fn unplaced_key(cluster: &ClusterIo) -> Key {
-    Key::new(draw_key(cluster, FIRST_GROUP)).expect("the key is short")
+/// Returns a change of a policy that no earlier request has made.
+fn settings_for(layout: &Layout) -> PolicyEntries {
+    let mut policies = Policies::default();
+    policies.write(WallTime(layout.version), NodeId(0), "table", Some("{}".into())).expect("the entry is small");
+    policies.changes_since(&Policies::default())
+}
+
+/// Checks that the nodes which took part in a switch have saved its `settings` if and only if it was applied.
+fn expect_settings(simulation: &mut Simulation, settings: &PolicyEntries, outcome: Outcome) {
+    let world = &mut simulation.world;
+    for node in world.nodes.iter() {
+        let is_member = node.metadata.layouts().versions().iter().all(|layout| layout.node(node.id()).is_some());
+        if is_member && node.metadata.policies().contains(settings) != (outcome == Outcome::Applied) {
+            let detail = format!("the settings of node {} do not match the outcome {outcome:?}", node.index());
+            world.cx.fail(Property::Convergence, detail);
+        }
+    }
+}
+
+fn placed_key(cluster: &ClusterIo, layout: &Layout) -> Key {
+    layout.place(Key::new(draw_key(cluster, FIRST_GROUP)).expect("the key is short"))
 }
 
 /// Sends a put with the old placement and the weakest quorum. Returns whether it was acknowledged.
-fn try_put(simulation: &mut Simulation) -> Option<bool> {
-    run_script(simulation, "racing with the switch", async |cluster| {
+fn try_put(simulation: &mut Simulation, layout: &Arc<Layout>) -> Option<bool> {
+    let layout = Arc::clone(layout);
+    run_script(simulation, "racing with the switch", async move |cluster| {
         cluster.think().await;
         let node = cluster.until_success(async |node| Ok(node)).await;
         let options = Options { w: Quorum::Count(1), ..Options::default() };
-        Ok(node.write(&unplaced_key(&cluster), Some("racing".into()), Some(DotSet::EMPTY), options).await.is_ok())
+        Ok(node
+            .write(&placed_key(&cluster, &layout), Some("racing".into()), Some(DotSet::EMPTY), options)
+            .await
+            .is_ok())
     })
 }
 

@@ -3,7 +3,7 @@
 use super::state::LayoutFreshness;
 use dunlin_model::base::{Key, KeyPrefix, NodeId, Nodes, VersionError, VersionRange};
 pub use dunlin_model::ring::TransferMode;
-use dunlin_model::ring::{ChangeError, Layout, LayoutNode, PartitionId};
+use dunlin_model::ring::{ChangeError, KeySchema, Layout, LayoutNode, PartitionId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -77,14 +77,15 @@ impl LiveLayouts {
         newest.partition_keys.partition_of(prefix, newest.partitioning)
     }
 
-    /// Returns whether a client may write `key`: its prefix is not frozen, and all nodes place it as it is placed
+    /// Returns whether a client may write `key`: it is neither frozen nor misplaced, and all nodes have its schema
     /// (freeze rule).
     pub(crate) fn is_writable(&self, key: &Key) -> bool {
         let newest = self.newest();
         let settled = self.versions.iter().rfind(|layout| layout.version <= self.settled).unwrap_or(self.oldest());
-        !newest.partition_keys.is_frozen(key)
-            && !newest.is_misplaced(key)
-            && settled.partition_keys.of(key.as_bytes(), settled.partitioning) == key.partition_key()
+        let schema_in = |layout: &Layout| KeySchema::effective(layout, key.as_bytes());
+        let is_settled =
+            settled.version == newest.version || key.is_internal() || schema_in(settled) == schema_in(newest);
+        is_settled && !newest.is_frozen(key) && !newest.is_misplaced(key)
     }
 
     /// Checks that a binary can run under these layouts.

@@ -4,7 +4,8 @@ use super::confirmation::{Confirmation, PolicyReplicas};
 use super::initial_sync::{InitialSync, document_of};
 use crate::replication::PolicyMessage;
 use dunlin_model::base::{ClusterVersion, NodeId, Now, Random, Time};
-use dunlin_model::policy::{PeerRules, Policies, PolicyEdit, PolicyEntries, PolicyError};
+use dunlin_model::policy::{PeerRules, Policies, PolicyEdit, PolicyEntries, PolicyError, entries_of_layout};
+use dunlin_model::ring::Layout;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,6 +43,8 @@ pub struct PolicyReplicator {
     deferred_by_saving: Vec<Deferred>,
     /// Actions waiting for `state` to become durable.
     deferred: Vec<Deferred>,
+    /// The entries of a schema change that are not in force yet.
+    from_layout: PolicyEntries,
     peers: BTreeSet<NodeId>,
     /// The changes that wait for acknowledgements, by the id of their messages.
     confirmations: BTreeMap<u64, Confirmation>,
@@ -143,6 +146,7 @@ impl PolicyReplicator {
             saving: None,
             deferred_by_saving: Vec::new(),
             deferred: Vec::new(),
+            from_layout: PolicyEntries::new(),
             peers: BTreeSet::new(),
             confirmations: BTreeMap::new(),
             next_digest: Time::NEVER,
@@ -160,6 +164,17 @@ impl PolicyReplicator {
     /// Selects the format of later messages.
     pub(crate) fn set_cluster_version(&mut self, version: ClusterVersion) {
         self.cluster_version = version;
+    }
+
+    /// Merges the entries that take effect with `layout`, at the next input. They have fixed versions, so a node that
+    /// does this late overwrites no newer change.
+    pub(crate) fn on_layout(&mut self, layout: &Layout) {
+        self.from_layout = entries_of_layout(layout);
+    }
+
+    /// Returns whether the entries of the last [`Self::on_layout`] are in force.
+    pub(crate) fn has_applied_layout(&self) -> bool {
+        self.from_layout.is_empty()
     }
 
     /// Returns whether the initial sync has completed or was not needed.
@@ -199,6 +214,11 @@ impl PolicyReplicator {
         }
         if self.initial_sync.as_ref().is_some_and(|sync| sync.is_complete(now.time)) {
             self.defer(Deferred::Synced);
+        }
+        if self.saved.contains(&self.from_layout) {
+            self.from_layout.clear();
+        } else {
+            self.merge_entries(&self.from_layout.clone());
         }
         self.save(effects);
         self.gossip(now.time, effects);

@@ -18,7 +18,7 @@ pub(super) fn patched_content(
     visible: &Filled,
     written_at: HybridTime,
 ) -> Result<Content, TransactionError> {
-    let namespace = cx.view.namespaces.longest_match(key.as_bytes()).cloned().unwrap_or_default();
+    let namespace = cx.view.namespaces.effective(key.as_bytes()).cloned().unwrap_or_default();
     let view = KeyView::new(visible.clone(), cx.now.wall, &namespace);
     if view.values.len() > 1 && !view.newest_wins {
         return Err(TransactionError::of_patch(key, PatchError::Siblings));

@@ -388,8 +388,7 @@ impl Write {
         let content = content.take()?;
         let mut previous = None;
         if content.keeps_expiry() {
-            let conflicts =
-                cx.view.namespaces.longest_match(self.key.as_bytes()).and_then(|namespace| namespace.conflicts);
+            let conflicts = cx.view.namespaces.effective(self.key.as_bytes()).and_then(|namespace| namespace.conflicts);
             previous = expiry_source(visible, seen, cx.now.wall, conflicts.unwrap_or_default());
         }
         Some(Arc::new(Content { mode, ..content.stamp(written_at, cx.now.wall, previous) }))

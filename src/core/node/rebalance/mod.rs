@@ -19,7 +19,7 @@ use crate::node::local::{Completion, LocalStore, Replica};
 use crate::replication::ClockReport;
 use dunlin_model::base::{NodeId, majority};
 use dunlin_model::causal::DotSet;
-use dunlin_model::ring::PartitionId;
+use dunlin_model::ring::{PartitionId, SchemaChange};
 use dunlin_store::Body;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -252,20 +252,20 @@ impl Rebalance {
 
 /// Returns whether a hint or a register has a write of a frozen key, which a listing could miss (freeze rule).
 fn has_unstored_frozen_write(cx: &Context, store: &LocalStore) -> bool {
-    let partition_keys = &cx.view.layouts.newest().partition_keys;
-    if partition_keys.pending().is_none() {
+    let newest = cx.view.layouts.newest();
+    if SchemaChange::frozen_prefix(newest).is_none() {
         return false;
     }
     for (partition, replica) in store.replicas() {
         if let Some(register) = &replica.pending_vote().accepted
-            && cx.view.layouts.newest().is_primary(partition, cx.me.node)
-            && (register.pending.keys().any(|key| partition_keys.is_frozen(key))
-                || register.locks.iter().any(|(key, lock)| lock.writes > 0 && partition_keys.is_frozen(key)))
+            && newest.is_primary(partition, cx.me.node)
+            && (register.pending.keys().any(|key| newest.is_frozen(key))
+                || register.locks.iter().any(|(key, lock)| lock.writes > 0 && newest.is_frozen(key)))
         {
             return true;
         }
     }
-    store.hints().iter().any(|(_, hint)| partition_keys.is_frozen(hint.key()) && hint.is_undelivered())
+    store.hints().iter().any(|(_, hint)| newest.is_frozen(hint.key()) && hint.is_undelivered())
 }
 
 /// Returns whether a gained partition is durably incomplete, or a lost partition's clock is durably empty.

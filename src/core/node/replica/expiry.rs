@@ -11,7 +11,7 @@ use crate::node::context::{AntiEntropyTimer, Context, NodeEvent, Timer};
 use crate::node::local::{Change, Commit, Found, LocalStore, ReadTag, Replica};
 use crate::replication::{Command, Condition, CounterOperation, HintCheckMessage, Operation, Options};
 use dunlin_model::base::{Key, NodeId, Time, WallTime};
-use dunlin_model::causal::{Counter, DotSet, is_deleted};
+use dunlin_model::causal::{Actor, Counter, DotSet, is_deleted};
 use dunlin_model::ring::PartitionId;
 use dunlin_store::DiskSpace;
 use std::collections::{BTreeSet, VecDeque};
@@ -52,6 +52,13 @@ const SWEEP_BYTES_PER_KEY: usize = 16 << 10;
 /// The sweep reads this many further keys for each expired key that it finds. It therefore runs at full speed for as
 /// long as one in this many keys has expired.
 const SWEEP_KEYS_PER_EXPIRED: usize = 64;
+
+/// The request that removes the expired versions of a key. It depends on those versions and not on the key's schema, which
+/// may have changed since they expired.
+pub(crate) enum Cleanup {
+    Eventual(Command),
+    Strong(Key),
+}
 
 #[derive(Debug)]
 pub(crate) struct Expiry {
@@ -119,7 +126,7 @@ impl Expiry {
     }
 
     /// Schedules the next check of the key with `hash`, and returns the delete for its expired versions, if any.
-    pub(crate) fn on_local_read(&mut self, cx: &mut Context, hash: u64, found: Found) -> Option<Command> {
+    pub(crate) fn on_local_read(&mut self, cx: &mut Context, hash: u64, found: Found) -> Option<Cleanup> {
         // The confirmation may have ended during the read.
         let (key, state) = match found.into_state() {
             Some(found) if cx.view.time.is_confirmed(cx.now.time) => found,
@@ -144,7 +151,7 @@ impl Expiry {
             if operation.is_some() || !self.markers.enqueue(marker, delay) {
                 self.retry_after(cx, key.hash64(), delay);
             }
-            return Some(counter_command(key, operation?));
+            return Some(Cleanup::Eventual(counter_command(key, operation?)));
         }
         self.retry(cx, key.hash64());
         if !self.unswept.is_empty() && cx.now.wall.0 - due.0 > TAKEOVER_DELAY_MS {
@@ -152,13 +159,20 @@ impl Expiry {
             cx.timers.set(cx.timers.deadline(Timer::Expiry).min(cx.now.time + BACKLOG_INTERVAL), Timer::Expiry);
         }
         cx.emit(NodeEvent::VersionExpired);
-        if state.versions.iter().any(|version| version.content.is_counter() && version.content.has_expired(cx.now.wall))
-        {
-            return Some(counter_command(key, CounterOperation::Expire));
-        }
         let expired: DotSet = expiring.filter(|(at, _)| *at <= cx.now.wall).map(|(_, dot)| dot).collect();
+        if expired.of(Actor::STRONG).is_some() {
+            return Some(Cleanup::Strong(key));
+        }
+        // A deleted counter beside a value of a later schema would never be purged, so it is removed like an expired value.
+        let is_counter = cx.view.layouts.newest().counters.covers(key.as_bytes())
+            || state.versions.iter().all(|version| version.content.is_counter());
+        if is_counter
+            && state.versions.iter().any(|version| version.content.is_counter() && expired.contains(version.dot))
+        {
+            return Some(Cleanup::Eventual(counter_command(key, CounterOperation::Expire)));
+        }
         let operation = Operation::Write { content: None, seen: Some(expired), condition: Condition::Always };
-        Some(Command { key, operation, options: Options::default() })
+        Some(Cleanup::Eventual(Command { key, operation, options: Options::default() }))
     }
 
     pub(crate) fn on_message(&mut self, cx: &mut Context, store: &LocalStore, from: NodeId, message: HintCheckMessage) {

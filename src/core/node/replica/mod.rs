@@ -8,6 +8,6 @@ mod read;
 mod write;
 
 pub(crate) use corruption::discard_lost_records;
-pub(crate) use expiry::Expiry;
+pub(crate) use expiry::{Cleanup, Expiry};
 pub(crate) use read::{respond_to_read, serve_read};
 pub(crate) use write::{ReplicaService, refuse};

@@ -1,8 +1,9 @@
-//! Keeps strong requests from using a key's old partition when its prefix gains partition keys (freeze rule).
+//! Keeps strong requests from using a key under its old schema (freeze rule).
 
 use crate::control::LiveLayouts;
 use crate::replication::{Failure, RecordStep, Step};
 use dunlin_model::base::{Key, NodeId};
+use dunlin_model::ring::SchemaChange;
 use std::sync::{Arc, Weak};
 
 /// Admits the steps of one shard, and tracks those that it has admitted before a freeze.
@@ -17,15 +18,15 @@ pub(super) struct Freeze {
 impl Freeze {
     /// Fails if the step uses a key that it must not. Otherwise the proposer must hold the result until the step ends.
     pub(super) fn admit(&self, layouts: &LiveLayouts, caller: NodeId, step: &Step) -> Result<Arc<()>, Failure> {
-        let is_placed = |key: &Key| !layouts.newest().is_misplaced(key);
+        let is_writable = |key: &Key| layouts.is_writable(key) && is_current(layouts, key);
         let is_allowed = match step {
             Step::Get(key) => may_read(layouts, caller, key),
-            Step::Lock { key, writes: 0, .. } => is_placed(key),
-            Step::Write { key, .. } | Step::Lock { key, .. } => layouts.is_writable(key),
-            Step::Execute(transaction) => transaction.keys().into_iter().all(|key| layouts.is_writable(key)),
+            Step::Lock { key, writes: 0, .. } => is_current(layouts, key),
+            Step::Write { key, .. } | Step::Lock { key, .. } => is_writable(key),
+            Step::Execute(transaction) => transaction.keys().into_iter().all(is_writable),
             Step::Record(_, RecordStep::Decide(decision)) => decision
                 .iter()
-                .all(|(key, change)| if change.is_some() { layouts.is_writable(key) } else { is_placed(key) }),
+                .all(|(key, change)| if change.is_some() { is_writable(key) } else { is_current(layouts, key) }),
             // The other steps commit no write.
             _ => true,
         };
@@ -34,7 +35,7 @@ impl Freeze {
 
     pub(super) fn on_layout_change(&mut self, before: &LiveLayouts, after: &LiveLayouts) {
         self.earlier.retain(|(_, steps)| steps.strong_count() > 0);
-        if after.newest().version != before.newest().version && after.newest().partition_keys.pending().is_some() {
+        if after.newest().version != before.newest().version && SchemaChange::frozen_prefix(after.newest()).is_some() {
             let steps = std::mem::take(&mut self.admitted);
             self.earlier.push((before.revision, Arc::downgrade(&steps)));
         }
@@ -46,8 +47,13 @@ impl Freeze {
     }
 }
 
-/// Returns whether `caller` may read `key`. A node of the layout reads a misplaced key only to expire it. Any other node
-/// may have an outdated layout, because layout changes do not wait for it.
+/// Returns whether `caller` may read `key`. A node of the layout reads a key of an old schema only to expire it. Any other
+/// node may have an outdated layout, because layout changes do not wait for it.
 pub(super) fn may_read(layouts: &LiveLayouts, caller: NodeId, key: &Key) -> bool {
-    !layouts.newest().is_misplaced(key) || layouts.newest().node(caller).is_some()
+    layouts.newest().node(caller).is_some() || is_current(layouts, key)
+}
+
+/// Returns whether `key` is still strong, and still in its partition.
+fn is_current(layouts: &LiveLayouts, key: &Key) -> bool {
+    layouts.newest().is_strong(key.as_bytes()) && !layouts.newest().is_misplaced(key)
 }

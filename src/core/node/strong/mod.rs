@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `consensus` | Replicates and reads the register of each partition |
 //! | `transaction` | Coordinates client requests and transactions |
-//! | `freeze` | Refuses the steps that would use the old partition of a key with a partition key |
+//! | `freeze` | Refuses the steps that would use a key under its old schema |
 //! | `listing` | Reads the registers for listings |
 //! | `sweep` | Finishes work that a proposer or coordinator has abandoned |
 //!

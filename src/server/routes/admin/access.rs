@@ -1,136 +1,24 @@
-//! `/admin/auth`, `/admin/namespaces`, `/admin/users`, `/admin/tokens` and `/admin/certificates`.
+//! `/admin/auth`, `/admin/users`, `/admin/tokens` and `/admin/certificates`.
 
-use super::strong;
-use crate::prefixes::Switch;
 use axum::response::IntoResponse;
 use dunlin_api::{
-    Authentication, CertificateInfo, CertificateRequest, Certificates, Code, Consistency, NamespaceInfo,
-    NamespacePatch, NamespaceRequest, Namespaces, NewToken, Timestamp, TokenInfo, TokenRequest, Tokens, UserInfo,
-    UserRequest, Users, ValueType,
+    Authentication, CertificateInfo, CertificateRequest, Certificates, Code, NewToken, Timestamp, TokenInfo,
+    TokenRequest, Tokens, UserInfo, UserRequest, Users,
 };
-use dunlin_core::replication::Failure;
 use dunlin_http::audit::with_change;
 use dunlin_http::protocol::path;
 use dunlin_http::protocol::problem::Problem;
 use dunlin_http::protocol::response::{self, Response};
 use dunlin_http::routing::ApiRequest;
-use dunlin_model::policy::{KeyPrefix, Namespace};
 use dunlin_runtime::auth::{AnonymousAccess, Certificate};
 use dunlin_runtime::service::{AccessAdmin, AccessError};
-use dunlin_runtime::usage::UsageScope;
 use hyper::StatusCode;
 use hyper::header::CACHE_CONTROL;
 use serde::de::DeserializeOwned;
-use serde_json::{Map, Value, json};
+use serde_json::json;
 
 /// Large enough for a user with the maximum number of grants.
 const MAX_BODY_BYTES: usize = 64 << 10;
-
-/// List namespaces
-#[utoipa::path(get, path = "/admin/namespaces", tag = "access", responses(
-    (status = 200, description = "All namespaces", body = Namespaces),
-))]
-pub(super) async fn list_namespaces(request: ApiRequest) -> Response {
-    let used_bytes = request.state.service.namespace_usage(UsageScope::Cluster).await;
-    response::json(StatusCode::OK, &Namespaces { namespaces: strong::namespaces(&request.state.service), used_bytes })
-}
-
-/// Create or replace a namespace
-///
-/// A namespace holds the settings for all keys with a prefix. If several prefixes match a key, only the longest applies.
-///
-/// `"consistency": "strong"`, `type` and `partition_segments` require a prefix without keys, and all nodes must be up.
-/// They are permanent, and also apply to all longer prefixes. The response is sent once the namespace is usable.
-#[utoipa::path(
-    put, path = "/admin/namespaces/{prefix}", tag = "access",
-    params(("prefix" = String, Path, description = "Percent-encoded key prefix. Empty for all keys.", example = "logs-")),
-    request_body(content = NamespaceRequest, example = json!({"ttl_ms": 600000, "compression": "zstd"})),
-    responses((status = 200, description = "The new settings", body = NamespaceInfo)),
-)]
-pub(super) async fn set_namespace(request: ApiRequest) -> Result<Response, Problem> {
-    let mut patch: NamespacePatch = parse_json(&request.read_body(MAX_BODY_BYTES).await?.value)?;
-    for field in Namespace::FIELDS {
-        patch.0.entry(field).or_insert(Value::Null);
-    }
-    patch_namespace(&request, patch).await
-}
-
-/// Change settings of a namespace
-///
-/// Like PUT, but changes only the given settings, and restores the default of those that are null. Concurrent changes of
-/// different settings all take effect.
-#[utoipa::path(
-    patch, path = "/admin/namespaces/{prefix}", tag = "access",
-    params(("prefix" = String, Path, description = "Percent-encoded key prefix. Empty for all keys.", example = "logs-")),
-    request_body(content = NamespacePatch, example = json!({"ttl_ms": null, "compression": "lz4"})),
-    responses((status = 200, description = "The new settings", body = NamespaceInfo)),
-)]
-pub(super) async fn update_namespace(request: ApiRequest) -> Result<Response, Problem> {
-    let patch = parse_json(&request.read_body(MAX_BODY_BYTES).await?.value)?;
-    patch_namespace(&request, patch).await
-}
-
-async fn patch_namespace(request: &ApiRequest, mut patch: NamespacePatch) -> Result<Response, Problem> {
-    let prefix = prefix(request)?;
-    let current = || {
-        let rules = request.state.service.authenticator().rules();
-        let own = rules.namespaces.iter().find(|(other, _)| **other == prefix);
-        let stored = own.map(|(_, settings)| settings.clone()).unwrap_or_default();
-        strong::namespace_info(&request.state.service, prefix.clone(), stored)
-    };
-    // `Namespace` ignores unknown fields so that it can read policies from newer nodes. Here they are likely to be typos.
-    let known = [&Namespace::FIELDS[..], &["consistency", "partition_segments", "type"]].concat();
-    if let Some(unknown) = patch.0.keys().find(|name| !known.contains(&name.as_str())) {
-        let detail = format!("unknown namespace setting {unknown:?}");
-        return Err(Problem::new(Code::ParameterUnknown, detail).allowed(known));
-    }
-    let partition_segments = strong::take_partition_segments(&request.state.service, &prefix, &mut patch)?;
-    let value_type = strong::take_type(&request.state.service, &prefix, &mut patch)?;
-    let NamespaceRequest { consistency, settings, .. } = serde_json::from_value(patch.applied_to(&current().settings))
-        .map_err(|error| Problem::new(Code::RequestMalformed, error.to_string()))?;
-    // An impossible quorum would make every request in the namespace fail.
-    let replicas = request.state.service.core().status().replicas;
-    if [settings.r, settings.w].into_iter().flatten().any(|quorum| quorum.of(replicas).is_none()) {
-        return Err(Failure::QuorumTooLarge { replicas }.into());
-    }
-    // A switch is permanent, so the settings are validated before it.
-    AccessAdmin::check_namespace(&settings)?;
-    strong::check_consistency(&request.state.service, &prefix, consistency, &settings)?;
-    let switch = Switch {
-        prefix: prefix.clone(),
-        is_strong: consistency == Some(Consistency::Strong),
-        is_counter: value_type == Some(ValueType::Counter),
-        partition_segments,
-    };
-    strong::check_counter_settings(&request.state.service, &switch, &settings)?;
-    strong::switch(request, &switch).await?;
-    patch.0.remove("consistency");
-    admin(request)?.update_namespace(&prefix, patch.0).await?;
-    let info = current();
-    let mut change = Map::from_iter([("namespace".into(), json!(prefix)), ("rules".into(), json!(info.settings))]);
-    change.extend(consistency.map(|consistency| ("consistency".into(), json!(consistency))));
-    if let Some(value_type) = value_type {
-        change.insert("type".into(), json!(value_type));
-    }
-    if let Some(segments) = partition_segments {
-        change.insert("partition_segments".into(), json!(segments));
-    }
-    Ok(with_change(response::json(StatusCode::OK, &info), change.into()))
-}
-
-/// Remove a namespace
-#[utoipa::path(
-    delete, path = "/admin/namespaces/{prefix}", tag = "access",
-    params(("prefix" = String, Path, description = "Percent-encoded key prefix. Empty for all keys.", example = "logs-")),
-    responses((status = 204, description = "The settings were removed. The keys are not deleted.")),
-)]
-pub(super) async fn remove_namespace(request: ApiRequest) -> Result<Response, Problem> {
-    let admin = admin(&request)?;
-    let prefix = prefix(&request)?;
-    strong::check_removal(&request.state.service, &prefix)?;
-    admin.remove_namespace(&prefix).await?;
-    Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"namespace": prefix, "removed": true})))
-}
 
 /// Get whether authentication is on
 #[utoipa::path(get, path = "/admin/auth", tag = "access", responses(
@@ -335,13 +223,9 @@ pub(super) async fn revoke_certificate(request: ApiRequest) -> Result<Response, 
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"certificate": id, "revoked": true})))
 }
 
-/// Like [`admin`], for a request that changes users or tokens.
+/// Returns the service for a request that changes users or tokens.
 pub(super) fn credential_admin(request: &ApiRequest) -> Result<&AccessAdmin, Problem> {
     request.state.service.authenticator().authorize_credential_change(&request.caller)?;
-    admin(request)
-}
-
-fn admin(request: &ApiRequest) -> Result<&AccessAdmin, Problem> {
     request.state.admin_service()
 }
 
@@ -356,13 +240,6 @@ pub(super) fn parse_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem>
         };
         Problem::new(Code::RequestMalformed, format!("{reason} (line {}, column {})", error.line(), error.column()))
     })
-}
-
-fn prefix(request: &ApiRequest) -> Result<KeyPrefix, Problem> {
-    request
-        .raw_path_parameter()
-        .parse::<KeyPrefix>()
-        .map_err(|error| Problem::new(Code::KeyEncoding, error.to_string()))
 }
 
 pub(super) fn name(request: &ApiRequest) -> Result<String, Problem> {

@@ -5,6 +5,7 @@ mod admission;
 mod backup;
 mod layout;
 mod metrics;
+mod namespaces;
 mod routes;
 mod status;
 mod strong;

@@ -1,6 +1,6 @@
 //! The operator routes, with their roles and error codes.
 
-use super::{access, admission, backup, layout, metrics, status, strong};
+use super::{access, admission, backup, layout, metrics, namespaces, status, strong};
 use dunlin_api::{Code, Role};
 use dunlin_http::protocol::endpoint::{Endpoint, KEY, Scope};
 use dunlin_http::routing::{BODY_ERRORS, KEY_ERRORS, Route};
@@ -56,10 +56,16 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::new(ADMIN, routes!(layout::resume_transfers)).errors(&[LAYOUT_ERRORS, PERSIST_ERRORS]),
         Route::new(ADMIN, routes!(layout::upgrade_cluster)).errors(&[LAYOUT_ERRORS, PERSIST_ERRORS]),
         Route::new(ADMIN, routes!(strong::force_recovery)).errors(&[BODY_ERRORS, POLICY_ERRORS, STRONG_ERRORS]),
-        Route::new(ADMIN, routes!(access::list_namespaces)),
-        Route::new(ADMIN, routes!(access::set_namespace)).errors(NAMESPACE_ERRORS),
-        Route::new(ADMIN, routes!(access::update_namespace)).errors(NAMESPACE_ERRORS),
-        Route::new(ADMIN, routes!(access::remove_namespace)).errors(&[NAME_ERRORS, POLICY_ERRORS, &[Code::NotFound]]),
+        Route::new(ADMIN, routes!(namespaces::list_namespaces)),
+        Route::new(ADMIN, routes!(namespaces::get_effective_settings)).errors(&[NAME_ERRORS]),
+        Route::new(ADMIN, routes!(namespaces::set_namespace)).errors(NAMESPACE_ERRORS),
+        Route::new(ADMIN, routes!(namespaces::update_namespace)).errors(NAMESPACE_ERRORS),
+        Route::new(ADMIN, routes!(namespaces::remove_namespace)).errors(&[
+            NAME_ERRORS,
+            POLICY_ERRORS,
+            STRONG_ERRORS,
+            &[Code::NotFound, Code::NamespaceNotEmpty],
+        ]),
         Route::new(ADMIN, routes!(access::get_authentication)),
         Route::new(ADMIN, routes!(access::set_authentication)).errors(&[
             BODY_ERRORS,

@@ -53,7 +53,7 @@ pub(super) async fn get_readiness(request: ApiRequest) -> Response {
 /// Get this node's view of the cluster
 ///
 /// If all grants of the caller have a prefix, `hints`, `transfers`, `bootstrap` and `memory` are empty, because they
-/// depend on the data of other users. So are `setting_differences` and `outliers`.
+/// depend on the data of other users. So are `setting_differences`, `limited_quorums` and `outliers`.
 #[utoipa::path(get, path = "/cluster", tag = "status", responses(
     (status = 200, description = "Members, layout version, hints and transfers", body = ClusterStatus),
 ))]
@@ -64,6 +64,7 @@ pub(super) async fn get_cluster(request: ApiRequest) -> Response {
     if request.caller.authorize(Role::Metrics, b"").is_err() {
         status = ClusterStatus { hints: Vec::new(), transfers: Vec::new(), bootstrap: None, memory: None, ..status };
         status.setting_differences.clear();
+        status.limited_quorums.clear();
         status.outliers = Default::default();
     }
     if request.caller.authorize(Role::Admin, b"").is_err() {

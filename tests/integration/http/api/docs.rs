@@ -40,7 +40,7 @@ fn namespace_schemas_list_every_setting() {
             let properties = document["components"]["schemas"][schema]["properties"].as_object().unwrap();
             let names: BTreeSet<&str> =
                 properties.keys().map(String::as_str).filter(|name| *name != "prefix").collect();
-            // The permanent settings are stored in the layout, not with the others.
+            // The settings of the schema are stored in the layout, not with the others.
             let settings = Namespace::FIELDS.into_iter().chain(["consistency", "partition_segments", "type"]);
             assert_eq!(names, settings.collect::<BTreeSet<_>>(), "{schema}");
         }

@@ -101,6 +101,7 @@ pub(crate) fn status() -> ClusterStatus {
         outliers: Default::default(),
         layout_blocked: None,
         setting_differences: Vec::new(),
+        limited_quorums: Vec::new(),
         full_nodes: Default::default(),
         cluster_id: String::new(),
         node: NodeStatus { id: NodeId(1), name: "n1".into() },

@@ -91,7 +91,7 @@ fn unknown_method_is_405_and_unknown_path_is_404() {
             (Method::OPTIONS, "/kv/k", "GET, HEAD, PUT, PATCH, DELETE"),
             (Method::PUT, "/kv", "GET, HEAD, POST"),
             (Method::from_bytes(b"get").unwrap(), "/kv/k", "GET, HEAD, PUT, PATCH, DELETE"),
-            (Method::GET, "/admin/namespaces/", "PUT, PATCH, DELETE"),
+            (Method::POST, "/admin/namespaces/", "GET, HEAD, PUT, PATCH, DELETE"),
             (Method::POST, "/livez", "GET, HEAD"),
             (Method::DELETE, "/cluster", "GET, HEAD"),
             (Method::POST, "/admin/layout", "GET, HEAD"),

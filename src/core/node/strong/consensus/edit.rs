@@ -101,7 +101,7 @@ impl Edit {
             Step::Execute(transaction) => transaction.written_keys(),
             _ => return,
         };
-        if let Some(key) = written.into_iter().find(|key| key.partition_key().is_some()) {
+        if let Some(key) = written.into_iter().next() {
             let skipped = revisions_up_to(self.revision_floor).difference(&revisions_up_to(last));
             self.register.pending.entry(key.clone()).or_default().dots.union(&skipped);
             self.register.head.revision = self.revision_floor;

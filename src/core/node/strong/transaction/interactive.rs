@@ -572,7 +572,7 @@ impl Interactive {
         if writes.is_empty() && exclusive.is_none() && self.is_within_snapshot() {
             return Ok(());
         }
-        // The key has gained a partition key since the transaction used it, so no retry of the commit can succeed.
+        // The key has moved to another partition since the transaction used it, so no retry of the commit can succeed.
         if self.keys().into_iter().any(|key| self.io.view().layouts.newest().is_misplaced(key)) {
             return Err(TransactionError::Conflict.into());
         }

@@ -10,6 +10,7 @@ use crate::replication::{
 use dunlin_model::base::{KeyPrefix, NodeId, Time, WallTime};
 use dunlin_model::causal::{Counter, DotSet, Filled, searchable_values};
 use dunlin_model::policy::Namespace;
+use dunlin_model::ring::KeySchema;
 use dunlin_store::DiskSpace;
 use std::sync::Arc;
 
@@ -341,7 +342,8 @@ fn delay_of_a_purge_does_not_grow_with_the_length_of_an_outage() {
 fn put_from_a_node_with_an_outdated_layout_does_not_replace_a_counter() {
     let mut scene = Scene::of(4);
     let [outdated] = scene.fallbacks();
-    let layout = Arc::new(scene.first_layout().with_counter_prefix(KeyPrefix::new("k")).unwrap());
+    let schema = KeySchema { is_counter: true, ..KeySchema::default() };
+    let layout = Arc::new(schema.set_in(&scene.first_layout(), &KeyPrefix::new("k")).unwrap());
     for node in scene.primaries() {
         scene.set_layouts(node, LiveLayouts::single(Arc::clone(&layout)));
     }

@@ -1,18 +1,18 @@
-//! Requests while a prefix gains partition keys.
+//! Requests while the schema of a prefix changes.
 
 use crate::control::{LayoutFreshness, LiveLayouts};
 use crate::node::tests::forced_recovery::{finish_generation, start_generation};
 use crate::node::tests::scene::{CommandExt, Scene, failure, get, put, values, written};
-use crate::replication::{Command, Failure, Quorum};
+use crate::replication::{Command, Failure, Outcome, Quorum};
 use dunlin_model::base::{KeyPrefix, NodeId};
-use dunlin_model::ring::{Layout, PartitionRule, PendingRule};
+use dunlin_model::ring::{KeySchema, Layout, SchemaChange};
 use std::sync::Arc;
 
 const KEY: &str = "chat/room/1";
 
 fn frozen(layout: &Layout) -> Arc<Layout> {
-    let rule = PartitionRule { prefix: KeyPrefix::new("chat/"), segments: 1 };
-    Arc::new(layout.with_pending_rule(Some(PendingRule { rule, becomes_strong: false })).unwrap())
+    let schema = KeySchema { partition_segments: Some(1), ..KeySchema::default() };
+    Arc::new(SchemaChange::begin(layout, KeyPrefix::new("chat/"), schema, "{}".into()).unwrap())
 }
 
 /// Returns two live versions, of which all nodes have acknowledged the one numbered `settled`.
@@ -49,7 +49,7 @@ fn key_is_writable_only_as_all_nodes_place_it() {
         let [a, ..] = scene.primaries();
         let first = if is_strong { make_strong(&mut scene) } else { scene.first_layout() };
         let frozen = frozen(&first);
-        let active = Arc::new(frozen.with_activated_rule(1 << 50).unwrap());
+        let active = Arc::new(SchemaChange::apply(&frozen, 1 << 50).unwrap());
         let placed = |command: Command| Command { key: active.place(command.key.clone()), ..command };
 
         set_all(&mut scene, &LiveLayouts::single(Arc::clone(&frozen)));
@@ -122,4 +122,26 @@ fn fallback_that_has_lost_its_layouts_coordinates_no_write() {
     scene.set_layouts(fallback, LiveLayouts { freshness: LayoutFreshness::Unknown, ..LiveLayouts::single(first) });
     let outcome = scene.run(fallback, put(KEY, "1").with(|own| own.w = Quorum::Count(1)));
     assert_eq!(failure(Some(outcome)), Failure::NotReady);
+}
+
+#[test]
+fn write_through_a_node_that_has_missed_the_change_to_eventual_is_visible_or_refused() {
+    for index in 0..4 {
+        let mut scene = Scene::of(4);
+        let ([a, b, c], [d]) = (scene.primaries(), scene.fallbacks());
+        let mut nodes = vec![a, b, c, d];
+        let stale = nodes.remove(index);
+        let strong = make_strong(&mut scene);
+        let frozen = SchemaChange::begin(&strong, KeyPrefix::default(), KeySchema::default(), "{}".into()).unwrap();
+        let eventual = LiveLayouts::single(Arc::new(SchemaChange::apply(&frozen, 1 << 50).unwrap()));
+        for node in &nodes {
+            scene.set_layouts(*node, eventual.clone());
+        }
+        let request = scene.command(stale, put(KEY, "value"));
+        run_for_three_seconds(&mut scene, &[]);
+        let is_refused = matches!(scene.outcome(request), Some(Outcome::Failed(_)));
+        let expected: &[&str] = if is_refused { &[] } else { &["value"] };
+        scene.set_layouts(stale, eventual);
+        assert_eq!(values(&scene.run(nodes[0], get(KEY))), expected, "node {index}");
+    }
 }

@@ -9,7 +9,7 @@ import { html, useResource, useState } from '../lib/view.js';
 import { Badge, Button, Card, Empty, Field, Loaded, Notice, PageHeader, Select, Table } from '../lib/widgets.js';
 
 const REFRESH_MS = 5000;
-const DEFAULT = ['', 'Default'];
+const DEFAULT = ['', 'Inherited'];
 const TEXT_SETTINGS = ['r', 'w', 'conflicts', 'blind_writes', 'compression'];
 
 /** Stands for the empty JSON Pointer, which indexes the whole value. */
@@ -18,7 +18,7 @@ const WHOLE_VALUE = '""';
 const pathOf = (prefix) => `admin/namespaces/${toPercent(prefix)}`;
 const nameOf = (prefix) => (prefix ? toDisplay(prefix) : 'All keys');
 const indexesOf = ({ indexes = [] }) => indexes.map((pointer) => pointer || WHOLE_VALUE);
-const isPermanent = ({ consistency, type, partition_segments }) => Boolean(consistency || type || partition_segments);
+const ttlOf = ({ ttl_ms }) => (Number.isFinite(ttl_ms) ? duration(ttl_ms) : ttl_ms);
 
 async function load() {
   const { namespaces, used_bytes } = await get('admin/namespaces');
@@ -62,17 +62,17 @@ export function NamespacesPage() {
         .filter(([, value]) => value !== undefined)
         .map((pair) => pair.join('='))
         .join(', ') || null,
-    TTL: ({ ttl_ms }) => ttl_ms && duration(ttl_ms),
+    TTL: ttlOf,
     Compression: ({ compression }) => compression,
     Indexes: (namespace) =>
       namespace.indexes?.length ? indexesOf(namespace).map((pointer) => html`<code>${pointer}</code>${' '}`) : null,
     Actions: (namespace) => html`
       <${Button} onClick=${() => edit(namespace)}>Edit<//>
-      <${Button} kind="destructive" disabled=${isPermanent(namespace)} onClick=${() => remove(namespace)}>Remove<//>`,
+      <${Button} kind="destructive" onClick=${() => remove(namespace)}>Remove<//>`,
   };
   return html`
     <${PageHeader} title="Namespaces"
-      description="Settings for the keys with a prefix. The longest matching prefix applies.">
+      description="Settings for the keys with a prefix. Each setting comes from the longest prefix that has it.">
       <${Button} kind="primary" icon="plus" onClick=${() => edit()}>New namespace<//>
     <//>
     <${Card}>
@@ -87,11 +87,10 @@ export function NamespacesPage() {
 
 function NamespaceForm({ namespace, all, onSaved }) {
   const old = namespace ?? {};
-  const wasStrong = old.consistency === 'strong';
   const [consistency, setConsistency] = useState(old.consistency ?? '');
   const [type, setType] = useState(old.type ?? '');
-  const hadSegments = 'partition_segments' in old;
   const [segments, setSegments] = useState(old.partition_segments ?? '');
+  const changesSchema = String([consistency, type, segments]) !== String([old.consistency, old.type, old.partition_segments]);
 
   async function save({ prefix: typed, ttl, sloppy, indexes, quota, ...settings }) {
     const prefix = old.prefix ?? fromDisplay(typed);
@@ -105,7 +104,7 @@ function NamespaceForm({ namespace, all, onSaved }) {
       consistency: consistency || null,
       type: type || null,
       partition_segments: segments === '' ? null : Number(segments),
-      ttl_ms: parseDuration(ttl) ?? null,
+      ttl_ms: ttl === 'none' ? ttl : (parseDuration(ttl) ?? null),
       max_bytes: quota ? Number(quota) : null,
       sloppy: sloppy ? sloppy === 'true' : null,
       indexes: pointers.length ? pointers.map((pointer) => (pointer === WHOLE_VALUE ? '' : pointer)) : null,
@@ -121,7 +120,7 @@ function NamespaceForm({ namespace, all, onSaved }) {
       <${Select} name=${name} options=${[DEFAULT, ...options]} selected=${String(old[name] ?? '')} />
     <//>`;
   const quorum = (label, name) => html`
-    <${Field} label=${label} name=${name} defaultValue=${old[name]} placeholder="Default"
+    <${Field} label=${label} name=${name} defaultValue=${old[name]} placeholder="Inherited"
       pattern="[0-9]+|one|quorum|local_quorum|all"
       title="A number, one, quorum, local_quorum or all" />`;
 
@@ -129,38 +128,27 @@ function NamespaceForm({ namespace, all, onSaved }) {
     <${Dialog} title=${namespace ? `Edit ${nameOf(old.prefix)}` : 'New namespace'} action="Save" onSubmit=${save}>
       ${!namespace && html`<${Field} label="Key prefix" name="prefix" class="mono" placeholder="Empty for all keys" />`}
       <${Field} label="Consistency">
-        <${Select} name="consistency" disabled=${wasStrong} value=${consistency}
+        <${Select} name="consistency" value=${consistency}
           onInput=${(event) => setConsistency(event.target.value)}
           options=${[
             ['', 'Eventual, unless inside a strong namespace'],
             ['strong', 'Strong'],
           ]} />
       <//>
-      ${consistency === 'strong' && !wasStrong && html`
-        <${Notice} tone="warning">
-          Strong consistency needs a prefix without keys, and also applies to all longer prefixes.
-          <label class="check"><input type="checkbox" required />I understand that this cannot be undone</label>
-        <//>`}
       <${Field} label="Type">
-        <${Select} name="type" disabled=${wasStrong || 'type' in old} value=${type}
+        <${Select} name="type" value=${type}
           onInput=${(event) => setType(event.target.value)}
           options=${[
             ['', 'Any value, unless inside a counter namespace'],
             ['counter', 'Counter'],
           ]} />
       <//>
-      ${type && !old.type && html`
-        <${Notice} tone="warning">
-          A type needs a prefix without keys, and also applies to all longer prefixes.
-          <label class="check"><input type="checkbox" required />I understand that the type is permanent</label>
-        <//>`}
-      <${Field} label="Partition segments" name="segments" pattern="[0-9]+" placeholder="None" disabled=${hadSegments}
+      <${Field} label="Partition segments" name="segments" pattern="[0-9]+" placeholder="None"
         hint="With the prefix chat/ and 1, all keys under chat/ROOM/ are stored in one partition."
         value=${segments} onInput=${(event) => setSegments(event.target.value)} />
-      ${segments !== '' && !hadSegments && html`
+      ${changesSchema && html`
         <${Notice} tone="warning">
-          Partition keys need a prefix without keys, and also apply to all longer prefixes.
-          <label class="check"><input type="checkbox" required />I understand that partition keys are permanent</label>
+          The consistency, the type and the partition segments can change only while the prefix has no keys.
         <//>`}
       ${consistency !== 'strong' && html`
         <div class="field-row">${quorum('Read quorum', 'r')}${quorum('Write quorum', 'w')}</div>
@@ -172,9 +160,9 @@ function NamespaceForm({ namespace, all, onSaved }) {
         ${!type && select('Plain writes', 'blind_writes', ['overwrite', 'sibling', 'reject'])}
         ${select('Compression', 'compression', ['none', 'lz4', 'zstd'])}
       </div>
-      <${Field} label="Default TTL" name="ttl" pattern=${DURATION_PATTERN} placeholder="None"
-        hint="For example 30s, 10m or 7d."
-        defaultValue=${old.ttl_ms && duration(old.ttl_ms)} />
+      <${Field} label="Default TTL" name="ttl" pattern=${`none|${DURATION_PATTERN}`} placeholder="Inherited"
+        hint="For example 30s, 10m, 7d or none."
+        defaultValue=${ttlOf(old)} />
       <${Field} label="Quota in bytes" name="quota" pattern="[0-9]+" placeholder="Unlimited"
         defaultValue=${old.max_bytes} />
       <${Field} label="Indexes"

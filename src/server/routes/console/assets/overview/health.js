@@ -22,6 +22,7 @@ export function assess({ cluster, nodes, ring, hasReports }) {
   const unavailable = unavailableKeys(nodes);
   const differences = (cluster?.setting_differences ?? []).map(noteOnSetting);
   const notes = [...unavailable, ...differences, ...(hasReports ? nodes.filter(isUp).flatMap(notesOn) : [])];
+  for (const warning of cluster?.limited_quorums ?? []) notes.push(`The ${warning}.`);
   const blocked = cluster?.layout_blocked;
   if (blocked) notes.push(`The layout change waits for ${listed(blocked.nodes)}. Remedy: ${blocked.remedy}.`);
   if (spare < 0)
