@@ -1,9 +1,9 @@
 //! Tests for running out of file descriptors. They change a process-wide limit, so they need their own test binary.
 
+use dunlin_host::data_dir::disk::RealDisk;
 use dunlin_host::process::open_files::{DescriptorBudget, OpenFiles};
 use dunlin_model::causal::{Actor, Dot, DotSet};
 use dunlin_model::ring::PartitionId;
-use dunlin_runtime::storage::disk::RealDisk;
 use dunlin_store::{AppendError, Body, InitialState, OpenOptions, OpenOutcome, Record, open};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

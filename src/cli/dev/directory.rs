@@ -5,6 +5,7 @@ use crate::cluster::{
 };
 use anyhow::{Result, anyhow, bail};
 use dunlin_api::Consistency;
+use dunlin_host::data_dir::disk::RealDisk;
 use dunlin_host::data_dir::identity::load_node_id;
 use dunlin_host::data_dir::policies::load_policies;
 use dunlin_host::process::reserved_port::ReservedPort;
@@ -13,7 +14,6 @@ use dunlin_model::base::NodeId;
 use dunlin_model::policy::{PeerRules, Policies};
 use dunlin_model::ring::Partitioning;
 use dunlin_runtime::auth::ADMIN_TOKEN_FILE;
-use dunlin_runtime::storage::disk::RealDisk;
 use std::fs::{self, DirBuilder};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::os::unix::fs::DirBuilderExt;

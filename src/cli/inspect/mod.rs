@@ -5,7 +5,7 @@ mod as_json;
 use crate::process::exit::usage;
 use crate::process::stdout::OutputFormat;
 use anyhow::{Result, anyhow};
-use dunlin_runtime::storage::disk::RealDisk;
+use dunlin_host::data_dir::disk::RealDisk;
 use dunlin_runtime::storage::encryption::{KEY_VARIABLE, encryption, key_variable};
 use dunlin_store::{
     Closed, Encryption, Finding, FindingKind, Inconsistency, InspectDepth, InspectedSealed, InspectedSegment,

@@ -12,12 +12,12 @@ use crate::process::exit::usage;
 use crate::process::optimization;
 use crate::process::shutdown::{Parent, Signals, ignore_hangups, requests};
 use anyhow::{Result, anyhow};
+use dunlin_host::data_dir::disk::RealDisk;
 use dunlin_host::process::wall_clock::WallClock;
 use dunlin_host::settings::{Settings, Sources};
 #[cfg(feature = "otlp")]
 use dunlin_http::Traces;
 use dunlin_runtime::storage::backend::prepare_to_start;
-use dunlin_runtime::storage::disk::RealDisk;
 use overrides::Overrides;
 use pid_file::PidFile;
 use setup::Setup;

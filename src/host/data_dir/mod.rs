@@ -4,6 +4,7 @@
 //! Each file is replaced atomically, so a crash leaves either the old or the new contents.
 
 mod checksum;
+pub mod disk;
 pub mod identity;
 pub mod join_files;
 pub mod layouts;

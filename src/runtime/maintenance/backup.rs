@@ -1,7 +1,7 @@
 //! Backs up the data directory of a running or stopped node. See docs/guide/backup.md.
 
-use crate::storage::disk::RealDisk;
 use dunlin_host::data_dir::IN_MEMORY_FILE;
+use dunlin_host::data_dir::disk::RealDisk;
 use dunlin_host::data_dir::identity::{BACKED_UP_FILES, check_metadata};
 use dunlin_host::data_dir::join_files::JOINED_FILES;
 use dunlin_host::process::error::kind_of;

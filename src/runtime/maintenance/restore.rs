@@ -1,6 +1,6 @@
 //! Restores the backup of one node into a data directory. See docs/guide/backup.md.
 
-use crate::storage::disk::RealDisk;
+use dunlin_host::data_dir::disk::RealDisk;
 use dunlin_host::data_dir::identity::{check_metadata, load_node_id};
 use dunlin_store::{Disk, DiskErrorKind, Encryption, InspectDepth, OpenOutcome, RotationReason};
 use std::fs::{self, DirBuilder, File};

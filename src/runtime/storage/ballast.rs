@@ -1,6 +1,6 @@
 //! A file that occupies part of the reserve, so that other programs cannot take it.
 
-use super::disk::RealDisk;
+use dunlin_host::data_dir::disk::RealDisk;
 use dunlin_store::{Disk, FileName, Reserve};
 
 /// The ballast is created once the free space is below this many reserves. Until then it would only waste space.

@@ -10,7 +10,6 @@ mod append_queue;
 pub mod backend;
 pub(crate) mod ballast;
 mod batch_yield;
-pub mod disk;
 pub mod encryption;
 pub(crate) mod flusher;
 pub(crate) mod handle;

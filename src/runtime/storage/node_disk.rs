@@ -1,7 +1,7 @@
 //! The disk of a running node, which is its data directory or memory.
 
 use super::ballast;
-use super::disk::{RealDisk, RealFile};
+use dunlin_host::data_dir::disk::{RealDisk, RealFile};
 use dunlin_store::{Disk, DiskError, DiskErrorKind, FileName, MemoryDisk, MemoryFile, Reserve};
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -3,10 +3,10 @@
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
 use crate::support::process::wait_for;
 use dunlin_client::Request;
+use dunlin_host::data_dir::disk::RealDisk;
 use dunlin_model::base::Key;
 use dunlin_model::causal::{Actor, Dot, DotSet};
 use dunlin_model::ring::{PartitionId, Partitioning};
-use dunlin_runtime::storage::disk::RealDisk;
 use dunlin_store::{Body, OpenOptions, Record, open};
 use std::path::Path;
 use std::sync::Arc;

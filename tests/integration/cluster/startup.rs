@@ -2,10 +2,10 @@
 
 use crate::support::manual_cluster::{Cluster, free_port_pair};
 use crate::support::process::{dunlin, status_and_last_line};
+use dunlin_host::data_dir::disk::RealDisk;
 use dunlin_model::base::ClusterVersion;
 use dunlin_model::causal::{Actor, DotSet};
 use dunlin_model::ring::{Layout, PartitionId};
-use dunlin_runtime::storage::disk::RealDisk;
 use dunlin_store::{Body, CodecOptions, Disk, Encryption, OpenOptions, Record, SecretKey, open};
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};

@@ -1,7 +1,7 @@
 //! The store's [`Disk`] trait implemented on a real file system.
 
-use dunlin_host::platform::platform;
-use dunlin_host::process::error::kind_of;
+use crate::platform::platform;
+use crate::process::error::kind_of;
 use dunlin_store::{Disk, DiskError, DiskErrorKind, FileName};
 use rustix::fs::FlockOperation;
 use rustix::io::Errno;
