@@ -67,11 +67,11 @@ use tokio::sync::{mpsc, watch};
 pub async fn run(settings: Settings, clock: WallClock, shutdown: mpsc::Receiver<()>) -> Result<(), ServeError> {
     let settings = fit_settings(settings);
     OpenFiles::prepare_node(&settings);
+    let disk = open_data_directory(&settings)?;
     let identity = NodeIdentity::load(&settings, clock())?;
     let boot_id = rand::random::<u64>();
     let certificates = CertificateWatcher::new(&settings.tls);
     let tls = initial_tls(&settings, &identity)?;
-    let disk = open_data_directory(&settings)?;
     let (authenticator, admin) = create_authenticator(&settings, &identity);
     let store = open_store(&settings, Arc::clone(&disk), compression(&settings, &authenticator), &identity)?;
     let sharding = sharding(&settings, identity.layout.partitioning);
@@ -79,7 +79,7 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: mpsc::Receiver<
     let (http, http_address) = listen(settings.node.http_address)?;
 
     let me = own_identity(&settings, &identity, store.recovered.actor, http_address)?;
-    let (layouts, runs) = start_run(&settings, &identity, &store, boot_id)?;
+    let (layouts, runs) = start_run(&identity, &store, boot_id)?;
     let layouts = LayoutReplicator::new(identity.node, LayoutTimings::default(), layouts, entropy());
     let view = initial_view(&identity, &layouts);
     let (snapshots, cluster) = watch::channel(initial_snapshot(&view, &identity, NodeSettings::load(&settings)?));
@@ -120,6 +120,7 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: mpsc::Receiver<
         control: control.clone(),
         transport,
         received,
+        directory: identity.directory.clone(),
         disk,
         store,
         metrics: Arc::clone(&metrics),
@@ -129,7 +130,7 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: mpsc::Receiver<
     let access = AccessAdmin::new(control.clone(), Arc::clone(&authenticator), clock.clone());
     secure_remote_access(&settings, &identity, &authenticator, &access).await?;
     state.tls = http_tls;
-    add_cluster_services(&mut state, access, control, cluster, &drivers, &settings);
+    add_cluster_services(&mut state, access, control, cluster, &drivers, &settings, &identity);
     state.admin_services.insert(admission);
     state.admin_services.insert(history);
     state.admin_services.insert(issuer);
@@ -156,11 +157,12 @@ fn add_cluster_services(
     cluster: watch::Receiver<Arc<ClusterSnapshot>>,
     drivers: &Drivers,
     settings: &Settings,
+    identity: &NodeIdentity,
 ) {
     let services = &mut state.admin_services;
     services.insert(Arc::new(access));
     services.insert(Arc::new(PrefixAdmin::new(control.clone(), cluster.clone(), settings)));
-    services.insert(Arc::new(LayoutService::new(control, cluster, drivers, settings)));
+    services.insert(Arc::new(LayoutService::new(control, cluster, drivers, settings, &identity.directory)));
     services.insert(Arc::clone(&drivers.reports));
 }
 
@@ -266,7 +268,7 @@ fn start_issuer(
     admission: &Arc<AdmissionService>,
     transport: &Transport,
 ) -> Result<Arc<JoinServer>, ServeError> {
-    let issuer = JoinServer::open(settings, (identity.node, identity.layout.cluster), Arc::clone(admission))?;
+    let issuer = JoinServer::open(settings, identity, Arc::clone(admission))?;
     transport.set_join_handler(Arc::clone(&issuer).handler());
     Ok(issuer)
 }

@@ -1,13 +1,12 @@
 //! The output of `dunlin inspect --json`.
 
-use super::describe_inconsistency;
-use dunlin_store::{
-    Closed, Durability, InspectedSealed, InspectedSegment, Inspection, LockedFiles, OpenOutcome, Sequence,
-};
+use super::{Report, describe_inconsistency};
+use dunlin_store::{Closed, Durability, InspectedSealed, InspectedSegment, LockedFiles, OpenOutcome, Sequence};
 use serde_json::{Value, json};
 
 /// Converts an inspection to JSON.
-pub(super) fn as_json(inspection: &Inspection) -> Value {
+pub(super) fn as_json(report: &Report) -> Value {
+    let inspection = &report.store;
     let LockedFiles { segments: locked_segments, key_files: locked_key_files } = inspection.locked;
     let manifest = inspection.manifest.as_ref().map(|manifest| {
         let durability = match manifest.durability {
@@ -29,7 +28,8 @@ pub(super) fn as_json(inspection: &Inspection) -> Value {
         json!({"partitions": partitions, "kinds": contents.kinds, "undecodable": not_understood})
     });
     json!({
-        "corrupt": inspection.is_corrupt(),
+        "corrupt": report.is_corrupt(),
+        "damaged_files": report.damage.iter().map(ToString::to_string).collect::<Vec<_>>(),
         "manifest": manifest,
         "opening": {"actor": opening, "reason": reason},
         "records": {"last": inspection.last, "durable": inspection.durable, "lost": inspection.lost},

@@ -5,12 +5,13 @@ mod as_json;
 use crate::process::exit::usage;
 use crate::process::stdout::OutputFormat;
 use anyhow::{Result, anyhow};
+use dunlin_host::data_dir::DataDir;
 use dunlin_host::data_dir::disk::RealDisk;
 use dunlin_runtime::storage::encryption::{KEY_VARIABLE, encryption, key_variable};
+use dunlin_state::{Damage, Scope, table};
 use dunlin_store::{
     Closed, Encryption, Finding, FindingKind, Inconsistency, InspectDepth, InspectedSealed, InspectedSegment,
-    Inspection, LockedFiles, OpenError, OpenOutcome, RotationReason, Sequence, inspect as inspect_plain,
-    inspect_encrypted,
+    Inspection, LockedFiles, OpenOutcome, RotationReason, Sequence, inspect as inspect_plain, inspect_encrypted,
 };
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -40,11 +41,11 @@ impl Inspect {
         let failed = |error: &dyn fmt::Display| anyhow!("{}: {error}", self.dir.display());
         let encryption = encryption(&self.encryption_key_file, key_variable().as_deref());
         let encryption = encryption.map_err(usage)?;
-        let report = inspect(&self.dir, encryption.as_ref(), depth).map_err(|error| failed(&error))?;
-        self.format.print(&as_json::as_json(&report.0), &report.to_string())?;
+        let report = inspect(&self.dir, encryption.as_ref(), depth)?;
+        self.format.print(&as_json::as_json(&report), &report.to_string())?;
         match depth {
-            _ if report.0.is_corrupt() => Err(failed(&"corruption found")),
-            InspectDepth::Records if report.0.locked != LockedFiles::default() => {
+            _ if report.is_corrupt() => Err(failed(&"corruption found")),
+            InspectDepth::Records if report.store.locked != LockedFiles::default() => {
                 Err(failed(&"verification is incomplete: no encryption key was given"))
             }
             _ => Ok(()),
@@ -52,26 +53,39 @@ impl Inspect {
     }
 }
 
-/// The text form of an inspection.
+/// The result of an inspection.
 #[derive(Debug)]
-pub(super) struct Report(Inspection);
+pub(super) struct Report {
+    store: Inspection,
+    /// The damaged files beside the store.
+    damage: Vec<Damage>,
+}
+
+impl Report {
+    fn is_corrupt(&self) -> bool {
+        self.store.is_corrupt() || !self.damage.is_empty()
+    }
+}
 
 /// Inspects a data directory without modifying it. The result is only exact if the node is stopped.
-pub(super) fn inspect(
-    directory: &Path,
-    encryption: Option<&Encryption>,
-    depth: InspectDepth,
-) -> Result<Report, OpenError> {
-    let disk = Arc::new(RealDisk::open_read_only(directory)?);
-    match encryption {
-        Some(encryption) => inspect_encrypted(&disk, encryption, depth).map(Report),
-        None => inspect_plain(&disk, depth).map(Report),
-    }
+pub(super) fn inspect(directory: &Path, encryption: Option<&Encryption>, depth: InspectDepth) -> Result<Report> {
+    let failed = |error: &dyn fmt::Display| anyhow!("{}: {error}", directory.display());
+    let disk = Arc::new(RealDisk::open_read_only(directory).map_err(|error| failed(&error))?);
+    let store = match encryption {
+        Some(encryption) => inspect_encrypted(&disk, encryption, depth),
+        None => inspect_plain(&disk, depth),
+    };
+    let store = store.map_err(|error| failed(&error))?;
+    let is_backup = store.outcome == OpenOutcome::NewActor { reason: RotationReason::Restored };
+    let scope = if is_backup { Scope::BackedUp } else { Scope::All };
+    // The exit status of a `ServeError` would be that of a node.
+    let damage = DataDir::open(directory).and_then(|files| files.check(scope)).map_err(|error| anyhow!("{error}"))?;
+    Ok(Report { store, damage })
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Report(inspection) = self;
+        let inspection = &self.store;
         match &inspection.manifest {
             Some(manifest) => {
                 let closed = match manifest.closed {
@@ -125,20 +139,32 @@ impl fmt::Display for Report {
             .inconsistencies
             .iter()
             .try_for_each(|found| writeln!(f, "found: {}", describe_inconsistency(found)))?;
-        match inspection.outcome {
-            OpenOutcome::New => writeln!(f, "on next start: a new store is created"),
-            OpenOutcome::SameActor => writeln!(f, "on next start: the node keeps its data and clocks"),
-            OpenOutcome::NewActor { reason } if reason.resets_clocks() => {
-                writeln!(
-                    f,
-                    "on next start: the node takes a new actor and bootstraps from the other replicas: {reason:?}"
-                )
-            }
-            OpenOutcome::NewActor { reason: RotationReason::Restored } => {
-                writeln!(f, "on next start: this is a backup, so the node takes a new actor and runs anti-entropy")
-            }
-            OpenOutcome::NewActor { reason } => writeln!(f, "on next start: the node takes a new actor: {reason:?}"),
+        write_next_start(f, self)
+    }
+}
+
+/// Reports the damaged files beside the store, and what a node would do with the directory.
+fn write_next_start(f: &mut fmt::Formatter<'_>, report: &Report) -> fmt::Result {
+    for damage in &report.damage {
+        writeln!(f, "found: {damage}")?;
+    }
+    match report.store.outcome {
+        _ if report.damage.iter().any(Damage::is_fatal) => writeln!(f, "on next start: the node refuses to start"),
+        OpenOutcome::New if report.damage.iter().any(|damage| *damage.spec == table::MANIFEST) => {
+            writeln!(
+                f,
+                "on next start: the node bootstraps from the other replicas, or refuses to start if it has no peer"
+            )
         }
+        OpenOutcome::New => writeln!(f, "on next start: a new store is created"),
+        OpenOutcome::SameActor => writeln!(f, "on next start: the node keeps its data and clocks"),
+        OpenOutcome::NewActor { reason } if reason.resets_clocks() => {
+            writeln!(f, "on next start: the node takes a new actor and bootstraps from the other replicas: {reason:?}")
+        }
+        OpenOutcome::NewActor { reason: RotationReason::Restored } => {
+            writeln!(f, "on next start: this is a backup, so the node takes a new actor and runs anti-entropy")
+        }
+        OpenOutcome::NewActor { reason } => writeln!(f, "on next start: the node takes a new actor: {reason:?}"),
     }
 }
 
@@ -229,7 +255,7 @@ mod tests {
         let dots = DotSet::from(Dot { actor: Actor(7), counter: 1 });
         log.append(&[Record { partition: PartitionId(3), body: Body::Abort { dots } }]).unwrap();
         assert!(text().contains("in use, or not closed cleanly") && text().contains("abort: 1"), "{}", text());
-        let json = as_json::as_json(&inspect(directory.path(), None, InspectDepth::Records).unwrap().0);
+        let json = as_json::as_json(&inspect(directory.path(), None, InspectDepth::Records).unwrap());
         assert_eq!((&json["contents"]["kinds"]["abort"], &json["records"]["last"]), (&1.into(), &1.into()));
         assert_eq!((&json["manifest"]["closed_cleanly"], &json["corrupt"]), (&false.into(), &false.into()));
         log.close().unwrap();

@@ -53,7 +53,8 @@ impl RealDisk {
         RealDisk::open_for(Access::ReadWrite, path.into())
     }
 
-    /// Opens an existing directory for reading only. Works on a read-only file system and while a node is running.
+    /// Opens an existing directory whose existing files are opened for reading only. Works on a read-only file system and
+    /// while a node is running.
     pub fn open_read_only(path: impl Into<PathBuf>) -> Result<Self, DiskError> {
         RealDisk::open_for(Access::Read, path.into())
     }

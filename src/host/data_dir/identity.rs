@@ -1,82 +1,47 @@
 //! Loads a node's identity from its data directory, and initializes the directory on the first start.
 
-use super::checksum::repair;
-use super::join_files::is_join_file;
-use super::layouts::{LAYOUTS_FILE, PROGRESS_FILE, load_layouts};
-use super::policies::{POLICIES_FILE, PolicyHistory, SavedPolicies, create_missing_policies, load_policies};
-use super::removal::{REMOVED_FILE, load_removal};
-use super::runs::RUNS_FILE;
-use super::{ADDRESSES_FILE, ADMIN_TOKEN_FILE, IN_MEMORY_FILE, SCRUB_POSITION_FILE, STAGED_CHANGES_FILE};
+use super::directory::DataDir;
+use super::disk::RealDisk;
+use super::layouts::load_layouts;
+use super::policies::{PolicyHistory, SavedPolicies, create_missing_policies};
+use super::removal::load_removal;
 use crate::process::error::ServeError;
 use crate::settings::Settings;
 use dunlin_core::control::{LayoutState, Removal};
 use dunlin_model::base::{ClusterId, NodeId, VersionRange, WallTime};
 use dunlin_model::policy::Policies;
 use dunlin_model::ring::Layout;
-use dunlin_store::{FileName, is_store_file};
-use rand::Rng;
+use dunlin_state::{Owner, StateFile, replace_files, table};
+use dunlin_store::{Disk, FileName, is_segment_file};
+use serde::{Deserialize, Serialize};
 use std::fs;
-use std::io::{ErrorKind, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The node's initial layout. It is copied from `cluster.layout_file` on the first start, after which that setting is
-/// ignored.
-pub const LAYOUT_FILE: &str = "layout.json";
+/// Copied from `cluster.layout_file` on the first start, after which that setting is ignored.
+const LAYOUT: StateFile<Layout> = StateFile::new(&table::LAYOUT);
+const ENDPOINT_SECRET: StateFile<EndpointSecret> = StateFile::new(&table::ENDPOINT_SECRET);
+const INCARNATION: StateFile<Incarnation> = StateFile::new(&table::INCARNATION);
 
 /// Marks a data directory as part of a new cluster. The store removes the file when it is created.
 pub(super) const GENESIS_FILE: &str = "genesis";
 
-/// The ids of the node and cluster that own the directory.
-pub const NODE_FILE: &str = "node";
+#[derive(Serialize, Deserialize)]
+struct EndpointSecret {
+    /// 64 bytes for the reset key and 8 for connection ids.
+    secret: Vec<u8>,
+}
 
-/// Keys of the QUIC endpoints. They are persistent so that a restarted node can reset its old connections.
-const ENDPOINT_SECRET_FILE: &str = "endpoint-secret";
-
-/// The SWIM incarnation number of the last start.
-pub(super) const INCARNATION_FILE: &str = "incarnation";
-
-/// The files that have a second copy, and those copies.
-const FILES_WITH_COPIES: [&str; 3] = [LAYOUTS_FILE, PROGRESS_FILE, POLICIES_FILE];
-const LAYOUTS_COPY: &str = "layouts.json.copy";
-const PROGRESS_COPY: &str = "layout-progress.json.copy";
-const POLICIES_COPY: &str = "policies.json.copy";
-
-/// The files that a backup includes. The endpoint secret, incarnation and addresses are regenerated after a restore.
-pub const BACKED_UP_FILES: [&str; 9] = [
-    NODE_FILE,
-    LAYOUT_FILE,
-    PROGRESS_FILE,
-    PROGRESS_COPY,
-    LAYOUTS_FILE,
-    LAYOUTS_COPY,
-    POLICIES_FILE,
-    POLICIES_COPY,
-    REMOVED_FILE,
-];
-
-/// Size of the endpoint secret: 64 bytes for the reset key and 8 for connection ids.
-const ENDPOINT_SECRET_BYTES: usize = 72;
-
-/// Returns whether the runtime creates a file with this name, including temporary `.new` files.
-pub fn is_own_file(name: &FileName) -> bool {
-    let name = name.0.strip_suffix(".new").unwrap_or(&name.0);
-    let not_backed_up = [
-        ENDPOINT_SECRET_FILE,
-        ADMIN_TOKEN_FILE,
-        INCARNATION_FILE,
-        RUNS_FILE,
-        ADDRESSES_FILE,
-        IN_MEMORY_FILE,
-        SCRUB_POSITION_FILE,
-        STAGED_CHANGES_FILE,
-    ];
-    BACKED_UP_FILES.contains(&name) || not_backed_up.contains(&name) || is_join_file(name)
+#[derive(Serialize, Deserialize)]
+struct Incarnation {
+    incarnation: u64,
 }
 
 /// The persistent state of a node outside its store.
 pub struct NodeIdentity {
+    /// The state files, for all later writes.
+    pub directory: DataDir,
     /// The node's id.
     pub node: NodeId,
     /// The newest known layout.
@@ -107,31 +72,43 @@ pub(crate) enum PriorMembership {
 }
 
 impl NodeIdentity {
-    /// Reads the data directory, creating any missing files on the first start.
+    /// Reads and repairs the data directory, creating any missing files on the first start. The caller must have locked it.
     pub fn load(settings: &Settings, wall: WallTime) -> Result<NodeIdentity, ServeError> {
-        let directory = &settings.node.data_dir;
-        create_data_dir(directory)?;
-        let (initial, first) = layout(settings, directory)?;
-        let layouts = load_layouts(directory)?.unwrap_or_else(|| LayoutState::new(Arc::new(initial)));
+        let directory = &DataDir::open(&settings.node.data_dir)?;
+        directory.check_startable()?;
+        let (layouts, first) = layouts(settings, directory)?;
         let layout = Layout::clone(layouts.newest());
         check(settings, &layout)?;
         let node = node_of(settings, &layout, directory)?;
-        let may_have_lost_data = first.is_some() && !directory.join(GENESIS_FILE).exists();
+        let is_new_cluster = directory.path().join(GENESIS_FILE).exists();
+        let may_have_lost_data = first.is_some() && !is_new_cluster;
         let past = if may_have_lost_data { PriorMembership::Possible } else { PriorMembership::None };
-        if may_have_lost_data && layout.nodes.len() == 1 && !has_store(directory)? {
-            return Err(lost_only_replica(settings, directory));
+        let is_alone = layout.nodes.iter().all(|member| member.id == node);
+        let has_had_only_store = is_alone && !is_new_cluster && directory.files().has_had(&table::MANIFEST);
+        if has_store(directory)? {
+            if may_have_lost_data {
+                return Err(lost_state_files(directory.path()));
+            }
+        } else if has_had_only_store || (may_have_lost_data && layout.nodes.len() == 1) {
+            return Err(lost_only_replica(settings, directory.path()));
         }
         bind_to_node(directory, node, &layout)?;
-        if let Some(text) = first {
-            write_durably(directory, LAYOUT_FILE, text.as_bytes())?;
+        // The node can run with one valid copy, and must start with a full disk.
+        let files = directory.files();
+        if let Err(error) = files.repair().and_then(|()| files.raise_version(layout.cluster_version)) {
+            tracing::error!(error = %directory.error(&error), "cannot repair the state files");
         }
-        if layout.nodes.iter().all(|member| member.id == node) {
+        if let Some(first) = first {
+            directory.save(&LAYOUT, &first)?;
+        }
+        if is_alone {
             create_missing_policies(directory, node, wall)?;
         }
-        let SavedPolicies { policies, history: policy_history } = load_policies(directory)?;
+        let SavedPolicies { policies, history: policy_history } = SavedPolicies::load(directory)?;
         let (reset_key, connection_key) = endpoint_secret(directory)?;
         let incarnation = next_incarnation(directory, wall)?;
         Ok(NodeIdentity {
+            directory: directory.clone(),
             node,
             layout,
             layouts,
@@ -146,23 +123,17 @@ impl NodeIdentity {
     }
 }
 
-/// Rewrites each missing or corrupt file that has a valid copy. The caller must have locked the directory.
-pub(super) fn repair_files(directory: &Path) {
-    for name in FILES_WITH_COPIES {
-        // The node can run with one valid file, and must start with a full disk.
-        if let Err(error) = repair(directory, name) {
-            tracing::error!(file = %directory.join(name).display(), %error, "cannot repair the file or its copy");
-        }
-    }
-}
-
 /// Checks that this binary supports the cluster version of the node's layouts, without changing a file.
 pub fn check_cluster_version(settings: &Settings) -> Result<(), ServeError> {
     let directory = &settings.node.data_dir;
     let supported = VersionRange::SUPPORTED;
     // A node that creates or joins a cluster has no layout yet. `NodeIdentity::load` reports the other errors.
-    let Ok((initial, first)) = layout(settings, directory) else { return Ok(()) };
-    let layouts = load_layouts(directory)?.unwrap_or_else(|| LayoutState::new(Arc::new(initial)));
+    let found = if directory.exists() {
+        DataDir::open(directory).and_then(|files| layouts(settings, &files))
+    } else {
+        configured_layouts(settings)
+    };
+    let Ok((layouts, first)) = found else { return Ok(()) };
     let version = layouts.newest().cluster_version;
     let may_be_outdated = layouts.is_recovering() || (first.is_some() && !directory.join(GENESIS_FILE).exists());
     let checked = if may_be_outdated { supported.check_at_least(version) } else { supported.check(version) };
@@ -171,22 +142,14 @@ pub fn check_cluster_version(settings: &Settings) -> Result<(), ServeError> {
 
 /// Returns the node and cluster that own the directory, or `None` if it is not initialized.
 pub fn load_node_id(directory: &Path) -> Result<Option<(NodeId, ClusterId)>, ServeError> {
-    let path = directory.join(NODE_FILE);
-    let text = match fs::read_to_string(&path) {
-        Ok(text) => text,
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(ServeError::from_io(&path, &error)),
-    };
-    let parsed =
-        text.trim().split_once(' ').and_then(|(node, cluster)| Some((node.parse().ok()?, cluster.parse().ok()?)));
-    let unread = || ServeError::Refused(format!("{}: expected a node id and a cluster id", path.display()));
-    parsed.map(Some).ok_or_else(unread)
+    Ok(DataDir::open(directory)?.owner()?.map(|owner| (owner.node, owner.cluster)))
 }
 
-/// Initializes the directory for a node that has just joined, with the cluster's current layout as JSON.
-pub fn save_identity(directory: &Path, (node, cluster): (NodeId, ClusterId), layout: &str) -> Result<(), ServeError> {
-    write_durably(directory, LAYOUT_FILE, layout.as_bytes())?;
-    write_durably(directory, NODE_FILE, format!("{node} {cluster}\n").as_bytes())
+/// Initializes the directory for a node that has just created or joined the cluster with this `layout`.
+pub fn save_identity(directory: &Path, node: NodeId, layout: &Layout) -> Result<(), ServeError> {
+    let directory = DataDir::open(directory)?;
+    directory.initialize(Owner { node, cluster: layout.cluster }, layout.cluster_version)?;
+    directory.save(&LAYOUT, layout)
 }
 
 /// Marks the directory as that of a new cluster's only node, which has no data to copy.
@@ -196,24 +159,9 @@ pub fn mark_as_new_cluster(directory: &Path, cluster: ClusterId) -> Result<(), S
 
 /// Returns whether the directory's node was in the layout from its first start, and therefore did not join.
 pub fn is_founder(directory: &Path) -> Result<bool, ServeError> {
-    let layout = load_initial_layout(directory)?;
-    Ok(load_node_id(directory)?.is_some_and(|(node, _)| layout.node(node).is_some()))
-}
-
-/// Checks that an initialized directory has a readable identity, layouts and policies.
-pub fn check_metadata(directory: &Path) -> Result<(), ServeError> {
-    if load_node_id(directory)?.is_some() {
-        load_initial_layout(directory)?;
-    }
-    load_layouts(directory)?;
-    load_policies(directory).map(drop)
-}
-
-fn load_initial_layout(directory: &Path) -> Result<Layout, ServeError> {
-    let path = directory.join(LAYOUT_FILE);
-    let text = fs::read_to_string(&path).map_err(|error| ServeError::from_io(&path, &error))?;
-    serde_json::from_str(&text)
-        .map_err(|error| ServeError::Refused(format!("{}: invalid layout: {error}", path.display())))
+    let directory = DataDir::open(directory)?;
+    let saved = directory.owner()?.zip(directory.load(&LAYOUT)?);
+    Ok(saved.is_some_and(|(owner, layout)| layout.node(owner.node).is_some()))
 }
 
 /// Creates the data directory if it does not exist.
@@ -226,21 +174,19 @@ pub fn create_data_dir(directory: &Path) -> Result<(), ServeError> {
     })
 }
 
-/// Loads the saved layout or, on the first start, the configured one. The latter is returned with its text, to be saved
+/// Loads the saved layouts or, on the first start, the configured layout. The latter is also returned by itself, to be saved
 /// after validation.
-fn layout(settings: &Settings, directory: &Path) -> Result<(Layout, Option<String>), ServeError> {
-    let saved = directory.join(LAYOUT_FILE);
-    let (path, text, first) = match fs::read_to_string(&saved) {
-        Ok(text) => (&saved, text, false),
-        Err(error) if error.kind() == ErrorKind::NotFound => {
-            let path = &settings.cluster.layout_file;
-            (path, fs::read_to_string(path).map_err(|error| no_first_layout(directory, path, &error))?, true)
-        }
-        Err(error) => return Err(ServeError::from_io(&saved, &error)),
-    };
+fn layouts(settings: &Settings, directory: &DataDir) -> Result<(LayoutState, Option<Layout>), ServeError> {
+    let Some(initial) = directory.load(&LAYOUT)? else { return configured_layouts(settings) };
+    Ok((load_layouts(directory)?.unwrap_or_else(|| LayoutState::new(Arc::new(initial))), None))
+}
+
+fn configured_layouts(settings: &Settings) -> Result<(LayoutState, Option<Layout>), ServeError> {
+    let path = &settings.cluster.layout_file;
+    let text = fs::read_to_string(path).map_err(|error| no_first_layout(&settings.node.data_dir, path, &error))?;
     let layout: Layout = serde_json::from_str(&text)
         .map_err(|error| ServeError::Refused(format!("{}: invalid layout: {error}", path.display())))?;
-    Ok((layout, first.then_some(text)))
+    Ok((LayoutState::new(Arc::new(layout.clone())), Some(layout)))
 }
 
 /// Explains a missing initial layout. A node that is configured for a cluster never creates another one.
@@ -257,41 +203,44 @@ fn no_first_layout(directory: &Path, path: &Path, error: &std::io::Error) -> Ser
     ))
 }
 
-pub(super) fn has_store(directory: &Path) -> Result<bool, ServeError> {
-    let entries = fs::read_dir(directory).and_then(Iterator::collect::<std::io::Result<Vec<_>>>);
-    let entries = entries.map_err(|error| ServeError::from_io(directory, &error))?;
-    Ok(entries.iter().any(|entry| is_store_file(&FileName(entry.file_name().to_string_lossy().into_owned()))))
+pub(super) fn has_store(directory: &DataDir) -> Result<bool, ServeError> {
+    let names = directory.files().disk().list().map_err(|error| directory.error(&error.into()))?;
+    let is_log = |name: &FileName| is_segment_file(name) && !name.0.ends_with(".new");
+    Ok(names.iter().any(|name| name.0 == table::MANIFEST.name || is_log(name)))
 }
 
-/// Explains why the only node of an initial layout cannot start without its data. It would report existing keys as
+fn lost_state_files(directory: &Path) -> ServeError {
+    let directory = directory.display();
+    ServeError::Refused(format!("{directory} has a store, but its state files are missing. {}", table::LAYOUT.advice))
+}
+
+/// Explains why the only node of a layout cannot start without its data. It would report existing keys as
 /// absent, and accept writes that any nodes added since would never receive.
 fn lost_only_replica(settings: &Settings, directory: &Path) -> ServeError {
     let directory = directory.display();
     let name = &settings.node.name;
     ServeError::Refused(format!(
-        "{directory} has no data, but {name:?} belongs to an existing cluster whose initial layout has no other \
+        "{directory} has no data, but {name:?} belongs to an existing cluster whose layout has no other \
          node to copy data from. Restore the directory or a backup of it. If the cluster now has other nodes, \
          join under a new name with a ticket from `dunlin cluster invite`, then run `dunlin cluster replace`. \
-         To start empty, run `dunlin cluster init`; if node.data_dir is not the directory that it created, copy \
-         the file `genesis` from there"
+         To start empty, create a new cluster. If node.data_dir is not the directory that `dunlin cluster init` \
+         created, copy the file `genesis` from there"
     ))
 }
 
 /// Records or verifies the directory's owner. Another node that used the directory would treat partitions as complete
 /// although it has none of their data.
-fn bind_to_node(directory: &Path, node: NodeId, layout: &Layout) -> Result<(), ServeError> {
-    let path = directory.join(NODE_FILE);
-    let expected = format!("{node} {}\n", layout.cluster);
-    match fs::read_to_string(&path) {
-        Ok(text) if text == expected => Ok(()),
-        Ok(text) => Err(ServeError::Refused(format!(
+fn bind_to_node(directory: &DataDir, node: NodeId, layout: &Layout) -> Result<(), ServeError> {
+    let expected = Owner { node, cluster: layout.cluster };
+    match directory.owner()? {
+        Some(owner) if owner == expected => Ok(()),
+        Some(owner) => Err(ServeError::Refused(format!(
             "{}: this data directory belongs to node {}, but node.name selects node {node}. To replace a node, \
              join under a new name and run `dunlin cluster replace`",
-            directory.display(),
-            text.trim()
+            directory.path().display(),
+            String::from(owner)
         ))),
-        Err(error) if error.kind() == ErrorKind::NotFound => write_durably(directory, NODE_FILE, expected.as_bytes()),
-        Err(error) => Err(ServeError::from_io(&path, &error)),
+        None => directory.initialize(expected, layout.cluster_version),
     }
 }
 
@@ -315,16 +264,16 @@ fn check(settings: &Settings, layout: &Layout) -> Result<(), ServeError> {
 
 /// Returns the id of the layout's node named `node.name`. Falls back to the directory's owner if that node is not in
 /// the layout, because it has only just joined or has left.
-fn node_of(settings: &Settings, layout: &Layout, directory: &Path) -> Result<NodeId, ServeError> {
+fn node_of(settings: &Settings, layout: &Layout, directory: &DataDir) -> Result<NodeId, ServeError> {
     let name = &settings.node.name;
-    let node = match (layout.node_named(name), load_node_id(directory)?) {
+    let node = match (layout.node_named(name), directory.owner()?) {
         (Some(node), _) => node.id,
-        (None, Some((node, _))) if layout.node(node).is_none() => node,
-        (None, Some((node, _))) => {
+        (None, Some(Owner { node, .. })) if layout.node(node).is_none() => node,
+        (None, Some(Owner { node, .. })) => {
             let called = layout.node(node).map_or("", |node| &node.name);
             return Err(ServeError::Refused(format!(
                 "{}: this data directory belongs to node {called:?} ({node}), but node.name is {name:?}",
-                directory.display()
+                directory.path().display()
             )));
         }
         (None, None) if settings.tls.self_issued => id_from_name(layout.cluster, name),
@@ -345,59 +294,33 @@ fn id_from_name(cluster: ClusterId, name: &str) -> NodeId {
     NodeId(xxhash_rust::xxh3::xxh3_64(format!("{cluster} {name}").as_bytes()))
 }
 
-fn endpoint_secret(directory: &Path) -> Result<([u8; 64], u64), ServeError> {
-    let path = directory.join(ENDPOINT_SECRET_FILE);
-    let bytes = match fs::read(&path) {
-        Ok(bytes) => bytes,
-        Err(error) if error.kind() == ErrorKind::NotFound => {
-            let mut bytes = vec![0; ENDPOINT_SECRET_BYTES];
-            rand::rng().fill_bytes(&mut bytes);
-            write_durably(directory, ENDPOINT_SECRET_FILE, &bytes)?;
-            bytes
-        }
-        Err(error) => return Err(ServeError::from_io(&path, &error)),
-    };
-    let split = bytes.split_first_chunk::<64>().and_then(|(reset, rest)| Some((*reset, rest.first_chunk::<8>()?)));
-    let (reset, connection) = split.ok_or_else(|| {
-        let path = path.display();
-        ServeError::Refused(format!("{path}: expected {ENDPOINT_SECRET_BYTES} bytes; delete the file to regenerate it"))
-    })?;
-    Ok((reset, u64::from_le_bytes(*connection)))
+fn endpoint_secret(directory: &DataDir) -> Result<([u8; 64], u64), ServeError> {
+    if let Some(EndpointSecret { secret }) = directory.load(&ENDPOINT_SECRET)?
+        && let Some((reset, rest)) = secret.split_first_chunk()
+        && let Some(connection) = rest.first_chunk()
+    {
+        return Ok((*reset, u64::from_le_bytes(*connection)));
+    }
+    let reset: [u8; 64] = rand::random();
+    let connection: u64 = rand::random();
+    directory
+        .save(&ENDPOINT_SECRET, &EndpointSecret { secret: [reset.as_slice(), &connection.to_le_bytes()].concat() })?;
+    Ok((reset, connection))
 }
 
 /// Saves and returns an incarnation number above that of the previous start. Using the wall clock also puts it above
 /// the numbers used in refutations since then. If the clock went backwards, the failure detector refutes again.
-fn next_incarnation(directory: &Path, wall: WallTime) -> Result<u64, ServeError> {
-    let path = directory.join(INCARNATION_FILE);
-    let before = match fs::read_to_string(&path) {
-        Ok(text) => text.trim().parse::<u64>().unwrap_or(0),
-        Err(error) if error.kind() == ErrorKind::NotFound => 0,
-        Err(error) => return Err(ServeError::from_io(&path, &error)),
-    };
+fn next_incarnation(directory: &DataDir, wall: WallTime) -> Result<u64, ServeError> {
+    let before = directory.load(&INCARNATION)?.map_or(0, |saved| saved.incarnation);
     let incarnation = wall.0.max(before.saturating_add(1));
-    write_durably(directory, INCARNATION_FILE, incarnation.to_string().as_bytes())?;
+    directory.save(&INCARNATION, &Incarnation { incarnation })?;
     Ok(incarnation)
 }
 
-/// Replaces a file atomically and durably. A crash leaves either the old or the new contents.
+/// Replaces a plain file atomically and durably. A crash leaves either the old or the new contents.
 pub fn write_durably(directory: &Path, name: &str, bytes: &[u8]) -> Result<(), ServeError> {
-    replace_file(directory, name, bytes).map_err(|error| ServeError::from_io(&directory.join(name), &error))
-}
-
-/// Like [`write_durably`], but returns the operating system's error.
-pub(super) fn replace_file(directory: &Path, name: &str, bytes: &[u8]) -> std::io::Result<()> {
-    let path = directory.join(name);
-    let scratch = directory.join(format!("{name}.new"));
-    // A leftover file may belong to another user. If it cannot be removed, opening it reports any error that matters.
-    let _ = fs::remove_file(&scratch);
-    let mut file = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&scratch)?;
-    if let Err(error) = file.write_all(bytes).and_then(|()| file.sync_all()).and_then(|()| fs::rename(&scratch, &path))
-    {
-        // A partial file would keep the last free space of a full disk. The first error matters more than that of the removal.
-        let _ = fs::remove_file(&scratch);
-        return Err(error);
-    }
-    fs::File::open(directory)?.sync_all()
+    let replaced = RealDisk::open(directory).and_then(|disk| replace_files(&disk, &[(name, bytes)]));
+    replaced.map_err(|error| ServeError::from_state(directory, &error.into()))
 }
 
 #[cfg(test)]
@@ -406,8 +329,8 @@ mod tests {
 
     #[test]
     fn incarnation_increases_even_if_the_clock_goes_backwards() {
-        let directory = tempfile::tempdir().unwrap();
-        let start = |wall| next_incarnation(directory.path(), WallTime(wall)).unwrap();
+        let (_home, directory) = DataDir::temporary();
+        let start = |wall| next_incarnation(&directory, WallTime(wall)).unwrap();
         assert_eq!([1_000, 1_000, 7, 5_000].map(start), [1_000, 1_001, 1_002, 5_000]);
     }
 
@@ -415,7 +338,7 @@ mod tests {
     fn failed_replacement_leaves_no_temporary_file() {
         let directory = tempfile::tempdir().unwrap();
         fs::create_dir(directory.path().join("a")).unwrap();
-        assert!(replace_file(directory.path(), "a", b"contents").is_err());
+        assert!(write_durably(directory.path(), "a", b"contents").is_err());
         assert!(!directory.path().join("a.new").exists());
     }
 }

@@ -3,26 +3,19 @@
 //! `layouts.json` is a snapshot of the whole state. A later state with no new layout is saved in
 //! the much smaller `layout-progress.json`, which applies only to the snapshot whose id it has.
 
-use super::checksum::{REMEDY, is_intact, read_or_copy, write_with_copy};
+use super::directory::DataDir;
 use super::identity::{NodeIdentity, PriorMembership};
 use crate::process::error::ServeError;
 use dunlin_core::control::{DiskLoss, LayoutProgress, LayoutState};
+use dunlin_state::{Contents, StateFile, table};
 use dunlin_store::{OpenOutcome, Recovered};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Created at the first layout change. From then on it takes precedence over `layout.json`.
-pub(crate) const LAYOUTS_FILE: &str = "layouts.json";
-
-/// The changes since the snapshot in [`LAYOUTS_FILE`].
-pub(crate) const PROGRESS_FILE: &str = "layout-progress.json";
-
-/// The format version of both files. Other formats are rejected, because they may hold Paxos promises that this version would
-/// ignore.
-const FORMAT: u32 = 1;
+const SNAPSHOT: StateFile<WithId<LayoutState>> = StateFile::new(&table::LAYOUTS);
+const PROGRESS: StateFile<WithId<LayoutProgress>> = StateFile::new(&table::LAYOUT_PROGRESS);
 
 /// Interval between attempts to save while the disk is full.
 const PAUSE_WHILE_FULL: Duration = Duration::from_secs(1);
@@ -30,34 +23,43 @@ const PAUSE_WHILE_FULL: Duration = Duration::from_secs(1);
 /// The error that currently prevents saving the layouts, if any.
 pub type PersistStall = watch::Sender<Option<String>>;
 
+/// The contents of either file.
 #[derive(Serialize)]
-struct FileContents<'a, T> {
+struct WithId<T> {
     #[serde(flatten)]
-    header: Header,
+    id: SnapshotId,
     #[serde(flatten)]
-    body: &'a T,
+    body: T,
 }
 
-/// The part of a file that is parsed first.
-#[derive(Debug, Serialize, Deserialize)]
-struct Header {
-    format: u32,
-    /// A random number. Absent in a snapshot that no progress can follow.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+struct SnapshotId {
+    /// A random number. A snapshot without one has no progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     snapshot_id: Option<u64>,
+}
+
+impl<T: Serialize + DeserializeOwned> Contents for WithId<T> {
+    fn to_json(&self) -> serde_json::Result<String> {
+        serde_json::to_string(self)
+    }
+
+    fn from_json(text: &str) -> serde_json::Result<Self> {
+        Ok(WithId { id: serde_json::from_str(text)?, body: serde_json::from_str(text)? })
+    }
 }
 
 /// Saves successive layout states.
 #[derive(Debug)]
 pub struct LayoutWriter {
-    directory: PathBuf,
-    /// The last snapshot that this process has saved with an id.
+    directory: DataDir,
+    /// The last snapshot that this process has saved, with its id.
     snapshot: Option<(u64, LayoutState)>,
 }
 
 impl LayoutWriter {
     /// Creates the writer for a data directory. Its first save is a snapshot.
-    pub fn new(directory: PathBuf) -> Self {
+    pub fn new(directory: DataDir) -> Self {
         Self { directory, snapshot: None }
     }
 
@@ -72,43 +74,31 @@ impl LayoutWriter {
         if progress.is_none() {
             self.snapshot = Some((rand::random(), state.clone()));
         }
-        let snapshot_id = self.snapshot.as_ref().map(|(id, _)| *id);
+        let id = SnapshotId { snapshot_id: self.snapshot.as_ref().map(|(id, _)| *id) };
         let directory = self.directory.clone();
-        let attempt = move || match &progress {
-            Some(progress) => save(&directory, PROGRESS_FILE, snapshot_id, progress),
-            None => save(&directory, LAYOUTS_FILE, snapshot_id, &state),
+        let attempt = move || {
+            directory.files().raise_version(state.newest().cluster_version).map_err(|error| directory.error(&error))?;
+            match &progress {
+                Some(progress) => directory.save(&PROGRESS, &WithId { id, body: progress.clone() }),
+                None => directory.save(&SNAPSHOT, &WithId { id, body: state.clone() }),
+            }
         };
         async move { retry_while_full("layouts", attempt, &stall).await }
     }
 }
 
-/// Loads the layout state, or returns `None` if none was saved. Fails if a file and its copy are corrupt, or if there
-/// is progress without a snapshot.
-pub fn load_layouts(directory: &Path) -> Result<Option<LayoutState>, ServeError> {
-    // A running node saves its first snapshot before any progress, so this order never finds only the progress.
-    let progress = load::<LayoutProgress>(directory, PROGRESS_FILE)?;
-    let Some((header, snapshot)) = load::<LayoutState>(directory, LAYOUTS_FILE)? else {
-        if progress.is_some() {
-            return Err(unusable(&directory.join(LAYOUTS_FILE), &ParseError::Missing));
+/// Loads the layout state, or returns `None` if none was saved.
+pub(super) fn load_layouts(directory: &DataDir) -> Result<Option<LayoutState>, ServeError> {
+    let Some(snapshot) = directory.load(&SNAPSHOT)? else { return Ok(None) };
+    match directory.load(&PROGRESS)? {
+        Some(progress) if progress.id == snapshot.id => {
+            snapshot.body.with_progress(&progress.body).map(Some).map_err(|why| {
+                let spec = table::LAYOUT_PROGRESS;
+                ServeError::Refused(format!("{}: {why}. {}", directory.path().join(spec.name).display(), spec.advice))
+            })
         }
-        return Ok(None);
-    };
-    match progress {
-        Some((Header { snapshot_id, .. }, progress)) if snapshot_id == header.snapshot_id => {
-            snapshot.with_progress(&progress).map(Some).map_err(|why| unusable(&directory.join(PROGRESS_FILE), &why))
-        }
-        _ => Ok(Some(snapshot)),
+        _ => Ok(Some(snapshot.body)),
     }
-}
-
-fn load<T: DeserializeOwned>(directory: &Path, name: &str) -> Result<Option<(Header, T)>, ServeError> {
-    let path = directory.join(name);
-    let text = read_or_copy(directory, name).map_err(|error| ServeError::from_io(&path, &error))?;
-    text.map(|text| parse(&text).map_err(|why| unusable(&path, &why))).transpose()
-}
-
-fn unusable(path: &Path, why: &dyn std::error::Error) -> ServeError {
-    ServeError::Refused(format!("{}: {why}. {REMEDY}", path.display()))
 }
 
 /// Returns the layout state for the first run in a directory, after accounting for state that the node may have lost.
@@ -116,7 +106,6 @@ fn unusable(path: &Path, why: &dyn std::error::Error) -> ServeError {
 /// State may be lost if the store was restored from a backup, or is new in an existing cluster. Such a store has a
 /// provisional actor. The result is saved before the node acts on it.
 pub(super) fn layouts_after_recovery(
-    directory: &Path,
     identity: &NodeIdentity,
     recovered: &Recovered,
 ) -> Result<LayoutState, ServeError> {
@@ -129,7 +118,7 @@ pub(super) fn layouts_after_recovery(
         (OpenOutcome::New, PriorMembership::Possible) => layouts.after_loss(DiskLoss::Empty),
         _ => layouts.after_loss(DiskLoss::Restored),
     };
-    save(directory, LAYOUTS_FILE, None, &layouts)?;
+    identity.directory.save(&SNAPSHOT, &WithId { id: SnapshotId { snapshot_id: None }, body: layouts.clone() })?;
     Ok(layouts)
 }
 
@@ -157,46 +146,12 @@ pub(super) async fn retry_while_full(
     Ok(())
 }
 
-/// Atomically replaces the file `name`.
-fn save(directory: &Path, name: &str, snapshot_id: Option<u64>, body: &impl Serialize) -> Result<(), ServeError> {
-    let text = serialize(snapshot_id, body).map_err(|error| ServeError::Failed(error.to_string()))?;
-    write_with_copy(directory, name, &text).map_err(|error| ServeError::from_io(&directory.join(name), &error))
-}
-
-fn serialize(snapshot_id: Option<u64>, body: &impl Serialize) -> serde_json::Result<String> {
-    serde_json::to_string(&FileContents { header: Header { format: FORMAT, snapshot_id }, body })
-}
-
-#[derive(Debug, thiserror::Error)]
-enum ParseError {
-    #[error("invalid layouts file: {0}")]
-    Json(#[from] serde_json::Error),
-    #[error(
-        "unsupported format {0}; this version reads format {FORMAT}. Use the release of Dunlin that wrote this directory"
-    )]
-    Format(u32),
-    #[error("the checksum does not match")]
-    Checksum,
-    #[error("the file and its copy are missing, although the node has changed its layout")]
-    Missing,
-}
-
-fn parse<T: DeserializeOwned>(text: &str) -> Result<(Header, T), ParseError> {
-    let header: Header = serde_json::from_str(text)?;
-    if header.format != FORMAT {
-        return Err(ParseError::Format(header.format));
-    }
-    if !is_intact(text) {
-        return Err(ParseError::Checksum);
-    }
-    Ok((header, serde_json::from_str(text)?))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use dunlin_model::ring::Layout;
     use std::fs;
+    use std::path::Path;
 
     /// A file in the current format, which later versions must be able to read.
     const GOLDEN: &str = include_str!("../../../tests/golden/layouts-1.json");
@@ -204,8 +159,13 @@ mod tests {
     /// Progress since [`GOLDEN`].
     const GOLDEN_PROGRESS: &str = include_str!("../../../tests/golden/v3/layout-progress.json");
 
-    fn parse(text: &str) -> Result<LayoutState, ParseError> {
-        super::parse(text).map(|(_, state)| state)
+    fn parse(text: &str) -> serde_json::Result<LayoutState> {
+        WithId::from_json(text).map(|file| file.body)
+    }
+
+    /// Serializes a value like the golden files, which begin with their format version.
+    fn serialize<T: Serialize + DeserializeOwned>(snapshot_id: Option<u64>, body: T) -> String {
+        WithId { id: SnapshotId { snapshot_id }, body }.to_json().unwrap().replacen('{', r#"{"format":1,"#, 1)
     }
 
     fn state_with(version: u64) -> LayoutState {
@@ -216,13 +176,13 @@ mod tests {
     async fn snapshot_after(writer: &mut LayoutWriter, state: &LayoutState) -> LayoutState {
         writer.save_with_retry(state.clone(), PersistStall::new(None)).await.unwrap();
         assert_eq!(load_layouts(&writer.directory).unwrap().as_ref(), Some(state));
-        load(&writer.directory, LAYOUTS_FILE).unwrap().unwrap().1
+        writer.directory.load(&SNAPSHOT).unwrap().unwrap().body
     }
 
     /// Returns a directory with a snapshot and later progress, and the state that they hold together.
     async fn directory_with_progress() -> (tempfile::TempDir, LayoutState) {
-        let directory = tempfile::tempdir().unwrap();
-        let mut writer = LayoutWriter::new(directory.path().into());
+        let (directory, files) = DataDir::temporary();
+        let mut writer = LayoutWriter::new(files);
         let first = state_with(2);
         snapshot_after(&mut writer, &first).await;
         let second = first.after_loss(DiskLoss::Empty);
@@ -232,44 +192,44 @@ mod tests {
 
     #[tokio::test]
     async fn snapshot_is_replaced_only_for_a_new_layout_or_after_a_restart() {
-        let directory = tempfile::tempdir().unwrap();
-        let mut writer = LayoutWriter::new(directory.path().into());
+        let (_home, directory) = DataDir::temporary();
+        let mut writer = LayoutWriter::new(directory.clone());
         for version in [2, 3] {
             let state = state_with(version);
             assert_eq!(snapshot_after(&mut writer, &state).await, state);
             assert_eq!(snapshot_after(&mut writer, &state.clone().after_loss(DiskLoss::Empty)).await, state);
         }
         // The old progress must not apply to a new snapshot, even if that has the same contents.
-        snapshot_after(&mut LayoutWriter::new(directory.path().into()), &state_with(3)).await;
+        snapshot_after(&mut LayoutWriter::new(directory.clone()), &state_with(3)).await;
     }
 
     #[tokio::test]
     async fn corrupt_progress_is_read_from_its_copy_or_refused() {
         let (directory, state) = directory_with_progress().await;
-        let path = directory.path().join(PROGRESS_FILE);
+        let path = directory.path().join(table::LAYOUT_PROGRESS.name);
         let corrupt = fs::read_to_string(&path).unwrap().replace("empty", "restored");
         fs::write(&path, &corrupt).unwrap();
-        assert_eq!(load_layouts(directory.path()).unwrap(), Some(state));
+        assert_eq!(load_layouts(&DataDir::open(directory.path()).unwrap()).unwrap(), Some(state));
         fs::write(path.with_extension("json.copy"), &corrupt).unwrap();
-        assert!(matches!(load_layouts(directory.path()), Err(ServeError::Refused(_))));
+        assert!(matches!(load_layouts(&DataDir::open(directory.path()).unwrap()), Err(ServeError::Refused(_))));
     }
 
     #[tokio::test]
     async fn missing_snapshot_is_read_from_its_copy_or_refused() {
         let (directory, state) = directory_with_progress().await;
-        let path = directory.path().join(LAYOUTS_FILE);
+        let path = directory.path().join(table::LAYOUTS.name);
         fs::remove_file(&path).unwrap();
-        assert_eq!(load_layouts(directory.path()).unwrap(), Some(state));
+        assert_eq!(load_layouts(&DataDir::open(directory.path()).unwrap()).unwrap(), Some(state));
         fs::remove_file(path.with_extension("json.copy")).unwrap();
-        assert!(matches!(load_layouts(directory.path()), Err(ServeError::Refused(_))));
+        assert!(matches!(load_layouts(&DataDir::open(directory.path()).unwrap()), Err(ServeError::Refused(_))));
     }
 
     #[test]
     fn golden_progress_round_trips() {
         let snapshot = parse(GOLDEN).unwrap();
-        let (header, progress) = super::parse(GOLDEN_PROGRESS).unwrap();
+        let WithId { id, body: progress } = WithId::from_json(GOLDEN_PROGRESS).unwrap();
         let progress = snapshot.with_progress(&progress).unwrap().progress_since(&snapshot).unwrap();
-        assert_eq!(serialize(header.snapshot_id, &progress).unwrap(), GOLDEN_PROGRESS.trim_end());
+        assert_eq!(serialize(id.snapshot_id, progress), GOLDEN_PROGRESS.trim_end());
     }
 
     #[test]
@@ -278,22 +238,15 @@ mod tests {
         let versions: Vec<u64> = state.versions().iter().map(|layout| layout.version).collect();
         assert_eq!(versions, [1, 2]);
         assert!(serde_json::to_string(&state).unwrap().contains("\"transfer_stamp\":1"));
-        assert_eq!(serialize(None, &state).unwrap(), GOLDEN.trim_end());
+        assert_eq!(serialize(None, state), GOLDEN.trim_end());
     }
 
     #[test]
     fn disk_loss_state_round_trips() {
         let state = parse(GOLDEN).unwrap().after_loss(DiskLoss::Empty);
-        let text = serialize(None, &state).unwrap();
+        let text = serialize(None, state.clone());
         let read = parse(&text).unwrap();
         assert_eq!(read, state);
-    }
-
-    #[test]
-    fn newer_format_and_invalid_file_give_different_errors() {
-        let later = GOLDEN.replacen("\"format\":1", "\"format\":4", 1);
-        assert!(parse(&later).unwrap_err().to_string().contains("unsupported format 4"));
-        assert!(parse("{}").unwrap_err().to_string().contains("invalid layouts file"));
     }
 
     #[tokio::test]
@@ -301,7 +254,7 @@ mod tests {
         use rustix::io::Errno;
         use std::sync::{Arc, Mutex};
         for (errno, is_saved) in [(Errno::NOSPC, true), (Errno::IO, false)] {
-            let failure = ServeError::from_io(Path::new(LAYOUTS_FILE), &errno.into());
+            let failure = ServeError::from_io(Path::new(table::LAYOUTS.name), &errno.into());
             let tries = Arc::new(Mutex::new(vec![Ok(()), Err(failure)]));
             let left = Arc::clone(&tries);
             let (stall, watcher) = watch::channel(None);

@@ -1,27 +1,23 @@
 //! The file `policies.json`, which holds this node's copy of the cluster's policies.
 
-use super::checksum::{REMEDY, is_intact, read_or_copy, write_with_copy};
+use super::directory::DataDir;
 use super::identity::{GENESIS_FILE, has_store};
-use super::runs::RUNS_FILE;
-use crate::process::error::{ServeError, kind_of};
+use crate::process::error::ServeError;
 use crate::process::log_throttle::LogThrottle;
 use dunlin_core::control::PolicyInput;
 use dunlin_model::base::{NodeId, WallTime};
 use dunlin_model::policy::{AUTHENTICATION_ENTRY, Policies};
+use dunlin_state::{Contents, StateError, StateFile, table};
 use dunlin_store::DiskErrorKind;
 use serde::{Deserialize, Serialize};
-use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// Created when the node first synchronizes its policies, or starts without peers. Only the owner can read it, because
 /// it contains password hashes.
-pub(crate) const POLICIES_FILE: &str = "policies.json";
-
-/// The file's format version.
-const FORMAT: u32 = 1;
+const POLICIES: StateFile<SavedPolicies> = StateFile::new(&table::POLICIES);
 
 /// Interval between attempts to save while the process has no free file descriptor.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -53,7 +49,7 @@ pub struct SavedPolicies {
 /// Writes the file for a running node. Its synchronous methods block.
 #[derive(Debug, Clone)]
 pub struct PolicyWriter {
-    directory: PathBuf,
+    directory: DataDir,
     /// Locked during a write.
     saved: Arc<Mutex<SavedPolicies>>,
     /// Whether the last attempt to save found the disk full.
@@ -64,24 +60,42 @@ pub struct PolicyWriter {
 
 #[derive(Serialize)]
 struct PoliciesFile<'a> {
-    format: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
     history: Option<PolicyHistory>,
     #[serde(flatten)]
     policies: &'a Policies,
 }
 
-/// The part of the file that is parsed first, to check the format version.
+/// The part of the file besides the document.
 #[derive(Deserialize)]
 struct Header {
-    format: u32,
     #[serde(default)]
     history: PolicyHistory,
 }
 
+impl SavedPolicies {
+    /// Without the file, the policies count as empty and never synchronized.
+    pub(super) fn load(directory: &DataDir) -> Result<SavedPolicies, ServeError> {
+        let empty = || SavedPolicies { policies: Policies::default(), history: PolicyHistory::NeverSynchronized };
+        Ok(directory.load(&POLICIES)?.unwrap_or_else(empty))
+    }
+}
+
+impl Contents for SavedPolicies {
+    fn to_json(&self) -> serde_json::Result<String> {
+        let history = (self.history != PolicyHistory::default()).then_some(self.history);
+        serde_json::to_string(&PoliciesFile { history, policies: &self.policies })
+    }
+
+    fn from_json(text: &str) -> serde_json::Result<Self> {
+        let Header { history } = serde_json::from_str(text)?;
+        Ok(SavedPolicies { policies: serde_json::from_str(text)?, history })
+    }
+}
+
 impl PolicyWriter {
     /// Creates the writer for a file that holds `saved`.
-    pub fn new(directory: PathBuf, saved: SavedPolicies) -> PolicyWriter {
+    pub fn new(directory: DataDir, saved: SavedPolicies) -> PolicyWriter {
         PolicyWriter {
             directory,
             saved: Arc::new(Mutex::new(saved)),
@@ -101,10 +115,10 @@ impl PolicyWriter {
             let Err(error) = saved.map_err(|error| ServeError::Failed(error.to_string()))? else {
                 return Ok(PolicyInput::Persisted);
             };
-            let why = ServeError::from_io(&self.directory.join(POLICIES_FILE), &error).to_string();
-            match kind_of(&error) {
-                DiskErrorKind::TooManyOpenFiles => {}
-                DiskErrorKind::Full => {
+            let why = self.directory.error(&error).to_string();
+            match error {
+                StateError::Disk(error) if error.kind == DiskErrorKind::TooManyOpenFiles => {}
+                StateError::Disk(error) if error.kind == DiskErrorKind::Full => {
                     tracing::error!(why, "cannot save a change to users, tokens or namespaces");
                     self.is_full.store(true, Ordering::Relaxed);
                     return Ok(PolicyInput::DiskFull);
@@ -140,14 +154,15 @@ impl PolicyWriter {
     }
 
     /// Atomically replaces the saved policies.
-    fn save(&self, policies: &Policies) -> io::Result<()> {
+    fn save(&self, policies: &Policies) -> Result<(), StateError> {
         self.save_locked(&mut self.saved.lock().unwrap_or_else(PoisonError::into_inner), policies)
     }
 
-    fn save_locked(&self, saved: &mut SavedPolicies, policies: &Policies) -> io::Result<()> {
-        write(&self.directory, policies, saved.history)?;
+    fn save_locked(&self, saved: &mut SavedPolicies, policies: &Policies) -> Result<(), StateError> {
+        let next = SavedPolicies { policies: policies.clone(), history: saved.history };
+        POLICIES.save(self.directory.files(), &next)?;
         self.is_full.store(false, Ordering::Relaxed);
-        saved.policies = policies.clone();
+        *saved = next;
         Ok(())
     }
 
@@ -156,79 +171,42 @@ impl PolicyWriter {
         let mut saved = self.saved.lock().unwrap_or_else(PoisonError::into_inner);
         match std::mem::replace(&mut saved.history, PolicyHistory::Synchronized) {
             PolicyHistory::Synchronized => Ok(()),
-            PolicyHistory::NeverSynchronized => save_policies(&self.directory, &saved.policies),
+            PolicyHistory::NeverSynchronized => self.directory.save(&POLICIES, &*saved),
         }
     }
 }
 
-/// Loads the policies. If the file and its copy are missing, they count as empty and never synchronized.
+/// Loads the policies from the data directory of a running or stopped node.
 pub fn load_policies(directory: &Path) -> Result<SavedPolicies, ServeError> {
-    let path = directory.join(POLICIES_FILE);
-    let Some(text) = read_or_copy(directory, POLICIES_FILE).map_err(|error| ServeError::from_io(&path, &error))? else {
-        return Ok(SavedPolicies { policies: Policies::default(), history: PolicyHistory::NeverSynchronized });
-    };
-    parse(&text).map_err(|why| ServeError::Refused(format!("{}: {why}. {REMEDY}", path.display())))
+    SavedPolicies::load(&DataDir::open(directory)?)
 }
 
 /// Creates the file, if it and its copy are missing, for a node that has no peer to get the policies from.
 ///
-/// Call it before the store is created and the run is recorded. A node that has either has then lost the files, and may
+/// Call it before the store is created. A node with a store or the mark of in-memory mode has then lost the files, and may
 /// have had users, so its new policies require authentication.
-pub(super) fn create_missing_policies(directory: &Path, node: NodeId, now: WallTime) -> Result<(), ServeError> {
-    let path = directory.join(POLICIES_FILE);
-    let exists = |path: &Path| path.try_exists().map_err(|error| ServeError::from_io(path, &error));
-    if exists(&path)? || exists(&path.with_extension("json.copy"))? {
+pub(super) fn create_missing_policies(directory: &DataDir, node: NodeId, now: WallTime) -> Result<(), ServeError> {
+    if directory.load(&POLICIES)?.is_some() {
         return Ok(());
     }
     let mut policies = Policies::default();
-    // A node in in-memory mode has no store, and a restored backup has no runs.
-    let has_created_store = has_store(directory)? && !exists(&directory.join(GENESIS_FILE))?;
-    if has_created_store || exists(&directory.join(RUNS_FILE))? {
+    let has_created_store = has_store(directory)? && !directory.path().join(GENESIS_FILE).exists();
+    if has_created_store || directory.path().join(table::IN_MEMORY_FILE).exists() {
         tracing::error!(
-            file = %path.display(),
-            "the users, tokens and namespace settings are lost, so authentication is now on. Restore the file, or run \
+            file = %directory.path().join(table::POLICIES.name).display(),
+            "the users, tokens and namespace settings are lost, so authentication is now on. Restore both copies, or run \
              `dunlin token create` or `dunlin auth disable` with the admin-token file in the data directory"
         );
         let written = policies.write(now, node, AUTHENTICATION_ENTRY, Some("true".into()));
         written.map_err(|error| ServeError::Failed(error.to_string()))?;
     }
-    write(directory, &policies, PolicyHistory::NeverSynchronized).map_err(|error| ServeError::from_io(&path, &error))
+    directory.save(&POLICIES, &SavedPolicies { policies, history: PolicyHistory::NeverSynchronized })
 }
 
-/// Atomically replaces the saved policies with a complete copy of the cluster's.
+/// Replaces the saved policies of a node that is not running with a complete copy of the cluster's.
 pub fn save_policies(directory: &Path, policies: &Policies) -> Result<(), ServeError> {
-    let written = write(directory, policies, PolicyHistory::Synchronized);
-    written.map_err(|error| ServeError::from_io(&directory.join(POLICIES_FILE), &error))
-}
-
-fn write(directory: &Path, policies: &Policies, history: PolicyHistory) -> io::Result<()> {
-    write_with_copy(directory, POLICIES_FILE, &serialize(policies, history)?)
-}
-
-fn serialize(policies: &Policies, history: PolicyHistory) -> serde_json::Result<String> {
-    let history = (history != PolicyHistory::default()).then_some(history);
-    serde_json::to_string(&PoliciesFile { format: FORMAT, history, policies })
-}
-
-#[derive(Debug, thiserror::Error)]
-enum ParseError {
-    #[error("invalid policies file: {0}")]
-    Json(#[from] serde_json::Error),
-    #[error("unsupported format {0}; this version supports format {FORMAT}")]
-    Format(u32),
-    #[error("the checksum does not match")]
-    Checksum,
-}
-
-fn parse(text: &str) -> Result<SavedPolicies, ParseError> {
-    let Header { format, history } = serde_json::from_str(text)?;
-    if format != FORMAT {
-        return Err(ParseError::Format(format));
-    }
-    if !is_intact(text) {
-        return Err(ParseError::Checksum);
-    }
-    Ok(SavedPolicies { policies: serde_json::from_str(text)?, history })
+    let saved = SavedPolicies { policies: policies.clone(), history: PolicyHistory::Synchronized };
+    DataDir::open(directory)?.save(&POLICIES, &saved)
 }
 
 #[cfg(test)]
@@ -240,23 +218,26 @@ mod tests {
 
     #[test]
     fn golden_file_round_trips() {
-        let SavedPolicies { policies, history } = parse(GOLDEN).unwrap();
+        let SavedPolicies { policies, history } = SavedPolicies::from_json(GOLDEN).unwrap();
         assert_eq!(policies.get("namespace/logs/"), Some(r#"{"ttl_ms":600000}"#));
         assert_eq!((policies.get("token/a1"), policies.version("token/a1").is_some()), (None, true));
-        assert_eq!(serialize(&policies, history).unwrap(), GOLDEN.trim_end());
+        assert_eq!(
+            SavedPolicies { policies, history }.to_json().unwrap(),
+            GOLDEN.trim_end().replace(r#""format":1,"#, "")
+        );
     }
 
     #[test]
     fn loss_of_both_files_turns_authentication_on() {
-        let directory = tempfile::tempdir().unwrap();
+        let (directory, files) = DataDir::temporary();
         let directory = directory.path();
         let starts_with_authentication = || {
-            create_missing_policies(directory, NodeId(1), WallTime(1_000)).unwrap();
-            std::fs::write(directory.join(RUNS_FILE), "").unwrap();
+            create_missing_policies(&files, NodeId(1), WallTime(1_000)).unwrap();
+            std::fs::write(directory.join(table::IN_MEMORY_FILE), "").unwrap();
             load_policies(directory).unwrap().policies.get(AUTHENTICATION_ENTRY).is_some()
         };
         assert!(!starts_with_authentication());
-        std::fs::remove_file(directory.join(POLICIES_FILE)).unwrap();
+        std::fs::remove_file(directory.join(table::POLICIES.name)).unwrap();
         assert!(!starts_with_authentication());
         std::fs::remove_file(directory.join("policies.json.copy")).unwrap();
         assert!(starts_with_authentication());
@@ -264,26 +245,17 @@ mod tests {
     }
 
     #[test]
-    fn newer_format_and_invalid_file_give_different_errors() {
-        let later = GOLDEN.replacen("\"format\":1", "\"format\":2", 1);
-        assert!(
-            parse(&later).unwrap_err().to_string().contains("unsupported format 2; this version supports format 1")
-        );
-        assert!(parse("{}").unwrap_err().to_string().contains("invalid policies file"));
-    }
-
-    #[test]
     fn saved_policies_are_reloaded_and_readable_only_by_the_owner() {
         use std::os::unix::fs::PermissionsExt;
-        let directory = tempfile::tempdir().unwrap();
+        let (directory, files) = DataDir::temporary();
         let load = || load_policies(directory.path()).unwrap();
         assert_eq!(load().policies, Policies::default());
-        let (writer, golden) = (PolicyWriter::new(directory.path().into(), load()), parse(GOLDEN).unwrap());
+        let (writer, golden) = (PolicyWriter::new(files, load()), SavedPolicies::from_json(GOLDEN).unwrap());
         writer.save(&golden.policies).unwrap();
         assert_eq!(load(), SavedPolicies { history: PolicyHistory::NeverSynchronized, ..golden.clone() });
         writer.mark_synchronized().unwrap();
         assert_eq!(load(), golden);
-        let mode = std::fs::metadata(directory.path().join(POLICIES_FILE)).unwrap().permissions().mode();
+        let mode = std::fs::metadata(directory.path().join(table::POLICIES.name)).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
     }
 }

@@ -2,9 +2,9 @@
 
 use super::IN_MEMORY_FILE;
 use super::identity::{GENESIS_FILE, NodeIdentity, write_durably};
-use super::runs::RUNS_FILE;
 use crate::process::error::ServeError;
 use dunlin_model::causal::Actor;
+use dunlin_state::table;
 use dunlin_store::{FileName, InitialState, is_segment_file, is_store_file};
 use std::fs::{self, File};
 use std::path::Path;
@@ -55,7 +55,7 @@ pub fn claim_for_memory(
     }
     // The layouts survive a restart, so their epoch is as current as that of a durable node, and actor GC can collect
     // the actor. That does not hold for a directory that was lost or has just joined.
-    let knows_epoch = has(RUNS_FILE) && !identity.layouts.is_recovering();
+    let knows_epoch = has(table::RUNS.name) && !identity.layouts.is_recovering();
     Ok((InitialState::Bootstrapping, if knows_epoch { fresh } else { fresh.provisional() }))
 }
 

@@ -1,5 +1,6 @@
 //! Errors that prevent a node from starting or make it stop.
 
+use dunlin_state::StateError;
 use dunlin_store::{DiskErrorKind, OpenError, ReadError};
 use rustix::io::Errno;
 use std::fmt::Display;
@@ -52,6 +53,19 @@ impl ServeError {
             DiskErrorKind::Refused => ServeError::Refused(message),
             _ if wrong_name => ServeError::Refused(message),
             _ => ServeError::Failed(message),
+        }
+    }
+
+    /// Converts an error from a file beside the store in `directory`.
+    pub fn from_state(directory: &Path, error: &StateError) -> ServeError {
+        let StateError::Disk(disk) = error else {
+            return ServeError::Refused(format!("{}: {error}", directory.display()));
+        };
+        let message = format!("{}: {error}{}", directory.display(), advice(disk.kind));
+        match disk.kind {
+            DiskErrorKind::Full | DiskErrorKind::TooManyOpenFiles => ServeError::Exhausted(message),
+            DiskErrorKind::Refused | DiskErrorKind::NotFound => ServeError::Refused(message),
+            DiskErrorKind::Locked | DiskErrorKind::Failed => ServeError::Failed(message),
         }
     }
 

@@ -1,10 +1,9 @@
 //! Backs up the data directory of a running or stopped node. See docs/guide/backup.md.
 
-use dunlin_host::data_dir::IN_MEMORY_FILE;
 use dunlin_host::data_dir::disk::RealDisk;
-use dunlin_host::data_dir::identity::{BACKED_UP_FILES, check_metadata};
-use dunlin_host::data_dir::join_files::JOINED_FILES;
+use dunlin_host::data_dir::{DataDir, IN_MEMORY_FILE};
 use dunlin_host::process::error::kind_of;
+use dunlin_state::table::{Backup, FILES, FileSpec};
 use dunlin_store::{BackupError, BackupSummary, DiskError, DiskErrorKind, FileName, Linked};
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind};
@@ -20,11 +19,12 @@ pub fn back_up(data: &Path, to: &Path) -> Result<BackupSummary, BackupError> {
         let why = "this node keeps its data in memory, so back up the cluster with --url instead";
         return Err(failure("back up", data, &io::Error::other(why)).into());
     }
-    check_metadata(data).map_err(|error| failure("back up", data, &io::Error::other(error)))?;
+    let checked = DataDir::open(data).and_then(|directory| directory.check_restorable());
+    checked.map_err(|error| failure("back up", data, &io::Error::other(error)))?;
     make(data, to).map_err(|error| failure("make", to, &error))?;
     let target = RealDisk::open(to)?;
-    let beside: Vec<FileName> =
-        BACKED_UP_FILES.iter().chain(&JOINED_FILES).map(|name| FileName((*name).into())).collect();
+    let included = FILES.iter().filter(|spec| spec.backup == Backup::Included);
+    let beside = Vec::from_iter(included.flat_map(FileSpec::names).map(FileName));
     dunlin_store::back_up(&source, &target, &beside, &mut |name| link(&source, &target, name))
 }
 

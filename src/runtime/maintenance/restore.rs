@@ -1,7 +1,8 @@
 //! Restores the backup of one node into a data directory. See docs/guide/backup.md.
 
+use dunlin_host::data_dir::DataDir;
 use dunlin_host::data_dir::disk::RealDisk;
-use dunlin_host::data_dir::identity::{check_metadata, load_node_id};
+use dunlin_host::data_dir::identity::load_node_id;
 use dunlin_store::{Disk, DiskErrorKind, Encryption, InspectDepth, OpenOutcome, RotationReason};
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write};
@@ -31,7 +32,8 @@ pub enum Existing {
 /// Checks that `backup` is a complete and intact node backup. Without `encryption`, encrypted records are checked only
 /// against their checksums.
 pub fn verify_node(backup: &Path, encryption: Option<&Encryption>) -> io::Result<()> {
-    if load_node_id(backup).map_err(io::Error::other)?.is_none() {
+    let directory = DataDir::open(backup).map_err(io::Error::other)?;
+    if directory.owner().map_err(io::Error::other)?.is_none() {
         return Err(io::Error::other("the directory is not a node backup"));
     }
     let disk = Arc::new(RealDisk::open_read_only(backup).map_err(io::Error::other)?);
@@ -45,7 +47,7 @@ pub fn verify_node(backup: &Path, encryption: Option<&Encryption>) -> io::Result
             "the directory is corrupt, or was not written by `dunlin backup`; `dunlin inspect --verify` shows details",
         ));
     }
-    check_metadata(backup).map_err(io::Error::other)
+    directory.check_restorable().map_err(io::Error::other)
 }
 
 /// Copies a verified backup into the data directory `data`. Returns the directory to which the previous files were

@@ -6,13 +6,11 @@ use super::handle::{MaintenanceHandle, Stopped};
 use crate::storage::backend::NodeDisk;
 use crate::telemetry::metrics::Metrics;
 use dunlin_core::node::Input;
-use dunlin_host::data_dir::SCRUB_POSITION_FILE;
+use dunlin_host::data_dir::DataDir;
+use dunlin_state::{StateFile, table};
 use dunlin_store::{CorruptRecords, LostRecord, Reader, RecordRef, ScrubProgress, SegmentScrub};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use std::fs;
-use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,16 +33,22 @@ const MAX_BATCH: usize = 1024;
 /// Minimum pause between scrub passes, so that a small log is not read continuously.
 const MIN_ROUND_INTERVAL: Duration = Duration::from_secs(60);
 
+const POSITION: StateFile<Position> = StateFile::new(&table::SCRUB_POSITION);
+
+#[derive(Serialize, Deserialize)]
+struct Position {
+    segment: u32,
+}
+
 /// Starts the scrubber thread at about `bytes_per_second`. With 0 it only verifies segments that readers have reported.
 pub(crate) fn start(
     handle: MaintenanceHandle,
     reader: Reader<NodeDisk>,
     bytes_per_second: u64,
-    directory: &Path,
+    directory: DataDir,
     metrics: Arc<Metrics>,
 ) -> std::io::Result<()> {
-    let position_file = directory.join(SCRUB_POSITION_FILE);
-    let scrubber = Scrubber { handle, reader, bytes_per_second, position_file, metrics };
+    let scrubber = Scrubber { handle, reader, bytes_per_second, directory, metrics };
     std::thread::Builder::new().name("scrubber".into()).spawn(move || {
         // `run` returns only when the node shuts down.
         let _ = scrubber.run();
@@ -56,7 +60,7 @@ struct Scrubber {
     handle: MaintenanceHandle,
     reader: Reader<NodeDisk>,
     bytes_per_second: u64,
-    position_file: PathBuf,
+    directory: DataDir,
     metrics: Arc<Metrics>,
 }
 
@@ -69,8 +73,7 @@ enum ScrubResult {
 impl Scrubber {
     fn run(self) -> Result<(), Stopped> {
         // A pass can take days. If each restart began a new one, the newest segments might never be verified.
-        let saved = fs::read_to_string(&self.position_file).ok().and_then(|text| text.parse().ok());
-        let mut last_scrubbed: u32 = saved.unwrap_or(0);
+        let mut last_scrubbed = self.directory.load(&POSITION).ok().flatten().map_or(0, |saved| saved.segment);
         // A resumed pass is followed by a whole one without a pause, because files may have changed while the node was down.
         let mut is_resumed = last_scrubbed != 0;
         let mut waited = MIN_ROUND_INTERVAL;
@@ -101,10 +104,9 @@ impl Scrubber {
         }
     }
 
-    /// The file is not synced, because losing it only repeats work.
+    /// A failure only repeats work.
     fn save_position(&self, segment: u32) {
-        let file = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&self.position_file);
-        if let Err(error) = file.and_then(|mut file| write!(file, "{segment}")) {
+        if let Err(error) = self.directory.save(&POSITION, &Position { segment }) {
             tracing::debug!(%error, "cannot save the scrub position");
         }
     }

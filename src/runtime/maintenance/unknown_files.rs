@@ -2,7 +2,7 @@
 
 use crate::storage::backend::NodeDisk;
 use crate::storage::ballast;
-use dunlin_host::data_dir::identity;
+use dunlin_state::table;
 use dunlin_store::{Disk, FileName, is_store_file};
 
 /// Maximum number of file names in the log line.
@@ -22,7 +22,7 @@ pub fn report(disk: &NodeDisk) {
 fn unknown(names: Vec<FileName>) -> Vec<FileName> {
     names
         .into_iter()
-        .filter(|name| !is_store_file(name) && !identity::is_own_file(name) && *name != ballast::name())
+        .filter(|name| !is_store_file(name) && table::find(&name.0).is_none() && *name != ballast::name())
         .collect()
 }
 

@@ -29,6 +29,7 @@ use dunlin_api::ClusterStatus;
 use dunlin_core::control::View;
 use dunlin_core::node::{Node, NodeConfig, NodeOptions, Sharding};
 use dunlin_core::replication::Message;
+use dunlin_host::data_dir::DataDir;
 use dunlin_host::process::error::ServeError;
 use dunlin_host::settings::Settings;
 use dunlin_store::{DiskSpace, KeyFinder, Opened, Reader};
@@ -57,6 +58,8 @@ pub struct DriverParts<'a> {
     pub transport: Arc<Transport>,
     /// The messages from peers, indexed by shard.
     pub received: Vec<mpsc::Receiver<Received>>,
+    /// The state files.
+    pub directory: DataDir,
     /// The files of the store.
     pub disk: Arc<NodeDisk>,
     /// The recovered store.
@@ -121,7 +124,8 @@ impl Drivers {
         };
         let (senders, maintenance) = MaintenanceSenders::new(sharding);
         let threads =
-            start_maintenance(settings, &flusher, &senders, &reader, finder, load, &metrics).map_err(cannot_start)?;
+            start_maintenance((settings, parts.directory), &flusher, &senders, &reader, finder, load, &metrics)
+                .map_err(cannot_start)?;
         let space_monitor = SpaceMonitor::new(disk, reserve, Arc::clone(&metrics));
         let status_builder =
             StatusBuilder::new(&view, &settings.node.name).with_consistency(settings.cluster.consistency);
@@ -193,7 +197,7 @@ fn finder_of(
 
 /// Starts the compactor, the scrubber and the indexer.
 fn start_maintenance(
-    settings: &Settings,
+    (settings, directory): (&Settings, DataDir),
     flusher: &std::sync::mpsc::Sender<FlushRequest>,
     shards: &MaintenanceSenders,
     reader: &Reader<NodeDisk>,
@@ -204,7 +208,7 @@ fn start_maintenance(
     let (compactor, stop_compactor) = MaintenanceHandle::new(flusher.clone(), shards.clone());
     compactor::start(compactor, settings.storage.compaction.0, load, Arc::clone(&finder), Arc::clone(metrics))?;
     let (scrubber, stop_scrubber) = MaintenanceHandle::new(flusher.clone(), shards.clone());
-    scrubber::start(scrubber, reader.clone(), settings.storage.scrub.0, &settings.node.data_dir, Arc::clone(metrics))?;
+    scrubber::start(scrubber, reader.clone(), settings.storage.scrub.0, directory, Arc::clone(metrics))?;
     let (indexer, stop_indexer) = MaintenanceHandle::new(flusher.clone(), shards.clone());
     indexer::start(indexer, finder, settings, Arc::clone(metrics))?;
     Ok([stop_compactor, stop_scrubber, stop_indexer])

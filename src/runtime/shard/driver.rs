@@ -644,6 +644,7 @@ mod tests {
             control: control_channel().0,
             transport: Arc::new(transport),
             received,
+            directory: dunlin_host::data_dir::DataDir::open(disk.directory().path()).unwrap(),
             disk,
             store,
             metrics: Arc::default(),

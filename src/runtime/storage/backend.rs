@@ -2,7 +2,7 @@
 
 use super::encryption::{encryption, key_variable};
 pub use super::node_disk::{NodeDisk, NodeFile};
-use dunlin_host::data_dir::identity::{NodeIdentity, check_cluster_version};
+use dunlin_host::data_dir::identity::{NodeIdentity, check_cluster_version, create_data_dir};
 use dunlin_host::data_dir::storage_mode::{check_durable, claim_for_memory};
 use dunlin_host::platform::platform;
 use dunlin_host::process::error::ServeError;
@@ -34,9 +34,10 @@ pub(crate) fn reserve_of(settings: &Settings) -> Reserve {
     Reserve::new(settings.storage.reserve_bytes.0, settings.storage.segment_bytes.0)
 }
 
-/// Locks the data directory, and opens the disk that the settings select.
+/// Creates the data directory if necessary, locks it, and opens the disk that the settings select.
 pub fn open_disk(settings: &Settings) -> Result<Arc<NodeDisk>, ServeError> {
     let directory = &settings.node.data_dir;
+    create_data_dir(directory)?;
     let disk = NodeDisk::open(directory).and_then(|disk| disk.lock().map(|()| disk));
     let disk = disk.map_err(|error| match error.kind {
         DiskErrorKind::Locked => ServeError::Refused(format!(

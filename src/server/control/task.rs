@@ -11,6 +11,7 @@ use dunlin_core::control::{
 };
 use dunlin_core::membership::{DetectorInput, MemberEvent, MemberTable};
 use dunlin_core::replication::Message;
+use dunlin_host::data_dir::DataDir;
 use dunlin_host::data_dir::layouts::{LayoutWriter, PersistStall};
 use dunlin_host::data_dir::policies::{PolicyHistory, PolicyWriter, SavedPolicies};
 use dunlin_host::data_dir::removal::{REMOVAL_ADVICE, save_removal};
@@ -31,7 +32,6 @@ use dunlin_runtime::telemetry::metrics::Metrics;
 use dunlin_runtime::transport::detector::DetectorEndpoint;
 use dunlin_runtime::transport::{Duplicate, Transport};
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -78,8 +78,7 @@ pub(super) struct ControlTask {
     context: ControlContext,
     /// The error that requires this node to stop, if any.
     halted: Option<ServeError>,
-    /// The data directory.
-    directory: PathBuf,
+    directory: DataDir,
     layout_writer: LayoutWriter,
     policy_writer: PolicyWriter,
     /// Whether the saved policies take effect if no peer responds within [`SAVED_POLICIES_DELAY`].
@@ -108,11 +107,11 @@ impl ControlTask {
         control: Control,
         endpoint: DetectorEndpoint,
         settings: &Settings,
+        directory: DataDir,
         saved: SavedPolicies,
         saved_removal: Option<Removal>,
         context: ControlContext,
     ) -> Self {
-        let directory = settings.node.data_dir.clone();
         let own_settings = Arc::clone(&context.snapshots.borrow().own_settings);
         Self {
             encryption_gate: EncryptionGate::new(control.view(), Arc::clone(&own_settings), saved.history),
@@ -279,7 +278,7 @@ impl ControlTask {
         );
         match conflict {
             ModeConflict::Exit => {
-                release_from_memory(&self.directory);
+                release_from_memory(self.directory.path());
                 let why = format!("{problem}; start this node {remedy} storage.durability = \"memory\"");
                 self.halted = Some(ServeError::Refused(why));
                 self.publish();

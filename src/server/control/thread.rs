@@ -29,7 +29,7 @@ impl ControlThread {
         shards: usize,
         context: ControlContext,
     ) -> Result<(Self, DetectorCertificates), ServeError> {
-        let directory = &settings.node.data_dir;
+        let directory = &identity.directory;
         let config = settings.membership.detector(identity.incarnation);
         let known = last_addresses(directory, identity.node, &identity.layout);
         let seeds = settings.node.seeds.iter().map(ToString::to_string).chain(known).collect();
@@ -46,7 +46,7 @@ impl ControlThread {
             .with_actor_gc(ActorGcMode::Automatic)
             .with_durability(settings.storage.durability);
         let saved = SavedPolicies { policies: identity.policies.clone(), history: identity.policy_history };
-        let task = ControlTask::new(control, endpoint, settings, saved, identity.removal, context);
+        let task = ControlTask::new(control, endpoint, settings, directory.clone(), saved, identity.removal, context);
         let thread = std::thread::Builder::new()
             .name("membership".into())
             .spawn(move || {

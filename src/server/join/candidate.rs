@@ -274,7 +274,7 @@ impl Candidate {
             return Err(invalid("expected one or two secrets of 32 bytes".into()));
         }
         let directory = &self.directory;
-        identity::save_identity(directory, (self.node, cluster), &admission.layout)?;
+        identity::save_identity(directory, self.node, &layout)?;
         // Without the policies, the node would accept unauthenticated clients until it synchronizes.
         save_policies(directory, &admission.policies)?;
         write_durably(directory, AUTHORITY_FILE, authorities.as_bytes())?;

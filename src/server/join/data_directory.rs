@@ -103,8 +103,9 @@ fn default_directories() -> impl Iterator<Item = PathBuf> {
 fn joined_nodes() -> Result<Vec<(PathBuf, Settings)>, ServeError> {
     let mut joined = Vec::new();
     for directory in default_directories() {
+        // A damaged directory must not keep the nodes next to it from starting. Its own node reports the damage.
         if let Some(saved) = saved_settings(&directory)?
-            && !is_founder(&directory)?
+            && !is_founder(&directory).unwrap_or(directory == Path::new(DEFAULT_DIRECTORY))
         {
             joined.push((directory, saved));
         }

@@ -87,7 +87,6 @@ impl Founder {
         let partitioning = Partitioning::new(settings.cluster.partitions).map_err(|error| refused(&error))?;
         let layout = Layout::first(cluster, partitioning, settings.cluster.replicas as usize, vec![node])
             .map_err(|error| refused(&error))?;
-        let text = serde_json::to_string(&layout).map_err(|error| refused(&error))?;
         let authority = Authority::generate(cluster).map_err(|error| refused(&error))?;
         let issued = authority.issue(id).map_err(|error| refused(&error))?;
         let [secret_file, _] = SECRET_FILES;
@@ -98,7 +97,7 @@ impl Founder {
         write_durably(directory, CERTIFICATE_FILE, issued.certificate_pem.as_bytes())?;
         write_durably(directory, KEY_FILE, issued.key_pem.as_bytes())?;
         write_durably(directory, secret_file, &rand::random::<[u8; 32]>())?;
-        save_identity(directory, (id, cluster), &text)?;
+        save_identity(directory, id, &layout)?;
         mark_as_new_cluster(directory, cluster)?;
         let unsaved =
             UnsavedSettings::new(directory, &settings.node.name, &layout).with_durability(settings.storage.durability);

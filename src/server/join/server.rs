@@ -9,6 +9,7 @@ use super::ticket::unix_seconds;
 use super::used_tickets::{RedeemError, UsedTickets};
 use crate::admission::AdmissionService;
 use dunlin_api::{Authorities, NewTicket, TicketRequest};
+use dunlin_host::data_dir::identity::NodeIdentity;
 use dunlin_host::data_dir::join_files::{AUTHORITY_FILE, AUTHORITY_KEY_FILE};
 use dunlin_host::process::error::ServeError;
 use dunlin_host::settings::{Durability, Settings, is_name};
@@ -75,9 +76,11 @@ impl JoinServer {
     /// Creates the server. Fails if `tls.authority_key` is set but unusable.
     pub(crate) fn open(
         settings: &Settings,
-        (node, cluster): (NodeId, ClusterId),
+        identity: &NodeIdentity,
         service: Arc<AdmissionService>,
     ) -> Result<Arc<JoinServer>, ServeError> {
+        let node = identity.node;
+        let cluster = identity.layout.cluster;
         if let Some(key_file) = &settings.tls.authority_key {
             Authority::load(cluster, &settings.tls.ca, key_file).map_err(|error| {
                 let key = key_file.display();
@@ -97,7 +100,7 @@ impl JoinServer {
             directory: settings.node.data_dir.clone(),
             self_issued: settings.tls.self_issued,
             service,
-            used_tickets: Mutex::new(UsedTickets::open(&settings.node.data_dir)?),
+            used_tickets: Mutex::new(UsedTickets::open(&identity.directory)?),
             slots: Slots::new(MAX_CONCURRENT_JOINS),
         }))
     }
@@ -477,7 +480,7 @@ mod tests {
             directory: directory.into(),
             self_issued: false,
             service: Arc::new(service),
-            used_tickets: Mutex::new(UsedTickets::open(directory).unwrap()),
+            used_tickets: Mutex::new(crate::join::used_tickets::tests::open(directory)),
             slots: Slots::new(MAX_CONCURRENT_JOINS),
         }
     }

@@ -1,14 +1,13 @@
 //! The issuer's persistent record of the nodes that it has admitted with tickets.
 
 use super::ticket::Invitation;
-use dunlin_host::data_dir::identity::write_durably;
-use dunlin_host::data_dir::join_files::USED_TICKETS_FILE;
+use dunlin_host::data_dir::DataDir;
 use dunlin_host::process::error::ServeError;
 use dunlin_model::base::NodeId;
+use dunlin_state::{StateFile, table};
 use serde::{Deserialize, Serialize};
-use std::fs;
-use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+
+const FILE: StateFile<Saved> = StateFile::new(&table::USED_TICKETS);
 
 /// Maximum number of entries. Each one requires a ticket from an operator, and is removed some time after the ticket
 /// expires.
@@ -23,7 +22,12 @@ const RESERVATION_SECONDS: u64 = 60;
 /// The uses of tickets, saved in the issuer's data directory so that a restart does not make a single-use ticket valid
 /// again.
 pub(super) struct UsedTickets {
-    directory: PathBuf,
+    directory: DataDir,
+    entries: Vec<Entry>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Saved {
     entries: Vec<Entry>,
 }
 
@@ -65,20 +69,9 @@ pub(super) enum RedeemError {
 
 impl UsedTickets {
     /// Loads the list. A missing file counts as empty.
-    pub(super) fn open(directory: &Path) -> Result<UsedTickets, ServeError> {
-        let path = directory.join(USED_TICKETS_FILE);
-        let entries = match fs::read(&path) {
-            Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| {
-                let path = path.display();
-                ServeError::Refused(format!(
-                    "{path}: invalid list of used tickets: {error}; delete the file once all issued tickets \
-                     have expired"
-                ))
-            })?,
-            Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
-            Err(error) => return Err(ServeError::from_io(&path, &error)),
-        };
-        Ok(UsedTickets { directory: directory.into(), entries })
+    pub(super) fn open(directory: &DataDir) -> Result<UsedTickets, ServeError> {
+        let entries = directory.load(&FILE)?.map(|saved| saved.entries).unwrap_or_default();
+        Ok(UsedTickets { directory: directory.clone(), entries })
     }
 
     /// Checks that the node may use the invitation. Returns its name if it was admitted before.
@@ -131,26 +124,36 @@ impl UsedTickets {
         let expires = invitation.expires;
         let invitation = invitation.number;
         entries.push(Entry { invitation, admitted_at: now, node, name: name.into(), key_hash, expires });
-        let bytes = serde_json::to_vec(&entries).expect("entries serialize to JSON");
-        write_durably(&self.directory, USED_TICKETS_FILE, &bytes)?;
-        self.entries = entries;
+        let saved = Saved { entries };
+        self.directory.save(&FILE, &saved)?;
+        self.entries = saved.entries;
         Ok(())
     }
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
-    use crate::join::ticket::tests::invitation;
+    use crate::join::ticket::tests::{CLUSTER, invitation};
     use crate::join::ticket::unix_seconds;
+    use dunlin_model::base::ClusterVersion;
+    use dunlin_state::Owner;
+    use std::fs;
+    use std::path::Path;
+
+    pub(crate) fn open(directory: &Path) -> UsedTickets {
+        let directory = DataDir::open(directory).unwrap();
+        directory.initialize(Owner { node: NodeId(1), cluster: CLUSTER }, ClusterVersion::V4).unwrap();
+        UsedTickets::open(&directory).unwrap()
+    }
 
     #[test]
     fn named_invitation_is_bound_to_its_first_node_and_key_across_restarts() {
         let directory = tempfile::tempdir().unwrap();
         let now = unix_seconds();
-        let mut tickets = UsedTickets::open(directory.path()).unwrap();
+        let mut tickets = open(directory.path());
         tickets.redeem(&invitation(1), NodeId(9), "d", [1; 32], now).unwrap();
-        let mut tickets = UsedTickets::open(directory.path()).unwrap();
+        let mut tickets = open(directory.path());
         tickets.redeem(&invitation(1), NodeId(9), "d", [1; 32], now).unwrap();
         let other_key = tickets.redeem(&invitation(1), NodeId(9), "d", [2; 32], now);
         assert!(matches!(other_key, Err(RedeemError::OtherKey(NodeId(9)))));
@@ -162,21 +165,21 @@ mod tests {
     #[test]
     fn file_format_is_stable() {
         let text = concat!(
-            r#"[{"invitation":1,"admitted_at":900,"node":9,"name":"d","#,
-            r#""key_hash":[2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2],"expires":1000}]"#
+            r#"{"entries":[{"invitation":1,"admitted_at":900,"node":9,"name":"d","#,
+            r#""key_hash":[2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2,2],"expires":1000}],"format":1,"#
         );
         let directory = tempfile::tempdir().unwrap();
-        let mut tickets = UsedTickets::open(directory.path()).unwrap();
+        let mut tickets = open(directory.path());
         tickets.redeem(&Invitation { expires: 1000, ..invitation(1) }, NodeId(9), "d", [2; 32], 900).unwrap();
-        assert_eq!(fs::read_to_string(directory.path().join("invitations")).unwrap(), text);
-        assert_eq!(UsedTickets::open(directory.path()).unwrap().entries, tickets.entries);
+        assert!(fs::read_to_string(directory.path().join("invitations")).unwrap().starts_with(text));
+        assert_eq!(open(directory.path()).entries, tickets.entries);
     }
 
     #[test]
     fn list_is_bounded_and_drops_long_expired_entries() {
         let directory = tempfile::tempdir().unwrap();
         let now = unix_seconds();
-        let mut tickets = UsedTickets::open(directory.path()).unwrap();
+        let mut tickets = open(directory.path());
         let (node, key_hash) = (NodeId(1), [0; 32]);
         let entry = |invitation| Entry { invitation, admitted_at: now, node, name: "x".into(), key_hash, expires: now };
         tickets.entries = (0..MAX_ENTRIES as u64).map(entry).collect();
@@ -190,7 +193,7 @@ mod tests {
     #[test]
     fn ticket_stays_unused_if_saving_fails() {
         let directory = tempfile::tempdir().unwrap();
-        let mut tickets = UsedTickets::open(directory.path()).unwrap();
+        let mut tickets = open(directory.path());
         drop(directory);
         let refused = tickets.redeem(&invitation(1), NodeId(9), "d", [1; 32], unix_seconds());
         assert!(matches!(refused, Err(RedeemError::Persist(_))) && tickets.entries.is_empty());

@@ -10,6 +10,7 @@ use dunlin_api::{Applied, Blocked, ChangeRequest, ClusterStatus, LayoutReport, N
 use dunlin_core::control::{ApplyError, TransferMode, UpgradeError, upgrade_target};
 use dunlin_core::membership::Identity;
 use dunlin_core::replication::{LayoutTracker, Quorum};
+use dunlin_host::data_dir::DataDir;
 use dunlin_host::process::error::ServeError;
 use dunlin_host::process::wall_clock::system_wall_clock;
 use dunlin_host::settings::Settings;
@@ -133,13 +134,14 @@ impl LayoutService {
         members: watch::Receiver<Arc<ClusterSnapshot>>,
         drivers: &Drivers,
         settings: &Settings,
+        directory: &DataDir,
     ) -> LayoutService {
         let status = drivers.status.clone();
         let reports = Arc::clone(&drivers.reports);
         let max_transfer_rate = settings.repair.timings().max_transfer_rate;
         let defaults = &settings.defaults;
         let quorums = [defaults.r, defaults.w];
-        let staged = Arc::new(StagedFile::load(&settings.node.data_dir));
+        let staged = Arc::new(StagedFile::load(directory));
         LayoutService { control, members, status, reports, max_transfer_rate, quorums, staged }
     }
 

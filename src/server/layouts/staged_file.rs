@@ -1,24 +1,20 @@
 //! Keeps the staged layout changes of a node across restarts.
 
 use arc_swap::ArcSwapOption;
-use dunlin_host::data_dir::STAGED_CHANGES_FILE;
-use dunlin_host::data_dir::identity::write_durably;
+use dunlin_host::data_dir::DataDir;
 use dunlin_host::process::error::ServeError;
 use dunlin_model::base::NodeId;
 use dunlin_model::ring::{Change, Departure, Layout, StagedChanges};
+use dunlin_state::{StateFile, table};
 use serde::{Deserialize, Serialize};
-use std::fs::{self, File};
-use std::io::{self, ErrorKind};
-use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// The file's format version.
-const FORMAT: u32 = 1;
+const FILE: StateFile<Saved> = StateFile::new(&table::STAGED_CHANGES);
 
 /// The staged changes and the file that stores them. Reading them never waits for the disk.
 #[derive(Debug)]
 pub(super) struct StagedFile {
-    directory: PathBuf,
+    directory: DataDir,
     saved: ArcSwapOption<Saved>,
     /// Serializes updates.
     updating: Mutex<()>,
@@ -26,7 +22,6 @@ pub(super) struct StagedFile {
 
 #[derive(Debug, Serialize, Deserialize)]
 struct Saved {
-    format: u32,
     /// The id, zone and capacity of each node in the layout that the changes were staged on.
     nodes: Vec<(NodeId, String, u32)>,
     /// The replication factor of that layout.
@@ -39,13 +34,12 @@ struct Saved {
 
 impl StagedFile {
     /// Loads the file. An unreadable file is logged and ignored, because the changes can be staged again.
-    pub(super) fn load(directory: &Path) -> StagedFile {
-        let path = directory.join(STAGED_CHANGES_FILE);
-        let saved = read(&path).unwrap_or_else(|error| {
-            tracing::warn!(file = %path.display(), %error, "cannot load the staged layout changes; stage them again");
+    pub(super) fn load(directory: &DataDir) -> StagedFile {
+        let saved = directory.load(&FILE).unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot load the staged layout changes; stage them again");
             None
         });
-        StagedFile { directory: directory.into(), saved: ArcSwapOption::from_pointee(saved), updating: Mutex::new(()) }
+        StagedFile { directory: directory.clone(), saved: ArcSwapOption::from_pointee(saved), updating: Mutex::new(()) }
     }
 
     /// Returns the staged changes. They are rebased on `layout` if it has the nodes and replication factor that they were
@@ -74,24 +68,14 @@ impl StagedFile {
         let down_before = self.down_nodes();
         let was_down = |node: &NodeId| down_before.contains(node) || !is_up(*node);
         let saved = change(self.get(layout))?.map(|staged| Saved {
-            format: FORMAT,
             nodes: nodes_of(layout),
             replicas: layout.replicas,
             down: staged.changes.iter().filter_map(dead_node).filter(was_down).collect(),
             staged,
         });
-        let path = self.directory.join(STAGED_CHANGES_FILE);
         match &saved {
-            Some(saved) => {
-                let text = serde_json::to_vec(saved).map_err(|error| ServeError::Failed(error.to_string()))?;
-                write_durably(&self.directory, STAGED_CHANGES_FILE, &text)?;
-            }
-            None => match fs::remove_file(&path).and_then(|()| File::open(&self.directory)?.sync_all()) {
-                Err(error) if error.kind() != ErrorKind::NotFound => {
-                    return Err(ServeError::from_io(&path, &error).into());
-                }
-                _ => {}
-            },
+            Some(saved) => self.directory.save(&FILE, saved)?,
+            None => self.directory.remove(&FILE)?,
         }
         self.saved.store(saved.map(Arc::new));
         Ok(())
@@ -112,48 +96,41 @@ fn nodes_of(layout: &Layout) -> Vec<(NodeId, String, u32)> {
     layout.nodes.iter().map(|node| (node.id, node.zone.clone(), node.capacity)).collect()
 }
 
-fn read(path: &Path) -> io::Result<Option<Saved>> {
-    let saved: Saved = match fs::read(path) {
-        Ok(bytes) => serde_json::from_slice(&bytes)?,
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(error),
-    };
-    if saved.format != FORMAT {
-        return Err(io::Error::other(format!("unsupported format {}", saved.format)));
-    }
-    Ok(Some(saved))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use dunlin_core::control::LayoutState;
+    use dunlin_host::data_dir::identity::save_identity;
     use dunlin_model::ring::ChangeError;
 
     #[test]
     fn staged_changes_outlast_actor_gc_but_not_another_change() {
         let state: LayoutState = serde_json::from_str(include_str!("../../../tests/golden/layouts-1.json")).unwrap();
         let (layout, directory) = (state.newest(), tempfile::tempdir().unwrap());
+        save_identity(directory.path(), NodeId(1), layout).unwrap();
+        let files = DataDir::open(directory.path()).unwrap();
         let weight = Change::Weight { node: layout.nodes[0].id, capacity: 77 };
         let staged = StagedChanges { base: layout.version, changes: vec![weight] };
-        StagedFile::load(directory.path()).update(layout, |_| true, |_| Ok::<_, ServeError>(Some(staged))).unwrap();
-        let file = StagedFile::load(directory.path());
+        StagedFile::load(&files).update(layout, |_| true, |_| Ok::<_, ServeError>(Some(staged))).unwrap();
+        let file = StagedFile::load(&files);
         let collected = layout.next_for_actor_gc(layout.nodes.iter().map(|node| node.id.0).collect()).unwrap();
         let changed = file.get(&collected).unwrap().plan(&collected).unwrap();
         assert!(matches!(file.get(&changed).unwrap().plan(&changed), Err(ChangeError::Outdated { .. })));
         file.update(layout, |_| true, |_| Ok::<_, ServeError>(None)).unwrap();
-        assert_eq!(StagedFile::load(directory.path()).get(layout), None);
+        assert_eq!(StagedFile::load(&files).get(layout), None);
     }
 
     #[test]
     fn node_that_was_down_is_remembered_until_the_changes_are_discarded() {
         let state: LayoutState = serde_json::from_str(include_str!("../../../tests/golden/layouts-1.json")).unwrap();
         let (layout, directory) = (state.newest(), tempfile::tempdir().unwrap());
+        save_identity(directory.path(), NodeId(1), layout).unwrap();
+        let files = DataDir::open(directory.path()).unwrap();
         let node = layout.nodes[0].id;
         let staged =
             StagedChanges { base: layout.version, changes: vec![Change::Leave { node, declared: Departure::Dead }] };
         let save = |is_up: bool, next: Option<StagedChanges>| {
-            let file = StagedFile::load(directory.path());
+            let file = StagedFile::load(&files);
             file.update(layout, |_| is_up, |_| Ok::<_, ServeError>(next)).unwrap();
             file.down_nodes()
         };

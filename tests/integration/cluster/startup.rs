@@ -3,6 +3,7 @@
 use crate::support::manual_cluster::{Cluster, free_port_pair};
 use crate::support::process::{dunlin, status_and_last_line};
 use dunlin_host::data_dir::disk::RealDisk;
+use dunlin_host::data_dir::identity::save_identity;
 use dunlin_model::base::ClusterVersion;
 use dunlin_model::causal::{Actor, DotSet};
 use dunlin_model::ring::{Layout, PartitionId};
@@ -101,7 +102,7 @@ fn binary_outside_the_cluster_version_is_refused_and_changes_nothing() {
     ] {
         let mut layout: Layout = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
         layout.cluster_version = ClusterVersion(version);
-        fs::write(&path, serde_json::to_vec(&layout).unwrap()).unwrap();
+        save_identity(&node.data(), layout.nodes[0].id, &layout).unwrap();
         let before = files();
         let (status, message) = run_to_exit(node.serve());
         assert!(status == Some(2) && message.contains(remedy), "{status:?} {message}");
@@ -171,6 +172,8 @@ fn digits(byte: u8) -> String {
 
 /// Creates an encrypted store with one record in the node's data directory.
 fn encrypt(node: &Node, master: u8) {
+    let layout: Layout = serde_json::from_slice(&fs::read(node.home().join("layout.json")).unwrap()).unwrap();
+    save_identity(&node.data(), layout.nodes[0].id, &layout).unwrap();
     let options = OpenOptions {
         codec: CodecOptions {
             encryption: Some(Encryption {

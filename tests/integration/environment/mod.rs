@@ -5,3 +5,4 @@ mod descriptors;
 mod ipv6;
 mod optimization;
 mod platform;
+mod state_files;

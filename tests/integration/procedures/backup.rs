@@ -172,15 +172,18 @@ fn layouts_and_policies_survive_the_loss_of_one_file_and_a_node_backup() {
     fs::remove_file(file("policies.json")).unwrap();
     succeeds(&["backup", &data, "--to", &backup]);
     fs::write(file("policies.json.copy"), "{").unwrap();
-    fails(&["backup", &data, "--to", &unusable], "invalid policies file");
+    fails(&["backup", &data, "--to", &unusable], "policies.json.copy is corrupt");
     fs::write(file("layout.json"), "{").unwrap();
-    fails(&["backup", &data, "--to", &unusable], "invalid layout");
+    fs::remove_file(file("layout.json.copy")).unwrap();
+    fails(&["backup", &data, "--to", &unusable], "layout.json is corrupt");
     succeeds(&["restore", &backup, "--to", &data, "--force"]);
     let node = cluster.serve("a", &[]);
     check(&node);
     drop(node);
 
     fs::remove_file(format!("{backup}/policies.json.copy")).unwrap();
-    succeeds(&["restore", &backup, "--to", &data, "--force"]);
+    fails(&["restore", &backup, "--to", &data, "--force"], "policies.json.copy is missing");
+    fs::remove_file(file("policies.json")).unwrap();
+    fs::remove_file(file("policies.json.copy")).unwrap();
     assert_eq!(cluster.serve("a", &[]).wait_ready().send(Request::get(b"orders/ada/0")).status, 401);
 }

@@ -4,6 +4,8 @@ use super::commands::{fails, path, run, send, succeeds};
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair, single_node};
 use crate::support::process::wait_for;
 use dunlin_client::{Method, Request};
+use dunlin_host::data_dir::DataDir;
+use dunlin_state::{StateFile, table};
 use serde_json::{Value, json};
 use std::fs;
 use std::io::{Read, Write};
@@ -116,11 +118,12 @@ fn scrub_continues_where_it_was_before_a_restart() {
     let (cluster, node) = single_node(&[&flags[..], &["--storage-scrub", "0"]].concat());
     (0..4).for_each(|number| send(&node, Request::put(&[number], vec![number; 700_000])));
     node.stop();
-    let file = cluster.home().join("a/data/scrub-position");
-    fs::write(&file, "2").unwrap();
+    let directory = DataDir::open(&cluster.home().join("a/data")).unwrap();
+    let file = StateFile::new(&table::SCRUB_POSITION);
+    directory.save(&file, &serde_json::json!({"segment": 2})).unwrap();
     // At this rate the node saves its position every two seconds.
     let _node = cluster.serve("a", &[&flags[..], &["--storage-scrub", "512KiB"]].concat());
-    let saved = || fs::read_to_string(&file).ok()?.parse::<u32>().ok();
+    let saved = || directory.load(&file).unwrap()?["segment"].as_u64();
     assert!(wait_for("the scrub to advance", || saved().filter(|position| *position != 2)) > 2);
 }
 

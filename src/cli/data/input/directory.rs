@@ -3,8 +3,9 @@
 use super::open::BACKUP_MAGIC;
 use super::record::{Location, NewValue, Record, RecordError};
 use super::template::KeyTemplate;
-use dunlin_host::data_dir::identity::{LAYOUT_FILE, NODE_FILE, load_node_id};
+use dunlin_host::data_dir::identity::load_node_id;
 use dunlin_host::data_dir::join_files::AUTHORITY_FILE;
+use dunlin_state::table;
 use rustix::fs::{Mode, OFlags, openat};
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read, Seek};
@@ -105,12 +106,12 @@ impl Directory {
 /// Returns whether `path` is a node's data directory or backup, or comes from `dunlin cluster init`. All of these
 /// contain private keys and secrets.
 fn is_node_directory(path: &Path) -> bool {
-    if path.join(AUTHORITY_FILE).exists() && path.join(LAYOUT_FILE).exists() {
+    if path.join(AUTHORITY_FILE).exists() && path.join(table::LAYOUT.name).exists() {
         return true;
     }
     // The file name alone is not enough, because Node.js has a large program with the same name.
     let is_small_file = |file: Metadata| file.is_file() && file.len() <= MAX_NODE_FILE_BYTES;
-    fs::metadata(path.join(NODE_FILE)).is_ok_and(is_small_file) && matches!(load_node_id(path), Ok(Some(_)))
+    fs::metadata(path.join(table::NODE.name)).is_ok_and(is_small_file) && matches!(load_node_id(path), Ok(Some(_)))
 }
 
 /// Returns the content type for the file's extension. Browsers decode text as windows-1252 unless it names a charset.
