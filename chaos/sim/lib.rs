@@ -21,7 +21,7 @@
 //! | [`oracle`] | the history of writes |
 //! | [`disk`] | an in-memory disk with crash semantics |
 //!
-//! [`crash`] is a separate harness for the store.
+//! [`crash`] and [`state_files`] are separate harnesses for the store and the files beside it.
 
 #![allow(clippy::indexing_slicing, reason = "the simulator indexes only its own tables; a panic is a simulator bug")]
 
@@ -36,6 +36,7 @@ mod node;
 pub mod oracle;
 mod run;
 mod scenario;
+pub mod state_files;
 mod watch;
 mod workload;
 mod world;

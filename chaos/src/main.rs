@@ -12,7 +12,7 @@ use clap::{Parser, Subcommand};
 use dunlin_model::ring::Partitioning;
 use dunlin_sim::checkers::Property;
 use dunlin_sim::crash::{Coverage, EncryptionMode, ShutdownKind, enumerate, flip, golden};
-use dunlin_sim::{Part, ScalingOptions, example_steps, scaling};
+use dunlin_sim::{Part, ScalingOptions, example_steps, scaling, state_files};
 use mimalloc::MiMalloc;
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
@@ -34,16 +34,16 @@ struct Arguments {
 enum Command {
     Sim(Box<sim::SimCommand>),
     Mutants(mutants::MutantsCommand),
-    /// Cut the power of a simulated store at every disk call and check the recovered state
+    /// Cut the power of a simulated store and the state files at every disk call and check the recovered state
     Crash {
-        /// Stop after this many distinct crash states
+        /// Stop after this many distinct crash states of the store
         #[arg(long, default_value_t = 300_000)]
         states: u64,
         /// Seed of the first workload
         #[arg(long, default_value_t = 1)]
         seed: u64,
     },
-    /// Corrupt each byte of a small store in turn and check that no read returns wrong data
+    /// Corrupt each byte of a small store and the state files in turn and check that no read returns wrong data
     Flips {
         /// Seed of the store's contents
         #[arg(long, default_value_t = 1)]
@@ -129,13 +129,26 @@ fn crash(seed: u64, states: u64) -> ExitCode {
             violation.seed, violation.calls, violation.step, violation.what
         );
     }
-    if violation.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+    if violation.is_some() { ExitCode::FAILURE } else { report_state_files(state_files::interrupt(seed, 1)) }
 }
 
-/// Corrupts each byte of a crashed store and of a cleanly closed store, each with and without encryption.
+fn report_state_files(result: Result<u64, String>) -> ExitCode {
+    match result {
+        Ok(states) => {
+            println!("state files: {states} states, 0 failed");
+            ExitCode::SUCCESS
+        }
+        Err(violation) => {
+            println!("state files: {violation}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// Corrupts each byte of the state files, and of a crashed and a cleanly closed store, each with and without encryption.
 fn flips(seed: u64, all_bits_every: u64) -> ExitCode {
-    let mut exit = ExitCode::SUCCESS;
     let coverage = Coverage { every: 1, all_bits_every: all_bits_every.max(1) };
+    let mut exit = report_state_files(state_files::damage(seed, coverage));
     let shutdowns = [ShutdownKind::Crash, ShutdownKind::Close];
     for (shutdown, encryption) in
         shutdowns.into_iter().flat_map(|shutdown| EncryptionMode::ALL.map(|encryption| (shutdown, encryption)))

@@ -8,4 +8,5 @@ mod corruption;
 mod flips;
 mod power;
 mod restarts;
+mod state_files;
 mod states;

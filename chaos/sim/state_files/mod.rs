@@ -1,0 +1,8 @@
+//! Crash and corruption testing of every file in [`dunlin_state::table`].
+
+mod damage;
+mod power;
+mod sample;
+
+pub use damage::damage;
+pub use power::interrupt;
