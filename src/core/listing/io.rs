@@ -3,7 +3,7 @@
 use crate::replication::{Command, Failure, KeyView, ListCommand, Outcome, StrongCommand, StrongOperation};
 use bytes::Bytes;
 use dunlin_model::base::{Key, KeyPrefix};
-use dunlin_model::causal::Filled;
+use dunlin_model::causal::{Filled, TokenSecret};
 use dunlin_model::filter::PatternError;
 
 /// The driver's side of one page of a listing. All requests go to the same node.
@@ -41,6 +41,9 @@ pub trait ListingIo: Sync {
 
     /// Returns the values that a GET shows now for a key in `state`.
     fn view_of(&self, key: &Key, state: Filled) -> KeyView;
+
+    /// Returns the secret that signs context tokens now. A listing can outlast a rotation.
+    fn signing_secret(&self) -> TokenSecret;
 
     /// Returns the strong prefixes of the newest layout.
     fn strong_prefixes(&self) -> Vec<KeyPrefix>;

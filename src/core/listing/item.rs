@@ -4,13 +4,14 @@ use crate::replication::{KeyView, Sibling};
 use dunlin_model::base::{Key, WallTime};
 use dunlin_model::causal::TokenSecret;
 
-/// The parts of an item that a listing returns.
-#[derive(Debug, Clone)]
-pub enum ItemFormat {
-    /// All but the values.
+/// What a listing returns for each key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum ListDetail {
+    /// Size, content type, modification time and sibling count.
+    #[default]
     Summary,
-    /// Also the values, with a context token that this secret signs.
-    Values(TokenSecret),
+    /// The summary, the values and a context token.
+    Values,
 }
 
 /// A key that has at least one value.
@@ -30,7 +31,7 @@ pub struct ListItem {
     pub sibling_count: usize,
     /// The revision of a strong key, unless its value is not committed.
     pub revision: Option<u64>,
-    /// The values, if the format is [`ItemFormat::Values`].
+    /// The values, with [`ListDetail::Values`].
     pub values: Option<ListedValues>,
 }
 
@@ -46,8 +47,8 @@ pub struct ListedValues {
 }
 
 impl ListItem {
-    /// Returns the item for a key, or `None` if the key has no visible value.
-    pub fn new(key: Key, view: KeyView, format: &ItemFormat) -> Option<ListItem> {
+    /// Returns the item for a key, or `None` if the key has no visible value. `secret` signs its context token.
+    pub fn new(key: Key, view: KeyView, detail: ListDetail, secret: &TokenSecret) -> Option<ListItem> {
         let newest = view.values.first()?;
         Some(ListItem {
             size: newest.content.size().saturating_add(view.omitted_bytes),
@@ -56,9 +57,9 @@ impl ListItem {
             expires_at: newest.content.expires_at,
             sibling_count: view.values.len(),
             revision: newest.revision(),
-            values: match format {
-                ItemFormat::Summary => None,
-                ItemFormat::Values(secret) => Some(ListedValues::new(&key, view, secret)),
+            values: match detail {
+                ListDetail::Summary => None,
+                ListDetail::Values => Some(ListedValues::new(&key, view, secret)),
             },
             key,
         })

@@ -23,5 +23,5 @@ mod tests;
 pub use candidates::ListingMode;
 pub use draft::ListPage;
 pub use io::{ListingError, ListingIo, RegisterScan};
-pub use item::{ItemFormat, ListItem, ListedValues};
+pub use item::{ListDetail, ListItem, ListedValues};
 pub use pages::Pager;

@@ -3,7 +3,7 @@
 use super::candidates::{Candidates, ListingMode, is_within};
 use super::draft::{Draft, ListPage};
 use super::io::{ListingError, ListingIo};
-use super::item::{ItemFormat, ListItem};
+use super::item::{ListDetail, ListItem};
 use super::snapshot::{ATTEMPTS, Attempt};
 use super::states::{Copies, READ_CONCURRENCY, read_views, state_of};
 use crate::replication::{Failure, InteractiveOperation, KeyView, ListCommand, MAX_PAGE_KEYS, Operation, Options};
@@ -20,7 +20,7 @@ pub struct Pager {
     query: KeyQuery,
     /// The compiled filter, if the listing examines values. Set by the first page.
     matcher: Option<Arc<Matcher>>,
-    format: ItemFormat,
+    detail: ListDetail,
     mode: ListingMode,
     options: Options,
     candidates: Candidates,
@@ -36,8 +36,8 @@ enum Output {
 impl Pager {
     /// Starts a listing. The limit and the tenant of `query` are ignored. The timeout in `options` applies to each request
     /// to the node.
-    pub fn new(query: KeyQuery, format: ItemFormat, mode: ListingMode, options: Options) -> Pager {
-        Pager { query, matcher: None, format, mode, options, candidates: Candidates::default() }
+    pub fn new(query: KeyQuery, detail: ListDetail, mode: ListingMode, options: Options) -> Pager {
+        Pager { query, matcher: None, detail, mode, options, candidates: Candidates::default() }
     }
 
     /// Returns the query for the keys that remain.
@@ -45,9 +45,9 @@ impl Pager {
         &self.query
     }
 
-    /// Returns the format of the items.
-    pub fn format(&self) -> &ItemFormat {
-        &self.format
+    /// Returns the parts that the items include.
+    pub fn detail(&self) -> ListDetail {
+        self.detail
     }
 
     /// Returns up to `limit` more items and folders.
@@ -217,7 +217,7 @@ impl Pager {
     }
 
     async fn list(&mut self, io: &impl ListingIo, query: &KeyQuery) -> Result<KeyPage, ListingError> {
-        let needs_values = query.examines_values() || matches!(self.format, ItemFormat::Values(_));
+        let needs_values = query.examines_values() || self.detail == ListDetail::Values;
         let detail = if needs_values { CopyDetail::Values } else { CopyDetail::Summary };
         let copies = Some(CopyRequest { detail, limit: query.limit, partition: None });
         let command = ListCommand { query: KeyQuery { copies, ..query.clone() }, options: self.options };
@@ -233,8 +233,9 @@ impl Pager {
     ) -> Result<Vec<(Bytes, ListItem)>, ListingError> {
         let views = read_views(io, keys, copies, self.candidates.known(), self.options).await?;
         let mut items = Vec::with_capacity(views.len());
+        let secret = io.signing_secret();
         let mut add = |term, key, view| {
-            if let Some(item) = ListItem::new(key, view, &self.format) {
+            if let Some(item) = ListItem::new(key, view, self.detail, &secret) {
                 items.push((term, item));
             }
         };

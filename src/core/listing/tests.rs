@@ -150,6 +150,10 @@ impl ListingIo for FakeNode {
         KeyView::new(state, WallTime(0), &Namespace::default())
     }
 
+    fn signing_secret(&self) -> TokenSecret {
+        TokenSecret::new([1; 32])
+    }
+
     fn strong_prefixes(&self) -> Vec<KeyPrefix> {
         vec![KeyPrefix::new("s")]
     }
@@ -173,8 +177,8 @@ impl ListingIo for FakeNode {
 
 fn pager(mode: ListingMode, r: Quorum, value: Option<&'static str>) -> Pager {
     let filter = value.map(|value| Filter { value: Some(value.into()), conditions: Vec::new() }.into());
-    let format = ItemFormat::Values(TokenSecret::new([1; 32]));
-    Pager::new(KeyQuery { filter, ..KeyQuery::default() }, format, mode, Options { r, ..Options::default() })
+    let detail = ListDetail::Values;
+    Pager::new(KeyQuery { filter, ..KeyQuery::default() }, detail, mode, Options { r, ..Options::default() })
 }
 
 fn committed() -> Pager {
@@ -344,7 +348,7 @@ fn pages_and_counts_equal_a_sorted_map_despite_stale_expired_and_unstored_keys()
         let mut listed = Vec::new();
         loop {
             let limit = 1 + random.below(8) as usize;
-            let pager = || Pager::new(query.clone(), ItemFormat::Summary, mode.clone(), Options::default());
+            let pager = || Pager::new(query.clone(), ListDetail::Summary, mode.clone(), Options::default());
             if !node.is_due && listed.is_empty() {
                 assert_eq!(pager().count(&node, usize::MAX).now_or_never().unwrap(), Ok((expected.len(), None)));
             }
@@ -371,7 +375,7 @@ fn key_whose_field_changes_after_it_is_listed_moves_within_the_page() {
     let majority = states(&[("s1", 2), ("s2", 3), ("s3", 4)]);
     let node = FakeNode { majority, pending: states(&[("s2", 1)]), ..FakeNode::default() };
     let query = KeyQuery { order: ordered(), ..KeyQuery::default() };
-    let mut pager = Pager::new(query, committed().format().clone(), ListingMode::BestEffort, Options::default());
+    let mut pager = Pager::new(query, committed().detail().clone(), ListingMode::BestEffort, Options::default());
     assert_eq!(node.page(&mut pager, 2).unwrap(), ["s2=1", "s1=2"]);
 }
 
@@ -382,7 +386,7 @@ fn folders_need_few_rounds_although_one_starts_with_many_deleted_keys() {
         node.majority.extend(states(&[(&format!("f{}/z{number}", number % 50), 1)]));
         node.nearest.extend(states(&[(&format!("f7/{number}"), 1)]));
     }
-    let mut pager = Pager::new(folders(), ItemFormat::Summary, ListingMode::BestEffort, Options::default());
+    let mut pager = Pager::new(folders(), ListDetail::Summary, ListingMode::BestEffort, Options::default());
     assert_eq!(pager.count(&node, 100).now_or_never().unwrap(), Ok((50, None)));
     assert_eq!(node.requests.lock().unwrap().iter().filter(|request| *request == "list").count(), 4);
 }
@@ -391,7 +395,7 @@ fn folders_need_few_rounds_although_one_starts_with_many_deleted_keys() {
 fn transaction_lists_a_folder_whose_witness_has_just_expired() {
     let majority = states(&[("s/1", 1), ("s/2", 2), ("sa/1", 3), ("sb", 4)]);
     let node = FakeNode { majority, unexpired: states(&[("s/2", 2), ("sa/1", 3), ("sb", 4)]), ..FakeNode::default() };
-    let mut pager = Pager::new(folders(), ItemFormat::Summary, transaction(), Options::default());
+    let mut pager = Pager::new(folders(), ListDetail::Summary, transaction(), Options::default());
     assert_eq!(pager.count(&node, 9).now_or_never().unwrap(), Ok((3, None)));
     assert!(node.has_received("validate s/2"));
 }
@@ -409,7 +413,7 @@ fn snapshot_has_the_pending_writes_and_those_that_the_nearest_replica_lacks() {
             ..FakeNode::default()
         };
         let query = KeyQuery { prefix: "s".into(), ..KeyQuery::default() };
-        let mut pager = Pager::new(query, committed().format().clone(), ListingMode::Committed, Options::default());
+        let mut pager = Pager::new(query, committed().detail().clone(), ListingMode::Committed, Options::default());
         assert_eq!(node.page(&mut pager, 2), Err(ListingError::Failed(Failure::Overloaded)));
         node.failing = "";
         assert_eq!(node.page(&mut pager, 9).unwrap(), ["s0=5", "s1=2", "s2=6", "s3=4"]);

@@ -46,7 +46,7 @@ impl<'a> Counters<'a> {
         let ttl_ms = ttl.unwrap_or(Ttl::Keep).of_new_key(self.service.namespace(&key).default_ttl_ms());
         let convert = |outcome| match outcome {
             Outcome::Incremented { value, written } => {
-                let written = WriteResponse::new(*written, &self.service.config().secrets.signing(), &key);
+                let written = WriteResponse::new(*written, &self.service.secrets().signing(), &key);
                 Some(IncrementResponse { sum: value, written })
             }
             _ => None,
@@ -76,9 +76,7 @@ impl<'a> Counters<'a> {
             return Err(ServiceError::InvalidReset("of a counter needs a decimal integer of at most 30 digits"));
         };
         let convert = |outcome| match outcome {
-            Outcome::Written(written) => {
-                Some(WriteResponse::new(written, &self.service.config().secrets.signing(), &key))
-            }
+            Outcome::Written(written) => Some(WriteResponse::new(written, &self.service.secrets().signing(), &key)),
             _ => None,
         };
         match self.execute(&key, request.options, CounterOperation::Set { value, ttl_ms }, convert).await {

@@ -7,7 +7,7 @@ use super::counters::Counters;
 use super::error::{ServiceError, failed};
 use super::listing::{Listing, ListingPermits};
 use super::preconditions::{EntityTags, Preconditions, WriteConditions, WriteKind};
-use super::request::{GetRequest, ListDetail, ListRequest, Operation, Update, WriteRequest, listing_defaults};
+use super::request::{GetRequest, ListRequest, Operation, Update, WriteRequest, listing_defaults};
 use super::response::{Acks, ConditionMode, OperationReply, ReadResponse, ReadStatus, Reply, WriteResponse};
 use super::spans::CallSpans;
 use super::token_secrets::TokenSecrets;
@@ -19,7 +19,7 @@ use crate::telemetry::metrics::Metrics;
 use crate::usage::{Quotas, UsageExchange, UsageScope, with_charges};
 use bytes::Bytes;
 use dunlin_api::{Consistency, Role};
-use dunlin_core::listing::{ItemFormat, ListingMode, Pager};
+use dunlin_core::listing::{ListingMode, Pager};
 use dunlin_core::replication::{
     self, Command, Condition, CounterOperation, Explanation, Failure, KeyView, NewContent, NewExpiry, Options, Outcome,
     Quorum, ReadResult, Sloppiness,
@@ -162,6 +162,11 @@ impl KeyValueService {
     /// Returns the node's authenticator.
     pub fn authenticator(&self) -> &Authenticator {
         &self.config.authenticator
+    }
+
+    /// Returns the secrets of context tokens and scoped tokens.
+    pub fn secrets(&self) -> &TokenSecrets {
+        &self.config.secrets
     }
 
     /// Returns the node's metrics.
@@ -340,12 +345,16 @@ impl KeyValueService {
             Some(id) => ListingMode::Transaction { id, user: caller.name().to_owned() },
             None => ListingMode::of_quorum(request.options.r),
         };
-        let format = match request.detail {
-            ListDetail::Summary => ItemFormat::Summary,
-            ListDetail::Values => ItemFormat::Values(secrets.signing()),
-        };
-        let pager = Pager::new(query, format, mode, options);
-        Listing::new(pager, options.timeout_ms, core.clone(), clock.clone(), Arc::clone(authenticator), permits)
+        let pager = Pager::new(query, request.detail, mode, options);
+        Listing::new(
+            pager,
+            options.timeout_ms,
+            core.clone(),
+            clock.clone(),
+            secrets.clone(),
+            Arc::clone(authenticator),
+            permits,
+        )
     }
 
     /// Executes independent operations; the batch is not atomic. Operations on the same key run in order, and different keys

@@ -3,6 +3,7 @@
 use super::consistency::expiry_time;
 use super::core_handle::CoreHandle;
 use super::error::{ServiceError, failed};
+use super::token_secrets::TokenSecrets;
 use crate::auth::Authenticator;
 use crate::cluster::clock::ClusterClock;
 use crate::fairness::{FairSemaphore, Permit};
@@ -10,7 +11,7 @@ use bytes::Bytes;
 use dunlin_core::listing::{ListItem, ListPage, ListingError, ListingIo, Pager, RegisterScan};
 use dunlin_core::replication::{Command, Failure, KeyView, ListCommand, Outcome, StrongCommand};
 use dunlin_model::base::{Key, KeyPrefix, WallTime};
-use dunlin_model::causal::Filled;
+use dunlin_model::causal::{Filled, TokenSecret};
 use dunlin_model::filter::{Filter, Pointer};
 use dunlin_model::policy::{Namespace, Namespaces};
 use dunlin_store::{KeyQuery, indexes_of};
@@ -44,6 +45,7 @@ pub struct Listing {
 struct ListingNode {
     core: CoreHandle,
     clock: ClusterClock,
+    secrets: TokenSecrets,
     /// Provides the namespaces.
     authenticator: Arc<Authenticator>,
     /// Shared by all listings. A permit is never held while waiting for a client.
@@ -107,10 +109,11 @@ impl Listing {
         timeout_ms: u64,
         core: CoreHandle,
         clock: ClusterClock,
+        secrets: TokenSecrets,
         authenticator: Arc<Authenticator>,
         permits: ListingPermits,
     ) -> Result<Listing, ServiceError> {
-        let node = ListingNode { core, clock, authenticator, permits };
+        let node = ListingNode { core, clock, secrets, authenticator, permits };
         node.check_order(pager.query())?;
         Ok(Listing { pager, node, timeout: Duration::from_millis(timeout_ms) })
     }
@@ -150,7 +153,7 @@ impl Listing {
     /// Returns the item that this listing has for a key in `state`, or `None` if the key has no visible value.
     pub fn item_of(&self, key: Key, state: Filled) -> Option<ListItem> {
         let view = self.node.view_of(&key, state);
-        ListItem::new(key, view, self.pager.format())
+        ListItem::new(key, view, self.pager.detail(), &self.node.secrets.signing())
     }
 }
 
@@ -271,6 +274,10 @@ impl ListingIo for PageIo<'_> {
 
     fn view_of(&self, key: &Key, state: Filled) -> KeyView {
         self.node.view_of(key, state)
+    }
+
+    fn signing_secret(&self) -> TokenSecret {
+        self.node.secrets.signing()
     }
 
     fn strong_prefixes(&self) -> Vec<KeyPrefix> {

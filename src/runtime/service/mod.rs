@@ -34,13 +34,13 @@ pub use attributes::{
 pub use consistency::ConsistencyMap;
 pub use core_handle::{ClientRequest, CoreHandle, CoreRequest, REQUEST_QUEUE_CAPACITY};
 pub use counters::Counters;
-pub use dunlin_core::listing::{ListItem, ListPage, ListedValues};
+pub use dunlin_core::listing::{ListDetail, ListItem, ListPage, ListedValues};
 pub use dunlin_core::replication::{KeyView, Sibling};
 pub use error::ServiceError;
 pub use key_value::{KeyValueService, PreparedPut, ServiceConfig};
 pub use listing::{Listing, Plan};
 pub use preconditions::{EntityTags, Preconditions};
-pub use request::{GetRequest, ListDetail, ListRequest, Operation, RequestOptions, Selection, Update, WriteRequest};
+pub use request::{GetRequest, ListRequest, Operation, RequestOptions, Selection, Update, WriteRequest};
 pub use response::{
     Acks, ConditionMode, IncrementResponse, OperationReply, ReadResponse, ReadStatus, Reply, WriteResponse,
 };

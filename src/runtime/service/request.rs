@@ -6,6 +6,7 @@ use super::error::ServiceError;
 use super::preconditions::Preconditions;
 use crate::auth::Caller;
 use bytes::Bytes;
+use dunlin_core::listing::ListDetail;
 use dunlin_core::replication::{Explain, Options, Quorum, Sloppiness, TransactionId};
 use dunlin_model::base::{Direction, Key};
 use dunlin_model::filter::{Filter, Patch, Pointer};
@@ -113,16 +114,6 @@ pub struct ListRequest {
     pub detail: ListDetail,
     /// Only keys with a matching value are listed.
     pub filter: Option<Arc<Filter>>,
-}
-
-/// What a listing returns for each key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum ListDetail {
-    /// Size, content type, modification time and sibling count.
-    #[default]
-    Summary,
-    /// The summary, the values and a context token.
-    Values,
 }
 
 impl RequestOptions {

@@ -8,7 +8,7 @@ use crate::run::scaling::{self, Cost};
 use crate::run::script::run_script;
 use crate::run::simulation::{STARTUP_TIME, Simulation};
 use crate::workload::{JobError, NodeIo};
-use dunlin_core::listing::{ItemFormat, ListingMode, Pager};
+use dunlin_core::listing::{ListDetail, ListingMode, Pager};
 use dunlin_core::node::{Watch, WatchEvent, WatchStart};
 use dunlin_core::replication::{Options, OtherWriters, WatchedPrefixes};
 use dunlin_model::base::Random;
@@ -126,7 +126,7 @@ fn execute(simulation: &mut Simulation, request: Request, prefix: &'static str) 
 async fn count_keys(node: &NodeIo, request: Request, prefix: &'static str) -> Result<usize, JobError> {
     let list = async |filter, mode| {
         let query = KeyQuery { prefix: prefix.into(), filter, ..KeyQuery::default() };
-        let mut pager = Pager::new(query, ItemFormat::Summary, mode, Options::default());
+        let mut pager = Pager::new(query, ListDetail::Summary, mode, Options::default());
         let mut found = 0;
         loop {
             let page = pager.next_page(node, 2 * KEYS).await?;

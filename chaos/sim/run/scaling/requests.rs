@@ -4,7 +4,7 @@ use super::cluster::WATCH_WAIT_MS;
 use crate::checkers::{Property, Violation};
 use crate::workload::{JobError, NodeIo};
 use bytes::Bytes;
-use dunlin_core::listing::{ItemFormat, ListingError, ListingIo, ListingMode, Pager};
+use dunlin_core::listing::{ListDetail, ListingError, ListingIo, ListingMode, Pager};
 use dunlin_core::node::{Watch, WatchEvent, WatchStart};
 use dunlin_core::replication::{
     Command, Condition, CounterOperation, Failure, KeyOperation, NewContent, Operation, Options, Outcome,
@@ -79,7 +79,7 @@ pub(super) async fn transaction(node: NodeIo, number: usize) -> Result<(), JobEr
 
 pub(super) async fn list(node: NodeIo, prefix: &'static str) -> Result<(), JobError> {
     let query = KeyQuery { prefix: prefix.into(), ..KeyQuery::default() };
-    let mut pager = Pager::new(query, ItemFormat::Summary, ListingMode::Committed, Options::default());
+    let mut pager = Pager::new(query, ListDetail::Summary, ListingMode::Committed, Options::default());
     let mut found = 0;
     loop {
         let page = pager.next_page(&node, 2 * LISTED_KEYS).await?;

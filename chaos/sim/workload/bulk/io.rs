@@ -12,7 +12,7 @@ use dunlin_core::replication::{
     Options, OtherWriters, Outcome, StrongCommand, StrongOperation, StrongOutcome, TransactionId,
 };
 use dunlin_model::base::{Key, KeyPrefix, Random, Time, WallTime};
-use dunlin_model::causal::{DotSet, Filled, live_hash};
+use dunlin_model::causal::{DotSet, Filled, TokenSecret, live_hash};
 use dunlin_model::policy::{Conflicts, Namespace};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -330,6 +330,10 @@ impl ListingIo for NodeIo {
     fn view_of(&self, key: &Key, state: Filled) -> KeyView {
         let now = if self.is_strong(key) { WallTime(0) } else { self.state().wall };
         KeyView::new(state, now, &Namespace { conflicts: Some(Conflicts::Siblings), ..Namespace::default() })
+    }
+
+    fn signing_secret(&self) -> TokenSecret {
+        TokenSecret::new([0; 32])
     }
 
     fn strong_prefixes(&self) -> Vec<KeyPrefix> {

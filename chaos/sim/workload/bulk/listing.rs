@@ -5,10 +5,9 @@ use super::observation::{Guarantee, JobError, Observation, Values};
 use crate::checkers::{Property, Violation, is_in_range};
 use crate::config::{STRONG_GROUP, STRONG_PREFIX};
 use bytes::Bytes;
-use dunlin_core::listing::{ItemFormat, ListItem, ListingError, ListingIo, ListingMode, Pager};
+use dunlin_core::listing::{ListDetail, ListItem, ListingError, ListingIo, ListingMode, Pager};
 use dunlin_core::replication::{InteractiveOperation, KeyOperation, NewContent, Options, OtherWriters, TransactionId};
 use dunlin_model::base::{Direction, Key};
-use dunlin_model::causal::TokenSecret;
 use dunlin_store::KeyQuery;
 
 /// The number of failed pages that a listing repeats.
@@ -31,10 +30,10 @@ pub(crate) async fn list_all(
     options: Options,
 ) -> Result<Values, JobError> {
     let cluster = node.cluster();
-    let format = ItemFormat::Values(TokenSecret::new([0; 32]));
+    let detail = ListDetail::Values;
     let lists_snapshots = mode == ListingMode::Committed && node.lists_snapshots(&query.prefix);
     let mut remaining = query.clone();
-    let mut pager = Pager::new(query.clone(), format, mode, options);
+    let mut pager = Pager::new(query.clone(), detail, mode, options);
     let mut values = Values::new();
     let mut retries = 0;
     loop {
@@ -95,7 +94,7 @@ fn add_item(
     if !is_in_range(query, &key) || !is_in_order {
         return Err(mismatch(format!("key {key} follows {:?} in a listing of {query:?}", values.keys())));
     }
-    let siblings = listed.expect("the format includes the values").siblings;
+    let siblings = listed.expect("the detail includes the values").siblings;
     let wanted = query.filter.as_ref().and_then(|filter| filter.value.as_ref());
     if !siblings.iter().any(|sibling| wanted.is_none_or(|wanted| sibling.content.value == *wanted)) {
         return Err(mismatch(format!("key {key} is listed without a value that matches the query")));

@@ -6,10 +6,9 @@ use super::writer::{draw_value, operation_for};
 use crate::checkers::{Position, PossibleStates, RangeQuery, Row, SortedMap, Violation};
 use crate::workload::bulk::{ClusterIo, JobError, NodeIo};
 use bytes::Bytes;
-use dunlin_core::listing::{ItemFormat, ListItem, ListPage, ListingMode, Pager};
+use dunlin_core::listing::{ListDetail, ListItem, ListPage, ListingMode, Pager};
 use dunlin_core::replication::{Failure, InteractiveOperation, Options, OtherWriters, TransactionError};
 use dunlin_model::base::Direction;
-use dunlin_model::causal::TokenSecret;
 use dunlin_model::filter::{Filter, Pointer, ValueCondition};
 use dunlin_store::{FieldOrder, KeyQuery};
 use std::collections::BTreeSet;
@@ -96,7 +95,7 @@ impl Reader<'_> {
         let mut cursor = None;
         for _ in 0..MAX_PAGES {
             let limit = self.node.cluster().pick(&LIMITS);
-            let (count, next) = self.pager(ItemFormat::Summary, cursor).count(&self.node, limit).await?;
+            let (count, next) = self.pager(ListDetail::Summary, cursor).count(&self.node, limit).await?;
             total += count;
             if next.is_none() {
                 let possible = self.table.states_since(first);
@@ -136,8 +135,8 @@ impl Reader<'_> {
 
     async fn read_pages(&self) -> Result<Vec<Page>, JobError> {
         let cluster = self.node.cluster();
-        let format = ItemFormat::Values(TokenSecret::new([0; 32]));
-        let mut pager = self.pager(format.clone(), None);
+        let detail = ListDetail::Values;
+        let mut pager = self.pager(detail.clone(), None);
         let mut pages = Vec::new();
         while pages.len() < MAX_PAGES {
             let limit = cluster.pick(&LIMITS);
@@ -149,13 +148,13 @@ impl Reader<'_> {
             }
             // A stream keeps its pager, and a request with a cursor gets a new one.
             if cluster.chance(0.5) {
-                pager = self.pager(format.clone(), page.next);
+                pager = self.pager(detail.clone(), page.next);
             }
         }
         Err(self.query.violation("the listing does not end").into())
     }
 
-    fn pager(&self, format: ItemFormat, cursor: Option<Bytes>) -> Pager {
+    fn pager(&self, detail: ListDetail, cursor: Option<Bytes>) -> Pager {
         let RangeQuery { prefix, start, end, direction, delimiter, conditions, orders_by_field } = self.query.clone();
         let mut query = KeyQuery { prefix, from: start, end, direction, delimiter, ..KeyQuery::default() };
         let field = Pointer::try_from("/field".to_owned()).expect("the pointer is valid");
@@ -173,7 +172,7 @@ impl Reader<'_> {
         if let Some(cursor) = cursor {
             query.resume_at(cursor);
         }
-        Pager::new(query, format, self.mode.clone(), self.options)
+        Pager::new(query, detail, self.mode.clone(), self.options)
     }
 
     /// Merges the items and the folders of a page.

@@ -7,6 +7,8 @@ use dunlin_client::{Method, Request, Response};
 use dunlin_core::replication::{Failure, Outcome, Quorum};
 use dunlin_model::base::{HybridTime, Key, WallTime};
 use dunlin_model::causal::{Actor, Content, Dot, Filled, Token, TokenSecret, Version, WriteMode};
+use dunlin_runtime::auth::Caller;
+use dunlin_runtime::service::{ListDetail, ListRequest};
 use dunlin_store::{KeyCopy, KeyPage, PageEnd};
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -211,4 +213,25 @@ fn plus_is_a_space_in_a_query_but_not_in_a_path() {
             assert_eq!(api.send(request).await.json().unwrap()["items"][0]["key"], key);
         }
     });
+}
+
+#[test]
+fn open_listing_signs_pages_and_watch_events_with_the_current_secret() {
+    with_keys(
+        |core| numbered(core, 2),
+        async |api| {
+            let service = &api.state.service;
+            let request = ListRequest { detail: ListDetail::Values, ..ListRequest::default() };
+            let mut listing = service.list(&Caller::Unrestricted, &request).unwrap();
+            let before = listing.next_page(1).await.unwrap().items.remove(0);
+            service.secrets().set_salts(0, Some("rotated"), &[Some("rotated")]);
+            let after = listing.next_page(1).await.unwrap().items.remove(0);
+            let state = api.core.lock().unwrap().objects[&before.key].clone();
+            let event = listing.item_of(before.key.clone(), state).unwrap();
+            let accepted = service.secrets().accepted();
+            let valid = [before, after, event]
+                .map(|item| Token::verify(&accepted, &item.key, &item.values.unwrap().context).is_ok());
+            assert_eq!(valid, [false, true, true]);
+        },
+    );
 }
