@@ -375,7 +375,7 @@ fn key_whose_field_changes_after_it_is_listed_moves_within_the_page() {
     let majority = states(&[("s1", 2), ("s2", 3), ("s3", 4)]);
     let node = FakeNode { majority, pending: states(&[("s2", 1)]), ..FakeNode::default() };
     let query = KeyQuery { order: ordered(), ..KeyQuery::default() };
-    let mut pager = Pager::new(query, committed().detail().clone(), ListingMode::BestEffort, Options::default());
+    let mut pager = Pager::new(query, committed().detail(), ListingMode::BestEffort, Options::default());
     assert_eq!(node.page(&mut pager, 2).unwrap(), ["s2=1", "s1=2"]);
 }
 
@@ -413,7 +413,7 @@ fn snapshot_has_the_pending_writes_and_those_that_the_nearest_replica_lacks() {
             ..FakeNode::default()
         };
         let query = KeyQuery { prefix: "s".into(), ..KeyQuery::default() };
-        let mut pager = Pager::new(query, committed().detail().clone(), ListingMode::Committed, Options::default());
+        let mut pager = Pager::new(query, committed().detail(), ListingMode::Committed, Options::default());
         assert_eq!(node.page(&mut pager, 2), Err(ListingError::Failed(Failure::Overloaded)));
         node.failing = "";
         assert_eq!(node.page(&mut pager, 9).unwrap(), ["s0=5", "s1=2", "s2=6", "s3=4"]);

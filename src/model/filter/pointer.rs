@@ -56,15 +56,6 @@ impl Pointer {
         self
     }
 
-    /// Returns the pointer that orders counters. Their bytes would put 10 before 9.
-    #[must_use]
-    pub fn for_counters(mut self) -> Pointer {
-        if self.text.is_empty() {
-            self.text = WHOLE_DOCUMENT.into();
-        }
-        self
-    }
-
     /// Returns the field, or `None` if the document lacks it. Of two members with the same name, the last one counts.
     pub(super) fn select(&self, document: &[u8]) -> Result<Option<Json>, NotJson> {
         let mut tokens = Tokens::of_document(document).ok_or(NotJson)?;

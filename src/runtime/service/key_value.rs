@@ -326,13 +326,8 @@ impl KeyValueService {
         caller.authorize(Role::Read, &request.prefix)?;
         let permits = self.listing_permits.clone();
         let ServiceConfig { core, secrets, clock, authenticator, .. } = &self.config;
-        let mut query = request.to_query();
+        let query = request.to_query();
         let shared = query.shared_prefix();
-        if let Some(order) = &mut query.order
-            && core.consistency().is_counter(&shared)
-        {
-            order.field = order.field.clone().for_counters();
-        }
         let is_strict = request.options.sloppiness == Some(Sloppiness::Strict);
         // Within one partition key, a listing must be as available as a read, unless its client needs all keys.
         let defaults = if !is_strict && core.consistency().partition_of_prefix(&shared).is_some() {

@@ -67,8 +67,13 @@ fn check_reads([a, b, _]: &[Node; 3]) {
         assert_eq!(a.send(list(prefix).query("values", "true")).json().unwrap()["items"][0]["value"], "30");
         assert_eq!(listed_keys(a.send(list(prefix).query("value", "30"))), ["c/g/n"]);
     }
-    let ranking = post("/query", &json!({"prefix": "c/", "order_by": ""}));
-    assert!(expect(400, a.send(ranking)).problem().unwrap().detail.contains("--index '#'"));
+    // The order needs the same index whether or not the prefix has only counters.
+    assert_eq!(listed_keys(a.send(post("/query", &json!({"prefix": "c/", "order_by": ""})))), ["c/g/n"]);
+    for (prefix, field) in [("c", ""), ("c", "#"), ("c/", "#")] {
+        let ranking = post("/query", &json!({"prefix": prefix, "order_by": field}));
+        let detail = expect(400, a.send(ranking)).problem().unwrap().detail;
+        assert!(detail.contains(&format!("--index '{field}'")), "{detail}");
+    }
     let if_changed = || with_header(get("c/g/n"), "if-none-match", read.header("etag").unwrap());
     expect(304, b.send(if_changed()));
     std::thread::scope(|scope| {

@@ -136,7 +136,7 @@ impl Reader<'_> {
     async fn read_pages(&self) -> Result<Vec<Page>, JobError> {
         let cluster = self.node.cluster();
         let detail = ListDetail::Values;
-        let mut pager = self.pager(detail.clone(), None);
+        let mut pager = self.pager(detail, None);
         let mut pages = Vec::new();
         while pages.len() < MAX_PAGES {
             let limit = cluster.pick(&LIMITS);
@@ -148,7 +148,7 @@ impl Reader<'_> {
             }
             // A stream keeps its pager, and a request with a cursor gets a new one.
             if cluster.chance(0.5) {
-                pager = self.pager(detail.clone(), page.next);
+                pager = self.pager(detail, page.next);
             }
         }
         Err(self.query.violation("the listing does not end").into())
