@@ -35,7 +35,7 @@ const MAX_RECORD_BYTES: u32 = 256 << 10;
 const VERSION_CACHE_DIVISOR: u64 = 3;
 
 /// Memory used by one entry of the version cache.
-const VERSION_ENTRY_BYTES: u64 = 64;
+const VERSION_ENTRY_BYTES: u64 = 72;
 
 /// The cache is resized in steps of its size divided by this, so that it is not resized for every hint.
 const RESIZE_STEPS: u64 = 16;
@@ -184,7 +184,7 @@ mod tests {
             let CacheBudget { records_bytes, versions } = CacheBudget::of(mebibytes << 20, 1024);
             (records_bytes >> 20, versions)
         };
-        assert_eq!([shares(0), shares(12), shares(24), shares(1024)], [(0, 0), (8, 64), (16, 128), (1016, 128)]);
+        assert_eq!([shares(0), shares(12), shares(24), shares(1024)], [(0, 0), (8, 56), (16, 113), (1015, 128)]);
     }
 
     #[test]

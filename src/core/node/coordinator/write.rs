@@ -266,14 +266,12 @@ impl Write {
             self.phase = Phase::Finished;
             return Ok(());
         }
-        let superseded_was_live =
-            superseded.is_some_and(|version| remote.has(version.dot) || !remote.context.contains(version.dot));
+        let superseded_was_live = superseded.is_some_and(|version| {
+            cx.now.wall < version.expires_at && (remote.has(version.dot) || !remote.context.contains(version.dot))
+        });
         let earlier = own.versions.iter().map(|version| version.content.written_at);
         let written_at = clock.next(cx.now.wall, earlier.chain(superseded.map(|version| version.written_at)));
-        let created = match self.change {
-            Change::Value(_) | Change::Patch(_) => visible.versions.is_empty() && !superseded_was_live,
-            Change::Counter(_) => !has_value(&visible.versions, cx.now.wall),
-        };
+        let created = !has_value(&visible.versions, cx.now.wall) && !superseded_was_live;
         let Draft { content, seen, expires_at } = match &self.change {
             Change::Value(_) => self.draft_value(cx, replica, &own, &visible, written_at)?,
             Change::Patch(patch) => self.draft_patch(cx, replica, patch, &visible, written_at)?,

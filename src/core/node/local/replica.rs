@@ -320,7 +320,7 @@ impl Replica {
                 self.pending_keys.commit(key, entry);
                 self.readable.update_fingerprint(&self.table);
                 if let [version] = object.versions.as_slice() {
-                    let meta = VersionMeta { dot: version.dot, written_at: version.content.written_at };
+                    let meta = VersionMeta::of(version);
                     self.versions.insert(key.hash64(), CachedVersion { key: key.clone(), location, meta });
                 }
             }

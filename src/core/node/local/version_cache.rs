@@ -1,12 +1,12 @@
 //! Caches the version metadata of recently written keys, to avoid disk reads.
 
-use dunlin_model::base::{HybridTime, Key};
-use dunlin_model::causal::Dot;
+use dunlin_model::base::{HybridTime, Key, WallTime};
+use dunlin_model::causal::{Dot, Version};
 use dunlin_store::RecordLocation;
 use smallvec::SmallVec;
 use std::hint::black_box;
 
-/// Maximum number of keys per partition. An entry takes 64 bytes, so 1,024 partitions take 8 MiB. Entries are evicted
+/// Maximum number of keys per partition. An entry takes 72 bytes, so 1,024 partitions take 9 MiB. Entries are evicted
 /// in round-robin order.
 const MAX_ENTRIES: usize = 128;
 
@@ -31,6 +31,8 @@ pub(super) struct VersionCache {
 pub(crate) struct VersionMeta {
     pub(crate) dot: Dot,
     pub(crate) written_at: HybridTime,
+    /// The largest time for a version without a TTL. An `Option` would enlarge each entry.
+    pub(crate) expires_at: WallTime,
 }
 
 #[derive(Debug, Clone)]
@@ -38,6 +40,18 @@ pub(super) struct CachedVersion {
     pub(super) key: Key,
     pub(super) location: RecordLocation,
     pub(super) meta: VersionMeta,
+}
+
+impl VersionMeta {
+    pub(super) fn of(version: &Version) -> VersionMeta {
+        // A put replaces a counter only after its prefix has lost that type, so the counter is deleted.
+        let expires_at = if version.content.is_counter() {
+            WallTime(0)
+        } else {
+            version.content.expires_at.unwrap_or(WallTime(u64::MAX))
+        };
+        VersionMeta { dot: version.dot, written_at: version.content.written_at, expires_at }
+    }
 }
 
 impl VersionCache {
@@ -101,13 +115,17 @@ mod tests {
         CachedVersion {
             key: Key::new(number.to_be_bytes()).unwrap(),
             location: RecordLocation { segment: 1, offset: number as u32 * 8, length: 8 },
-            meta: VersionMeta { dot: Dot { actor: Actor(1), counter: number }, written_at: HybridTime(number) },
+            meta: VersionMeta {
+                dot: Dot { actor: Actor(1), counter: number },
+                written_at: HybridTime(number),
+                expires_at: WallTime(number),
+            },
         }
     }
 
     #[test]
     fn cache_returns_the_newest_entry_and_evicts_old_keys() {
-        assert_eq!(size_of::<CachedVersion>(), 64);
+        assert_eq!(size_of::<CachedVersion>(), 72);
         let mut cache = VersionCache::default();
         // All entries have the same tag, so lookups must compare keys.
         let found = |cache: &VersionCache, number| cache.get(&entry(number).key, 7).map(|entry| entry.meta.dot.counter);

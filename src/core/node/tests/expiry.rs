@@ -276,3 +276,19 @@ fn clean_restart_keeps_the_ttls_that_the_sweep_has_not_reached() {
     }
     assert_eq!(scene.status(node).keys, 1_000);
 }
+
+#[test]
+fn put_over_an_expired_value_creates_the_key() {
+    // A restart empties the version cache.
+    for (condition, restarts) in [(Condition::Absent, 0), (Condition::Always, 0), (Condition::Always, 3)] {
+        let mut scene = Scene::of(3);
+        let nodes = scene.primaries();
+        scene.run(nodes[0], expiring(put("k", "first"), 10));
+        assert!(!written(scene.run(nodes[0], expiring(put("k", "second"), 10))).created);
+        nodes[..restarts].iter().for_each(|node| scene.restart(*node));
+        scene.wait(10);
+        scene.settle();
+        assert_eq!(keys(&mut scene), [1, 1, 1]);
+        assert!(written(scene.run(nodes[0], put("k", "third").only_if(condition))).created);
+    }
+}
