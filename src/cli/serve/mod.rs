@@ -7,6 +7,7 @@ mod overrides;
 mod pid_file;
 mod setup;
 
+use crate::process::allocator::purge_without_delay;
 use crate::process::block_on::{block_on, cannot_start};
 use crate::process::exit::usage;
 use crate::process::optimization;
@@ -60,6 +61,7 @@ pub(super) struct Serve {
 impl Serve {
     /// Runs the node with `clock` as its wall clock.
     pub(super) fn run(mut self, clock: WallClock) -> Result<()> {
+        purge_without_delay();
         if self.memory {
             self.overrides.0.push(("storage-durability".into(), "memory".into()));
         }

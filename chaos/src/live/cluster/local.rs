@@ -168,8 +168,6 @@ impl Cluster {
             self.nodes[node].set("DUNLIN_STORAGE_CACHE_BYTES", "1MiB");
             self.nodes[node].set("DUNLIN_LIMITS_CHANGE_LOG_BYTES", "128KiB");
             self.nodes[node].set("DUNLIN_STORAGE_CHUNK_GRACE", "5s");
-            // Otherwise the allocator's unused memory keeps growing after the rounds that set the baseline.
-            self.nodes[node].set("MIMALLOC_PURGE_DELAY", "0");
         }
         Ok(())
     }
