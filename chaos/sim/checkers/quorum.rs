@@ -1,7 +1,8 @@
 //! Durability: a successful request reached its quorum, and a strict request counted no hints.
 
 use super::violation::{Property, Violation};
-use dunlin_core::replication::{Options, Outcome, Quorum, Sloppiness};
+use dunlin_core::replication::{Command, Operation, Outcome, Quorum, Sloppiness};
+use dunlin_model::base::Key;
 use std::collections::BTreeMap;
 
 /// Checks the responses to commands against the quorums that they requested.
@@ -9,20 +10,31 @@ use std::collections::BTreeMap;
 pub struct QuorumChecker {
     /// The number of fenced members in the last view of each node.
     fenced: BTreeMap<usize, usize>,
-    /// The options of each command in flight, and the largest number of fenced members in any view since it was sent.
-    open: BTreeMap<u64, (Options, usize)>,
+    open: BTreeMap<u64, OpenCommand>,
+}
+
+#[derive(Debug)]
+struct OpenCommand {
+    key: Key,
+    /// R or W. The outcome does not tell which one applies, because a patch returns its value like a read.
+    quorum: Quorum,
+    sloppiness: Sloppiness,
+    /// The largest number of fenced members in any view since the command was sent.
+    fenced: usize,
 }
 
 impl QuorumChecker {
     /// Records a command.
-    pub fn sent(&mut self, request: u64, options: Options) {
-        self.open.insert(request, (options, self.fenced.values().copied().max().unwrap_or(0)));
+    pub fn sent(&mut self, request: u64, Command { key, operation, options }: &Command) {
+        let quorum = if matches!(operation, Operation::Get) { options.r } else { options.w };
+        let fenced = self.fenced.values().copied().max().unwrap_or(0);
+        self.open.insert(request, OpenCommand { key: key.clone(), quorum, sloppiness: options.sloppiness, fenced });
     }
 
     /// Records how many members of the live layouts are fenced in the view of `node`.
     pub fn note_fenced(&mut self, node: usize, fenced: usize) {
         self.fenced.insert(node, fenced);
-        self.open.values_mut().for_each(|(_, largest)| *largest = fenced.max(*largest));
+        self.open.values_mut().for_each(|command| command.fenced = fenced.max(command.fenced));
     }
 
     /// Records that a request will get no response.
@@ -30,20 +42,25 @@ impl QuorumChecker {
         self.open.remove(&request);
     }
 
-    /// Checks a response. Ignores requests that were not commands.
-    pub fn responded(&mut self, request: u64, outcome: &Outcome) -> Vec<Violation> {
-        let Some((options, fenced)) = self.open.remove(&request) else { return Vec::new() };
-        check_quorum(outcome, [options.w, options.r], options.sloppiness, fenced)
+    /// Checks a response. Ignores requests that were not commands, and strong keys, which use a majority whatever
+    /// their options say.
+    pub fn responded(&mut self, request: u64, outcome: &Outcome, is_strong: impl Fn(&Key) -> bool) -> Vec<Violation> {
+        match self.open.remove(&request) {
+            Some(command) if !is_strong(&command.key) => {
+                check_quorum(outcome, command.quorum, command.sloppiness, command.fenced)
+            }
+            _ => Vec::new(),
+        }
     }
 }
 
-/// Checks the counts in a successful response against the requested W and R, using the N in the response.
+/// Checks the counts in a successful response against the requested quorum, using the N in the response.
 /// `fenced` is the number of replicas that may have been fenced. A quorum is limited to the others.
-fn check_quorum(outcome: &Outcome, [w, r]: [Quorum; 2], sloppiness: Sloppiness, fenced: usize) -> Vec<Violation> {
-    let (got, requested, hinted, replicas) = match outcome {
-        Outcome::Read(read) => (read.responses, r, read.hinted, read.replicas),
-        Outcome::Written(written) => (written.acks, w, written.hinted, written.replicas),
-        Outcome::Incremented { written, .. } => (written.acks, w, written.hinted, written.replicas),
+fn check_quorum(outcome: &Outcome, requested: Quorum, sloppiness: Sloppiness, fenced: usize) -> Vec<Violation> {
+    let (got, hinted, replicas) = match outcome {
+        Outcome::Read(read) => (read.responses, read.hinted, read.replicas),
+        Outcome::Written(written) => (written.acks, written.hinted, written.replicas),
+        Outcome::Incremented { written, .. } => (written.acks, written.hinted, written.replicas),
         _ => return Vec::new(),
     };
     let wanted = match requested {
@@ -78,7 +95,7 @@ pub fn check_durable(acks: usize, durable_on: usize) -> Option<Violation> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunlin_core::replication::ReadResult;
+    use dunlin_core::replication::{Condition, Options, ReadResult};
     use dunlin_model::causal::Filled;
 
     #[test]
@@ -89,15 +106,29 @@ mod tests {
     }
 
     #[test]
+    fn operation_selects_the_quorum_and_only_strong_keys_are_exempt() {
+        let write = Operation::Write { content: None, seen: None, condition: Condition::Always };
+        let options = Options { r: Quorum::Count(1), w: Quorum::All, ..Options::default() };
+        let outcome = Outcome::Read(ReadResult { state: Filled::default(), responses: 2, replicas: 3, hinted: 0 });
+        let mut checker = QuorumChecker::default();
+        for (operation, is_strong, violations) in
+            [(Operation::Get, false, 0), (write.clone(), false, 1), (write, true, 0)]
+        {
+            checker.sent(1, &Command { key: Key::new("k").unwrap(), operation, options });
+            assert_eq!(checker.responded(1, &outcome, |_| is_strong).len(), violations);
+        }
+    }
+
+    #[test]
     fn missed_quorum_and_hints_in_a_strict_response_are_reported() {
         let read =
             |responses, hinted| Outcome::Read(ReadResult { state: Filled::default(), responses, replicas: 3, hinted });
-        assert_eq!(check_quorum(&read(2, 0), [Quorum::Majority; 2], Sloppiness::Strict, 0), []);
-        assert_eq!(check_quorum(&read(1, 0), [Quorum::Majority; 2], Sloppiness::Strict, 0).len(), 1);
-        assert_eq!(check_quorum(&read(2, 1), [Quorum::Majority; 2], Sloppiness::Strict, 0).len(), 1);
-        assert_eq!(check_quorum(&read(4, 0), [Quorum::Majority; 2], Sloppiness::Strict, 0).len(), 1);
-        assert_eq!(check_quorum(&read(2, 1), [Quorum::Majority; 2], Sloppiness::Sloppy, 0), []);
-        assert_eq!(check_quorum(&read(1, 0), [Quorum::Majority; 2], Sloppiness::Strict, 1).len(), 1);
-        assert_eq!(check_quorum(&read(1, 0), [Quorum::Majority; 2], Sloppiness::Strict, 2), []);
+        assert_eq!(check_quorum(&read(2, 0), Quorum::Majority, Sloppiness::Strict, 0), []);
+        assert_eq!(check_quorum(&read(1, 0), Quorum::Majority, Sloppiness::Strict, 0).len(), 1);
+        assert_eq!(check_quorum(&read(2, 1), Quorum::Majority, Sloppiness::Strict, 0).len(), 1);
+        assert_eq!(check_quorum(&read(4, 0), Quorum::Majority, Sloppiness::Strict, 0).len(), 1);
+        assert_eq!(check_quorum(&read(2, 1), Quorum::Majority, Sloppiness::Sloppy, 0), []);
+        assert_eq!(check_quorum(&read(1, 0), Quorum::Majority, Sloppiness::Strict, 1).len(), 1);
+        assert_eq!(check_quorum(&read(1, 0), Quorum::Majority, Sloppiness::Strict, 2), []);
     }
 }

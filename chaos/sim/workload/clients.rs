@@ -379,7 +379,7 @@ impl Clients {
         let deadline = cx.now().max(node.paused_until()) + Duration::from_millis(timeout_ms) + RESPONSE_MARGIN;
         self.in_flight.sent(request, node.index(), deadline);
         if let Input::Command { command, .. } = &input {
-            self.quorums.sent(request, command.options);
+            self.quorums.sent(request, command);
         }
         let write = self.write_of(request).map_or(u64::MAX, |write| u64::from(write.0));
         cx.record(node.index(), "request", request, write);
@@ -403,7 +403,9 @@ impl Clients {
         if let Some(violation) = self.in_flight.responded(request, node) {
             return cx.report([violation]);
         }
-        let missed_quorums = self.quorums.responded(request, &outcome);
+        let is_strong =
+            |key: &Key| nodes[node].view().is_some_and(|view| view.layouts.newest().is_strong(key.as_bytes()));
+        cx.report(self.quorums.responded(request, &outcome, is_strong));
         if let Some(call) = BulkReaders::call_of(request) {
             self.bulk.end_call(call, Some(outcome));
             return self.run_bulk_readers(cx, nodes);
@@ -421,8 +423,6 @@ impl Clients {
             }
             return;
         }
-        // The requests above may be for strong keys, which use a majority whatever their options say.
-        cx.report(missed_quorums);
         self.check_copies(cx, request, &outcome);
         if self.counters.key_of(request).is_some() {
             let wall = nodes[node].cluster_time(cx.now()).wall;
