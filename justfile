@@ -17,6 +17,10 @@ bench *args:
 package *args:
     @{{quote(justfile_directory() / ".ci/package")}} "$@"
 
+# Run every check that a release must pass: CI, the full sweeps, the console's tests and all mutations
+[group("release")]
+release-checks: ci (black-box "console") mutants
+
 # Format the code and run clippy
 [group("check")]
 lint:

@@ -18,8 +18,21 @@ jobs:
   ci:
     uses: ./.github/workflows/ci.yaml
 
+  # With the full sweeps in CI, these are the checks of `just release-checks`.
+  slow-checks:
+    strategy:
+      matrix:
+        run:
+          - cargo build --locked --release && tests/black_box.sh console
+          - cargo run --locked -p chaos -- mutants
+    runs-on: ubuntu-24.04
+    timeout-minutes: 350
+    steps:
+      - uses: actions/checkout@v4
+      - run: ${{ matrix.run }}
+
   binary:
-    needs: ci
+    needs: [ci, slow-checks]
     strategy:
       matrix:
         include:
