@@ -14,7 +14,8 @@ FROM ${BUILDER_IMAGE} AS build
 ARG PROFILE=dist
 WORKDIR /source
 COPY . .
-RUN cargo install --locked --path . --bin dunlin --profile "$PROFILE" --root /out --target-dir /tmp/target \
+RUN cargo install --locked --path . --bin dunlin --profile "$PROFILE" --no-default-features \
+        --root /out --target-dir /tmp/target \
     && strip --strip-debug /out/bin/dunlin \
     && rm -rf /tmp/target
 

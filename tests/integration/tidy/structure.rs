@@ -209,6 +209,17 @@ fn tests_reuse_the_dependencies_of_the_binary() {
     assert!(rebuilt.is_empty(), "the tests enable more features; add them in [workspace.dependencies]: {rebuilt:#?}");
 }
 
+#[test]
+fn shipped_binaries_have_no_test_features() {
+    let mut packages = packages_with_features(&["--edges", "normal", "--no-default-features"]);
+    packages.retain(|package| package.contains("test-util"));
+    assert!(packages.is_empty(), "{packages:?}");
+    for script in [".ci/package", ".ci/pgo", "Dockerfile"] {
+        let text = std::fs::read_to_string(super::root().join(script)).unwrap();
+        assert!(text.contains("--no-default-features"), "{script}");
+    }
+}
+
 fn crowded_folders(sources: &[Source]) -> Vec<String> {
     let mut counts = BTreeMap::new();
     sources.iter().for_each(|source| *counts.entry(source.folder()).or_insert(0) += 1);
