@@ -66,7 +66,7 @@ def _is_signal_handler(frame: FrameType) -> bool:
     """Recognizes a handler by two consecutive arguments: a signal number and the frame that it has interrupted.
 
     The code of an installed handler also counts if it has deleted an argument. The code alone is no evidence, because
-    a decorator shares it with other functions.
+    a decorator shares it with other functions. Python offers no exact test, so the README excludes all other handlers.
     """
     names = inspect.getargs(frame.f_code)
     if frame.f_back is None or (len(names.args) < 2 and names.varargs is None):
