@@ -1,18 +1,13 @@
 //! A JSON document that is parsed only where a patch changes it.
 //!
-//! The `json-patch` library works on a [`Value`], which would round numbers and sort members. So the tree uses that type
-//! with another meaning:
-//!
-//! - A string is a *leaf*: the unparsed text of any JSON value.
-//! - An array or an object has been *expanded* from a leaf.
-//! - Member names and pointers are in the form that [`canonical`] returns.
+//! A [`Value`], on which the `json-patch` library works, would round numbers and sort members. Member names and pointers
+//! are in the form that [`canonical`] returns.
 
 use super::json_text::Tokens;
 use super::patch::PatchError;
-use serde_json::{Map, Value};
-
-/// The member of an expanded object that lists the names in their order. No canonical name has an unescaped quote.
-pub(super) const ORDER: &str = "\"";
+use super::pointer::{array_index, unescape_step};
+use serde_json::Value;
+use std::collections::BTreeMap;
 
 /// A patch may process its input this many times, plus a fixed number of bytes. This bounds its time on a shard thread,
 /// and the memory of repeated copies.
@@ -25,9 +20,117 @@ const BYTES_PER_ITEM: usize = 8;
 /// Shifting this many elements of an array counts as one byte.
 const SHIFTS_PER_BYTE: usize = 16;
 
-/// Expands and collapses trees, until it has processed a limited number of bytes.
+/// A JSON value.
+pub(super) enum Tree {
+    /// The unparsed text of a value of any type.
+    Text(String),
+    Array(Vec<Tree>),
+    Object(Members),
+}
+
+/// The members of an object, in the order in which they were added.
+#[derive(Default)]
+pub(super) struct Members {
+    /// Each value with its position.
+    by_name: BTreeMap<String, (usize, Tree)>,
+    next_position: usize,
+}
+
+/// Parses and serializes the parts of trees, until it has processed a limited number of bytes.
 pub(super) struct Expander {
     remaining_bytes: usize,
+}
+
+impl Tree {
+    /// Returns the element or member that one step of a pointer names. Like the other methods, it does not parse text.
+    fn child(&mut self, step: &str) -> Option<&mut Tree> {
+        match self {
+            Tree::Text(_) => None,
+            Tree::Array(elements) => elements.get_mut(array_index(step)?),
+            Tree::Object(members) => members.by_name.get_mut(&unescape_step(step)).map(|(_, value)| value),
+        }
+    }
+
+    /// Inserts an element or sets a member. Returns `None` if `step` names no such place.
+    pub(super) fn add(&mut self, step: &str, value: Tree) -> Option<()> {
+        match self {
+            Tree::Text(_) => return None,
+            Tree::Array(elements) if step == "-" => elements.push(value),
+            Tree::Array(elements) => {
+                let index = array_index(step).filter(|index| *index <= elements.len())?;
+                elements.insert(index, value);
+            }
+            Tree::Object(members) => *members.get_or_add(unescape_step(step)) = value,
+        }
+        Some(())
+    }
+
+    /// Removes and returns an element or a member.
+    pub(super) fn remove(&mut self, step: &str) -> Option<Tree> {
+        match self {
+            Tree::Text(_) => None,
+            Tree::Array(elements) => {
+                let index = array_index(step).filter(|index| *index < elements.len())?;
+                Some(elements.remove(index))
+            }
+            Tree::Object(members) => members.remove(&unescape_step(step)),
+        }
+    }
+
+    /// Returns the JSON text.
+    pub(super) fn to_text(&self) -> String {
+        let mut text = String::new();
+        self.write(&mut text);
+        text
+    }
+
+    fn write(&self, text: &mut String) {
+        let mut separator = "";
+        match self {
+            Tree::Text(unparsed) => text.push_str(unparsed),
+            Tree::Array(elements) => {
+                text.push('[');
+                for element in elements {
+                    text.push_str(separator);
+                    element.write(text);
+                    separator = ",";
+                }
+                text.push(']');
+            }
+            Tree::Object(members) => {
+                text.push('{');
+                for (name, value) in members.in_order() {
+                    text.extend([separator, "\"", name, "\":"]);
+                    value.write(text);
+                    separator = ",";
+                }
+                text.push('}');
+            }
+        }
+    }
+}
+
+impl Members {
+    /// Returns a member. If it is absent, it is added as the last one, with the value `null`.
+    pub(super) fn get_or_add(&mut self, name: String) -> &mut Tree {
+        let position = self.next_position;
+        self.next_position += 1;
+        &mut self.by_name.entry(name).or_insert_with(|| (position, Tree::Text("null".into()))).1
+    }
+
+    pub(super) fn remove(&mut self, name: &str) -> Option<Tree> {
+        self.by_name.remove(name).map(|(_, value)| value)
+    }
+
+    pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut Tree> {
+        self.by_name.values_mut().map(|(_, value)| value)
+    }
+
+    pub(super) fn in_order(&self) -> impl Iterator<Item = (&str, &Tree)> {
+        let mut members = Vec::from_iter(&self.by_name);
+        members.sort_unstable_by_key(|(_, (position, _))| *position);
+        members.into_iter().map(|(name, (_, value))| (name.as_str(), value))
+    }
 }
 
 impl Expander {
@@ -35,9 +138,9 @@ impl Expander {
         Expander { remaining_bytes: BASE_BYTES + MAX_PASSES * bytes }
     }
 
-    /// Parses one level of a leaf that is an array or an object. Of two members with the same name, the last one counts.
-    pub(super) fn expand(&mut self, node: &mut Value) -> Result<(), PatchError> {
-        let Value::String(text) = node else { return Ok(()) };
+    /// Parses one level of the text of an array or an object. Of two members with the same name, the last one counts.
+    pub(super) fn expand(&mut self, tree: &mut Tree) -> Result<(), PatchError> {
+        let Tree::Text(text) = tree else { return Ok(()) };
         let mut tokens = Tokens::of_valid(text);
         self.charge(text.len())?;
         match tokens.token() {
@@ -45,49 +148,57 @@ impl Expander {
                 let mut elements = Vec::new();
                 while tokens.has_item() {
                     self.charge(BYTES_PER_ITEM)?;
-                    elements.push(tokens.value().into());
+                    elements.push(Tree::Text(tokens.value().into()));
                 }
-                *node = Value::Array(elements);
+                *tree = Tree::Array(elements);
             }
             "{" => {
-                let mut members = Map::new();
-                let mut order = Vec::new();
+                let mut members = Members::default();
                 while tokens.has_item() {
                     self.charge(BYTES_PER_ITEM)?;
                     let name = canonical(tokens.token()).unwrap_or_default();
-                    order.push(name.as_str().into());
-                    members.insert(name, tokens.value().into());
+                    *members.get_or_add(name) = Tree::Text(tokens.value().into());
                 }
-                members.insert(ORDER.into(), Value::Array(order));
-                *node = Value::Object(members);
+                *tree = Tree::Object(members);
             }
             _ => {}
         }
         Ok(())
     }
 
-    /// Expands the parents of `pointer`, as far as they exist. A member that is then added there becomes the last one.
-    pub(super) fn expand_parents(&mut self, mut node: &mut Value, pointer: &str) -> Result<(), PatchError> {
+    /// Returns the value at `pointer`, if it exists.
+    pub(super) fn find<'a>(
+        &mut self,
+        mut tree: &'a mut Tree,
+        pointer: &str,
+    ) -> Result<Option<&'a mut Tree>, PatchError> {
         for step in pointer.split('/').skip(1) {
-            self.expand(node)?;
-            self.charge(node.as_array().map_or(0, Vec::len) / SHIFTS_PER_BYTE)?;
-            if let Some(Value::Array(order)) = node.get_mut(ORDER) {
-                order.push(step.replace("~1", "/").replace("~0", "~").into());
-            }
-            let Some(child) = node.pointer_mut(&format!("/{step}")) else { break };
-            node = child;
+            self.expand(tree)?;
+            let Some(child) = tree.child(step) else { return Ok(None) };
+            tree = child;
         }
-        Ok(())
+        Ok(Some(tree))
     }
 
-    /// Turns the value at `pointer` into a leaf, and returns its text. Returns `None` if it does not exist.
-    pub(super) fn collapse(&mut self, root: &mut Value, pointer: &str) -> Result<Option<String>, PatchError> {
-        self.expand_parents(root, pointer)?;
-        let Some(node) = root.pointer_mut(pointer) else { return Ok(None) };
-        let text = into_text(node.take());
+    /// Like [`Self::find`], and prepares the value for one [`Tree::add`] or [`Tree::remove`].
+    pub(super) fn find_parent<'a>(
+        &mut self,
+        root: &'a mut Tree,
+        pointer: &str,
+    ) -> Result<Option<&'a mut Tree>, PatchError> {
+        let Some(parent) = self.find(root, pointer)? else { return Ok(None) };
+        self.expand(parent)?;
+        if let Tree::Array(elements) = parent {
+            self.charge(elements.len() / SHIFTS_PER_BYTE)?;
+        }
+        Ok(Some(parent))
+    }
+
+    /// Returns the text of `tree`, and counts its size.
+    pub(super) fn serialize(&mut self, tree: &Tree) -> Result<String, PatchError> {
+        let text = tree.to_text();
         self.charge(text.len())?;
-        *node = text.as_str().into();
-        Ok(Some(text))
+        Ok(text)
     }
 
     fn charge(&mut self, bytes: usize) -> Result<(), PatchError> {
@@ -106,40 +217,4 @@ pub(super) fn canonical(text: &str) -> Option<String> {
         return unquoted(&Value::String(decoded).to_string());
     }
     unquoted(text)
-}
-
-/// Returns the JSON text of a tree.
-pub(super) fn into_text(node: Value) -> String {
-    let mut text = String::new();
-    write(node, &mut text);
-    text
-}
-
-fn write(node: Value, text: &mut String) {
-    let mut separator = "";
-    match node {
-        Value::String(leaf) => text.push_str(&leaf),
-        Value::Array(elements) => {
-            text.push('[');
-            for element in elements {
-                text.push_str(separator);
-                write(element, text);
-                separator = ",";
-            }
-            text.push(']');
-        }
-        Value::Object(mut members) => {
-            text.push('{');
-            let order = members.remove(ORDER).unwrap_or_default();
-            for name in order.as_array().into_iter().flatten().filter_map(Value::as_str) {
-                // The list may repeat names, and have those of removed members.
-                let Some(member) = members.remove(name) else { continue };
-                text.extend([separator, "\"", name, "\":"]);
-                write(member, text);
-                separator = ",";
-            }
-            text.push('}');
-        }
-        scalar => text.push_str(&scalar.to_string()),
-    }
 }

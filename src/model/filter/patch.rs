@@ -2,12 +2,12 @@
 
 use super::json::{Json, MAX_OPERAND_DEPTH};
 use super::json_text::Tokens;
-use super::json_tree::{Expander, ORDER, canonical, into_text};
+use super::json_tree::{Expander, Members, Tree, canonical};
 use super::pointer::check_syntax;
 use bytes::Bytes;
-use json_patch::{AddOperation, PatchOperation, RemoveOperation};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use std::collections::BTreeMap;
 
 /// Maximum number of steps in a path, and of nested objects in a merge patch. It bounds all recursion.
 const MAX_PATCH_DEPTH: usize = 128;
@@ -61,6 +61,24 @@ pub enum PatchError {
     TooExpensive,
 }
 
+/// An operation of a JSON Patch.
+struct Operation {
+    /// The position in the patch.
+    index: usize,
+    path: String,
+    action: Action,
+}
+
+/// The effect of an operation. Values are JSON text.
+enum Action {
+    Add { value: String },
+    Remove,
+    Replace { value: String },
+    Move { from: String },
+    Copy { from: String },
+    Test { value: String },
+}
+
 impl PatchFormat {
     /// All formats.
     pub const ALL: [PatchFormat; 2] = [PatchFormat::Merge, PatchFormat::Json];
@@ -89,14 +107,12 @@ impl PatchFormat {
 impl Patch {
     /// Validates a patch. Fails with [`PatchError::Invalid`] or [`PatchError::TooExpensive`].
     pub fn new(format: PatchFormat, text: Bytes) -> Result<Patch, PatchError> {
-        let expander = &mut Expander::for_input(text.len());
-        let mut tree = parse_leaf(&text)?;
         let mut has_copy = false;
         match format {
-            PatchFormat::Merge => expand_merge_patch(expander, &mut tree, 0)?,
+            PatchFormat::Merge => _ = parse_merge_patch(&mut Expander::for_input(text.len()), &text)?,
             PatchFormat::Json => {
-                let operations = parse_operations(expander, tree)?;
-                has_copy = operations.iter().any(|operation| matches!(operation, PatchOperation::Copy(_)));
+                has_copy =
+                    parse_operations(&text)?.iter().any(|operation| matches!(operation.action, Action::Copy { .. }));
             }
         }
         Ok(Patch { format, text, has_copy })
@@ -116,157 +132,178 @@ impl Patch {
     /// paths of the patch lose their whitespace. Time and memory are linear in the sizes of the document and the patch.
     pub fn apply(&self, document: &[u8]) -> Result<String, PatchError> {
         let expander = &mut Expander::for_input(document.len() + self.text.len());
-        let mut root = Value::from(Tokens::of_document(document).ok_or(PatchError::NotJson)?.rest());
-        let mut patch = parse_leaf(&self.text)?;
+        let mut root = Tree::Text(Tokens::of_document(document).ok_or(PatchError::NotJson)?.rest().into());
         match self.format {
             PatchFormat::Merge => {
-                expand_merge_patch(expander, &mut patch, 0)?;
-                expand_merge_target(expander, &mut root, &mut patch)?;
-                json_patch::merge(&mut root, &patch);
+                let patch = parse_merge_patch(expander, &self.text)?;
+                merge(expander, &mut root, &patch)?;
             }
             PatchFormat::Json => {
-                for (index, operation) in parse_operations(expander, patch)?.into_iter().enumerate() {
-                    apply_operation(expander, &mut root, index, operation)?;
+                for operation in parse_operations(&self.text)? {
+                    operation.apply(expander, &mut root)?;
                 }
             }
         }
-        Ok(into_text(root))
+        Ok(root.to_text())
     }
 }
 
-fn parse_leaf(patch: &[u8]) -> Result<Value, PatchError> {
-    let tokens = Tokens::of_document(patch).ok_or_else(|| PatchError::Invalid("it is not JSON".into()))?;
-    Ok(tokens.rest().into())
+fn tokens_of(patch: &[u8]) -> Result<Tokens<'_>, PatchError> {
+    Tokens::of_document(patch).ok_or_else(|| PatchError::Invalid("it is not JSON".into()))
 }
 
-/// Expands the objects and the nulls, which are the values with a meaning in a merge patch.
-fn expand_merge_patch(expander: &mut Expander, patch: &mut Value, depth: usize) -> Result<(), PatchError> {
-    let Some(text) = patch.as_str() else { return Ok(()) };
-    if text == "null" {
-        *patch = Value::Null;
-    } else if text.starts_with('{') {
+fn parse_merge_patch(expander: &mut Expander, text: &[u8]) -> Result<Tree, PatchError> {
+    let mut patch = Tree::Text(tokens_of(text)?.rest().into());
+    expand_objects(expander, &mut patch, 0)?;
+    Ok(patch)
+}
+
+/// Expands nested objects. An array stays text, because a merge patch does not look into it.
+fn expand_objects(expander: &mut Expander, patch: &mut Tree, depth: usize) -> Result<(), PatchError> {
+    if matches!(patch, Tree::Text(text) if text.starts_with('{')) {
         if depth == MAX_PATCH_DEPTH {
             return Err(PatchError::Invalid(format!("it has more than {MAX_PATCH_DEPTH} levels")));
         }
         expander.expand(patch)?;
-        for (_, member) in patch.as_object_mut().into_iter().flatten() {
-            expand_merge_patch(expander, member, depth + 1)?;
+    }
+    if let Tree::Object(members) = patch {
+        for member in members.values_mut() {
+            expand_objects(expander, member, depth + 1)?;
         }
     }
     Ok(())
 }
 
-/// Expands the objects that `patch` changes. The merge replaces their lists of names, so the patch gets the joined lists.
-fn expand_merge_target(expander: &mut Expander, target: &mut Value, patch: &mut Value) -> Result<(), PatchError> {
-    let Value::Object(changes) = patch else { return Ok(()) };
-    expander.expand(target)?;
-    for (name, change) in changes {
-        match (target.get_mut(name), change) {
-            (Some(Value::Array(old)), Value::Array(new)) if name == ORDER => {
-                old.append(new);
-                std::mem::swap(old, new);
-            }
-            (Some(member), change) => expand_merge_target(expander, member, change)?,
-            (None, _) => {}
-        }
-    }
-    Ok(())
-}
-
-/// Returns operations whose values are leaves.
-fn parse_operations(expander: &mut Expander, mut patch: Value) -> Result<Vec<PatchOperation>, PatchError> {
-    expander.expand(&mut patch)?;
-    let Value::Array(elements) = patch else {
-        return Err(PatchError::Invalid("a JSON Patch must be an array of operations".into()));
+/// Applies a merge patch (RFC 7396, section 2).
+fn merge(expander: &mut Expander, target: &mut Tree, patch: &Tree) -> Result<(), PatchError> {
+    let Tree::Object(changes) = patch else {
+        *target = Tree::Text(patch.to_text());
+        return Ok(());
     };
+    expander.expand(target)?;
+    let mut members = match target {
+        Tree::Object(members) => std::mem::take(members),
+        Tree::Text(_) | Tree::Array(_) => Members::default(),
+    };
+    for (name, change) in changes.in_order() {
+        if matches!(change, Tree::Text(text) if text == "null") {
+            members.remove(name);
+        } else {
+            merge(expander, members.get_or_add(name.into()), change)?;
+        }
+    }
+    *target = Tree::Object(members);
+    Ok(())
+}
+
+fn parse_operations(text: &[u8]) -> Result<Vec<Operation>, PatchError> {
+    let mut tokens = tokens_of(text)?;
+    if tokens.token() != "[" {
+        return Err(PatchError::Invalid("a JSON Patch must be an array of operations".into()));
+    }
     let mut operations = Vec::new();
-    for (index, mut element) in elements.into_iter().enumerate() {
-        expander.expand(&mut element)?;
-        operations.push(parse_operation(index, element)?);
+    while tokens.has_item() {
+        operations.push(Operation::parse(operations.len(), &mut tokens)?);
     }
     Ok(operations)
 }
 
-fn parse_operation(index: usize, element: Value) -> Result<PatchOperation, PatchError> {
-    let invalid = |reason: &str| PatchError::Invalid(format!("operation at index {index}: {reason}"));
-    let Value::Object(mut members) = element else { return Err(invalid("expected an object")) };
-    let names = members.remove(ORDER).unwrap_or_default();
-    if names.as_array().map(Vec::len) != Some(members.len()) {
-        return Err(invalid("a member is repeated"));
-    }
-    for name in ["op", "path", "from"] {
-        if let Some(member) = members.get_mut(name) {
-            *member = member.as_str().and_then(canonical).into();
+impl Operation {
+    /// Consumes one element of a patch. Ignores the members that the operation does not use (RFC 6902, section 4).
+    fn parse(index: usize, tokens: &mut Tokens<'_>) -> Result<Operation, PatchError> {
+        let invalid = |reason: &str| PatchError::Invalid(format!("operation at index {index}: {reason}"));
+        if tokens.token() != "{" {
+            return Err(invalid("expected an object"));
+        }
+        let mut members = BTreeMap::new();
+        while tokens.has_item() {
+            let name = canonical(tokens.token()).unwrap_or_default();
+            if members.insert(name, tokens.value()).is_some() {
+                return Err(invalid("a member is repeated"));
+            }
+        }
+        let member = |name: &str| members.get(name).copied().ok_or_else(|| invalid(&format!("missing field `{name}`")));
+        let string =
+            |name: &str| canonical(member(name)?).ok_or_else(|| invalid(&format!("`{name}` must be a string")));
+        let pointer = |name: &str| {
+            let pointer = string(name)?;
+            check_syntax(&pointer).map_err(|error| invalid(&error.to_string()))?;
+            if pointer.matches('/').count() > MAX_PATCH_DEPTH {
+                return Err(invalid(&format!("a path may have at most {MAX_PATCH_DEPTH} steps")));
+            }
+            Ok(pointer)
+        };
+        let action = match string("op")?.as_str() {
+            "add" => Action::Add { value: member("value")?.into() },
+            "remove" => Action::Remove,
+            "replace" => Action::Replace { value: member("value")?.into() },
+            "move" => Action::Move { from: pointer("from")? },
+            "copy" => Action::Copy { from: pointer("from")? },
+            "test" => Action::Test { value: member("value")?.into() },
+            _ => return Err(invalid("`op` must be add, remove, replace, move, copy or test")),
+        };
+        let path = pointer("path")?;
+        match &action {
+            Action::Move { from } if path.starts_with(&format!("{from}/")) => {
+                Err(invalid("a value cannot be moved into itself"))
+            }
+            Action::Test { value } if Tokens::of_valid(value).skip_value() > MAX_OPERAND_DEPTH => {
+                Err(invalid(&format!("the value of a test may have at most {MAX_OPERAND_DEPTH} levels")))
+            }
+            _ => Ok(Operation { index, path, action }),
         }
     }
-    let operation = serde_json::from_value(members.into()).map_err(|error| invalid(&error.to_string()))?;
-    let (path, from) = pointers(&operation);
-    for pointer in from.into_iter().chain([path]) {
-        check_syntax(pointer).map_err(|error| invalid(&error.to_string()))?;
-        if pointer.matches('/').count() > MAX_PATCH_DEPTH {
-            return Err(invalid(&format!("a path may have at most {MAX_PATCH_DEPTH} steps")));
-        }
-    }
-    match &operation {
-        PatchOperation::Move(moved) if path.starts_with(&format!("{}/", moved.from)) => {
-            Err(invalid("a value cannot be moved into itself"))
-        }
-        PatchOperation::Test(test) if tokens_of(&test.value).skip_value() > MAX_OPERAND_DEPTH => {
-            Err(invalid(&format!("the value of a test may have at most {MAX_OPERAND_DEPTH} levels")))
-        }
-        _ => Ok(operation),
-    }
-}
 
-/// Returns `path` and `from`.
-fn pointers(operation: &PatchOperation) -> (&str, Option<&str>) {
-    match operation {
-        PatchOperation::Add(add) => (add.path.as_str(), None),
-        PatchOperation::Remove(remove) => (remove.path.as_str(), None),
-        PatchOperation::Replace(replace) => (replace.path.as_str(), None),
-        PatchOperation::Test(test) => (test.path.as_str(), None),
-        PatchOperation::Move(moved) => (moved.path.as_str(), Some(moved.from.as_str())),
-        PatchOperation::Copy(copy) => (copy.path.as_str(), Some(copy.from.as_str())),
+    fn apply(&self, expander: &mut Expander, root: &mut Tree) -> Result<(), PatchError> {
+        match &self.action {
+            Action::Add { value } => self.add(expander, root, value.clone())?,
+            Action::Remove => self.remove(expander, root, &self.path)?,
+            Action::Replace { value } => *self.require(expander.find(root, &self.path)?)? = Tree::Text(value.clone()),
+            Action::Move { from } => {
+                let value = self.read(expander, root, from)?;
+                if *from != self.path {
+                    self.remove(expander, root, from)?;
+                    self.add(expander, root, value)?;
+                }
+            }
+            Action::Copy { from } => {
+                let value = self.read(expander, root, from)?;
+                self.add(expander, root, value)?;
+            }
+            Action::Test { value } => {
+                let found = self.read(expander, root, &self.path)?;
+                if Json::parse(&mut Tokens::of_valid(&found), 0) != Json::parse(&mut Tokens::of_valid(value), 0) {
+                    return Err(PatchError::TestFailed(self.index));
+                }
+            }
+        }
+        Ok(())
     }
-}
 
-fn tokens_of(leaf: &Value) -> Tokens<'_> {
-    Tokens::of_valid(leaf.as_str().unwrap_or_default())
-}
-
-/// A move or a copy adds its source as a leaf, so that its size is counted and the tree is never deeper than a path.
-fn apply_operation(
-    expander: &mut Expander,
-    root: &mut Value,
-    index: usize,
-    operation: PatchOperation,
-) -> Result<(), PatchError> {
-    let mut leaf_at = |pointer: &str| match expander.collapse(root, pointer)? {
-        Some(text) => Ok(Value::String(text)),
-        None => Err(PatchError::PathMissing(index)),
-    };
-    let steps = match operation {
-        // The library would compare the text of the leaves, and not their values.
-        PatchOperation::Test(test) => {
-            let found = Json::parse(&mut tokens_of(&leaf_at(test.path.as_str())?), 0);
-            let expected = Json::parse(&mut tokens_of(&test.value), 0);
-            return if found == expected { Ok(()) } else { Err(PatchError::TestFailed(index)) };
-        }
-        PatchOperation::Move(moved) if moved.from == moved.path => return leaf_at(moved.from.as_str()).map(drop),
-        PatchOperation::Move(moved) => {
-            let add = AddOperation { path: moved.path, value: leaf_at(moved.from.as_str())? };
-            vec![PatchOperation::Remove(RemoveOperation { path: moved.from }), PatchOperation::Add(add)]
-        }
-        PatchOperation::Copy(copy) => {
-            vec![PatchOperation::Add(AddOperation { path: copy.path, value: leaf_at(copy.from.as_str())? })]
-        }
-        other => vec![other],
-    };
-    for step in steps {
-        expander.expand_parents(root, pointers(&step).0)?;
-        json_patch::patch(root, &[step]).map_err(|_| PatchError::PathMissing(index))?;
+    fn read(&self, expander: &mut Expander, root: &mut Tree, pointer: &str) -> Result<String, PatchError> {
+        let value = self.require(expander.find(root, pointer)?)?;
+        expander.serialize(value)
     }
-    Ok(())
+
+    /// Even a moved value is added as text, so that the tree is never deeper than a path.
+    fn add(&self, expander: &mut Expander, root: &mut Tree, value: String) -> Result<(), PatchError> {
+        let Some((parent, step)) = self.path.rsplit_once('/') else {
+            *root = Tree::Text(value);
+            return Ok(());
+        };
+        let parent = self.require(expander.find_parent(root, parent)?)?;
+        self.require(parent.add(step, Tree::Text(value)))
+    }
+
+    fn remove(&self, expander: &mut Expander, root: &mut Tree, pointer: &str) -> Result<(), PatchError> {
+        let (parent, step) = self.require(pointer.rsplit_once('/'))?;
+        let parent = self.require(expander.find_parent(root, parent)?)?;
+        self.require(parent.remove(step)).map(drop)
+    }
+
+    fn require<T>(&self, found: Option<T>) -> Result<T, PatchError> {
+        found.ok_or(PatchError::PathMissing(self.index))
+    }
 }
 
 /// Rewrites the body of a batch or a transaction, so that each patch that is an object or an array becomes a string with
@@ -408,7 +445,7 @@ mod tests {
         fn operations_agree_with_those_on_a_parsed_document(
             original in documents(),
             drawn in prop::collection::vec(
-                ("add|remove|replace|move|copy|test", "(/([01\"-]|~1)){1,2}", "(/[01\"]){0,2}", documents()),
+                ("add|remove|replace|move|copy|test", "(/([01\"-]|~1|01)){1,2}", "(/[01\"]){0,2}", documents()),
                 12,
             ),
         ) {

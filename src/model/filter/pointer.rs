@@ -73,7 +73,7 @@ impl TryFrom<String> for Pointer {
         if text != WHOLE_DOCUMENT {
             check_syntax(&text)?;
         }
-        let steps = text.split('/').skip(1).map(|step| step.replace("~1", "/").replace("~0", "~")).collect();
+        let steps = text.split('/').skip(1).map(unescape_step).collect();
         Ok(Pointer { text, steps })
     }
 }
@@ -96,6 +96,16 @@ pub(super) fn check_syntax(text: &str) -> Result<(), PointerError> {
     Ok(())
 }
 
+/// Returns the member name that one step of a pointer stands for.
+pub(super) fn unescape_step(step: &str) -> String {
+    step.replace("~1", "/").replace("~0", "~")
+}
+
+/// Returns the array position that a step stands for. RFC 6901 allows neither a sign nor leading zeros.
+pub(super) fn array_index(step: &str) -> Option<usize> {
+    step.parse().ok().filter(|_| step == "0" || !step.starts_with(['0', '+']))
+}
+
 /// Consumes one value, and returns the position of the field that `steps` lead to.
 fn find<'a>(tokens: &mut Tokens<'a>, steps: &[String]) -> Option<Tokens<'a>> {
     let Some((step, rest)) = steps.split_first() else {
@@ -108,8 +118,7 @@ fn find<'a>(tokens: &mut Tokens<'a>, steps: &[String]) -> Option<Tokens<'a>> {
         "[" => false,
         _ => return None,
     };
-    // RFC 6901 allows neither a sign nor leading zeros.
-    let index = step.parse::<usize>().ok().filter(|_| step == "0" || !step.starts_with(['0', '+']));
+    let index = array_index(step);
     let mut found = None;
     let mut position = 0;
     while tokens.has_item() {
