@@ -156,7 +156,8 @@ impl Bench {
     async fn measure(&self, plan: &Plan) -> Result<Report> {
         let Some(nodes) = self.local else { return self.measure_at(&self.login.client(&self.url)?, plan).await };
         let cluster = LocalCluster::start(nodes as usize).await?;
-        let mut signals = Signals::new().map_err(|error| anyhow!("cannot install signal handlers: {error}"))?;
+        let mut signals =
+            Signals::with_hangups().map_err(|error| anyhow!("cannot install signal handlers: {error}"))?;
         let urls = cluster.urls();
         let measuring = async {
             if self.strong || self.partition_key {

@@ -122,7 +122,7 @@ impl Backup {
         let session = self.cluster.session().map_err(usage)?;
         // Unlike the default action of a signal, cancellation removes the temporary file.
         let until_interrupted = async {
-            let mut signals = Signals::new()?;
+            let mut signals = Signals::with_hangups()?;
             tokio::select! {
                 created = create::create(&session, self, key) => created,
                 () = signals.next() => Err(anyhow!("interrupted")),

@@ -99,7 +99,7 @@ impl Dev {
 
 /// Runs the nodes until a shutdown is requested. Fails if a node exits before the cluster is ready.
 async fn supervise(nodes: &[DevNode], consistency: Option<Consistency>, parent: Parent) -> Result<()> {
-    let mut signals = Signals::new().map_err(|error| anyhow!("cannot install signal handlers: {error}"))?;
+    let mut signals = Signals::with_hangups().map_err(|error| anyhow!("cannot install signal handlers: {error}"))?;
     let mut shutdown = pin!(async {
         tokio::select! {
             () = signals.next() => {}

@@ -1,6 +1,7 @@
 //! Detection of shutdown requests: signals, or the exit of the parent process.
 
 use std::io::{self, Read};
+use std::process::Command;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, oneshot};
 
@@ -16,16 +17,31 @@ pub(crate) enum Parent {
     ExitWith,
 }
 
-/// A stream of SIGTERM and SIGINT signals.
+/// A stream of SIGTERM and SIGINT signals, and optionally of SIGHUP.
 pub(crate) struct Signals {
     terminate: Signal,
     interrupt: Signal,
+    hangup: Option<Signal>,
 }
 
 impl Signals {
     /// Installs the signal handlers. Requires a Tokio runtime.
     pub(crate) fn new() -> io::Result<Self> {
-        Ok(Self { terminate: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? })
+        Ok(Self {
+            terminate: signal(SignalKind::terminate())?,
+            interrupt: signal(SignalKind::interrupt())?,
+            hangup: None,
+        })
+    }
+
+    /// Like [`Self::new`], for a command that must also clean up when its terminal is closed. Under `nohup`, SIGHUP
+    /// stays ignored.
+    pub(crate) fn with_hangups() -> io::Result<Self> {
+        let mut signals = Self::new()?;
+        if !is_hangup_ignored() {
+            signals.hangup = Some(signal(SignalKind::hangup())?);
+        }
+        Ok(signals)
     }
 
     /// Waits for the next signal.
@@ -33,8 +49,15 @@ impl Signals {
         tokio::select! {
             _ = self.terminate.recv() => {}
             _ = self.interrupt.recv() => {}
+            Some(()) = async { self.hangup.as_mut()?.recv().await } => {}
         }
     }
+}
+
+/// Returns whether this process ignores SIGHUP. `sigaction` has no safe wrapper, so this tests a child process, which
+/// inherits ignored signals.
+fn is_hangup_ignored() -> bool {
+    Command::new("/bin/sh").args(["-c", "kill -HUP $$"]).output().is_ok_and(|output| output.status.success())
 }
 
 /// Keeps SIGHUP from terminating the process. Requires a Tokio runtime.

@@ -2,6 +2,7 @@
 
 mod address_change;
 mod descriptors;
+mod hangup;
 mod ipv6;
 mod optimization;
 mod platform;
