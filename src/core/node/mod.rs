@@ -41,6 +41,8 @@ mod watch;
 
 pub use self::core::{Node, NodeOptions, NodeStatus, PartitionReport};
 pub use anti_entropy::{BootstrapProgress, Transfer, TransferError, Volume};
-pub use context::{ClientActivity, Clients, Effect, Input, NodeConfig, NodeEvent, Reuse, StoreResponse, transfer_cost};
+pub use context::{
+    ClientActivity, Clients, Effect, Input, NodeConfig, NodeEvent, ReadKind, StoreResponse, transfer_cost,
+};
 pub use sharding::{Route, Sharding};
 pub use watch::{Watch, WatchCursor, WatchEvent, WatchIo, WatchRequest, WatchStart, changed_keys};

@@ -1,8 +1,9 @@
 //! The event loop of one shard.
 //!
 //! Each turn of the loop collects the inputs that are ready, passes them to the core, and executes the resulting
-//! effects.
+//! effects. It then runs one time slice of background work.
 
+use super::background::{BackgroundQueue, Job, is_background};
 use super::client_requests::ClientRequests;
 use super::context::ShardContext;
 use super::deadline_timer::DeadlineTimer;
@@ -18,10 +19,10 @@ use crate::storage::flusher::FlushResponse;
 use crate::storage::handle::{StorageEvent, StorageHandle};
 use crate::transport::{Received, ShardSender};
 use dunlin_core::control::{ControlInput, PolicyInput, RunInput, View};
-use dunlin_core::node::{Effect, Input, Node, NodeEvent};
+use dunlin_core::node::{Effect, Input, Node, NodeEvent, ReadKind};
 use dunlin_core::replication::{Failure, Message, Outcome, StrongMessage, StrongRequest, StrongResponse};
 use dunlin_host::process::error::ServeError;
-use dunlin_model::base::Time;
+use dunlin_model::base::{Now, Time};
 use dunlin_model::causal::Actor;
 use dunlin_model::ring::PartitionId;
 use dunlin_store::Sequence;
@@ -54,6 +55,7 @@ pub struct ShardDriver {
     /// The messages from this node's other shards.
     loopback: mpsc::Receiver<Message>,
     maintenance: mpsc::Receiver<MaintenanceRequest>,
+    background: BackgroundQueue,
     /// Present on the first shard only.
     supervisor: Option<NodeSupervisor>,
     view: Arc<View>,
@@ -116,6 +118,7 @@ impl ShardDriver {
             messages,
             loopback,
             maintenance,
+            background: BackgroundQueue::default(),
             supervisor,
             view,
             partitions_changed: true,
@@ -198,11 +201,12 @@ impl ShardDriver {
                 () = timer.wait_until(deadline) => inputs.push(Input::Tick),
                 // The last turn freed a slot for a queued request. Let other ready tasks run first.
                 () = tokio::task::yield_now(), if self.clients.queue().is_ready() => {}
+                () = std::future::ready(()), if !self.background.is_empty() => {}
             }
             if let Some(error) = halted {
                 return Err(DriverExit::Halted(error));
             }
-            if is_busy {
+            if is_busy || !self.background.is_empty() {
                 // Let the socket tasks add to this turn. With a single client this would only add latency.
                 tokio::task::yield_now().await;
             }
@@ -210,6 +214,9 @@ impl ShardDriver {
             self.track_activity(&mut housekeeping, &mut inputs);
             is_busy = inputs.len() >= BUSY_FROM_INPUTS;
             self.turn(&mut inputs);
+            if !self.background.is_empty() {
+                self.run_background(&mut housekeeping, &mut inputs);
+            }
         }
     }
 
@@ -240,8 +247,34 @@ impl ShardDriver {
     /// Passes `batch` to the core and executes the effects, including any inputs that those produce immediately.
     /// The whole turn uses one timestamp, because reading two clocks costs as much as handling some inputs.
     fn turn(&mut self, batch: &mut Vec<Input>) {
-        let now = self.context.now();
         self.node.prefetch(batch);
+        self.handle(self.context.now(), batch);
+        self.flush();
+    }
+
+    /// Runs background jobs for one time slice. `inputs` is an empty buffer.
+    fn run_background(&mut self, housekeeping: &mut HousekeepingTimer, inputs: &mut Vec<Input>) {
+        let mut now = self.context.now();
+        while let Some(job) = self.background.pop(now.time) {
+            match job {
+                Job::Read { shard, id, location } => {
+                    if let Some(response) = self.storage.read(shard, id, location, ReadKind::Background) {
+                        inputs.push(Input::Store { shard, id, response });
+                    }
+                }
+                Job::Message { input, .. } => inputs.push(*input),
+            }
+            if !inputs.iter().all(is_routine) {
+                housekeeping.mark_active();
+            }
+            self.handle(now, inputs);
+            now = self.context.now();
+        }
+        self.flush();
+    }
+
+    /// Like [`Self::turn`], but leaves the appends in their buffer.
+    fn handle(&mut self, now: Now, batch: &mut Vec<Input>) {
         let mut inputs: VecDeque<Input> = std::mem::take(batch).into();
         let mut effects = std::mem::take(&mut self.effects);
         while let Some(input) = inputs.pop_front() {
@@ -253,6 +286,15 @@ impl ShardDriver {
                 self.execute(effect, now.time, &mut inputs);
             }
         }
+        // Reuse the buffers, shrinking them after a burst.
+        inputs.shrink_to(MAX_TURN_INPUTS);
+        effects.shrink_to(MAX_TURN_INPUTS);
+        *batch = inputs.into();
+        self.effects = effects;
+    }
+
+    /// Submits the buffered appends, and reports the durable records and the memory in use.
+    fn flush(&mut self) {
         self.storage.flush();
         if !self.durable.is_empty() {
             self.context.control.appended(self.durable.drain(..));
@@ -260,11 +302,6 @@ impl ShardDriver {
         if self.context.memory.as_ref().is_some_and(MemoryMeter::is_due) {
             self.report_memory();
         }
-        // Reuse the buffers, shrinking them after a burst.
-        inputs.shrink_to(MAX_TURN_INPUTS);
-        effects.shrink_to(MAX_TURN_INPUTS);
-        *batch = inputs.into();
-        self.effects = effects;
     }
 
     fn execute(&mut self, effect: Effect, now: Time, inputs: &mut VecDeque<Input>) {
@@ -278,8 +315,11 @@ impl ShardDriver {
             Effect::Append { shard, id, record } => self.storage.append(shard, id, record),
             Effect::RotateActor { actor } => self.rotate_actor(actor),
             Effect::Resume { shard } => self.storage.resume(shard),
-            Effect::Read { shard, id, location, reuse } => {
-                let response = self.storage.read(shard, id, location, reuse);
+            Effect::Read { shard, id, location, kind: ReadKind::Background } => {
+                self.background.push(Job::Read { shard, id, location });
+            }
+            Effect::Read { shard, id, location, kind } => {
+                let response = self.storage.read(shard, id, location, kind);
                 inputs.extend(response.map(|response| Input::Store { shard, id, response }));
             }
             Effect::List { id, query, partitions } => self.storage.list(id, query, partitions),
@@ -330,9 +370,9 @@ impl ShardDriver {
         Ok(())
     }
 
-    /// Routes a peer's messages to the core or the control thread, and releases their receive budget.
-    fn on_messages(&self, batch: Received, inputs: &mut Vec<Input>) {
-        let Received { from, messages, .. } = batch;
+    /// Routes a peer's messages to the core, the background queue or the control thread.
+    fn on_messages(&mut self, batch: Received, inputs: &mut Vec<Input>) {
+        let Received { from, messages, budget } = batch;
         let ShardContext { lifecycle, transport, control, .. } = &self.context;
         let is_leaving = *lifecycle.borrow() != Lifecycle::Running;
         for message in messages {
@@ -357,6 +397,10 @@ impl ShardDriver {
                     control.message(ControlInput::Policies(PolicyInput::Message { from, message }));
                 }
                 Message::Run(report) => control.message(ControlInput::Runs(RunInput::Report { from, report: *report })),
+                message if is_background(&message) => {
+                    let input = Box::new(Input::Message { from, message });
+                    self.background.push(Job::Message { input, _budget: Arc::clone(&budget) });
+                }
                 message => {
                     self.peer_requests.on_received(from, &message);
                     inputs.push(Input::Message { from, message });

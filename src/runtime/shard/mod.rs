@@ -3,6 +3,7 @@
 //! A node divides its partitions among one or more shards. Each shard runs on its own thread, together with its share
 //! of the HTTP connections. The driver of the first shard also performs the node-wide duties.
 
+mod background;
 pub mod builder;
 mod client_requests;
 mod concurrency_limiter;

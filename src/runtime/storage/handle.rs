@@ -8,7 +8,7 @@ use super::read_pool::{CompletedRead, ReadPool};
 use super::record_cache::RecordCache;
 use crate::memory::MemoryBudget;
 use crate::telemetry::metrics::Metrics;
-use dunlin_core::node::{Reuse, StoreResponse};
+use dunlin_core::node::{ReadKind, StoreResponse};
 use dunlin_model::causal::Actor;
 use dunlin_model::ring::PartitionId;
 use dunlin_store::{KeyQuery, Log, Reader, Record, RecordEncoder, RecordLocation};
@@ -96,9 +96,9 @@ impl StorageHandle {
         shard: usize,
         id: u64,
         location: RecordLocation,
-        reuse: Reuse,
+        kind: ReadKind,
     ) -> Option<StoreResponse> {
-        self.reads.begin((shard, id), location, reuse)
+        self.reads.begin((shard, id), location, kind)
     }
 
     /// Starts building a page of keys.

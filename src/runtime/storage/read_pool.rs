@@ -2,7 +2,7 @@
 
 use super::backend::NodeDisk;
 use super::record_cache::RecordCache;
-use dunlin_core::node::{Reuse, StoreResponse};
+use dunlin_core::node::{ReadKind, StoreResponse};
 use dunlin_model::causal::bytes_of_all;
 use dunlin_store::{ReadError, Reader, Record, RecordLocation};
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,7 +32,7 @@ struct Request {
     shard: usize,
     id: u64,
     location: RecordLocation,
-    reuse: Reuse,
+    kind: ReadKind,
 }
 
 /// A shard's record cache and reader threads. Every read completes exactly once, either immediately or later.
@@ -84,7 +84,7 @@ impl ReadPool {
         &mut self,
         (shard, id): (usize, u64),
         location: RecordLocation,
-        reuse: Reuse,
+        kind: ReadKind,
     ) -> Option<StoreResponse> {
         if let Some(record) = self.cache.get(location) {
             return Some(StoreResponse::Read(record));
@@ -93,23 +93,23 @@ impl ReadPool {
             && !self.expanding.contains(&location)
             && let Some(read) = self.reader.read_cached(location).transpose()
         {
-            return Some(self.cache_result(location, reuse, response(read)));
+            return Some(self.cache_result(location, kind, response(read)));
         }
         if let Some(followers) = self.followers.get_mut(&location).filter(|followers| followers.len() < MAX_IN_FLIGHT) {
             followers.push((shard, id));
             return None;
         }
-        if self.in_flight < MAX_IN_FLIGHT && self.requests.send(Request { shard, id, location, reuse }).is_ok() {
+        if self.in_flight < MAX_IN_FLIGHT && self.requests.send(Request { shard, id, location, kind }).is_ok() {
             self.in_flight += 1;
             self.followers.entry(location).or_default();
             return None;
         }
         let read = response(self.reader.read(location));
-        Some(self.cache_result(location, reuse, read))
+        Some(self.cache_result(location, kind, read))
     }
 
     /// Adds the record to the cache if it is likely to be read again.
-    fn cache_result(&mut self, location: RecordLocation, reuse: Reuse, response: StoreResponse) -> StoreResponse {
+    fn cache_result(&mut self, location: RecordLocation, kind: ReadKind, response: StoreResponse) -> StoreResponse {
         let is_long = |record: &Record| bytes_of_all(record.body.versions()) > INLINE_BYTES as usize;
         if location.length <= INLINE_BYTES && matches!(&response, StoreResponse::Read(record) if is_long(record)) {
             if self.expanding.len() >= MAX_EXPANDING {
@@ -117,7 +117,7 @@ impl ReadPool {
             }
             self.expanding.insert(location);
         }
-        if let (StoreResponse::Read(record), Reuse::Likely) = (&response, reuse) {
+        if let (StoreResponse::Read(record), ReadKind::Client) = (&response, kind) {
             self.cache.insert(location, record);
         }
         response
@@ -127,7 +127,7 @@ impl ReadPool {
         self.in_flight -= 1;
         let followers = self.followers.remove(&request.location).into_iter().flatten();
         self.completed.extend(followers.rev().map(|(shard, id)| (shard, id, response.clone())));
-        (request.shard, request.id, self.cache_result(request.location, request.reuse, response))
+        (request.shard, request.id, self.cache_result(request.location, request.kind, response))
     }
 
     /// Waits for the next completed read, forever if none is pending. Cancel-safe.
@@ -250,8 +250,9 @@ mod tests {
         fn read_all(&mut self, written: &[(RecordLocation, Record)]) -> usize {
             let mut responses: BTreeMap<u64, Option<Record>> = BTreeMap::new();
             for (id, (location, _)) in (0u64..).zip(written) {
-                responses
-                    .extend(self.reads.begin((3, id), *location, Reuse::Likely).map(|response| (id, found(response))));
+                responses.extend(
+                    self.reads.begin((3, id), *location, ReadKind::Client).map(|response| (id, found(response))),
+                );
             }
             let later = written.len() - responses.len();
             let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
@@ -300,9 +301,9 @@ mod tests {
     fn record_unlikely_to_be_reused_is_not_cached() {
         let mut harness = harness_with(64 << 20, 1 << 20);
         let (location, _) = harness.append(1..2, 100)[0];
-        assert!(harness.reads.begin((0, 1), location, Reuse::Unlikely).is_some());
+        assert!(harness.reads.begin((0, 1), location, ReadKind::Update).is_some());
         assert_eq!(harness.reads.cache.get(location), None);
-        assert!(harness.reads.begin((0, 2), location, Reuse::Likely).is_some());
+        assert!(harness.reads.begin((0, 2), location, ReadKind::Client).is_some());
         assert!(harness.reads.cache.get(location).is_some());
     }
 
@@ -325,7 +326,7 @@ mod tests {
         let mut harness = harness();
         let written = harness.append(1..3, INLINE_BYTES as usize);
         harness.reads.in_flight = MAX_IN_FLIGHT;
-        let read = harness.reads.begin((0, 1), written[0].0, Reuse::Likely);
+        let read = harness.reads.begin((0, 1), written[0].0, ReadKind::Client);
         assert_eq!(read.and_then(found).as_ref(), Some(&written[0].1));
     }
 
@@ -334,9 +335,9 @@ mod tests {
         let mut harness = harness();
         let (location, _) = harness.append(1..2, 100)[0];
         let elsewhere = RecordLocation { offset: location.offset + 8, ..location };
-        assert!(matches!(harness.reads.begin((0, 1), elsewhere, Reuse::Likely), Some(StoreResponse::ReadFailed)));
+        assert!(matches!(harness.reads.begin((0, 1), elsewhere, ReadKind::Client), Some(StoreResponse::ReadFailed)));
         let nowhere = RecordLocation { segment: 99, ..location };
-        assert!(harness.reads.begin((0, 2), nowhere, Reuse::Likely).is_none());
+        assert!(harness.reads.begin((0, 2), nowhere, ReadKind::Client).is_none());
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         assert!(matches!(runtime.block_on(harness.reads.recv()), (0, 2, StoreResponse::ReadFailed)));
     }

@@ -33,16 +33,16 @@ impl Inboxes {
         self.queues.len()
     }
 
-    /// Delivers one peer's messages to their shards, preserving their order. The receive budget `share` is released
+    /// Delivers one peer's messages to their shards, preserving their order. The receive `budget` is released
     /// once all shards have handled them.
     pub(crate) async fn deliver(
         &self,
         from: NodeId,
         messages: Vec<Message>,
-        share: Arc<OwnedSemaphorePermit>,
+        budget: Arc<OwnedSemaphorePermit>,
     ) -> Result<(), Closed> {
         if let [queue] = self.queues.as_slice() {
-            return queue.send(Received { from, messages, _share: share }).await.map_err(|_| Closed);
+            return queue.send(Received { from, messages, budget }).await.map_err(|_| Closed);
         }
         let mut sorted: Vec<Vec<Message>> = vec![Vec::new(); self.queues.len()];
         for message in messages {
@@ -62,7 +62,7 @@ impl Inboxes {
             }
         }
         for (queue, messages) in self.queues.iter().zip(sorted).filter(|(_, messages)| !messages.is_empty()) {
-            queue.send(Received { from, messages, _share: Arc::clone(&share) }).await.map_err(|_| Closed)?;
+            queue.send(Received { from, messages, budget: Arc::clone(&budget) }).await.map_err(|_| Closed)?;
         }
         Ok(())
     }
@@ -98,15 +98,15 @@ mod tests {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let (inboxes, mut received) = Inboxes::new(Sharding::new(Partitioning::default(), 3), 1);
         let budget = Arc::new(Semaphore::new(10));
-        let share = Arc::new(Arc::clone(&budget).try_acquire_many_owned(10).unwrap());
+        let held = Arc::new(Arc::clone(&budget).try_acquire_many_owned(10).unwrap());
         let entry = |partition| ClockEntry { partition, clock_hash: 0, data_hash: None, need: ClockNeed::Always };
         let clocks = vec![entry(PartitionId(0)), entry(PartitionId(1))];
         let query = Message::AntiEntropy(AntiEntropyMessage::ClockQuery { session: 1, clocks });
         let messages = vec![replicated(6), query.clone(), replicated(4), replicated(3)];
-        assert!(runtime.block_on(inboxes.deliver(NodeId(7), messages, share)).is_ok());
+        assert!(runtime.block_on(inboxes.deliver(NodeId(7), messages, held)).is_ok());
         let first = received[0].try_recv().unwrap();
         assert_eq!((first.from, first.messages), (NodeId(7), vec![replicated(6), query.clone(), replicated(3)]));
-        drop(first._share);
+        drop(first.budget);
         assert_eq!(budget.available_permits(), 0);
         assert_eq!(received[1].try_recv().unwrap().messages, [query, replicated(4)]);
         assert_eq!(budget.available_permits(), 10);

@@ -13,5 +13,5 @@ pub struct Received {
     /// The messages. Never empty.
     pub messages: Vec<Message>,
     /// This batch's part of the receive budget, released when the last batch that shares it is dropped.
-    pub(crate) _share: Arc<OwnedSemaphorePermit>,
+    pub(crate) budget: Arc<OwnedSemaphorePermit>,
 }

@@ -45,8 +45,8 @@ pub enum Effect {
         id: u64,
         /// The record's location.
         location: RecordLocation,
-        /// Whether the record is worth caching.
-        reuse: Reuse,
+        /// The purpose of the read.
+        kind: ReadKind,
     },
     /// Lists stored keys. The driver completes it with exactly one `Input::Listed`, in any order. The page must reflect
     /// every append that was completed before this effect.
@@ -122,13 +122,16 @@ pub enum Effect {
     Event(NodeEvent),
 }
 
-/// Whether a record is likely to be read again.
+/// The purpose of a read, which determines its priority and whether its record is cached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Reuse {
-    /// A client is reading it.
-    Likely,
-    /// It is about to be replaced, or it is being read by a scan.
-    Unlikely,
+pub enum ReadKind {
+    /// A client is reading the record, and is likely to read it again.
+    Client,
+    /// The record is about to be replaced.
+    Update,
+    /// No request waits for the record. One input can start thousands of these reads, so the driver must let other
+    /// inputs overtake them.
+    Background,
 }
 
 /// An occurrence that is counted in metrics and in the simulator's coverage report.

@@ -18,7 +18,7 @@ mod transfer_windows;
 pub use client_activity::{ClientActivity, Clients};
 pub use config::NodeConfig;
 pub(crate) use config::transfer_time;
-pub use effect::{Effect, NodeEvent, Reuse};
+pub use effect::{Effect, NodeEvent, ReadKind};
 pub(crate) use ids::{ForwardId, Origin, PageId, PullId, QueryId, SessionId};
 pub use input::{Input, StoreResponse};
 pub(crate) use node_limit::{NodeLimit, Permit};

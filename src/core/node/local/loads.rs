@@ -11,7 +11,7 @@ use super::operations::{
 };
 use super::replica::{Candidates, Replica};
 use super::replicas::Replicas;
-use crate::node::context::{Context, Effect, NodeEvent, Reuse};
+use crate::node::context::{Context, Effect, NodeEvent, ReadKind};
 use crate::replication::Want;
 use dunlin_model::base::Key;
 use dunlin_model::causal::{Filled, Object, Outline, entry_hash, live_hash};
@@ -63,6 +63,26 @@ struct HintRead {
     remaining: usize,
     /// `None` once a hint has failed to load.
     merged: Option<Filled>,
+}
+
+impl Purpose {
+    fn kind(&self) -> ReadKind {
+        match self {
+            // A hint is removed once it has been delivered.
+            Purpose::Update(_) | Purpose::ReadHint { .. } => ReadKind::Update,
+            Purpose::DeliverHint(_) => ReadKind::Background,
+            Purpose::Read(_, tag) | Purpose::Slot { tag, .. } => match tag {
+                ReadTag::Strong(_) | ReadTag::Coordinator(_) | ReadTag::Peer(PeerRead { want: Want::Values, .. }) => {
+                    ReadKind::Client
+                }
+                // Outlines are read by writes.
+                ReadTag::Peer(_) => ReadKind::Update,
+                ReadTag::Pull(_) | ReadTag::Expiry(_) | ReadTag::AbsentKey(_) | ReadTag::Residual => {
+                    ReadKind::Background
+                }
+            },
+        }
+    }
 }
 
 impl Loads {
@@ -180,16 +200,9 @@ impl Loads {
     /// Requests the current candidate from the driver. Returns the load if no candidate is left.
     fn issue(&mut self, cx: &mut Context, id: u64, load: Load) -> Option<Load> {
         let Some(location) = load.candidates.get(load.current).copied() else { return Some(load) };
-        let reuse = match load.purpose {
-            Purpose::Read(
-                _,
-                ReadTag::Strong(_) | ReadTag::Coordinator(_) | ReadTag::Peer(PeerRead { want: Want::Values, .. }),
-            ) => Reuse::Likely,
-            // This includes outlines, which are read by writes that are about to replace the record.
-            _ => Reuse::Unlikely,
-        };
+        let kind = load.purpose.kind();
         self.in_flight.insert(id, load);
-        cx.push(Effect::Read { shard: cx.me.shard, id, location, reuse });
+        cx.push(Effect::Read { shard: cx.me.shard, id, location, kind });
         None
     }
 

@@ -2,7 +2,7 @@
 
 use super::scene::{CommandExt, Scene, failure, get, put, put_sibling, values, written};
 use crate::control::{ClusterTime, View};
-use crate::node::{Input, NodeEvent};
+use crate::node::{Input, NodeEvent, ReadKind};
 use crate::replication::{Command, Condition, Failure, IfAbsent, NewExpiry, Operation, Outcome, Quorum};
 use dunlin_model::base::{Key, NodeId, Time, WallTime};
 use std::time::Duration;
@@ -290,5 +290,24 @@ fn put_over_an_expired_value_creates_the_key() {
         scene.settle();
         assert_eq!(keys(&mut scene), [1, 1, 1]);
         assert!(written(scene.run(nodes[0], put("k", "third").only_if(condition))).created);
+    }
+}
+
+#[test]
+fn expiry_and_its_sweep_start_a_limited_number_of_background_reads() {
+    for (restarts, limit) in [(0, 2_048), (1, 512)] {
+        let (mut scene, node) = (Scene::of(1), NodeId(1));
+        scene.wait(1);
+        for number in 0..2_100 {
+            let key = Key::new(number.to_string()).unwrap();
+            scene.run(node, Command { key, ..expiring(put("k", "goes"), 500) });
+        }
+        (0..restarts).for_each(|_| scene.restart(node));
+        scene.hold_reads(node);
+        scene.take_read_kinds(node);
+        scene.wait(1_100);
+        let reads = scene.take_read_kinds(node);
+        assert!((256..=limit).contains(&reads.len()), "{}", reads.len());
+        assert!(reads.iter().all(|kind| *kind == ReadKind::Background));
     }
 }

@@ -1,7 +1,7 @@
 use super::scene::{CommandExt, PARTITION, Packet, Scene, get, put, values, written};
 use crate::control::LiveLayouts;
-use crate::node::NodeEvent;
 use crate::node::local::{HintBudget, HintTable};
+use crate::node::{NodeEvent, ReadKind};
 use crate::replication::{Command, Message, Quorum, ReplicateRequest, RequestId, StoreReply, WriteId};
 use dunlin_model::base::{Key, NodeId};
 use dunlin_model::causal::{Actor, Dot, DotSet, Filled};
@@ -387,4 +387,22 @@ fn new_owner_refuses_a_hint_while_its_layout_can_be_reverted() {
     scene.settle();
     assert!(scene.outcome(request).is_none());
     assert_eq!((scene.report(b).keys, scene.report(f).keys), (1, 0));
+}
+
+#[test]
+fn handoff_and_anti_entropy_read_in_the_background() {
+    let mut scene = Scene::of(4);
+    let (a, c, f) = hinted(&mut scene);
+    scene.wait(250);
+    assert_eq!(scene.take_read_kinds(f), [ReadKind::Background]);
+    scene.up(a, c);
+    let sources = scene.primaries();
+    sources.into_iter().for_each(|node| _ = scene.take_read_kinds(node));
+    scene.lose(f, c);
+    scene.down(f, c);
+    scene.anti_entropy();
+    assert_eq!((scene.report(c).keys, scene.hints(f, c)), (1, 1));
+    let mut kinds = [sources[0], sources[1]].map(|node| scene.take_read_kinds(node)).concat();
+    kinds.dedup();
+    assert_eq!(kinds, [ReadKind::Background]);
 }

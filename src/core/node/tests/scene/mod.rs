@@ -6,7 +6,7 @@ pub(super) use commands::{CommandExt, delete, failure, get, increment, put, put_
 
 use crate::control::{ActorGcMode, ClusterTime, Confirmation, LiveLayouts, OwnerTable, PeerState, StoreCheck, View};
 use crate::node::{
-    Effect, Input, Node, NodeConfig, NodeEvent, NodeOptions, NodeStatus, PartitionReport, StoreResponse,
+    Effect, Input, Node, NodeConfig, NodeEvent, NodeOptions, NodeStatus, PartitionReport, ReadKind, StoreResponse,
 };
 use crate::replication::{Command, Condition, ListCommand, Message, Outcome, StrongCommand, StrongOperation};
 use dunlin_model::base::{ClusterId, Key, NodeId, Now, Time, WallTime};
@@ -51,6 +51,7 @@ struct TestNode {
     gone: usize,
     appends: VecDeque<(usize, u64, Record)>,
     reads: VecDeque<(usize, u64, RecordLocation)>,
+    read_kinds: Vec<ReadKind>,
     lists: VecDeque<(u64, KeyQuery, Vec<PartitionId>)>,
     read_mode: ReadMode,
     /// The records written before the last clean restart.
@@ -179,6 +180,7 @@ impl Scene {
             gone: 0,
             appends: VecDeque::new(),
             reads: VecDeque::new(),
+            read_kinds: Vec::new(),
             lists: VecDeque::new(),
             read_mode: ReadMode::Immediate,
             stored,
@@ -389,7 +391,10 @@ impl Scene {
             }
             Effect::Loopback(message) => self.in_flight.extend([Packet { from: at, to: at, message }]),
             Effect::Append { shard, id, record } => test_node.appends.push_back((shard, id, record)),
-            Effect::Read { shard, id, location, .. } => test_node.reads.push_back((shard, id, location)),
+            Effect::Read { shard, id, location, kind } => {
+                test_node.read_kinds.push(kind);
+                test_node.reads.push_back((shard, id, location));
+            }
             Effect::RotateActor { actor } => test_node.rotations.push(actor),
             Effect::Closed { version, .. } => test_node.closed.push(version),
             Effect::Durable { .. } => {}
@@ -446,6 +451,11 @@ impl Scene {
     /// Makes the node's disk reads wait for [`Scene::read`] from now on.
     pub(super) fn hold_reads(&mut self, at: NodeId) {
         self.test_node(at).read_mode = ReadMode::Deferred;
+    }
+
+    /// Returns the kinds of the disk reads that a node has started since the last call.
+    pub(super) fn take_read_kinds(&mut self, at: NodeId) -> Vec<ReadKind> {
+        std::mem::take(&mut self.test_node(at).read_kinds)
     }
 
     /// Completes all of a node's disk reads.
