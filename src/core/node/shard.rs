@@ -281,6 +281,7 @@ impl Shard {
             Timer::StrongTasks => self.strong.on_task_timer(cx),
             Timer::StrongSweep => self.strong.on_sweep_timer(cx, store),
             Timer::Handoff => self.handoff.deliver(cx, store),
+            Timer::HintReview => self.handoff.review(cx, store),
             Timer::RateControl => self.rate_control.on_timer(cx),
             Timer::Transfers => {
                 // In a fixed order, the first kind of transfer would use up the whole rate.

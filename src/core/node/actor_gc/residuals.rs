@@ -54,8 +54,11 @@ impl ResidualPush {
             if !residual.missing.is_empty() {
                 unsent.push(key.clone());
             }
+            if unsent.len() == MAX_KEYS_AT_ONCE {
+                break;
+            }
         }
-        for key in unsent.iter().take(MAX_KEYS_AT_ONCE) {
+        for key in &unsent {
             if let Some(found) = store.read(cx, partition, key, ReadTag::Residual) {
                 self.send(cx, partition, found);
             }

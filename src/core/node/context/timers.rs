@@ -15,6 +15,8 @@ pub(crate) enum Timer {
     Coordinator(CoordinatorTimer),
     AntiEntropy(AntiEntropyTimer),
     Handoff,
+    /// Reviews the next hints after a layout change.
+    HintReview,
     /// End a period of measuring client latency.
     RateControl,
     /// Continue the background transfers that have waited for the rate limit.

@@ -12,6 +12,11 @@ use dunlin_model::base::NodeId;
 use dunlin_store::{Body, HintBody, Record, Sequence};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
+
+/// After a layout change, the hints are reviewed in batches of this size, with this pause between them.
+const MAX_REVIEWED_HINTS: usize = 1024;
+const REVIEW_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Delivers one shard's hints.
 #[derive(Debug)]
@@ -21,14 +26,22 @@ pub(crate) struct Handoff {
     /// Deliveries that await an acknowledgement, oldest first.
     in_flight: BTreeMap<HandoffId, (HintDelivery, Reservation)>,
     windows: TransferWindows,
-    /// Set when the recipients of some hint must be recomputed.
-    needs_redirect: bool,
+    /// The hints whose recipients must be recomputed after a failed append.
+    needs_redirect: Vec<Sequence>,
+    /// The current review discards the hints from before this GC epoch.
+    collected_epoch: u64,
 }
 
 impl Handoff {
     pub(crate) fn new(cx: &Context) -> Self {
         let windows = TransferWindows::new(cx.me.shards);
-        Self { queues: BTreeMap::new(), in_flight: BTreeMap::new(), windows, needs_redirect: false }
+        Self {
+            queues: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
+            windows,
+            needs_redirect: Vec::new(),
+            collected_epoch: 0,
+        }
     }
 
     /// Queues a new or recovered hint for all of its targets.
@@ -47,7 +60,7 @@ impl Handoff {
                 // The coordinator may have used an older layout.
                 let mut targets = store.hints().get(hint).into_iter().flat_map(Hint::targets);
                 if targets.any(|target| !cx.view.layouts.newest().is_primary(commit.partition, *target)) {
-                    self.redirect(cx, store);
+                    self.redirect(cx, store, &[hint]);
                 }
             }
             Change::HintDelivered { hint, target } => {
@@ -68,7 +81,7 @@ impl Handoff {
         } else if hint.has_former_owner(target) {
             // The substitutes' acknowledgements were only in memory, so all of them get the hint again.
             store.hints_mut().invalidate_redirect(sequence);
-            self.needs_redirect = true;
+            self.needs_redirect.push(sequence);
         }
     }
 
@@ -93,8 +106,12 @@ impl Handoff {
     /// Starts as many deliveries as the limits allow, and sets the timer again while hints remain.
     pub(crate) fn deliver(&mut self, cx: &mut Context, store: &mut LocalStore) {
         let now = cx.now.time;
-        if std::mem::take(&mut self.needs_redirect) {
-            self.redirect(cx, store);
+        if store.hints().is_under_review() {
+            return cx.timers.set_if_unset(now + cx.config.hint_interval, Timer::Handoff);
+        }
+        if !self.needs_redirect.is_empty() {
+            let hints = std::mem::take(&mut self.needs_redirect);
+            self.redirect(cx, store, &hints);
         }
         let is_late = |since| now.since(since) > cx.config.hint_timeout;
         let lost: Vec<HandoffId> = self
@@ -148,8 +165,13 @@ impl Handoff {
         cost
     }
 
-    /// Ends a delivery that its target has acknowledged, which makes room for the next ones.
-    fn complete(&mut self, cx: &mut Context, id: HandoffId) -> Option<HintDelivery> {
+    /// Ends a delivery that its target has acknowledged, which makes room for the next ones. During a review the
+    /// delivery is repeated instead, because outdated recipients could end the hint too early.
+    fn complete(&mut self, cx: &mut Context, store: &LocalStore, id: HandoffId) -> Option<HintDelivery> {
+        if store.hints().is_under_review() {
+            self.requeue(store, id);
+            return None;
+        }
         let (delivery, reservation) = self.in_flight.remove(&id)?;
         self.windows.complete(reservation, cx.now.time);
         cx.timers.set(cx.now.time, Timer::Handoff);
@@ -192,7 +214,9 @@ impl Handoff {
         if target != from || !is_final {
             return;
         }
-        self.complete(cx, id);
+        if self.complete(cx, store, id).is_none() {
+            return;
+        }
         let Some(hint) = store.hints().get(sequence) else { return };
         // A target that is about to lose the partition does not count. The hint stays until the substitutes have it.
         if hint.has_substitute(target) {
@@ -217,19 +241,34 @@ impl Handoff {
 
     /// Completes a delivery to this node, whose replica now has the write durably.
     pub(crate) fn on_hint_merged(&mut self, cx: &mut Context, store: &mut LocalStore, id: HandoffId) {
-        if let Some(delivery) = self.complete(cx, id) {
+        if let Some(delivery) = self.complete(cx, store, id) {
             on_substitute_acknowledged(cx, store, delivery.sequence, delivery.target);
         }
     }
 
-    /// Redirects the hints, and discards those that are no longer needed.
+    /// Starts a review of all hints. Deliveries pause until it ends.
     pub(crate) fn on_layout_change(&mut self, cx: &mut Context, store: &mut LocalStore) {
-        self.redirect(cx, store);
         // Hints from epochs that were collected while this node was away are obsolete. Newer ones may be the only copy of
         // a write: a restored node accepts writes under a provisional actor before it learns of the collection.
         let collected = if cx.view.layouts.missed_actor_gc() { cx.view.layouts.oldest().epoch } else { 0 };
+        self.collected_epoch = self.collected_epoch.max(collected);
+        store.hints_mut().start_review();
+        self.review(cx, store);
+    }
+
+    /// Redirects the next batch of hints, and discards those that are no longer needed.
+    pub(crate) fn review(&mut self, cx: &mut Context, store: &mut LocalStore) {
+        let batch = store.hints_mut().take_unreviewed(MAX_REVIEWED_HINTS);
+        self.redirect(cx, store, &batch);
+        let collected = self.collected_epoch;
+        if store.hints().is_under_review() {
+            cx.timers.set(cx.now.time + REVIEW_INTERVAL, Timer::HintReview);
+        } else {
+            self.collected_epoch = 0;
+        }
         let mut done = Vec::new();
-        for (sequence, hint) in store.hints().iter() {
+        for sequence in batch {
+            let Some(hint) = store.hints().get(sequence) else { continue };
             let is_done = |target: &&NodeId| hint.is_older_than(collected) || is_replaced(cx, hint, **target);
             done.extend(hint.targets().iter().filter(is_done).map(|target| (sequence, *target)));
         }
@@ -242,11 +281,12 @@ impl Handoff {
     ///
     /// This does not wait for the old layout to end, because the former owner may already have handed over its data.
     /// The acknowledgements of substitutes are not logged, so a restart begins again.
-    fn redirect(&mut self, cx: &mut Context, store: &mut LocalStore) {
+    fn redirect(&mut self, cx: &mut Context, store: &mut LocalStore, hints: &[Sequence]) {
         let newest = Arc::clone(cx.view.layouts.newest());
         let in_flight: BTreeSet<(Sequence, NodeId)> =
             self.in_flight.values().map(|(delivery, _)| (delivery.sequence, delivery.target)).collect();
-        store.hints_mut().redirect(&newest, |sequence, hint| {
+        for &sequence in hints {
+            let Some(hint) = store.hints_mut().redirect(sequence, &newest) else { continue };
             if hint.former_owners().next().is_some() {
                 cx.emit(NodeEvent::HintRedirected);
             }
@@ -260,7 +300,7 @@ impl Handoff {
                     self.queues.entry(node).or_default().insert(sequence);
                 }
             }
-        });
+        }
     }
 }
 

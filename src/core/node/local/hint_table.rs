@@ -3,7 +3,7 @@
 use super::hint::Hint;
 use dunlin_model::base::{Key, NodeId};
 use dunlin_model::causal::{Filled, Outline};
-use dunlin_model::ring::{Layout, PartitionId};
+use dunlin_model::ring::{Layout, PartitionId, Partitioning};
 use dunlin_store::{HintBody, RecordLocation, RecoveredHint, Sequence};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,6 +26,8 @@ pub(crate) struct HintTable {
     counters: BTreeMap<Key, Filled>,
     usage: Usage,
     budget: HintBudget,
+    /// The hints from this one on have not been reviewed since the layouts changed. Their recipients may be outdated.
+    unreviewed: Option<Sequence>,
 }
 
 /// The limit on the hints of a node. Clones refer to the same budget.
@@ -61,8 +63,12 @@ impl HintBudget {
 #[derive(Debug, Default)]
 struct Usage {
     bytes: u64,
+    /// Number of hints that must be sent to some node.
+    undelivered: u64,
     /// Number of hints and their bytes for each node that needs them.
     by_target: BTreeMap<NodeId, (u64, u64)>,
+    /// Number of hints of each partition that has had any.
+    by_partition: BTreeMap<PartitionId, u64>,
 }
 
 impl HintTable {
@@ -87,7 +93,7 @@ impl HintTable {
 
     /// Returns whether some node still needs a hint. Other hints are kept only in case a layout change is reverted.
     pub(crate) fn has_undelivered(&self) -> bool {
-        !self.pending.is_empty() || self.hints.values().rev().any(|hint| hint.is_undelivered())
+        !self.pending.is_empty() || self.is_under_review() || self.usage.undelivered > 0
     }
 
     pub(crate) fn get(&self, sequence: Sequence) -> Option<&Hint> {
@@ -99,9 +105,10 @@ impl HintTable {
         self.hints.iter().map(|(sequence, hint)| (*sequence, hint.as_ref()))
     }
 
-    /// Iterates over the key of each durable or pending hint.
-    pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
-        self.hints.values().map(|hint| hint.key()).chain(self.pending.values().map(|(key, _)| key))
+    /// Returns the partitions that have a durable or pending hint.
+    pub(crate) fn partitions(&self, partitioning: Partitioning) -> BTreeSet<PartitionId> {
+        let durable = self.usage.by_partition.iter().filter(|(_, count)| **count > 0).map(|(partition, _)| *partition);
+        durable.chain(self.pending.values().map(|(key, _)| partitioning.of(key))).collect()
     }
 
     pub(crate) fn oldest(&self) -> Option<Sequence> {
@@ -230,14 +237,32 @@ impl HintTable {
         self.modify(sequence, Hint::invalidate_redirect);
     }
 
-    /// Recomputes the recipients of each hint that was not yet checked against `layout`, and passes it to `visit`.
-    pub(crate) fn redirect(&mut self, layout: &Layout, mut visit: impl FnMut(Sequence, &Hint)) {
-        for (sequence, hint) in self.hints.iter_mut().filter(|(_, hint)| !hint.is_redirected_for(layout)) {
-            self.usage.subtract(hint);
-            hint.redirect(layout);
-            self.usage.add(hint);
-            visit(*sequence, hint);
+    /// Recomputes the recipients of a hint and returns it, unless it has already been checked against `layout`.
+    pub(crate) fn redirect(&mut self, sequence: Sequence, layout: &Layout) -> Option<&Hint> {
+        if self.get(sequence)?.is_redirected_for(layout) {
+            return None;
         }
+        self.modify(sequence, |hint| hint.redirect(layout));
+        self.get(sequence)
+    }
+
+    /// Marks all hints as not reviewed.
+    pub(crate) fn start_review(&mut self) {
+        self.unreviewed = self.oldest();
+    }
+
+    /// Returns whether some hints may still have the recipients of an earlier layout.
+    pub(crate) fn is_under_review(&self) -> bool {
+        self.unreviewed.is_some()
+    }
+
+    /// Returns up to `limit` hints, which count as reviewed from now on.
+    pub(crate) fn take_unreviewed(&mut self, limit: usize) -> Vec<Sequence> {
+        let Some(first) = self.unreviewed else { return Vec::new() };
+        let mut remaining = self.hints.range(first..).map(|(sequence, _)| *sequence);
+        let batch = remaining.by_ref().take(limit).collect();
+        self.unreviewed = remaining.next();
+        batch
     }
 }
 
@@ -245,6 +270,8 @@ impl Usage {
     fn add(&mut self, hint: &Hint) {
         let bytes = u64::from(hint.location().length);
         self.bytes += bytes;
+        self.undelivered += u64::from(hint.is_undelivered());
+        *self.by_partition.entry(hint.partition()).or_default() += 1;
         for target in hint.needed_by() {
             let (count, total) = self.by_target.entry(target).or_default();
             *count += 1;
@@ -255,6 +282,8 @@ impl Usage {
     fn subtract(&mut self, hint: &Hint) {
         let bytes = u64::from(hint.location().length);
         self.bytes = self.bytes.saturating_sub(bytes);
+        self.undelivered = self.undelivered.saturating_sub(u64::from(hint.is_undelivered()));
+        self.by_partition.entry(hint.partition()).and_modify(|count| *count = count.saturating_sub(1));
         for target in hint.needed_by() {
             let Some((count, total)) = self.by_target.get_mut(&target) else { continue };
             *count = count.saturating_sub(1);

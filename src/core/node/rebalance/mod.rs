@@ -265,7 +265,8 @@ fn has_unstored_frozen_write(cx: &Context, store: &LocalStore) -> bool {
             return true;
         }
     }
-    store.hints().iter().any(|(_, hint)| newest.is_frozen(hint.key()) && hint.is_undelivered())
+    store.hints().is_under_review()
+        || store.hints().iter().any(|(_, hint)| newest.is_frozen(hint.key()) && hint.is_undelivered())
 }
 
 /// Returns whether a gained partition is durably incomplete, or a lost partition's clock is durably empty.

@@ -99,7 +99,7 @@ impl HintRounds {
 
 pub(super) fn serve_hint_query(cx: &mut Context, store: &LocalStore, from: NodeId, round: u64, layout: u64) {
     if purge_layout(cx) == Some(layout) {
-        let hinted = store.hints().keys().map(|key| cx.partition_of(key)).collect();
+        let hinted = store.hints().partitions(cx.view.layout().partitioning);
         cx.send(&[from], HintCheckMessage::Report { round, shard: cx.me.shard, shards: cx.me.shards, hinted });
     }
 }

@@ -406,3 +406,31 @@ fn handoff_and_anti_entropy_read_in_the_background() {
     kinds.dedup();
     assert_eq!(kinds, [ReadKind::Background]);
 }
+
+#[test]
+fn layout_change_redirects_hints_in_batches() {
+    let mut scene = Scene::of(4);
+    let ([a, b, c], [f]) = (scene.primaries(), scene.fallbacks());
+    scene.down(f, c);
+    for counter in 1..=1_100 {
+        let dots = DotSet::from(Dot { actor: Actor(7), counter });
+        let key = Key::new(counter.to_string()).unwrap();
+        let state = Filled { versions: Default::default(), context: dots.clone() };
+        let request = Some(RequestId::Write(WriteId(counter)));
+        let message = Message::Replicate(ReplicateRequest { request, key, state, dots, hint_for: vec![c], layout: 1 });
+        scene.deliver_packet(Packet { from: a, to: f, message });
+        scene.flush(f);
+    }
+    let without = Arc::new(scene.next_layout(&scene.first_layout(), &[a, b, f]));
+    [a, b, f].into_iter().for_each(|node| scene.set_layouts(node, LiveLayouts::single(Arc::clone(&without))));
+    assert_eq!(scene.hints(f, a), 1_024);
+    assert_eq!(scene.take_read_kinds(f), [], "deliveries wait for the last batch");
+    scene.wait(2);
+    assert_eq!(scene.hints(f, a), 1_100);
+    for _ in 0..4 {
+        scene.wait(250);
+        scene.settle_without(&[c]);
+    }
+    assert_eq!([a, b, c].map(|target| scene.hints(f, target)), [0; 3]);
+    assert_eq!(scene.report(a).clock.len(), 1_100);
+}
