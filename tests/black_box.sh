@@ -77,8 +77,6 @@ run() (
         prepare_proxies
         ;;
     conformance)
-        # A slow machine must not make requests time out.
-        export DUNLIN_DEFAULTS_TIMEOUT=20s
         start_cluster
         "$tools/python" -m pytest --quiet -r s tests/conformance --url "$url" --token "$token"
         ;;

@@ -44,10 +44,10 @@ class Cluster:
             return Response(response.status, response.headers, response.read())
 
     def get(self, key: str | bytes) -> Response:
-        return self.request("GET", f"/kv/{quote(key)}?timeout=30s")
+        return self.request("GET", f"/kv/{quote(key)}")
 
     def put(self, key: str | bytes, value: Any, headers: dict[str, str] | None = None) -> None:
-        response = self.request("PUT", f"/kv/{quote(key)}?timeout=30s", value, headers)
+        response = self.request("PUT", f"/kv/{quote(key)}", value, headers)
         assert response.status in (201, 204), response.body
 
     def put_siblings(self, key: str, *values: Any) -> None:

@@ -59,9 +59,7 @@ def network() -> Iterator[Network]:
 
 @pytest.fixture(scope="module")
 def url(network: Network) -> Iterator[str]:
-    with TemporaryDirectory() as data, pytest.MonkeyPatch.context() as patch:
-        # A slow machine must not make requests time out. The page itself waits for 10 seconds.
-        patch.setenv("DUNLIN_DEFAULTS_TIMEOUT", "9s")
+    with TemporaryDirectory() as data:
         network.create_cluster(Path(data))
         with subprocess.Popen([RUN, "--port", "0", "--data", data], stdout=subprocess.PIPE, text=True) as example:
             try:

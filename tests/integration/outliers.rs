@@ -2,7 +2,7 @@
 
 use crate::support::dev_cluster::Cluster;
 use crate::support::process::{dunlin, wait_for};
-use crate::support::requests::{expect, set_namespace, with_long_timeout};
+use crate::support::requests::{expect, set_namespace};
 use dunlin_client::{Method, Request};
 use hyper::header::AUTHORIZATION;
 use serde_json::json;
@@ -14,7 +14,7 @@ fn large_value_makes_its_partition_an_outlier_whose_key_only_admins_see() {
     assert!(cluster.send(set_namespace("chat/", &json!({"partition_segments": 1}))).status.is_success());
     let mut value = vec![0_u8; 17 << 20];
     rand::fill(value.as_mut_slice());
-    expect(201, cluster.send(with_long_timeout(Request::put(b"chat/lobby/film", value))));
+    expect(201, cluster.send(Request::put(b"chat/lobby/film", value)));
     let run = |arguments: &[&str]| {
         String::from_utf8(dunlin().args(arguments).args(["--url", &cluster.urls[0]]).output().unwrap().stdout).unwrap()
     };

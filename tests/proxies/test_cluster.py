@@ -33,11 +33,8 @@ START_WATCHES = """(prefix) => {
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Cluster]:
-    with pytest.MonkeyPatch.context() as patch:
-        # A slow machine must not make requests time out.
-        patch.setenv("DUNLIN_DEFAULTS_TIMEOUT", "30s")
-        with dev_cluster() as cluster:
-            yield cluster
+    with dev_cluster() as cluster:
+        yield cluster
 
 
 @pytest.fixture(scope="module")

@@ -47,7 +47,6 @@ def origin(project: Path) -> Iterator[str]:
 @pytest.fixture
 def url(origin: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
     monkeypatch.setenv("DUNLIN_NODE_ALLOWED_ORIGINS", origin)
-    monkeypatch.setenv("DUNLIN_DEFAULTS_TIMEOUT", "60s")
     with dev_cluster("--nodes", "1") as cluster:
         yield cluster.urls[0]
 

@@ -95,8 +95,8 @@ class Cluster:
         return sum(int(line.split()[-1]) for line in metrics.splitlines() if line.startswith("dunlin_hints{"))
 
     def client(self) -> Client:
-        """Returns the old client, with timeouts that suit a slow machine."""
-        return Client(self.urls, token=self.token or None).with_options(timeout=20, retry_for=TIMEOUT_SECONDS)
+        """Returns the old client."""
+        return Client(self.urls, token=self.token or None)
 
     def request(self, method: str, path: str, node: int = 0, headers=None, **options) -> httpx.Response:
         credential = {"Authorization": f"Bearer {self.token}"} if self.token else {}

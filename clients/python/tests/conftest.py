@@ -6,19 +6,12 @@ import asyncio
 import uuid
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
-from functools import partialmethod
 from typing import Any
 
 import pytest
 from dev_cluster import Cluster, dev_cluster
 
-from dunlin import AsyncClient, Client, Options
-
-
-@pytest.fixture(autouse=True)
-def _long_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Raises the default timeouts of all clients, including those of the examples, so that a slow machine passes."""
-    monkeypatch.setattr(Options, "__init__", partialmethod(Options.__init__, timeout=10.0, retry_for=30.0))
+from dunlin import AsyncClient, Client
 
 
 @pytest.fixture(scope="session")

@@ -21,7 +21,7 @@ def counter(cluster: Cluster, key: str) -> str:
 
 
 def test_increment_uses_the_quorums_of_the_client(db: Any, counter: str) -> None:
-    db = db.with_options(w="all", timeout=30.0)
+    db = db.with_options(w="all")
     assert db.increment(counter, 5) == 5
     assert db.batch([Increment(counter, -2)]) == [3]
     assert db.increment(f"strong/{counter}") == 1
@@ -37,7 +37,7 @@ def test_increment_with_an_unknown_outcome_is_not_repeated(cluster: Cluster, cou
         reply = call.forward(cluster.urls[0])
         return Reply(502) if call.method == "POST" else reply
 
-    with proxy(lose_response) as node, Client(node.url, options=Options(timeout=30.0, repeat_writes=True)) as db:
+    with proxy(lose_response) as node, Client(node.url, options=Options(repeat_writes=True)) as db:
         with pytest.raises(errors.OutcomeUnknown):
             db.increment(counter)
         with pytest.raises(errors.OutcomeUnknown):

@@ -28,7 +28,7 @@ def cache(cluster: Cluster, prefix: str) -> DunlinCache:
 
 
 def cache_at(cluster: Cluster, prefix: str, key_prefix: str = "") -> DunlinCache:
-    return DunlinCache(cluster.urls, {"OPTIONS": {"prefix": prefix, "timeout": 30}, "KEY_PREFIX": key_prefix})
+    return DunlinCache(cluster.urls, {"OPTIONS": {"prefix": prefix}, "KEY_PREFIX": key_prefix})
 
 
 def test_add_and_incr_are_atomic(cache: DunlinCache) -> None:

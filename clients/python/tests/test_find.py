@@ -9,9 +9,7 @@ import uuid
 import pytest
 from dev_cluster import Cluster
 
-from dunlin import AsyncClient, Client, DunlinError, Options
-
-PATIENT = Options(timeout=30.0, retry_for=60.0)
+from dunlin import AsyncClient, Client, DunlinError
 
 
 def test_both_clients_find_keys_by_value_and_by_field(cluster: Cluster) -> None:
@@ -19,11 +17,11 @@ def test_both_clients_find_keys_by_value_and_by_field(cluster: Cluster) -> None:
     adults = [{"field": "/age", "ge": 18}]
 
     async def find_async() -> list[str]:
-        async with AsyncClient(cluster.urls, options=PATIENT) as db:
+        async with AsyncClient(cluster.urls) as db:
             keys = [found.key async for found in db.find(b"\xff", prefix=prefix)]
             return keys + [entry.key async for entry in db.find_entries(where=adults, prefix=prefix)]
 
-    with Client(cluster.urls, options=PATIENT) as db:
+    with Client(cluster.urls) as db:
         for name, value in [("a", b'{"age": 17}'), ("b", b'{"age": 18}'), ("binary", b"\xff"), ("empty", b"")]:
             db.put(prefix + name, value)
         assert [found.key for found in db.with_options(w="all").find("", prefix=prefix)] == [prefix + "empty"]

@@ -15,7 +15,7 @@ from proxy import Call, Reply, proxy
 
 from dunlin import Client, Get, Options, Put, Upload, errors
 
-ONCE = Options(timeout=30.0, retry_for=0.0)
+ONCE = Options(retry_for=0.0)
 
 
 @pytest.fixture(scope="module")

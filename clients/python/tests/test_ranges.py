@@ -36,7 +36,7 @@ def test_options_hold_across_pages(db: Any, key: str, monkeypatch: pytest.Monkey
 
 def test_transaction_lists_its_generated_keys(cluster: Cluster, key: str) -> None:
     prefix = f"strong/{key}/"
-    with Client(cluster.urls, options=Options(timeout=30.0)) as db:
+    with Client(cluster.urls) as db:
         db.post("old", prefix=prefix)
         with db.transaction(exclusive=prefix):
             posted = db.post("new", prefix=prefix)
@@ -56,7 +56,7 @@ def test_empty_page_is_followed_with_only_the_parameters_that_are_set(cluster: C
                 reply.body = json.dumps({**json.loads(reply.body), "items": []}).encode().ljust(len(reply.body))
         return reply
 
-    with proxy(hide_first_page) as node, Client(node.url, options=Options(timeout=30.0)) as db:
+    with proxy(hide_first_page) as node, Client(node.url) as db:
         db.batch([Put(key + name, "") for name in "abc"])
         assert [one.key for one in db.list(key, start=key, limit=1)] == [key + "b"]
     assert [one.keys() - {"timeout", "prefix", "limit"} for one in sent] == [{"start"}, {"cursor"}]
@@ -67,7 +67,7 @@ def test_post_with_an_unknown_outcome_is_not_repeated(cluster: Cluster, key: str
         reply = call.forward(cluster.urls[0])
         return Reply(502) if call.method == "POST" else reply
 
-    with proxy(lose_response) as node, Client(node.url, options=Options(timeout=30.0, repeat_writes=True)) as db:
+    with proxy(lose_response) as node, Client(node.url, options=Options(repeat_writes=True)) as db:
         with pytest.raises(errors.OutcomeUnknown):
             db.post("once", prefix=key)
         assert db.count(key) == 1

@@ -21,7 +21,7 @@ from proxy import Call, Reply, proxy
 
 from dunlin import AsyncClient, Client, Options, Put, errors
 
-PATIENT = Options(timeout=30.0, retry_for=0.0)
+ONCE = Options(retry_for=0.0)
 KEYS = [f"sharing/{number}" for number in range(4)]
 
 pytestmark = pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
@@ -30,7 +30,7 @@ pytestmark = pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 @pytest.fixture
 def db(cluster: Cluster) -> Iterator[Client]:
     """A client with an open connection. Each of `KEYS` has its name as its value."""
-    with Client(cluster.urls[0], options=PATIENT, max_connections=1) as client:
+    with Client(cluster.urls[0], options=ONCE, max_connections=1) as client:
         client.batch(Put(key, key) for key in KEYS)
         yield client
 
@@ -108,7 +108,7 @@ def test_watch_continues_in_parent_and_child(db: Client, key: str) -> None:
 
 
 def test_asyncio_client_serves_several_loops_and_processes(db: Client, cluster: Cluster) -> None:
-    client = AsyncClient(cluster.urls[0], options=PATIENT, max_connections=1)
+    client = AsyncClient(cluster.urls[0], options=ONCE, max_connections=1)
 
     async def read() -> None:
         assert [entry.text for entry in await asyncio.gather(*map(client.get, KEYS))] == KEYS
@@ -131,7 +131,7 @@ def test_asyncio_client_serves_several_loops_and_processes(db: Client, cluster: 
 @pytest.mark.filterwarnings("ignore::ResourceWarning")
 def test_cancellation_ends_only_its_own_request(db: Client, cluster: Cluster) -> None:
     async def run() -> None:
-        async with AsyncClient(cluster.urls[0], options=PATIENT, max_connections=1) as client:
+        async with AsyncClient(cluster.urls[0], options=ONCE, max_connections=1) as client:
             for steps in range(40):
                 # The first cancellation closes the open connection, so the second request has to connect.
                 for _ in range(2):
@@ -186,7 +186,7 @@ def test_exception_of_a_signal_handler_reaches_the_caller_and_frees_the_lock(clu
             signal.pthread_kill(main_thread, signal.SIGUSR1)
         return reply
 
-    with handling(time_out), proxy(interrupt_first_write) as front, Client(front.url, options=PATIENT) as db:
+    with handling(time_out), proxy(interrupt_first_write) as front, Client(front.url, options=ONCE) as db:
         with pytest.raises(TimeoutError, match="alarm"), db.lock("strong/" + key, ttl=600):
             pass
         assert not db.get("strong/" + key)

@@ -22,8 +22,6 @@ from proxy import Call, Reply, proxy
 
 from dunlin import AsyncClient, Client, Compare, Condition, Get, Increment, Options, Put, Touch, errors
 
-PATIENT = Options(timeout=30.0, retry_for=60.0)
-
 
 @pytest.fixture
 def key() -> str:
@@ -33,13 +31,13 @@ def key() -> str:
 
 @pytest.fixture
 def db(cluster: Cluster) -> Iterator[Client]:
-    with Client(cluster.urls, options=PATIENT) as client:
+    with Client(cluster.urls) as client:
         yield client
 
 
 @pytest.fixture
 def other(cluster: Cluster) -> Iterator[Client]:
-    with Client(cluster.urls, options=PATIENT) as client:
+    with Client(cluster.urls) as client:
         yield client
 
 
@@ -108,7 +106,7 @@ def test_deleted_lock_is_lost_and_eventual_key_is_refused(db: Client, key: str) 
 
 def test_tasks_of_the_asyncio_client_have_separate_transactions(cluster: Cluster, key: str) -> None:
     async def run() -> str:
-        async with AsyncClient(cluster.urls, options=PATIENT) as db:
+        async with AsyncClient(cluster.urls) as db:
 
             async def increment() -> None:
                 await db.put(key, str(int((await db.get(key)).text) + 1))
@@ -179,7 +177,7 @@ def test_waiters_are_served_in_order_and_do_not_block_renewals(cluster: Cluster,
 
     async def run() -> None:
         tasks: list[asyncio.Task[None]] = []
-        async with AsyncClient(cluster.urls, options=PATIENT, max_connections=1) as db:
+        async with AsyncClient(cluster.urls, max_connections=1) as db:
             async with db.lock(key, ttl=1) as lock:
                 for number in range(5):
                     tasks.append(asyncio.create_task(wait(db, number)))
@@ -194,11 +192,7 @@ def test_waiters_are_served_in_order_and_do_not_block_renewals(cluster: Cluster,
     assert not [*other.list(key)]
 
 
-def test_lock_and_transaction_survive_a_frozen_node(
-    own_cluster: Cluster, key: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    # The failover must work with the real default timeout.
-    monkeypatch.undo()
+def test_lock_and_transaction_survive_a_frozen_node(own_cluster: Cluster, key: str) -> None:
     frozen: list[str] = []
 
     def freeze_own_node(db: Client) -> int:
@@ -233,7 +227,7 @@ def test_marker_stops_a_delayed_commit_and_confirms_one_without_a_response(
         raise httpx.ReadError("the connection was reset")
 
     monkeypatch.setattr(httpx.Client, "send", lose_commit_responses)
-    with Client(cluster.urls, options=PATIENT) as db:
+    with Client(cluster.urls) as db:
         exclusive = key if is_exclusive else None
         assert db.transact(lambda: db.increment(key), ttl=600, exclusive=exclusive, marker_prefix="strong/marks/") == 1
         assert (statuses, db.get(key).text) == ([404 if is_exclusive else 409, 200], "1")
@@ -252,14 +246,14 @@ def test_commit_stays_unknown_if_its_repeat_is_not_found(cluster: Cluster, other
             return Reply(404, headers, b'{"code": "transaction_not_found"}')
         return Reply(502) if len(commits) == 1 else reply
 
-    with proxy(forget_commit) as front, Client(front.url, options=PATIENT) as db, pytest.raises(errors.OutcomeUnknown):
+    with proxy(forget_commit) as front, Client(front.url) as db, pytest.raises(errors.OutcomeUnknown):
         db.transact(lambda: db.increment(key))
     assert other.get(key).text == "1"
 
 
 @pytest.mark.parametrize("default", [{"r": 2}, {"w": "all"}, {"sloppy": False}])
 def test_default_quorum_affects_only_eventual_keys(cluster: Cluster, key: str, default: dict[str, Any]) -> None:
-    with Client(cluster.urls, options=Options(timeout=30.0, **default)) as db:
+    with Client(cluster.urls, options=Options(**default)) as db:
         db.put(key, "0")
         db.put_file(key, io.BytesIO(b"1"))
         assert (db.get(key).text, db.head(key).size, [*db.stream(key)]) == ("1", 1, [b"1"])
@@ -288,7 +282,7 @@ def test_txn_is_repeated_only_if_it_cannot_write_twice(cluster: Cluster, other: 
         return Reply(502) if bodies.count(call.body) == 1 else reply
 
     other.put(key, "0")
-    options = Options(timeout=30.0, retry_for=60.0, repeat_writes=True)
+    options = Options(repeat_writes=True)
     with proxy(lose_first_response) as front, Client(front.url, options=options) as db:
         with pytest.raises(errors.OutcomeUnknown):
             db.txn([Compare(key, exists=True)], [Increment(key)])
@@ -366,7 +360,7 @@ def test_write_that_a_rollback_overtakes_prevents_the_commit(cluster: Cluster, o
                 raise KeyError
             steps.append("rolled back")
 
-    with proxy(delay_put) as front, Client(front.url, options=PATIENT) as db, pytest.raises(errors.TransactionNotFound):
+    with proxy(delay_put) as front, Client(front.url) as db, pytest.raises(errors.TransactionNotFound):
         run(db)
     assert not other.get(key)
 
@@ -383,7 +377,7 @@ def test_write_with_an_unknown_outcome_prevents_the_commit(cluster: Cluster, oth
 
     with (
         proxy(lose_response) as front,
-        Client(front.url, options=PATIENT) as db,
+        Client(front.url) as db,
         pytest.raises(errors.TransactionNotFound, match="a write"),
         db.transaction(),
         suppress(errors.OutcomeUnknown),
@@ -417,7 +411,7 @@ def test_unused_transaction_that_ends_in_another_context_warns(db: Client) -> No
 
 def test_cancel_scope_ends_a_lock_and_a_transaction(cluster: Cluster, key: str) -> None:
     async def run() -> None:
-        async with AsyncClient(cluster.urls, options=PATIENT) as db:
+        async with AsyncClient(cluster.urls) as db:
             with anyio.CancelScope() as scope:
                 async with db.lock(f"{key}/lock", ttl=600), db.transaction(exclusive=f"{key}/data/", ttl=300):
                     scope.cancel()

@@ -22,7 +22,7 @@ def add_one(values: tuple[Sibling, ...]) -> str:
 
 @pytest.mark.parametrize("prefix", ["", "strong/"])
 def test_racing_updates_all_count(cluster: Cluster, key: str, prefix: str) -> None:
-    with Client(cluster.urls, options=Options(timeout=30.0)) as db, ThreadPoolExecutor(8) as pool:
+    with Client(cluster.urls) as db, ThreadPoolExecutor(8) as pool:
         [*pool.map(lambda _: db.update(prefix + key, add_one), range(24))]
         assert db.get(prefix + key).text == "24"
 

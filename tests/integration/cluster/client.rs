@@ -103,9 +103,7 @@ fn racing_updates_all_apply_and_keep_the_attributes() {
     assert!(make_strong(&node, "strong").status.is_success());
     let add_one = |siblings: &[dunlin_client::Sibling]| vec![siblings.first().map_or(0, |one| one.value[0]) + 1];
     runtime().block_on(async {
-        let long = Duration::from_secs(60);
-        let patient = RetryPolicy { attempt_timeout: long, retry_for: long, ..RetryPolicy::default() };
-        let cluster = Cluster::connect([node.url()]).await.unwrap().with_retry_policy(patient);
+        let cluster = Cluster::connect([node.url()]).await.unwrap();
         for key in ["eventual", "strong"].map(str::as_bytes) {
             assert_eq!(join_all((0..5).map(|_| cluster.update(key, add_one))).await, vec![Ok(()); 5]);
             assert_eq!(cluster.get(key).await.unwrap().value().unwrap()[..], [5]);

@@ -112,7 +112,7 @@ fn check_users(cluster: &Cluster) {
 
 #[test]
 fn lock_has_one_holder_until_that_holder_releases_it() {
-    let cluster = Cluster::start_with_strong_namespace(1, |dev| _ = dev.env("DUNLIN_DEFAULTS_TIMEOUT", "60s"));
+    let cluster = Cluster::start_with_strong_namespace(1, |_| {});
     let send = |method, key, id: usize| {
         cluster.send(Request::raw(method, "/compat/lock").query("key", key).json(&json!({"ID": id.to_string()})))
     };

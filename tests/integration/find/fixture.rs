@@ -1,15 +1,14 @@
 //! Shorthands for the requests of these tests.
 
-use crate::support::requests::with_long_timeout;
 use dunlin_client::{Method, Request, Response};
 use serde_json::Value;
 
 pub(super) fn post(path: &str, body: &Value) -> Request {
-    with_long_timeout(Request::raw(Method::POST, path).body(body.to_string()))
+    Request::raw(Method::POST, path).body(body.to_string())
 }
 
 pub(super) fn put(key: &str, value: &Value) -> Request {
-    with_long_timeout(Request::put(key.as_bytes(), value.to_string()))
+    Request::put(key.as_bytes(), value.to_string())
 }
 
 /// Asserts success, and returns the JSON body, or null.

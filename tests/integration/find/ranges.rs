@@ -2,7 +2,7 @@
 
 use super::fixture::*;
 use crate::support::dev_cluster::Cluster;
-use crate::support::requests::{expect_problem, keys, set_namespace, with_header, with_long_timeout};
+use crate::support::requests::{expect_problem, keys, set_namespace, with_header};
 use dunlin_client::{Method, Request};
 use serde_json::{Value, json};
 
@@ -32,7 +32,7 @@ fn listings_take_bounds_a_direction_a_delimiter_and_an_order() {
     assert_eq!(names(&cluster, json!({"start": "k/c", "end": "k/b"})), "");
     assert_eq!(names(&cluster, json!({"prefix": "k/", "delimiter": "/"})), "k/a k/b/ k/c");
 
-    let list = || with_long_timeout(Request::raw(Method::GET, "/kv"));
+    let list = || Request::raw(Method::GET, "/kv");
     assert_eq!(ok(&cluster.send(list().query("count", "true"))), json!({"count": 5}));
     let counted = ok(&cluster.send(list().query("count", "true").query("limit", "2")));
     assert!(counted["count"] == 2 && counted["next"].is_string());

@@ -4,18 +4,13 @@ use super::fixture::*;
 use crate::support::dev_cluster::Cluster;
 use crate::support::process::{runtime, wait_for};
 use crate::support::requests::{keys, set_namespace};
-use dunlin_client::{
-    self as client, Condition, Method, Operator, Query, Request, RetryPolicy, Transaction, TransactionOptions,
-};
+use dunlin_client::{self as client, Condition, Method, Operator, Query, Request, Transaction, TransactionOptions};
 use hyper::header::{ACCEPT, AUTHORIZATION};
 use serde_json::{Value, json};
-use std::time::Duration;
 
 #[test]
 fn queries_follow_the_rules_of_reads_and_listings() {
-    let cluster = Cluster::start_with_strong_namespace(1, |dev| {
-        dev.env("DUNLIN_DEFAULTS_TIMEOUT", "60s");
-    });
+    let cluster = Cluster::start_with_strong_namespace(1, |_| {});
     check_errors(&cluster);
     check_unusual_json(&cluster);
     check_siblings_and_expiry(&cluster);
@@ -103,15 +98,13 @@ fn check_siblings_and_expiry(cluster: &Cluster) {
 }
 
 async fn check_client(url: &str) {
-    let long = Duration::from_secs(90);
-    let patient = RetryPolicy { attempt_timeout: long, retry_for: long, ..RetryPolicy::default() };
-    let cluster = client::Cluster::connect([url]).await.unwrap().with_retry_policy(patient);
+    let cluster = client::Cluster::connect([url]).await.unwrap();
     for key in ["strong/kept", "strong/changed", "strong/deleted"] {
         cluster.put(key.as_bytes(), r#"{"n":1}"#).await.unwrap();
     }
     let names = |found: Vec<client::Found>| found.into_iter().map(|found| found.key).collect::<Vec<_>>();
     let query = Query::default().prefix(b"strong/").condition(Condition::on_field("/n", Operator::Eq, 1)).page_size(1);
-    let options = TransactionOptions { ttl: Some(long), exclusive: Some(b"strong/".into()), marker_prefix: None };
+    let options = TransactionOptions { ttl: None, exclusive: Some(b"strong/".into()), marker_prefix: None };
     let transaction = Transaction::begin(&cluster, &options).await.unwrap();
     transaction.put(b"strong/added", r#"{"n":1.0}"#).await.unwrap();
     transaction.put(b"strong/changed", r#"{"n":2}"#).await.unwrap();

@@ -152,7 +152,7 @@ fn every_write_stores_headers_and_every_read_returns_them(node: &Node, key: &str
 fn expiry_and_headers_are_kept_on_all_routes() {
     const NAMES: [&str; 2] = ["a", "b"];
     let cluster = Cluster::init(&NAMES.map(|name| (name, free_port_pair())));
-    let nodes = NAMES.map(|name| cluster.serve(name, &["--defaults-timeout", "60s"]));
+    let nodes = NAMES.map(|name| cluster.serve(name, &[]));
     nodes.iter().for_each(|node| node.wait_ready().wait_for_members(&NAMES));
     let [node, _] = &nodes;
     expect(200, make_strong(node, "strong/"));

@@ -2,12 +2,11 @@
 
 use crate::support::manual_cluster::{Node, free_port_pair};
 use crate::support::process::{BlockingClient, dunlin, runtime, wait_for};
-use dunlin_client::{Client, Cluster, Method, Request, RetryPolicy, Security};
+use dunlin_client::{Client, Cluster, Method, Request, Security};
 use dunlin_host::tls::certificates::Authority;
 use dunlin_model::base::ClusterId;
 use serde_json::Value;
 use std::fs;
-use std::time::Duration;
 use tempfile::TempDir;
 
 /// A node that accepts client certificates, with the users `root` and `ada`.
@@ -24,7 +23,6 @@ impl Fixture {
         let mut serve = dunlin();
         serve.args(["serve", "--node-http-address", "127.0.0.1:0", "--config"]).arg(home.path().join("c/a/node.toml"));
         serve.arg("--tls-http-client-ca").arg(home.path().join("c/ca.pem"));
-        serve.args(["--defaults-timeout", "30s"]);
         let fixture = Fixture { node: Node::start(serve), home };
         let client = fixture.client(Security::default());
         wait_for("readiness", || client.send(Request::raw(Method::GET, "/readyz")).status.is_success().then_some(()));
@@ -160,10 +158,8 @@ fn update_does_not_store_the_private_directive_of_a_response() {
     let security = Security::default().certificate(certificate.as_bytes(), key.as_bytes()).unwrap();
     let security = security.authorities(fixture.read("ca.pem").as_bytes()).unwrap();
     runtime().block_on(async {
-        let long = Duration::from_secs(60);
-        let patient = RetryPolicy { attempt_timeout: long, retry_for: long, ..RetryPolicy::default() };
         let seeds = Client::with_security([fixture.url()], security).unwrap();
-        let cluster = Cluster::connect_through(seeds).await.unwrap().with_retry_policy(patient);
+        let cluster = Cluster::connect_through(seeds).await.unwrap();
         cluster.update(b"k", |_| "new").await.unwrap();
     });
 

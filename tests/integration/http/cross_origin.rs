@@ -10,7 +10,7 @@ const ALLOW_ORIGIN: &str = "access-control-allow-origin";
 
 fn start(origins: &str) -> Cluster {
     Cluster::start(1, |dev| {
-        dev.env("DUNLIN_NODE_ALLOWED_ORIGINS", origins).env("DUNLIN_DEFAULTS_TIMEOUT", "60s");
+        dev.env("DUNLIN_NODE_ALLOWED_ORIGINS", origins);
     })
 }
 

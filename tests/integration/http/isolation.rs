@@ -2,7 +2,7 @@
 
 use crate::support::manual_cluster::{Cluster, Node, make_strong, single_node};
 use crate::support::process::{BlockingClient, TIMEOUT, wait_for};
-use crate::support::requests::{expect, expect_problem, keys, with_header, with_long_timeout};
+use crate::support::requests::{expect, expect_problem, keys, with_header};
 use dunlin_client::{Client, Method, Request, Response, Security};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -46,7 +46,7 @@ impl User {
     }
 
     fn send(&self, request: Request) -> Response {
-        self.client.send(with_long_timeout(request))
+        self.client.send(request)
     }
 
     fn begin(&self, settings: &Value) -> String {

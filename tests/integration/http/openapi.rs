@@ -271,7 +271,7 @@ fn every_example_succeeds_and_every_response_matches_the_document() {
     const NAMES: [&str; 3] = ["node1", "node2", "node3"];
     // With the default number of partitions, the forced recovery can time out on a slow machine.
     let cluster = Cluster::init(&NAMES.map(|name| (name, free_port_pair())));
-    let nodes = NAMES.map(|name| cluster.serve(name, &["--defaults-timeout", "30s"]));
+    let nodes = NAMES.map(|name| cluster.serve(name, &[]));
     nodes.iter().for_each(|node| node.wait_ready().wait_for_members(&NAMES));
     let [node, _peers @ ..] = nodes;
     expect(200, make_strong(&node, "strong/"));

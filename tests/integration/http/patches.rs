@@ -2,26 +2,26 @@
 
 use crate::support::dev_cluster::Cluster;
 use crate::support::process::{BlockingClient, dunlin, wait_for};
-use crate::support::requests::{expect, expect_problem, set_namespace, with_header, with_long_timeout};
+use crate::support::requests::{expect, expect_problem, set_namespace, with_header};
 use dunlin_client::{Method, Request, Response};
 use serde_json::{Value, json};
 
 const CLIENTS: usize = 64;
 
 fn put(key: &str, value: &str) -> Request {
-    with_long_timeout(Request::put(key.as_bytes(), value.to_owned()))
+    Request::put(key.as_bytes(), value.to_owned())
 }
 
 fn patch(key: &str, patch: &str) -> Request {
-    with_long_timeout(Request::patch(key.as_bytes(), patch.to_owned()))
+    Request::patch(key.as_bytes(), patch.to_owned())
 }
 
 fn post(path: &str, body: &str) -> Request {
-    with_long_timeout(Request::raw(Method::POST, path).body(body.to_owned()))
+    Request::raw(Method::POST, path).body(body.to_owned())
 }
 
 fn read(cluster: &Cluster, key: &str) -> Response {
-    expect(200, cluster.send(with_long_timeout(Request::get(key.as_bytes()))))
+    expect(200, cluster.send(Request::get(key.as_bytes())))
 }
 
 fn patch_keeps_everything_else(cluster: &Cluster, key: &str) {
@@ -55,7 +55,7 @@ fn refused_patch_writes_nothing(cluster: &Cluster, key: &str) {
     ] {
         let written = cluster.send(value);
         expect_problem(status, code, cluster.send(patch(key, change)));
-        let get = with_long_timeout(Request::get(key.as_bytes()));
+        let get = Request::get(key.as_bytes());
         expect(304, cluster.send(with_header(get, "if-none-match", written.header("etag").unwrap())));
     }
 }

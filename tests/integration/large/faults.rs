@@ -7,7 +7,7 @@ use crate::support::requests::expect;
 use dunlin_client::Request;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
-const FLAGS: [&str; 4] = ["--storage-chunk-grace", "0", "--defaults-timeout", "60s"];
+const FLAGS: [&str; 2] = ["--storage-chunk-grace", "0"];
 
 #[test]
 fn value_survives_killed_replicas_and_moves_to_a_new_node() {

@@ -7,8 +7,6 @@ use crate::support::requests::{expect, expect_problem, set_namespace, with_heade
 use dunlin_client::{Method, Request};
 use serde_json::{Value, json};
 
-const LONG_TIMEOUT: [&str; 2] = ["--defaults-timeout", "30s"];
-
 fn run(node: &Node, arguments: &[&str]) -> String {
     let output = dunlin().args(arguments).args(["--url", &node.url()]).output().unwrap();
     assert!(output.status.success(), "{output:?}");
@@ -97,7 +95,7 @@ fn parallel_writers_stop_near_the_quota_and_usage_survives_failures() {
     const VALUE: usize = 16 << 10;
     let names = ["a", "b", "c", "d"];
     let cluster = Cluster::init(&names.map(|name| (name, free_port_pair())));
-    let nodes = names.map(|name| cluster.serve(name, &LONG_TIMEOUT));
+    let nodes = names.map(|name| cluster.serve(name, &[]));
     nodes.iter().for_each(|node| node.wait_ready().wait_for_members(&names));
     expect(200, nodes[0].send(set_namespace("q/", &json!({"max_bytes": MIB, "w": "all"}))));
     nodes.iter().for_each(|node| _ = wait_for_usage(node, "q/", 0));
@@ -119,7 +117,7 @@ fn parallel_writers_stop_near_the_quota_and_usage_survives_failures() {
         (nodes.iter().map(local_usage).sum::<Option<u64>>() == Some(used)).then_some(())
     });
     nodes.into_iter().for_each(Node::stop);
-    for node in &["a", "b", "c"].map(|name| cluster.serve(name, &LONG_TIMEOUT)) {
+    for node in &["a", "b", "c"].map(|name| cluster.serve(name, &[])) {
         wait_for_usage(node.wait_ready(), "q/", written);
         expect_refused(node, put("q/a", "x"));
     }

@@ -10,9 +10,7 @@ use std::fs;
 use std::path::Path;
 
 fn start() -> Cluster {
-    Cluster::start_with_strong_namespace(1, |dev| {
-        dev.env("DUNLIN_DEFAULTS_TIMEOUT", "60s");
-    })
+    Cluster::start_with_strong_namespace(1, |_| {})
 }
 
 /// Runs a command in `directory` and asserts its exit status. Returns its standard output and standard error.

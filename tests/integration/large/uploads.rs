@@ -28,7 +28,7 @@ fn parts_become_one_value_exactly_once() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(3, |dev| {
         dev.arg("--data").arg(directory.path());
-        dev.env("DUNLIN_DEFAULTS_TIMEOUT", "60s").env("DUNLIN_STORAGE_CHUNK_GRACE", "0");
+        dev.env("DUNLIN_STORAGE_CHUNK_GRACE", "0");
         dev.env("DUNLIN_LIMITS_MAX_VALUE_BYTES", "2MiB");
     });
     parts_in_any_order(&cluster);

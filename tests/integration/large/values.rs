@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 #[test]
 fn large_values_work_like_small_ones_and_leave_nothing_behind() {
     let cluster = Cluster::start_with_strong_namespace(1, |dev| {
-        dev.env("DUNLIN_DEFAULTS_TIMEOUT", "60s").env("DUNLIN_STORAGE_CHUNK_GRACE", "0");
+        dev.env("DUNLIN_STORAGE_CHUNK_GRACE", "0");
         dev.env("DUNLIN_LIMITS_MAX_VALUE_BYTES", "3MiB");
     });
     let send = |request| cluster.send(request);

@@ -2,7 +2,6 @@
 
 use crate::support::manual_cluster::Node;
 use crate::support::process::wait_for;
-use crate::support::requests::with_long_timeout;
 use dunlin_client::{Request, Response};
 
 pub(super) fn get(node: &Node, key: &str) -> Response {
@@ -19,7 +18,7 @@ pub(super) fn put(node: &Node, key: &str, value: &str) -> Response {
 
 /// Repeats a request while it is refused, because a busy machine can make nodes suspect each other.
 fn until_available(node: &Node, request: impl Fn() -> Request) -> Response {
-    wait_for("a quorum", || Some(node.send(with_long_timeout(request()))).filter(|response| response.status != 503))
+    wait_for("a quorum", || Some(node.send(request())).filter(|response| response.status != 503))
 }
 
 /// Asserts that a node exits with status 2, and that its log contains `text`.

@@ -2,7 +2,6 @@
 
 use crate::support::manual_cluster::{Cluster, free_port_pair};
 use crate::support::process::{BlockingClient, wait_for};
-use crate::support::requests::with_long_timeout;
 use dunlin_client::Request;
 
 const LIMIT: usize = 4 << 20;
@@ -16,8 +15,7 @@ fn puts_are_refused_at_the_limit_but_overwrites_below_it_never_are() {
     let nodes = names.map(|name| cluster.serve(name, &["--memory", "--storage-max-memory-bytes", &LIMIT.to_string()]));
     nodes.iter().for_each(|node| node.wait_ready().wait_for_members(&names));
     let client = BlockingClient::new(nodes.iter().map(|node| node.url()));
-    let put_request =
-        |key: usize, byte: u8| with_long_timeout(Request::put(key.to_string().as_bytes(), vec![byte; VALUE_BYTES]));
+    let put_request = |key: usize, byte: u8| Request::put(key.to_string().as_bytes(), vec![byte; VALUE_BYTES]);
     let put = |key, byte| client.send(put_request(key, byte)).status;
 
     // These overwrites add up to three times the limit.
@@ -26,7 +24,7 @@ fn puts_are_refused_at_the_limit_but_overwrites_below_it_never_are() {
         (0..keys).for_each(|key| assert!(put(key, round).is_success(), "round {round}, key {key}"));
     }
     for key in 0..keys {
-        assert_eq!(client.send(with_long_timeout(Request::get(key.to_string().as_bytes()))).body, vec![5; VALUE_BYTES]);
+        assert_eq!(client.send(Request::get(key.to_string().as_bytes())).body, vec![5; VALUE_BYTES]);
     }
     let bytes = |name: &str| nodes[0].get_json("/cluster")["memory"][name].as_u64().unwrap() as usize;
     wait_for("compaction", || (bytes("data_bytes") + bytes("garbage_bytes") < LIMIT).then_some(()));
@@ -37,7 +35,7 @@ fn puts_are_refused_at_the_limit_but_overwrites_below_it_never_are() {
 
     // Half of the space is freed by deletes, and the same space again by expiry.
     for key in 0..keys {
-        assert!(client.send(with_long_timeout(Request::delete(key.to_string().as_bytes()))).status.is_success());
+        assert!(client.send(Request::delete(key.to_string().as_bytes())).status.is_success());
     }
     wait_for("the deletes to free space", || (bytes("data_bytes") < LIMIT * 2 / 3).then_some(()));
     for key in 0..2 * keys {

@@ -3,7 +3,7 @@
 use super::commands::{fails, send, set_namespace, succeeds, write_samples};
 use crate::support::manual_cluster::{Node, make_strong, single_node};
 use crate::support::process::{dunlin, open_terminal};
-use crate::support::requests::{expect, with_long_timeout};
+use crate::support::requests::expect;
 use dunlin_client::{Method, Request};
 use serde_json::{Value, json};
 use std::io::{Read, Write};
@@ -116,7 +116,7 @@ fn prefix_is_deleted_only_after_confirmation() {
         set_namespace(&node, prefix, &json!({"blind_writes": mode}).to_string());
     }
     let puts = Vec::from_iter((0..1000).map(|number| json!({"op": "put", "key": format!("p/{number}"), "value": ""})));
-    send(&node, with_long_timeout(Request::raw(Method::POST, "/batch").json(&json!({"ops": puts}))));
+    send(&node, Request::raw(Method::POST, "/batch").json(&json!({"ops": puts})));
     ["p", "p/strong/key", "p0"].iter().for_each(|key| send(&node, Request::put(key.as_bytes(), "")));
 
     fails(&words("delete --prefix p/", &url), "pass --yes to delete 1011 keys");

@@ -265,7 +265,6 @@ fn serve_command(mut command: Command, data: &Path) -> Command {
     command.args(["serve", "--node-http-address", "127.0.0.1:0", "--node-data-dir"]).arg(data);
     command.args(["--node-peer-address", &format!("127.0.0.1:{}", free_port_pair()), "--cluster-partitions", "2"]);
     command.args(["--storage-segment-bytes", "1MiB", "--storage-compression", "zstd", "--storage-compaction", "0"]);
-    command.args(["--defaults-timeout", "30s"]);
     command
 }
 

@@ -10,7 +10,6 @@ use futures_util::FutureExt;
 use rustix::fs::{FlockOperation, flock};
 use std::fs;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::runtime::Runtime;
 
@@ -54,9 +53,8 @@ fn response(status: u16, headers: &str, body: &str) -> String {
 }
 
 fn connect(runtime: &Runtime, urls: &str) -> Cluster {
-    let long = Duration::from_secs(60);
-    let patient = RetryPolicy { attempt_timeout: long, retry_for: long, in_doubt: InDoubt::Retry };
-    runtime.block_on(Cluster::connect(urls.split(','))).unwrap().with_retry_policy(patient)
+    let policy = RetryPolicy { in_doubt: InDoubt::Retry, ..RetryPolicy::default() };
+    runtime.block_on(Cluster::connect(urls.split(','))).unwrap().with_retry_policy(policy)
 }
 
 #[test]

@@ -26,7 +26,7 @@ fn expect(node: &Node, command: &str, succeeds: bool, message: &str) {
 #[test]
 fn keys_survive_new_shards_and_the_removal_of_a_shard_that_lost_a_node() {
     let cluster = Cluster::init(&NAMES.map(|name| (name, free_port_pair())));
-    let nodes = NAMES.map(|name| cluster.serve(name, &["--defaults-timeout", "30s"]));
+    let nodes = NAMES.map(|name| cluster.serve(name, &[]));
     nodes.iter().for_each(|node| node.wait_ready().wait_for_members(&NAMES));
     let addresses = nodes.each_ref().map(|node| node.url().replace("http://", ""));
     let [a, _b, _c, d] = nodes;

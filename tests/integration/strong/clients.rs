@@ -16,7 +16,7 @@ use tokio::sync::Barrier;
 
 #[test]
 fn clients_and_commands_use_transactions_and_locks() {
-    let (_cluster, nodes) = start(&["--consistency", "strong", "--defaults-timeout", "30s"]);
+    let (_cluster, nodes) = start(&["--consistency", "strong"]);
     runtime().block_on(check_reruns(nodes[0].url()));
     check_updates(&nodes[0]);
     check_lock(&nodes[1]);
@@ -27,12 +27,7 @@ fn clients_and_commands_use_transactions_and_locks() {
 }
 
 async fn check_reruns(url: String) {
-    let patient = RetryPolicy {
-        attempt_timeout: Duration::from_secs(60),
-        retry_for: Duration::from_secs(60),
-        ..RetryPolicy::default()
-    };
-    let cluster = Cluster::connect([url]).await.unwrap().with_retry_policy(patient);
+    let cluster = Cluster::connect([url]).await.unwrap();
     let (options, mut seen) = (TransactionOptions::default(), Vec::new());
     cluster.put(b"key", "first").await.unwrap();
     let append = async |transaction: &Transaction| {

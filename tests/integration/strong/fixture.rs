@@ -2,7 +2,7 @@
 
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
 use crate::support::process::{dunlin, wait_for};
-use crate::support::requests::{expect, keys, set_namespace, with_long_timeout};
+use crate::support::requests::{expect, keys, set_namespace};
 use dunlin_client::{Method, Request, Response};
 use serde_json::Value;
 
@@ -29,24 +29,24 @@ pub(super) fn run(node: &Node, words: &[&str]) -> Result<(), String> {
 }
 
 pub(super) fn get(key: &str) -> Request {
-    with_long_timeout(Request::get(key.as_bytes()))
+    Request::get(key.as_bytes())
 }
 
 pub(super) fn put(key: &str, value: &str) -> Request {
-    with_long_timeout(Request::put(key.as_bytes(), value.to_owned()))
+    Request::put(key.as_bytes(), value.to_owned())
 }
 
 pub(super) fn delete(key: &str) -> Request {
-    with_long_timeout(Request::delete(key.as_bytes()))
+    Request::delete(key.as_bytes())
 }
 
 pub(super) fn list(prefix: &str) -> Request {
-    with_long_timeout(Request::raw(Method::GET, "/kv").query("prefix", prefix))
+    Request::raw(Method::GET, "/kv").query("prefix", prefix)
 }
 
 pub(super) fn post(path: &str, body: &Value) -> Request {
     let body = if body.is_null() { String::new() } else { body.to_string() };
-    with_long_timeout(Request::raw(Method::POST, path).body(body))
+    Request::raw(Method::POST, path).body(body)
 }
 
 #[track_caller]

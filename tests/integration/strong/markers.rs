@@ -3,10 +3,9 @@
 use super::fixture::*;
 use crate::support::manual_cluster::{Cluster as Nodes, free_port_pair};
 use crate::support::process::runtime;
-use dunlin_client::{Client, Cluster, RetryPolicy, Transaction, TransactionOptions};
+use dunlin_client::{Client, Cluster, Transaction, TransactionOptions};
 use std::io;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -51,15 +50,13 @@ async fn run_proxy(listener: TcpListener, node: String, statuses: Arc<Mutex<Vec<
 #[test]
 fn marker_stops_a_delayed_commit_and_confirms_one_without_a_response() {
     let nodes = Nodes::init(&[("a", free_port_pair())]);
-    let node = nodes.serve("a", &["--consistency", "strong", "--defaults-timeout", "30s"]);
+    let node = nodes.serve("a", &["--consistency", "strong"]);
     node.wait_ready();
     runtime().block_on(async {
         let (listener, statuses) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Arc::default());
         let url = format!("http://{}", listener.local_addr().unwrap());
         tokio::spawn(run_proxy(listener, node.url(), Arc::clone(&statuses)));
-        let long = Duration::from_secs(60);
-        let patient = RetryPolicy { attempt_timeout: long, retry_for: long, ..RetryPolicy::default() };
-        let cluster = Cluster::connect([url]).await.unwrap().with_retry_policy(patient);
+        let cluster = Cluster::connect([url]).await.unwrap();
         let options = TransactionOptions { marker_prefix: Some("markers/".into()), ..TransactionOptions::default() };
         let count = async |transaction: &Transaction| transaction.increment(b"count", 1, None).await;
         assert_eq!(Transaction::run(&cluster, &options, count).await, Ok(1));

@@ -49,8 +49,7 @@ fn primaries(node: &Node, key: &str) -> Vec<Value> {
 fn page_within_a_partition_key_is_a_snapshot_and_needs_only_its_replicas() {
     let names = ["a", "b", "c", "d"];
     let cluster = Cluster::init_partitions(&names.map(|name| (name, free_port_pair())), 16);
-    // The transactions contend, so the default timeout would make the test depend on the speed of the machine.
-    let flags = ["--node-shards", "2", "--defaults-timeout", "30s"];
+    let flags = ["--node-shards", "2"];
     let mut nodes = Vec::from(names.map(|name| (name, cluster.serve(name, &flags))));
     nodes.iter().for_each(|(_, node)| node.wait_ready().wait_for_members(&names));
     let first = &nodes[0].1;

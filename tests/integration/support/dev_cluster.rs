@@ -1,6 +1,6 @@
 //! Clusters started by `dunlin dev`, for tests that do not control individual nodes.
 
-use super::process::{BlockingClient, Process, REQUEST_TIMEOUT, dunlin, wait_for};
+use super::process::{BlockingClient, Process, dunlin, wait_for};
 use dunlin_client::{Request, Response};
 use std::process::Command;
 
@@ -33,7 +33,7 @@ impl Cluster {
     /// Starts `dunlin dev` on free ports, with the arguments that `configure` adds.
     pub(crate) fn start_with(configure: impl FnOnce(&mut Command)) -> Cluster {
         let mut command = dunlin();
-        command.args(["dev", "--http-port", "0"]).env("DUNLIN_DEFAULTS_TIMEOUT", REQUEST_TIMEOUT);
+        command.args(["dev", "--http-port", "0"]);
         configure(&mut command);
         let mut dev = Process::start(command);
         let urls: Vec<String> = wait_for("dunlin dev to become ready", || {

@@ -1,6 +1,6 @@
 //! Clusters set up with `cluster init`, `serve` and `cluster invite`, for tests that start and stop individual nodes.
 
-use super::process::{BlockingClient, Process, REQUEST_TIMEOUT, dunlin, status_and_last_line, wait_for};
+use super::process::{BlockingClient, Process, dunlin, status_and_last_line, wait_for};
 use super::requests::set_namespace;
 use dunlin_client::{Method, Request, Response};
 use serde_json::{Value, json};
@@ -28,7 +28,7 @@ pub(crate) fn free_port_pair() -> u16 {
 /// Starts a cluster whose only node, `a`, has the extra flags `more`, and waits until it is ready.
 pub(crate) fn single_node(more: &[&str]) -> (Cluster, Node) {
     let cluster = Cluster::init(&[("a", free_port_pair())]);
-    let node = cluster.serve("a", &[&["--defaults-timeout", REQUEST_TIMEOUT], more].concat());
+    let node = cluster.serve("a", more);
     node.wait_ready();
     (cluster, node)
 }

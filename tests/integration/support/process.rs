@@ -21,9 +21,6 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Number of requests that [`BlockingClient::send_all`] has in flight.
 const MAX_CONCURRENT_REQUESTS: usize = 16;
 
-/// The default request timeout in clusters without faults. An unoptimized node can be busy for several seconds.
-pub(super) const REQUEST_TIMEOUT: &str = "30s";
-
 /// Number of log lines printed per process when a test fails.
 const LOG_TAIL_LINES: usize = 8;
 

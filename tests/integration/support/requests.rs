@@ -4,11 +4,6 @@ use dunlin_client::{Method, Request, Response};
 use hyper::header::HeaderName;
 use serde_json::Value;
 
-/// Sets a generous timeout, so that a busy machine neither fails a request nor shortens a page.
-pub(crate) fn with_long_timeout(request: Request) -> Request {
-    request.query("timeout", "30s")
-}
-
 pub(crate) fn with_header(request: Request, name: &'static str, value: &str) -> Request {
     request.header(HeaderName::from_static(name), value)
 }

@@ -23,8 +23,7 @@ fn created(response: Response, field: &str) -> String {
 #[test]
 fn visitors_are_confined_and_separated_until_their_creator_is_revoked() {
     let directory = tempfile::tempdir().unwrap();
-    let cluster =
-        Cluster::start(2, |dev| _ = dev.arg("--data").arg(directory.path()).env("DUNLIN_DEFAULTS_TIMEOUT", "60s"));
+    let cluster = Cluster::start(2, |dev| _ = dev.arg("--data").arg(directory.path()));
     let new_token = |role| post("/admin/tokens", &json!({"grants": [{"role": role}]})).at(0);
     let admin = created(cluster.send(new_token("admin")), "token");
     let backend = created(cluster.send(bearer(&admin, new_token("write"))), "token");
