@@ -2,6 +2,7 @@
 //!
 //! This module depends on nothing else in Dunlin. Time and random seeds are supplied by the driver.
 
+mod caller_name;
 mod id;
 mod key;
 pub mod limits;
@@ -15,6 +16,7 @@ mod time;
 pub mod varint;
 mod version;
 
+pub use caller_name::{Grantee, MalformedName, ScopedName};
 pub use id::{ClusterId, IdError, NodeId};
 pub use key::{Key, KeyError, Keyspace, PartitionKey};
 pub use majority::majority;

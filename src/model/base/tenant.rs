@@ -1,5 +1,6 @@
 //! Shares a limited resource between users.
 
+use super::caller_name::ScopedName;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_64;
@@ -58,13 +59,14 @@ impl Tenant {
     /// All clients without valid credentials.
     pub const UNAUTHENTICATED: Tenant = Tenant(2);
 
-    /// Returns the tenant of the caller with this name. The name of a scoped token is `CREATOR:SCOPE-ID`. Its id is
-    /// ignored, so a visitor gains nothing from more tokens for the same prefixes.
+    /// Returns the tenant of the caller with this name. The id of a scoped token is ignored, so a visitor gains nothing
+    /// from more tokens for the same prefixes.
     pub fn named(name: &str) -> Tenant {
-        let Some((creator, token)) = name.split_once(':') else { return Tenant(xxh3_64(name.as_bytes())).user() };
-        let scope = token.split_once('-').map_or(token, |(scope, _id)| scope);
-        let number = 1 + xxh3_64(scope.as_bytes()) % SCOPED_TENANTS;
-        Tenant(Tenant::named(creator).0 | (number << USER_BITS))
+        let Ok(ScopedName { creator, scope, .. }) = name.parse() else {
+            return Tenant(xxh3_64(name.as_bytes())).user();
+        };
+        let number = 1 + xxh3_64(format!("scoped {scope:04x}").as_bytes()) % SCOPED_TENANTS;
+        Tenant(Tenant::named(&creator.to_string()).0 | (number << USER_BITS))
     }
 
     /// Returns the tenant of the creator for a scoped tenant, and otherwise this one.

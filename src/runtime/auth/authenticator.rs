@@ -1,6 +1,7 @@
 //! Verifies the credentials of clients.
 
-use super::caller::{ANONYMOUS, AccessDenied, Caller, NODE_ADMIN, RulesFreshness, SCOPED_PROOF, split_credential};
+use super::caller::{AccessDenied, Caller, RulesFreshness};
+use super::credential::Credential;
 use super::password::{LoginOrigin, PasswordCheck, PasswordVerifierCache};
 use super::rules::{AccessRules, User};
 use super::scoped_token::{Claims, Delegation};
@@ -11,7 +12,7 @@ use dunlin_core::large::UploadOwner;
 use dunlin_host::tls::client_certificate::ClientCertificate;
 use dunlin_model::base::{Key, WallTime};
 use dunlin_model::causal::TokenSecret;
-use dunlin_model::policy::{KeyPrefix, Policies};
+use dunlin_model::policy::{KeyPrefix, Policies, PolicyVersion};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -190,7 +191,7 @@ impl Authenticator {
                 let stored = rules.certificates.get(fingerprint).cloned().unwrap_or_else(|| certificate.into());
                 let user = rules.users.get(name).filter(|user| user.accepts(&stored, now))?;
                 Some(Caller::authenticated(
-                    format!("user {name}:certificate {fingerprint}"),
+                    Credential::Certificate { user: name.clone(), fingerprint: fingerprint.clone() },
                     user.grants.clone(),
                     freshness,
                 ))
@@ -222,7 +223,15 @@ impl Authenticator {
         for prefix in &delegation.prefixes {
             current.authorize(delegation.role, prefix)?;
         }
-        Ok(Claims::new(&rules, caller.credential(), self.admin_id(), delegation, now)?.sign(&rules, secret))
+        let credential_id = match caller.credential() {
+            Credential::Scoped(_) | Credential::Unauthenticated => return Err(AccessDenied::CannotDelegate),
+            Credential::NodeAdmin => self.admin_id(),
+            Credential::Certificate { fingerprint, .. } => Some(fingerprint.as_str()),
+            Credential::Anonymous | Credential::Password { .. } | Credential::Token(_) => None,
+        };
+        let creator = caller.credential().grantee();
+        let claims = creator.and_then(|creator| Claims::new(&rules, creator, credential_id, delegation, now));
+        Ok(claims.ok_or(AccessDenied::CannotDelegate)?.sign(&rules, secret))
     }
 
     /// Identifies the holder of a scoped token, which is limited to its grant even while authentication is off.
@@ -244,39 +253,35 @@ impl Authenticator {
             return Err(AuthError::InvalidCredentials);
         }
         let grants = claims.grants(&rules, now).ok_or(rejection)?;
-        Ok(Caller::authenticated(claims.to_credential(), grants, freshness))
+        Ok(Caller::authenticated(Credential::Scoped(claims.into()), grants, freshness))
     }
 
     /// Returns the holder of a [`Caller::credential`] with its current grants. The result is unauthenticated if the token
     /// or certificate has been revoked or has expired, if the user was removed or has another password, or if anonymous
     /// access has ended.
-    pub fn resolve(&self, credential: &str, now: WallTime) -> Caller {
+    pub fn resolve(&self, credential: &Credential, now: WallTime) -> Caller {
         let freshness = self.freshness();
         let rules = self.rules.load();
-        let (name, proof) = split_credential(credential);
-        let grants = match name.split_once(' ') {
-            _ if proof.starts_with(SCOPED_PROOF) => {
-                Claims::from_credential(credential).and_then(|claims| claims.grants(&rules, now))
+        let grants = match credential {
+            Credential::Anonymous if !rules.requires_authentication => return Caller::Unrestricted,
+            Credential::Anonymous | Credential::Unauthenticated => None,
+            Credential::NodeAdmin => return admin(),
+            Credential::Password { user, salt } => {
+                let is_current = |user: &&User| user.password.as_ref().is_some_and(|stored| stored.salt() == salt);
+                rules.users.get(user).filter(is_current).map(|user| user.grants.clone())
             }
-            Some(("user", name)) => {
-                let is_current = |user: &&User| match proof.split_once(' ') {
-                    Some(("password", salt)) => user.password.as_ref().is_some_and(|stored| stored.salt() == salt),
-                    Some(("certificate", id)) => {
-                        rules.certificates.get(id).is_none_or(|stored| user.accepts(stored, now))
-                    }
-                    _ => false,
-                };
-                rules.users.get(name).filter(is_current).map(|user| user.grants.clone())
+            Credential::Certificate { user, fingerprint } => {
+                let stored = rules.certificates.get(fingerprint);
+                let is_current = |user: &&User| stored.is_none_or(|stored| user.accepts(stored, now));
+                rules.users.get(user).filter(is_current).map(|user| user.grants.clone())
             }
-            Some(("token", id)) => {
-                let token = rules.tokens.get(id).filter(|token| token.expires_at.is_none_or(|at| now < at));
+            Credential::Token(id) => {
+                let token = rules.tokens.get(id.as_str()).filter(|token| token.expires_at.is_none_or(|at| now < at));
                 token.map(|token| token.grants.clone())
             }
-            _ if name == ANONYMOUS && !rules.requires_authentication => return Caller::Unrestricted,
-            _ if name == NODE_ADMIN => return admin(),
-            _ => None,
+            Credential::Scoped(claims) => claims.grants(&rules, now),
         };
-        grants.map_or(Caller::Unauthenticated, |grants| Caller::authenticated(credential.to_owned(), grants, freshness))
+        grants.map_or(Caller::Unauthenticated, |grants| Caller::authenticated(credential.clone(), grants, freshness))
     }
 
     /// Fails if `caller` has lost any permission since it was authenticated.
@@ -289,16 +294,18 @@ impl Authenticator {
 
     /// Returns the owner to record with an upload that `caller` begins.
     pub(crate) fn upload_owner(&self, caller: &Caller) -> UploadOwner {
-        UploadOwner {
-            credential: caller.credential().to_owned(),
-            version: self.rules().version_of(caller.credential()),
-        }
+        UploadOwner { credential: caller.credential().to_string(), version: self.version_of(caller.credential()) }
     }
 
     /// Returns whether `owner` may no longer write `key`. Rules from before the upload began cannot show that.
     pub(crate) fn is_revoked(&self, owner: &UploadOwner, key: &Key, now: WallTime) -> bool {
-        self.rules().version_of(&owner.credential) >= owner.version
-            && self.resolve(&owner.credential, now).authorize(Role::Write, key.as_bytes()).is_err()
+        let credential = Credential::from_recorded(&owner.credential);
+        self.version_of(&credential) >= owner.version
+            && self.resolve(&credential, now).authorize(Role::Write, key.as_bytes()).is_err()
+    }
+
+    fn version_of(&self, credential: &Credential) -> Option<PolicyVersion> {
+        self.rules().version_of(&credential.grantee()?)
     }
 
     fn authenticate_token(&self, text: &str, now: WallTime, freshness: RulesFreshness) -> Option<Caller> {
@@ -310,7 +317,7 @@ impl Authenticator {
         let token = rules.tokens.get(given.id())?;
         let matches = blake3::Hash::from_hex(&token.hash).is_ok_and(|hash| hash == given.hash());
         let is_unexpired = token.expires_at.is_none_or(|expires_at| now < expires_at);
-        let caller = || Caller::authenticated(format!("token {}", given.id()), token.grants.clone(), freshness);
+        let caller = || Caller::authenticated(Credential::Token(given.id().into()), token.grants.clone(), freshness);
         (matches && is_unexpired).then(caller)
     }
 
@@ -330,7 +337,8 @@ impl Authenticator {
                 let user =
                     self.rules.load().users.get(name).filter(|user| user.password.as_ref() == Some(&stored)).cloned();
                 let grants = user.ok_or(AuthError::InvalidCredentials)?.grants;
-                Ok(Caller::authenticated(format!("user {name}:password {}", stored.salt()), grants, freshness))
+                let credential = Credential::Password { user: name.into(), salt: stored.salt().into() };
+                Ok(Caller::authenticated(credential, grants, freshness))
             }
             (PasswordCheck::Busy, _) => Err(AuthError::Busy),
             _ => Err(AuthError::InvalidCredentials),
@@ -342,7 +350,7 @@ impl Authenticator {
 /// secret.
 fn admin() -> Caller {
     Caller::authenticated(
-        NODE_ADMIN.into(),
+        Credential::NodeAdmin,
         vec![Grant { role: Role::Admin, prefix: KeyPrefix::default() }],
         RulesFreshness::Synchronized,
     )
@@ -362,7 +370,7 @@ mod tests {
             policies.write(now, NodeId(1), "user/eve", user).unwrap();
             Authenticator::new(&policies, AnonymousAccess::Denied, None)
         });
-        let owner = granted.upload_owner(&granted.resolve("user eve:certificate f", now));
+        let owner = granted.upload_owner(&granted.resolve(&Credential::from_recorded("user eve:certificate f"), now));
         let revoked = [unaware, before, granted, reduced, removed].map(|node| node.is_revoked(&owner, &key, now));
         assert_eq!(revoked, [false, false, false, true, true]);
     }

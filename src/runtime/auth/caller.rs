@@ -1,19 +1,10 @@
 //! The identity of a request's sender, and the check of its permissions.
 
-use super::scoped_token::Claims;
+use super::credential::Credential;
 use dunlin_api::{Grant, Role};
 use dunlin_model::base::{Tenant, WallTime};
 use dunlin_model::policy::KeyPrefix;
 use std::sync::Arc;
-
-/// The name of the clients of a cluster whose authentication is off.
-pub(super) const ANONYMOUS: &str = "anonymous";
-
-/// The name of the holder of a node's own admin token.
-pub(super) const NODE_ADMIN: &str = "node admin token";
-
-/// Starts the second part of the [`Caller::credential`] of a scoped token.
-pub(super) const SCOPED_PROOF: &str = "scoped ";
 
 /// The sender of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,8 +25,10 @@ pub enum Caller {
 pub struct Principal {
     grants: Vec<Grant>,
     freshness: RulesFreshness,
-    /// See [`Caller::credential`].
-    credential: String,
+    credential: Credential,
+    /// Derived from `credential` once, because a request uses them many times.
+    name: String,
+    tenant: Tenant,
 }
 
 /// Whether the rules that authenticated a caller are up to date.
@@ -84,14 +77,11 @@ pub enum AccessDenied {
     },
 }
 
-/// Returns the two parts of a [`Caller::credential`]. User names contain no colon.
-pub(super) fn split_credential(credential: &str) -> (&str, &str) {
-    credential.split_once(':').unwrap_or((credential, ""))
-}
-
 impl Caller {
-    pub(super) fn authenticated(credential: String, grants: Vec<Grant>, freshness: RulesFreshness) -> Caller {
-        Caller::Authenticated(Arc::new(Principal { grants, freshness, credential }))
+    pub(super) fn authenticated(credential: Credential, grants: Vec<Grant>, freshness: RulesFreshness) -> Caller {
+        let name = credential.name();
+        let tenant = Tenant::named(&name);
+        Caller::Authenticated(Arc::new(Principal { grants, freshness, credential, name, tenant }))
     }
 
     /// Checks that the caller has `role` for `key` and for all keys that start with it. Pass an empty key for an operation
@@ -151,32 +141,29 @@ impl Caller {
     /// Returns the name for logs and error messages, such as `user alice` or `token 4f1c9a7be2d05836`. It also identifies the
     /// owner of a transaction, so each scoped token has its own, such as `user alice:scoped 5be0-07c3d1e5a9b2f648`.
     pub fn name(&self) -> &str {
-        let credential = self.credential();
-        match credential.rsplit_once(' ') {
-            Some((name, _claims)) if self.is_scoped() => name,
-            _ => split_credential(credential).0,
+        match self {
+            Caller::Unrestricted | Caller::Unsynchronized => "anonymous",
+            Caller::Unauthenticated => "unauthenticated",
+            Caller::Authenticated(principal) => &principal.name,
         }
     }
 
     /// Returns whether the caller has presented a scoped token.
     pub fn is_scoped(&self) -> bool {
-        split_credential(self.credential()).1.starts_with(SCOPED_PROOF)
+        matches!(self.credential(), Credential::Scoped(_))
     }
 
     /// Returns the time at which the caller's scoped token expires, or `None` for other credentials.
     pub(crate) fn scoped_token_expiry(&self) -> Option<WallTime> {
-        if !self.is_scoped() {
-            return None;
-        }
-        Claims::from_credential(self.credential()).map(|claims| claims.expires_at())
+        let Credential::Scoped(claims) = self.credential() else { return None };
+        Some(claims.expires_at())
     }
 
-    /// Returns text that identifies the caller's credential on all nodes, and contains no secret. It consists of the name
-    /// and, after a colon, which of a user's credentials was presented. `Authenticator::resolve` checks it later.
-    pub fn credential(&self) -> &str {
+    /// Returns the credential that the caller has presented. `Authenticator::resolve` checks it later.
+    pub fn credential(&self) -> &Credential {
         match self {
-            Caller::Unrestricted | Caller::Unsynchronized => ANONYMOUS,
-            Caller::Unauthenticated => "unauthenticated",
+            Caller::Unrestricted | Caller::Unsynchronized => &Credential::Anonymous,
+            Caller::Unauthenticated => &Credential::Unauthenticated,
             Caller::Authenticated(principal) => &principal.credential,
         }
     }
@@ -186,7 +173,7 @@ impl Caller {
         match self {
             Caller::Unrestricted | Caller::Unsynchronized => Tenant::SYSTEM,
             Caller::Unauthenticated => Tenant::UNAUTHENTICATED,
-            Caller::Authenticated(_) => Tenant::named(self.name()),
+            Caller::Authenticated(principal) => principal.tenant,
         }
     }
 }

@@ -10,6 +10,7 @@
 mod authenticator;
 mod caller;
 mod compression;
+mod credential;
 mod password;
 mod rules;
 mod scoped_token;
@@ -21,6 +22,7 @@ mod token;
 pub use authenticator::{ACCESS_CHECK_INTERVAL, AnonymousAccess, AuthError, Authenticator, Credentials};
 pub use caller::{AccessDenied, Caller};
 pub use compression::NamespaceCompression;
+pub use credential::Credential;
 pub use dunlin_host::data_dir::ADMIN_TOKEN_FILE;
 pub use password::{LoginOrigin, MAX_PASSWORD_BYTES, PasswordHash};
 pub(super) use rules::{
@@ -28,6 +30,6 @@ pub(super) use rules::{
     policy_of_user,
 };
 pub use rules::{AccessRules, Certificate, Token, User};
-pub use scoped_token::{Delegation, SCOPED_TOKEN_PREFIX};
+pub use scoped_token::{Claims, Delegation, SCOPED_TOKEN_PREFIX};
 pub use setup::{create_authenticator, write_admin_token};
 pub use token::BearerToken;

@@ -1,11 +1,10 @@
 //! The users, tokens and namespaces parsed from the cluster's policies.
 
-use super::caller::split_credential;
 use super::password::PasswordHash;
 use dunlin_api::{Grant, Role};
 use dunlin_host::tls::client_certificate::ClientCertificate;
 use dunlin_host::tls::inspect::is_signed_by;
-use dunlin_model::base::WallTime;
+use dunlin_model::base::{Grantee, WallTime};
 use dunlin_model::policy::{
     AUTHENTICATION_ENTRY, KeyPrefix, Namespaces, PeerRules, Policies, PolicyEntry, PolicyVersion, REVOKED_CERTIFICATE,
     parse_namespaces,
@@ -203,12 +202,12 @@ impl AccessRules {
         self.policies.removed_at(&policy_of_token(id)).is_some()
     }
 
-    /// Returns the version of the user or token of a credential, or of its removal.
-    pub(super) fn version_of(&self, credential: &str) -> Option<PolicyVersion> {
-        match split_credential(credential).0.split_once(' ')? {
-            ("user", name) => self.policies.modified(&policy_of_user(name)),
-            ("token", id) => self.policies.modified(&policy_of_token(id)),
-            _ => None,
+    /// Returns the version of a user or token, or of its removal.
+    pub(super) fn version_of(&self, grantee: &Grantee) -> Option<PolicyVersion> {
+        match grantee {
+            Grantee::User(name) => self.policies.modified(&policy_of_user(name)),
+            Grantee::Token(id) => self.policies.modified(&policy_of_token(id)),
+            Grantee::Anonymous | Grantee::NodeAdmin => None,
         }
     }
 

@@ -1,12 +1,11 @@
 //! Scoped tokens: signed delegations of a role for some prefixes, which no node stores. See docs/internals/policies.md.
 
-use super::caller::{ANONYMOUS, AccessDenied, NODE_ADMIN, SCOPED_PROOF, split_credential};
 use super::rules::{AUTHENTICATION_DISABLED, AccessRules, intersection, policy_of_token, policy_of_user};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use dunlin_api::{Grant, Role};
-use dunlin_model::base::{KeyPrefix, WallTime};
+use dunlin_model::base::{Grantee, KeyPrefix, ScopedName, WallTime};
 use dunlin_model::causal::TokenSecret;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -15,7 +14,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 pub const SCOPED_TOKEN_PREFIX: &str = "dunlin_scoped_";
 
 /// The access that a scoped token gives.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Delegation {
     /// `Read` or `Write`.
     pub role: Role,
@@ -26,12 +25,12 @@ pub struct Delegation {
 }
 
 /// The contents of a scoped token. Its holder can read them.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Claims {
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Claims {
     /// Random. Separates the transactions and uploads of tokens with the same creator.
     id: u64,
-    /// The name of the user or token that created this one.
-    creator: String,
+    /// The user or token that created this one.
+    creator: Grantee,
     /// The fingerprint of the user's certificate, or the id of the node's admin token. `None` for other credentials.
     credential_id: Option<String>,
     /// [`Creator::digest`] when the token was created.
@@ -47,29 +46,18 @@ struct Creator {
 }
 
 impl Claims {
-    /// Delegates from the holder of a `Caller::credential`. `admin_id` is the id of this node's admin token.
-    ///
-    /// Fails for a scoped token, and for an unrecorded certificate, whose end other nodes cannot tell.
+    /// Delegates from `creator`. Returns `None` if its credential has ended, or is an unrecorded certificate, whose end
+    /// other nodes cannot tell.
     pub(super) fn new(
         rules: &AccessRules,
-        credential: &str,
-        admin_id: Option<&str>,
+        creator: Grantee,
+        credential_id: Option<&str>,
         delegation: Delegation,
         now: WallTime,
-    ) -> Result<Claims, AccessDenied> {
-        let (name, proof) = split_credential(credential);
-        if proof.starts_with(SCOPED_PROOF) {
-            return Err(AccessDenied::CannotDelegate);
-        }
-        let credential_id = if name == NODE_ADMIN { admin_id } else { proof.strip_prefix("certificate ") };
-        let creator = Creator::find(rules, name, credential_id, now).ok_or(AccessDenied::CannotDelegate)?;
-        Ok(Claims {
-            id: rand::random(),
-            creator: name.to_owned(),
-            credential_id: credential_id.map(str::to_owned),
-            creator_digest: creator.digest,
-            delegation,
-        })
+    ) -> Option<Claims> {
+        let creator_digest = Creator::find(rules, &creator, credential_id, now)?.digest;
+        let credential_id = credential_id.map(str::to_owned);
+        Some(Claims { id: rand::random(), creator, credential_id, creator_digest, delegation })
     }
 
     /// Returns the token: its prefix, and base64url of the claims and their MAC. Never log it.
@@ -94,16 +82,16 @@ impl Claims {
         rmp_serde::from_slice(claims).ok()
     }
 
-    /// Returns the `Caller::credential` of the token's holder: `CREATOR:scoped SCOPE-ID CLAIMS`. It lacks the MAC.
-    /// `SCOPE` is a hash of the prefixes, and selects the tenant.
-    pub(super) fn to_credential(&self) -> String {
+    pub(super) fn name(&self) -> ScopedName {
         let scope = self.delegation.prefixes.iter().fold(0, |seed, prefix| xxh3_64_with_seed(prefix, seed)) as u16;
-        format!("{}:{SCOPED_PROOF}{scope:04x}-{:016x} {}", self.creator, self.id, URL_SAFE_NO_PAD.encode(encode(self)))
+        ScopedName { creator: self.creator.clone(), scope, id: self.id }
     }
 
-    /// Parses the result of [`Self::to_credential`].
-    pub(super) fn from_credential(credential: &str) -> Option<Claims> {
-        let (_, claims) = credential.rsplit_once(' ')?;
+    pub(super) fn to_base64(&self) -> String {
+        URL_SAFE_NO_PAD.encode(encode(self))
+    }
+
+    pub(super) fn from_base64(claims: &str) -> Option<Claims> {
         rmp_serde::from_slice(&URL_SAFE_NO_PAD.decode(claims).ok()?).ok()
     }
 
@@ -113,12 +101,12 @@ impl Claims {
 
     /// Returns whether the token was created while authentication was off.
     pub(super) fn is_anonymous(&self) -> bool {
-        self.creator == ANONYMOUS
+        self.creator == Grantee::Anonymous
     }
 
     /// Returns whether the creator is the admin token of another node, or of an earlier process.
     pub(super) fn is_from_other_admin_token(&self, admin_id: Option<&str>) -> bool {
-        self.creator == NODE_ADMIN && self.credential_id.as_deref() != admin_id
+        self.creator == Grantee::NodeAdmin && self.credential_id.as_deref() != admin_id
     }
 
     /// Returns the permissions that both the token and its creator have, or `None` if the token has ended.
@@ -138,10 +126,10 @@ impl Claims {
 
 impl Creator {
     /// Returns `None` if the credential has ended, or is not in the policies.
-    fn find(rules: &AccessRules, name: &str, credential_id: Option<&str>, now: WallTime) -> Option<Creator> {
+    fn find(rules: &AccessRules, creator: &Grantee, credential_id: Option<&str>, now: WallTime) -> Option<Creator> {
         let all_keys = || vec![Grant { role: Role::Write, prefix: KeyPrefix::default() }];
-        let (created, grants, proof) = match name.split_once(' ') {
-            Some(("user", name)) => {
+        let (created, grants, proof) = match creator {
+            Grantee::User(name) => {
                 let user = rules.users.get(name)?;
                 let proof = match credential_id {
                     Some(id) if user.accepts(rules.certificates.get(id)?, now) => id,
@@ -150,15 +138,13 @@ impl Creator {
                 };
                 (rules.creation_of(&policy_of_user(name)), user.grants.clone(), proof)
             }
-            Some(("token", id)) => {
-                let token = rules.tokens.get(id).filter(|token| token.expires_at.is_none_or(|at| now < at))?;
+            Grantee::Token(id) => {
+                let token = rules.tokens.get(id.as_str()).filter(|token| token.expires_at.is_none_or(|at| now < at))?;
                 (rules.creation_of(&policy_of_token(id)), token.grants.clone(), token.hash.as_str())
             }
-            None if name == ANONYMOUS && !rules.requires_authentication => {
-                (rules.creation_of(AUTHENTICATION_DISABLED), all_keys(), "")
-            }
-            _ if name == NODE_ADMIN => (None, all_keys(), credential_id?),
-            _ => return None,
+            Grantee::Anonymous if rules.requires_authentication => return None,
+            Grantee::Anonymous => (rules.creation_of(AUTHENTICATION_DISABLED), all_keys(), ""),
+            Grantee::NodeAdmin => (None, all_keys(), credential_id?),
         };
         let hash = blake3::keyed_hash(rules.signing_salt(), &encode(&(created, proof)));
         Some(Creator { grants, digest: u64::from_le_bytes(*hash.as_bytes().first_chunk()?) })

@@ -50,7 +50,7 @@ impl Cluster {
     }
 
     fn create(&self, credential: &str, grant: &str) -> Result<String, AccessDenied> {
-        let creator = self.node().resolve(credential, NOW);
+        let creator = self.node().resolve(&Credential::from_recorded(credential), NOW);
         let dunlin_api::Grant { role, prefix } = grant.parse().unwrap();
         let delegation = Delegation { role, prefixes: vec![prefix.as_bytes().to_vec().into()], expires_at: EXPIRY };
         self.node().sign_scoped_token(&secret(), &creator, delegation, NOW)
@@ -77,11 +77,11 @@ fn token_has_the_share_and_at_most_the_current_grants_of_its_creator() {
     let holder = cluster.holder(&token, NOW).unwrap();
     assert_eq!([holder.tenant(), Tenant::named(holder.name())].map(Tenant::user), [Tenant::named("user ada"); 2]);
     assert_eq!(holder.scoped_token_expiry(), Some(EXPIRY));
-    assert_eq!(cluster.node().resolve(PASSWORD, NOW).scoped_token_expiry(), None);
+    assert_eq!(cluster.node().resolve(&Credential::from_recorded(PASSWORD), NOW).scoped_token_expiry(), None);
     let tenant_of = |grant| cluster.holder(&cluster.create(PASSWORD, grant).unwrap(), NOW).unwrap().tenant();
     assert_eq!(tenant_of("read:a/b/"), holder.tenant());
     assert_ne!(tenant_of("write:a/c/"), holder.tenant());
-    for credential in [holder.credential(), "user ada:certificate unlisted"] {
+    for credential in [holder.credential().to_string().as_str(), "user ada:certificate unlisted"] {
         assert_eq!(cluster.create(credential, "read:a/b/"), Err(AccessDenied::CannotDelegate));
     }
     for (role, prefix, expected) in [("admin", "", "write:a/b/"), ("read", "a/b/c", "read:a/b/c")] {
@@ -145,7 +145,7 @@ fn token_from_an_admin_token_is_valid_only_in_the_same_process() {
     let start = || Authenticator::new(&Policies::default(), AnonymousAccess::Denied, Some(BearerToken::generate()));
     let node = start();
     let delegation = Delegation { role: dunlin_api::Role::Read, prefixes: vec!["a".into()], expires_at: EXPIRY };
-    let token = node.sign_scoped_token(&secret(), &node.resolve("node admin token", NOW), delegation, NOW).unwrap();
+    let token = node.sign_scoped_token(&secret(), &node.resolve(&Credential::NodeAdmin, NOW), delegation, NOW).unwrap();
     let accepted = [node, start()].map(|node| node.authenticate_scoped_token([&secret()], &token, NOW).is_ok());
     assert_eq!(accepted, [true, false]);
 }

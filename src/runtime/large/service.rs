@@ -337,7 +337,7 @@ fn upload_lifetime_ms(token_expiry: Option<WallTime>, now: WallTime) -> u64 {
 
 /// Hides an upload from all scoped tokens except the one that began it.
 fn check_owner(caller: &Caller, upload: &UploadSettings) -> Result<(), UploadError> {
-    if caller.is_scoped() && caller.credential() != upload.owner.credential {
+    if caller.is_scoped() && caller.credential().to_string() != upload.owner.credential {
         return Err(UploadError::NotFound);
     }
     Ok(())

@@ -10,7 +10,7 @@ use super::preconditions::Preconditions;
 use super::request::{Operation, RequestOptions, Update};
 use super::response::{OperationReply, ReadResponse, Reply, WriteResponse};
 use super::spans::CallSpans;
-use crate::auth::{ACCESS_CHECK_INTERVAL, Caller};
+use crate::auth::{ACCESS_CHECK_INTERVAL, Caller, Credential};
 use crate::usage::{Charge, with_charges};
 use dunlin_api::{Consistency, Role};
 use dunlin_core::replication::{
@@ -164,7 +164,7 @@ impl<'a> Transactions<'a> {
         }
         let user = self.caller.name().to_owned();
         let prefetch = prefetch.into_iter().map(|key| self.service.place(key)).collect();
-        let credential = self.caller.credential().to_owned();
+        let credential = self.caller.credential().to_string();
         self.service.transaction_begins().notify_one();
         match self.run(StrongOperation::Begin { user, credential, ttl_ms, exclusive, prefetch }, timeout_ms).await {
             Outcome::Strong(StrongOutcome::Begun(id)) => Ok(id),
@@ -340,7 +340,7 @@ pub async fn abort_revoked_transactions(service: &KeyValueService) {
     let run =
         |operation| service.core().execute_strong(StrongCommand::new(operation, service.config().defaults.timeout_ms));
     let is_revoked = |open: &OpenTransaction| {
-        let caller = service.authenticator().resolve(&open.credential, service.now());
+        let caller = service.authenticator().resolve(&Credential::from_recorded(&open.credential), service.now());
         !caller.has_role(Role::Read)
             || open.exclusive.as_ref().is_some_and(|prefix| caller.authorize(Role::Write, prefix.as_bytes()).is_err())
     };

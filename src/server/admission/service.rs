@@ -4,7 +4,7 @@ use super::issuers::{issuers, may_appoint};
 use dunlin_api::{RevokedNode, Role, Rotated, TicketInfo, Timestamp};
 use dunlin_model::base::{NodeId, WallTime};
 use dunlin_model::policy::{PeerRules, PolicyChange, Revocation, StoredTicket};
-use dunlin_runtime::auth::{Authenticator, Caller};
+use dunlin_runtime::auth::{Authenticator, Caller, Credential};
 use dunlin_runtime::cluster::control_handle::ControlHandle;
 use dunlin_runtime::cluster::snapshot::ClusterSnapshot;
 use dunlin_runtime::service::AccessError;
@@ -89,7 +89,7 @@ impl AdmissionService {
     /// Returns the creator of a ticket, or `None` if the ticket has ended.
     pub(crate) fn creator(&self, rules: &PeerRules, ticket: &StoredTicket, now: WallTime) -> Option<Caller> {
         let is_current = now <= ticket.expires_at && !rules.revoked.contains_key(&ticket.issuer);
-        Some(self.authenticator.resolve(&ticket.creator, now))
+        Some(self.authenticator.resolve(&Credential::from_recorded(&ticket.creator), now))
             .filter(|creator| is_current && creator.has_role(Role::Admin))
     }
 

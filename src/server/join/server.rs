@@ -127,7 +127,7 @@ impl JoinServer {
         let stored = StoredTicket {
             issuer: self.me.id,
             name: request.name.clone(),
-            creator: creator.credential().into(),
+            creator: creator.credential().to_string(),
             expires_at: WallTime(invitation.expires.saturating_mul(1000)),
             hash: invitation.hash(&ticket.secret()).to_string(),
         };

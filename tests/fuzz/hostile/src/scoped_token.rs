@@ -5,7 +5,7 @@ use dunlin_api::{Grant, Role};
 use dunlin_model::base::{KeyPrefix, WallTime};
 use dunlin_model::causal::TokenSecret;
 use dunlin_model::policy::Policies;
-use dunlin_runtime::auth::{AnonymousAccess, Authenticator, Caller, Delegation};
+use dunlin_runtime::auth::{AnonymousAccess, Authenticator, Caller, Credential, Delegation};
 
 /// Checks that only the exact text of a signed token is accepted, and that a token for any prefix has just that grant.
 pub const SCOPED_TOKEN: Target = Target { name: "scoped_token", check, seeds };
@@ -22,7 +22,9 @@ fn check(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     assert_eq!(holder(&text).is_some(), text == SIGNED, "{text}");
     // The records of uploads and transactions have claims without a MAC.
-    assert!(!node.resolve(&format!("anonymous:scoped 0 {text}"), now).has_role(Role::Admin));
+    assert!(
+        !node.resolve(&Credential::from_recorded(&format!("anonymous:scoped 0 {text}")), now).has_role(Role::Admin)
+    );
 
     let grant = Grant { role: Role::Read, prefix: KeyPrefix::new(bytes) };
     let delegation = || Delegation { role: Role::Read, prefixes: vec![bytes.to_vec().into()], expires_at: WallTime(2) };
