@@ -18,6 +18,7 @@ mod scoped_token;
 mod scoped_token_tests;
 mod setup;
 mod token;
+mod token_secrets;
 
 pub use authenticator::{ACCESS_CHECK_INTERVAL, AnonymousAccess, AuthError, Authenticator, Credentials};
 pub use caller::{AccessDenied, Caller};
@@ -33,3 +34,4 @@ pub use rules::{AccessRules, Certificate, Token, User};
 pub use scoped_token::{Claims, Delegation, SCOPED_TOKEN_PREFIX};
 pub use setup::{create_authenticator, write_admin_token};
 pub use token::BearerToken;
+pub use token_secrets::TokenSecrets;

@@ -10,9 +10,8 @@ use super::preconditions::{EntityTags, Preconditions, WriteConditions, WriteKind
 use super::request::{GetRequest, ListRequest, Operation, Update, WriteRequest, listing_defaults};
 use super::response::{Acks, ConditionMode, OperationReply, ReadResponse, ReadStatus, Reply, WriteResponse};
 use super::spans::CallSpans;
-use super::token_secrets::TokenSecrets;
 use super::transactions::Transactions;
-use crate::auth::{AuthError, Authenticator, Caller, Delegation};
+use crate::auth::{AuthError, Authenticator, Caller, Delegation, TokenSecrets};
 use crate::cluster::clock::ClusterClock;
 use crate::fairness::FairSemaphore;
 use crate::telemetry::metrics::Metrics;

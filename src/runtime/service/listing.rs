@@ -3,8 +3,7 @@
 use super::consistency::expiry_time;
 use super::core_handle::CoreHandle;
 use super::error::{ServiceError, failed};
-use super::token_secrets::TokenSecrets;
-use crate::auth::Authenticator;
+use crate::auth::{Authenticator, TokenSecrets};
 use crate::cluster::clock::ClusterClock;
 use crate::fairness::{FairSemaphore, Permit};
 use bytes::Bytes;

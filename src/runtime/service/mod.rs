@@ -22,9 +22,9 @@ mod preconditions;
 mod request;
 mod response;
 mod spans;
-mod token_secrets;
 mod transactions;
 
+pub use crate::auth::TokenSecrets;
 pub use access_admin::{AccessAdmin, AccessError, StoredCredentials};
 pub use attributes::{
     AttributeError, DEFAULT_CONTENT_TYPE, HeaderError, MAX_CONTENT_TYPE_BYTES, MAX_METADATA_BYTES,
@@ -44,7 +44,6 @@ pub use request::{GetRequest, ListRequest, Operation, RequestOptions, Selection,
 pub use response::{
     Acks, ConditionMode, IncrementResponse, OperationReply, ReadResponse, ReadStatus, Reply, WriteResponse,
 };
-pub use token_secrets::TokenSecrets;
 pub use transactions::{
     TransactionRequest, TransactionResponse, TransactionStep, Transactions, abort_revoked_transactions,
 };

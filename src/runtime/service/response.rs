@@ -3,7 +3,7 @@
 use super::error::ServiceError;
 use super::preconditions::VerifiedPreconditions;
 use super::request::Selection;
-use super::token_secrets::TokenSecrets;
+use crate::auth::TokenSecrets;
 use dunlin_api::Consistency;
 use dunlin_core::replication::{Explanation, KeyView, ReadResult, Sibling, WriteResult};
 use dunlin_model::base::{Key, WallTime};

@@ -44,12 +44,12 @@ impl TokenSecrets {
 
     /// Returns the configured secret that all nodes accept. Scoped tokens use it with their own salt, because a rotation
     /// must end them at once.
-    pub(super) fn unsalted_signing(&self) -> Arc<TokenSecret> {
+    pub(crate) fn unsalted_signing(&self) -> Arc<TokenSecret> {
         self.unsalted_signing.load_full()
     }
 
     /// Returns all configured secrets.
-    pub(super) fn unsalted(&self) -> impl Iterator<Item = &TokenSecret> {
+    pub(crate) fn unsalted(&self) -> impl Iterator<Item = &TokenSecret> {
         let (current, previous) = &self.configured;
         std::iter::once(current).chain(previous)
     }
