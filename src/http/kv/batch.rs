@@ -16,8 +16,8 @@ use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin_model::filter::{Patch, PatchFormat, quote_patches};
 use dunlin_runtime::fairness::{FairSemaphore, Permit};
 use dunlin_runtime::service::{
-    GetRequest, KeyValueService, Operation, OperationReply, Preconditions, RequestOptions, Selection, ServiceError,
-    StoredHeaders, Ttl, Update, ValueAttributes, WriteRequest,
+    BatchExecutor, GetRequest, KeyValueService, Operation, OperationReply, Preconditions, RequestOptions, Selection,
+    ServiceError, StoredHeaders, Ttl, Update, ValueAttributes, WriteRequest,
 };
 use hyper::StatusCode;
 use serde::de::DeserializeOwned;
@@ -96,7 +96,9 @@ pub(super) async fn run_batch(request: ApiRequest) -> Result<Response, Problem> 
         slots.push((key, parsed.map(|operation| operations.push(operation)).err()));
     }
     let budget = ValueBudget { shared: &request.state.batch_values, used: Mutex::default() };
-    let executed = service.batch(&request.caller, operations, |reply| result_of(reply, service, &budget)).await;
+    let executed = BatchExecutor::new(service, &request.caller)
+        .execute(operations, |reply| result_of(reply, service, &budget))
+        .await;
     let mut executed = executed.into_iter();
     let results = slots.into_iter().filter_map(|((key, key_b64), invalid)| {
         let result =

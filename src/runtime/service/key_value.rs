@@ -1,16 +1,14 @@
-//! Get, put, patch, delete, list and batch.
+//! Get, put, patch, delete and list.
 
 use super::attributes::{Ttl, ValueAttributes, content_patch};
 use super::consistency::{Mode, expiry_time};
 use super::core_handle::CoreHandle;
-use super::counters::Counters;
 use super::error::{ServiceError, failed};
 use super::listing::{Listing, ListingPermits};
 use super::preconditions::{EntityTags, Preconditions, WriteConditions, WriteKind};
-use super::request::{GetRequest, ListRequest, Operation, Update, WriteRequest, listing_defaults};
-use super::response::{Acks, ConditionMode, OperationReply, ReadResponse, ReadStatus, Reply, WriteResponse};
+use super::request::{GetRequest, ListRequest, WriteRequest, listing_defaults};
+use super::response::{Acks, ConditionMode, ReadResponse, ReadStatus, Reply, WriteResponse};
 use super::spans::CallSpans;
-use super::transactions::Transactions;
 use crate::auth::{AuthError, Authenticator, Caller, Delegation, TokenSecrets};
 use crate::cluster::clock::ClusterClock;
 use crate::fairness::FairSemaphore;
@@ -28,22 +26,13 @@ use dunlin_model::base::{Key, KeyPrefix, WallTime};
 use dunlin_model::causal::{DotSet, Token};
 use dunlin_model::filter::Patch;
 use dunlin_model::policy::{BlindWrites, Namespace};
-use futures_util::stream::{self, StreamExt};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::Notify;
-
-/// Number of keys that a batch processes concurrently: enough to hide replica latency, few enough to leave room in the
-/// core's queue for other clients.
-const BATCH_CONCURRENCY: usize = 32;
 
 /// Number of operations that all batches together have in progress. It keeps the shards' queues short, so that many
 /// concurrent batches do not crowd out single-key requests.
 const MAX_BATCH_OPERATIONS_IN_PROGRESS: usize = 1024;
-
-/// How long an operation of a batch waits for its turn before it fails as overloaded.
-const BATCH_QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The dependencies and limits of a [`KeyValueService`].
 #[derive(Debug)]
@@ -119,6 +108,10 @@ impl KeyValueService {
         let rules = self.authenticator().rules();
         let of_namespaces = rules.namespaces.iter().flat_map(|(_, namespace)| [namespace.r, namespace.w]).flatten();
         of_namespaces.chain([defaults.r, defaults.w]).any(|quorum| quorum == Quorum::LocalMajority)
+    }
+
+    pub(super) fn batch_permits(&self) -> &FairSemaphore {
+        &self.batch_permits
     }
 
     pub(super) fn transaction_begins(&self) -> &Notify {
@@ -349,62 +342,6 @@ impl KeyValueService {
             Arc::clone(authenticator),
             permits,
         )
-    }
-
-    /// Executes independent operations; the batch is not atomic. Operations on the same key run in order, and different keys
-    /// run concurrently.
-    ///
-    /// `convert` receives each reply as soon as it is available, so that it can drop values that exceed a memory budget. The
-    /// results have the order of `operations`.
-    pub async fn batch<T>(
-        &self,
-        caller: &Caller,
-        operations: Vec<Operation>,
-        convert: impl Fn(OperationReply<'_>) -> T,
-    ) -> Vec<T> {
-        let mut by_key: BTreeMap<Key, Vec<(usize, Operation)>> = BTreeMap::new();
-        for (index, operation) in operations.into_iter().enumerate() {
-            by_key.entry(operation.key().clone()).or_default().push((index, operation));
-        }
-        let sequences: Vec<_> = by_key.into_values().map(|ops| self.run_in_order(caller, ops, &convert)).collect();
-        let results: Vec<Vec<_>> = stream::iter(sequences).buffer_unordered(BATCH_CONCURRENCY).collect().await;
-        let mut results: Vec<(usize, T)> = results.into_iter().flatten().collect();
-        results.sort_by_key(|(index, _)| *index);
-        results.into_iter().map(|(_, result)| result).collect()
-    }
-
-    async fn run_in_order<T>(
-        &self,
-        caller: &Caller,
-        operations: Vec<(usize, Operation)>,
-        convert: &impl Fn(OperationReply<'_>) -> T,
-    ) -> Vec<(usize, T)> {
-        let mut results = Vec::with_capacity(operations.len());
-        for (index, operation) in operations {
-            let permit = tokio::time::timeout(BATCH_QUEUE_TIMEOUT, self.batch_permits.acquire(1)).await;
-            let overloaded = || failed(Failure::Overloaded, self.core(), None);
-            let reply = match operation {
-                Operation::Get(_) if permit.is_err() => OperationReply::Read(overloaded().into()),
-                _ if permit.is_err() => OperationReply::Write(overloaded().into()),
-                Operation::Get(request) => OperationReply::Read(self.get(caller, request).await),
-                Operation::Put(request, attributes, value) => {
-                    OperationReply::Write(self.put(caller, request, attributes, value).await)
-                }
-                Operation::Update(key, options, Update::Increment(by, ttl)) if self.is_eventual(&key) => {
-                    OperationReply::Increment(Counters::new(self, caller).increment(key, options, by, ttl).await)
-                }
-                Operation::Update(key, options, update) => Transactions::new(self, caller, &options)
-                    .update(key, options, update)
-                    .await
-                    .unwrap_or_else(|error| OperationReply::Write(error.into())),
-                Operation::Patch(request, patch, ttl) => {
-                    OperationReply::Read(self.patch(caller, request, patch, ttl).await.unwrap_or_else(Reply::from))
-                }
-                Operation::Delete(request) => OperationReply::Write(self.delete(caller, request).await),
-            };
-            results.push((index, convert(reply)));
-        }
-        results
     }
 
     pub(super) fn namespace(&self, key: &Key) -> Namespace {

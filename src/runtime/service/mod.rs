@@ -12,6 +12,7 @@
 
 mod access_admin;
 mod attributes;
+mod batch;
 mod consistency;
 mod core_handle;
 mod counters;
@@ -31,6 +32,7 @@ pub use attributes::{
     MAX_STORED_HEADER_BYTES, MAX_TTL_MS, StoredHeaders, Ttl, ValueAttributes, stored_header, stored_headers,
     user_metadata,
 };
+pub use batch::BatchExecutor;
 pub use consistency::ConsistencyMap;
 pub use core_handle::{ClientRequest, CoreHandle, CoreRequest, REQUEST_QUEUE_CAPACITY};
 pub use counters::Counters;

@@ -9,7 +9,7 @@ use dunlin_http::HttpLimits;
 use dunlin_model::base::Key;
 use dunlin_model::policy::Policies;
 use dunlin_runtime::auth::{AnonymousAccess, Authenticator, Caller};
-use dunlin_runtime::service::{CoreHandle, GetRequest, Operation, REQUEST_QUEUE_CAPACITY, Selection};
+use dunlin_runtime::service::{BatchExecutor, CoreHandle, GetRequest, Operation, REQUEST_QUEUE_CAPACITY, Selection};
 use futures_util::FutureExt;
 use serde_json::json;
 use std::io::ErrorKind;
@@ -193,7 +193,9 @@ async fn concurrent_batches_leave_room_in_the_queue_for_single_requests() {
         selection: Selection::All,
     };
     let caller = Caller::Unrestricted;
-    let batch = |_| Box::pin(service.batch(&caller, (0..32).map(get).map(Operation::Get).collect(), |_| ()));
+    let batch = |_| {
+        Box::pin(BatchExecutor::new(&service, &caller).execute((0..32).map(get).map(Operation::Get).collect(), |_| ()))
+    };
     let mut batches: Vec<_> = (0..100).map(batch).collect();
     // Nothing responds, so each batch submits as many operations as it may and then waits.
     assert!(batches.iter_mut().all(|batch| tokio::task::unconstrained(batch).now_or_never().is_none()));

@@ -1,0 +1,86 @@
+//! Batches of independent operations.
+
+use super::counters::Counters;
+use super::error::failed;
+use super::key_value::KeyValueService;
+use super::request::{Operation, Update};
+use super::response::{OperationReply, Reply};
+use super::transactions::Transactions;
+use crate::auth::Caller;
+use dunlin_core::replication::Failure;
+use dunlin_model::base::Key;
+use futures_util::stream::{self, StreamExt};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Number of keys that a batch processes concurrently: enough to hide replica latency, few enough to leave room in the
+/// core's queue for other clients.
+const BATCH_CONCURRENCY: usize = 32;
+
+/// How long an operation of a batch waits for its turn before it fails as overloaded.
+const BATCH_QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Executes a batch on behalf of one caller.
+#[derive(Debug)]
+pub struct BatchExecutor<'a> {
+    service: &'a KeyValueService,
+    caller: &'a Caller,
+}
+
+impl<'a> BatchExecutor<'a> {
+    /// Creates the executor. Each operation is authorized separately.
+    pub fn new(service: &'a KeyValueService, caller: &'a Caller) -> Self {
+        BatchExecutor { service, caller }
+    }
+
+    /// Executes independent operations; the batch is not atomic. Operations on the same key run in order, and different keys
+    /// run concurrently.
+    ///
+    /// `convert` receives each reply as soon as it is available, so that it can drop values that exceed a memory budget. The
+    /// results have the order of `operations`.
+    pub async fn execute<T>(self, operations: Vec<Operation>, convert: impl Fn(OperationReply<'_>) -> T) -> Vec<T> {
+        let mut by_key: BTreeMap<Key, Vec<(usize, Operation)>> = BTreeMap::new();
+        for (index, operation) in operations.into_iter().enumerate() {
+            by_key.entry(operation.key().clone()).or_default().push((index, operation));
+        }
+        let sequences: Vec<_> = by_key.into_values().map(|ops| self.run_in_order(ops, &convert)).collect();
+        let results: Vec<Vec<_>> = stream::iter(sequences).buffer_unordered(BATCH_CONCURRENCY).collect().await;
+        let mut results: Vec<(usize, T)> = results.into_iter().flatten().collect();
+        results.sort_by_key(|(index, _)| *index);
+        results.into_iter().map(|(_, result)| result).collect()
+    }
+
+    async fn run_in_order<T>(
+        &self,
+        operations: Vec<(usize, Operation)>,
+        convert: &impl Fn(OperationReply<'_>) -> T,
+    ) -> Vec<(usize, T)> {
+        let BatchExecutor { service, caller } = *self;
+        let mut results = Vec::with_capacity(operations.len());
+        for (index, operation) in operations {
+            let permit = tokio::time::timeout(BATCH_QUEUE_TIMEOUT, service.batch_permits().acquire(1)).await;
+            let overloaded = || failed(Failure::Overloaded, service.core(), None);
+            let reply = match operation {
+                Operation::Get(_) if permit.is_err() => OperationReply::Read(overloaded().into()),
+                _ if permit.is_err() => OperationReply::Write(overloaded().into()),
+                Operation::Get(request) => OperationReply::Read(service.get(caller, request).await),
+                Operation::Put(request, attributes, value) => {
+                    OperationReply::Write(service.put(caller, request, attributes, value).await)
+                }
+                Operation::Update(key, options, Update::Increment(by, ttl)) if service.is_eventual(&key) => {
+                    OperationReply::Increment(Counters::new(service, caller).increment(key, options, by, ttl).await)
+                }
+                Operation::Update(key, options, update) => Transactions::new(service, caller, &options)
+                    .update(key, options, update)
+                    .await
+                    .unwrap_or_else(|error| OperationReply::Write(error.into())),
+                Operation::Patch(request, patch, ttl) => {
+                    OperationReply::Read(service.patch(caller, request, patch, ttl).await.unwrap_or_else(Reply::from))
+                }
+                Operation::Delete(request) => OperationReply::Write(service.delete(caller, request).await),
+            };
+            results.push((index, convert(reply)));
+        }
+        results
+    }
+}
