@@ -6,19 +6,17 @@
 use super::coordinator::Coordinator;
 use super::exclusive::{Exclusive, PrefixReleaser};
 use super::open_transactions::{OpenTransactions, Waiting};
+use super::write_buffer::WriteBuffer;
 use crate::node::strong::consensus::evaluate::{
     check_condition, content_after, read_result, revision_of, write_result,
 };
 use crate::node::strong::consensus::executor::Io;
 use crate::node::strong::consensus::request::{Request, as_unwritten};
 use crate::replication::{
-    Comparison, Condition, Failure, IfAbsent, InteractiveOperation, InteractiveRequest, KeyOperation, NewExpiry,
-    OpenTransaction, Operation, OtherWriters, Outcome, RecordStep, StrongOutcome, StrongResponse, Transaction,
-    TransactionError, WriteResult,
+    Comparison, Condition, Failure, InteractiveOperation, InteractiveRequest, KeyOperation, OpenTransaction, Operation,
+    OtherWriters, Outcome, RecordStep, StrongOutcome, StrongResponse, Transaction, TransactionError, WriteResult,
 };
-use dunlin_model::base::limits::{
-    MAX_TRANSACTION_BYTES, MAX_TRANSACTION_DEPTH, MAX_TRANSACTION_KEYS, MAX_TRANSACTION_VALUE_BYTES,
-};
+use dunlin_model::base::limits::MAX_TRANSACTION_KEYS;
 use dunlin_model::base::{Key, KeyPrefix, Tenant, WallTime, majority};
 use dunlin_model::causal::{Actor, Content, Dot, DotSet, Version};
 use dunlin_model::register::KeyChange;
@@ -36,9 +34,6 @@ const MAX_CACHED_READ_BYTES: usize = 16 << 10;
 
 /// Maximum size of the values in a snapshot, in bytes. Larger ones are left to ordinary reads.
 const MAX_SNAPSHOT_BYTES: usize = 2 << 20;
-
-/// Maximum number of buffered increments and touches. The commit repeats them all.
-const MAX_UPDATES: usize = 1000;
 
 /// The memory of a buffered key and of a metadata field, besides their contents.
 const ENTRY_BYTES: usize = 2048;
@@ -64,37 +59,19 @@ struct Interactive {
     exclusive: Option<Exclusive>,
     /// All reads, including those of levels that were rolled back, because the client has seen them (validation rule).
     reads: BTreeMap<Key, Read>,
-    /// The writes of each level, outermost first.
-    levels: Vec<BTreeMap<Key, Write>>,
+    buffer: WriteBuffer,
     /// The keys to read together with the first read.
     prefetch: Vec<Key>,
     /// Values from one instant.
     snapshot: BTreeMap<Key, Option<Version>>,
     /// Numbers the buffered writes. It starts at a hash of the id, so that entity tags differ between transactions.
     writes: u64,
-    sizes: Sizes,
-}
-
-/// Whether the sizes with which commits are charged to quotas cover the buffered writes.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Sizes {
-    Unlisted,
-    Listed,
-    /// A value was written after a listing. This is final, because a commit does not say which listing it has used.
-    Outdated,
 }
 
 struct Read {
     revision: u64,
     /// The value, if it is small or absent.
     cached: Option<Option<Version>>,
-}
-
-/// The effect of one level on one key.
-struct Write {
-    /// The last put or delete of this or an outer level, and the increments and touches after it.
-    operations: Vec<KeyOperation>,
-    version: Option<Version>,
 }
 
 /// Starts an interactive transaction on this node.
@@ -131,7 +108,6 @@ pub(crate) async fn begin(
         expires_at,
     })?;
     let id = summary.id;
-    let levels = vec![BTreeMap::new()];
     let writes = xxh3_64_with_seed(&id.number.to_le_bytes(), id.process) >> 16;
     let mut transaction = Interactive {
         io,
@@ -141,11 +117,10 @@ pub(crate) async fn begin(
         ttl,
         exclusive,
         reads: BTreeMap::new(),
-        levels,
+        buffer: WriteBuffer::new(),
         prefetch,
         snapshot: BTreeMap::new(),
         writes,
-        sizes: Sizes::Unlisted,
     };
     transaction.update_summary();
     request.io().spawn(transaction.run(operations));
@@ -199,48 +174,21 @@ fn is_small(version: Option<&Version>) -> bool {
     version.is_none_or(|version| version.content.bytes() <= MAX_CACHED_READ_BYTES)
 }
 
-/// Returns the expiry that buffered `operations` give their key. A put that keeps it needs a copy, because the
-/// operations that a put replaces are not part of the commit.
-fn expiry_after(operations: &[KeyOperation], if_absent: IfAbsent) -> NewExpiry {
-    let mut expiry = None;
-    let mut is_deleted = false;
-    for operation in operations {
-        match operation {
-            KeyOperation::Put(content) => expiry = Some(content.expiry),
-            KeyOperation::Touch(ttl_ms) => expiry = Some(NewExpiry::Ttl(*ttl_ms)),
-            // Only the first operation can be a delete.
-            KeyOperation::Delete => is_deleted = true,
-            KeyOperation::Increment { ttl_ms, .. } if expiry.is_none() => {
-                let ttl_ms = *ttl_ms;
-                expiry = Some(if is_deleted { NewExpiry::Ttl(ttl_ms) } else { NewExpiry::Keep(IfAbsent { ttl_ms }) });
-            }
-            KeyOperation::Increment { .. } | KeyOperation::Get | KeyOperation::Patch(_) => {}
-        }
-    }
-    expiry.unwrap_or(NewExpiry::Ttl(if_absent.ttl_ms))
-}
-
 fn expiry(io: &Io, ttl: Duration) -> WallTime {
     WallTime(io.now().wall.0.saturating_add(ttl.as_millis() as u64))
-}
-
-impl Write {
-    fn bytes(&self) -> usize {
-        self.version.as_ref().map_or(0, |version| version.content.value.len())
-    }
 }
 
 impl Interactive {
     /// Executes operations one at a time until the transaction ends or expires.
     async fn run(mut self, mut operations: Receiver<Waiting>) {
         let mut committed = None;
-        while !self.levels.is_empty() {
+        while !self.buffer.has_ended() {
             let Some(Waiting { request, caller, operation }) = self.next(&mut operations).await else { break };
             let is_commit = matches!(operation, InteractiveOperation::Commit { .. });
             let outcome = self.execute(&request, operation).await.unwrap_or_else(Outcome::Failed);
-            if self.levels.is_empty() && is_commit {
+            if self.buffer.has_ended() && is_commit {
                 committed = Some(outcome.clone());
-            } else if self.levels.is_empty() {
+            } else if self.buffer.has_ended() {
                 self.abort_record(&request).await;
             }
             self.update_summary();
@@ -284,8 +232,8 @@ impl Interactive {
     }
 
     fn update_summary(&mut self) {
-        self.summary.bytes = self.levels.iter().flat_map(BTreeMap::values).map(Write::bytes).sum();
-        self.summary.depth = self.levels.len();
+        self.summary.bytes = self.buffer.value_bytes();
+        self.summary.depth = self.buffer.depth();
         self.summary.keys = self.keys().len();
         self.summary.expires_at = expiry(&self.io, self.ttl);
         self.table.update(&self.summary, self.memory_bytes());
@@ -293,24 +241,18 @@ impl Interactive {
 
     /// Estimates the memory of everything that the transaction buffers.
     fn memory_bytes(&self) -> usize {
-        let writes = self.levels.iter().flatten();
-        let operations: usize = writes.clone().map(|(_, write)| size_of_val(write.operations.as_slice())).sum();
-        let entries = writes
-            .map(|(key, write)| (key, write.version.as_ref()))
+        let entries = self
+            .buffer
+            .versions()
             .chain(self.reads.iter().map(|(key, read)| (key, read.cached.as_ref().and_then(Option::as_ref))))
             .chain(self.snapshot.iter().map(|(key, version)| (key, version.as_ref())))
             .chain(self.prefetch.iter().map(|key| (key, None)));
-        operations
+        self.buffer.operation_bytes()
             + entries.map(|(key, version)| entry_memory(key, version.map(|version| &*version.content))).sum::<usize>()
     }
 
     fn keys(&self) -> BTreeSet<&Key> {
-        self.reads.keys().chain(self.levels.iter().flat_map(BTreeMap::keys)).collect()
-    }
-
-    /// Returns the latest write of each key over all levels.
-    fn buffered(&self) -> BTreeMap<&Key, &Write> {
-        self.levels.iter().flatten().collect()
+        self.reads.keys().chain(self.buffer.versions().map(|(key, _)| key)).collect()
     }
 
     async fn execute(&mut self, request: &Request, operation: InteractiveOperation) -> Result<Outcome, Failure> {
@@ -341,43 +283,24 @@ impl Interactive {
                 return self.apply(request, key, KeyOperation::Patch(patch), condition).await;
             }
             InteractiveOperation::ListWrites(prefix) => return self.list_writes(&prefix),
-            InteractiveOperation::ListSizes => return Ok(self.list_sizes()),
-            InteractiveOperation::Begin if self.levels.len() >= MAX_TRANSACTION_DEPTH => {
-                return Err(TransactionError::TooDeep.into());
+            InteractiveOperation::ListSizes => {
+                return Ok(Outcome::Strong(StrongOutcome::Sizes(self.buffer.list_sizes())));
             }
-            InteractiveOperation::Begin => self.levels.push(BTreeMap::new()),
-            InteractiveOperation::Rollback => _ = self.levels.pop(),
-            InteractiveOperation::Abort => self.levels.clear(),
+            InteractiveOperation::Begin => self.buffer.begin_level()?,
+            InteractiveOperation::Rollback => self.buffer.roll_back_level(),
+            InteractiveOperation::Abort => self.buffer.end(),
             InteractiveOperation::Commit { writable } => self.commit(request, &writable).await?,
         }
-        Ok(Outcome::Strong(StrongOutcome::Depth(self.levels.len())))
-    }
-
-    fn list_sizes(&mut self) -> Outcome {
-        if self.sizes == Sizes::Unlisted {
-            self.sizes = Sizes::Listed;
-        }
-        let is_touch = |operation: &KeyOperation| matches!(operation, KeyOperation::Touch(_));
-        let mut sizes = BTreeMap::<Key, usize>::new();
-        // All levels count, because a rollback can arrive between this request and the commit.
-        for (key, write) in self.levels.iter().flatten() {
-            if let Some(version) = &write.version
-                && !write.operations.iter().all(is_touch)
-            {
-                let largest = sizes.entry(key.clone()).or_default();
-                *largest = version.content.bytes().max(*largest);
-            }
-        }
-        Outcome::Strong(StrongOutcome::Sizes(sizes.into_iter().collect()))
+        Ok(Outcome::Strong(StrongOutcome::Depth(self.buffer.depth())))
     }
 
     fn list_writes(&self, prefix: &[u8]) -> Result<Outcome, Failure> {
         if !self.summary.exclusive.as_ref().is_some_and(|exclusive| prefix.starts_with(exclusive.as_bytes())) {
             return Err(TransactionError::NotExclusive.into());
         }
-        let matching = self.buffered().into_iter().filter(|(key, _)| key.as_bytes().starts_with(prefix));
+        let matching = self.buffer.latest().into_iter().filter(|(key, _)| key.as_bytes().starts_with(prefix));
         let writes =
-            matching.map(|(key, write)| (key.clone(), Outcome::Read(read_result(write.version.clone())))).collect();
+            matching.map(|(key, version)| (key.clone(), Outcome::Read(read_result(version.cloned())))).collect();
         Ok(Outcome::Strong(StrongOutcome::Writes(writes)))
     }
 
@@ -411,11 +334,9 @@ impl Interactive {
         let Some(content) = content_after(&key, &operation, before.as_ref(), wall)? else {
             return Ok(Outcome::Read(read_result(before)));
         };
-        self.check_size(&key, content.as_ref().map_or(0, |content| content.value.len()))?;
+        self.buffer.check_size(&key, content.as_ref().map_or(0, |content| content.value.len()))?;
         self.table.check_memory(&self.summary, entry_memory(&key, content.as_deref()))?;
-        let updates: usize =
-            self.levels.iter().flat_map(BTreeMap::values).map(|write| write.operations.len() - 1).sum();
-        if !replaces && updates >= MAX_UPDATES {
+        if !replaces && !self.buffer.has_room_for_update() {
             return Err(TransactionError::TooManyBytes.into());
         }
         // A buffered write has no revision yet. This dot only gives it a distinct entity tag.
@@ -435,53 +356,15 @@ impl Interactive {
                 ..write_result(before.as_ref(), &KeyChange { revision: 0, content }, wall)
             })
         };
-        self.buffer(key, operation, version);
+        self.buffer.add(key, operation, version);
         Ok(outcome)
-    }
-
-    /// Adds a write, which results in `version`, to the innermost level.
-    fn buffer(&mut self, key: Key, mut operation: KeyOperation, version: Option<Version>) {
-        if self.sizes == Sizes::Listed && matches!(operation, KeyOperation::Put(_) | KeyOperation::Increment { .. }) {
-            self.sizes = Sizes::Outdated;
-        }
-        let replaces = matches!(operation, KeyOperation::Put(_) | KeyOperation::Delete);
-        if let KeyOperation::Put(content) = &mut operation
-            && let NewExpiry::Keep(if_absent) = content.expiry
-            && let Some(replaced) = self.buffered().remove(&key)
-        {
-            content.expiry = expiry_after(&replaced.operations, if_absent);
-        }
-        let earlier = match self.buffered().remove(&key) {
-            Some(write) if !replaces => Some(write.operations.clone()),
-            _ => None,
-        };
-        let operations = earlier.into_iter().flatten().chain([operation]).collect();
-        if let Some(level) = self.levels.last_mut() {
-            level.insert(key, Write { operations, version });
-        }
-    }
-
-    fn check_size(&self, key: &Key, bytes: usize) -> Result<(), TransactionError> {
-        let replaced = self.levels.last().and_then(|level| level.get(key));
-        let added = bytes.saturating_sub(replaced.map_or(0, Write::bytes));
-        if bytes > MAX_TRANSACTION_VALUE_BYTES {
-            return Err(TransactionError::ValueTooLarge);
-        }
-        if self.summary.bytes + added > MAX_TRANSACTION_BYTES {
-            return Err(TransactionError::TooManyBytes);
-        }
-        Ok(())
-    }
-
-    fn own_write(&self, key: &Key) -> Option<Option<Version>> {
-        let write = self.levels.iter().rev().find_map(|level| level.get(key))?;
-        Some(write.version.clone())
     }
 
     /// Returns the value that the transaction sees, without adding the key to the read set.
     async fn peek(&self, request: &Request, key: &Key) -> Result<Option<Version>, Failure> {
         match self
-            .own_write(key)
+            .buffer
+            .get(key)
             .or_else(|| self.reads.get(key)?.cached.clone())
             .or_else(|| self.snapshot.get(key).cloned())
         {
@@ -495,7 +378,7 @@ impl Interactive {
             self.extend_snapshot(request, key).await?;
         }
         let version = self.peek(request, key).await?;
-        if self.own_write(key).is_none() && !self.reads.contains_key(key) {
+        if self.buffer.get(key).is_none() && !self.reads.contains_key(key) {
             self.table.check_memory(&self.summary, MAX_CACHED_READ_BYTES)?;
             let revision = revision_of(version.as_ref());
             self.reads
@@ -531,19 +414,15 @@ impl Interactive {
     /// Commits all levels. The transaction stays open only after a failure that the client may simply retry.
     async fn commit(&mut self, request: &Request, writable: &[KeyPrefix]) -> Result<(), Failure> {
         let is_writable = |key: &Key| writable.iter().any(|prefix| key.as_bytes().starts_with(prefix.as_bytes()));
-        let is_allowed = self.buffered().into_keys().all(is_writable);
-        if !is_allowed || self.sizes == Sizes::Outdated {
-            self.levels.clear();
+        let is_allowed = self.buffer.latest().into_keys().all(is_writable);
+        if !is_allowed || self.buffer.has_outdated_sizes() {
+            self.buffer.end();
             self.abort_record(request).await;
             let error = if is_allowed { TransactionError::Conflict } else { TransactionError::Forbidden };
             return Err(error.into());
         }
-        let operations = |(key, write): (&Key, &Write)| -> Vec<_> {
-            write.operations.iter().map(|operation| (key.clone(), operation.clone())).collect()
-        };
-        let writes = self.buffered().into_iter().flat_map(operations).collect();
-        let bytes =
-            self.buffered().values().flat_map(|write| &write.version).map(|version| version.content.bytes()).sum();
+        let writes = self.buffer.operations();
+        let bytes = self.buffer.latest().into_values().flatten().map(|version| version.content.bytes()).sum();
         let commit = self.run_commit(request, writes, self.exclusive.as_ref());
         let result = match self.table.throttle_commit(request, &self.summary.user, bytes, commit).await {
             Err(Failure::Transaction(TransactionError::Contended | TransactionError::Conflict)) => {
@@ -553,12 +432,12 @@ impl Interactive {
                 return Err(failure);
             }
             // Without writes, an unknown outcome is as good as an abort.
-            Err(failure) if failure.nothing_written() || self.buffered().is_empty() => {
+            Err(failure) if failure.nothing_written() || self.buffer.latest().is_empty() => {
                 Err(TransactionError::Conflict.into())
             }
             result => result,
         };
-        self.levels.clear();
+        self.buffer.end();
         result
     }
 

@@ -18,3 +18,4 @@ pub(super) mod open_transactions;
 mod outcomes;
 mod queue;
 mod snapshot;
+mod write_buffer;

@@ -1,0 +1,199 @@
+//! The uncommitted writes of an interactive transaction.
+
+use crate::replication::{IfAbsent, KeyOperation, NewExpiry, TransactionError};
+use dunlin_model::base::Key;
+use dunlin_model::base::limits::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_DEPTH, MAX_TRANSACTION_VALUE_BYTES};
+use dunlin_model::causal::Version;
+use std::collections::BTreeMap;
+
+/// Maximum number of buffered increments and touches. The commit repeats them all.
+const MAX_UPDATES: usize = 1000;
+
+/// A stack with one level of writes for each nested transaction. The transaction has ended once it has no level.
+pub(super) struct WriteBuffer {
+    /// Outermost first.
+    levels: Vec<BTreeMap<Key, Write>>,
+    sizes: Sizes,
+}
+
+/// Whether the sizes with which commits are charged to quotas cover the buffered writes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Sizes {
+    Unlisted,
+    Listed,
+    /// A value was written after a listing. This is final, because a commit does not say which listing it has used.
+    Outdated,
+}
+
+/// The effect of one level on one key.
+struct Write {
+    /// The last put or delete of this or an outer level, and the increments and touches after it.
+    operations: Vec<KeyOperation>,
+    version: Option<Version>,
+}
+
+impl Write {
+    fn bytes(&self) -> usize {
+        self.version.as_ref().map_or(0, |version| version.content.value.len())
+    }
+}
+
+impl WriteBuffer {
+    pub(super) fn new() -> WriteBuffer {
+        WriteBuffer { levels: vec![BTreeMap::new()], sizes: Sizes::Unlisted }
+    }
+
+    pub(super) fn depth(&self) -> usize {
+        self.levels.len()
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        self.levels.is_empty()
+    }
+
+    pub(super) fn begin_level(&mut self) -> Result<(), TransactionError> {
+        if self.levels.len() >= MAX_TRANSACTION_DEPTH {
+            return Err(TransactionError::TooDeep);
+        }
+        self.levels.push(BTreeMap::new());
+        Ok(())
+    }
+
+    pub(super) fn roll_back_level(&mut self) {
+        self.levels.pop();
+    }
+
+    /// Discards all levels.
+    pub(super) fn end(&mut self) {
+        self.levels.clear();
+    }
+
+    /// Iterates over the writes of all levels, outermost first.
+    pub(super) fn versions(&self) -> impl Iterator<Item = (&Key, Option<&Version>)> {
+        self.levels.iter().flatten().map(|(key, write)| (key, write.version.as_ref()))
+    }
+
+    /// Returns the version that a commit gives each key.
+    pub(super) fn latest(&self) -> BTreeMap<&Key, Option<&Version>> {
+        self.versions().collect()
+    }
+
+    /// Returns the operations that a commit executes.
+    pub(super) fn operations(&self) -> Vec<(Key, KeyOperation)> {
+        let mut operations = Vec::new();
+        for (key, write) in self.buffered() {
+            operations.extend(write.operations.iter().map(|operation| (key.clone(), operation.clone())));
+        }
+        operations
+    }
+
+    /// Returns the size of the values of all levels.
+    pub(super) fn value_bytes(&self) -> usize {
+        self.writes().map(Write::bytes).sum()
+    }
+
+    /// Returns the memory of the operations, without their values.
+    pub(super) fn operation_bytes(&self) -> usize {
+        self.writes().map(|write| size_of_val(write.operations.as_slice())).sum()
+    }
+
+    /// Returns whether another increment or touch fits.
+    pub(super) fn has_room_for_update(&self) -> bool {
+        self.writes().map(|write| write.operations.len() - 1).sum::<usize>() < MAX_UPDATES
+    }
+
+    /// Returns whether a value was written after [`Self::list_sizes`].
+    pub(super) fn has_outdated_sizes(&self) -> bool {
+        self.sizes == Sizes::Outdated
+    }
+
+    /// Returns the largest size in bytes that a commit could store for each key.
+    pub(super) fn list_sizes(&mut self) -> Vec<(Key, usize)> {
+        if self.sizes == Sizes::Unlisted {
+            self.sizes = Sizes::Listed;
+        }
+        let is_touch = |operation: &KeyOperation| matches!(operation, KeyOperation::Touch(_));
+        let mut sizes = BTreeMap::<Key, usize>::new();
+        // All levels count, because a rollback can arrive between this request and the commit.
+        for (key, write) in self.levels.iter().flatten() {
+            if let Some(version) = &write.version
+                && !write.operations.iter().all(is_touch)
+            {
+                let largest = sizes.entry(key.clone()).or_default();
+                *largest = version.content.bytes().max(*largest);
+            }
+        }
+        sizes.into_iter().collect()
+    }
+
+    /// Adds a write, which results in `version`, to the innermost level.
+    pub(super) fn add(&mut self, key: Key, mut operation: KeyOperation, version: Option<Version>) {
+        if self.sizes == Sizes::Listed && matches!(operation, KeyOperation::Put(_) | KeyOperation::Increment { .. }) {
+            self.sizes = Sizes::Outdated;
+        }
+        let replaces = matches!(operation, KeyOperation::Put(_) | KeyOperation::Delete);
+        if let KeyOperation::Put(content) = &mut operation
+            && let NewExpiry::Keep(if_absent) = content.expiry
+            && let Some(replaced) = self.buffered().remove(&key)
+        {
+            content.expiry = expiry_after(&replaced.operations, if_absent);
+        }
+        let earlier = match self.buffered().remove(&key) {
+            Some(write) if !replaces => Some(write.operations.clone()),
+            _ => None,
+        };
+        let operations = earlier.into_iter().flatten().chain([operation]).collect();
+        if let Some(level) = self.levels.last_mut() {
+            level.insert(key, Write { operations, version });
+        }
+    }
+
+    /// Checks that a value of `bytes` for `key` fits into the transaction.
+    pub(super) fn check_size(&self, key: &Key, bytes: usize) -> Result<(), TransactionError> {
+        let replaced = self.levels.last().and_then(|level| level.get(key));
+        let added = bytes.saturating_sub(replaced.map_or(0, Write::bytes));
+        if bytes > MAX_TRANSACTION_VALUE_BYTES {
+            return Err(TransactionError::ValueTooLarge);
+        }
+        if self.value_bytes() + added > MAX_TRANSACTION_BYTES {
+            return Err(TransactionError::TooManyBytes);
+        }
+        Ok(())
+    }
+
+    /// Returns the latest write of `key`, in which `None` is a delete.
+    pub(super) fn get(&self, key: &Key) -> Option<Option<Version>> {
+        let write = self.levels.iter().rev().find_map(|level| level.get(key))?;
+        Some(write.version.clone())
+    }
+
+    fn writes(&self) -> impl Iterator<Item = &Write> {
+        self.levels.iter().flat_map(BTreeMap::values)
+    }
+
+    /// Returns the latest write of each key over all levels.
+    fn buffered(&self) -> BTreeMap<&Key, &Write> {
+        self.levels.iter().flatten().collect()
+    }
+}
+
+/// Returns the expiry that buffered `operations` give their key. A put that keeps it needs a copy, because the
+/// operations that a put replaces are not part of the commit.
+fn expiry_after(operations: &[KeyOperation], if_absent: IfAbsent) -> NewExpiry {
+    let mut expiry = None;
+    let mut is_deleted = false;
+    for operation in operations {
+        match operation {
+            KeyOperation::Put(content) => expiry = Some(content.expiry),
+            KeyOperation::Touch(ttl_ms) => expiry = Some(NewExpiry::Ttl(*ttl_ms)),
+            // Only the first operation can be a delete.
+            KeyOperation::Delete => is_deleted = true,
+            KeyOperation::Increment { ttl_ms, .. } if expiry.is_none() => {
+                let ttl_ms = *ttl_ms;
+                expiry = Some(if is_deleted { NewExpiry::Ttl(ttl_ms) } else { NewExpiry::Keep(IfAbsent { ttl_ms }) });
+            }
+            KeyOperation::Increment { .. } | KeyOperation::Get | KeyOperation::Patch(_) => {}
+        }
+    }
+    expiry.unwrap_or(NewExpiry::Ttl(if_absent.ttl_ms))
+}
