@@ -31,6 +31,7 @@ mod prefetch;
 mod rate_control;
 mod rebalance;
 mod replica;
+mod replica_sync;
 mod shard;
 mod sharding;
 mod shutdown;

@@ -1,28 +1,24 @@
 //! The [`Shard`]: routes inputs, timers and storage completions to the components that handle them.
 
-use super::actor_gc::ActorGc;
-use super::anti_entropy::{
-    AntiEntropy, BootstrapProgress, Comparison, RestartCause, SyncKind, SyncSessions, SyncSource, TransferProgress,
-};
+use super::anti_entropy::{BootstrapProgress, TransferProgress};
 use super::context::{
-    AntiEntropyTimer, Context, Effect, ForwardId, Input, NodeEvent, Origin, Peers, QueryId, StoreResponse, Timer,
+    AntiEntropyTimer, Context, Effect, ForwardId, Input, NodeEvent, Origin, Peers, StoreResponse, Timer,
 };
 use super::coordinator::Coordinator;
 use super::handoff::Handoff;
 use super::local::{
-    Change, Commit, Completion, Loaded, LoadedUpdates, LocalRead, LocalStore, MergeOrigin, ReadTag, RestoredClock,
-    Update,
+    Change, Commit, Completion, Loaded, LoadedUpdates, LocalRead, LocalStore, MergeOrigin, ReadTag, Update,
 };
 use super::prefetch::prefetch_keys;
 use super::rate_control::RateControl;
-use super::rebalance::{Rebalance, Resync, Transition};
 use super::replica::{Cleanup, Expiry, ReplicaService, discard_lost_records, refuse, respond_to_read, serve_read};
+use super::replica_sync::ReplicaSync;
 use super::sharding::{Route, Sharding};
 use super::strong::{self, SharedTransactions, Strong};
 use super::watch::ChangeLog;
 use crate::control::View;
 use crate::replication::{
-    AntiEntropyMessage, ClockReport, Failure, Forwarding, Message, Refusal, RequestId, StrongMessage, StrongResponse,
+    AntiEntropyMessage, Failure, Forwarding, Message, PullRequest, Refusal, RequestId, StrongMessage, StrongResponse,
 };
 use dunlin_model::base::limits::MAX_EPOCH;
 use dunlin_model::base::{NodeId, Now, Time};
@@ -45,13 +41,8 @@ pub(super) struct Shard {
     replica: ReplicaService,
     expiry: Expiry,
     handoff: Handoff,
-    anti_entropy: AntiEntropy,
-    sessions: SyncSessions,
-    source: SyncSource,
+    sync: ReplicaSync,
     rate_control: RateControl,
-    rebalance: Rebalance,
-    resync: Resync,
-    actor_gc: ActorGc,
     strong: Strong,
     change_log: ChangeLog,
 }
@@ -66,13 +57,8 @@ impl Shard {
             replica: ReplicaService::default(),
             expiry: Expiry::new(cx.config.max_scheduled_expiries),
             handoff: Handoff::new(&cx),
-            anti_entropy: AntiEntropy::default(),
-            sessions: SyncSessions::new(&cx),
-            source: SyncSource::default(),
+            sync: ReplicaSync::new(&cx),
             rate_control: RateControl::default(),
-            rebalance: Rebalance::default(),
-            resync: Resync::default(),
-            actor_gc: ActorGc::default(),
             strong: Strong::new(&mut cx, shared),
             change_log,
             cx,
@@ -101,7 +87,7 @@ impl Shard {
     pub(super) fn handle(&mut self, now: Now, input: Input, effects: &mut Vec<Effect>) {
         self.cx.enter(now, effects);
         if input.may_change_data() {
-            self.anti_entropy.invalidate_digests();
+            self.sync.invalidate_digests();
         }
         self.apply_layouts();
         let Self { cx, store, .. } = self;
@@ -126,7 +112,7 @@ impl Shard {
                 }
             }
             Input::Corrupted(partitions) => store.mark_corrupt(&partitions),
-            Input::ActorRotated { actor } => self.on_actor_rotated(actor),
+            Input::ActorRotated { actor } => self.sync.on_actor_rotated(cx, store, &mut self.coordinator, actor),
             Input::Lost(lost) => discard_lost_records(cx, store, &lost),
             Input::Space(space) => store.set_space(space),
             // `Node` handles listings and watches.
@@ -141,10 +127,7 @@ impl Shard {
                 break;
             }
         }
-        if self.resync.start(&self.cx) {
-            self.on_rollback();
-        }
-        self.resync.report(&mut self.cx, &self.store);
+        self.sync.check_rollback(&mut self.cx, &mut self.store, &mut self.coordinator);
         self.cx.observe_disk(self.store.oldest_append(), self.store.loads().oldest());
         self.cx.exit(effects);
     }
@@ -179,7 +162,7 @@ impl Shard {
             Message::ReadResponse { request, reply } => coordinator.on_read_response(cx, store, from, request, reply),
             Message::Replicate(request) => {
                 if matches!(request.request, Some(RequestId::Handoff(_))) {
-                    self.sessions.on_hint_received(cx.now.time);
+                    self.sync.sessions_mut().on_hint_received(cx.now.time);
                 }
                 self.replica.serve_replicate(cx, store, from, request)
             }
@@ -189,7 +172,7 @@ impl Shard {
                 }
                 RequestId::Recheck(write, recheck) => coordinator.on_recheck_response(cx, from, write, recheck, reply),
                 RequestId::Handoff(id) => self.handoff.on_response(cx, store, from, id, &reply),
-                RequestId::ActorGc(id) => self.actor_gc.on_residual_response(from, id, &reply),
+                RequestId::ActorGc(id) => self.sync.actor_gc_mut().on_residual_response(from, id, &reply),
                 RequestId::Strong(id) => {
                     self.strong.on_message(cx, store, from, StrongMessage::Response(id, StrongResponse::Stored(reply)))
                 }
@@ -197,7 +180,12 @@ impl Shard {
                 RequestId::Probe(_) | RequestId::ChunkRead(_) => {}
             },
             Message::Strong(message) => self.strong.on_message(cx, store, from, message),
-            Message::AntiEntropy(message) => self.on_anti_entropy_message(from, message),
+            Message::AntiEntropy(message) => {
+                if let AntiEntropyMessage::Pull(PullRequest { bootstrapping: Some(actor), .. }) = message {
+                    self.replica.record_rebuilt(from, actor, cx.now.time);
+                }
+                self.sync.on_message(cx, store, coordinator, from, message)
+            }
             Message::ReadAnnouncement(read) => coordinator.on_read_announcement(from, read),
             Message::ReplicateChosen(stamp, write) => self.replica.serve_chosen(cx, store, from, stamp, *write),
             Message::HintCheck(message) => self.expiry.on_message(cx, store, from, message),
@@ -215,69 +203,11 @@ impl Shard {
         }
     }
 
-    fn on_anti_entropy_message(&mut self, from: NodeId, message: AntiEntropyMessage) {
-        let Self { cx, store, .. } = self;
-        match message {
-            AntiEntropyMessage::ClockDigest { session, digest } if self.anti_entropy.digest_matches(from, digest) => {
-                self.source.serve_clocks(cx, store, from, session, &[])
-            }
-            AntiEntropyMessage::ClockDigest { session, .. } => {
-                cx.send(&[from], AntiEntropyMessage::ClocksDiffer { session })
-            }
-            AntiEntropyMessage::ClocksDiffer { .. } => {
-                self.anti_entropy.on_digest_mismatch(cx, store, &self.sessions, &self.rebalance, from)
-            }
-            AntiEntropyMessage::ClockQuery { session, clocks } => {
-                self.source.serve_clocks(cx, store, from, session, &clocks)
-            }
-            AntiEntropyMessage::ClockResponse { session, source, clocks } => {
-                self.on_clocks(from, QueryId(session), source, clocks)
-            }
-            AntiEntropyMessage::Pull(pull) => {
-                if let Some(actor) = pull.bootstrapping {
-                    self.replica.record_rebuilt(from, actor, cx.now.time);
-                }
-                self.source.serve_pull(cx, store, from, &pull);
-            }
-            AntiEntropyMessage::PullResponse(response) => self.sessions.on_pull_response(cx, store, from, response),
-        }
-    }
-
-    /// Passes a peer's partition clocks to every component that uses them.
-    fn on_clocks(&mut self, from: NodeId, query: QueryId, source: (Actor, u64), mut clocks: Vec<ClockReport>) {
-        if !clocks.is_empty() {
-            self.anti_entropy.skip_next_digest();
-        }
-        if self.actor_gc.sent_query(query) {
-            return self.actor_gc.on_clocks(&mut self.cx, &mut self.store, from, source, &clocks);
-        }
-        let Some(diverged) = self.anti_entropy.on_clocks(&mut self.cx, from, query, &clocks) else { return };
-        self.sessions.prioritize(&mut self.cx, &self.store, from, &mut clocks);
-        for report in clocks {
-            let partition = report.partition;
-            self.actor_gc.on_peer_clock(&mut self.cx, &mut self.store, source.0, &report);
-            if self.store.compare_restored(&self.cx, from, &report) == RestoredClock::Stale {
-                self.restart_bootstrap(partition, RestartCause::StaleClock);
-            }
-            self.rebalance.on_peer_clock(&self.cx, from, &report);
-            let kind = if diverged.contains(&partition) { SyncKind::Diverged } else { SyncKind::Dots };
-            self.sessions.start(&mut self.cx, &mut self.store, &self.rebalance, (from, source), report, kind);
-        }
-        self.sessions.schedule_repair(&mut self.cx);
-    }
-
     fn on_timer(&mut self, timer: Timer) {
         let Self { cx, store, .. } = self;
         match timer {
             Timer::Coordinator(timer) => self.coordinator.on_timer(cx, store, timer),
-            Timer::AntiEntropy(AntiEntropyTimer::Session(id)) => self.sessions.on_timeout(cx, store, id),
-            Timer::AntiEntropy(AntiEntropyTimer::Round) => self.run_anti_entropy_round(),
-            Timer::AntiEntropy(AntiEntropyTimer::Bootstrap) => {
-                self.anti_entropy.continue_bootstrap(cx, store, &mut self.sessions, &self.rebalance)
-            }
-            Timer::AntiEntropy(AntiEntropyTimer::Repair) => {
-                self.anti_entropy.continue_repair(cx, store, &mut self.sessions, &self.rebalance)
-            }
+            Timer::AntiEntropy(timer) => self.sync.on_timer(cx, store, &mut self.coordinator, timer),
             Timer::StrongTasks => self.strong.on_task_timer(cx),
             Timer::StrongSweep => self.strong.on_sweep_timer(cx, store),
             Timer::Handoff => self.handoff.deliver(cx, store),
@@ -286,39 +216,19 @@ impl Shard {
             Timer::Transfers => {
                 // In a fixed order, the first kind of transfer would use up the whole rate.
                 if cx.random.chance(0.5) {
-                    self.sessions.pull_queued(cx, store);
+                    self.sync.sessions_mut().pull_queued(cx, store);
                 }
                 self.handoff.deliver(cx, store);
-                self.sessions.pull_queued(cx, store);
+                self.sync.sessions_mut().pull_queued(cx, store);
             }
             Timer::Expiry => {
                 self.expiry.on_timer(cx, store, self.coordinator.internal_writes() + self.strong.expiring())
             }
             Timer::Rebalance => {
                 let oldest = self.coordinator.oldest_revision().into_iter().chain(self.strong.oldest_revision()).min();
-                for partition in self.rebalance.check_drained(cx, store, oldest) {
-                    self.restart_bootstrap(partition, RestartCause::StaleClock);
-                }
-                self.rebalance.advance(&mut self.cx, &mut self.store);
+                self.sync.advance_layout_change(cx, store, &mut self.coordinator, oldest);
             }
         }
-    }
-
-    /// Compares clocks with a peer. Other periodic work runs here too, so that an idle shard wakes up only once.
-    fn run_anti_entropy_round(&mut self) {
-        if self.anti_entropy.start_round(&mut self.cx, &self.store) == Comparison::ByPartition {
-            // The records that complete a replica or reset its clock may have failed to append, so retry them.
-            self.sessions.complete_bootstraps(&mut self.cx, &mut self.store, &self.rebalance);
-            self.reset_corrupt_partitions();
-            self.sessions.track_stall(&self.cx, &self.store, &self.rebalance);
-            self.actor_gc.measure_clocks(&self.cx, &self.store);
-            self.anti_entropy.query_peers(&mut self.cx, &mut self.store, &self.sessions, &self.rebalance);
-        }
-        let Self { cx, store, .. } = self;
-        let oldest_request = self.coordinator.oldest_request().into_iter().chain(self.sessions.oldest()).min();
-        self.actor_gc.on_round(cx, store, &self.rebalance, oldest_request);
-        self.sessions.pull_queued(cx, store);
-        AntiEntropy::schedule_round(cx);
     }
 
     fn on_store_response(&mut self, id: u64, response: StoreResponse) {
@@ -345,12 +255,12 @@ impl Shard {
     /// Publishes a durable record to the subscribers, then notifies the component that appended it.
     fn on_commit(&mut self, commit: &Commit) {
         let Self { cx, store, .. } = self;
-        self.source.on_commit(cx, commit);
+        self.sync.source_mut().on_commit(cx, commit);
         self.handoff.on_commit(cx, store, commit);
-        self.actor_gc.on_commit(cx, store, commit);
+        self.sync.actor_gc_mut().on_commit(cx, store, commit);
         self.expiry.on_commit(cx, commit);
         self.change_log.on_commit(cx, commit);
-        self.sessions.on_commit(cx, store);
+        self.sync.sessions_mut().on_commit(cx, store);
         if matches!(commit.change, Change::Metadata) {
             Strong::on_metadata_change(cx);
         }
@@ -359,7 +269,7 @@ impl Shard {
             Completion::None => {}
             Completion::Write(id) => self.coordinator.on_write_durable(cx, store, id, &self.replica.rebuilt(cx)),
             Completion::Acknowledge(ack) => self.replica.acknowledge(cx, ack),
-            Completion::Join(id) => self.sessions.on_joined(cx, store, &self.rebalance, id),
+            Completion::Join(id) => self.sync.on_joined(cx, store, id),
             Completion::HintDelivered => cx.emit(NodeEvent::HintDelivered),
             Completion::HintMerged(id) => self.handoff.on_hint_merged(cx, store, id),
         }
@@ -369,7 +279,7 @@ impl Shard {
     fn on_append_failed(&mut self, id: u64) {
         let Self { cx, store, .. } = self;
         let Some(failed) = store.on_append_failed(cx, id) else { return };
-        self.sessions.abort_all(cx, store);
+        self.sync.sessions_mut().abort_all(cx, store);
         cx.push(Effect::Resume { shard: cx.me.shard });
         for (record, completion) in failed {
             self.handoff.on_append_failed(store, &record);
@@ -388,9 +298,11 @@ impl Shard {
         match tag {
             ReadTag::Peer(read) => respond_to_read(cx, read, found),
             ReadTag::Coordinator(id) => self.coordinator.on_local_read(cx, store, id, found),
-            ReadTag::Pull(id) => self.source.on_local_read(cx, store, id, found),
-            ReadTag::AbsentKey(id) => self.sessions.on_local_key(cx, store, id, found.into_state().map(|(key, _)| key)),
-            ReadTag::Residual => self.actor_gc.on_local_read(cx, partition, found),
+            ReadTag::Pull(id) => self.sync.source_mut().on_local_read(cx, store, id, found),
+            ReadTag::AbsentKey(id) => {
+                self.sync.sessions_mut().on_local_key(cx, store, id, found.into_state().map(|(key, _)| key))
+            }
+            ReadTag::Residual => self.sync.actor_gc_mut().on_local_read(cx, partition, found),
             ReadTag::Strong(caller) => strong::on_key_loaded(cx, store, partition, caller, found),
             ReadTag::Expiry(hash) => match self.expiry.on_local_read(cx, hash, found) {
                 Some(Cleanup::Strong(key)) => self.strong.expire(cx, key),
@@ -420,7 +332,7 @@ impl Shard {
                         let result = store.apply(cx, merge, base);
                         self.handoff.on_merge_result(cx, store, id, result);
                     }
-                    MergeOrigin::Session(id) => self.sessions.apply(cx, store, id, merge, base),
+                    MergeOrigin::Session(id) => self.sync.sessions_mut().apply(cx, store, id, merge, base),
                 },
             }
         }
@@ -440,7 +352,7 @@ impl Shard {
             // A peer that restarted between two views has lost its requests in flight, like one that is down.
             if before.is_some() {
                 self.coordinator.fail_forwards_to(cx, peer);
-                self.sessions.on_peer_down(cx, store, peer);
+                self.sync.sessions_mut().on_peer_down(cx, store, peer);
                 self.coordinator.hint_writes_for(cx, store, peer);
             }
             if after.is_some() {
@@ -453,76 +365,22 @@ impl Shard {
         let Self { cx, store, .. } = self;
         if previous.layouts.freshness != cx.view.layouts.freshness {
             // A replica without other owners only waits for the layout to be confirmed as current.
-            self.sessions.complete_bootstraps(cx, store, &self.rebalance);
+            self.sync.complete_bootstraps(cx, store);
         }
-        self.actor_gc.check_epoch(cx, store);
+        self.sync.actor_gc_mut().check_epoch(cx, store);
         cx.timers.set(cx.now.time, Timer::Handoff);
     }
 
-    /// Reacts to a new layout revision. The clocks of gained and lost partitions are reset first, so that the resets
-    /// precede in the log every write that is acknowledged under the new layout.
+    /// Reacts to a new layout revision.
     fn apply_layouts(&mut self) {
-        if !self.rebalance.start_revision(&self.cx, &mut self.store) {
+        let Self { cx, store, .. } = self;
+        if !self.sync.apply_layouts(cx, store, &mut self.coordinator) {
             return;
         }
-        for partition in self.cx.shard_partitions() {
-            let Self { cx, store, .. } = self;
-            match self.rebalance.transition(cx, store, partition) {
-                Transition::None => {}
-                Transition::Reset => self.restart_bootstrap(partition, RestartCause::StaleClock),
-                Transition::Bootstrap => self.restart_bootstrap(partition, RestartCause::Gained),
-                Transition::Release => {
-                    self.sessions.abort_partition(cx, store, partition);
-                    if !store.replica(partition).pending_clock().is_empty() {
-                        self.restart_bootstrap(partition, RestartCause::StaleClock);
-                    }
-                }
-            }
-        }
-        let Self { cx, store, .. } = self;
         self.coordinator.forget_ended_layouts(cx);
         self.handoff.on_layout_change(cx, store);
         cx.timers.set(cx.now.time, AntiEntropyTimer::Bootstrap);
         cx.timers.set(cx.now.time, Timer::Rebalance);
-    }
-
-    /// Makes a replica incomplete, so that it bootstraps if this node owns it. Its keys and its dot counter are kept.
-    fn restart_bootstrap(&mut self, partition: PartitionId, cause: RestartCause) {
-        let Self { cx, store, .. } = self;
-        self.sessions.restart_bootstrap(cx, store, partition, cause);
-        if cause == RestartCause::Gained {
-            return;
-        }
-        self.rebalance.on_clock_reset(partition);
-        self.coordinator.on_clock_reset(cx, partition);
-        if cause == RestartCause::Rollback {
-            store.mark_restored(cx, partition);
-        } else {
-            store.reset_clock(cx, partition);
-        }
-    }
-
-    /// Makes all replicas bootstrap as after a restore (rollback rule).
-    fn on_rollback(&mut self) {
-        for partition in self.cx.owned_partitions() {
-            self.restart_bootstrap(partition, RestartCause::Rollback);
-        }
-        Resync::discard_votes(&mut self.cx, &mut self.store);
-    }
-
-    /// Aborts the sessions in which this node pulls. Peers that pull from it abort theirs when a response carries the
-    /// new actor (anti-entropy commit rule).
-    fn on_actor_rotated(&mut self, actor: Actor) {
-        self.store.rotate_actor(&mut self.cx, actor);
-        self.sessions.abort_all(&mut self.cx, &mut self.store);
-        self.reset_corrupt_partitions();
-    }
-
-    /// Clears the clocks of partitions that have lost records, so that they bootstrap from the other replicas.
-    fn reset_corrupt_partitions(&mut self) {
-        for partition in self.store.partitions_to_reset() {
-            self.restart_bootstrap(partition, RestartCause::Corruption);
-        }
     }
 
     /// Returns the current actor and its successor, if the actor is in the wrong GC epoch. A node that may have missed
@@ -531,7 +389,7 @@ impl Shard {
         let actor = self.cx.me.actor;
         let view = &self.cx.view;
         let epoch = if view.may_have_missed_epochs() { MAX_EPOCH } else { view.layouts.newest().epoch };
-        let outdated = actor.epoch() < epoch || (actor.is_provisional() && self.actor_gc.knows_current_epoch());
+        let outdated = actor.epoch() < epoch || (actor.is_provisional() && self.sync.knows_current_epoch());
         if !outdated || self.store.awaits_rotation() {
             return None;
         }
@@ -558,12 +416,12 @@ impl Shard {
     }
 
     pub(super) fn transfers(&self) -> &TransferProgress {
-        self.sessions.transfers()
+        self.sync.sessions().transfers()
     }
 
     /// Estimates the progress of bootstrap, given the result of [`Shard::bootstrapping`].
     pub(super) fn bootstrap_progress(&mut self, bootstrapping: &[PartitionId]) -> BootstrapProgress {
-        self.sessions.bootstrap_progress(bootstrapping)
+        self.sync.sessions_mut().bootstrap_progress(bootstrapping)
     }
 
     /// Returns the owned partitions that do not count toward read quorums yet.
@@ -596,6 +454,6 @@ impl Shard {
         self.coordinator.open_commands() == 0
             && self.cx.traces.is_empty()
             && self.store.loads().is_idle()
-            && self.source.is_idle()
+            && self.sync.is_idle()
     }
 }
