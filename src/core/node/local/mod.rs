@@ -4,6 +4,7 @@
 //! returns the result with that tag, and the shard routes it. An operation that can be served from memory returns its
 //! result directly.
 
+mod appends;
 mod commit;
 mod hash_range;
 mod hint;
@@ -31,8 +32,9 @@ pub(crate) use restore_check::RestoredClock;
 
 use crate::control::{LayoutFreshness, Ownership, StoreCheck};
 use crate::large::Entry;
-use crate::node::context::{Context, Effect, NodeEvent};
+use crate::node::context::{Context, NodeEvent};
 use crate::replication::{ClockReport, NewContent, WriteId};
+use appends::Appends;
 use dunlin_model::base::limits::{MAX_OBJECT_BYTES, MAX_WAITING_PER_KEY};
 use dunlin_model::base::{Key, NodeId};
 use dunlin_model::causal::{Actor, Dot, DotSet, Filled, bytes_of_all, is_deleted};
@@ -46,7 +48,7 @@ use loads::Loads;
 use replicas::Replicas;
 use restore_check::RestoreCheck;
 use smallvec::SmallVec;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::hint::black_box;
 use std::sync::Arc;
 
@@ -58,8 +60,7 @@ const MAX_PREFETCHED_KEYS: usize = 64;
 pub(crate) struct LocalStore {
     replicas: Replicas,
     hints: HintTable,
-    /// Appends in flight, oldest first. The driver completes them in this order.
-    appends: VecDeque<Append>,
+    appends: Appends,
     loads: Loads,
     full_syncs: FullSyncRanges,
     restore_check: RestoreCheck,
@@ -68,20 +69,13 @@ pub(crate) struct LocalStore {
     awaits_rotation: bool,
 }
 
-#[derive(Debug)]
-struct Append {
-    id: u64,
-    record: Record,
-    completion: Completion,
-}
-
 impl LocalStore {
     /// Creates an empty store. The caller then adds this shard's part of `recovered`.
     pub(crate) fn new(readable: ReadablePartitions, hint_budget: HintBudget, recovered: &Recovered) -> Self {
         Self {
             replicas: Replicas::new(readable, recovered),
             hints: HintTable::new(hint_budget),
-            appends: VecDeque::new(),
+            appends: Appends::default(),
             loads: Loads::default(),
             full_syncs: FullSyncRanges::default(),
             restore_check: RestoreCheck::new(recovered),
@@ -422,14 +416,8 @@ impl LocalStore {
         previous: PreviousEntry,
         completion: Completion,
     ) {
-        let id = cx.next_id();
         self.replicas.get_or_create(partition).append(&body, previous);
-        if let Body::Hint(hint) = &body {
-            self.hints.append(id, hint);
-        }
-        let record = Record { partition, body };
-        self.appends.push_back(Append { id, record: record.clone(), completion });
-        cx.push(Effect::Append { shard: cx.me.shard, id, record });
+        self.appends.start(cx, &mut self.hints, Record { partition, body }, completion);
     }
 
     /// Makes a durable record visible to readers. Returns `None` if the append was already failed along with an earlier
@@ -441,67 +429,23 @@ impl LocalStore {
         location: RecordLocation,
         sequence: Sequence,
     ) -> Option<Commit> {
-        if self.appends.front()?.id != id {
-            return None;
-        }
-        let Append { record, completion, .. } = self.appends.pop_front()?;
-        let partition = record.partition;
-        let replica = self.replicas.get_or_create(partition);
-        let data_hash = replica.table().hash;
-        replica.commit(cx, &record, location);
-        let changes_data = replica.table().hash != data_hash;
-        let change = match record.body {
-            Body::Object { key, object, .. } if object.versions.is_empty() && changes_data => Change::Deleted { key },
-            Body::Object { key, object, .. } => Change::Stored { key, object },
-            Body::Hint(hint) => {
-                self.hints.commit(id, sequence, partition, hint, location);
-                Change::HintAdded { hint: sequence }
-            }
-            Body::HintDone { hint, target } => {
-                if self.hints.remove_target(hint, target) {
-                    Change::HintDelivered { hint, target }
-                } else {
-                    Change::Metadata
-                }
-            }
-            Body::Complete => {
-                cx.emit(NodeEvent::PartitionCompleted);
-                Change::Metadata
-            }
-            Body::Reset { .. } => {
-                cx.emit(NodeEvent::PartitionReset);
-                Change::Metadata
-            }
-            Body::Drop => {
-                cx.emit(NodeEvent::PartitionDropped);
-                Change::Metadata
-            }
-            Body::Join { .. } | Body::Abort { .. } | Body::Vote(_) => Change::Metadata,
-        };
-        Some(Commit { partition, change, completion, changes_data })
+        self.appends.commit(cx, &mut self.replicas, &mut self.hints, id, location, sequence)
     }
 
     /// Fails an append and all later ones, and rolls the pending state back to the durable state (failed-append rule).
     /// Returns the failed appends, or `None` if `id` was already failed.
     pub(crate) fn on_append_failed(&mut self, cx: &mut Context, id: u64) -> Option<Vec<(Record, Completion)>> {
-        let at = self.appends.iter().position(|append| append.id == id)?;
-        cx.emit(NodeEvent::AppendFailed);
-        for replica in self.replicas.values_mut().filter(|replica| !replica.is_settled()) {
-            replica.roll_back(cx.me.actor);
-        }
-        self.hints.roll_back();
-        // The driver completes appends in order, so none before `at` is still in flight.
-        Some(self.appends.drain(..).skip(at).map(|append| (append.record, append.completion)).collect())
+        self.appends.fail(cx, &mut self.replicas, &mut self.hints, id)
     }
 
     /// Returns the id of the oldest append in flight.
     pub(crate) fn oldest_append(&self) -> Option<u64> {
-        self.appends.front().map(|append| append.id)
+        self.appends.oldest()
     }
 
     /// Iterates over the appends in flight, oldest first, yielding the key of each one that has a key.
     pub(crate) fn appended_keys(&self) -> impl Iterator<Item = Option<&Key>> {
-        self.appends.iter().map(|append| append.record.body.slot_key())
+        self.appends.keys()
     }
 
     /// Appends the record that clears a partition's clock (clock-reset rule). The dots of surviving versions re-enter
