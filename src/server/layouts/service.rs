@@ -1,25 +1,23 @@
 //! The admin service for layout changes: staging, planning and applying them.
 
+use super::change_resolver::{ChangeResolver, layout_node};
 use super::checks::{
     Force, Obstacle, check_majority, check_new_nodes, check_quorums, check_replicas, check_space, check_still_down,
     find_blocking_nodes,
 };
+use super::error::LayoutServiceError;
 use super::staged_file::{StagedFile, dead_node};
 use super::transfer_estimate::TransferEstimate;
-use dunlin_api::{Applied, Blocked, ChangeRequest, ClusterStatus, LayoutReport, NodeProgress, ShardRequest, Upgraded};
+use dunlin_api::{Applied, ChangeRequest, ClusterStatus, LayoutReport, NodeProgress, Upgraded};
 use dunlin_core::control::{ApplyError, TransferMode, UpgradeError, upgrade_target};
-use dunlin_core::membership::Identity;
 use dunlin_core::replication::{LayoutTracker, Quorum};
 use dunlin_host::data_dir::DataDir;
-use dunlin_host::process::error::ServeError;
 use dunlin_host::process::wall_clock::system_wall_clock;
 use dunlin_host::settings::Settings;
 use dunlin_model::base::NodeId;
 use dunlin_model::policy::{AfterRemoval, PeerRules};
 use dunlin_model::register::revision_at;
-use dunlin_model::ring::{
-    ALL_COPIES, Change, ChangeError, ChangePlan, Departure, Estimates, Layout, LayoutNode, ReplicaGroup, StagedChanges,
-};
+use dunlin_model::ring::{ALL_COPIES, Change, ChangePlan, Estimates, Layout, LayoutNode, StagedChanges};
 use dunlin_runtime::cluster::control_handle::ControlHandle;
 use dunlin_runtime::cluster::reports::ReportExchange;
 use dunlin_runtime::cluster::snapshot::ClusterSnapshot;
@@ -53,78 +51,6 @@ pub(crate) struct LayoutService {
     /// The default R and W.
     quorums: [Quorum; 2],
     staged: Arc<StagedFile>,
-}
-
-/// The reason that a layout request failed.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum LayoutServiceError {
-    /// No node has the given name or id.
-    #[error("unknown node {name:?}; candidates: {known}")]
-    Unknown {
-        /// The name or id in the request.
-        name: String,
-        /// The valid names, separated by commas.
-        known: String,
-    },
-    /// The request declares the node that handles it dead.
-    #[error(
-        "{0:?} is handling this request, so it is not dead; let it leave normally, or send the request to another \
-     node"
-    )]
-    Alive(String),
-    /// The change is invalid.
-    #[error(transparent)]
-    Change(#[from] ChangeError),
-    #[error("{0:?} was removed or declared dead, and is revoked; join a new node, or run `dunlin cluster readmit`")]
-    Revoked(String),
-    /// The change could not finish.
-    #[error(transparent)]
-    Obstacle(#[from] Obstacle),
-    /// The cluster version cannot be raised.
-    #[error(transparent)]
-    Upgrade(#[from] UpgradeError),
-    /// The cluster version was raised, but not all nodes have confirmed it.
-    #[error(
-        "the cluster version was raised, but some nodes have not confirmed it yet. They adopt it when they are up with \
-         the new binary; `dunlin cluster layout` shows them"
-    )]
-    UpgradeUnconfirmed,
-    /// An earlier change is in the way, and waits for nodes that are down.
-    #[error("nothing was changed, because the previous layout change is still in progress. It is {0}")]
-    Blocked(Blocked),
-    /// The change was committed, but a node has failed since.
-    #[error("the change was committed, but its completion is {0}. Then repeat the request")]
-    Unfinished(Blocked),
-    /// The change could not be committed.
-    #[error(transparent)]
-    Apply(#[from] ApplyError),
-    /// The node cannot save its layouts, so the request was not attempted.
-    #[error("this node cannot save the layouts ({0}); nothing was changed, try another node")]
-    DiskFull(String),
-    /// The staged changes cannot be saved.
-    #[error("this node cannot save the staged changes ({0}); nothing was changed, try another node")]
-    Staging(String),
-    /// The disk became full while the request was in progress.
-    #[error(
-        "this node has no disk space to save the layouts; the request may still take effect once it has. Check the \
-     layout on another node"
-    )]
-    Stalled,
-    /// The node began to shut down while the request was in progress.
-    #[error("this node is shutting down, and the request may still take effect; check the layout on another node")]
-    Interrupted,
-    /// The node is shutting down.
-    #[error("this node is shutting down; try another node")]
-    ShuttingDown,
-}
-
-impl From<ServeError> for LayoutServiceError {
-    fn from(error: ServeError) -> Self {
-        match error {
-            ServeError::Exhausted(why) => LayoutServiceError::DiskFull(why),
-            other => LayoutServiceError::Staging(other.to_string()),
-        }
-    }
 }
 
 impl LayoutService {
@@ -168,7 +94,7 @@ impl LayoutService {
     pub(crate) async fn stage(&self, request: &ChangeRequest) -> Result<(), LayoutServiceError> {
         let members = self.members();
         let layout = &with_current_addresses(&members);
-        let change = change_of(&members, layout, request)?;
+        let change = ChangeResolver::new(&members, layout).change_of(request)?;
         if let Some(node) = dead_node(&change)
             && node == members.view.me
         {
@@ -458,77 +384,6 @@ fn progress(members: &ClusterSnapshot, node: NodeId, tracker: &LayoutTracker) ->
     NodeProgress { name: known.unwrap_or_else(|| node.to_string()), acknowledged, synced, sync_acknowledged, up }
 }
 
-fn change_of(
-    members: &ClusterSnapshot,
-    layout: &Layout,
-    request: &ChangeRequest,
-) -> Result<Change, LayoutServiceError> {
-    let declared = |dead: bool| if dead { Departure::Dead } else { Departure::Alive };
-    Ok(match request {
-        ChangeRequest::Join { node, zone, capacity } => {
-            let mut node = unassigned_member(members, layout, node)?;
-            node.zone = zone.clone().unwrap_or(node.zone);
-            node.capacity = capacity.unwrap_or(node.capacity);
-            Change::Join { node }
-        }
-        ChangeRequest::Leave { node, dead } => {
-            let leaving = if *dead { leaving(members, node) } else { None };
-            Change::Leave { node: leaving.map_or_else(|| owner(layout, node), Ok)?, declared: declared(*dead) }
-        }
-        ChangeRequest::Replace { node, by, dead } => {
-            let old = owner(layout, node)?;
-            let new = unassigned_member(members, layout, by)?;
-            Change::Replace { old, new, declared: declared(*dead) }
-        }
-        ChangeRequest::Weight { node, capacity } => Change::Weight { node: owner(layout, node)?, capacity: *capacity },
-        ChangeRequest::Zone { node, zone } => Change::Zone { node: owner(layout, node)?, zone: zone.clone() },
-        ChangeRequest::Replicas { replicas } => Change::Replicas(*replicas),
-        ChangeRequest::Shards { shards } => shards_change(members, layout, shards)?,
-    })
-}
-
-fn shards_change(
-    members: &ClusterSnapshot,
-    layout: &Layout,
-    shards: &[ShardRequest],
-) -> Result<Change, LayoutServiceError> {
-    let mut groups = Vec::new();
-    let mut joining = Vec::new();
-    for shard in shards {
-        let mut nodes = Vec::new();
-        for name in &shard.nodes {
-            if let Ok(id) = owner(layout, name) {
-                nodes.push(id);
-                continue;
-            }
-            let node = unassigned_member(members, layout, name)?;
-            nodes.push(node.id);
-            // A gateway advertises capacity 0. Capacities do not affect static shards.
-            joining.push(LayoutNode { capacity: node.capacity.max(1), ..node });
-        }
-        groups.push(ReplicaGroup { name: shard.name.clone(), index: shard.idx, nodes });
-    }
-    Ok(Change::Shards { groups, joining })
-}
-
-/// Finds a node that an unfinished change has removed and is still waiting for.
-fn leaving(members: &ClusterSnapshot, name: &str) -> Option<NodeId> {
-    let layouts = &members.view.layouts;
-    let older = layouts.versions.iter().flat_map(|layout| &layout.nodes);
-    let mut gone = older.filter(|node| layouts.newest().node(node.id).is_none());
-    gone.find(|node| node.name == name || Some(node.id) == name.parse().ok()).map(|node| node.id)
-}
-
-/// Finds a node of the layout by name or id.
-fn owner(layout: &Layout, name: &str) -> Result<NodeId, LayoutServiceError> {
-    let found = layout.node_named(name).or_else(|| name.parse().ok().and_then(|id| layout.node(id)));
-    found.map(|node| node.id).ok_or_else(|| {
-        let mut known: Vec<&str> = layout.nodes.iter().map(|node| node.name.as_str()).collect();
-        known.sort_unstable();
-        LayoutServiceError::Unknown { name: name.into(), known: known.join(", ") }
-    })
-}
-
 /// Returns the newest layout with the addresses that its nodes advertise now, so that a new node can take an address
 /// that another node has left.
 fn with_current_addresses(members: &ClusterSnapshot) -> Layout {
@@ -552,40 +407,6 @@ fn waiting_nodes(members: &ClusterSnapshot) -> Vec<LayoutNode> {
     nodes.retain(|node| !revoked.contains_key(&node.id));
     nodes.sort_by(|one, other| one.name.cmp(&other.name));
     nodes
-}
-
-/// Finds a member by name or id, preferring reachable members outside the layout, and returns its advertised identity.
-fn unassigned_member(members: &ClusterSnapshot, layout: &Layout, name: &str) -> Result<LayoutNode, LayoutServiceError> {
-    let id = name.parse::<NodeId>().ok();
-    let mut all: Vec<_> = members.members.values().collect();
-    let revoked = PeerRules::of(&members.policies).revoked;
-    all.sort_by_key(|member| (revoked.contains_key(&member.identity.node), !member.state.is_reachable()));
-    let all: Vec<&Identity> = all.into_iter().map(|member| &*member.identity).collect();
-    let fits = |identity: &Identity| identity.name == name || Some(identity.node) == id;
-    let outside: Vec<&Identity> = all.iter().copied().filter(|identity| layout.node(identity.node).is_none()).collect();
-    // A node that is already in the layout is accepted here, so that staging can report a specific error.
-    let found = outside.iter().chain(&all).copied().find(|identity| fits(identity));
-    let identity = found.ok_or_else(|| {
-        let known: Vec<&str> = outside.iter().map(|identity| identity.name.as_str()).collect();
-        let known =
-            if known.is_empty() { "none (every known node is already in the layout)".into() } else { known.join(", ") };
-        LayoutServiceError::Unknown { name: name.into(), known }
-    })?;
-    if revoked.contains_key(&identity.node) {
-        return Err(LayoutServiceError::Revoked(name.into()));
-    }
-    Ok(layout_node(identity))
-}
-
-fn layout_node(identity: &Identity) -> LayoutNode {
-    LayoutNode {
-        id: identity.node,
-        name: identity.name.clone(),
-        zone: identity.zone.clone(),
-        capacity: identity.capacity,
-        address: identity.peer_address.clone(),
-        membership_address: identity.membership_address.clone(),
-    }
 }
 
 #[cfg(test)]

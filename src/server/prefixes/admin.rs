@@ -2,7 +2,8 @@
 
 use super::error::PrefixAdminError;
 use super::switch::Switch;
-use crate::layouts::service::{LayoutServiceError, unless_disk_full};
+use crate::layouts::error::LayoutServiceError;
+use crate::layouts::service::unless_disk_full;
 use bytes::Bytes;
 use dunlin_api::{Blocked, Consistency};
 use dunlin_core::control::{ApplyError, View};

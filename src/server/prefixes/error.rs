@@ -1,6 +1,6 @@
 //! Errors of the administration of strong keys, counters and partition keys.
 
-use crate::layouts::service::LayoutServiceError;
+use crate::layouts::error::LayoutServiceError;
 use dunlin_api::Blocked;
 use dunlin_model::base::KeyPrefix;
 use dunlin_model::policy::PolicyError;

@@ -2,7 +2,8 @@
 
 use crate::join::{InviteError, JoinServer};
 use crate::layouts::checks::{Force, Obstacle};
-use crate::layouts::service::{LayoutService, LayoutServiceError};
+use crate::layouts::error::LayoutServiceError;
+use crate::layouts::service::LayoutService;
 use dunlin_api::{
     Applied, ChangeRequest, Code, LayoutReport, NewTicket, Role, Staged, TicketRequest, Transfers, Upgraded,
 };
