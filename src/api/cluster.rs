@@ -126,7 +126,7 @@ pub struct NodeReport {
     pub live_layouts: usize,
     /// The partitions that the node is still bootstrapping.
     pub partitions_bootstrapping: Vec<u32>,
-    /// The share of the bootstrap that is done, from 0 to 99, or null if there is none.
+    /// The fraction of the bootstrap that is done, from 0 to 99, or null if there is none.
     #[schema(required)]
     pub bootstrap_percent: Option<u64>,
     /// The number of the node's partitions in which it does not vote on strong keys.

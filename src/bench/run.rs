@@ -67,7 +67,7 @@ impl Run {
     pub(super) async fn stage(&mut self, stage: &Stage) -> Result<(), BenchError> {
         let pace = match stage.pace {
             StagePace::Fixed(pace) => pace,
-            StagePace::ShareOfPeak(share) => Pace::Open { per_second: (self.peak * share).max(1.0) },
+            StagePace::FractionOfPeak(fraction) => Pace::Open { per_second: (self.peak * fraction).max(1.0) },
         };
         let state = Rc::new(StageState {
             load: self.load.clone(),

@@ -29,7 +29,7 @@ const DEFAULT_URLS: [&str; 3] = ["http://127.0.0.1:8101", "http://127.0.0.1:8102
 const MAX_CONNECTIONS: u64 = 20_000;
 
 /// Fractions of the peak throughput at which `--knee` measures latency.
-const KNEE_SHARES: [f64; 6] = [0.25, 0.5, 0.6, 0.7, 0.8, 0.9];
+const KNEE_FRACTIONS: [f64; 6] = [0.25, 0.5, 0.6, 0.7, 0.8, 0.9];
 
 /// Flags whose values must not appear in a report.
 const SECRET_FLAGS: [&str; 2] = ["--token", "--user"];
@@ -269,9 +269,9 @@ impl Bench {
             stages.push(stage(format!("{name} at {per_second}"), pace, self.duration, StageRole::Measure));
         }
         if self.knee {
-            let shares = KNEE_SHARES.iter().map(|share| (*share, StagePace::ShareOfPeak(*share)));
-            let shares = shares.map(|(share, pace)| (format!("{name} at {:.0} %", share * 100.0), pace));
-            stages.extend(shares.map(|(name, pace)| stage(name, pace, self.duration, StageRole::Measure)));
+            let fractions = KNEE_FRACTIONS.iter().map(|fraction| (*fraction, StagePace::FractionOfPeak(*fraction)));
+            let fractions = fractions.map(|(fraction, pace)| (format!("{name} at {:.0} %", fraction * 100.0), pace));
+            stages.extend(fractions.map(|(name, pace)| stage(name, pace, self.duration, StageRole::Measure)));
         }
         stages
     }

@@ -456,7 +456,7 @@ mod tests {
     /// Runs two compactions. Starting the second deletes the input files of the first.
     fn compact(store: &mut Opened<MemoryDisk>) {
         for seed in [1, 2] {
-            let mut compaction = store.log.begin_compaction(CompactionOptions { seed, lowest_live_share: 0.99 });
+            let mut compaction = store.log.begin_compaction(CompactionOptions { seed, lowest_live_fraction: 0.99 });
             loop {
                 match compaction.step(1 << 20, &mut |records| vec![true; records.len()]).unwrap() {
                     Progress::More => {}

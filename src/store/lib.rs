@@ -43,7 +43,8 @@ pub use backup::{BackupError, BackupSummary, Linked, back_up};
 pub use cipher::{ArchiveCipher, Encryption, SecretKey};
 pub use codec::{CodecOptions, Compression, CompressionChoice, CompressionRules, PackedRecord};
 pub use compaction::{
-    Compaction, CompactionError, CompactionOptions, DEFAULT_LIVE_SHARE, MAX_COMPACTION_KEY_FILES, Progress, RecordRef,
+    Compaction, CompactionError, CompactionOptions, DEFAULT_LIVE_FRACTION, MAX_COMPACTION_KEY_FILES, Progress,
+    RecordRef,
 };
 pub use disk::reserve::{DiskSpace, Reserve};
 pub use disk::{Disk, DiskError, DiskErrorKind, FileName};

@@ -28,7 +28,7 @@ pub enum Fault {
     ClockJump,
     /// A disk is temporarily full.
     DiskFull,
-    /// A share of a disk's reads temporarily fails.
+    /// A fraction of a disk's reads temporarily fails.
     ReadErrors,
     /// A disk temporarily has high latency.
     SlowDisk,

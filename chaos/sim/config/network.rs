@@ -7,13 +7,13 @@ use std::time::Duration;
 /// The network faults that apply throughout the safety phase.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct NetworkFaults {
-    /// Share of the messages that are lost.
+    /// Fraction of the messages that are lost.
     pub loss: f64,
-    /// Share of the messages that are delivered twice.
+    /// Fraction of the messages that are delivered twice.
     pub duplication: f64,
-    /// Share of the messages that are delivered again much later.
+    /// Fraction of the messages that are delivered again much later.
     pub replay: f64,
-    /// Share of the messages that are delayed by up to [`MAX_DELAY`].
+    /// Fraction of the messages that are delayed by up to [`MAX_DELAY`].
     pub tail: f64,
     /// The maximum delay of the other messages.
     pub delay: Duration,

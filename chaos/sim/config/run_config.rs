@@ -48,7 +48,7 @@ pub struct StrongWorkload {
     pub clients: usize,
     /// The total number of requests.
     pub operations: usize,
-    /// Share of the jobs that are transactions.
+    /// Fraction of the jobs that are transactions.
     pub transactions: f64,
 }
 
@@ -103,17 +103,17 @@ pub struct RunConfig {
     pub think_time: Duration,
     /// Whether every write is a compare-and-set with the newest token that any client has for the key.
     pub racing: bool,
-    /// Share of the requests that use strict quorums.
+    /// Fraction of the requests that use strict quorums.
     pub strict: f64,
-    /// Share of the writes that have no token.
+    /// Fraction of the writes that have no token.
     pub plain: f64,
-    /// Share of the writes that are deletes.
+    /// Fraction of the writes that are deletes.
     pub deletes: f64,
-    /// Share of the puts that have a TTL.
+    /// Fraction of the puts that have a TTL.
     pub expiring: f64,
-    /// Share of the single-key requests that are reads.
+    /// Fraction of the single-key requests that are reads.
     pub reads: f64,
-    /// Share of the requests that list keys.
+    /// Fraction of the requests that list keys.
     pub listings: f64,
     /// The number of watchers.
     pub watchers: usize,
@@ -121,11 +121,11 @@ pub struct RunConfig {
     pub watched_prefixes: &'static [&'static str],
     /// Whether the namespaces of all workloads have partition keys from the start.
     pub partition_keys: bool,
-    /// Share of the quorums that are drawn at random instead of being a majority.
+    /// Fraction of the quorums that are drawn at random instead of being a majority.
     pub other_quorums: f64,
     /// The number of zones, among which the nodes are divided evenly.
     pub zones: usize,
-    /// The share of requests that use local quorums for both R and W, if there are several zones.
+    /// The fraction of requests that use local quorums for both R and W, if there are several zones.
     pub local_quorums: f64,
     /// The maximum padding of a value in bytes.
     pub padding: usize,
@@ -526,8 +526,8 @@ impl RunConfig {
 
     /// Draws a probability, which is zero in one run out of ten, and enables each class of faults with it.
     fn draw_faults(random: &mut Random) -> BTreeSet<Fault> {
-        let share = pick(random, &[0.0, 0.1, 0.2, 0.2, 0.3, 0.3, 0.4, 0.4, 0.6, 0.8]);
-        Fault::ALL.into_iter().filter(|_| random.chance(share)).collect()
+        let fraction = pick(random, &[0.0, 0.1, 0.2, 0.2, 0.3, 0.3, 0.4, 0.4, 0.6, 0.8]);
+        Fault::ALL.into_iter().filter(|_| random.chance(fraction)).collect()
     }
 
     /// Returns the configuration of the core for this run.

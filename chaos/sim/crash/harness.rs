@@ -31,8 +31,8 @@ pub struct StoreHarness {
     pub jobs: JobRunner,
     finder: KeyFinder<SimDisk>,
     seed: u64,
-    /// The live share below which segments are compacted.
-    pub lowest_live_share: f64,
+    /// The live fraction below which segments are compacted.
+    pub lowest_live_fraction: f64,
     /// The number of completed compactions.
     pub retired: usize,
 }
@@ -79,7 +79,7 @@ impl StoreHarness {
         let stage = Stage::Idle;
         let jobs = JobRunner::new(JobSchedule::Immediate);
         let finder = KeyFinder::new(disk.clone(), store.reader.clone());
-        Ok(StoreHarness { store, finder, tables, slots, stage, jobs, seed: 0, lowest_live_share: 0.9, retired: 0 })
+        Ok(StoreHarness { store, finder, tables, slots, stage, jobs, seed: 0, lowest_live_fraction: 0.9, retired: 0 })
     }
 
     /// Runs the background work that is due after a batch.
@@ -133,7 +133,7 @@ impl StoreHarness {
         self.stage = match std::mem::replace(&mut self.stage, Stage::Idle) {
             Stage::Idle => {
                 self.seed += 1;
-                let options = CompactionOptions { seed: self.seed, lowest_live_share: self.lowest_live_share };
+                let options = CompactionOptions { seed: self.seed, lowest_live_fraction: self.lowest_live_fraction };
                 Stage::Stepping(self.store.log.begin_compaction(options))
             }
             Stage::Stepping(mut compaction) => {

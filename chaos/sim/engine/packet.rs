@@ -105,7 +105,7 @@ pub(crate) fn fingerprint(message: &Message) -> u64 {
         Message::Report(_) | Message::HintCheck(_) => [0; 4],
         Message::ReadAnnouncement(read) => [read.0, 0, 0, 0],
         Message::ReplicateChosen(stamp, write) => [stamp.round, write.key.hash64(), 0, 0],
-        Message::PermitRequest { request, .. } | Message::PermitGrant { request, .. } => [*request, 0, 0, 0],
+        Message::ConsentRequest { request, .. } | Message::ConsentGrant { request, .. } => [*request, 0, 0, 0],
         Message::BulkProgress => [0; 4],
         Message::LatencyQuery { request, period_ms } => [*request, *period_ms, 0, 0],
         Message::LatencyResponse { request, load } => [*request, load.per_second, load.tail_us, 0],

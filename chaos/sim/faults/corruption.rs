@@ -4,10 +4,10 @@ use super::disk_loss::{MAX_DISK_LOSSES, may_lose_disk};
 use crate::engine::{Event, Stream};
 use crate::world::World;
 
-/// In runs with scrubbing, the share of corruption that hits a running node.
+/// In runs with scrubbing, the fraction of corruption that hits a running node.
 const WHILE_RUNNING: f64 = 0.7;
 
-/// In runs with scrubbing, the share of restarts after corruption in which recovery verifies every record.
+/// In runs with scrubbing, the fraction of restarts after corruption in which recovery verifies every record.
 const VERIFIED_RESTARTS: f64 = 0.3;
 
 /// Corrupts files of `node`. Returns `false` if nothing was corrupted.

@@ -10,7 +10,7 @@ use dunlin_model::base::NodeId;
 use dunlin_model::ring::{Layout, LayoutNode};
 use std::time::Duration;
 
-/// Share of the layout changes that are preceded by a permanent failure.
+/// Fraction of the layout changes that are preceded by a permanent failure.
 const DEATHS: f64 = 0.5;
 
 /// The probability that an operator who finds a dead node in a layout declares it dead.

@@ -11,10 +11,10 @@ use std::time::Duration;
 /// The maximum number of disks lost in one run. Each loss takes time to repair.
 pub(super) const MAX_DISK_LOSSES: usize = 3;
 
-/// Share of the faults that are preceded by a backup. It is low because a backup costs as much as 100 requests.
+/// Fraction of the faults that are preceded by a backup. It is low because a backup costs as much as 100 requests.
 const BACKUPS: f64 = 0.1;
 
-/// In runs with actor GC, the share of disk losses after which the whole cluster is restored from backups.
+/// In runs with actor GC, the fraction of disk losses after which the whole cluster is restored from backups.
 const CLUSTER_RESTORES: f64 = 0.3;
 
 /// The maximum time that an operator needs to restore one node.

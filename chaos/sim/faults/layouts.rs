@@ -9,13 +9,13 @@ use dunlin_model::ring::Layout;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Share of the steps in which an operator also pauses or resumes transfers.
+/// Fraction of the steps in which an operator also pauses or resumes transfers.
 const TRANSFER_MODE_CHANGES: f64 = 0.1;
 
-/// Share of the steps in which two operators propose changes concurrently.
+/// Fraction of the steps in which two operators propose changes concurrently.
 const CONCURRENT_CHANGES: f64 = 0.2;
 
-/// Share of the proposals during a change that revert it.
+/// Fraction of the proposals during a change that revert it.
 const REVERTS: f64 = 0.2;
 
 /// Changes the layout during the safety phase, and handles nodes that fail permanently.

@@ -4,7 +4,7 @@ use crate::config::Detection;
 use crate::engine::{Event, NO_NODE};
 use crate::world::World;
 
-/// Share of the slow-link faults that also reset a connection.
+/// Fraction of the slow-link faults that also reset a connection.
 const CONNECTION_RESETS: f64 = 0.3;
 
 /// Partitions the network for up to 30 seconds.

@@ -5,10 +5,10 @@ use crate::world::World;
 use dunlin_model::base::Time;
 use std::time::Duration;
 
-/// Share of the crashes that hit all nodes at once.
+/// Fraction of the crashes that hit all nodes at once.
 const WHOLE_CLUSTER: f64 = 0.1;
 
-/// In runs with watchers, the share of the process exits that first save the change log, as a clean shutdown does.
+/// In runs with watchers, the fraction of the process exits that first save the change log, as a clean shutdown does.
 const ORDERLY: f64 = 0.5;
 
 /// The maximum number of full restarts in one in-memory run. Each voids the guarantees for all earlier writes.

@@ -10,19 +10,19 @@ use crate::world::World;
 use dunlin_core::replication::Run;
 use dunlin_model::base::Random;
 
-/// Share of the faults that are preceded by a snapshot.
+/// Fraction of the faults that are preceded by a snapshot.
 const SNAPSHOTS: f64 = 0.2;
 
-/// Share of the faults that are preceded by an attempt to revert a disk. Most attempts find the cluster too unhealthy.
+/// Fraction of the faults that are preceded by an attempt to revert a disk. Most attempts find the cluster too unhealthy.
 const ATTEMPTS: f64 = 0.3;
 
-/// Share of the attempts on a node with a snapshot that revert it to the snapshot.
+/// Fraction of the attempts on a node with a snapshot that revert it to the snapshot.
 const ROLLBACKS: f64 = 0.8;
 
-/// Share of the remaining attempts that leave the directory which the node had before its first start.
+/// Fraction of the remaining attempts that leave the directory which the node had before its first start.
 const FIRST_DAY_DIRECTORIES: f64 = 0.3;
 
-/// Share of these faults in which all other nodes crash too, so that only their durable records remain.
+/// Fraction of these faults in which all other nodes crash too, so that only their durable records remain.
 const CLUSTER_CRASHES: f64 = 0.3;
 
 /// Occasionally takes a snapshot of a random node, or reverts the disk of one.

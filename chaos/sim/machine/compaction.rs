@@ -18,7 +18,7 @@ pub(super) const ABANDONED: &str = "compaction: abandoned";
 const BUDGET_BYTES: usize = 2048;
 
 /// A high threshold, so that short runs compact too.
-const LOWEST_LIVE_SHARE: f64 = 0.9;
+const LOWEST_LIVE_FRACTION: f64 = 0.9;
 
 /// The progress of a compaction.
 pub(super) enum CompactionState<D: Disk> {
@@ -35,10 +35,11 @@ pub(super) enum CompactionState<D: Disk> {
 
 impl<D: Disk> CompactionState<D> {
     /// Runs one step.
-    pub(super) fn step(&mut self, log: &mut Log<D>, node: &Node, seed: u64, urgent_share: Option<f64>) -> JobStep {
+    pub(super) fn step(&mut self, log: &mut Log<D>, node: &Node, seed: u64, urgent_fraction: Option<f64>) -> JobStep {
         match std::mem::replace(self, CompactionState::Idle) {
             CompactionState::Idle => {
-                let options = CompactionOptions { seed, lowest_live_share: urgent_share.unwrap_or(LOWEST_LIVE_SHARE) };
+                let options =
+                    CompactionOptions { seed, lowest_live_fraction: urgent_fraction.unwrap_or(LOWEST_LIVE_FRACTION) };
                 *self = CompactionState::Copying(log.begin_compaction(options));
                 JobStep::Progress("compaction: started")
             }

@@ -27,14 +27,14 @@ use std::sync::Arc;
 /// it dominate compaction.
 const POWER_CYCLES_PER_KEY: u64 = 3;
 
-/// Share of the corruption faults that remove a whole file, as a file system repair or an operator error would.
-const SHARE_OF_LOST_FILES: f64 = 0.1;
+/// Fraction of the corruption faults that remove a whole file, as a file system repair or an operator error would.
+const FRACTION_OF_LOST_FILES: f64 = 0.1;
 
 /// The size of a block that a misdirected or lost write affects.
 const BLOCK_BYTES: usize = 512;
 
-/// Share of the corrupt blocks that are zeroed by a lost write, and not overwritten by a misdirected one.
-const SHARE_OF_STALE_BLOCKS: f64 = 0.3;
+/// Fraction of the corrupt blocks that are zeroed by a lost write, and not overwritten by a misdirected one.
+const FRACTION_OF_STALE_BLOCKS: f64 = 0.3;
 
 /// The least reserve. With tiny segments, it must mostly hold manifests, checkpoints and large batches.
 const MIN_RESERVE_BYTES: u64 = 512 << 10;
@@ -52,7 +52,7 @@ pub struct DunlinMachine {
     /// The random actor value of the first boot. It selects which copy of the data keys may be corrupted.
     first_actor: Option<u64>,
     last_boot: Option<BootOptions>,
-    /// Share of the reads that fail. It is shared with the running process.
+    /// Fraction of the reads that fail. It is shared with the running process.
     read_errors: Arc<std::sync::Mutex<f64>>,
 }
 
@@ -135,7 +135,7 @@ impl DunlinMachine {
         }
         let from = fork.below(blocks.len() as u64) as usize;
         let to = fork.below(blocks.len() as u64) as usize;
-        let block = if fork.chance(SHARE_OF_STALE_BLOCKS) { &[0; BLOCK_BYTES] } else { blocks[from] };
+        let block = if fork.chance(FRACTION_OF_STALE_BLOCKS) { &[0; BLOCK_BYTES] } else { blocks[from] };
         block != &contents[to * BLOCK_BYTES..][..BLOCK_BYTES] && self.disk.overwrite(name, to * BLOCK_BYTES, block)
     }
 
@@ -287,7 +287,7 @@ impl Machine for DunlinMachine {
     fn corrupt(&mut self, random: &mut Random) -> bool {
         let names = self.disk.file_names();
         let Some(name) = random.pick(&names) else { return false };
-        if random.clone().fork().fork().chance(SHARE_OF_LOST_FILES) {
+        if random.clone().fork().fork().chance(FRACTION_OF_LOST_FILES) {
             return self.lose_file(name);
         }
         let known = last_record(&self.disk);
@@ -446,8 +446,8 @@ impl Process for DunlinProcess {
         self.merge_files();
         // Log jobs run on their own thread in the runtime, so they interleave with compaction.
         let step = if seed.is_multiple_of(2) { self.log_job.step(&mut self.log) } else { None };
-        let urgent_share = self.reserve.urgent_live_share(&*self.disk, self.space);
-        let step = step.unwrap_or_else(|| self.compaction.step(&mut self.log, &self.node, seed, urgent_share));
+        let urgent_fraction = self.reserve.urgent_live_fraction(&*self.disk, self.space);
+        let step = step.unwrap_or_else(|| self.compaction.step(&mut self.log, &self.node, seed, urgent_fraction));
         if let CompactionState::Copying(compaction) = &mut self.compaction {
             compaction.use_merged_files(self.finder.merged_files());
         }
@@ -487,16 +487,16 @@ impl Process for DunlinProcess {
     }
 
     fn read(&mut self, location: RecordLocation) -> Option<Record> {
-        let share = *self.read_errors.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        if self.random.chance(share) {
+        let fraction = *self.read_errors.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        if self.random.chance(fraction) {
             return None;
         }
         self.reader.read(location).ok()
     }
 
     fn list(&mut self, query: &KeyQuery, partitions: &[PartitionId]) -> Option<KeyPage> {
-        let share = *self.read_errors.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        if self.random.chance(share) {
+        let fraction = *self.read_errors.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        if self.random.chance(fraction) {
             return None;
         }
         let snapshot = self.log.key_snapshot();

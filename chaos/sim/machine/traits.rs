@@ -128,7 +128,7 @@ pub enum Arming {
 pub struct DiskFaults {
     /// The disk has no free space.
     pub full: bool,
-    /// Share of the reads that fail, from 0 to 1.
+    /// Fraction of the reads that fail, from 0 to 1.
     pub read_errors: f64,
     /// The number of modifying calls that succeed before the power fails.
     pub calls_until_power_loss: Option<u64>,

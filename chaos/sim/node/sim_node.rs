@@ -26,7 +26,7 @@ const FAST_SCRUB_STEP: Duration = Duration::from_millis(2);
 /// The mean time between compaction steps on a full disk.
 const URGENT_COMPACTION_STEP: Duration = Duration::from_millis(10);
 
-/// Share of the reads that complete immediately, as if served from the page cache.
+/// Fraction of the reads that complete immediately, as if served from the page cache.
 const CACHED_READS: f64 = 0.7;
 
 /// The state of a node that has failed permanently.

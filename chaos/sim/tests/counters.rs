@@ -4,7 +4,7 @@ use crate::sweep;
 use dunlin_sim::{counter_sizes, partitioned_updates};
 use dunlin_store::Durability;
 
-/// The size of the shares of two rounds of actor GC, which each collect about 19 actors.
+/// The size of the subtotals of two rounds of actor GC, which each collect about 19 actors.
 const MAX_BYTES: usize = 800;
 
 #[test]
@@ -20,7 +20,7 @@ fn counter_size_is_bounded_over_increments_and_restarts() {
     for durability in [Durability::Fsync, Durability::Memory].into_iter().take(sweep::size(1, 2)) {
         let sizes = counter_sizes(durability, sweep::size(55, 1_000)).unwrap();
         println!("{durability:?}: {sizes:?}");
-        // Each of the three shares has two integers that gain a byte.
+        // Each of the three subtotals has two integers that gain a byte.
         assert!(sizes.without_restarts.iter().all(|bytes| *bytes <= sizes.without_restarts[0] + 6));
         assert!(sizes.with_restarts.iter().all(|bytes| *bytes <= MAX_BYTES), "the counter keeps growing");
     }

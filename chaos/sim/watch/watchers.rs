@@ -24,8 +24,8 @@ const WAIT_MS: u64 = 2_000;
 /// The longest pause before a watcher resumes at another node.
 const MAX_RECONNECT_DELAY: Duration = Duration::from_secs(3);
 
-/// Share of the successful calls after which a watcher moves to a random node.
-const SHARE_OF_MOVES: f64 = 0.02;
+/// Fraction of the successful calls after which a watcher moves to a random node.
+const FRACTION_OF_MOVES: f64 = 0.02;
 
 /// The watchers of a run.
 pub(crate) struct Watchers {
@@ -210,7 +210,7 @@ impl Watchers {
         if watcher.has_converged() {
             return;
         }
-        if cx.random().chance(SHARE_OF_MOVES) {
+        if cx.random().chance(FRACTION_OF_MOVES) {
             return Self::schedule_connection(cx, index);
         }
         watcher.idle = Some((node, watch));

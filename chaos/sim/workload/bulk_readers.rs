@@ -29,10 +29,10 @@ const BACKUPS: f64 = 0.04;
 const STRONG_LISTINGS: f64 = 0.08;
 const TRANSACTIONS: f64 = 0.02;
 
-/// The share of listings that search for a value.
+/// The fraction of listings that search for a value.
 const QUERIES: f64 = 0.3;
 
-/// The share of listings that have a lower bound, and of those that have an upper bound.
+/// The fraction of listings that have a lower bound, and of those that have an upper bound.
 const BOUNDS: f64 = 0.3;
 
 type JobFuture = LocalBoxFuture<'static, Result<Observation, JobError>>;

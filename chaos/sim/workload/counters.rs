@@ -21,10 +21,10 @@ use dunlin_model::policy::{Conflicts, Namespace};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Share of the clients' requests that are for counters, in a run that has any.
+/// Fraction of the clients' requests that are for counters, in a run that has any.
 const REQUESTS: f64 = 0.5;
 
-/// Share of those requests that are reads.
+/// Fraction of those requests that are reads.
 const READS: f64 = 0.3;
 
 /// Wall times have whole milliseconds, so a conversion to virtual time can be wrong by this much.
@@ -45,11 +45,11 @@ pub(crate) struct CounterClients {
 struct TrackedCounter {
     key: Key,
     increments: Increments,
-    /// Share of the writes that are deletes.
+    /// Fraction of the writes that are deletes.
     deletes: f64,
-    /// Share of the increments that have a TTL.
+    /// Fraction of the increments that have a TTL.
     expiring: f64,
-    /// Share of the requests that need only one node. They let the replicas diverge, and fallbacks coordinate.
+    /// Fraction of the requests that need only one node. They let the replicas diverge, and fallbacks coordinate.
     single_replica: f64,
     /// The ETag and the increments of the last read, unless the counter has been written since.
     last_read: Option<(u64, WriteSet)>,
@@ -395,7 +395,7 @@ fn check_history(cx: &mut Context, oracle: &Oracle, read: &ObservedRead) {
 
 /// Counts the kinds of stored states that reads have met, for the coverage assertions.
 fn count_state(cx: &mut Context, state: &Filled) {
-    let is_folded = Counter::of(&state.versions).is_some_and(|counter| counter.has_folded_shares());
+    let is_folded = Counter::of(&state.versions).is_some_and(|counter| counter.has_folded_subtotals());
     match (is_folded, state.versions.len() > 1) {
         (true, true) => cx.count("counter: folded and concurrent versions read"),
         (true, false) => cx.count("counter: folded version read"),

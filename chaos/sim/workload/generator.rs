@@ -26,10 +26,10 @@ pub(super) type OnDisks<'a> = &'a dyn Fn(&Key) -> Option<Vec<Outline>>;
 /// The number of recent tokens per key that clients share with each other.
 const SHARED_TOKENS: usize = 6;
 
-/// Share of the writes that are conditional.
+/// Fraction of the writes that are conditional.
 const CONDITIONAL: f64 = 0.05;
 
-/// The same share in a run without faults, which checks that racing conditional writes have one winner.
+/// The same fraction in a run without faults, which checks that racing conditional writes have one winner.
 const CONDITIONAL_WITHOUT_FAULTS: f64 = 0.5;
 
 /// One request out of this many sets `explain`.

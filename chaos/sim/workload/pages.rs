@@ -11,8 +11,8 @@ use std::sync::Arc;
 /// The number of recently written values that listings search for.
 const RECENT_VALUES: usize = 24;
 
-/// The share of listings that search for a value.
-const SHARE_OF_SEARCHES: f64 = 0.4;
+/// The fraction of listings that search for a value.
+const FRACTION_OF_SEARCHES: f64 = 0.4;
 
 /// A listing request in flight.
 #[derive(Debug, Clone)]
@@ -52,7 +52,7 @@ impl Pages {
         options: Options,
     ) -> ListCommand {
         let text = |text: &'static str| Bytes::from_static(text.as_bytes());
-        let is_search = self.random.chance(SHARE_OF_SEARCHES);
+        let is_search = self.random.chance(FRACTION_OF_SEARCHES);
         let value = self.values.get(self.random.below(RECENT_VALUES as u64) as usize).filter(|_| is_search);
         let query = KeyQuery {
             filter: value.map(|value| Arc::new(Filter { value: Some(value.clone()), conditions: Vec::new() })),

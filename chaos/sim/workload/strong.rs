@@ -233,8 +233,8 @@ impl StrongClients {
             }
             let branches =
                 [(0.5, &mut job.then, &mut transaction.then), (0.2, &mut job.otherwise, &mut transaction.otherwise)];
-            for (share, writes, operations) in branches {
-                if may_write && self.random.chance(share) {
+            for (fraction, writes, operations) in branches {
+                if may_write && self.random.chance(fraction) {
                     let (value, content) = self.keys.new_value(&mut self.random);
                     writes.push((key, value));
                     operations.push((self.keys.key(key), content.map_or(KeyOperation::Delete, KeyOperation::Put)));

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 pub(crate) use crate::config::STRONG_PREFIX;
 
-/// Share of the writes that are deletes.
+/// Fraction of the writes that are deletes.
 const DELETES: f64 = 0.15;
 
 /// The longest TTL in milliseconds.
@@ -26,7 +26,7 @@ pub(super) struct StrongKeys {
     count: usize,
     /// Counts the restores of the whole cluster. Clients use new keys after each, because writes may be lost.
     restores: usize,
-    /// Share of the puts that have a TTL.
+    /// Fraction of the puts that have a TTL.
     expiring: f64,
     padding: usize,
     last_value: u64,

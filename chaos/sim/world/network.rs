@@ -13,7 +13,7 @@ const MAX_REPLAY_DELAY: Duration = Duration::from_secs(60);
 const MAX_LINK_STALL: Duration = Duration::from_secs(5);
 
 /// The probability of a ring partition, and of dropping one of the [`EXTRA_KINDS`].
-const EXTRA_SHARE: f64 = 0.2;
+const EXTRA_FRACTION: f64 = 0.2;
 
 /// In a smaller ring, every node would be connected to all others.
 const MIN_RING_NODES: usize = 4;
@@ -24,7 +24,7 @@ const MAX_QUEUE_DELAY: Duration = Duration::from_secs(2);
 /// Decides when each message arrives. Links are directed, and messages may be reordered.
 pub(crate) struct Network {
     random: Random,
-    /// A separate stream for the choices that use [`EXTRA_SHARE`].
+    /// A separate stream for the choices that use [`EXTRA_FRACTION`].
     extra_random: Random,
     faults: NetworkFaults,
     /// Links that drop all messages, as (from, to).
@@ -136,7 +136,7 @@ impl Network {
         let left: BTreeSet<usize> = order[..half.max(1)].iter().copied().collect();
         let sides = |a: usize, b: usize| left.contains(&a) != left.contains(&b);
         let everyone = (0..nodes).flat_map(|a| (0..nodes).map(move |b| (a, b))).filter(|(a, b)| a != b);
-        let in_ring = nodes >= MIN_RING_NODES && self.extra_random.chance(EXTRA_SHARE);
+        let in_ring = nodes >= MIN_RING_NODES && self.extra_random.chance(EXTRA_FRACTION);
         let random = &mut self.random;
         let (name, cut): (_, Vec<(usize, usize)>) = match shape {
             _ if in_ring => ("ring", everyone.filter(|(a, b)| !are_neighbors(&order, *a, *b)).collect()),
@@ -171,7 +171,7 @@ impl Network {
     /// Drops all messages of one random kind until the given time. Returns the kind.
     pub(crate) fn drop_one_kind(&mut self, until: Time) -> &'static str {
         let mut kind = KINDS[self.random.below(KINDS.len() as u64) as usize];
-        if self.extra_random.chance(EXTRA_SHARE) {
+        if self.extra_random.chance(EXTRA_FRACTION) {
             kind = EXTRA_KINDS[self.extra_random.below(EXTRA_KINDS.len() as u64) as usize];
         }
         self.dropped_kind = Some((kind, until));
@@ -223,7 +223,7 @@ const KINDS: [&str; 13] = [
     "nothing",
 ];
 
-/// The kinds that it chooses from with the probability [`EXTRA_SHARE`].
+/// The kinds that it chooses from with the probability [`EXTRA_FRACTION`].
 const EXTRA_KINDS: [&str; 6] = ["list", "list response", "strong", "strong response", "layout", "policy"];
 
 /// Returns the name of a message's kind, for the trace and for [`Network::drop_one_kind`].
@@ -248,7 +248,7 @@ pub(super) fn kind_of(message: &Message) -> &'static str {
         Message::Report(_) => "quota",
         Message::ReadAnnouncement(_) => "read announcement",
         Message::HintCheck(_) => "hint check",
-        Message::PermitRequest { .. } | Message::PermitGrant { .. } => "permit",
+        Message::ConsentRequest { .. } | Message::ConsentGrant { .. } => "consent",
         Message::BulkProgress => "bulk progress",
         Message::LatencyQuery { .. } => "latency query",
         Message::LatencyResponse { .. } => "latency response",

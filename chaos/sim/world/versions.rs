@@ -10,9 +10,9 @@ use dunlin_model::base::VersionRange;
 use std::fmt::Display;
 
 const OLD_BINARY: VersionRange = VersionRange { newest: VersionRange::SUPPORTED.oldest, ..VersionRange::SUPPORTED };
-/// Share of the starts in the safety phase that use the old binary, whether or not the cluster still accepts it.
+/// Fraction of the starts in the safety phase that use the old binary, whether or not the cluster still accepts it.
 const OLD_STARTS: f64 = 0.3;
-/// Share of the polls of a node at which the operator acts.
+/// Fraction of the polls of a node at which the operator acts.
 const OPERATOR_STEPS: f64 = 0.1;
 
 /// Chooses the binary of a starting node. The operator installs the new one if the data directory refuses the old one.

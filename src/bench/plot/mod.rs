@@ -82,7 +82,7 @@ pub struct Axis<'a> {
     /// The end of the axis. A value of 0 is treated as 1.
     pub max: f64,
     /// Positions at which every chart gets a vertical line.
-    pub markers: &'a [f64],
+    pub events: &'a [f64],
 }
 
 impl Rgb {
@@ -125,7 +125,7 @@ impl Axis<'_> {
             let mut chart = chart_builder(area).build_cartesian_2d(0.0..self.end(), 0.0..f64::from(count))?;
             let mut mesh = chart.configure_mesh();
             mesh.disable_mesh().y_labels(0).x_desc(self.label).label_style(FONT).x_label_formatter(&number).draw()?;
-            chart.draw_series(self.marker_lines(0.0, f64::from(count)))?;
+            chart.draw_series(self.event_lines(0.0, f64::from(count)))?;
             for (index, row) in rows.iter().enumerate() {
                 let top = f64::from(count) - index as f64;
                 let (_, y) = chart.backend_coord(&(0.0, top - 0.25));
@@ -154,7 +154,7 @@ impl Axis<'_> {
         let mut mesh = chart.configure_mesh();
         mesh.disable_x_mesh().max_light_lines(0).bold_line_style(BLACK.mix(0.08)).y_labels(6).x_desc(self.label);
         mesh.label_style(FONT).x_label_formatter(&number).y_label_formatter(&number).draw()?;
-        chart.draw_series(self.marker_lines(bottom, top))?;
+        chart.draw_series(self.event_lines(bottom, top))?;
         for series in series {
             let points = series.points.iter().map(|(x, y)| (*x, y.max(bottom)));
             chart.draw_series(LineSeries::new(points, series.color.to_plotters().stroke_width(2)))?;
@@ -162,8 +162,8 @@ impl Axis<'_> {
         Ok(())
     }
 
-    fn marker_lines(&self, bottom: f64, top: f64) -> impl Iterator<Item = PathElement<(f64, f64)>> {
-        self.markers.iter().map(move |x| PathElement::new([(*x, bottom), (*x, top)], BLACK.mix(0.25)))
+    fn event_lines(&self, bottom: f64, top: f64) -> impl Iterator<Item = PathElement<(f64, f64)>> {
+        self.events.iter().map(move |x| PathElement::new([(*x, bottom), (*x, top)], BLACK.mix(0.25)))
     }
 
     fn end(&self) -> f64 {
@@ -226,7 +226,7 @@ mod tests {
 
     #[test]
     fn charts_without_data_are_drawn_and_text_is_escaped() {
-        let axis = Axis { label: "<x>", max: 0.0, markers: &[0.0] };
+        let axis = Axis { label: "<x>", max: 0.0, events: &[0.0] };
         let zeros = [Series { label: "<a>", color: Rgb::BLUE, points: vec![(0.0, 0.0), (1.0, 0.0)] }];
         let span = Span { row: "<row>", label: "<b>", color: Rgb::RED, from: 0.0, to: 0.0 };
         let charts = [

@@ -50,7 +50,7 @@ fn charts(stage: &StageReport) -> String {
         let points = (1_u32..).zip(&stage.each_second).map(|(at, second)| (f64::from(at), value(second)));
         Series { label, color, points: points.collect() }
     };
-    let time = Axis { label: "seconds", max: stage.each_second.len() as f64, markers: &[] };
+    let time = Axis { label: "seconds", max: stage.each_second.len() as f64, events: &[] };
     let requests = [
         per_second("completed", Rgb::BLUE, |second| second.done as f64),
         per_second("failed", Rgb::RED, |second| second.failed as f64),
@@ -64,7 +64,7 @@ fn charts(stage: &StageReport) -> String {
     let nines = |percentile: f64| -(1.0 - percentile / 100.0).max(1e-7).log10();
     let points: Vec<_> = stage.curve.iter().map(|(percentile, us)| (nines(*percentile), us / 1000.0)).collect();
     let max = points.last().map_or(0.0, |(nines, _)| *nines);
-    let percentiles = Axis { label: "nines (1 = p90, 2 = p99, 3 = p99.9)", max, markers: &[] };
+    let percentiles = Axis { label: "nines (1 = p90, 2 = p99, 3 = p99.9)", max, events: &[] };
     let distribution = [Series { label: "all operations", color: Rgb::BLUE, points }];
     format!(
         "<h2>{}: {}, {}</h2>{}{}{}",

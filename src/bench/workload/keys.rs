@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn hot_key_share_matches_the_distribution() {
+    fn hot_key_fraction_matches_the_distribution() {
         assert!(hottest(&drawn(Distribution::Uniform, 1000)) < 0.003);
         // 1 / zeta(1000) is 0.132. Hash collisions between ranks can add a little.
         let zipf = hottest(&drawn(Distribution::Zipf, 1000));
@@ -193,8 +193,8 @@ mod tests {
         let hot = drawn("hot:10:90".parse().unwrap(), 1000);
         let mut counts: Vec<u32> = hot.values().copied().collect();
         counts.sort_unstable_by(|a, b| b.cmp(a));
-        let share = f64::from(counts[..100].iter().sum::<u32>()) / 50_000.0;
-        assert!((0.85..0.95).contains(&share), "{share}");
+        let fraction = f64::from(counts[..100].iter().sum::<u32>()) / 50_000.0;
+        assert!((0.85..0.95).contains(&fraction), "{fraction}");
     }
 
     #[test]

@@ -128,7 +128,7 @@ pub enum StagePace {
     /// A pace that is known in advance.
     Fixed(Pace),
     /// An open loop at this fraction of the throughput of the last measured closed-loop stage.
-    ShareOfPeak(f64),
+    FractionOfPeak(f64),
 }
 
 /// The purpose of a stage.

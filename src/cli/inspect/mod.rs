@@ -181,10 +181,10 @@ fn write_locked(f: &mut fmt::Formatter<'_>, inspection: &Inspection) -> fmt::Res
     writeln!(f, "; pass the key with --encryption-key-file or {KEY_VARIABLE}")
 }
 
-/// Formats the share of a segment that compaction could reclaim.
+/// Formats the fraction of a segment that compaction could reclaim.
 fn garbage(sealed: &InspectedSealed) -> String {
-    let share = |current: u64| 100 * sealed.bytes.saturating_sub(current) / sealed.bytes.max(1);
-    sealed.current_bytes.map(|current| format!(", {} % garbage", share(current))).unwrap_or_default()
+    let fraction = |current: u64| 100 * sealed.bytes.saturating_sub(current) / sealed.bytes.max(1);
+    sealed.current_bytes.map(|current| format!(", {} % garbage", fraction(current))).unwrap_or_default()
 }
 
 fn data_key_note(data_key: u8) -> String {

@@ -189,8 +189,8 @@ impl Shard {
             Message::ReadAnnouncement(read) => coordinator.on_read_announcement(from, read),
             Message::ReplicateChosen(stamp, write) => self.replica.serve_chosen(cx, store, from, stamp, *write),
             Message::HintCheck(message) => self.expiry.on_message(cx, store, from, message),
-            Message::PermitRequest { .. } | Message::PermitGrant { .. } => {
-                coordinator.on_permit(cx, store, from, message)
+            Message::ConsentRequest { .. } | Message::ConsentGrant { .. } => {
+                coordinator.on_consent(cx, store, from, message)
             }
             Message::BulkProgress => cx.peers.on_bulk_progress(from, cx.now.time),
             Message::LatencyQuery { request, period_ms } => RateControl::serve_query(cx, from, request, period_ms),

@@ -132,7 +132,7 @@ impl Sharding {
                 HintCheckMessage::Query { .. } => return Route::All,
                 HintCheckMessage::Response { request, .. } => self.of_id(*request),
             },
-            Message::PermitRequest { partition, .. } | Message::PermitGrant { partition, .. } => self.of(*partition),
+            Message::ConsentRequest { partition, .. } | Message::ConsentGrant { partition, .. } => self.of(*partition),
             Message::BulkProgress => return Route::All,
             Message::Layout(_) | Message::Policy(_) | Message::Time(_) | Message::Run(_) => 0,
         })

@@ -77,11 +77,11 @@ pub enum CounterOperation {
         /// A precondition, as for [`Operation::Write`].
         condition: Condition,
     },
-    /// Discards expired increments, and folds old shares. Replicas start this operation themselves.
+    /// Discards expired increments, and folds old subtotals. Replicas start this operation themselves.
     Expire,
-    /// Removes the marker of a deleted counter (purge rule). Replicas start this operation themselves.
+    /// Removes the tombstone of a deleted counter (purge rule). Replicas start this operation themselves.
     Purge {
-        /// The hash of the live dots of the marker that passed the hint check.
+        /// The hash of the live dots of the tombstone that passed the hint check.
         live_hash: u64,
         /// The layout version of that check.
         layout: u64,

@@ -39,7 +39,7 @@ pub struct KeyView {
 impl KeyView {
     /// Hides the versions that have expired at `now`, and applies the conflict policy of `namespace`.
     pub fn new(mut state: Filled, now: WallTime, namespace: &Namespace) -> KeyView {
-        // A deleted counter looks the same before and after its marker is purged.
+        // A deleted counter looks the same before and after its tombstone is purged.
         if is_deleted(&state.versions) {
             state.versions.clear();
         }

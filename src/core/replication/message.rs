@@ -101,20 +101,22 @@ pub enum Message {
     ReplicateChosen(Stamp, Box<ReplicateRequest>),
     /// A message of the check that precedes the purge of deleted counters.
     HintCheck(HintCheckMessage),
-    /// Requests the receiver's permit to coordinate conditional writes (permit rule).
-    PermitRequest {
+    /// Requests the receiver's consent to coordinate conditional writes (consent rule).
+    #[serde(rename = "PermitRequest")]
+    ConsentRequest {
         /// The partition of the writes.
         partition: PartitionId,
         /// The sender's id for the request.
         request: u64,
     },
-    /// The response to [`Message::PermitRequest`], once the sender's conditional writes in the partition have ended.
-    PermitGrant {
+    /// The response to [`Message::ConsentRequest`], once the sender's conditional writes in the partition have ended.
+    #[serde(rename = "PermitGrant")]
+    ConsentGrant {
         /// The partition from the request.
         partition: PartitionId,
         /// The id from the request.
         request: u64,
-        /// The nodes that are connected to the sender and have requested its permit for the partition.
+        /// The nodes that are connected to the sender and have requested its consent for the partition.
         coordinators: BTreeSet<NodeId>,
     },
 }

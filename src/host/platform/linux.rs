@@ -38,7 +38,7 @@ impl Platform for Linux {
         listener.set_tcp_notsent_lowat(bytes).or_else(|_| Portable.limit_unsent(listener, bytes))
     }
 
-    fn steer_quic_packets(&self, first: &UdpSocket, marker: [u8; 4], sockets: u8) -> io::Result<()> {
+    fn steer_quic_packets(&self, first: &UdpSocket, prefix: [u8; 4], sockets: u8) -> io::Result<()> {
         let attach = |program: &mut [sock_filter]| {
             let program = sock_fprog { len: program.len() as u16, filter: program.as_mut_ptr() };
             setsockopt(first, AttachReusePortCbpf, &program)
@@ -47,7 +47,7 @@ impl Platform for Linux {
         if attach(&mut []).is_ok() {
             return Err(io::ErrorKind::Unsupported.into());
         }
-        Ok(attach(&mut steering_program(marker, sockets))?)
+        Ok(attach(&mut steering_program(prefix, sockets))?)
     }
 
     fn disable_receive_offload(&self, socket: &UdpSocket) -> io::Result<()> {
@@ -115,7 +115,7 @@ impl Platform for Linux {
 
 /// Returns the classic BPF program of [`Platform::steer_quic_packets`]. Its input is the UDP payload, whose layout is
 /// that of RFC 8999. A load beyond the end of a packet returns socket 0.
-fn steering_program(marker: [u8; 4], sockets: u8) -> [sock_filter; 10] {
+fn steering_program(prefix: [u8; 4], sockets: u8) -> [sock_filter; 10] {
     const LONG_HEADER_BIT: u32 = 0x80;
     const SHORT_HEADER_ID_OFFSET: u32 = 1;
     const LONG_HEADER_ID_OFFSET: u32 = 6;
@@ -127,10 +127,10 @@ fn steering_program(marker: [u8; 4], sockets: u8) -> [sock_filter; 10] {
         statement(BPF_LD | BPF_B | BPF_ABS, 0),
         skip_unless(BPF_JSET, LONG_HEADER_BIT, 1),
         statement(BPF_LDX | BPF_IMM, LONG_HEADER_ID_OFFSET),
-        // If the id starts with the marker, its next byte selects the socket.
+        // If the id starts with the prefix, its next byte selects the socket.
         statement(BPF_LD | BPF_W | BPF_IND, 0),
-        skip_unless(BPF_JEQ, u32::from_be_bytes(marker), 3),
-        statement(BPF_LD | BPF_B | BPF_IND, marker.len() as u32),
+        skip_unless(BPF_JEQ, u32::from_be_bytes(prefix), 3),
+        statement(BPF_LD | BPF_B | BPF_IND, prefix.len() as u32),
         statement(BPF_ALU | BPF_MOD | BPF_K, sockets.into()),
         statement(BPF_RET | BPF_A, 0),
         statement(BPF_RET | BPF_K, 0),

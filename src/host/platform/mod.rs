@@ -41,11 +41,11 @@ pub trait Platform: Sync {
     }
 
     /// Chooses the socket for each QUIC packet among the `sockets` sockets that share the port of `first`, numbered in
-    /// the order of binding. If the destination connection id starts with `marker`, its next byte modulo `sockets` is that
+    /// the order of binding. If the destination connection id starts with `prefix`, its next byte modulo `sockets` is that
     /// number. All other packets go to `first`.
     ///
     /// Fails with `Unsupported` if the system cannot do this.
-    fn steer_quic_packets(&self, _first: &UdpSocket, _marker: [u8; 4], _sockets: u8) -> io::Result<()> {
+    fn steer_quic_packets(&self, _first: &UdpSocket, _prefix: [u8; 4], _sockets: u8) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
 

@@ -11,7 +11,8 @@ use crate::telemetry::metrics::Metrics;
 use dunlin_core::node::{ClientActivity, Input};
 use dunlin_model::base::Time;
 use dunlin_store::{
-    AppendError, Compaction, CompactionError, CompactionOptions, DEFAULT_LIVE_SHARE, DiskSpace, Log, Progress, Reserve,
+    AppendError, Compaction, CompactionError, CompactionOptions, DEFAULT_LIVE_FRACTION, DiskSpace, Log, Progress,
+    Reserve,
 };
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -31,7 +32,7 @@ const IDLE_CHECK_RATIO: u32 = 6;
 const STEP_BYTES: usize = 256 << 10;
 
 /// In in-memory mode, the budget decides when to compact, and then any segment with noticeable garbage qualifies.
-const MEMORY_LIVE_SHARE: f64 = 0.95;
+const MEMORY_LIVE_FRACTION: f64 = 0.95;
 
 /// In in-memory mode, the number of segments that a compaction chooses from. Writes may be waiting for it, so it queries
 /// the shards only once for all of them.
@@ -100,18 +101,18 @@ impl Compactor {
         loop {
             free = self.load.disk.update_ballast(self.load.reserve, free);
             self.handle.wait(SPACE_INTERVAL)?;
-            if checked_at.elapsed() >= CHECK_INTERVAL || self.urgent_live_share().is_some() {
+            if checked_at.elapsed() >= CHECK_INTERVAL || self.urgent_live_fraction().is_some() {
                 self.check()?;
                 checked_at = Instant::now();
             }
         }
     }
 
-    /// Returns the live share below which segments are compacted without any pause, if memory or disk space is short.
-    fn urgent_live_share(&self) -> Option<f64> {
+    /// Returns the live fraction below which segments are compacted without any pause, if memory or disk space is short.
+    fn urgent_live_fraction(&self) -> Option<f64> {
         let NodeLoad { disk, reserve, space, memory, .. } = &self.load;
         let space = *space.borrow();
-        if memory.is_some() { Some(MEMORY_LIVE_SHARE) } else { reserve.urgent_live_share(&**disk, space) }
+        if memory.is_some() { Some(MEMORY_LIVE_FRACTION) } else { reserve.urgent_live_fraction(&**disk, space) }
     }
 
     /// Waits for the budget to request compaction, and compacts until it is satisfied.
@@ -138,8 +139,8 @@ impl Compactor {
 
     /// Runs one compaction. Returns false if there was nothing to compact or the compaction did not finish.
     fn compact(&mut self) -> Result<bool, Stopped> {
-        let lowest_live_share = self.urgent_live_share().unwrap_or(DEFAULT_LIVE_SHARE);
-        let options = CompactionOptions { seed: rand::random(), lowest_live_share };
+        let lowest_live_fraction = self.urgent_live_fraction().unwrap_or(DEFAULT_LIVE_FRACTION);
+        let options = CompactionOptions { seed: rand::random(), lowest_live_fraction };
         let mut compaction = self.handle.with_log(move |log| log.begin_compaction(options))?;
         self.free(compaction.take_retired())?;
         compaction.use_merged_files(self.finder.keys().merged_files());
@@ -184,7 +185,7 @@ impl Compactor {
     /// Closes unlinked files one at a time with pauses, because a device that is discarding blocks delays other I/O.
     fn free(&self, files: Vec<NodeFile>) -> Result<(), Stopped> {
         for file in files {
-            if self.urgent_live_share().is_some() {
+            if self.urgent_live_fraction().is_some() {
                 drop(file);
                 continue;
             }
@@ -207,7 +208,7 @@ impl Compactor {
 
     /// Pauses after a step that cost `spent` bytes.
     fn wait_for_budget(&mut self, spent: u64) -> Result<(), Stopped> {
-        if self.urgent_live_share().is_some() {
+        if self.urgent_live_fraction().is_some() {
             return Ok(());
         }
         if self.throttle.is_due(Instant::now()) {

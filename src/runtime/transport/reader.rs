@@ -179,8 +179,8 @@ impl StreamReader {
     ) -> Result<(), Closed> {
         self.counters.received.add(messages.len() as u64);
         let permits = u32::try_from(bytes).unwrap_or(u32::MAX);
-        let share = Arc::clone(budget).acquire_many_owned(permits).await.map_err(|_| Closed)?;
-        self.inboxes.deliver(from, messages, Arc::new(share)).await
+        let part = Arc::clone(budget).acquire_many_owned(permits).await.map_err(|_| Closed)?;
+        self.inboxes.deliver(from, messages, Arc::new(part)).await
     }
 }
 

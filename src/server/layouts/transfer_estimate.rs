@@ -32,9 +32,9 @@ impl TransferEstimate {
             }
         }
         // The per-object overhead uses up part of the rate limit.
-        let share = |rate: u64| u128::from(rate) * u128::from(total) / u128::from(transfer_cost(keys, total).max(1));
+        let fraction = |rate: u64| u128::from(rate) * u128::from(total) / u128::from(transfer_cost(keys, total).max(1));
         let rate = max_rate.map_or(TYPICAL_RATE, |rate| rate.min(TYPICAL_RATE));
-        let pace = (total > 0).then(|| u64::try_from(share(rate)).unwrap_or(u64::MAX));
+        let pace = (total > 0).then(|| u64::try_from(fraction(rate)).unwrap_or(u64::MAX));
         Some(TransferEstimate { bytes, pace })
     }
 

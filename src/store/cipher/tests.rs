@@ -70,7 +70,7 @@ fn write(store: &mut Opened<MemoryDisk>, counters: std::ops::Range<u64>) {
 /// Compacts until no segment qualifies.
 fn compact(store: &mut Opened<MemoryDisk>) {
     for seed in 0..100 {
-        let mut compaction = store.log.begin_compaction(CompactionOptions { seed, lowest_live_share: 0.0 });
+        let mut compaction = store.log.begin_compaction(CompactionOptions { seed, lowest_live_fraction: 0.0 });
         let mut step = || compaction.step(1 << 20, &mut |_| Vec::new()).unwrap();
         let last = std::iter::repeat_with(&mut step).find(|progress| *progress != Progress::More);
         if last == Some(Progress::Nothing) {
@@ -151,7 +151,7 @@ fn no_file_contains_plaintext() {
         // Check three states: after a crash, during a compaction, and after a clean shutdown.
         let crashed = Arc::new(disk.copied());
         write(&mut store, 150..200);
-        let mut all = store.log.begin_compaction(CompactionOptions { seed: 1, lowest_live_share: 2.0 });
+        let mut all = store.log.begin_compaction(CompactionOptions { seed: 1, lowest_live_fraction: 2.0 });
         while all.step(1 << 20, &mut |_| Vec::new()).unwrap() == Progress::More {}
         let unfinished = Arc::new(disk.copied());
         store.log.install(&all).unwrap();
@@ -193,7 +193,7 @@ fn frame_nonces_are_unique_across_restarts_and_copies() {
         record_nonces(&mut nonces, disk);
         write(&mut store, session * 100..session * 100 + 50);
         record_nonces(&mut nonces, disk);
-        let mut all = store.log.begin_compaction(CompactionOptions { seed: session, lowest_live_share: 2.0 });
+        let mut all = store.log.begin_compaction(CompactionOptions { seed: session, lowest_live_fraction: 2.0 });
         while all.step(1, &mut |_| Vec::new()).unwrap() == Progress::More {
             record_nonces(&mut nonces, disk);
         }

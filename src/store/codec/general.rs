@@ -9,7 +9,7 @@ use dunlin_model::causal::{DotSet, Filled, Object};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-/// The MessagePack marker of an array of two elements.
+/// The MessagePack tag of an array of two elements.
 const PAIR: u8 = 0x92;
 /// Maximum nesting depth when decoding. The deepest valid record has nine levels.
 const MAX_DEPTH: usize = 32;

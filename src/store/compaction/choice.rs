@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 const MIN_SMALL_SEGMENTS: usize = 8;
 
 /// A segment is small if it is below this fraction of the configured segment size.
-const SMALL_SHARE: f64 = 0.5;
+const SMALL_FRACTION: f64 = 0.5;
 
 /// Maximum number of inputs. Bounds the number of open files.
 const MAX_INPUTS: usize = 16;
@@ -18,21 +18,21 @@ const MAX_INPUT_BYTES: f64 = (1u64 << 31) as f64;
 
 /// Returns the inputs of the next compaction, or an empty set if none is worthwhile.
 ///
-/// Prioritized segments come first. Next come segments that use an old data key or whose live share is below
-/// `lowest_share`, emptiest first. Small segments then fill the output up to `segment_bytes`.
+/// Prioritized segments come first. Next come segments that use an old data key or whose live fraction is below
+/// `lowest_fraction`, emptiest first. Small segments then fill the output up to `segment_bytes`.
 pub(super) fn choose(
     estimates: &[Estimate],
     prioritized: &BTreeSet<u32>,
-    lowest_share: f64,
+    lowest_fraction: f64,
     segment_bytes: f64,
 ) -> BTreeSet<u32> {
     let score =
-        |estimate: &Estimate| if prioritized.contains(&estimate.segment) { -1.0 } else { estimate.live_share() };
+        |estimate: &Estimate| if prioritized.contains(&estimate.segment) { -1.0 } else { estimate.live_fraction() };
     let (mut sparse, others): (Vec<&Estimate>, Vec<&Estimate>) =
-        estimates.iter().partition(|estimate| score(estimate) < lowest_share || !estimate.uses_current_key);
+        estimates.iter().partition(|estimate| score(estimate) < lowest_fraction || !estimate.uses_current_key);
     sparse.sort_by(|a, b| score(a).total_cmp(&score(b)).then(a.segment.cmp(&b.segment)));
     let mut small: Vec<&Estimate> =
-        others.into_iter().filter(|estimate| estimate.file_bytes < segment_bytes * SMALL_SHARE).collect();
+        others.into_iter().filter(|estimate| estimate.file_bytes < segment_bytes * SMALL_FRACTION).collect();
     small.sort_by(|a, b| a.file_bytes.total_cmp(&b.file_bytes).then(a.segment.cmp(&b.segment)));
     if sparse.is_empty() && small.len() < MIN_SMALL_SEGMENTS {
         return BTreeSet::new();

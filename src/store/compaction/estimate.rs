@@ -1,4 +1,4 @@
-//! Estimates the live share of a segment by sampling its key file.
+//! Estimates the live fraction of a segment by sampling its key file.
 
 use super::CompactionError;
 use super::source::{RecordRef, Source};
@@ -12,8 +12,8 @@ use dunlin_model::base::Random;
 /// Number of entries sampled per segment. The standard error is about six percentage points.
 const SAMPLED_ENTRIES: usize = 64;
 
-/// If a sample accounts for less than this share of a segment, it may have missed a few large records.
-const MIN_SAMPLED_SHARE: f64 = 0.8;
+/// If a sample accounts for less than this fraction of a segment, it may have missed a few large records.
+const MIN_SAMPLED_FRACTION: f64 = 0.8;
 
 /// The estimated contents of a segment.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -27,7 +27,7 @@ pub(super) struct Estimate {
 }
 
 impl Estimate {
-    pub(super) fn live_share(&self) -> f64 {
+    pub(super) fn live_fraction(&self) -> f64 {
         if self.file_bytes > 0.0 { self.live_bytes / self.file_bytes } else { 1.0 }
     }
 
@@ -78,11 +78,11 @@ fn sample<D: Disk>(
     let bytes = sealed.bytes as f64;
     let sampled_bytes: f64 = sampled.iter().map(|entry| f64::from(entry.length)).sum();
     let extrapolated = sampled_bytes / sampled.len().max(1) as f64 * entries as f64;
-    if extrapolated >= bytes * MIN_SAMPLED_SHARE {
+    if extrapolated >= bytes * MIN_SAMPLED_FRACTION {
         let total = if entries == sealed.records { bytes } else { extrapolated.min(bytes) };
         let weighted = |entry: KeyEntry| {
-            let share = f64::from(entry.length) / sampled_bytes;
-            (entry, share * total)
+            let fraction = f64::from(entry.length) / sampled_bytes;
+            (entry, fraction * total)
         };
         return Ok(sampled.into_iter().map(weighted).collect());
     }

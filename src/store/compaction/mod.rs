@@ -25,7 +25,7 @@
 //!
 //! # Resource use
 //!
-//! Segments converge to a live share of at least [`DEFAULT_LIVE_SHARE`], so the log takes at most 1.43 times the size
+//! Segments converge to a live fraction of at least [`DEFAULT_LIVE_FRACTION`], so the log takes at most 1.43 times the size
 //! of the current records, plus the inputs and output of one compaction. Memory holds the keys of one output and one
 //! block per input key file.
 //!
@@ -49,4 +49,4 @@ pub use error::CompactionError;
 pub(crate) use output::remove_output;
 pub(crate) use source::Source;
 pub use source::{MAX_COMPACTION_KEY_FILES, RecordRef};
-pub use work::{Compaction, CompactionOptions, DEFAULT_LIVE_SHARE, Progress};
+pub use work::{Compaction, CompactionOptions, DEFAULT_LIVE_FRACTION, Progress};

@@ -11,7 +11,7 @@ use dunlin_model::ring::PartitionId;
 use std::sync::Arc;
 
 /// Options under which every segment qualifies for compaction.
-const ALL: CompactionOptions = CompactionOptions { seed: 1, lowest_live_share: 2.0 };
+const ALL: CompactionOptions = CompactionOptions { seed: 1, lowest_live_fraction: 2.0 };
 
 fn options(actor: u64) -> OpenOptions {
     OpenOptions::new(Actor(actor), 4096)

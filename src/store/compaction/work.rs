@@ -14,9 +14,9 @@ use dunlin_model::base::Random;
 use std::collections::BTreeSet;
 use std::mem;
 
-/// Default live share below which a segment is compacted. It bounds space amplification at 1.43 and copies each record
+/// Default live fraction below which a segment is compacted. It bounds space amplification at 1.43 and copies each record
 /// at most 2.3 times on average.
-pub const DEFAULT_LIVE_SHARE: f64 = 0.7;
+pub const DEFAULT_LIVE_FRACTION: f64 = 0.7;
 
 /// Maximum number of randomly chosen segments estimated per compaction. Later compactions cover the rest.
 const MAX_ESTIMATED: usize = 32;
@@ -32,8 +32,8 @@ pub(super) type CurrentCheck<'a> = &'a mut dyn FnMut(&[RecordRef]) -> Vec<bool>;
 pub struct CompactionOptions {
     /// The seed for sampling. Use a different one for each compaction.
     pub seed: u64,
-    /// Segments with a smaller share of current records are compacted. See [`DEFAULT_LIVE_SHARE`].
-    pub lowest_live_share: f64,
+    /// Segments with a smaller fraction of current records are compacted. See [`DEFAULT_LIVE_FRACTION`].
+    pub lowest_live_fraction: f64,
 }
 
 /// A compaction in progress.
@@ -180,7 +180,7 @@ impl<D: Disk> Compaction<D> {
     fn begin_copying(&mut self, mut estimates: Vec<Estimate>) -> Result<Progress, CompactionError> {
         let free = self.source.reserve.free(&*self.source.disk);
         estimates.retain(|estimate| estimate.live_bytes <= free as f64);
-        let lowest = self.options.lowest_live_share;
+        let lowest = self.options.lowest_live_fraction;
         let bytes = self.source.segment_bytes.min(free / 2) as f64;
         let inputs = choose(&estimates, &self.source.prioritized, lowest, bytes);
         if inputs.is_empty() {

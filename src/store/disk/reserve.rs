@@ -24,9 +24,9 @@ const SEGMENT_DIVISOR: u64 = 8;
 /// Puts resume once the free space exceeds the reserve by one part in this many, so that the state does not flap.
 const HYSTERESIS_DIVISOR: u64 = 8;
 
-/// The live shares below which a segment is compacted shortly before puts are refused, and while they are.
-const LOW_SPACE_LIVE_SHARE: f64 = 0.85;
-const FULL_LIVE_SHARE: f64 = 0.99;
+/// The live fractions below which a segment is compacted shortly before puts are refused, and while they are.
+const LOW_SPACE_LIVE_FRACTION: f64 = 0.85;
+const FULL_LIVE_FRACTION: f64 = 0.99;
 
 /// The writes for which a node has space. The disk may fill up before the next measurement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -85,11 +85,11 @@ impl Reserve {
         }
     }
 
-    /// Returns the live share below which segments must be compacted at once, or `None` if there is enough space.
-    pub fn urgent_live_share(self, disk: &impl Disk, space: DiskSpace) -> Option<f64> {
+    /// Returns the live fraction below which segments must be compacted at once, or `None` if there is enough space.
+    pub fn urgent_live_fraction(self, disk: &impl Disk, space: DiskSpace) -> Option<f64> {
         match space {
-            DiskSpace::Available => (self.free(disk) < 2 * self.bytes).then_some(LOW_SPACE_LIVE_SHARE),
-            DiskSpace::CopiesOnly | DiskSpace::ReserveOnly => Some(FULL_LIVE_SHARE),
+            DiskSpace::Available => (self.free(disk) < 2 * self.bytes).then_some(LOW_SPACE_LIVE_FRACTION),
+            DiskSpace::CopiesOnly | DiskSpace::ReserveOnly => Some(FULL_LIVE_FRACTION),
         }
     }
 

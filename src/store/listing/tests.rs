@@ -122,7 +122,7 @@ impl Fixture {
 
     /// Like [`Fixture::compact`]. Returns the number of dropped tombstones.
     pub(super) fn compact_with(&mut self, files: &MergedFiles<FaultyDisk>) -> u64 {
-        let options = CompactionOptions { seed: self.counter, lowest_live_share: 2.0 };
+        let options = CompactionOptions { seed: self.counter, lowest_live_fraction: 2.0 };
         let mut compaction = self.store.log.begin_compaction(options);
         compaction.use_merged_files(files);
         let live = self.live.clone();

@@ -35,8 +35,8 @@ pub(crate) struct RecoveryPlan {
 impl RecoveryPlan {
     /// Makes a plan from a directory scan. `boot` is the hash of the current kernel boot id.
     ///
-    /// Sequence numbers after the sealed segments are contiguous. A gap at or below the highest durable marker is
-    /// corruption. The first gap above the marker is a torn tail, and the log ends there.
+    /// Sequence numbers after the sealed segments are contiguous. A gap at or below the highest sync watermark is
+    /// corruption. The first gap above the watermark is a torn tail, and the log ends there.
     pub(crate) fn new(dir_scan: &DirectoryScan, boot: u64, level: VerifyLevel) -> RecoveryPlan {
         let manifest = usable_manifest(dir_scan);
         let sealed = dir_scan.sealed.as_ref().map(|(sealed, _)| sealed.clone()).unwrap_or_default();
@@ -268,12 +268,12 @@ fn valid_frames(dir_scan: &DirectoryScan, manifest: Option<&Manifest>, sealed: S
     frames
 }
 
-/// Returns the highest sequence number that the manifest, a durable marker or an identifier records as durable.
+/// Returns the highest sequence number that the manifest, a sync watermark or an identifier records as durable.
 fn durable(dir_scan: &DirectoryScan, manifest: Option<&Manifest>) -> Sequence {
     let newest = manifest.map_or(u32::MAX, |manifest| manifest.newest);
-    let markers = dir_scan.segments.range(..=newest).map(|(_, found)| found.scan.durable);
+    let watermarks = dir_scan.segments.range(..=newest).map(|(_, found)| found.scan.durable);
     let identified = dir_scan.identifiers(newest).map(|record| record.sequence).filter(|_| manifest.is_some());
-    markers.chain(identified).chain(manifest.map(|manifest| manifest.durable)).max().unwrap_or_default()
+    watermarks.chain(identified).chain(manifest.map(|manifest| manifest.durable)).max().unwrap_or_default()
 }
 
 fn outcome(dir_scan: &DirectoryScan, manifest: Option<&Manifest>, boot: u64, condition: Condition) -> OpenOutcome {

@@ -253,8 +253,8 @@ impl<D: Disk> Recovery<D> {
         Ok(())
     }
 
-    /// Syncs segments whose records are used because the copies made by an earlier recovery are corrupt. The durable
-    /// markers refer to the copies, so the originals may exist only in the page cache (fsync rule).
+    /// Syncs segments whose records are used because the copies made by an earlier recovery are corrupt. The sync
+    /// watermarks refer to the copies, so the originals may exist only in the page cache (fsync rule).
     fn sync_originals(&mut self, frames: &[FrameRef]) -> Result<(), OpenError> {
         for run in frames.chunk_by(|a, b| a.location.segment == b.location.segment) {
             let Some(FrameRef { sequence, location }) = run.last() else { continue };
@@ -286,7 +286,7 @@ impl<D: Disk> Recovery<D> {
         Ok(())
     }
 
-    /// Rewrites the records after the last durable marker, keeping their sequence numbers. They may exist only in the
+    /// Rewrites the records after the last sync watermark, keeping their sequence numbers. They may exist only in the
     /// page cache, and after an earlier sync failure another sync would falsely report success (fsync rule).
     fn copy_tail(&mut self, tail: &[FrameRef]) -> Result<(), OpenError> {
         let mut batch = Vec::new();
@@ -507,7 +507,7 @@ fn durable_in_place(dir_scan: &DirectoryScan, plan: &RecoveryPlan) -> Sequence {
         return plan.durable;
     }
     let in_order = first_out_of_order(&plan.accepted).map(|first| Sequence(first.0.saturating_sub(1)));
-    // Without a manifest, segments from an interrupted recovery are valid too, and only their own durable markers
+    // Without a manifest, segments from an interrupted recovery are valid too, and only their own sync watermarks
     // show how much of them was synced.
     let last_segment = if plan.trust == Trust::Absent { dir_scan.segments.values().next_back() } else { None };
     let synced = last_segment.map(|found| found.scan.durable);

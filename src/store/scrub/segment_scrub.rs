@@ -338,7 +338,7 @@ mod tests {
 
         /// Compacts the log, treating all records except `lost` as current.
         fn compact(&mut self, lost: &[LostRecord]) {
-            let options = CompactionOptions { seed: 1, lowest_live_share: 0.0 };
+            let options = CompactionOptions { seed: 1, lowest_live_fraction: 0.0 };
             let mut compaction: Compaction<MemoryDisk> = self.store.log.begin_compaction(options);
             let mut is_current = |records: &[crate::RecordRef]| {
                 records.iter().map(|record| lost.iter().all(|lost| lost.location != record.location)).collect()

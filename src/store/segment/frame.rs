@@ -37,7 +37,7 @@ pub(crate) struct FrameHeader {
     pub(crate) kind: u8,
     pub(crate) flags: u16,
     pub(crate) sequence: Sequence,
-    /// The durable marker: all records up to this sequence number were durable before this frame was written.
+    /// The sync watermark: all records up to this sequence number were durable before this frame was written.
     pub(crate) durable_before: Sequence,
 }
 

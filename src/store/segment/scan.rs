@@ -21,7 +21,7 @@ const SECTOR_BYTES: u64 = 512;
 pub(crate) struct Scan {
     /// The valid frames, sorted by offset.
     pub(crate) frames: Vec<FrameRef>,
-    /// The highest durable marker in the segment header and the frames.
+    /// The highest sync watermark in the segment header and the frames.
     pub(crate) durable: Sequence,
     /// Byte ranges that are neither valid frames nor trailing zeros.
     pub(crate) bad: Vec<Span>,

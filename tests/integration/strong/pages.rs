@@ -10,16 +10,16 @@ use std::time::Duration;
 
 const ACCOUNTS: usize = 6;
 
-/// Each transaction moves 1 between two accounts, and renames the writer's marker. That of the first writer stays within
+/// Each transaction moves 1 between two accounts, and renames the writer's guard. That of the first writer stays within
 /// the partition key.
 fn transfer(node: &Node, writer: usize, round: usize) {
     let account = |number: usize| format!("bank/b/{}", (writer + round + number) % ACCOUNTS);
-    let marker = |round: usize| format!("bank/b/{}/{writer}", round % 2 * 9);
+    let guard = |round: usize| format!("bank/b/{}/{writer}", round % 2 * 9);
     let mut operations = vec![
         json!({"op": "increment", "key": account(0), "by": -1}),
         json!({"op": "increment", "key": account(3), "by": 1}),
-        json!({"op": "delete", "key": marker(round)}),
-        json!({"op": "put", "key": marker(round + 1), "value": "0"}),
+        json!({"op": "delete", "key": guard(round)}),
+        json!({"op": "put", "key": guard(round + 1), "value": "0"}),
     ];
     if writer > 0 {
         operations.push(json!({"op": "increment", "key": format!("bank/a{round}/{writer}")}));

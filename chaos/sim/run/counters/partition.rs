@@ -42,7 +42,7 @@ pub fn partitioned_updates(seed: u64) -> Result<(), String> {
     sides.simulation.converge();
     sides.check()?;
     replace_disk(&mut sides.simulation, sides.remover);
-    // The writes after the second round fold the shares.
+    // The writes after the second round fold the subtotals.
     for _ in 0..2 {
         collect_actors(&mut sides.simulation);
         for name in ["sum", "deleted", "restored"] {

@@ -161,7 +161,7 @@ impl Cluster {
         self.end(started).per(count as f64)
     }
 
-    /// Like [`Cluster::measure`] for requests that each delete a counter. Includes the traffic until all markers are purged.
+    /// Like [`Cluster::measure`] for requests that each delete a counter. Includes the traffic until all tombstones are purged.
     pub(super) fn measure_purges(
         &mut self,
         count: usize,

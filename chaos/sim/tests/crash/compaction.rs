@@ -166,7 +166,7 @@ fn tombstone_is_kept_while_an_older_record_exists() {
     batches.push(vec![delete(0, "deleted", dot(ACTOR, 9))]);
     batches.extend((10..30).map(|n| vec![put(0, "overwritten", dot(ACTOR, n), 800)]));
     let (disk, mut harness, records) = written(&batches);
-    harness.lowest_live_share = 0.5;
+    harness.lowest_live_fraction = 0.5;
     harness.compact().unwrap();
     assert!(harness.retired > 0 && disk.contents("segment-00000001.log").is_some());
     compare(&disk, &records);

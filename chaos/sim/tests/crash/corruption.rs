@@ -544,7 +544,7 @@ fn copies_from_an_interrupted_recovery_are_not_assumed_durable() {
 }
 
 /// Builds a store whose first segment holds `records`. The second holds recovery's copies of them, one of them corrupt,
-/// followed by a durable marker.
+/// followed by a sync watermark.
 fn with_corrupt_copy(records: &[Record], corrupt: usize) -> Arc<SimDisk> {
     let disk = Arc::new(SimDisk::default());
     let locations = open(disk.clone(), options(ACTOR)).unwrap().log.append(records).unwrap();

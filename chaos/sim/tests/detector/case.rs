@@ -9,9 +9,9 @@ pub(super) struct Case {
     pub(super) nodes: u32,
     /// The duration of the measurement, after a warm-up of 30 seconds.
     pub(super) length: Duration,
-    /// Share of the packets that are lost, from 0 to 1.
+    /// Fraction of the packets that are lost, from 0 to 1.
     pub(super) loss: f64,
-    /// Share of the nodes that stall repeatedly, from 0 to 1. The number of nodes is rounded up.
+    /// Fraction of the nodes that stall repeatedly, from 0 to 1. The number of nodes is rounded up.
     pub(super) stalling: f64,
     /// The maximum duration of a stall.
     pub(super) longest_stall: Duration,

@@ -132,7 +132,7 @@ impl SimStore {
     }
 }
 
-/// Share of the writes of a chunk list before which the client stalls, so that the collector gets ahead of it.
+/// Fraction of the writes of a chunk list before which the client stalls, so that the collector gets ahead of it.
 const STALLED_WRITES: f64 = 0.05;
 
 /// The longest stall in milliseconds. It exceeds the time for which the collector waits for such a write.

@@ -18,7 +18,7 @@ const MAX_PAGES: usize = 1_000;
 
 const LIMITS: [usize; 6] = [1, 2, 3, 5, 100, 100];
 
-/// The shares of the listings that count, and of the strong listings that run in a transaction.
+/// The fractions of the listings that count, and of the strong listings that run in a transaction.
 const COUNTS: f64 = 0.15;
 const TRANSACTIONS: f64 = 0.1;
 

@@ -14,7 +14,7 @@ use dunlin_model::causal::DotSet;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The shares of the writes that delete a key, and that add a sibling to an eventual key.
+/// The fractions of the writes that delete a key, and that add a sibling to an eventual key.
 const DELETES: f64 = 0.3;
 const SIBLINGS: f64 = 0.1;
 
@@ -95,22 +95,22 @@ async fn write_eventual(cluster: &ClusterIo, table: &Table, key: Bytes, document
     table.acknowledge_change();
 }
 
-/// The transaction compares and replaces a marker, so that only one of its attempts applies. The marker's key is the
+/// The transaction compares and replaces a guard, so that only one of its attempts applies. The guard's key is the
 /// name of the group, which is in the group's partition but outside its prefix.
 async fn commit_transaction(cluster: &ClusterIo, table: &Table, group: &'static str) {
-    let marker = Bytes::from(group.trim_end_matches('/'));
-    let comparison = match table.siblings(&marker).first() {
+    let guard = Bytes::from(group.trim_end_matches('/'));
+    let comparison = match table.siblings(&guard).first() {
         Some(document) => Comparison::Value(document.to_json()),
         None => Comparison::Revision(0),
     };
-    let mut changes = SortedMap::from([(marker.clone(), vec![table.new_document(None)])]);
+    let mut changes = SortedMap::from([(guard.clone(), vec![table.new_document(None)])]);
     for _ in 0..cluster.pick(&[1, 2, 4]) {
         let group = if cluster.chance(0.3) { draw_group(cluster) } else { group };
         changes.insert(draw_key(cluster, group), Vec::from_iter(draw_value(cluster, table)));
     }
     table.begin_change(changes.clone());
     let commit = async |node: NodeIo| {
-        let comparisons = vec![(node.key(&marker), comparison.clone())];
+        let comparisons = vec![(node.key(&guard), comparison.clone())];
         let then = changes.iter().map(|(key, siblings)| (node.key(key), operation_for(siblings))).collect();
         node.call_strong(StrongOperation::Execute(Transaction { comparisons, then, otherwise: Vec::new() })).await
     };

@@ -200,12 +200,12 @@ impl Scenario {
                 Strictness::ShortWindow
             }
             Scenario::RollingRestart | Scenario::HostileUser => Strictness::NoFailures,
-            Scenario::Partition | Scenario::OneWay | Scenario::Flapping => Strictness::SmallShare,
+            Scenario::Partition | Scenario::OneWay | Scenario::Flapping => Strictness::SmallFraction,
             Scenario::Lossy | Scenario::BadNetwork | Scenario::ThreeSites | Scenario::TwoSites => {
-                Strictness::SmallShare
+                Strictness::SmallFraction
             }
-            Scenario::LayoutChanges | Scenario::LayoutFaults | Scenario::TwoOperators => Strictness::SmallShare,
-            Scenario::Outage | Scenario::HotKey | Scenario::DiskFull => Strictness::SmallShare,
+            Scenario::LayoutChanges | Scenario::LayoutFaults | Scenario::TwoOperators => Strictness::SmallFraction,
+            Scenario::Outage | Scenario::HotKey | Scenario::DiskFull => Strictness::SmallFraction,
             Scenario::SlowLink | Scenario::Clogged => Strictness::SteadyLatency,
             Scenario::SlowCpu | Scenario::SlowDisk | Scenario::IdleConnections => Strictness::SteadyLatency,
             Scenario::Counters | Scenario::Watch | Scenario::DiskReserve | Scenario::Syscalls => {

@@ -80,8 +80,8 @@ fn events(report: &Report) -> String {
 fn timeline(report: &Report) -> String {
     let ends = report.events.iter().map(|event| event.at_ms).chain(report.timeline.iter().map(|part| part.to_ms));
     let end_ms = ends.max().unwrap_or(0);
-    let markers: Vec<f64> = report.events.iter().map(|event| seconds(event.at_ms)).collect();
-    let axis = Axis { label: "seconds", max: seconds(end_ms), markers: &markers };
+    let events: Vec<f64> = report.events.iter().map(|event| seconds(event.at_ms)).collect();
+    let axis = Axis { label: "seconds", max: seconds(end_ms), events: &events };
     let series = |label, color, value: fn(&Interval) -> f64| {
         let points = report.timeline.iter().map(|part| (seconds(part.to_ms), value(part))).collect();
         Series { label, color, points }

@@ -393,8 +393,8 @@ impl Latencies {
     pub(crate) fn of(latencies_us: &[u32], length: Duration) -> Latencies {
         let mut sorted = latencies_us.to_vec();
         sorted.sort_unstable();
-        let quantile = |share: f64| {
-            let at = (sorted.len() as f64 * share) as usize;
+        let quantile = |fraction: f64| {
+            let at = (sorted.len() as f64 * fraction) as usize;
             sorted.get(at).or(sorted.last()).map_or(0.0, |us| f64::from(*us) / 1e3)
         };
         Latencies {

@@ -5,7 +5,7 @@ use crate::live::checkers::convergence::CONVERGENCE_LIMIT;
 use crate::live::cluster::memory::Usage;
 
 /// Fraction of requests that may fail at running nodes (availability guarantee).
-const MAX_FAILED_SHARE: f64 = 0.001;
+const MAX_FAILED_FRACTION: f64 = 0.001;
 
 /// Time after a kill during which requests may fail (availability guarantee).
 const MAX_WINDOW_MS: u64 = 2_000;
@@ -22,22 +22,22 @@ const MIN_GOODPUT: f64 = 0.8;
 
 /// Fraction of all requests that may time out with an unknown outcome under overload. A node should instead refuse
 /// requests that it cannot finish in time.
-const MAX_TIMEOUT_SHARE: f64 = 0.01;
+const MAX_TIMEOUT_FRACTION: f64 = 0.01;
 
 /// The availability that a scenario requires of running nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Strictness {
-    /// Up to [`MAX_FAILED_SHARE`] of requests may fail, within [`MAX_WINDOW_MS`] of a fault.
+    /// Up to [`MAX_FAILED_FRACTION`] of requests may fail, within [`MAX_WINDOW_MS`] of a fault.
     ShortWindow,
     /// No request may fail, whatever its quorum.
     NoFailures,
-    /// Up to [`MAX_FAILED_SHARE`] of requests may fail at any time.
-    SmallShare,
-    /// Like `SmallShare`, and p99 latency at the healthy nodes may grow by at most [`MAX_SLOWDOWN`].
+    /// Up to [`MAX_FAILED_FRACTION`] of requests may fail at any time.
+    SmallFraction,
+    /// Like `SmallFraction`, and p99 latency at the healthy nodes may grow by at most [`MAX_SLOWDOWN`].
     SteadyLatency,
     /// Like `NoFailures`, and p99 latency at the healthy nodes may grow by at most [`MAX_SLOWDOWN`].
     SteadyLatencyNoFailures,
-    /// Like `SmallShare`, but refusals (429, 503 or 507) do not count, because the cluster is overloaded.
+    /// Like `SmallFraction`, but refusals (429, 503 or 507) do not count, because the cluster is overloaded.
     Refusals,
     /// Any request may fail, because a quorum is not always available.
     AnyFailures,
@@ -106,7 +106,7 @@ fn overload(report: &Report) -> Vec<String> {
         violations.push("no request was refused, so the cluster was not overloaded".into());
     }
     let in_doubt = report.failures.short_timeout;
-    if in_doubt as f64 > MAX_TIMEOUT_SHARE * report.puts.requests as f64 {
+    if in_doubt as f64 > MAX_TIMEOUT_FRACTION * report.puts.requests as f64 {
         violations.push(format!(
             "bounded resources: {in_doubt} of {} requests timed out instead of being refused",
             report.puts.requests
@@ -168,28 +168,28 @@ fn failures(report: &Report, strictness: Strictness) -> Vec<String> {
         Strictness::NoFailures | Strictness::SteadyLatencyNoFailures => {
             (report.requests.failed(), report.requests.requests())
         }
-        Strictness::ShortWindow | Strictness::SmallShare | Strictness::SteadyLatency => {
+        Strictness::ShortWindow | Strictness::SmallFraction | Strictness::SteadyLatency => {
             (failures.other + registers.failed, puts + registers.sloppy)
         }
     };
     let window_ms = failures.window_ms.max(registers.window_ms);
-    let share = counted as f64 / requests.max(1) as f64;
+    let fraction = counted as f64 / requests.max(1) as f64;
     let in_time = window_ms <= MAX_WINDOW_MS || strictness != Strictness::ShortWindow;
     let none_may = matches!(strictness, Strictness::NoFailures | Strictness::SteadyLatencyNoFailures);
-    if counted > 0 && (none_may || share > MAX_FAILED_SHARE || !in_time) {
+    if counted > 0 && (none_may || fraction > MAX_FAILED_FRACTION || !in_time) {
         let allowed = match strictness {
             Strictness::NoFailures | Strictness::SteadyLatencyNoFailures => "the limit is 0".into(),
-            Strictness::SmallShare | Strictness::SteadyLatency | Strictness::Refusals | Strictness::AnyFailures => {
-                format!("the limit is {:.1} %", MAX_FAILED_SHARE * 100.0)
+            Strictness::SmallFraction | Strictness::SteadyLatency | Strictness::Refusals | Strictness::AnyFailures => {
+                format!("the limit is {:.1} %", MAX_FAILED_FRACTION * 100.0)
             }
             Strictness::ShortWindow => {
-                format!("the limit is {:.1} % within {MAX_WINDOW_MS} ms", MAX_FAILED_SHARE * 100.0)
+                format!("the limit is {:.1} % within {MAX_WINDOW_MS} ms", MAX_FAILED_FRACTION * 100.0)
             }
         };
         violations.push(format!(
             "availability: {counted} of {requests} requests ({:.3} %) failed at running nodes, up to {window_ms} ms \
              after a fault; {allowed}",
-            share * 100.0
+            fraction * 100.0
         ));
     }
     violations
@@ -197,8 +197,8 @@ fn failures(report: &Report, strictness: Strictness) -> Vec<String> {
 
 fn outage(report: &Report) -> Option<String> {
     let outage = report.outage.as_ref()?;
-    (outage.requests() == 0 || outage.failed() as f64 > MAX_FAILED_SHARE * outage.requests() as f64)
-        .then(|| format!("availability: during the outage {outage}; the limit is {:.1} %", MAX_FAILED_SHARE * 100.0))
+    (outage.requests() == 0 || outage.failed() as f64 > MAX_FAILED_FRACTION * outage.requests() as f64)
+        .then(|| format!("availability: during the outage {outage}; the limit is {:.1} %", MAX_FAILED_FRACTION * 100.0))
 }
 
 fn slowdown(report: &Report) -> Vec<String> {
@@ -380,7 +380,10 @@ mod tests {
         (report.failures.other, report.failures.not_written, report.failures.window_ms) = (900, 900, 9_000);
         let violations = |report: &Report, strictness| check(report, strictness).len();
         assert_eq!((violations(&report, Strictness::Refusals), violations(&report, Strictness::AnyFailures)), (0, 0));
-        assert_eq!((violations(&report, Strictness::SmallShare), violations(&report, Strictness::ShortWindow)), (1, 1));
+        assert_eq!(
+            (violations(&report, Strictness::SmallFraction), violations(&report, Strictness::ShortWindow)),
+            (1, 1)
+        );
         report.failures.not_written = 800;
         assert_eq!((violations(&report, Strictness::Refusals), violations(&report, Strictness::AnyFailures)), (1, 0));
     }
@@ -404,7 +407,7 @@ mod tests {
         let mut report = good();
         (report.failures.other, report.requests) = (1, tally(1, 3_000));
         let violations = |strictness: Strictness| check(&report, strictness.without_failures()).len();
-        assert_eq!((violations(Strictness::SmallShare), violations(Strictness::SteadyLatency)), (1, 2));
+        assert_eq!((violations(Strictness::SmallFraction), violations(Strictness::SteadyLatency)), (1, 2));
     }
 
     #[test]
@@ -437,7 +440,7 @@ mod tests {
         let checked = |quiet: &[f64], during: [f64; 2]| {
             let changes = during.map(|p99_ms| ChangeReport { puts: puts(p99_ms), ..ChangeReport::default() }).into();
             let layout = LayoutReport { quiet: quiet.iter().copied().map(puts).collect(), changes };
-            check(&Report { layout: Some(layout), ..good() }, Strictness::SmallShare).len()
+            check(&Report { layout: Some(layout), ..good() }, Strictness::SmallFraction).len()
         };
         let quiet = [10.0, 30.0, 50.0];
         assert_eq!([[40.0, 80.0], [40.1, 80.0], [40.0, 80.1]].map(|during| checked(&quiet, during)), [0, 1, 1]);

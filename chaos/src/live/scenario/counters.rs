@@ -60,7 +60,7 @@ async fn wipe(harness: &mut Harness, clients: &mut CounterClients) -> Result<(),
     wait_for_increments(harness, clients).await
 }
 
-/// Removes a node from the layout and adds it again, so that it drops its own shares while its actor continues.
+/// Removes a node from the layout and adds it again, so that it drops its own subtotals while its actor continues.
 async fn change_layout(harness: &mut Harness, clients: &mut CounterClients) -> Result<(), String> {
     for change in ["leave", "join"] {
         let version = admin::apply(harness, 0, &[change, "node2"]).await?;

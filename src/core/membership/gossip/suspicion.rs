@@ -82,8 +82,8 @@ impl Limits {
         if confirmations >= self.wanted {
             return self.shortest;
         }
-        let share = ((confirmations + 1) as f64).ln() / ((self.wanted + 1) as f64).ln();
-        self.longest - (self.longest - self.shortest).mul_f64(share)
+        let fraction = ((confirmations + 1) as f64).ln() / ((self.wanted + 1) as f64).ln();
+        self.longest - (self.longest - self.shortest).mul_f64(fraction)
     }
 }
 

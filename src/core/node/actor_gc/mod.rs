@@ -50,7 +50,7 @@ pub(crate) struct ActorGc {
     epoch: EpochEstimate,
     /// Whether some clock had many dead actors when the clocks were last measured.
     is_needed: bool,
-    /// The watermark that counters with many shares need for their next fold, until all partitions have it.
+    /// The watermark that counters with many subtotals need for their next fold, until all partitions have it.
     wanted_watermark: Option<u64>,
 }
 
@@ -102,8 +102,8 @@ impl ActorGc {
             // The record may have completed the last replica.
             self.check_epoch(cx, store);
         }
-        // A counter can have many shares although the clocks are small: folds lag by one round, and an actor can have
-        // several shares.
+        // A counter can have many subtotals although the clocks are small: folds lag by one round, and an actor can have
+        // several subtotals.
         if let Change::Stored { object, .. } = &commit.change
             && bytes_of_all(&object.versions) >= MIN_LARGE_COUNTER_BYTES
             && let Some(counter) = Counter::of(&object.versions)

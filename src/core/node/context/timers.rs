@@ -42,8 +42,8 @@ pub(crate) enum CoordinatorTimer {
     ReadHedge(ReadId),
     /// A forwarded write, or the probe before it, has no response.
     ForwardDeadline(ForwardId),
-    /// Grant or request the permits for conditional writes, or stop waiting for them.
-    Permits(PartitionId),
+    /// Grant or request the consents for conditional writes, or stop waiting for them.
+    Consents(PartitionId),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

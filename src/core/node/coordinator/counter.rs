@@ -6,8 +6,8 @@ use crate::replication::{CopyKind, CounterOperation, Failure, NewExpiry, ReadTal
 use dunlin_model::base::{Key, KeyPrefix, WallTime};
 use dunlin_model::causal::{Actor, Counter, Dot, DotSet, Filled, Increment, is_deleted};
 
-/// While the cluster time is unconfirmed, a counter keeps its expired shares unless it has more shares than this.
-const MAX_UNCONFIRMED_SHARES: usize = 64;
+/// While the cluster time is unconfirmed, a counter keeps its expired subtotals unless it has more subtotals than this.
+const MAX_UNCONFIRMED_SUBTOTALS: usize = 64;
 
 /// The inputs of a write of a counter, at the step that allocates its dot.
 pub(super) struct CounterWrite<'a> {
@@ -40,7 +40,8 @@ impl CounterWrite<'_> {
             return Err(Failure::NotReady);
         }
         // One fast clock must not discard the increments of all nodes (expiry rule).
-        let may_expire = self.cx.view.time.is_confirmed(self.cx.now.time) || state.shares() > MAX_UNCONFIRMED_SHARES;
+        let may_expire =
+            self.cx.view.time.is_confirmed(self.cx.now.time) || state.subtotals() > MAX_UNCONFIRMED_SUBTOTALS;
         let expired_until = if may_expire { now } else { WallTime(0) };
         state.expire(expired_until);
         if self.has_complete_state() {
@@ -55,10 +56,10 @@ impl CounterWrite<'_> {
                         return Err(self.not_incrementable());
                     }
                 }
-                let (share, sum) = self.increment(&mut state, by, NewExpiry::Ttl(ttl_ms).time(now, None))?;
+                let (subtotal, sum) = self.increment(&mut state, by, NewExpiry::Ttl(ttl_ms).time(now, None))?;
                 if !self.has_complete_state() {
-                    seen = self.included_in(&share, expired_until);
-                    state = share;
+                    seen = self.included_in(&subtotal, expired_until);
+                    state = subtotal;
                 }
                 return Ok(CounterUpdate { state, seen, sum: Some(sum) });
             }
@@ -87,7 +88,7 @@ impl CounterWrite<'_> {
         Ok(CounterUpdate { state, seen, sum: None })
     }
 
-    /// Adds `by` to `state`, and returns the changed share and the new value. `new_expiry` applies if the counter has no value.
+    /// Adds `by` to `state`, and returns the changed subtotal and the new value. `new_expiry` applies if the counter has no value.
     fn increment(
         &self,
         state: &mut Counter,
@@ -119,7 +120,7 @@ impl CounterWrite<'_> {
             && !self.cx.me.actor.is_provisional()
     }
 
-    /// Returns whether all owners have only the marker that passed the hint check, under the same layout (purge rule).
+    /// Returns whether all owners have only the tombstone that passed the hint check, under the same layout (purge rule).
     fn may_purge(&self, live_hash: u64, layout: u64) -> bool {
         let layouts = &self.cx.view.layouts;
         let peers = self.cx.other_replicas(self.cx.partition_of(self.key));

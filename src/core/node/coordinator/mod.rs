@@ -1,13 +1,13 @@
 //! The [`Coordinator`]: runs client reads and writes against the replicas of a key.
 
 mod blocking_repair;
+mod consents;
 mod context_read;
 mod copies;
 mod counter;
 mod forward;
 mod hybrid_clock;
 mod listing;
-mod permits;
 mod quorum;
 mod read;
 mod read_repair;
@@ -23,6 +23,7 @@ use crate::replication::{
     Command, Eligibility, Failure, Forwarding, Message, Operation, Outcome, ReadId, ReadReply, RequestId, Sloppiness,
     StoreReply, TallyRow, WriteId,
 };
+use consents::{Consents, WaitingWrite};
 use copies::{Copies, NewVersion};
 use dunlin_model::base::limits::MAX_OPEN_COMMANDS;
 use dunlin_model::base::{Key, NodeId};
@@ -31,7 +32,6 @@ use dunlin_model::ring::PartitionId;
 use dunlin_store::DiskSpace;
 use forward::{Forwards, LocalAttempt};
 use hybrid_clock::HybridClock;
-use permits::{Permits, WaitingWrite};
 use quorum::write_quorums;
 use read::Read;
 use std::collections::BTreeMap;
@@ -44,8 +44,8 @@ pub(crate) struct Coordinator {
     writes: BTreeMap<WriteId, Box<Write>>,
     reads: BTreeMap<ReadId, Box<Read>>,
     forwards: Forwards,
-    permits: BTreeMap<PartitionId, Permits>,
-    /// The number of writes in `permits`.
+    consents: BTreeMap<PartitionId, Consents>,
+    /// The number of writes in `consents`.
     waiting_writes: usize,
     clock: HybridClock,
 }
@@ -159,7 +159,7 @@ impl Coordinator {
         self.coordinate(cx, store, origin, command, quorums, Forwarding::default());
     }
 
-    /// Opens a write on this node. A conditional write first needs the permits of the other owners (permit rule).
+    /// Opens a write on this node. A conditional write first needs the consents of the other owners (consent rule).
     fn coordinate(
         &mut self,
         cx: &mut Context,
@@ -174,37 +174,37 @@ impl Coordinator {
         }
         let partition = cx.partition_of(&command.key);
         let write = WaitingWrite { origin, command, forwarding, since: cx.now.time };
-        self.permits.entry(partition).or_default().enqueue(write);
+        self.consents.entry(partition).or_default().enqueue(write);
         self.waiting_writes += 1;
-        self.advance_permits(cx, store, partition);
+        self.advance_consents(cx, store, partition);
     }
 
-    /// Handles a request for a permit, or a grant.
-    pub(crate) fn on_permit(&mut self, cx: &mut Context, store: &mut LocalStore, from: NodeId, message: Message) {
+    /// Handles a request for a consent, or a grant.
+    pub(crate) fn on_consent(&mut self, cx: &mut Context, store: &mut LocalStore, from: NodeId, message: Message) {
         match message {
-            Message::PermitRequest { partition, request } if partition.0 < cx.view.layout().partitioning.count() => {
-                self.permits.entry(partition).or_default().on_request(cx, from, request);
-                self.advance_permits(cx, store, partition);
+            Message::ConsentRequest { partition, request } if partition.0 < cx.view.layout().partitioning.count() => {
+                self.consents.entry(partition).or_default().on_request(cx, from, request);
+                self.advance_consents(cx, store, partition);
             }
-            Message::PermitGrant { partition, request, coordinators } => {
-                if let Some(permits) = self.permits.get_mut(&partition) {
-                    permits.on_grant(cx, from, request, &coordinators);
+            Message::ConsentGrant { partition, request, coordinators } => {
+                if let Some(consents) = self.consents.get_mut(&partition) {
+                    consents.on_grant(cx, from, request, &coordinators);
                 }
-                self.advance_permits(cx, store, partition);
+                self.advance_consents(cx, store, partition);
             }
             _ => {}
         }
     }
 
-    /// Grants the permits that no open write needs, and opens the writes that have theirs.
-    fn advance_permits(&mut self, cx: &mut Context, store: &mut LocalStore, partition: PartitionId) {
-        let Some(permits) = self.permits.get_mut(&partition) else { return };
-        if permits.has_requests()
+    /// Grants the consents that no open write needs, and opens the writes that have theirs.
+    fn advance_consents(&mut self, cx: &mut Context, store: &mut LocalStore, partition: PartitionId) {
+        let Some(consents) = self.consents.get_mut(&partition) else { return };
+        if consents.has_requests()
             && !self.writes.values().any(|write| write.partition() == partition && write.is_conditional())
         {
-            permits.grant(cx, partition);
+            consents.grant(cx, partition);
         }
-        for WaitingWrite { origin, command, forwarding, since } in permits.take_ready(cx, partition) {
+        for WaitingWrite { origin, command, forwarding, since } in consents.take_ready(cx, partition) {
             self.waiting_writes -= 1;
             // The layout may have changed during the wait (freeze rule, switch rule).
             let is_writable = cx.view.layouts.is_writable(&command.key) && !cx.is_strong(&command.key);
@@ -254,8 +254,8 @@ impl Coordinator {
             cx.timers.cancel(timer(id));
         }
         let write = self.writes.remove(&id)?;
-        if write.is_conditional() && self.permits.get(&write.partition()).is_some_and(Permits::has_requests) {
-            cx.timers.set(cx.now.time, CoordinatorTimer::Permits(write.partition()));
+        if write.is_conditional() && self.consents.get(&write.partition()).is_some_and(Consents::has_requests) {
+            cx.timers.set(cx.now.time, CoordinatorTimer::Consents(write.partition()));
         }
         Some(write)
     }
@@ -298,7 +298,7 @@ impl Coordinator {
                     write.resend(cx);
                 }
             }
-            CoordinatorTimer::Permits(partition) => self.advance_permits(cx, store, partition),
+            CoordinatorTimer::Consents(partition) => self.advance_consents(cx, store, partition),
             CoordinatorTimer::ReadDeadline(id) => self.step_read(id, |read| read.on_deadline(cx)),
             CoordinatorTimer::ReadHedge(id) => self.step_read(id, |read| read.hedge(cx, store)),
             CoordinatorTimer::ForwardDeadline(id) => {

@@ -223,7 +223,7 @@ impl Write {
             // The expiry times of a fallback's hints are not in memory.
             return Err(Failure::NotReady);
         } else if matches!(self.change, Change::Counter(_)) {
-            // A primary may have returned an outdated state of this node's share (own-share rule).
+            // A primary may have returned an outdated state of this node's subtotal (own-subtotal rule).
             contexts = ReadTally::new(0);
             contexts.count_own(cx.me.node, &store.hints().last_counter(&self.key));
             Some(Ok(Base::default()))

@@ -148,7 +148,7 @@ impl HintTable {
         durable.chain(pending).fold(Outline::default(), Outline::merge)
     }
 
-    /// Returns the state that this node's next increment of `key` as a fallback builds on (own-share rule).
+    /// Returns the state that this node's next increment of `key` as a fallback builds on (own-subtotal rule).
     pub(crate) fn last_counter(&self, key: &Key) -> Filled {
         self.counters.get(key).cloned().unwrap_or_default()
     }

@@ -200,7 +200,7 @@ impl Base {
     }
 }
 
-/// Returns whether `after` has a version that `before` lacks, other than the marker of a deleted counter.
+/// Returns whether `after` has a version that `before` lacks, other than the tombstone of a deleted counter.
 pub(crate) fn adds_value(before: &Filled, after: &Filled) -> bool {
     after.versions.iter().any(|version| !before.has(version.dot) && !is_deleted(std::slice::from_ref(version)))
 }

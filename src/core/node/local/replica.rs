@@ -89,7 +89,7 @@ impl Replica {
         self.allocated
     }
 
-    /// Returns the dot counter up to which the pending state may lack writes of the current actor (own-share rule).
+    /// Returns the dot counter up to which the pending state may lack writes of the current actor (own-subtotal rule).
     pub(crate) fn lost_through(&self) -> u64 {
         self.lost_through
     }

@@ -6,7 +6,7 @@
 //! lost in a crash or an overflow, or has postponed because the cluster time moved back.
 
 use super::hint_rounds::{HintRounds, serve_hint_query};
-use super::markers::{Marker, Markers};
+use super::tombstones::{Tombstone, Tombstones};
 use crate::node::context::{AntiEntropyTimer, Context, NodeEvent, Timer};
 use crate::node::local::{Change, Commit, Found, LocalStore, ReadTag, Replica};
 use crate::replication::{Command, Condition, CounterOperation, HintCheckMessage, Operation, Options};
@@ -74,8 +74,8 @@ pub(crate) struct Expiry {
     /// The number of keys that the sweep may read.
     sweep_budget: usize,
     last_pass: Time,
-    /// A marker leaves the schedule while it waits here.
-    markers: Markers,
+    /// A tombstone leaves the schedule while it waits here.
+    tombstones: Tombstones,
     hint_rounds: HintRounds,
 }
 
@@ -89,7 +89,7 @@ impl Expiry {
             unswept: VecDeque::new(),
             sweep_budget: 0,
             last_pass: Time::default(),
-            markers: Markers::default(),
+            tombstones: Tombstones::default(),
             hint_rounds: HintRounds::default(),
         }
     }
@@ -107,8 +107,8 @@ impl Expiry {
     pub(crate) fn on_timer(&mut self, cx: &mut Context, store: &mut LocalStore, deletes_in_flight: usize) {
         cx.timers.set(self.next_wake_up(cx), Timer::Expiry);
         self.hint_rounds.start_if_due(cx);
-        for (marker, delay_ms) in self.markers.on_timer(cx) {
-            self.repeat_check(cx, marker, delay_ms);
+        for (tombstone, delay_ms) in self.tombstones.on_timer(cx) {
+            self.repeat_check(cx, tombstone, delay_ms);
         }
         if !cx.view.time.is_confirmed(cx.now.time) || cx.disk.is_stalled() {
             return;
@@ -141,14 +141,17 @@ impl Expiry {
             self.add(due, key.hash64());
             return None;
         }
-        let is_marker = is_deleted(&state.versions);
-        if is_marker || Counter::of(&state.versions).is_some_and(|counter| counter.needs_fold()) {
+        let is_tombstone = is_deleted(&state.versions);
+        if is_tombstone || Counter::of(&state.versions).is_some_and(|counter| counter.needs_fold()) {
             // A purge or a fold fails for as long as any node is down, so the delay doubles with each attempt.
             let delay = (cx.now.wall.0 - due.0).clamp(RETRY_DELAY_MS, MAX_COUNTER_RETRY_DELAY_MS);
-            let marker = Marker { key_hash: key.hash64(), live_hash: state.live_hash() };
-            let operation =
-                if is_marker { self.markers.take_purge(cx.now.time, marker) } else { Some(CounterOperation::Expire) };
-            if operation.is_some() || !self.markers.enqueue(marker, delay) {
+            let tombstone = Tombstone { key_hash: key.hash64(), live_hash: state.live_hash() };
+            let operation = if is_tombstone {
+                self.tombstones.take_purge(cx.now.time, tombstone)
+            } else {
+                Some(CounterOperation::Expire)
+            };
+            if operation.is_some() || !self.tombstones.enqueue(tombstone, delay) {
                 self.retry_after(cx, key.hash64(), delay);
             }
             return Some(Cleanup::Eventual(counter_command(key, operation?)));
@@ -186,35 +189,35 @@ impl Expiry {
         }
     }
 
-    /// Returns the markers of a request to the schedule, to be purged unless their partition is in `hinted`.
+    /// Returns the tombstones of a request to the schedule, to be purged unless their partition is in `hinted`.
     fn on_hint_check(&mut self, cx: &mut Context, request: u64, layout: u64, hinted: &BTreeSet<PartitionId>) {
-        let Some(markers) = self.markers.finish_request(request) else { return };
+        let Some(tombstones) = self.tombstones.finish_request(request) else { return };
         let mut passed = BTreeSet::new();
-        for (marker, delay_ms) in markers {
-            let partition = cx.view.layout().partitioning.partition_of_hash(marker.key_hash);
+        for (tombstone, delay_ms) in tombstones {
+            let partition = cx.view.layout().partitioning.partition_of_hash(tombstone.key_hash);
             if hinted.contains(&partition) {
-                self.repeat_check(cx, marker, delay_ms);
+                self.repeat_check(cx, tombstone, delay_ms);
             } else {
                 // All replicas get the result of a round at the same time.
-                self.retry_after(cx, marker.key_hash, turn_of(cx, partition, cx.now.wall).0 - cx.now.wall.0);
-                passed.insert(marker);
+                self.retry_after(cx, tombstone.key_hash, turn_of(cx, partition, cx.now.wall).0 - cx.now.wall.0);
+                passed.insert(tombstone);
             }
         }
-        self.markers.allow_purges(cx.now.time, layout, passed);
+        self.tombstones.allow_purges(cx.now.time, layout, passed);
         cx.timers.set(cx.now.time, Timer::Expiry);
     }
 
-    /// Keeps a marker for the next hint check. That needs no read and no message of its own, and so no backoff.
-    fn repeat_check(&mut self, cx: &Context, marker: Marker, delay_ms: u64) {
-        if !self.markers.repeat(marker, delay_ms) {
-            self.retry_after(cx, marker.key_hash, delay_ms);
+    /// Keeps a tombstone for the next hint check. That needs no read and no message of its own, and so no backoff.
+    fn repeat_check(&mut self, cx: &Context, tombstone: Tombstone, delay_ms: u64) {
+        if !self.tombstones.repeat(tombstone, delay_ms) {
+            self.retry_after(cx, tombstone.key_hash, delay_ms);
         }
     }
 
     /// Returns the checks that the next run must schedule, earliest first. `in_flight` has the hashes of the keys that
     /// are being appended or checked.
     pub(crate) fn pending_checks(&self, in_flight: Vec<u64>) -> impl Iterator<Item = (WallTime, u64)> {
-        let unscheduled = in_flight.into_iter().chain(self.markers.key_hashes());
+        let unscheduled = in_flight.into_iter().chain(self.tombstones.key_hashes());
         unscheduled.map(|hash| (WallTime(0), hash)).chain(self.schedule.iter().copied())
     }
 

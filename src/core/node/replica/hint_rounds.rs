@@ -24,7 +24,7 @@ const MAX_REQUESTS: usize = 65_536;
 /// Serves the hint checks of the whole cluster. A round needs all nodes, so running it on one costs no availability.
 #[derive(Debug, Default)]
 pub(super) struct HintRounds {
-    /// The senders and ids of the requests for the next round. The current one may be older than their markers.
+    /// The senders and ids of the requests for the next round. The current one may be older than their tombstones.
     requests: BTreeSet<(NodeId, u64)>,
     next_start: Time,
     round: Option<Round>,
@@ -104,7 +104,7 @@ pub(super) fn serve_hint_query(cx: &mut Context, store: &LocalStore, from: NodeI
     }
 }
 
-/// Returns how long a request waits for further markers, and a round for further requests. The cost of a round is
+/// Returns how long a request waits for further tombstones, and a round for further requests. The cost of a round is
 /// proportional to the number of nodes, so a proportional number of purges must share it.
 pub(super) fn batch_delay(cx: &Context) -> Duration {
     (BATCH_DELAY_PER_NODE * cx.view.layouts.members().len() as u32).min(MAX_BATCH_DELAY)

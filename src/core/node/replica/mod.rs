@@ -3,8 +3,8 @@
 mod corruption;
 mod expiry;
 mod hint_rounds;
-mod markers;
 mod read;
+mod tombstones;
 mod write;
 
 pub(crate) use corruption::discard_lost_records;

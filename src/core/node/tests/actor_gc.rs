@@ -82,7 +82,7 @@ fn dead_actors_are_removed_from_every_clock() {
 }
 
 #[test]
-fn counter_with_many_shares_requests_rounds_until_they_are_folded() {
+fn counter_with_many_subtotals_requests_rounds_until_they_are_folded() {
     let mut scene = Scene::of(3);
     let [a, ..] = scene.primaries();
     for _ in 0..50 {
@@ -104,11 +104,11 @@ fn counter_with_many_shares_requests_rounds_until_they_are_folded() {
     let Outcome::Read(read) = gc.scene.run(a, get("k")) else { panic!("the read failed") };
     let counter = Counter::of(&read.state.versions).unwrap();
     assert_eq!(counter.value(WallTime(0)), Some(56));
-    assert_eq!(counter.shares(), 6);
+    assert_eq!(counter.subtotals(), 6);
 }
 
 #[test]
-fn counter_with_many_shares_is_folded_without_further_increments() {
+fn counter_with_many_subtotals_is_folded_without_further_increments() {
     let mut scene = Scene::of(3);
     let [a, ..] = scene.primaries();
     for _ in 0..50 {
@@ -125,10 +125,10 @@ fn counter_with_many_shares_is_folded_without_further_increments() {
     };
     assert_eq!(versions_after(&mut scene, 0), versions_after(&mut scene, 15), "nothing is written before actor GC");
     let mut gc = GcScene::of(scene);
-    for shares in [50, 0] {
+    for subtotals in [50, 0] {
         gc.collect();
         let counter = Counter::of(&versions_after(&mut gc.scene, 40)).unwrap();
-        assert_eq!(counter.shares(), shares);
+        assert_eq!(counter.subtotals(), subtotals);
         assert_eq!(counter.value(WallTime(0)), Some(50));
         gc = GcScene::after(gc.scene, &gc.layout);
     }

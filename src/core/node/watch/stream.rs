@@ -268,7 +268,7 @@ impl Watch {
     fn on_states(&mut self, states: Vec<Filled>) -> Vec<WatchEvent> {
         let mut events = Vec::new();
         for mut state in states {
-            // A deleted counter looks the same before and after its marker is purged.
+            // A deleted counter looks the same before and after its tombstone is purged.
             if is_deleted(&state.versions) {
                 state.versions.clear();
             }

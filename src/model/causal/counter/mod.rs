@@ -4,8 +4,8 @@
 //! Almeida and Lerche, "The problem with embedded CRDT counters and a solution" (2016).
 
 mod encoding;
-mod share;
 mod state;
+mod subtotal;
 #[cfg(test)]
 mod tests;
 

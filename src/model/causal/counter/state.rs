@@ -1,7 +1,7 @@
 //! The state of a counter, and its conversion to and from versions.
 
 use super::encoding::{put_dot, put_expiry, put_sum, take_dot, take_expiry, take_flag, take_sum};
-use super::share::{Amount, Assignment, Share};
+use super::subtotal::{Amount, Assignment, Subtotal};
 use crate::base::varint::{put_varint, take_varint};
 use crate::base::{HybridTime, WallTime};
 use crate::causal::{Content, Dot, Version, WriteMode};
@@ -11,11 +11,11 @@ use std::collections::BTreeMap;
 /// The content type of a counter's decimal value.
 pub const COUNTER_CONTENT_TYPE: &str = "text/plain";
 
-/// Time from a write to the first attempt to purge its marker or fold its shares, in milliseconds.
+/// Time from a write to the first attempt to purge its tombstone or fold its subtotals, in milliseconds.
 const CLEANUP_DELAY_MS: u64 = 10_000;
 
-/// A counter with more shares than this requests actor GC, and is folded without waiting for a client's write.
-const MAX_FOLDABLE_SHARES: usize = 48;
+/// A counter with more subtotals than this requests actor GC, and is folded without waiting for a client's write.
+const MAX_FOLDABLE_SUBTOTALS: usize = 48;
 
 /// The expiry time of amounts that have no TTL.
 const NEVER: WallTime = WallTime(u64::MAX);
@@ -25,9 +25,9 @@ const NEVER: WallTime = WallTime(u64::MAX);
 /// Sums have 128 bits, so fewer than 2^64 increments cannot overflow them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Counter {
-    /// The shares from epoch `folded_below` on, by the dot of their first increment.
-    shares: BTreeMap<Dot, Share>,
-    /// The sums of all older shares, by expiry time.
+    /// The subtotals from epoch `folded_below` on, by the dot of their first increment.
+    subtotals: BTreeMap<Dot, Subtotal>,
+    /// The sums of all older subtotals, by expiry time.
     folded: BTreeMap<WallTime, i128>,
     folded_below: u64,
     /// The highest GC watermark that a writer has had. The next fold ends there.
@@ -46,8 +46,8 @@ pub struct Increment {
     pub by: i64,
     /// When the amount stops counting.
     pub expires_at: Option<WallTime>,
-    /// The writer may have lost its own writes up to this dot counter, so it continues only shares that began later
-    /// (own-share rule).
+    /// The writer may have lost its own writes up to this dot counter, so it continues only subtotals that began later
+    /// (own-subtotal rule).
     pub lost_through: u64,
 }
 
@@ -77,18 +77,18 @@ impl Counter {
         self.amounts().map(|amount| amount.expires_at).max().filter(|at| *at != NEVER)
     }
 
-    /// Returns the number of shares that are not folded.
-    pub fn shares(&self) -> usize {
-        self.shares.len()
+    /// Returns the number of subtotals that are not folded.
+    pub fn subtotals(&self) -> usize {
+        self.subtotals.len()
     }
 
-    /// Returns whether the counter has many shares that later rounds of actor GC can fold.
+    /// Returns whether the counter has many subtotals that later rounds of actor GC can fold.
     pub fn needs_fold(&self) -> bool {
-        self.shares.keys().filter(|id| !id.actor.is_provisional()).count() > MAX_FOLDABLE_SHARES
+        self.subtotals.keys().filter(|id| !id.actor.is_provisional()).count() > MAX_FOLDABLE_SUBTOTALS
     }
 
-    /// Returns whether a part of the value comes from shares that are folded.
-    pub fn has_folded_shares(&self) -> bool {
+    /// Returns whether a part of the value comes from subtotals that are folded.
+    pub fn has_folded_subtotals(&self) -> bool {
         !self.folded.is_empty()
     }
 
@@ -99,7 +99,7 @@ impl Counter {
 
     /// Returns whether the state records neither an increment nor a delete, and so need not be stored.
     pub fn is_empty(&self) -> bool {
-        self.shares.is_empty() && self.folded.is_empty() && self.deleted_in.is_none()
+        self.subtotals.is_empty() && self.folded.is_empty() && self.deleted_in.is_none()
     }
 
     /// Returns whether joining `other` would change nothing.
@@ -122,8 +122,8 @@ impl Counter {
                 *own = (*own).max(*sum);
             }
         }
-        for (id, share) in &other.shares {
-            self.shares.entry(*id).or_insert(*share).join(share);
+        for (id, subtotal) in &other.subtotals {
+            self.subtotals.entry(*id).or_insert(*subtotal).join(subtotal);
         }
         self.watermark = self.watermark.max(other.watermark);
         self.deleted_in = self.deleted_in.max(other.deleted_in);
@@ -131,20 +131,20 @@ impl Counter {
         self.normalize();
     }
 
-    /// Applies an increment, and returns a state that has only the changed share.
+    /// Applies an increment, and returns a state that has only the changed subtotal.
     pub fn increment(&mut self, increment: Increment) -> Counter {
         let Increment { dot, by, expires_at, lost_through } = increment;
         let expires_at = expires_at.unwrap_or(NEVER);
-        let mut own = self.shares.iter().filter(|(id, _)| id.actor == dot.actor && id.counter > lost_through);
-        let id = own.find(|(_, share)| share.accepts(expires_at)).map_or(dot, |(id, _)| *id);
-        let share = self.shares.entry(id).or_default();
-        share.add(dot, by, expires_at);
-        Counter { shares: [(id, *share)].into(), ..Counter::default() }
+        let mut own = self.subtotals.iter().filter(|(id, _)| id.actor == dot.actor && id.counter > lost_through);
+        let id = own.find(|(_, subtotal)| subtotal.accepts(expires_at)).map_or(dot, |(id, _)| *id);
+        let subtotal = self.subtotals.entry(id).or_default();
+        subtotal.add(dot, by, expires_at);
+        Counter { subtotals: [(id, *subtotal)].into(), ..Counter::default() }
     }
 
     /// Removes all increments of this state, which must include that of a complete replica. `dot` identifies the write.
     pub fn delete(&mut self, dot: Dot) {
-        self.shares.values_mut().for_each(Share::remove);
+        self.subtotals.values_mut().for_each(Subtotal::remove);
         if let Some(assignment) = &mut self.assignment {
             assignment.remove();
         }
@@ -161,7 +161,7 @@ impl Counter {
 
     /// Discards the amounts that have expired at `now`. If a join brings them back, they are still expired.
     pub fn expire(&mut self, now: WallTime) {
-        self.shares.retain(|_, share| share.expires_at() > now);
+        self.subtotals.retain(|_, subtotal| subtotal.expires_at() > now);
         self.folded.retain(|expires_at, _| *expires_at > now);
         // The assignment stays, because it must keep replacing older ones.
         if let Some(assignment) = &mut self.assignment
@@ -172,15 +172,15 @@ impl Counter {
     }
 
     /// Records the GC watermark of a complete replica whose state this one includes. If the watermark has risen, replaces
-    /// the shares below the previous one with their sum (fold rule).
+    /// the subtotals below the previous one with their sum (fold rule).
     pub fn fold(&mut self, watermark: u64) {
         if watermark <= self.watermark {
             return;
         }
         self.folded_below = std::mem::replace(&mut self.watermark, watermark);
-        for (id, share) in &self.shares {
+        for (id, subtotal) in &self.subtotals {
             if id.actor.epoch() < self.folded_below
-                && let Some(amount) = share.amount()
+                && let Some(amount) = subtotal.amount()
             {
                 let sum = self.folded.entry(amount.expires_at).or_default();
                 *sum = sum.wrapping_add(amount.sum);
@@ -190,7 +190,7 @@ impl Counter {
     }
 
     /// Returns the content that stores this state. Its expiry time is that of the next cleanup: when the first amount
-    /// expires, or when the marker may be purged or the shares folded.
+    /// expires, or when the tombstone may be purged or the subtotals folded.
     pub fn stored(&self, written_at: HybridTime, now: WallTime) -> Content {
         let soon = WallTime(now.0.saturating_add(CLEANUP_DELAY_MS));
         let mut cleanup = self.amounts().map(|amount| amount.expires_at).min().unwrap_or(soon);
@@ -209,13 +209,13 @@ impl Counter {
     fn amounts(&self) -> impl Iterator<Item = Amount> {
         let folded = self.folded.iter().map(|(&expires_at, &sum)| Amount { sum, expires_at });
         let assigned = self.assignment.as_ref().and_then(Assignment::amount);
-        self.shares.values().filter_map(Share::amount).chain(folded).chain(assigned)
+        self.subtotals.values().filter_map(Subtotal::amount).chain(folded).chain(assigned)
     }
 
-    /// Drops the shares that are folded, and the folded sums that are deleted. A delete in an epoch after `folded_below`
+    /// Drops the subtotals that are folded, and the folded sums that are deleted. A delete in an epoch after `folded_below`
     /// has seen all folded increments, and any earlier delete was applied before the fold (fold rule).
     fn normalize(&mut self) {
-        self.shares.retain(|id, _| id.actor.epoch() >= self.folded_below);
+        self.subtotals.retain(|id, _| id.actor.epoch() >= self.folded_below);
         if self.deleted_in.is_some_and(|epoch| epoch > self.folded_below) {
             self.folded.clear();
         }
@@ -235,9 +235,9 @@ impl Counter {
             put_expiry(&mut out, *expires_at);
             put_sum(&mut out, *sum);
         }
-        for (id, share) in &self.shares {
+        for (id, subtotal) in &self.subtotals {
             put_dot(&mut out, *id);
-            share.encode(&mut out);
+            subtotal.encode(&mut out);
         }
         out
     }
@@ -257,7 +257,7 @@ impl Counter {
             counter.folded.insert(take_expiry(rest)?, take_sum(rest)?);
         }
         while !rest.is_empty() {
-            counter.shares.insert(take_dot(rest)?, Share::decode(rest)?);
+            counter.subtotals.insert(take_dot(rest)?, Subtotal::decode(rest)?);
         }
         Some(counter)
     }
@@ -281,7 +281,7 @@ pub fn has_value(versions: &[Version], now: WallTime) -> bool {
     versions.iter().any(is_ordinary_value) || Counter::of(versions).is_some_and(|counter| counter.value(now).is_some())
 }
 
-/// Returns whether `versions` is the result of a delete: it is empty, or only the marker of a deleted counter.
+/// Returns whether `versions` is the result of a delete: it is empty, or only the tombstone of a deleted counter.
 pub fn is_deleted(versions: &[Version]) -> bool {
     versions.iter().all(|version| version.content.is_counter()) && !has_value(versions, WallTime(0))
 }

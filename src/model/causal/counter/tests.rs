@@ -95,7 +95,7 @@ impl Cluster {
         self.watermark = self.epoch;
     }
 
-    /// Purges the marker on one replica. The others keep it, and pass it on with their next writes.
+    /// Purges the tombstone on one replica. The others keep it, and pass it on with their next writes.
     fn purge(&mut self, at: usize) {
         self.deliver_below(u64::MAX);
         if self.replicas[at].state.counter.value(self.now).is_none() {
@@ -201,20 +201,20 @@ fn size_is_bounded_over_a_thousand_restarts() {
             let dot = Dot { actor: Actor::from_random(epoch, run), counter: number };
             counter.increment(Increment { dot, by: 1, expires_at: None, lost_through: 0 });
         }
-        assert!(counter.shares() <= 32 && counter.encode().len() < 600);
+        assert!(counter.subtotals() <= 32 && counter.encode().len() < 600);
     }
     assert_eq!(counter.value(WallTime(0)), Some(3000));
 }
 
 #[test]
-fn alternating_deletes_and_increments_reuse_one_share() {
+fn alternating_deletes_and_increments_reuse_one_subtotal() {
     let mut cluster = Cluster::default();
     for _ in 0..20 {
         cluster.increment(0, 1, Some(100));
         cluster.delete(0);
         cluster.now.0 += 1;
     }
-    assert_eq!(cluster.replicas[0].state.counter.shares(), 1);
+    assert_eq!(cluster.replicas[0].state.counter.subtotals(), 1);
 }
 
 #[test]
@@ -237,7 +237,7 @@ fn only_the_newest_assignment_counts() {
 }
 
 #[test]
-fn late_delete_of_expired_increments_does_not_change_a_reused_share() {
+fn late_delete_of_expired_increments_does_not_change_a_reused_subtotal() {
     let increment = |counter, by, at| Increment {
         dot: Dot { counter, ..dot(1) },
         by,

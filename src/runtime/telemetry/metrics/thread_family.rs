@@ -52,8 +52,8 @@ impl<L: Ord + Send, M: Measure> ThreadFamily<L, M> {
         L: Clone,
     {
         let mut sums = BTreeMap::<L, M>::new();
-        for share in self.0.iter() {
-            for (labels, measure) in share.lock().iter() {
+        for part in self.0.iter() {
+            for (labels, measure) in part.lock().iter() {
                 sums.entry(labels.clone()).or_default().add(measure);
             }
         }
@@ -98,7 +98,7 @@ impl<L: Ord + Clone + Send + EncodeLabelSet, M: Measure> EncodeMetric for Thread
     }
 
     fn is_empty(&self) -> bool {
-        self.0.iter().all(|share| share.lock().is_empty())
+        self.0.iter().all(|part| part.lock().is_empty())
     }
 }
 

@@ -1,6 +1,6 @@
 //! Lets the endpoints of all shards share one UDP port.
 //!
-//! The connection ids of a shard connection consist of [`MARKER`], a shard number and random bytes. The kernel delivers
+//! The connection ids of a shard connection consist of [`PREFIX`], a shard number and random bytes. The kernel delivers
 //! their packets to that shard's socket, and all other packets to the first socket.
 
 use super::dual_stack::unbound_socket;
@@ -13,7 +13,7 @@ use std::net::UdpSocket;
 use std::time::Duration;
 
 /// Long enough that the random id of another connection practically never starts with it.
-const MARKER: [u8; 4] = *b"DNLS";
+const PREFIX: [u8; 4] = *b"DNLS";
 
 /// RFC 9000 requires this many unpredictable bytes in the id of the first packet.
 const RANDOM_BYTES: usize = 8;
@@ -31,7 +31,7 @@ impl ShardIds {
 
     pub(crate) fn generate(self) -> ConnectionId {
         let random: [u8; RANDOM_BYTES] = rand::random();
-        ConnectionId::new(&[MARKER.as_slice(), &[self.shard], &random].concat())
+        ConnectionId::new(&[PREFIX.as_slice(), &[self.shard], &random].concat())
     }
 }
 
@@ -47,7 +47,7 @@ impl ConnectionIdGenerator for ShardIds {
     }
 
     fn cid_len(&self) -> usize {
-        MARKER.len() + 1 + RANDOM_BYTES
+        PREFIX.len() + 1 + RANDOM_BYTES
     }
 
     fn cid_lifetime(&self) -> Option<Duration> {
@@ -57,7 +57,7 @@ impl ConnectionIdGenerator for ShardIds {
 
 /// Returns the shard number in a connection id, or `None` if the id is not that of a shard connection.
 pub(super) fn shard_of(id: &ConnectionId) -> Option<u8> {
-    id.strip_prefix(&MARKER)?.first().copied()
+    id.strip_prefix(&PREFIX)?.first().copied()
 }
 
 /// Binds a socket to the address of `first` for each further one of `shards` shards, in shard order. Returns none if
@@ -83,7 +83,7 @@ fn share_port(first: &UdpSocket, shards: u8) -> io::Result<Vec<UdpSocket>> {
         socket.bind(&address.into())?;
         sockets.push(socket.into());
     }
-    platform().steer_quic_packets(first, MARKER, shards)?;
+    platform().steer_quic_packets(first, PREFIX, shards)?;
     platform().disable_receive_offload(first)?;
     Ok(sockets)
 }

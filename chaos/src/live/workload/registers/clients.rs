@@ -33,7 +33,7 @@ const ACTIVE_REGISTERS: u64 = 45;
 const REQUESTS_PER_GENERATION: u64 = ACTIVE_REGISTERS * 500;
 
 /// Fraction of operations that add to a set: about the same as for deletes.
-const SHARE_OF_ADDITIONS: f64 = 0.15;
+const FRACTION_OF_ADDITIONS: f64 = 0.15;
 
 /// Two sets are active at a time: one uses strict quorums and the other sloppy quorums.
 const QUORUMS: [Quorum; 2] = [Quorum::Strict, Quorum::Sloppy];
@@ -183,7 +183,7 @@ impl Registers {
             if let Some(interval) = self.interval {
                 sleep(interval).await;
             }
-            if self.inner().random.chance(SHARE_OF_ADDITIONS) {
+            if self.inner().random.chance(FRACTION_OF_ADDITIONS) {
                 if self.add().await.is_none() {
                     sleep(PAUSE).await;
                 }

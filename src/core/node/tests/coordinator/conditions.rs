@@ -156,7 +156,7 @@ fn conditional_writes_have_one_winner_while_the_first_primary_stops() {
         let mut scene = Scene::of(3);
         let [a, b, c] = scene.primaries();
         if seed % 2 == 0 {
-            scene.acquire_permits();
+            scene.acquire_consents();
         }
         let mut view = View::clone(&scene.view(b, &[]));
         view.peers.insert(a, PeerState::Leaving { boot_id: 0 });
@@ -197,7 +197,7 @@ fn returning_primary_waits_for_a_coordinator_that_it_is_not_connected_to() {
 }
 
 #[test]
-fn missing_permit_delays_a_write_by_a_quarter_of_its_timeout() {
+fn missing_consent_delays_a_write_by_a_quarter_of_its_timeout() {
     let mut scene = Scene::of(3);
     let [a, _, c] = scene.primaries();
     let request = scene.command(a, put("k", "1").only_if(Condition::Absent).with(|o| o.timeout_ms = 400));

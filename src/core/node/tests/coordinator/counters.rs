@@ -73,7 +73,7 @@ fn sequential_increments_count_up_even_on_a_stale_coordinator() {
 }
 
 #[test]
-fn concurrent_increments_are_one_value_with_one_share_per_coordinator() {
+fn concurrent_increments_are_one_value_with_one_subtotal_per_coordinator() {
     let mut scene = Scene::of(3);
     for node in scene.primaries().repeat(30) {
         scene.command(node, increment("k", 1).with(|options| options.w = Quorum::Count(1)));
@@ -81,7 +81,7 @@ fn concurrent_increments_are_one_value_with_one_share_per_coordinator() {
     scene.settle();
     assert_eq!(visible(&mut scene), ["90"]);
     let versions = state(&mut scene).versions;
-    assert_eq!(Counter::of(&versions).unwrap().shares(), 3);
+    assert_eq!(Counter::of(&versions).unwrap().subtotals(), 3);
     assert_eq!(Vec::from_iter(searchable_values(&versions)), [b"90".as_slice()]);
 }
 
@@ -99,7 +99,7 @@ fn increment_on_a_replica_that_missed_the_delete_is_all_that_remains() {
 }
 
 #[test]
-fn full_nodes_delete_a_counter_and_purge_its_marker() {
+fn full_nodes_delete_a_counter_and_purge_its_tombstone() {
     let mut scene = Scene::of(4);
     let [a, ..] = scene.primaries();
     scene.run(a, increment("k", 0));
@@ -142,7 +142,7 @@ fn increment_whose_local_append_failed_is_not_overwritten_by_the_next() {
 }
 
 #[test]
-fn fallback_adds_one_share_per_outage() {
+fn fallback_adds_one_subtotal_per_outage() {
     let mut scene = Scene::of(4);
     let [fallback] = scene.fallbacks();
     for _ in 0..2 {
@@ -160,7 +160,7 @@ fn fallback_adds_one_share_per_outage() {
     assert_eq!(visible(&mut scene), ["40"]);
     let versions = state(&mut scene).versions;
     assert_eq!(versions.len(), 2);
-    assert_eq!(Counter::of(&versions).unwrap().shares(), 2);
+    assert_eq!(Counter::of(&versions).unwrap().subtotals(), 2);
 }
 
 #[test]
@@ -217,7 +217,7 @@ fn stale_primary_passes_on_a_delete_whose_client_has_seen_more() {
 }
 
 #[test]
-fn purge_reads_only_the_owners_and_needs_the_marker_and_layout_of_its_check() {
+fn purge_reads_only_the_owners_and_needs_the_tombstone_and_layout_of_its_check() {
     let mut scene = Scene::of(6);
     let [a, ..] = scene.primaries();
     let layout = scene.first_layout().version;
@@ -235,7 +235,7 @@ fn purge_reads_only_the_owners_and_needs_the_marker_and_layout_of_its_check() {
 }
 
 #[test]
-fn marker_stays_while_a_fallback_can_add_to_a_deleted_share() {
+fn tombstone_stays_while_a_fallback_can_add_to_a_deleted_subtotal() {
     let mut scene = Scene::with_shards(&[2, 3, 4, 5]);
     let [a, b, c] = scene.primaries();
     let [fallback] = scene.fallbacks();
@@ -299,7 +299,7 @@ fn hint_check_does_not_use_a_round_that_began_before_its_request() {
 }
 
 #[test]
-fn increment_under_an_unconfirmed_clock_discards_no_share() {
+fn increment_under_an_unconfirmed_clock_discards_no_subtotal() {
     let mut scene = Scene::of(3);
     let [a, ..] = scene.primaries();
     scene.run(a, command(CounterOperation::Increment { by: 10, ttl_ms: Some(1_000) }));

@@ -108,7 +108,7 @@ fn late_quorum_failure_is_not_retried() {
     let mut scene = Scene::of(4);
     let [_, b, c] = scene.primaries();
     let [f] = scene.fallbacks();
-    scene.acquire_permits();
+    scene.acquire_consents();
     let request = scene.command(f, put("k", "1").only_if(Condition::Absent));
     for _ in 0..2 {
         scene.settle_without(&[b, c]);

@@ -142,7 +142,7 @@ fn second_write_builds_on_the_pending_first_write() {
 fn conditions_are_checked_against_a_quorum() {
     let mut scene = Scene::of(3);
     let [a, b, c] = scene.primaries();
-    scene.acquire_permits();
+    scene.acquire_consents();
     let first = scene.command(a, put("k", "1").only_if(Condition::Absent));
     scene.settle_without(&[c]);
     let live_hash = match scene.outcome(first) {

@@ -54,7 +54,7 @@ fn run_without(scene: &mut Scene, cut_off: &[NodeId], at: NodeId, command: Comma
 #[test]
 fn requests_take_the_documented_number_of_round_trips_through_every_node() {
     let (mut scene, one) = (Scene::in_zones("aabbcc", 3), Quorum::Count(1));
-    scene.acquire_permits();
+    scene.acquire_consents();
     for node in (1..=6).map(NodeId) {
         let commands = [
             put("k", "1"),
@@ -85,7 +85,7 @@ fn near_replica_is_avoided_only_when_the_distance_does_not_explain_its_silence()
 fn condition_is_checked_against_the_contexts_that_were_forwarded() {
     let mut scene = Scene::in_zones("abc", 3);
     let [a, b, c] = scene.primaries();
-    scene.acquire_permits();
+    scene.acquire_consents();
     scene.down(b, a);
     written(run_without(&mut scene, &[a], b, put("k", "1")));
     let outcome = scene.run(c, put("k", "2").only_if(Condition::Absent));

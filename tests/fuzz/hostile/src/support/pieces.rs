@@ -1,6 +1,6 @@
 //! Packs several messages into one fuzz input.
 
-/// Separates messages. MessagePack never uses 0xc1 as a type marker, so the pair rarely occurs in a message.
+/// Separates messages. MessagePack never uses 0xc1 as a type tag, so the pair rarely occurs in a message.
 const SEPARATOR: [u8; 2] = [0xc1, 0xc1];
 
 /// Splits an input into messages.

@@ -46,10 +46,10 @@ const CHARTS = [
   { title: 'Pending hints', format: compact, series: [['hints', 'Stored for other nodes', AMBER]] },
 ];
 
-export const cpuShare = (seconds) => `${compact(100 * seconds)}%`;
+export const cpuFraction = (seconds) => `${compact(100 * seconds)}%`;
 
 const NODE_CHARTS = [
-  { title: 'CPU', format: cpuShare, series: [['cpu_seconds', 'Share of one core', TEAL]] },
+  { title: 'CPU', format: cpuFraction, series: [['cpu_seconds', 'Fraction of one core', TEAL]] },
   { title: 'Memory', format: size, series: [['resident_bytes', 'Resident', VIOLET]] },
   { title: 'Data', format: size, series: [['record_bytes', 'Live records', TEAL]] },
   { title: 'Free space', format: size, series: [['free_bytes', 'For data', VIOLET]] },

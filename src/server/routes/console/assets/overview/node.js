@@ -4,7 +4,7 @@ import { dateAndTime, milliseconds, number, roughly, size } from '../lib/format.
 import { link } from '../lib/route.js';
 import { html } from '../lib/view.js';
 import { Card, Empty, Facts, Loaded, Notice, PageHeader, Table, Time } from '../lib/widgets.js';
-import { Charts, cpuShare } from './charts.js';
+import { Charts, cpuFraction } from './charts.js';
 import { Events, useEvents } from './events.js';
 import { isUp, notesOn } from './health.js';
 import { binaryOf, NodeLink, NodeState } from './page.js';
@@ -49,7 +49,7 @@ function Outage({ node, since }) {
 
 function Usage({ node: { report, rates }, isInMemory }) {
   const items = {
-    CPU: rates ? cpuShare(rates.cpu_seconds) : '–',
+    CPU: rates ? cpuFraction(rates.cpu_seconds) : '–',
     Memory: size(report.resources.resident_bytes),
     [isInMemory ? 'Memory free' : 'Disk free']: size(report.free_bytes),
     Data: size(report.record_bytes),

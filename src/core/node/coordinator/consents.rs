@@ -1,6 +1,6 @@
-//! Lets one owner at a time coordinate the conditional writes of a partition (permit rule).
+//! Lets one owner at a time coordinate the conditional writes of a partition (consent rule).
 //!
-//! Each pair of owners shares a permit, which a node keeps until the other requests it. See Carvalho and Roucairol,
+//! Each pair of owners shares a consent, which a node keeps until the other requests it. See Carvalho and Roucairol,
 //! "On Mutual Exclusion in Computer Networks", 1983.
 
 use crate::node::context::{Awaited, Context, CoordinatorTimer, Origin};
@@ -10,36 +10,36 @@ use dunlin_model::ring::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Writes do not wait for a peer that has withheld its permit, or has been silent, for this long.
-const PERMIT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Writes do not wait for a peer that has withheld its consent, or has been silent, for this long.
+const CONSENT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A write waits for at most its timeout divided by this.
 const TIMEOUT_DIVISOR: u64 = 4;
 
-/// Minimum time between two requests for a permit.
+/// Minimum time between two requests for a consent.
 const RESEND_INTERVAL: Duration = Duration::from_millis(50);
 
 /// For this long after a grant, forwarded contexts may predate the last writes of the previous coordinator.
 const STALE_CONTEXTS_PERIOD: Duration = Duration::from_secs(2);
 
-/// This node's permits for one partition.
+/// This node's consents for one partition.
 #[derive(Debug, Default)]
-pub(super) struct Permits {
-    /// The permits that this node holds or has requested.
-    own: BTreeMap<NodeId, Permit>,
+pub(super) struct Consents {
+    /// The consents that this node holds or has requested.
+    own: BTreeMap<NodeId, Consent>,
     /// The ids of the peers' requests that this node has not granted yet.
     requests: BTreeMap<NodeId, u64>,
-    /// The peers that have requested a permit, and so may be coordinating.
+    /// The peers that have requested a consent, and so may be coordinating.
     coordinators: BTreeSet<NodeId>,
     /// These writes count toward the limit on open commands.
     waiting: Vec<WaitingWrite>,
-    /// Whether the permits for `waiting` have been requested.
+    /// Whether the consents for `waiting` have been requested.
     is_acquiring: bool,
     contexts_stale_until: Time,
 }
 
 #[derive(Debug)]
-struct Permit {
+struct Consent {
     /// The peer's process at the time of the request, if it was connected.
     boot_id: Option<u64>,
     request: u64,
@@ -57,7 +57,7 @@ pub(super) struct WaitingWrite {
     pub(super) since: Time,
 }
 
-impl Permits {
+impl Consents {
     pub(super) fn enqueue(&mut self, write: WaitingWrite) {
         self.waiting.push(write);
     }
@@ -66,7 +66,7 @@ impl Permits {
         !self.requests.is_empty()
     }
 
-    /// Ignores a peer that is not connected in the view, because this node would not request the permit back.
+    /// Ignores a peer that is not connected in the view, because this node would not request the consent back.
     pub(super) fn on_request(&mut self, cx: &Context, from: NodeId, request: u64) {
         if cx.view.boot_id_of(from).is_some() {
             self.requests.insert(from, request);
@@ -75,12 +75,12 @@ impl Permits {
     }
 
     pub(super) fn on_grant(&mut self, cx: &mut Context, from: NodeId, request: u64, coordinators: &BTreeSet<NodeId>) {
-        let Some(permit) = self.own.get_mut(&from).filter(|permit| permit.request == request) else { return };
-        permit.is_granted = true;
+        let Some(consent) = self.own.get_mut(&from).filter(|consent| consent.request == request) else { return };
+        consent.is_granted = true;
         self.contexts_stale_until = cx.now.time + STALE_CONTEXTS_PERIOD;
         // A node that has just started may not be connected to the previous coordinator yet.
         for peer in coordinators {
-            self.own.entry(*peer).or_insert_with(|| Permit::new(cx, *peer));
+            self.own.entry(*peer).or_insert_with(|| Consent::new(cx, *peer));
         }
     }
 
@@ -93,12 +93,12 @@ impl Permits {
                 self.requests.insert(peer, request);
             } else {
                 self.own.remove(&peer);
-                cx.send(&[peer], Message::PermitGrant { partition, request, coordinators: self.coordinators.clone() });
+                cx.send(&[peer], Message::ConsentGrant { partition, request, coordinators: self.coordinators.clone() });
             }
         }
     }
 
-    /// Returns the writes that may start, with their remaining timeouts, and requests the permits for the others.
+    /// Returns the writes that may start, with their remaining timeouts, and requests the consents for the others.
     pub(super) fn take_ready(&mut self, cx: &mut Context, partition: PartitionId) -> Vec<WaitingWrite> {
         let now = cx.now.time;
         // New writes wait behind the peers' requests, which a steady load would otherwise starve.
@@ -114,31 +114,31 @@ impl Permits {
             }
         }
         match self.waiting.iter().map(WaitingWrite::latest_start).min() {
-            Some(start) => cx.timers.set(start.min(now + RESEND_INTERVAL), CoordinatorTimer::Permits(partition)),
+            Some(start) => cx.timers.set(start.min(now + RESEND_INTERVAL), CoordinatorTimer::Consents(partition)),
             None => self.is_acquiring = false,
         }
         ready
     }
 
-    /// Requests the missing permits. Returns whether all are granted or have timed out.
+    /// Requests the missing consents. Returns whether all are granted or have timed out.
     fn acquire(&mut self, cx: &mut Context, partition: PartitionId) -> bool {
         let now = cx.now.time;
         let owners = cx.other_replicas(partition);
-        self.own.retain(|peer, permit| owners.contains(peer) && permit.boot_id == cx.view.boot_id_of(*peer));
+        self.own.retain(|peer, consent| owners.contains(peer) && consent.boot_id == cx.view.boot_id_of(*peer));
         for peer in owners {
             if cx.view.boot_id_of(peer).is_some() {
-                self.own.entry(peer).or_insert_with(|| Permit::new(cx, peer));
+                self.own.entry(peer).or_insert_with(|| Consent::new(cx, peer));
             }
         }
         let mut is_acquired = true;
-        for (peer, permit) in self.own.iter_mut().filter(|(_, permit)| !permit.is_granted) {
-            if permit.resend_at <= now {
-                permit.resend_at = now + RESEND_INTERVAL;
+        for (peer, consent) in self.own.iter_mut().filter(|(_, consent)| !consent.is_granted) {
+            if consent.resend_at <= now {
+                consent.resend_at = now + RESEND_INTERVAL;
                 cx.peers.on_request(*peer, now);
-                cx.send(&[*peer], Message::PermitRequest { partition, request: permit.request });
+                cx.send(&[*peer], Message::ConsentRequest { partition, request: consent.request });
             }
             let silence = cx.peers.waited(*peer, Awaited::Message, now).unwrap_or_default();
-            if silence.max(now.since(permit.requested_at)) < PERMIT_TIMEOUT {
+            if silence.max(now.since(consent.requested_at)) < CONSENT_TIMEOUT {
                 is_acquired = false;
             }
         }
@@ -146,7 +146,7 @@ impl Permits {
     }
 }
 
-impl Permit {
+impl Consent {
     fn new(cx: &mut Context, peer: NodeId) -> Self {
         let now = cx.now.time;
         let boot_id = cx.view.boot_id_of(peer);

@@ -12,7 +12,7 @@ pub(super) struct Amount {
     pub(super) expires_at: WallTime,
 }
 
-/// The sum of a share's increments up to the position `through`. An increment's position is twice its dot counter.
+/// The sum of a subtotal's increments up to the position `through`. An increment's position is twice its dot counter.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Total {
     through: u64,
@@ -21,7 +21,7 @@ struct Total {
 
 /// A sequence of increments by one actor, of which deletes have removed a prefix.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Share {
+pub(super) struct Subtotal {
     added: Total,
     removed: Total,
     expires_at: WallTime,
@@ -36,7 +36,7 @@ pub(super) struct Assignment {
     is_removed: bool,
 }
 
-impl Share {
+impl Subtotal {
     /// Returns the increments that no delete has removed, if there are any.
     pub(super) fn amount(&self) -> Option<Amount> {
         let sum = self.added.sum.wrapping_sub(self.removed.sum);
@@ -68,7 +68,7 @@ impl Share {
         self.removed = self.added;
     }
 
-    pub(super) fn join(&mut self, other: &Share) {
+    pub(super) fn join(&mut self, other: &Subtotal) {
         self.added = self.added.max(other.added);
         self.removed = self.removed.max(other.removed);
         self.expires_at = self.expires_at.max(other.expires_at);
@@ -82,10 +82,10 @@ impl Share {
         put_expiry(out, self.expires_at);
     }
 
-    pub(super) fn decode(rest: &mut &[u8]) -> Option<Share> {
+    pub(super) fn decode(rest: &mut &[u8]) -> Option<Subtotal> {
         let added = Total { through: take_varint(rest)?, sum: take_sum(rest)? };
         let removed = Total { through: take_varint(rest)?, sum: take_sum(rest)? };
-        Some(Share { added, removed, expires_at: take_expiry(rest)? })
+        Some(Subtotal { added, removed, expires_at: take_expiry(rest)? })
     }
 }
 
