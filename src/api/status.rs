@@ -69,6 +69,9 @@ pub struct ClusterStatus {
     /// A warning for each default quorum of a namespace or node that exceeds the replicas. Requests use all replicas instead.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub limited_quorums: Vec<String>,
+    /// The certificates that keep a node from connecting, or soon will.
+    #[serde(default)]
+    pub certificate_problems: Vec<CertificateProblem>,
     /// The partitions of the cluster that are far larger or busier than the rest.
     #[serde(default)]
     pub outliers: PartitionOutliers,
@@ -159,6 +162,21 @@ impl fmt::Display for SettingDifference {
         let describe = |SettingValue { value, nodes }: &SettingValue| format!("{value} on {}", nodes.join(", "));
         let values: Vec<String> = self.values.iter().map(describe).collect();
         write!(f, "{} differs between nodes: {}", self.setting, values.join("; "))
+    }
+}
+
+/// A peer certificate that keeps a node from connecting, or soon will.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+pub struct CertificateProblem {
+    /// The affected nodes, and the cause.
+    pub problem: String,
+    /// The action that solves the problem.
+    pub remedy: String,
+}
+
+impl fmt::Display for CertificateProblem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}. Remedy: {}", self.problem, self.remedy)
     }
 }
 

@@ -200,12 +200,12 @@ fn start_admission(
     let mut files = settings.cluster.secret_file.iter().map(|path| read_secret(path).map(TokenSecret::new));
     let current = files.next().ok_or_else(|| ServeError::Refused("cluster.secret_file is empty".into()))??;
     let secrets = TokenSecrets::new(current, files.next().transpose()?);
-    let service = Arc::new(AdmissionService {
-        control: control.clone(),
-        cluster: context.snapshots.subscribe(),
-        authenticator: Arc::clone(&context.authenticator),
-        own_key: watch::Sender::new(tls.certificate().and_then(key_hash)),
-    });
+    let service = Arc::new(AdmissionService::new(
+        control.clone(),
+        context.snapshots.subscribe(),
+        Arc::clone(&context.authenticator),
+        tls.certificate().cloned(),
+    ));
     let admission = tls.admission().clone();
     let settings = Arc::new(settings.clone());
     let clock = context.clock.clone();
@@ -408,7 +408,9 @@ fn load_tls(settings: &Settings, node: NodeId, expected: ClusterId) -> Result<Tl
         }
         _ => TlsFiles::load(&tls.ca, &tls.certificate, &tls.key),
     };
-    let files = files.map_err(|error| ServeError::Refused(format!("[tls]: {error}")))?;
+    let files = files.map_err(|error| {
+        ServeError::Refused(format!("[tls]: {error}; restore the files, or run `dunlin certs issue`"))
+    })?;
     let refused = |why: String| Err(ServeError::Refused(format!("tls.certificate: {why}")));
     let (named, cluster) = match (files.node(), files.cluster()) {
         (Ok(named), Ok(cluster)) => (named, cluster),
@@ -460,16 +462,16 @@ async fn renew_certificates(
         let expiries = tls.expiries();
         let key = tls.certificate().and_then(key_hash);
         let is_refused = tls.certificate().is_some_and(|certificate| tls.admission().check(certificate).is_err());
-        if is_refused && key != *admission.own_key.borrow() {
+        if is_refused && key != admission.own_key() {
             return Err(ServeError::Refused(
                 "tls.certificate: the cluster has replaced its CA, so peers would refuse it; before this node restarts, \
                  restore the previous files or run `dunlin certs issue --url`".into()));
         }
         let replaced = detector.replace(&tls).and_then(|()| transport.replace_tls(&for_data(&settings, tls.clone())));
         replaced.map_err(|error| ServeError::Refused(error.to_string()))?;
+        admission.certificate.send_replace(tls.certificate().cloned());
         current.send_replace(tls);
         observe(expiries);
-        admission.own_key.send_replace(key);
         Ok(())
     };
     let accept_joins = async {
@@ -481,7 +483,7 @@ async fn renew_certificates(
             }
         }
     };
-    tokio::join!(watch.run(renew), accept_joins);
+    tokio::join!(watch.run(renew, &admission.reload_failure), accept_joins);
 }
 
 fn bind_transport(

@@ -18,4 +18,5 @@ mod simulation;
 mod sweep;
 mod takeover;
 mod toy;
+mod trust;
 mod watch;

@@ -12,7 +12,7 @@ use anyhow::{Result, anyhow, bail};
 use dunlin_api::{Applied, ChangeRequest, ClusterStatus, LayoutReport, MemberState, RevokedNode, RevokedNodes, Staged};
 use dunlin_client::{Method, StatusCode};
 use dunlin_host::settings::{duration_text, parse_duration};
-use dunlin_model::ring::{Change, ChangePlan};
+use dunlin_model::ring::{Change, ChangePlan, Layout};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::thread::sleep;
@@ -152,6 +152,7 @@ impl Apply {
         self.stage_named(&report)?;
         report = self.change.report()?;
         let before: Vec<String> = report.nodes.iter().map(|node| node.name.clone()).collect();
+        let earlier = report.layout.clone();
         let adds_all = !self.names_nodes() && !has_staged(&report);
         let mut has_changed = report.live.len() > 1;
         let mut has_work = has_staged(&report) || (adds_all && !report.waiting.is_empty());
@@ -165,7 +166,7 @@ impl Apply {
                 break;
             }
         }
-        self.wait_for_revocations(before, &report);
+        self.wait_for_revocations(before, &earlier, &report);
         if adds_all && !has_changed && !report.layout.groups.is_empty() {
             eprintln!("this cluster has static shards, so new nodes are added only by --sharding FILE");
         }
@@ -219,17 +220,18 @@ impl Apply {
     }
 
     /// Waits briefly until those of `nodes` that have left the layout are revoked.
-    fn wait_for_revocations(&self, mut nodes: Vec<String>, report: &LayoutReport) {
+    fn wait_for_revocations(&self, mut nodes: Vec<String>, earlier: &Layout, report: &LayoutReport) {
         nodes.retain(|name| !self.keep && report.layout.node_named(name).is_none());
         let started = Instant::now();
-        let mut has_unnamed = false;
         while !nodes.is_empty()
             && started.elapsed() < REVOCATION_TIMEOUT
             && let Ok(revoked) = self.revoked()
         {
-            for RevokedNode { name, authority_rotated, .. } in
-                revoked.nodes.iter().filter(|node| nodes.contains(&node.name))
-            {
+            for RevokedNode { id, name, authority_rotated, .. } in revoked.nodes {
+                // A node that has never connected is listed under its id.
+                let name = id.parse().ok().and_then(|id| earlier.node(id)).map_or(name, |node| node.name.clone());
+                let Some(position) = nodes.iter().position(|awaited| *awaited == name) else { continue };
+                nodes.remove(position);
                 match authority_rotated {
                     Some(true) => eprintln!(
                         "{name} had a CA key, so the CA was rotated. For `dunlin certs`, use ca.pem and ca-key.pem \
@@ -241,17 +243,7 @@ impl Apply {
                     None => {}
                 }
             }
-            nodes.retain(|name| revoked.nodes.iter().all(|node| node.name != *name));
-            has_unnamed = revoked.nodes.iter().any(|node| node.name == node.id);
             sleep(POLL_INTERVAL);
-        }
-        // A node that has never connected is listed under its id.
-        if has_unnamed {
-            for name in nodes {
-                eprintln!(
-                    "the cluster does not know whether {name} had a CA key. If it had one, run `dunlin cluster rotate`"
-                );
-            }
         }
     }
 

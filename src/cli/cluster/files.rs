@@ -2,6 +2,7 @@
 
 use super::plan::{Plan, PlannedNode};
 use anyhow::{Result, anyhow};
+use dunlin_core::control::AuthorityOrigin;
 use dunlin_host::settings::file_with;
 use dunlin_host::tls::certificates::Authority;
 use std::collections::BTreeSet;
@@ -45,7 +46,9 @@ const OWNER_ONLY_DIRECTORY: u32 = 0o700;
 pub(crate) fn create(plan: &Plan, directory: &Path) -> Result<()> {
     let layout = plan.layout()?;
     let layout = serde_json::to_string(&layout).map_err(|error| anyhow!("cannot serialize the layout: {error}"))?;
-    let authority = Authority::generate(plan.cluster)?;
+    let holder = plan.nodes.iter().find(|node| plan.issuer.as_ref() == Some(&node.name));
+    let origin = holder.map(|node| AuthorityOrigin { holder: node.id, rotations: 0 });
+    let authority = Authority::generate_with_origin(plan.cluster, origin)?;
     let secret: [u8; 32] = rand::random();
     empty_directory(directory)?;
     for node in &plan.nodes {

@@ -98,6 +98,9 @@ fn status_table(status: &ClusterStatus) -> String {
     if let Some(blocked) = &status.layout_blocked {
         let _ = writeln!(out, "WARNING: the layout change is {blocked}");
     }
+    for problem in &status.certificate_problems {
+        let _ = writeln!(out, "WARNING: {problem}");
+    }
     for reason in &status.reasons {
         let _ = writeln!(out, "not ready: {reason}");
     }

@@ -25,6 +25,7 @@ mod round_trips;
 mod runs;
 mod time_rounds;
 mod time_sync;
+mod trust;
 mod upgrade;
 mod view;
 
@@ -42,5 +43,9 @@ pub use owners::{OwnerTable, Owners};
 pub use plane::{Control, ControlEffect, ControlInput};
 pub use policies::{PolicyEffect, PolicyInput, PolicyReplicator, RESPONSIVE_TIME};
 pub use runs::{AppendedRecords, ModeConflict, Removal, RunHistory, RunInput, StoreCheck};
+pub use trust::{
+    AuthorityOrigin, CertificateRisk, Credentials, Members, PeerCertificate, PeerTrust, REVOCATION_DELAY, Rejection,
+    TrustEffect, TrustError, TrustInput,
+};
 pub use upgrade::{UpgradeError, upgrade_target};
 pub use view::{PeerState, View};

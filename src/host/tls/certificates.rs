@@ -1,7 +1,8 @@
 //! The cluster's certificate authority (CA), node certificates, and the mutual TLS configuration built from them.
 
 use super::admission::{PeerAdmission, PeerVerifier};
-use super::inspect::{identity_of, key_hash};
+use super::inspect::{identity_of, key_hash, origin_unit};
+use dunlin_core::control::AuthorityOrigin;
 use dunlin_model::base::{ClusterId, NodeId};
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use rcgen::{
@@ -119,8 +120,16 @@ pub enum CertificateError {
 impl Authority {
     /// Generates a CA for `cluster` (ECDSA P-256, valid for 20 years).
     pub fn generate(cluster: ClusterId) -> Result<Self, CertificateError> {
+        Self::generate_with_origin(cluster, None)
+    }
+
+    /// Like [`Self::generate`], and records `origin` in the CA's name.
+    pub fn generate_with_origin(cluster: ClusterId, origin: Option<AuthorityOrigin>) -> Result<Self, CertificateError> {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, cluster_name(cluster));
+        if let Some(origin) = origin {
+            params.distinguished_name.push(DnType::OrganizationalUnitName, origin_unit(origin));
+        }
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let params = with_validity(params);
@@ -252,7 +261,7 @@ impl TlsFiles {
         let key = Arc::new(PrivateKeyDer::from_pem_slice(key.as_bytes())?);
         let roots = Arc::new(roots);
         let anonymous = AnonymousPolicy::Refused;
-        let tls = Self { roots, authorities, chain, key, anonymous, admission: PeerAdmission::default() };
+        let tls = Self { roots, authorities, chain, key, anonymous, admission: PeerAdmission::trusting(ca) };
         tls.client(b"")?;
         tls.server(b"")?;
         Ok(tls)
@@ -268,8 +277,9 @@ impl TlsFiles {
         self.identity().map(|(_, cluster)| cluster)
     }
 
-    /// Applies the cluster's rules to the peers' certificates.
+    /// Applies the cluster's rules to the peers' certificates. `admission` takes over the CAs of these files.
     pub fn with_admission(mut self, admission: PeerAdmission) -> Self {
+        admission.adopt_authorities(&self.admission);
         self.admission = admission;
         self
     }
@@ -312,6 +322,10 @@ impl TlsFiles {
         [self.chain.iter().filter_map(expires_at).min(), self.authorities.iter().filter_map(expires_at).max()]
     }
 
+    fn verifier<V: ?Sized>(&self, configured: Arc<V>) -> Arc<PeerVerifier<V>> {
+        Arc::new(PeerVerifier { configured, cluster: self.cluster().ok(), admission: self.admission.clone() })
+    }
+
     fn identity(&self) -> Result<(NodeId, ClusterId), CertificateError> {
         self.chain.first().and_then(identity_of).ok_or(CertificateError::NoNodeIdentity)
     }
@@ -328,7 +342,7 @@ impl TlsFiles {
         let mut config = rustls::ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(PeerVerifier { configured, admission: self.admission.clone() }))
+            .with_custom_certificate_verifier(self.verifier(configured))
             .with_client_auth_cert(self.chain.clone(), self.key.clone_key())?;
         config.alpn_protocols = vec![protocol.to_vec()];
         config.resumption = Resumption::disabled();
@@ -351,10 +365,7 @@ impl TlsFiles {
         };
         let mut config = rustls::ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13])?
-            .with_client_cert_verifier(Arc::new(PeerVerifier {
-                configured: verifier,
-                admission: self.admission.clone(),
-            }))
+            .with_client_cert_verifier(self.verifier(verifier))
             .with_single_cert(chain, self.key.clone_key())?;
         config.alpn_protocols = protocols;
         config.session_storage = Arc::new(NoServerSessionStorage {});

@@ -4,4 +4,5 @@ pub mod admission;
 pub mod certificates;
 pub mod client_certificate;
 pub mod inspect;
+pub mod refusals;
 pub mod watcher;

@@ -5,6 +5,7 @@ use crate::process::error::ServeError;
 use crate::settings::Tls;
 use std::path::PathBuf;
 use std::time::Duration;
+use tokio::sync::watch;
 
 /// Interval between checks of the files. It is short so that a leaked key can be replaced quickly.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
@@ -31,8 +32,8 @@ impl CertificateWatcher {
     /// Calls `renew` whenever the files change. Never returns.
     ///
     /// Retries until `renew` succeeds, because a partly replaced set of files is inconsistent. Each failure is logged
-    /// once.
-    pub async fn run(mut self, renew: impl Fn() -> Result<(), ServeError>) {
+    /// once, and stays in `failure` for as long as the files are unusable.
+    pub async fn run(mut self, renew: impl Fn() -> Result<(), ServeError>, failure: &watch::Sender<Option<String>>) {
         let mut logged = None;
         loop {
             next_tick(RELOAD_INTERVAL).await;
@@ -40,15 +41,19 @@ impl CertificateWatcher {
             // the node.
             let found = digest(&self.files);
             if found == self.loaded_digest {
+                logged = None;
+                failure.send_replace(None);
                 continue;
             }
             match renew() {
                 Ok(()) => {
                     self.loaded_digest = found;
+                    failure.send_replace(None);
                     tracing::info!("reloaded the peer certificates");
                 }
                 Err(error) if logged != Some(found) => {
                     logged = Some(found);
+                    failure.send_replace(Some(error.to_string()));
                     tracing::error!(%error, "cannot load the new peer certificates; keeping the old ones");
                 }
                 Err(_) => {}

@@ -39,7 +39,9 @@ pub struct PeerRules {
     pub revoked: BTreeMap<NodeId, Revocation>,
     /// The tickets that running nodes have created, by id.
     pub tickets: BTreeMap<String, StoredTicket>,
-    /// For each node that has served reads, a layout version in which it did.
+    /// The nodes that this node refuses without an entry.
+    refused: BTreeSet<NodeId>,
+    /// For each node whose removal has been proposed, a layout version that still has it.
     owners: BTreeMap<NodeId, u64>,
     /// The nodes that are issuers without `tls.authority_key`.
     appointed: BTreeSet<NodeId>,
@@ -64,6 +66,10 @@ pub struct NodeKeys {
     pub authority: Option<(String, String)>,
     /// The id of the ticket with which it joined.
     pub ticket: Option<String>,
+    /// The start and the end of its certificate's validity, if it has reported them.
+    pub validity: Option<(WallTime, WallTime)>,
+    /// The number of CA rotations that it has received, if it has reported them.
+    pub rotations: Option<usize>,
 }
 
 /// The reason that a node may not connect.
@@ -98,9 +104,14 @@ impl PeerRules {
         Self::default().with(kinds.into_iter().flat_map(|kind| policies.with_prefix(kind)))
     }
 
-    /// Adds policy entries, given as names and values. Ignores entries of other kinds and invalid ones.
+    /// Returns the rules with the entries that `changes` set. Removals are ignored.
     #[must_use]
-    pub fn with<'a>(mut self, entries: impl Iterator<Item = (&'a str, &'a str)>) -> Self {
+    pub fn after(&self, changes: &[PolicyChange]) -> Self {
+        self.clone().with(changes.iter().filter_map(|(name, value)| Some((name.as_str(), value.as_deref()?))))
+    }
+
+    /// Adds policy entries, given as names and values. Ignores entries of other kinds and invalid ones.
+    fn with<'a>(mut self, entries: impl Iterator<Item = (&'a str, &'a str)>) -> Self {
         for (name, value) in entries {
             match name.split_once('/') {
                 Some(("node", id)) => self.nodes.extend(parse(id, value)),
@@ -114,6 +125,27 @@ impl PeerRules {
             }
         }
         self
+    }
+
+    /// Returns the number of CA rotations.
+    pub fn rotations(&self) -> usize {
+        self.rotations.len()
+    }
+
+    /// Returns whether these rules have the result of [`Self::prepare_removals`] for `node`.
+    pub fn expects_removal(&self, node: NodeId) -> bool {
+        self.owners.contains_key(&node)
+    }
+
+    /// Returns whether `node` is revoked, or is about to be.
+    pub fn refuses(&self, node: NodeId) -> bool {
+        self.revoked.contains_key(&node) || self.refused.contains(&node)
+    }
+
+    /// Refuses `node` before its revocation is written. Its CA stays accepted, because only the rotation that follows
+    /// comes with the keys of the members that it has certified.
+    pub fn refuse(&mut self, node: NodeId) {
+        self.refused.insert(node);
     }
 
     /// Returns a value that changes with every CA rotation, or `None` before the first one.
@@ -148,25 +180,12 @@ impl PeerRules {
         !self.nodes.iter().any(|(id, keys)| keys.self_issued && !self.revoked.contains_key(id))
     }
 
-    /// Returns the changes that record the other nodes of `reading`, the layout that reads use, as owners. A node of a
-    /// reverted change never becomes an owner, so it stays a member.
-    pub fn new_owners(&self, me: NodeId, reading: &Layout) -> Vec<PolicyChange> {
-        let is_new = |id: &NodeId| *id != me && !self.owners.contains_key(id) && !self.revoked.contains_key(id);
-        reading
-            .nodes
-            .iter()
-            .map(|node| node.id)
-            .filter(is_new)
-            .map(|id| change("owner", id, Some(reading.version)))
-            .collect()
-    }
-
-    /// Returns the changes to make before `next` is proposed as the successor of `current`.
-    pub fn prepare_removals(&self, current: &Layout, next: &Layout, after: AfterRemoval) -> Vec<PolicyChange> {
+    /// Returns the changes to make before `next` is proposed as the successor of `current`. A node of a reverted change
+    /// gets no such entry, so it stays a member.
+    pub fn prepare_removals(current: &Layout, next: &Layout, after: AfterRemoval) -> Vec<PolicyChange> {
         let version = if after == AfterRemoval::Keep { KEPT } else { current.version };
         let leaving = current.nodes.iter().map(|node| node.id).filter(|id| next.node(*id).is_none());
-        let differs = |id: &NodeId| version == KEPT || self.owners.get(id).is_none_or(|recorded| *recorded == KEPT);
-        leaving.filter(differs).map(|id| change("owner", id, Some(version))).collect()
+        leaving.map(|id| change("owner", id, Some(version))).collect()
     }
 
     /// Returns the nodes that the `live` layouts have removed or declared dead, and that are not revoked yet.
@@ -202,14 +221,10 @@ impl PeerRules {
     }
 
     /// Returns the CA rotations that were impossible, or not known to be necessary, at the time of their revocations.
-    /// `members` are the nodes of the live layouts.
-    pub fn deferred_rotations(&self, members: impl IntoIterator<Item = NodeId>) -> Vec<PolicyChange> {
-        // `cluster init` gives the key to one node, which has never connected if no entry shows it. The entries must be
-        // complete for this conclusion: rebuilt nodes lack those of the survivor, and a rotation would lock it out.
-        let is_complete = members.into_iter().all(|id| self.nodes.contains_key(&id) || self.revoked.contains_key(&id));
-        let holder_has_no_entry = is_complete && !self.nodes.values().any(|keys| keys.had_authority_key);
+    /// `holders` have had a CA key, even if they have never connected.
+    pub fn deferred_rotations(&self, holders: &BTreeSet<NodeId>) -> Vec<PolicyChange> {
         let is_due = |node: &&NodeId| {
-            self.nodes.get(node).map_or(holder_has_no_entry, |keys| keys.had_authority_key)
+            (holders.contains(node) || self.nodes.get(node).is_some_and(|keys| keys.had_authority_key))
                 && self.rotations_for(**node) == 0
                 && self.can_rotate_authority()
         };
@@ -300,14 +315,10 @@ fn change(kind: &str, id: impl std::fmt::Display, value: Option<impl Serialize>)
 mod tests {
     use super::*;
 
-    fn apply(rules: &PeerRules, changes: &[PolicyChange]) -> PeerRules {
-        rules.clone().with(changes.iter().filter_map(|(name, value)| Some((name.as_str(), value.as_deref()?))))
-    }
-
     #[test]
     fn new_secret_is_accepted_before_it_signs_and_the_old_one_ends() {
         let rules = PeerRules::default();
-        let rules = apply(&rules, &rules.rotate(WallTime(0), [0; 32]));
+        let rules = rules.after(&rules.rotate(WallTime(0), [0; 32]));
         let salt = "0".repeat(64);
         let new = Some(salt.as_str());
         assert_eq!(rules.salts(WallTime(0)), (None, vec![None, new]));
@@ -319,23 +330,23 @@ mod tests {
     fn rotation_follows_once_the_last_self_issued_node_is_revoked() {
         let keys =
             NodeKeys { had_authority_key: true, self_issued: true, ticket: Some("t".into()), ..NodeKeys::default() };
-        let mut rules = apply(&PeerRules::default(), &[1, 2].map(|node| PeerRules::set_keys(NodeId(node), &keys)));
+        let mut rules = PeerRules::default().after(&[1, 2].map(|node| PeerRules::set_keys(NodeId(node), &keys)));
         for node in [1, 2] {
             let changes = rules.revoke(NodeId(node), Revocation::Removed);
             assert!(changes.contains(&PeerRules::set_ticket("t", None)));
-            rules = apply(&rules, &changes);
-            rules = apply(&rules, &rules.deferred_rotations([]));
+            rules = rules.after(&changes);
+            rules = rules.after(&rules.deferred_rotations(&BTreeSet::new()));
             assert_eq!(rules.generation().is_some(), node == 2);
         }
-        assert_eq!(rules.deferred_rotations([]), []);
+        assert_eq!(rules.deferred_rotations(&BTreeSet::new()), []);
     }
 
     #[test]
     fn only_the_revocation_of_a_key_holder_rotates_the_authority() {
         let holder = NodeKeys { had_authority_key: true, ..NodeKeys::default() };
         let keys = [PeerRules::set_keys(NodeId(1), &holder), PeerRules::set_keys(NodeId(2), &NodeKeys::default())];
-        let rules = apply(&PeerRules::default(), &keys);
-        let without = |rules: &PeerRules, node| apply(rules, &rules.revoke(NodeId(node), Revocation::Removed));
+        let rules = PeerRules::default().after(&keys);
+        let without = |rules: &PeerRules, node| rules.after(&rules.revoke(NodeId(node), Revocation::Removed));
         assert_eq!(without(&rules, 2).generation(), None);
         let once = without(&rules, 1);
         assert!(once.generation().is_some());
@@ -343,15 +354,9 @@ mod tests {
     }
 
     #[test]
-    fn node_without_an_entry_counts_as_the_key_holder_only_if_all_others_are_known_to_lack_the_key() {
-        let members @ [rebuilt, survivor, dead] = [1, 2, 3].map(NodeId);
-        let rules = apply(&PeerRules::default(), &[PeerRules::set_keys(rebuilt, &NodeKeys::default())]);
-        let rules = apply(&rules, &rules.revoke(dead, Revocation::Dead));
-        assert_eq!((rules.generation(), rules.deferred_rotations(members)), (None, vec![]));
-        for had_authority_key in [false, true] {
-            let keys = NodeKeys { had_authority_key, ..NodeKeys::default() };
-            let rules = apply(&rules, &[PeerRules::set_keys(survivor, &keys)]);
-            assert_eq!(rules.deferred_rotations(members).is_empty(), had_authority_key);
-        }
+    fn node_without_an_entry_rotates_the_authority_only_if_it_is_a_holder() {
+        let rules = PeerRules::default().after(&PeerRules::default().revoke(NodeId(1), Revocation::Dead));
+        assert_eq!(rules.deferred_rotations(&[NodeId(2)].into()), []);
+        assert_eq!(rules.after(&rules.deferred_rotations(&[NodeId(1)].into())).rotations(), 1);
     }
 }

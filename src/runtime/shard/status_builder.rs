@@ -154,6 +154,7 @@ impl StatusBuilder {
             setting_differences: self.setting_differences.clone(),
             limited_quorums: self.limited_quorums.clone(),
             layout_blocked,
+            certificate_problems: Vec::new(),
             outliers: Default::default(),
             ready: reasons.is_empty(),
             reasons,

@@ -4,9 +4,11 @@
 //! time out.
 
 use super::quic::admission::{admit_or_close, while_admitted};
+use super::quic::dual_stack::canonical;
+use super::quic::refusal::record_refusal;
 use super::{
     Acceptor, Close, Counters, DialError, DualStackEndpoint, EndpointKeys, Purpose, TransportCounters, TransportError,
-    advice, configs, dial_any, dial_at, limits, open, peer_of, resolve,
+    configs, dial_any, dial_at, limits, open, peer_of, resolve,
 };
 use bytes::Bytes;
 use dunlin_core::control::ControlInput;
@@ -135,8 +137,6 @@ struct Contact {
     dialling: Option<AbortHandle>,
     full_sync: Option<AbortHandle>,
     waiting: PendingPayloads,
-    /// The refusal that was last logged for this address.
-    logged_advice: Option<&'static str>,
     warnings: LogThrottle,
     last_used: u64,
 }
@@ -375,11 +375,11 @@ impl Network {
         {
             return Ok(known);
         }
-        dial_any(shuffled(found), |remote| self.dial(name, remote)).await
+        dial_any(shuffled(found), |remote| self.dial(remote)).await
     }
 
     /// Dials `remote`, checks its identity and starts listening on the connection. Reuses an open connection.
-    async fn dial(self: &Arc<Self>, name: &str, remote: SocketAddr) -> Result<Connection, DialError> {
+    async fn dial(self: &Arc<Self>, remote: SocketAddr) -> Result<Connection, DialError> {
         if let Some(known) = self.connection_to(&canonical(remote)) {
             return Ok(known);
         }
@@ -389,18 +389,18 @@ impl Network {
         let (close, error) = match peer_of(&connection, self.cluster) {
             Some(peer) if peer == self.node => (Close::Refused, DialError::OwnAddress),
             Some(_) if !admit_or_close(&self.admission, &connection) => return Err(DialError::RejectedPeer),
-            Some(peer) => return Ok(self.register(name, peer, connection)),
+            Some(peer) => return Ok(self.register(peer, connection)),
             None => (Close::Refused, DialError::RejectedPeer),
         };
         close.close(&connection);
         Err(error)
     }
 
-    fn register(self: &Arc<Self>, name: &str, peer: NodeId, connection: Connection) -> Connection {
+    fn register(self: &Arc<Self>, peer: NodeId, connection: Connection) -> Connection {
         // Responses go to the peer's socket address, so register the connection under that address too.
         let seen = canonical(connection.remote_address());
         lock(&self.contacts).at(&seen).connect(&connection, &self.counters);
-        tokio::spawn(Arc::clone(self).listen_to_dialled(name.into(), peer, connection.clone()));
+        tokio::spawn(Arc::clone(self).listen_to_dialled(peer, connection.clone()));
         connection
     }
 
@@ -416,9 +416,7 @@ impl Network {
         self.counters.dropped_unreachable.add((old.datagrams.len() + old.full_syncs.len()) as u64);
         match error {
             DialError::OwnAddress => {}
-            DialError::Connection(error) if advice(error).is_some() => {
-                log_refusal_once(&mut contact.logged_advice, address, Some(error));
-            }
+            DialError::Connection(error) if record_refusal(&self.admission, address, error) => {}
             _ if contact.warnings.allows(Instant::now()) => {
                 tracing::warn!(address, "cannot connect to a membership address, retrying: {error}");
             }
@@ -426,12 +424,9 @@ impl Network {
         }
     }
 
-    async fn listen_to_dialled(self: Arc<Self>, address: String, peer: NodeId, connection: Connection) {
+    async fn listen_to_dialled(self: Arc<Self>, peer: NodeId, connection: Connection) {
         let Some(packets) = self.packets.upgrade() else { return };
         while_admitted(&self.admission, &connection, Arc::clone(&self).listen(peer, connection.clone(), packets)).await;
-        if let Some(contact) = lock(&self.contacts).by_address.get_mut(&address) {
-            log_refusal_once(&mut contact.logged_advice, &address, connection.close_reason().as_ref());
-        }
     }
 
     /// Forwards a peer's packets to the receive queue until the connection closes.
@@ -484,14 +479,6 @@ impl Network {
     }
 }
 
-/// Logs a permanent refusal and its remedy, once per address and reason.
-fn log_refusal_once(logged: &mut Option<&'static str>, address: &str, ended: Option<&quinn::ConnectionError>) {
-    let Some(advice) = ended.and_then(advice) else { return };
-    if logged.replace(advice) != Some(advice) {
-        tracing::warn!(address, "connection refused: {advice}");
-    }
-}
-
 async fn send_full_sync(connection: Connection, bytes: Bytes) {
     let sending = async {
         let mut stream = connection.open_uni().await?;
@@ -515,12 +502,6 @@ fn shuffled(mut found: Vec<SocketAddr>) -> Vec<SocketAddr> {
     let of_first_family = found.first().map(SocketAddr::is_ipv4);
     found.sort_by_cached_key(|remote| (Some(remote.is_ipv4()) != of_first_family, rand::random::<u32>()));
     found
-}
-
-/// Formats an address, converting an IPv4-mapped IPv6 address to IPv4 so that it matches the address that peers
-/// advertise.
-fn canonical(address: SocketAddr) -> String {
-    SocketAddr::new(address.ip().to_canonical(), address.port()).to_string()
 }
 
 /// Reads a whole stream. Returns `None` if it is too long, too slow or truncated.

@@ -41,6 +41,5 @@ pub use quic::close::Close;
 pub(super) use quic::counters::Counters;
 pub use quic::dual_stack::DualStackEndpoint;
 pub(super) use quic::endpoint::{EndpointKeys, Purpose, configs, dial_any, dial_at, open, resolve};
-pub(super) use quic::refusal::advice;
 pub use quic::refusal::{NO_SUCH_PROTOCOL, alert_of};
 pub use quic::slots::Slots;

@@ -14,6 +14,7 @@ use super::quic::limits::{
     KEEP_ALIVE, LARGE_QUEUE_BYTES, MAX_BACKOFF, STABLE_CONNECTION_AGE, STALE_DIAL, WRITE_BYTES,
     WRITES_PER_SHARED_WRITE,
 };
+use super::quic::refusal::record_refusal;
 use super::versions::Versions;
 use bytes::{Bytes, BytesMut};
 use dunlin_host::process::aligned_timer::next_tick;
@@ -211,7 +212,11 @@ impl Peer {
     /// Drops the queued frames, which would be outdated by the time the peer is reachable.
     fn on_dial_failed(&self, dialler: &Dialler, address: &str, error: &DialError, warnings: &mut LogThrottle) {
         let name = dialler.names.get(self.node);
-        if warnings.allows(Instant::now()) {
+        let is_explained = match error {
+            DialError::Connection(error) => record_refusal(&dialler.admission, address, error),
+            _ => false,
+        };
+        if !is_explained && warnings.allows(Instant::now()) {
             tracing::warn!(peer = %self.node, name, address, "cannot connect to a peer, retrying: {error}");
         } else {
             tracing::debug!(peer = %self.node, name, address, %error, "dial failed");

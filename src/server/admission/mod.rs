@@ -1,6 +1,6 @@
-//! Maintains the replicated rules for peers: records keys, revokes removed nodes, ends tickets and rotates the CA.
+//! Drives the core's decisions on peer trust, serves the operations on them, and reports problems with certificates.
 
-mod issuers;
+mod problems;
 mod service;
 mod task;
 

@@ -1,19 +1,19 @@
 //! The operations on tickets, revoked nodes and rotations.
 
-use super::issuers::{issuers, may_appoint};
-use dunlin_api::{RevokedNode, Role, Rotated, TicketInfo, Timestamp};
+use dunlin_api::{CertificateProblem, RevokedNode, Role, Rotated, TicketInfo, Timestamp};
+use dunlin_core::control::{Members, PeerState, REVOCATION_DELAY, TrustError};
+use dunlin_host::tls::inspect::key_hash;
 use dunlin_model::base::{NodeId, WallTime};
 use dunlin_model::policy::{PeerRules, PolicyChange, Revocation, StoredTicket};
 use dunlin_runtime::auth::{Authenticator, Caller, Credential};
 use dunlin_runtime::cluster::control_handle::ControlHandle;
 use dunlin_runtime::cluster::snapshot::ClusterSnapshot;
 use dunlin_runtime::service::AccessError;
+use rustls::pki_types::CertificateDer;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-
-/// How long a connected node stays admitted after its removal, so that it sees the layout change finish too.
-pub(super) const REMOVAL_GRACE: Duration = Duration::from_secs(1);
 
 /// How long a request for a ticket waits for a new issuer to generate its CA.
 const AUTHORITY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -23,33 +23,51 @@ pub(crate) struct AdmissionService {
     pub(crate) control: ControlHandle,
     pub(crate) cluster: watch::Receiver<Arc<ClusterSnapshot>>,
     pub(crate) authenticator: Arc<Authenticator>,
-    /// The hash of the public key in this node's current peer certificate.
-    pub(crate) own_key: watch::Sender<Option<blake3::Hash>>,
+    /// This node's current peer certificate.
+    pub(crate) certificate: watch::Sender<Option<CertificateDer<'static>>>,
+    /// The reason that the certificate files cannot be reloaded, if there is one.
+    pub(crate) reload_failure: watch::Sender<Option<String>>,
+    pub(super) problems: watch::Sender<BTreeSet<CertificateProblem>>,
 }
 
 /// The reason that an operation was refused.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AdmissionError {
-    #[error("{0:?} is in the layout; remove it with `dunlin cluster leave`, which also revokes it")]
-    InLayout(String),
-    #[error("{0:?} is handling this request; send it to another node")]
-    OwnNode(String),
     #[error("several nodes are named {0:?}; give the id instead")]
     Ambiguous(String),
-    #[error("{0:?} was declared dead, so it can join only as a new node")]
-    Dead(String),
-    #[error("{0:?} has never connected, so a rotation would lock it out; start it or remove it first")]
-    UnknownKey(String),
-    #[error(
-        "no node has the CA key, so no node could generate the next CA; first copy ca-key.pem to a node, set its \
-         tls.authority_key and restart it"
-    )]
-    NoIssuer,
+    #[error(transparent)]
+    Refused(#[from] TrustError),
     #[error(transparent)]
     Access(#[from] AccessError),
 }
 
 impl AdmissionService {
+    pub(crate) fn new(
+        control: ControlHandle,
+        cluster: watch::Receiver<Arc<ClusterSnapshot>>,
+        authenticator: Arc<Authenticator>,
+        certificate: Option<CertificateDer<'static>>,
+    ) -> Self {
+        let certificate = watch::Sender::new(certificate);
+        Self {
+            control,
+            cluster,
+            authenticator,
+            certificate,
+            reload_failure: Default::default(),
+            problems: Default::default(),
+        }
+    }
+
+    /// Returns the hash of the public key in this node's current peer certificate.
+    pub(crate) fn own_key(&self) -> Option<blake3::Hash> {
+        self.certificate.borrow().as_ref().and_then(key_hash)
+    }
+
+    pub(crate) fn certificate_problems(&self) -> Vec<CertificateProblem> {
+        self.problems.borrow().iter().cloned().collect()
+    }
+
     pub(crate) fn snapshot(&self) -> Arc<ClusterSnapshot> {
         Arc::clone(&self.cluster.borrow())
     }
@@ -65,7 +83,11 @@ impl AdmissionService {
 
     /// Returns the sorted names of the issuers.
     pub(crate) fn issuers(&self) -> Vec<String> {
-        issuers(&self.rules(), &self.snapshot())
+        let rules = self.rules();
+        let members = members(&self.snapshot());
+        let mut names: Vec<_> = members.issuers(&rules).into_iter().map(|node| members.name_of(&rules, node)).collect();
+        names.sort();
+        names
     }
 
     /// Makes this node an issuer if the cluster has lost its configured issuers. Returns whether it is an appointed issuer.
@@ -74,7 +96,7 @@ impl AdmissionService {
         let snapshot = self.snapshot();
         let me = snapshot.view.me;
         if !rules.is_appointed(me) {
-            if !may_appoint(&rules, &snapshot) {
+            if !members(&snapshot).may_appoint(&rules) {
                 return Ok(false);
             }
             self.write(vec![PeerRules::appoint(me)]).await?;
@@ -116,11 +138,10 @@ impl AdmissionService {
         let describe = |(id, reason): (&NodeId, &Revocation)| RevokedNode {
             id: id.to_string(),
             name: name_of(&rules, *id),
-            authority_rotated: rules
-                .nodes
-                .get(id)
-                .filter(|keys| keys.had_authority_key)
-                .map(|_| rules.rotations_for(*id) > 0),
+            authority_rotated: match rules.rotations_for(*id) {
+                0 => rules.nodes.get(id).is_some_and(|keys| keys.had_authority_key).then_some(false),
+                _ => Some(true),
+            },
             dead: *reason == Revocation::Dead,
             self_issued: rules.nodes.get(id).is_some_and(|keys| keys.self_issued),
         };
@@ -130,51 +151,47 @@ impl AdmissionService {
     /// Revokes a node outside the layout, given by name or id.
     pub(crate) async fn revoke_node(&self, name: &str) -> Result<(), AdmissionError> {
         let rules = self.rules();
-        let view = Arc::clone(&self.snapshot().view);
         let node = find(&rules, rules.nodes.keys().filter(|id| !rules.revoked.contains_key(id)), name)?;
-        if rules.revoked.contains_key(&node) {
-            Ok(())
-        } else if view.layouts.members().contains(&node) {
-            Err(AdmissionError::InLayout(name.into()))
-        } else if node == view.me {
-            Err(AdmissionError::OwnNode(name.into()))
-        } else {
-            Ok(self.write(rules.revoke(node, Revocation::Removed)).await?)
-        }
+        Ok(self.write(members(&self.snapshot()).revoke(&rules, node)?).await?)
     }
 
     /// Lets a removed node, given by name or id, connect again.
     pub(crate) async fn readmit_node(&self, name: &str) -> Result<(), AdmissionError> {
         let rules = self.settled_rules().await;
         let node = find(&rules, rules.revoked.keys(), name)?;
-        if rules.revoked.get(&node) == Some(&Revocation::Dead) {
-            return Err(AdmissionError::Dead(name.into()));
-        }
-        Ok(self.write(vec![PeerRules::readmit(node)]).await?)
+        Ok(self.write(members(&self.snapshot()).readmit(&rules, node)?).await?)
     }
 
     /// Rotates the CA and the context token secret, and ends all tickets.
     pub(crate) async fn rotate(&self, now: impl Fn() -> WallTime) -> Result<Rotated, AdmissionError> {
         let rules = self.settled_rules().await;
-        let snapshot = self.snapshot();
-        if let Some(node) = snapshot.view.layouts.newest().nodes.iter().find(|node| !rules.nodes.contains_key(&node.id))
-        {
-            return Err(AdmissionError::UnknownKey(node.name.clone()));
-        }
-        if issuers(&rules, &snapshot).is_empty() && !may_appoint(&rules, &snapshot) {
-            return Err(AdmissionError::NoIssuer);
-        }
-        self.write(rules.rotate(now(), rand::random())).await?;
+        self.write(members(&self.snapshot()).rotate(&rules, now(), rand::random())?).await?;
         Ok(Rotated { authority: rules.can_rotate_authority() })
     }
 
     /// Returns the rules after giving a removal that has just finished time to take effect.
     async fn settled_rules(&self) -> PeerRules {
         if !self.rules().due_revocations(&self.snapshot().view.layouts.versions).is_empty() {
-            tokio::time::sleep(3 * REMOVAL_GRACE).await;
+            tokio::time::sleep(3 * REVOCATION_DELAY).await;
         }
         self.rules()
     }
+}
+
+/// Returns the parts of a snapshot on which trust depends.
+pub(super) fn members(snapshot: &ClusterSnapshot) -> Members {
+    let view = &snapshot.view;
+    let mut up = BTreeMap::new();
+    for (node, state) in &view.peers {
+        if let PeerState::Up { boot_id } = state
+            && view.is_up(*node)
+        {
+            up.insert(*node, *boot_id);
+        }
+    }
+    let nodes = snapshot.current_nodes().into_keys().chain([view.me]);
+    let has_authority_key = nodes.filter_map(|node| Some((node, snapshot.settings_of(node)?.is_issuer()))).collect();
+    Members { me: view.me, layouts: Arc::clone(&view.layouts), up, has_authority_key }
 }
 
 fn name_of(rules: &PeerRules, node: NodeId) -> String {

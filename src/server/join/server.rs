@@ -121,7 +121,7 @@ impl JoinServer {
             });
         }
         let ticket = self.me.ticket(&self.authority()?, self.cluster, request, seeds(&self.service.snapshot()), now)?;
-        let ticket = ticket.for_storing(self.service.own_key.borrow().filter(|_| !self.self_issued));
+        let ticket = ticket.for_storing(self.service.own_key().filter(|_| !self.self_issued));
         let invitation = &ticket.invitation;
         let id = ticket.invitation.id();
         let stored = StoredTicket {
@@ -454,16 +454,9 @@ mod tests {
         });
         let mut policies = Policies::default();
         policies.write(WallTime(1), ISSUER, "revoked/000000000000000d", Some(r#""dead""#.into())).unwrap();
-        let service = AdmissionService {
-            control: control_channel().0,
-            authenticator: Arc::new(Authenticator::new(&policies, AnonymousAccess::Allowed, None)),
-            cluster: watch::channel(Arc::new(ClusterSnapshot {
-                policies: Arc::new(policies),
-                ..ClusterSnapshot::initial(view)
-            }))
-            .1,
-            own_key: watch::Sender::new(None),
-        };
+        let authenticator = Arc::new(Authenticator::new(&policies, AnonymousAccess::Allowed, None));
+        let snapshot = Arc::new(ClusterSnapshot { policies: Arc::new(policies), ..ClusterSnapshot::initial(view) });
+        let service = AdmissionService::new(control_channel().0, watch::channel(snapshot).1, authenticator, None);
         let secret = directory.join("secret");
         fs::write(&secret, [5; 32]).unwrap();
         let authority = Authority::generate(CLUSTER).unwrap();

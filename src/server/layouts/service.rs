@@ -162,7 +162,7 @@ impl LayoutService {
         next: &Layout,
         after: AfterRemoval,
     ) -> Result<(), LayoutServiceError> {
-        let changes = PeerRules::of(&self.members().policies).prepare_removals(current, next, after);
+        let changes = PeerRules::prepare_removals(current, next, after);
         if changes.is_empty() {
             return Ok(());
         }

@@ -2,6 +2,7 @@
 
 mod access;
 mod backup;
+mod certificate_problems;
 mod commands;
 mod drain;
 mod everyday;

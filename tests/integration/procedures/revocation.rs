@@ -185,7 +185,7 @@ fn authority_is_rotated_for_a_first_node_that_never_connected() {
     let [b, _c] = ["b", "c"].map(|name| cluster.serve(name, &[]));
     run(b.wait_ready(), "cluster leave a --dead");
     let output = dunlin().args(["cluster", "apply", "--wait", "--url", &b.url()]).output().unwrap();
-    let advice = String::from_utf8_lossy(&output.stderr).contains("does not know whether a had a CA key");
+    let advice = String::from_utf8_lossy(&output.stderr).contains("a had a CA key, so the CA was rotated");
     assert!(output.status.success() && advice, "{output:?}");
     let path = cluster.home().join("b/data/policies.json");
     wait_for("the rotation", || fs::read_to_string(&path).ok().filter(|policies| policies.contains("rotation/")));

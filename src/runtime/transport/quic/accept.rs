@@ -3,10 +3,12 @@
 use super::admission::{admit_or_close, certificate_of, while_admitted};
 use super::close::Close;
 use super::counters::Counters;
+use super::dual_stack::canonical;
 use super::endpoint::{JOIN_PROTOCOL, Purpose};
 use super::limits::{
     DUPLICATE_CHECK_INTERVAL, DUPLICATE_CHECK_TIME, HANDSHAKE_TIMEOUT, MAX_HANDSHAKES, RETRY_FROM_HANDSHAKES,
 };
+use super::refusal::record_refusal;
 use super::slots::Slots;
 use super::steering::shard_of;
 use dunlin_core::membership::MAX_MEMBERS;
@@ -156,6 +158,7 @@ impl Acceptor {
             Ok(Ok(connection)) => connection,
             Ok(Err(error)) => {
                 tracing::debug!(%from, %error, "handshake failed");
+                record_refusal(&self.admission, &canonical(from), &error);
                 return None;
             }
             Err(_) => return None,

@@ -1,8 +1,12 @@
 //! Closes the connections of peers that the cluster does not admit.
 
 use super::close::Close;
-use dunlin_host::tls::admission::{PeerAdmission, Rejection};
+use super::dual_stack::canonical;
+use super::refusal::record_refusal;
+use dunlin_core::control::Rejection;
+use dunlin_host::tls::admission::PeerAdmission;
 use dunlin_host::tls::inspect::identity_of;
+use dunlin_host::tls::refusals::{Cause, Refusal};
 use quinn::Connection;
 use rustls::pki_types::CertificateDer;
 use std::future::Future;
@@ -14,19 +18,21 @@ pub(crate) fn certificate_of(connection: &Connection) -> Option<CertificateDer<'
 
 /// Returns whether the peer is admitted, and closes the connection if it is not.
 pub(crate) fn admit_or_close(admission: &PeerAdmission, connection: &Connection) -> bool {
-    let close = match certificate_of(connection).map(|certificate| admission.check(&certificate)) {
-        Some(Ok(())) => return true,
-        Some(Err(Rejection::Revoked)) => Close::Revoked,
-        Some(Err(Rejection::ReplacedAuthority)) => Close::ReplacedAuthority,
-        None => Close::Refused,
+    let Some(certificate) = certificate_of(connection) else {
+        Close::Refused.close(connection);
+        return false;
     };
-    tracing::debug!(address = %connection.remote_address(), reason = ?close, "refused a peer");
+    let Err(rejection) = admission.check(&certificate) else { return true };
+    if let Some((peer, _)) = identity_of(&certificate) {
+        admission.refusals().record(Refusal::OfPeer(peer, Cause::Rules(rejection)));
+    }
+    let close = if rejection == Rejection::Revoked { Close::Revoked } else { Close::ReplacedAuthority };
     close.close(connection);
     false
 }
 
 /// Runs `work` while the peer is admitted, and otherwise closes the connection and returns `None`. Also records whether
-/// the peer has closed the connection because this node is revoked.
+/// the peer has closed the connection because of this node's certificate.
 pub(crate) async fn while_admitted<T>(
     admission: &PeerAdmission,
     connection: &Connection,
@@ -39,7 +45,9 @@ pub(crate) async fn while_admitted<T>(
         () = refused => return None,
         result = work => result,
     };
-    if connection.close_reason().is_some_and(|reason| Close::Revoked.is_cause_of(&reason))
+    let Some(reason) = connection.close_reason() else { return Some(result) };
+    record_refusal(admission, &canonical(connection.remote_address()), &reason);
+    if Close::Revoked.is_cause_of(&reason)
         && let Some((peer, _)) = certificate_of(connection).as_ref().and_then(identity_of)
     {
         admission.refused_by.send_replace(Some(peer));

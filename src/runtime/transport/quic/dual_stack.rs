@@ -150,6 +150,12 @@ pub(super) fn unbound_socket(address: SocketAddr) -> io::Result<Socket> {
     Ok(socket)
 }
 
+/// Formats an address, converting an IPv4-mapped IPv6 address to IPv4 so that it matches the address that peers
+/// advertise.
+pub(crate) fn canonical(address: SocketAddr) -> String {
+    SocketAddr::new(address.ip().to_canonical(), address.port()).to_string()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,10 +1,22 @@
-//! Explains permanent connection refusals to operators.
+//! Recognizes the connection errors that certificates cause.
 
 use super::close::Close;
+use dunlin_core::control::Rejection;
+use dunlin_host::tls::admission::PeerAdmission;
+use dunlin_host::tls::refusals::{Cause, Refusal};
 use quinn::{ConnectionError, TransportErrorCode};
 
+/// The TLS alert `certificate_revoked`.
+const REPLACED_AUTHORITY: u8 = 44;
+
+/// The TLS alert `access_denied`.
+const MISSED_ROTATION: u8 = 49;
+
+/// The TLS alert `decrypt_error`.
+const UNKNOWN_AUTHORITY: u8 = 51;
+
 /// The TLS alert `unknown_ca`.
-const UNKNOWN_AUTHORITY: u8 = 48;
+const OTHER_CLUSTER: u8 = 48;
 
 /// The TLS alert `certificate_expired`, also sent for certificates that are not valid yet.
 const EXPIRED: u8 = 45;
@@ -12,24 +24,29 @@ const EXPIRED: u8 = 45;
 /// The TLS alert `no_application_protocol`.
 pub const NO_SUCH_PROTOCOL: u8 = 120;
 
-/// Returns the cause of a permanent refusal and its remedy, or `None` if dialing again may succeed.
-pub(crate) fn advice(error: &ConnectionError) -> Option<&'static str> {
+/// Returns whether a certificate has caused `error`, and records it if the peer at `address` has refused this node's.
+pub(crate) fn record_refusal(admission: &PeerAdmission, address: &str, error: &ConnectionError) -> bool {
+    let Some(cause) = cause_of(error) else { return false };
+    // The verifier has recorded this node's own refusals, except those of other clusters, which are mutual.
+    if cause == Cause::OtherCluster || !matches!(error, ConnectionError::TransportError(_)) {
+        admission.refusals().record(Refusal::ByPeer(address.into(), cause));
+    }
+    true
+}
+
+fn cause_of(error: &ConnectionError) -> Option<Cause> {
+    if Close::Revoked.is_cause_of(error) {
+        return Some(Cause::Rules(Rejection::Revoked));
+    }
     if Close::ReplacedAuthority.is_cause_of(error) {
-        return Some(
-            "the cluster has replaced the authority that signed this node's certificate. Run `dunlin certs issue` with \
-             the ca.pem and ca-key.pem in the data directory of an issuer, or join with a ticket",
-        );
+        return Some(Cause::Rules(Rejection::ReplacedAuthority));
     }
     match alert_of(error)? {
-        UNKNOWN_AUTHORITY => Some(
-            "the peer belongs to another cluster: the certificates are signed by different authorities. If the \
-             address is wrong, correct node.seeds. To move this node to that cluster, empty its data directory \
-             and join with a ticket from `dunlin cluster invite`",
-        ),
-        EXPIRED => Some(
-            "a certificate has expired or is not valid yet; check the clocks of both machines, then renew it \
-             with `dunlin certs issue`",
-        ),
+        REPLACED_AUTHORITY => Some(Cause::Rules(Rejection::ReplacedAuthority)),
+        MISSED_ROTATION => Some(Cause::Rules(Rejection::MissedRotation)),
+        UNKNOWN_AUTHORITY => Some(Cause::Rules(Rejection::UnknownAuthority)),
+        OTHER_CLUSTER => Some(Cause::OtherCluster),
+        EXPIRED => Some(Cause::OutsideValidity),
         _ => None,
     }
 }
@@ -49,14 +66,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_permanent_refusals_give_advice() {
+    fn only_refusals_of_certificates_have_a_cause() {
         let closed = |close: Close| {
-            advice(&ConnectionError::ApplicationClosed(quinn::ApplicationClose {
+            cause_of(&ConnectionError::ApplicationClosed(quinn::ApplicationClose {
                 error_code: close.code(),
                 reason: Default::default(),
             }))
         };
-        assert!(closed(Close::ReplacedAuthority).is_some_and(|text| text.contains("certs issue")));
+        assert_eq!(closed(Close::ReplacedAuthority), Some(Cause::Rules(Rejection::ReplacedAuthority)));
         assert_eq!(closed(Close::Refused), None);
         let alert = |code| {
             let error = quinn::ConnectionClose {
@@ -64,10 +81,10 @@ mod tests {
                 frame_type: None,
                 reason: Default::default(),
             };
-            advice(&ConnectionError::ConnectionClosed(error))
+            cause_of(&ConnectionError::ConnectionClosed(error))
         };
-        assert!(alert(UNKNOWN_AUTHORITY).is_some_and(|text| text.contains("another cluster")));
-        assert!(alert(EXPIRED).is_some_and(|text| text.contains("certs issue")));
-        assert_eq!((alert(NO_SUCH_PROTOCOL), advice(&ConnectionError::TimedOut)), (None, None));
+        assert_eq!(alert(OTHER_CLUSTER), Some(Cause::OtherCluster));
+        assert_eq!(alert(EXPIRED), Some(Cause::OutsideValidity));
+        assert_eq!((alert(NO_SUCH_PROTOCOL), cause_of(&ConnectionError::TimedOut)), (None, None));
     }
 }

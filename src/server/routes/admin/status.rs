@@ -1,5 +1,6 @@
 //! Health checks and the node's view of the cluster.
 
+use crate::admission::AdmissionService;
 use dunlin_api::{
     CallerInfo, ClusterEvents, ClusterStatus, Code, History, KeyPlacement, Live, NodeReports, Partitions, Ready, Ring,
     RingPartition, Role, text_or_base64,
@@ -53,7 +54,8 @@ pub(super) async fn get_readiness(request: ApiRequest) -> Response {
 /// Get this node's view of the cluster
 ///
 /// If all grants of the caller have a prefix, `hints`, `transfers`, `bootstrap` and `memory` are empty, because they
-/// depend on the data of other users. So are `setting_differences`, `limited_quorums` and `outliers`.
+/// depend on the data of other users. So are `setting_differences`, `limited_quorums`,
+/// `certificate_problems` and `outliers`.
 #[utoipa::path(get, path = "/cluster", tag = "status", responses(
     (status = 200, description = "Members, layout version, hints and transfers", body = ClusterStatus),
 ))]
@@ -66,6 +68,8 @@ pub(super) async fn get_cluster(request: ApiRequest) -> Response {
         status.setting_differences.clear();
         status.limited_quorums.clear();
         status.outliers = Default::default();
+    } else if let Ok(admission) = request.state.admin_service::<AdmissionService>() {
+        status.certificate_problems = admission.certificate_problems();
     }
     if request.caller.authorize(Role::Admin, b"").is_err() {
         status.outliers.redact();

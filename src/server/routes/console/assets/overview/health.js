@@ -25,6 +25,7 @@ export function assess({ cluster, nodes, ring, hasReports }) {
   for (const warning of cluster?.limited_quorums ?? []) notes.push(`The ${warning}.`);
   const blocked = cluster?.layout_blocked;
   if (blocked) notes.push(`The layout change waits for ${listed(blocked.nodes)}. Remedy: ${blocked.remedy}.`);
+  for (const { problem, remedy } of cluster?.certificate_problems ?? []) notes.push(`${problem}. Remedy: ${remedy}.`);
   if (spare < 0)
     notes.unshift('Strong and strict requests for these keys fail. Sloppy requests use fallbacks, if there are any.');
   const ending = unavailable.length && spare >= 0 ? ', but some keys are unavailable' : consequence;
