@@ -65,6 +65,7 @@ impl AdmissionTask {
         let mut rules = PeerRules::default();
         let mut trust = PeerTrust::default();
         let mut generated = None;
+        let mut certificate = self.service.certificate.subscribe();
         loop {
             // In this order, the snapshot has the peers' policies whenever the flag is set.
             let is_synchronized = self.service.authenticator.is_synchronized();
@@ -105,6 +106,7 @@ impl AdmissionTask {
             self.report_problems(&members, &rules);
             tokio::select! {
                 changed = cluster.changed() => if changed.is_err() { return },
+                Ok(()) = certificate.changed() => {}
                 () = next_tick(CHECK_INTERVAL) => {}
             }
         }

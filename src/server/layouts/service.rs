@@ -161,13 +161,22 @@ impl LayoutService {
         current: &Layout,
         next: &Layout,
         after: AfterRemoval,
+        force: Force,
     ) -> Result<(), LayoutServiceError> {
         let changes = PeerRules::prepare_removals(current, next, after);
         if changes.is_empty() {
             return Ok(());
         }
+        let names = changes.iter().map(|(name, _)| name.clone()).collect();
         let written = self.control.set_policies(changes).await.ok_or(LayoutServiceError::ShuttingDown)?;
-        written.map_err(|error| LayoutServiceError::DiskFull(error.to_string()))
+        written.map_err(|error| LayoutServiceError::DiskFull(error.to_string()))?;
+        // The revocations must follow even if this node is lost. The proposal itself reports a missing majority.
+        if force == Force::No
+            && let Some(Err(error)) = self.control.confirm_policies(names).await
+        {
+            tracing::warn!(%error, "a majority has not saved the list of the nodes to revoke");
+        }
+        Ok(())
     }
 
     /// Commits the staged changes and returns the new layout version. Fails if the layout has changed since they were
@@ -182,7 +191,7 @@ impl LayoutService {
             let (current, next) = self.planned()?;
             // Further nodes may have appeared since the plan.
             self.check_new_nodes(&next).await?;
-            self.prepare_removals(&current, &next, after).await?;
+            self.prepare_removals(&current, &next, after, force).await?;
             match self.propose(next, force).await {
                 Ok(version) => {
                     if let Err(error) = self.abort().await {

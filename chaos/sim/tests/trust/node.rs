@@ -60,7 +60,7 @@ impl Node {
         Node { id: certificate.node, certificate, trusted, configured, held, disk, process: None, outbox: Vec::new() }
     }
 
-    pub(super) fn start(&mut self, random: &mut Random) {
+    pub(super) fn start(&mut self, now: Now, random: &mut Random) {
         let rules = PeerRules::of(&self.disk.policies);
         let nodes = self.disk.layouts.newest().nodes.iter().map(|node| node.id);
         let policies = Policies::clone(&self.disk.policies);
@@ -76,6 +76,8 @@ impl Node {
             next_check: Time(0),
             requests: 0,
         });
+        // The server starts its admission task before it connects to peers.
+        self.step(now, random);
     }
 
     pub(super) fn running(&self) -> &Process {

@@ -41,12 +41,17 @@ fn layout_node(id: NodeId) -> LayoutNode {
 impl Operator {
     pub(super) fn new(seed: u64) -> Operator {
         let mut random = Random::from_seed(seed);
-        let ids: Vec<NodeId> = (1..=random.between(3, 6)).map(NodeId).collect();
+        let count = random.between(3, 6);
+        let shares_key = random.chance(0.25);
+        let absent = (!shares_key && random.chance(0.3)).then(|| NodeId(random.between(1, 2)));
+        Operator { absent, ..Operator::with_nodes(random, count, shares_key) }
+    }
+
+    fn with_nodes(mut random: Random, count: u64, shares_key: bool) -> Operator {
+        let ids: Vec<NodeId> = (1..=count).map(NodeId).collect();
         let nodes = ids.iter().copied().map(layout_node).collect();
         let layout = Layout::first(ClusterId(1), Partitioning::new(8).unwrap(), 1, nodes).unwrap();
         let layouts = LiveLayouts::single(Arc::new(layout));
-        let shares_key = random.chance(0.25);
-        let absent = if !shares_key && random.chance(0.3) { random.pick(&ids[..2]).copied() } else { None };
         let origin = (!shares_key).then_some(AuthorityOrigin { holder: ids[0], rotations: 0 });
         let signer = Authority { key: random.u64(), origin };
         let mut world = World::new(random, layouts.clone());
@@ -59,7 +64,7 @@ impl Operator {
             world.nodes.insert(node, Node::new(certificate, vec![signer], configured, disk));
         }
         let oracle = Oracle::default();
-        Operator { world, oracle, shares_key, backups, previous: Vec::new(), absent, events: BTreeSet::new() }
+        Operator { world, oracle, shares_key, backups, previous: Vec::new(), absent: None, events: BTreeSet::new() }
     }
 
     /// Returns the kinds of events that have occurred. Panics if a property is violated.
@@ -70,6 +75,9 @@ impl Operator {
                 0 if self.placed().len() > 2 => self.take_over(),
                 1..=3 => self.lose_disks(),
                 _ => self.run_commands(),
+            }
+            if self.world.random.chance(0.25) {
+                self.absent = None;
             }
             self.settle();
         }
@@ -270,9 +278,13 @@ impl Operator {
         let node = self.pick(|this, node| this.is_placed(node.id) && node.id != via && this.placed().len() > 2)?;
         let issuer = self.pick(|this, node| this.is_placed(node.id) && node.id != via && node.signer().is_some());
         let node = issuer.filter(|_| self.world.random.chance(0.5)).unwrap_or(node);
-        let mut next = self.layout_of(self.placed().into_iter().filter(|id| *id != node));
         let is_dead = !self.world.nodes[&via].running().links.contains_key(&node) || self.world.random.chance(0.2);
         let after = if !is_dead && self.world.random.chance(0.4) { AfterRemoval::Keep } else { AfterRemoval::Revoke };
+        self.remove_node(via, node, after, is_dead)
+    }
+
+    fn remove_node(&mut self, via: NodeId, node: NodeId, after: AfterRemoval, is_dead: bool) -> Option<()> {
+        let mut next = self.layout_of(self.placed().into_iter().filter(|id| *id != node));
         self.write(via, PeerRules::prepare_removals(self.world.layouts.newest(), &next, after));
         let voters = self.quorum(via)?;
         if is_dead {
@@ -314,6 +326,7 @@ impl Operator {
     /// Wipes, rebuilds or restores any nodes of the layout but one, which may be unreachable at first.
     fn lose_disks(&mut self) {
         let survivor = self.pick_ready().unwrap();
+        let mut lost = BTreeSet::new();
         for node in self.placed() {
             if node == survivor || self.absent == Some(node) || self.world.random.chance(0.3) {
                 continue;
@@ -329,6 +342,13 @@ impl Operator {
             self.world.stop(node);
             self.world.node(node).disk = disk;
             self.world.start(node);
+            lost.insert(node);
+        }
+        // If all nodes of an outdated layout have lost their disks, none of them knows that a survivor exists.
+        for node in &lost {
+            if self.world.nodes[node].disk.layouts.newest().nodes.iter().all(|member| lost.contains(&member.id)) {
+                self.oracle.allow_new_salt();
+            }
         }
         if self.world.random.chance(0.5) {
             self.note("partition", survivor);
@@ -337,6 +357,10 @@ impl Operator {
         }
         for _ in 0..3 {
             self.inject_fault();
+            // A node without its disk accepts a removed node until it reaches a member.
+            if self.world.nodes.values().any(|node| node.process.is_some() && !self.oracle.is_member(node.id)) {
+                self.oracle.allow_new_salt();
+            }
         }
     }
 
@@ -345,7 +369,7 @@ impl Operator {
             let layouts = &self.world.layouts;
             layouts.active_members().contains(&node) && (layouts.versions.len() > 1 || self.placed().len() < 3)
         };
-        if self.absent.is_some_and(is_needed) || self.world.random.chance(0.25) {
+        if self.absent.is_some_and(is_needed) {
             self.absent = None;
         }
         println!("{} ms: settling without {:?}", self.world.now().wall.0, self.absent);
@@ -386,10 +410,10 @@ impl Operator {
                     self.world.node(verifier).trusted.extend(trusted);
                     return true;
                 }
-                Err(Rejection::ReplacedAuthority) if !self.oracle.is_established(&certificate) => {
-                    if self.replace_certificate(verifier, peer) {
-                        return true;
-                    }
+                Err(Rejection::ReplacedAuthority)
+                    if !self.oracle.is_established(&certificate) && self.replace_certificate(verifier, peer) =>
+                {
+                    return true;
                 }
                 _ => {}
             }
@@ -409,12 +433,114 @@ impl Operator {
             self.issue(issuer, node);
         } else if let Some(&previous) = self.previous.iter().find(|old| old.node == node && accepts(self, old)) {
             self.note("remedy: restore a certificate", node);
+            self.world.stop(node);
             self.world.node(node).certificate = previous;
+            self.world.start(node);
         } else if let Some(absent) = self.absent.take() {
             self.world.start(absent);
         } else {
             return false;
         }
         true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dunlin_model::policy::Policies;
+
+    const NODES: [NodeId; 4] = [NodeId(1), NodeId(2), NodeId(3), NodeId(4)];
+
+    /// Returns a settled cluster whose first node has the CA key.
+    fn four_nodes() -> Operator {
+        let mut cluster = Operator::with_nodes(Random::from_seed(1), 4, false);
+        cluster.settle();
+        cluster
+    }
+
+    fn declare_dead(cluster: &mut Operator, via: NodeId, node: NodeId) {
+        cluster.world.stop(node);
+        cluster.remove_node(via, node, AfterRemoval::Revoke, true).unwrap();
+    }
+
+    /// Restarts `nodes` with `policies`, and runs them without the other nodes for a while.
+    fn run_apart(cluster: &mut Operator, nodes: &[NodeId], policies: &Arc<Policies>) {
+        for node in nodes {
+            cluster.world.stop(*node);
+            cluster.world.node(*node).disk.policies = Arc::clone(policies);
+            cluster.world.separated.insert(*node);
+            cluster.world.start(*node);
+        }
+        cluster.world.run(SETTLE_MS);
+    }
+
+    #[test]
+    fn appointed_issuer_that_cannot_generate_an_authority_is_replaced() {
+        let (mut cluster, [a, b, c, _]) = (four_nodes(), NODES);
+        declare_dead(&mut cluster, c, a);
+        cluster.settle();
+        assert!(cluster.rules(c).is_appointed(b));
+        cluster.remove_node(c, b, AfterRemoval::Keep, false).unwrap();
+        cluster.settle();
+        cluster.absent = Some(b);
+        cluster.world.stop(b);
+        cluster.rotate(c).unwrap();
+        cluster.settle();
+    }
+
+    #[test]
+    fn rebuilt_or_restored_majority_does_not_repeat_a_revocation() {
+        let (mut cluster, [a, b, c, d]) = (four_nodes(), NODES);
+        let backup = Arc::clone(&cluster.world.nodes[&b].disk.policies);
+        declare_dead(&mut cluster, a, d);
+        cluster.settle();
+        for policies in [Arc::default(), backup] {
+            run_apart(&mut cluster, &[b, c], &policies);
+            assert!(cluster.world.nodes[&b].is_synchronized());
+            cluster.settle();
+        }
+    }
+
+    #[test]
+    fn unsynchronized_node_refuses_a_dead_node_without_repeating_its_revocation() {
+        let (mut cluster, [a, b, _, d]) = (four_nodes(), NODES);
+        declare_dead(&mut cluster, a, d);
+        let outdated = Arc::clone(&cluster.world.nodes[&b].disk.policies);
+        cluster.settle();
+        run_apart(&mut cluster, &[b], &outdated);
+        assert_eq!(cluster.world.nodes[&b].admit(&cluster.world.nodes[&d].certificate), Err(Rejection::Revoked));
+        cluster.settle();
+    }
+
+    #[test]
+    fn node_with_outdated_policies_admits_the_members_that_a_dead_issuer_has_certified() {
+        let (mut cluster, [a, b, c, _]) = (four_nodes(), NODES);
+        cluster.rotate(a).unwrap();
+        cluster.settle();
+        let outdated = Arc::clone(&cluster.world.nodes[&b].disk.policies);
+        cluster.issue(a, c);
+        cluster.settle();
+        declare_dead(&mut cluster, b, a);
+        cluster.settle();
+        run_apart(&mut cluster, &[b], &outdated);
+        assert_eq!(cluster.world.nodes[&b].admit(&cluster.world.nodes[&c].certificate), Ok(()));
+    }
+
+    #[test]
+    fn minority_does_not_undo_a_readmission() {
+        let (mut cluster, [a, b, _, d]) = (four_nodes(), NODES);
+        cluster.remove_node(a, d, AfterRemoval::Revoke, false).unwrap();
+        cluster.world.separated.insert(b);
+        cluster.world.run(SETTLE_MS);
+        // The model may let the separated node notice the end of the change first.
+        let ended = cluster.world.layouts.clone();
+        cluster.world.node(a).set_layouts(ended.clone());
+        cluster.world.run(SETTLE_MS);
+        cluster.readmit(a).unwrap();
+        cluster.world.node(b).set_layouts(ended);
+        cluster.world.run(SETTLE_MS);
+        assert!(cluster.rules(b).revoked.is_empty());
+        cluster.settle();
     }
 }

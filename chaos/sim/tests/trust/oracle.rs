@@ -47,6 +47,10 @@ impl Oracle {
         self.signing_salt = None;
     }
 
+    pub(super) fn allow_new_salt(&mut self) {
+        self.signing_salt = None;
+    }
+
     pub(super) fn is_member(&self, node: NodeId) -> bool {
         !self.removed.contains(&node)
     }

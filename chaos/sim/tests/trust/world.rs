@@ -49,7 +49,8 @@ impl World {
 
     pub(super) fn start(&mut self, id: NodeId) {
         if self.nodes[&id].process.is_none() {
-            self.nodes.get_mut(&id).unwrap().start(&mut self.random);
+            let now = self.now();
+            self.nodes.get_mut(&id).unwrap().start(now, &mut self.random);
         }
     }
 
