@@ -33,7 +33,9 @@ pub(super) fn problems(
                 (peer, describe_refusal(&verifier, &me, cause))
             }
         };
-        if last.elapsed() < SOLVED_AFTER || !peer.is_some_and(|peer| members.up.contains_key(&peer)) {
+        let is_solved = last.elapsed() >= SOLVED_AFTER && peer.is_some_and(|peer| members.up.contains_key(&peer));
+        // A starting node dials its own address to find a duplicate process.
+        if !is_solved && peer != Some(members.me) {
             problems.insert(problem);
         }
     }

@@ -123,6 +123,7 @@ fn node_that_has_missed_rotations_returns_with_the_authorities_of_a_peer() {
         write(&cluster, "b/ca.pem", &(read(&cluster, "b/ca.pem") + &read(&cluster, "a/ca.pem")));
     }
     wait_until_solved(&a, &b);
+    assert!(!a.log().contains("a refuses the certificate of c"), "a renewal was reported as a problem");
 }
 
 #[test]

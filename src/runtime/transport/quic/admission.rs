@@ -39,7 +39,16 @@ pub(crate) async fn while_admitted<T>(
     work: impl Future<Output = T>,
 ) -> Option<T> {
     let mut rules = admission.rules.subscribe();
-    let refused = async { while admit_or_close(admission, connection) && rules.changed().await.is_ok() {} };
+    let refused = async {
+        while admit_or_close(admission, connection) && rules.changed().await.is_ok() {
+            // The peer may only have renewed its key since the handshake. The next connection shows a real problem.
+            let checked = certificate_of(connection).map(|certificate| admission.check(&certificate));
+            if checked == Some(Err(Rejection::ReplacedAuthority)) {
+                Close::Redialling.close(connection);
+                break;
+            }
+        }
+    };
     let result = tokio::select! {
         biased;
         () = refused => return None,
