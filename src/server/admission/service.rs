@@ -4,7 +4,7 @@ use dunlin_api::{CertificateProblem, RevokedNode, Role, Rotated, TicketInfo, Tim
 use dunlin_core::control::{Members, PeerState, REVOCATION_DELAY, TrustError};
 use dunlin_host::tls::inspect::key_hash;
 use dunlin_model::base::{NodeId, WallTime};
-use dunlin_model::policy::{PeerRules, PolicyChange, Revocation, StoredTicket};
+use dunlin_model::policy::{PeerRules, PolicyChange, PolicyError, Revocation, StoredTicket};
 use dunlin_runtime::auth::{Authenticator, Caller, Credential};
 use dunlin_runtime::cluster::control_handle::ControlHandle;
 use dunlin_runtime::cluster::snapshot::ClusterSnapshot;
@@ -81,6 +81,22 @@ impl AdmissionService {
         Ok(self.control.set_policies(changes).await.ok_or(AccessError::ShuttingDown)??)
     }
 
+    /// Makes an operator's changes, and waits until they are durable and in force on all responsive nodes.
+    async fn write_and_confirm(&self, changes: Vec<PolicyChange>) -> Result<(), AccessError> {
+        let names = changes.iter().map(|(name, _)| name.clone()).collect();
+        self.write(changes).await?;
+        self.confirm(names).await
+    }
+
+    async fn confirm(&self, names: Vec<String>) -> Result<(), AccessError> {
+        Ok(self.control.confirm_policies(names).await.ok_or(AccessError::ShuttingDown)??)
+    }
+
+    /// Returns whether the entry was removed recently. A client repeats a removal that was not durable.
+    fn is_repeated_removal(&self, (name, _): &PolicyChange) -> bool {
+        self.snapshot().policies.removed_at(name).is_some()
+    }
+
     /// Returns the sorted names of the issuers.
     pub(crate) fn issuers(&self) -> Vec<String> {
         let rules = self.rules();
@@ -126,11 +142,21 @@ impl AdmissionService {
         rules.tickets.iter().filter_map(describe).collect()
     }
 
+    /// Records a ticket, so that all responsive nodes can list and revoke it.
+    pub(crate) async fn add_ticket(&self, id: &str, ticket: &StoredTicket) -> Result<(), AccessError> {
+        match self.write_and_confirm(vec![PeerRules::set_ticket(id, Some(ticket))]).await {
+            // A minority needs tickets to replace its lost nodes, and only the issuer redeems them.
+            Err(AccessError::Policy(PolicyError::NotDurable { .. })) => Ok(()),
+            result => result,
+        }
+    }
+
     pub(crate) async fn revoke_ticket(&self, id: &str) -> Result<(), AccessError> {
-        if !self.rules().tickets.contains_key(id) {
+        let change = PeerRules::set_ticket(id, None);
+        if !self.rules().tickets.contains_key(id) && !self.is_repeated_removal(&change) {
             return Err(AccessError::NotFound(format!("ticket {id:?}")));
         }
-        self.write(vec![PeerRules::set_ticket(id, None)]).await
+        self.write_and_confirm(vec![change]).await
     }
 
     pub(crate) fn revoked_nodes(&self) -> Vec<RevokedNode> {
@@ -151,21 +177,34 @@ impl AdmissionService {
     /// Revokes a node outside the layout, given by name or id.
     pub(crate) async fn revoke_node(&self, name: &str) -> Result<(), AdmissionError> {
         let rules = self.rules();
-        let node = find(&rules, rules.nodes.keys().filter(|id| !rules.revoked.contains_key(id)), name)?;
-        Ok(self.write(members(&self.snapshot()).revoke(&rules, node)?).await?)
+        let node = match find(&rules, rules.nodes.keys().filter(|id| !rules.revoked.contains_key(id)), name) {
+            Err(AdmissionError::Access(AccessError::NotFound(_))) => find(&rules, rules.revoked.keys(), name)?,
+            found => found?,
+        };
+        let changes = members(&self.snapshot()).revoke(&rules, node)?;
+        if changes.is_empty() {
+            // The earlier revocation may not be durable yet.
+            let (entry, _) = PeerRules::readmit(node);
+            return Ok(self.confirm(vec![entry]).await?);
+        }
+        Ok(self.write_and_confirm(changes).await?)
     }
 
     /// Lets a removed node, given by name or id, connect again.
     pub(crate) async fn readmit_node(&self, name: &str) -> Result<(), AdmissionError> {
         let rules = self.settled_rules().await;
-        let node = find(&rules, rules.revoked.keys(), name)?;
-        Ok(self.write(members(&self.snapshot()).readmit(&rules, node)?).await?)
+        let readmitted = rules.nodes.keys().filter(|node| self.is_repeated_removal(&PeerRules::readmit(**node)));
+        let node = match find(&rules, rules.revoked.keys(), name) {
+            Err(AdmissionError::Access(AccessError::NotFound(_))) => find(&rules, readmitted, name)?,
+            found => found?,
+        };
+        Ok(self.write_and_confirm(members(&self.snapshot()).readmit(&rules, node)?).await?)
     }
 
     /// Rotates the CA and the context token secret, and ends all tickets.
     pub(crate) async fn rotate(&self, now: impl Fn() -> WallTime) -> Result<Rotated, AdmissionError> {
         let rules = self.settled_rules().await;
-        self.write(members(&self.snapshot()).rotate(&rules, now(), rand::random())?).await?;
+        self.write_and_confirm(members(&self.snapshot()).rotate(&rules, now(), rand::random())?).await?;
         Ok(Rotated { authority: rules.can_rotate_authority() })
     }
 

@@ -131,7 +131,7 @@ impl JoinServer {
             expires_at: WallTime(invitation.expires.saturating_mul(1000)),
             hash: invitation.hash(&ticket.secret()).to_string(),
         };
-        self.service.write(vec![PeerRules::set_ticket(&id, Some(&stored))]).await?;
+        self.service.add_ticket(&id, &stored).await?;
         Ok(NewTicket { id: Some(id), ..self.me.describe(&ticket, now) })
     }
 

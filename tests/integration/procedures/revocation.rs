@@ -70,7 +70,7 @@ fn removed_node_is_refused_until_it_is_readmitted() {
     let c = cluster.serve("c", &[]);
     assert_exits(c);
     run(&a, "cluster readmit c");
-    wait_for("the readmission to spread", || (!run(&b, "cluster revoked").contains("removed")).then_some(()));
+    assert!(!run(&b, "cluster revoked").contains("removed"));
     let c = cluster.serve("c", &[]);
     run(&a, "cluster apply --wait --add c");
     assert_eq!(run(c.wait_ready(), "get k"), "secret");
