@@ -108,7 +108,8 @@ class Policies:
                 assert cluster.request("DELETE", key, node, **credential).status_code == 403
             assert cluster.request("GET", key, node, bearer(self._revoked["token"])).status_code == 401
             assert self._is_full(cluster, node)
-            assert cluster.request("POST", "/query", node, json=query).json()["plan"] == "index"
+            response = cluster.request("POST", "/query", node, json=query)
+            assert response.json().get("plan") == "index", response.text
         with Client(cluster.urls) as anonymous, pytest.raises(errors.Unauthenticated):
             anonymous.get("key")
 

@@ -1,7 +1,6 @@
 """Features that depend on formats. Each function uses one through node 0, and checks its result."""
 
 import httpx
-from dev_cluster import wait_until
 
 from dataset import bearer
 from nodes import NEW, Cluster, Refused
@@ -64,6 +63,18 @@ def counters(cluster: Cluster) -> None:
         assert db.get("likes/page").text == "5"
 
 
+def removed_schema(cluster: Cluster) -> None:
+    cluster.run(NEW, "namespace set mistake/ --type counter")
+    cluster.run(NEW, "namespace remove mistake/")
+    send(cluster, "PUT", "/kv/mistake/key", content="text")
+
+
+def confirmed_token(cluster: Cluster) -> None:
+    headers = bearer(cluster.run(NEW, "token create --role read"))
+    for node in cluster.processes:
+        assert cluster.request("GET", "/kv?prefix=none/", node, headers=headers).is_success
+
+
 def patch(cluster: Cluster, path: str = "/kv/patched") -> None:
     send(cluster, "PUT", path, json={"a": 1})
     send(cluster, "PATCH", path, json={"b": 2}, headers={"Content-Type": "application/merge-patch+json"})
@@ -82,21 +93,21 @@ def scoped_tokens(cluster: Cluster) -> None:
 
 def disable_authentication(cluster: Cluster) -> None:
     cluster.run(NEW, "auth disable")
-    wait_until(lambda: httpx.get(cluster.urls[0] + "/kv", trust_env=False).is_success)
+    for url in cluster.urls:
+        assert httpx.get(url + "/kv", trust_env=False).is_success
 
 
 # These are refused until the cluster has the newest version.
-NEW_FEATURES = []
+NEW_FEATURES = [partition_keys, counters, removed_schema]
 
 # These work between nodes of both binaries.
 SHARED_FEATURES = [
     keep_ttl,
     stored_headers,
     stored_headers_in_transaction,
-    partition_keys,
     reverse,
     order_by,
-    counters,
+    confirmed_token,
     patch,
     strong_patch,
     scoped_tokens,

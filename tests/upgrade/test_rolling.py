@@ -102,3 +102,16 @@ def test_hints_of_one_binary_are_delivered_by_the_other(tmp_path: Path, before: 
         cluster.kill(0)
         cluster.kill(1)
         assert [db.with_options(r=1).get(key).text for key in keys] == keys
+
+
+def test_upgrade_gives_no_ttl_to_a_prefix_that_had_none(tmp_path: Path) -> None:
+    with Cluster(tmp_path, OLD, size=1) as cluster:
+        cluster.start_all(OLD)
+        cluster.run(OLD, "namespace set s/ --ttl 1h")
+        cluster.run(OLD, "namespace set s/ann/ --max-bytes 100000")
+        cluster.restart(0, NEW)
+        cluster.run(NEW, "cluster upgrade")
+        cluster.run(NEW, "namespace set s/bob/ --max-bytes 100000")
+        with cluster.client() as db:
+            assert db.put("s/ann/key", "value").expires_at is None
+            assert db.put("s/bob/key", "value").expires_at is not None

@@ -15,7 +15,7 @@ impl ClusterVersion {
     pub const FIRST: Self = Self(1);
     /// The formats of release 0.2.0.
     pub const V3: Self = Self(3);
-    /// The formats of release 0.3.0.
+    /// The formats of release 0.3.0: acknowledged policy changes, inherited settings, schema changes and state files.
     pub const V4: Self = Self(4);
 }
 

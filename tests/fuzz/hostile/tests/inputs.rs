@@ -192,6 +192,9 @@ fn messages_and_records_of_every_version_match_their_golden_files() {
         assert_golden(version, "pages", hostile::page_messages().into_iter().enumerate().map(frame));
         assert_golden(version, "patches", hostile::patch_messages().into_iter().enumerate().map(frame));
         assert_golden(version, "records", hostile::segments(version));
+        if version >= ClusterVersion::V4 {
+            assert_golden(version, "metadata", hostile::metadata_messages().into_iter().enumerate().map(frame));
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 pub(crate) mod conversation;
 pub(crate) mod memory;
 pub(crate) mod messages;
+pub(crate) mod metadata;
 pub(crate) mod patches;
 pub(crate) mod pieces;
 pub(crate) mod quotas;
