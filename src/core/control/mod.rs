@@ -21,6 +21,7 @@ mod owners;
 mod paxos;
 mod plane;
 mod policies;
+mod progress;
 mod round_trips;
 mod runs;
 mod time_rounds;

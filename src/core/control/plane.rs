@@ -2,8 +2,8 @@
 
 use super::actor_gc::{ActorGcMode, ActorGcProposer, INTERNAL_REQUEST};
 use super::cluster_time::MAX_SKEW_MS;
-use super::layouts::NodeProgress;
 use super::policies::PolicyReplicas;
+use super::progress::NodeProgress;
 use super::round_trips::RoundTrips;
 use super::runs::{ModeConflict, Removal, RunEffect, RunTracker};
 use super::time_sync::{TimeSync, round_trip};

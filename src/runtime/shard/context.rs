@@ -1,7 +1,7 @@
 //! The node-wide services that every shard driver uses.
 
 use super::loopback::Loopback;
-use super::status_aggregator::StatusAggregator;
+use super::status::StatusAggregator;
 use crate::cluster::clock::ClusterClock;
 use crate::cluster::control_handle::ControlHandle;
 use crate::cluster::reports::ReportExchange;

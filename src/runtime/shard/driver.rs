@@ -8,7 +8,7 @@ use super::client_requests::ClientRequests;
 use super::context::ShardContext;
 use super::deadline_timer::DeadlineTimer;
 use super::housekeeping::{HousekeepingTimer, is_routine};
-use super::status_builder::partition_status;
+use super::status::partition_status;
 use super::supervisor::NodeSupervisor;
 use crate::cluster::peer_requests::PeerRequests;
 use crate::cluster::snapshot::Lifecycle;

@@ -14,7 +14,5 @@ mod housekeeping;
 mod loopback;
 mod request_cost;
 mod request_queue;
-mod status_aggregator;
-mod status_builder;
+mod status;
 mod supervisor;
-mod vote_readiness;

@@ -1,7 +1,7 @@
 //! The duties that exist once per node rather than once per shard.
 
 use super::context::ShardContext;
-use super::status_builder::StatusBuilder;
+use super::status::StatusBuilder;
 use crate::cluster::snapshot::ClusterSnapshot;
 use crate::maintenance::handle::StopOnDrop;
 use crate::memory::MemoryMeter;

@@ -48,7 +48,7 @@ impl BlockedWarning {
 
 /// Combines the shards' status with the cluster snapshot.
 #[derive(Debug)]
-pub(super) struct StatusBuilder {
+pub(in crate::shard) struct StatusBuilder {
     members: Arc<ClusterSnapshot>,
     node: NodeStatus,
     rows: Arc<Vec<PartitionRow>>,
@@ -64,7 +64,7 @@ pub(super) struct StatusBuilder {
 
 impl StatusBuilder {
     /// Creates a builder. The placement table is large, so it is cached per layout version.
-    pub(super) fn new(view: &Arc<View>, name: &str) -> Self {
+    pub(in crate::shard) fn new(view: &Arc<View>, name: &str) -> Self {
         let rows = rows_of(view);
         let node = NodeStatus { id: view.me, name: name.to_owned() };
         let members = Arc::new(ClusterSnapshot::initial(Arc::clone(view)));
@@ -83,12 +83,12 @@ impl StatusBuilder {
     }
 
     /// With [`Consistency::Strong`], the node is not ready until all keys are strong.
-    pub(super) fn with_consistency(self, consistency: Consistency) -> Self {
+    pub(in crate::shard) fn with_consistency(self, consistency: Consistency) -> Self {
         Self { consistency, ..self }
     }
 
     /// Sets the cluster snapshot to report, and returns the previous one. Logs changes of the settings that differ.
-    pub(super) fn replace_snapshot(&mut self, snapshot: Arc<ClusterSnapshot>) -> Arc<ClusterSnapshot> {
+    pub(in crate::shard) fn replace_snapshot(&mut self, snapshot: Arc<ClusterSnapshot>) -> Arc<ClusterSnapshot> {
         let differences = snapshot.setting_differences();
         for difference in differences.iter().filter(|difference| !self.setting_differences.contains(difference)) {
             tracing::warn!("{difference}; give all nodes the same value");
@@ -108,7 +108,7 @@ impl StatusBuilder {
     }
 
     /// Builds the current status, and logs the nodes that block a layout change.
-    pub(super) fn status(
+    pub(in crate::shard) fn status(
         &mut self,
         view: &View,
         node: &dunlin_core::node::NodeStatus,
@@ -287,7 +287,7 @@ fn rows_of(view: &View) -> Arc<Vec<PartitionRow>> {
 }
 
 /// Summarizes a partition report from the core.
-pub(super) fn partition_status(partition: PartitionId, report: &PartitionReport) -> PartitionStatus {
+pub(in crate::shard) fn partition_status(partition: PartitionId, report: &PartitionReport) -> PartitionStatus {
     PartitionStatus {
         partition: partition.0,
         clock: report.clock.hash64(),
@@ -363,7 +363,7 @@ mod tests {
 
     #[test]
     fn transfer_stalled_for_a_minute_makes_the_node_not_ready() {
-        let state = serde_json::from_str(include_str!("../../../tests/golden/layouts-1.json")).unwrap();
+        let state = serde_json::from_str(include_str!("../../../../tests/golden/layouts-1.json")).unwrap();
         let replicator = LayoutReplicator::new(NodeId(1), LayoutTimings::default(), state, Random::from_seed(1));
         let view = Arc::new(View::initial(NodeId(1), &replicator));
         let alarms = |seconds| {

@@ -1,10 +1,10 @@
 //! Combines the progress reports of a node's shards into inputs for the layout replicator.
 
-use super::input::LayoutInput;
+use super::layouts::LayoutInput;
 
 /// The progress of all shards through a layout change.
 #[derive(Debug)]
-pub(in crate::control) struct NodeProgress {
+pub(super) struct NodeProgress {
     shards: Vec<ShardProgress>,
     /// The newest revision that all shards have drained, until it is taken.
     drained: Option<u64>,
@@ -22,11 +22,11 @@ struct ShardProgress {
 }
 
 impl NodeProgress {
-    pub(in crate::control) fn new(shards: usize) -> Self {
+    pub(super) fn new(shards: usize) -> Self {
         Self { shards: vec![ShardProgress::default(); shards.max(1)], drained: None }
     }
 
-    pub(in crate::control) fn on_drained(&mut self, shard: usize, revision: u64) {
+    pub(super) fn on_drained(&mut self, shard: usize, revision: u64) {
         if let Some(progress) = self.shards.get_mut(shard) {
             progress.drained = progress.drained.max(revision);
         }
@@ -34,12 +34,12 @@ impl NodeProgress {
     }
 
     /// Returns `Drained` with the newest revision that all shards have drained, once after each report.
-    pub(in crate::control) fn take_drained(&mut self) -> Option<LayoutInput> {
+    pub(super) fn take_drained(&mut self) -> Option<LayoutInput> {
         self.drained.take().map(|revision| LayoutInput::Drained { revision })
     }
 
     /// Returns `Complete` once the last shard has bootstrapped the version.
-    pub(in crate::control) fn bootstrapped(&mut self, shard: usize, revision: u64, version: u64) -> LayoutInput {
+    pub(super) fn bootstrapped(&mut self, shard: usize, revision: u64, version: u64) -> LayoutInput {
         if let Some(progress) = self.shards.get_mut(shard) {
             progress.bootstrapped = (version, revision);
         }
@@ -50,7 +50,7 @@ impl NodeProgress {
     }
 
     /// Returns `Closed` once the last shard has closed the version.
-    pub(in crate::control) fn closed(&mut self, shard: usize, version: u64) -> LayoutInput {
+    pub(super) fn closed(&mut self, shard: usize, version: u64) -> LayoutInput {
         if let Some(progress) = self.shards.get_mut(shard) {
             progress.closed = version;
         }

@@ -7,7 +7,7 @@ use tokio::sync::Notify;
 
 /// Every shard driver publishes its status here, and the supervisor reads the merged result. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(super) struct StatusAggregator {
+pub(in crate::shard) struct StatusAggregator {
     state: Arc<Mutex<State>>,
     notify: Arc<Notify>,
 }
@@ -28,14 +28,14 @@ struct Part {
 }
 
 impl StatusAggregator {
-    pub(super) fn new(shards: usize) -> StatusAggregator {
+    pub(in crate::shard) fn new(shards: usize) -> StatusAggregator {
         let parts = (0..shards).map(|_| None).collect();
         let state = State { parts, partitions: Arc::default(), partitions_changed: true };
         StatusAggregator { state: Arc::new(Mutex::new(state)), notify: Arc::default() }
     }
 
     /// Publishes a shard's status. Pass `partitions` only if its partitions may have changed.
-    pub(super) fn put(&self, shard: usize, node: NodeStatus, partitions: Option<Vec<PartitionStatus>>) {
+    pub(in crate::shard) fn put(&self, shard: usize, node: NodeStatus, partitions: Option<Vec<PartitionStatus>>) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(slot) = state.parts.get_mut(shard) else { return };
         if slot.as_ref().is_none_or(|part| part.node != node) || partitions.is_some() {
@@ -50,12 +50,12 @@ impl StatusAggregator {
     }
 
     /// Waits until a shard publishes a change. Supports one waiter. Cancel-safe.
-    pub(super) async fn changed(&self) {
+    pub(in crate::shard) async fn changed(&self) {
         self.notify.notified().await;
     }
 
     /// Returns the merged status, or `None` until every shard has published.
-    pub(super) fn merged(&self) -> Option<(NodeStatus, Arc<Vec<PartitionStatus>>)> {
+    pub(in crate::shard) fn merged(&self) -> Option<(NodeStatus, Arc<Vec<PartitionStatus>>)> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let mut node = NodeStatus::default();
         for part in &state.parts {
