@@ -429,6 +429,10 @@ impl Control {
                 LayoutEffect::Event(event) => effects.push(ControlEffect::LayoutEvent(event)),
                 LayoutEffect::Live(layouts) => {
                     self.policies.on_layout(layouts.newest());
+                    // A request that sees a new schema must also see the settings that came with it.
+                    if !self.policies.has_applied_layout() {
+                        effects.push(ControlEffect::Policies(self.policies.in_force()));
+                    }
                     if !layouts.newest().fenced.is_empty() {
                         self.policies.on_takeover(layouts.newest().nodes.iter().map(|node| node.id));
                     }

@@ -43,7 +43,7 @@ impl<'a> Counters<'a> {
         ttl: Option<Ttl>,
     ) -> Reply<IncrementResponse> {
         let key = self.service.place(key);
-        let ttl_ms = ttl.unwrap_or(Ttl::Keep).of_new_key(self.service.namespace(&key).default_ttl_ms());
+        let ttl_ms = ttl.unwrap_or(Ttl::Keep).of_new_key(self.service.default_ttl_ms(&key));
         let convert = |outcome| match outcome {
             Outcome::Incremented { value, written } => {
                 let written = WriteResponse::new(*written, &self.service.secrets().signing(), &key);
@@ -64,7 +64,7 @@ impl<'a> Counters<'a> {
         value: &[u8],
     ) -> Result<Reply<WriteResponse>, ServiceError> {
         let key = self.service.place(request.key);
-        let content = attributes.into_content(Bytes::new(), self.service.namespace(&key).default_ttl_ms());
+        let content = attributes.into_content(Bytes::new(), self.service.default_ttl_ms(&key));
         if request.preconditions != Preconditions::default() || !content.metadata.is_empty() {
             return Err(ServiceError::InvalidReset("cannot have a context, a condition, metadata or stored headers"));
         }

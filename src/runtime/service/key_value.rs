@@ -83,7 +83,6 @@ struct PreparedWrite {
     is_counter: bool,
     options: Options,
     conditions: WriteConditions,
-    default_ttl_ms: Option<u64>,
 }
 
 impl KeyValueService {
@@ -258,7 +257,7 @@ impl KeyValueService {
         if self.is_counter(key) {
             return Err(ServiceError::WriteOfCounter);
         }
-        Ok(attributes.into_content(Bytes::new(), self.namespace(key).default_ttl_ms()))
+        Ok(attributes.into_content(Bytes::new(), self.default_ttl_ms(key)))
     }
 
     /// Returns whether the entity tag `tag` stands for the state that `read` has found.
@@ -348,6 +347,11 @@ impl KeyValueService {
         self.settings_of(key.as_bytes())
     }
 
+    /// Returns the default TTL of a key. A put reads it after receiving its value, because the schema can change meanwhile.
+    pub(super) fn default_ttl_ms(&self, key: &Key) -> Option<u64> {
+        self.config.authenticator.rules().namespaces.effective(key.as_bytes())?.default_ttl_ms()
+    }
+
     /// Returns the settings that namespaces give to the keys with `prefix`, without indexes and quotas.
     pub fn settings_of(&self, prefix: &[u8]) -> Namespace {
         let rules = self.config.authenticator.rules();
@@ -394,7 +398,7 @@ impl KeyValueService {
             Mode::Strong | Mode::Transaction(_) => verified.for_strong_write()?,
         };
         let options = options.for_caller(caller, self.config.defaults).for_write(self.defaults(), &namespace);
-        Ok(PreparedWrite { key, mode, is_counter, options, conditions, default_ttl_ms: namespace.default_ttl_ms() })
+        Ok(PreparedWrite { key, mode, is_counter, options, conditions })
     }
 
     /// Executes a put, or a delete if `content` is `None`.
@@ -508,12 +512,12 @@ impl PreparedPut<'_> {
 
     /// Returns an empty value with `attributes` and the defaults of the namespace.
     pub(crate) fn empty_content(&self, attributes: ValueAttributes) -> NewContent {
-        attributes.into_content(Bytes::new(), self.write.default_ttl_ms)
+        attributes.into_content(Bytes::new(), self.service.default_ttl_ms(self.key()))
     }
 
     /// Returns the expiry that `ttl` stands for in the key's namespace.
     pub(crate) fn expiry(&self, ttl: Ttl) -> NewExpiry {
-        ttl.expiry(self.write.default_ttl_ms)
+        ttl.expiry(self.service.default_ttl_ms(self.key()))
     }
 
     /// Returns the command that stores `content` outside any transaction. The caller executes it and passes the outcome

@@ -272,7 +272,7 @@ impl<'a> Transactions<'a> {
                 let operation = match update {
                     Update::Increment(by, ttl) => KeyOperation::Increment {
                         by,
-                        ttl_ms: ttl.unwrap_or(Ttl::Keep).of_new_key(self.service.namespace(&key).default_ttl_ms()),
+                        ttl_ms: ttl.unwrap_or(Ttl::Keep).of_new_key(self.service.default_ttl_ms(&key)),
                     },
                     Update::Touch(_) if self.service.is_counter(&key) => {
                         self.caller.authorize(Role::Write, key.as_bytes())?;
@@ -291,7 +291,7 @@ impl<'a> Transactions<'a> {
                 if value.len() > limit {
                     return Err(ServiceError::ValueTooLarge { limit });
                 }
-                let content = attributes.into_content(value, self.service.namespace(&put.key).default_ttl_ms());
+                let content = attributes.into_content(value, self.service.default_ttl_ms(&put.key));
                 (Role::Write, put.key, put.preconditions, KeyOperation::Put(content))
             }
         };

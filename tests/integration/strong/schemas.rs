@@ -6,7 +6,7 @@ use crate::support::process::wait_for;
 use crate::support::requests::{expect, expect_problem, revision, with_header};
 use dunlin_client::{Method, Request};
 use serde_json::json;
-use std::io::Write;
+use std::io::{Read, Write};
 use std::net::TcpStream;
 
 const KEY: &str = "t/a/b/key";
@@ -100,4 +100,19 @@ fn change_is_completed_with_all_settings_after_its_client_has_disconnected() {
     assert!(expect(201, written).header("dunlin-expires-at").is_some());
     let expected = json!({"prefix": "t/", "partition_segments": 1, "ttl_ms": 600_000, "max_bytes": 1000});
     assert_eq!(b.get_json("/admin/namespaces")["namespaces"][1], expected);
+}
+
+#[test]
+fn put_that_gets_a_new_schema_also_gets_its_ttl() {
+    let (_cluster, node) = single_node(&[]);
+    let address = node.url().replace("http://", "");
+    let mut client = TcpStream::connect(&address).unwrap();
+    let headers = "Content-Length: 1\r\nExpect: 100-continue\r\nConnection: close";
+    write!(client, "PUT /kv/{KEY} HTTP/1.1\r\nHost: {address}\r\n{headers}\r\n\r\n").unwrap();
+    // The node requests the value once it has checked the headers.
+    client.read_exact(&mut [0]).unwrap();
+    expect(200, set(&node, "t/", &json!({"consistency": "strong", "ttl_ms": 600_000})));
+    client.write_all(b"x").unwrap();
+    client.read_to_end(&mut Vec::new()).unwrap();
+    assert!(expect(200, node.send(get(KEY))).header("dunlin-expires-at").is_some());
 }

@@ -32,7 +32,7 @@ pub struct PolicyReplicator {
     cluster_version: ClusterVersion,
     /// The working copy, which may not be durable yet.
     state: Arc<Policies>,
-    /// The durable copy. Only this copy is sent and published.
+    /// The durable copy. Only this copy is sent.
     saved: Arc<Policies>,
     saved_hash: u64,
     /// False if a full disk has kept `saved` from being written.
@@ -43,7 +43,7 @@ pub struct PolicyReplicator {
     deferred_by_saving: Vec<Deferred>,
     /// Actions waiting for `state` to become durable.
     deferred: Vec<Deferred>,
-    /// The entries of a schema change that are not in force yet.
+    /// The entries of a schema change that are not in `saved` yet.
     from_layout: PolicyEntries,
     peers: BTreeSet<NodeId>,
     /// The changes that wait for acknowledgements, by the id of their messages.
@@ -170,9 +170,21 @@ impl PolicyReplicator {
     /// does this late overwrites no newer change.
     pub(crate) fn on_layout(&mut self, layout: &Layout) {
         self.from_layout = entries_of_layout(layout);
+        if self.saved.contains(&self.from_layout) {
+            self.from_layout.clear();
+        }
     }
 
-    /// Returns whether the entries of the last [`Self::on_layout`] are in force.
+    /// Returns the policies for requests. They include the entries of the layout, which are durable as part of it.
+    pub(crate) fn in_force(&self) -> Arc<Policies> {
+        let mut policies = Arc::clone(&self.saved);
+        if !policies.contains(&self.from_layout) {
+            Arc::make_mut(&mut policies).merge_entries(&self.from_layout);
+        }
+        policies
+    }
+
+    /// Returns whether the entries of the last [`Self::on_layout`] are saved.
     pub(crate) fn has_applied_layout(&self) -> bool {
         self.from_layout.is_empty()
     }
@@ -405,7 +417,7 @@ impl PolicyReplicator {
         let delta = saved.changes_since(&self.saved);
         self.saved_hash = saved.hash();
         self.saved = saved;
-        effects.push(PolicyEffect::Publish(Arc::clone(&self.saved)));
+        effects.push(PolicyEffect::Publish(self.in_force()));
         let message = if delta.len() > MAX_DELTA_ENTRIES {
             PolicyMessage::Digest(self.saved_hash)
         } else {
