@@ -1,13 +1,14 @@
 //! Creates, changes and removes users, tokens and namespaces.
 
 use super::attributes::MAX_TTL_MS;
+use super::consistency::ConsistencyMap;
 use crate::auth::{
     AUTHENTICATION_DISABLED, AccessRules, Authenticator, BearerToken, Certificate, MAX_PASSWORD_BYTES, PasswordHash,
     RESTORE_POLICY, Token, User, policies_of_certificate, policy_of_removed_user, policy_of_token, policy_of_user,
 };
 use crate::cluster::clock::ClusterClock;
 use crate::cluster::control_handle::ControlHandle;
-use dunlin_api::{Grant, NewToken, Role, TokenRequest, UserRequest};
+use dunlin_api::{Consistency, Grant, NewToken, Role, TokenRequest, UserRequest};
 use dunlin_host::tls::client_certificate::ClientCertificate;
 use dunlin_model::base::WallTime;
 use dunlin_model::filter::Pointer;
@@ -169,13 +170,23 @@ impl AccessAdmin {
 
     /// Lets the namespaces under `prefix` that are from before cluster version 4 inherit from now on. They get the
     /// `defaults` in place of the settings that they would inherit at present.
-    pub async fn convert_namespaces(&self, prefix: &KeyPrefix, defaults: &Namespace) -> Result<(), AccessError> {
+    pub async fn convert_namespaces(
+        &self,
+        prefix: &KeyPrefix,
+        defaults: &Namespace,
+        schemas: &ConsistencyMap,
+    ) -> Result<(), AccessError> {
         let checking = self.checking.lock().await;
         let rules = Arc::clone(&self.authenticator.rules());
         let mut edits = Edits::new();
         for inner in rules.namespaces.unconverted() {
             if inner.as_bytes().starts_with(prefix.as_bytes()) {
-                let mut fields = rules.namespaces.overrides(inner, defaults).fields();
+                let mut fields =
+                    schemas.applicable(inner.as_bytes(), rules.namespaces.overrides(inner, defaults)).fields();
+                // Release 0.2.0 did not record whether an inherited consistency was also requested.
+                if schemas.of(inner.as_bytes()) == Consistency::Strong {
+                    fields.insert("consistency".into(), json!(Consistency::Strong));
+                }
                 fields.insert(INHERITS_FIELD.into(), true.into());
                 edits.push((namespace_entry_name(inner), PolicyEdit::Update(fields)));
             }

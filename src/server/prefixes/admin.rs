@@ -1,7 +1,7 @@
 //! Proposes the layouts that change the strong keys, the counters and the partition keys.
 
 use super::error::PrefixAdminError;
-use super::switch::Switch;
+use super::switch::{Switch, loses_requested_schema};
 use crate::layouts::error::LayoutServiceError;
 use crate::layouts::service::unless_disk_full;
 use bytes::Bytes;
@@ -214,6 +214,13 @@ impl PrefixAdmin {
             return Err(PrefixAdminError::ConfiguredStrong);
         }
         let cluster = Arc::clone(&self.cluster.borrow());
+        let after = switch.schema_after(layout).set_in(layout, &switch.prefix)?;
+        for (inner, _) in service.authenticator().rules().namespaces.iter() {
+            let entry = cluster.policies.get(&namespace_entry_name(inner)).unwrap_or_default();
+            if *inner != switch.prefix && loses_requested_schema(inner, entry, layout, &after) {
+                return Err(PrefixAdminError::RequestedInside(inner.clone()));
+            }
+        }
         let edits = Vec::from_iter(switch.settings.clone().map(|edit| (namespace_entry_name(&switch.prefix), edit)));
         let edited = cluster.policies.edited(service.now(), cluster.view.me, &edits)?;
         let policies = json!(edited.changes_since(&cluster.policies)).to_string();

@@ -18,6 +18,9 @@ pub(crate) enum PrefixAdminError {
     /// The nodes would make all keys strong again. Nothing was changed.
     #[error("all keys are strong because of the setting cluster.consistency; first restart the nodes without it")]
     ConfiguredStrong,
+    /// This longer prefix would lose the consistency or type that was requested for it. Nothing was changed.
+    #[error("the namespace {0:?} would lose the consistency or type that was set for it; remove that namespace first")]
+    RequestedInside(KeyPrefix),
     /// The cluster version is too low. Nothing was changed.
     #[error("{}", LayoutError::UpgradeRequired)]
     UpgradeRequired,

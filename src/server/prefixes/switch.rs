@@ -3,6 +3,7 @@
 use dunlin_model::base::KeyPrefix;
 use dunlin_model::policy::PolicyEdit;
 use dunlin_model::ring::{KeySchema, Layout};
+use serde_json::Value;
 
 /// A request to change the schema of a prefix. A setting that is `None` keeps its value.
 #[derive(Debug, Default)]
@@ -42,4 +43,14 @@ impl Switch {
     pub(crate) fn is_in(&self, layout: &Layout) -> bool {
         self.schema_after(layout) == KeySchema::own(layout, &self.prefix)
     }
+}
+
+/// Returns whether the namespace `prefix` loses a consistency or type that its policy `entry` has requested.
+pub(super) fn loses_requested_schema(prefix: &KeyPrefix, entry: &str, before: &Layout, after: &Layout) -> bool {
+    let [before, after] = [before, after].map(|layout| KeySchema::effective(layout, prefix.as_bytes()));
+    let has_requested = |name: &str, value: &str| {
+        serde_json::from_str::<Value>(entry).is_ok_and(|entry| entry.get(name).is_some_and(|found| found == value))
+    };
+    (before.is_strong && !after.is_strong && has_requested("consistency", "strong"))
+        || (before.is_counter && !after.is_counter && has_requested("type", "counter"))
 }

@@ -116,3 +116,15 @@ fn put_that_gets_a_new_schema_also_gets_its_ttl() {
     client.read_to_end(&mut Vec::new()).unwrap();
     assert!(expect(200, node.send(get(KEY))).header("dunlin-expires-at").is_some());
 }
+
+#[test]
+fn removal_does_not_weaken_an_inner_namespace_that_was_set_to_strong() {
+    let (_cluster, node) = single_node(&[]);
+    for prefix in ["t/", "t/payments/"] {
+        expect(200, set(&node, prefix, &json!({"consistency": "strong"})));
+    }
+    expect(200, set(&node, "t/quota/", &json!({"max_bytes": 1000})));
+    assert!(run(&node, &["namespace", "remove", "t/"]).unwrap_err().contains("t/payments/"));
+    expect(204, node.send(remove("t/payments/")));
+    expect(204, node.send(remove("t/")));
+}

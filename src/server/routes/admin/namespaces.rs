@@ -159,6 +159,8 @@ async fn patch_namespace(request: &ApiRequest, mut patch: NamespacePatch) -> Res
     check_settings(service, &layout, &prefix, schema, &patch)?;
     if version >= ClusterVersion::V4 {
         patch.0.insert(INHERITS_FIELD.into(), true.into());
+        // The layout does not record the request for a schema that a shorter prefix already provides.
+        patch.0.extend(change.clone());
     } else if patch.0.get("ttl_ms") == Some(&json!(DefaultTtl::Unlimited)) {
         // Older nodes cannot parse this value, and need not, because nothing is inherited.
         patch.0.insert("ttl_ms".into(), Value::Null);
@@ -173,7 +175,7 @@ async fn execute(request: &ApiRequest, version: ClusterVersion, switch: Switch) 
     let service = &request.state.service;
     let access: &AccessAdmin = request.state.admin_service()?;
     if version >= ClusterVersion::V4 {
-        access.convert_namespaces(&switch.prefix, &node_defaults(service)).await?;
+        access.convert_namespaces(&switch.prefix, &node_defaults(service), service.core().consistency()).await?;
     }
     request.state.admin_service::<PrefixAdmin>()?.switch(service, &switch).await?;
     // The settings are already in force if this request has changed the schema, but another request may have done that.

@@ -53,6 +53,7 @@ impl From<PrefixAdminError> for Problem {
             }
             Error::PartitionRule(_) => invalid("partition_segments", detail),
             Error::ConfiguredStrong => invalid("consistency", detail),
+            Error::RequestedInside(_) => invalid("prefix", detail),
             Error::Policy(error) => AccessError::from(error).into(),
             Error::Counters(_) => invalid("type", detail),
             Error::NodesDown(_) => Problem::transient(Code::TooFewReplicas, detail),
