@@ -297,6 +297,12 @@ async fn keep_outer_namespaces(
             restored.push(namespace);
         } else if namespace.is_strong() && !present.iter().any(|other| other.is_strong() && other.contains(prefix)) {
             bail!("namespace {own:?} is strong in the backup but not here; first make the restored prefix strong");
+        } else if namespace.has_own_settings() && !present.contains(&namespace) {
+            eprintln!(
+                "warning: namespace {own:?} is not restored, because it also applies to other keys. The restored prefix \
+                 inherited these settings from it: {}",
+                Value::from(namespace.settings.clone())
+            );
         }
     }
     Ok(())
