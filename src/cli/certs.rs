@@ -14,6 +14,7 @@ use anyhow::{Result, anyhow, bail};
 use clap::Subcommand;
 use dunlin_api::{CertificateRequest, LayoutReport, Timestamp};
 use dunlin_client::Method;
+use dunlin_host::data_dir::layout_file::encode_layout_file;
 use dunlin_host::settings::{HostPattern, NAME_RULE, Sources, is_name};
 use dunlin_host::tls::certificates::{Authority, IssuedCertificate};
 use dunlin_host::tls::client_certificate::ClientCertificate;
@@ -197,7 +198,7 @@ impl Issue {
         let issued = save(&authority.issue(node)?, &self.node, &home.join(CERTIFICATE_FILE), &home.join(KEY_FILE))?;
         // A lost node needs the current layout to start, because the initial one lacks the nodes that joined later.
         if admin.is_some() && home.join(NODE_FILE).exists() && !home.join(LAYOUT_FILE).exists() {
-            replace_file(&home.join(LAYOUT_FILE), &serde_json::to_string(&layout)?)?;
+            replace_file(&home.join(LAYOUT_FILE), &encode_layout_file(&layout)?)?;
         }
         self.format.print(&issued, "")
     }

@@ -3,6 +3,7 @@
 use super::plan::{Plan, PlannedNode};
 use anyhow::{Result, anyhow};
 use dunlin_core::control::AuthorityOrigin;
+use dunlin_host::data_dir::layout_file::encode_layout_file;
 use dunlin_host::settings::file_with;
 use dunlin_host::tls::certificates::Authority;
 use std::collections::BTreeSet;
@@ -45,7 +46,7 @@ const OWNER_ONLY_DIRECTORY: u32 = 0o700;
 /// Writes all files of the planned cluster into `directory`, which must be empty or absent.
 pub(crate) fn create(plan: &Plan, directory: &Path) -> Result<()> {
     let layout = plan.layout()?;
-    let layout = serde_json::to_string(&layout).map_err(|error| anyhow!("cannot serialize the layout: {error}"))?;
+    let layout = encode_layout_file(&layout).map_err(|error| anyhow!("cannot serialize the layout: {error}"))?;
     let holder = plan.nodes.iter().find(|node| plan.issuer.as_ref() == Some(&node.name));
     let origin = holder.map(|node| AuthorityOrigin { holder: node.id, rotations: 0 });
     let authority = Authority::generate_with_origin(plan.cluster, origin)?;
@@ -81,7 +82,7 @@ pub(crate) fn create(plan: &Plan, directory: &Path) -> Result<()> {
 /// Writes one set of files that all nodes of the planned cluster use into `directory`, which must be empty or absent.
 pub(super) fn create_shared(plan: &Plan, directory: &Path) -> Result<()> {
     let layout = plan.layout()?;
-    let layout = serde_json::to_string(&layout).map_err(|error| anyhow!("cannot serialize the layout: {error}"))?;
+    let layout = encode_layout_file(&layout).map_err(|error| anyhow!("cannot serialize the layout: {error}"))?;
     let authority = Authority::generate(plan.cluster)?;
     let heading = format!(
         "Shared by all nodes of cluster {}. Set node.name, node.advertise_address and node.data_dir for each node.",

@@ -2,6 +2,7 @@
 
 use super::directory::DataDir;
 use super::disk::RealDisk;
+use super::layout_file::decode_layout_file;
 use super::layouts::load_layouts;
 use super::policies::{PolicyHistory, SavedPolicies, create_missing_policies};
 use super::removal::load_removal;
@@ -184,7 +185,7 @@ fn layouts(settings: &Settings, directory: &DataDir) -> Result<(LayoutState, Opt
 fn configured_layouts(settings: &Settings) -> Result<(LayoutState, Option<Layout>), ServeError> {
     let path = &settings.cluster.layout_file;
     let text = fs::read_to_string(path).map_err(|error| no_first_layout(&settings.node.data_dir, path, &error))?;
-    let layout: Layout = serde_json::from_str(&text)
+    let layout = decode_layout_file(&text)
         .map_err(|error| ServeError::Refused(format!("{}: invalid layout: {error}", path.display())))?;
     Ok((LayoutState::new(Arc::new(layout.clone())), Some(layout)))
 }

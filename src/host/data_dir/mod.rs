@@ -5,6 +5,7 @@ mod directory;
 pub mod disk;
 pub mod identity;
 pub mod join_files;
+pub mod layout_file;
 pub mod layouts;
 pub mod policies;
 pub mod removal;

@@ -84,6 +84,11 @@ fn edited_layout_is_repaired_or_stops_only_its_own_node() {
     }
     assert_inspected(&data, Some("the node refuses to start"));
     assert_refused(&cluster, "layout.json.copy is corrupt. Restore a backup");
+    fs::remove_dir_all(&data).unwrap();
+    edit(&cluster.home().join("a/layout.json"), "\"version\":1", "\"version\":9");
+    assert_refused(&cluster, "the file is corrupt or was edited");
+    edit(&cluster.home().join("a/layout.json"), "layout_hash", "other");
+    assert_refused(&cluster, "only layout version 1 may lack a hash");
     [&b, &c].into_iter().for_each(assert_unharmed);
 }
 
