@@ -361,6 +361,9 @@ impl TokenCommand {
                     && let Some(token) = response.problem().and_then(|problem| problem.token)
                 {
                     admin.show(&json!({"token": token}), &format!("{token}\n"))?;
+                    eprintln!(
+                        "warning: this token is valid, so use it or revoke it. Repeating the command creates another one"
+                    );
                 }
                 let token: NewToken = admin.parse("/admin/tokens", &response)?;
                 admin.show(&token, &format!("{}\n", token.token))

@@ -14,6 +14,9 @@ const RECENTLY_IDLE: Duration = Duration::from_secs(1);
 /// displace requests in progress.
 const SPARED_RATIO: usize = 8;
 
+/// Longer than a change of the policies waits for the other nodes.
+const CONFIRMATION_TIME: Duration = Duration::from_secs(10);
+
 /// The position of a connection in the cycle of request and response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stage {
@@ -61,9 +64,16 @@ pub(super) struct Activity {
     pub(super) charged_bytes: usize,
     /// Whether the connection has been asked to close.
     pub(super) is_shed: bool,
+    /// Whether the current request may change users or tokens.
+    pub(super) is_admin_change: bool,
 }
 
 impl Activity {
+    /// Returns whether the request may have revoked its own caller, and be waiting for the other nodes to save that.
+    pub(super) fn may_await_confirmation(&self) -> bool {
+        self.is_admin_change && self.stage == Stage::Processing && self.since.elapsed() < CONFIRMATION_TIME
+    }
+
     pub(super) fn new(address: Option<IpAddr>, now: Instant) -> Activity {
         let stage = Stage::AwaitingRequest;
         Activity {
@@ -71,6 +81,7 @@ impl Activity {
             caller: Caller::Unauthenticated,
             tenant: Tenant::CONNECTING,
             eviction: None,
+            is_admin_change: false,
             stage,
             since: now,
             blocked_since: None,

@@ -105,7 +105,10 @@ impl ConnectionTable {
     /// Closes the connections with a request in progress whose caller `is_revoked`.
     pub(crate) fn evict_revoked(&self, is_revoked: impl Fn(&Caller) -> bool) {
         for (activity, entry) in self.snapshot() {
-            if activity.stage != Stage::AwaitingRequest && is_revoked(&activity.caller) {
+            if activity.stage != Stage::AwaitingRequest
+                && !activity.may_await_confirmation()
+                && is_revoked(&activity.caller)
+            {
                 entry.shed(Some(Eviction::Revoked));
             }
         }
@@ -205,8 +208,9 @@ impl Connection {
     }
 
     /// Records that the headers of a request have arrived.
-    pub(crate) fn on_request(&self) {
+    pub(crate) fn on_request<B>(&self, request: &hyper::Request<B>) {
         let mut activity = self.activity();
+        activity.is_admin_change = request.uri().path().starts_with("/admin/") && !request.method().is_safe();
         activity.stage = Stage::Processing;
         activity.since = Instant::now();
         activity.caller = Caller::Unauthenticated;

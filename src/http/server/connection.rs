@@ -146,7 +146,7 @@ async fn serve_requests<S: AsyncRead + AsyncWrite + Unpin>(
     mut stopped: watch::Receiver<bool>,
 ) -> Ending {
     let service = service_fn(|request| async {
-        connection.on_request();
+        connection.on_request(&request);
         let response = dispatch::handle(api, state, request, peer).await;
         Ok::<_, Infallible>(response.map(|body| TrackedBody::new(body, Arc::clone(connection))))
     });

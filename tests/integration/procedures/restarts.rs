@@ -53,6 +53,15 @@ fn lone_restarted_node_serves_anonymous_clients_but_a_wiped_one_does_not() {
 }
 
 #[test]
+fn first_admin_token_is_returned_while_its_change_waits_for_failed_nodes() {
+    let cluster = three_nodes();
+    let [a, b, c] = start_and_write(&cluster);
+    drop((b, c));
+    let output = fails(&["token", "create", "--role", "admin", "--url", &a.url()], "not durable yet");
+    succeeds(&["token", "list", "--token", output.lines().next().unwrap(), "--url", &a.url()]);
+}
+
+#[test]
 fn lone_restarted_node_enforces_its_saved_users_and_revocations() {
     let cluster = three_nodes();
     let nodes = start_and_write(&cluster);
