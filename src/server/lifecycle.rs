@@ -66,7 +66,6 @@ use tokio::sync::{mpsc, watch};
 /// system time.
 pub async fn run(settings: Settings, clock: WallClock, shutdown: mpsc::Receiver<()>) -> Result<(), ServeError> {
     let settings = fit_settings(settings);
-    OpenFiles::prepare_node(&settings);
     let disk = open_data_directory(&settings)?;
     let identity = NodeIdentity::load(&settings, clock())?;
     let boot_id = rand::random::<u64>();
@@ -142,8 +141,9 @@ fn sharding(settings: &Settings, partitioning: Partitioning) -> Sharding {
     Sharding::new(partitioning, settings.node.shards.for_partitions(partitioning.count() as usize))
 }
 
-/// Locks the data directory and reports the unknown files in it.
+/// Raises the limit on open files, locks the data directory, and reports the unknown files in it.
 fn open_data_directory(settings: &Settings) -> Result<Arc<NodeDisk>, ServeError> {
+    OpenFiles::prepare_node(settings);
     let disk = open_disk(settings)?;
     unknown_files::report(&disk);
     Ok(disk)

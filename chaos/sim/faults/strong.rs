@@ -69,7 +69,7 @@ impl StrongOperator {
             self.base_revision = world.cx.now().0 * REVISIONS_PER_MICROSECOND;
         }
         let next = match newest.strong_generation() {
-            None => newest.with_strong_prefix(KeyPrefix::new(STRONG_PREFIX)),
+            None => newest.with_strong_prefix(&KeyPrefix::new(STRONG_PREFIX)),
             Some(base) if base < self.base_revision => newest.with_forced_recovery(self.base_revision),
             Some(_) => return,
         };

@@ -307,7 +307,7 @@ impl Shard {
             ReadTag::Expiry(hash) => match self.expiry.on_local_read(cx, hash, found) {
                 Some(Cleanup::Strong(key)) => self.strong.expire(cx, key),
                 Some(Cleanup::Eventual(delete)) => {
-                    self.coordinator.start_write(cx, store, Origin::Internal, delete, Forwarding::default())
+                    self.coordinator.start_write(cx, store, Origin::Internal, *delete, Forwarding::default())
                 }
                 None => {}
             },

@@ -295,8 +295,8 @@ impl Layout {
     }
 
     /// Returns the next version, in which all keys with `prefix` are strong. See [`KeySchema::set_in`].
-    pub fn with_strong_prefix(&self, prefix: KeyPrefix) -> Result<Self, LayoutError> {
-        KeySchema { is_strong: true, ..KeySchema::own(self, &prefix) }.set_in(self, &prefix)
+    pub fn with_strong_prefix(&self, prefix: &KeyPrefix) -> Result<Self, LayoutError> {
+        KeySchema { is_strong: true, ..KeySchema::own(self, prefix) }.set_in(self, prefix)
     }
 
     /// Returns the next version, which forces the recovery of all registers. New revisions start above `base_revision`,

@@ -56,7 +56,7 @@ const SWEEP_KEYS_PER_EXPIRED: usize = 64;
 /// The request that removes the expired versions of a key. It depends on those versions and not on the key's schema, which
 /// may have changed since they expired.
 pub(crate) enum Cleanup {
-    Eventual(Command),
+    Eventual(Box<Command>),
     Strong(Key),
 }
 
@@ -154,7 +154,7 @@ impl Expiry {
             if operation.is_some() || !self.tombstones.enqueue(tombstone, delay) {
                 self.retry_after(cx, key.hash64(), delay);
             }
-            return Some(Cleanup::Eventual(counter_command(key, operation?)));
+            return Some(Cleanup::Eventual(Box::new(counter_command(key, operation?))));
         }
         self.retry(cx, key.hash64());
         if !self.unswept.is_empty() && cx.now.wall.0 - due.0 > TAKEOVER_DELAY_MS {
@@ -172,10 +172,10 @@ impl Expiry {
         if is_counter
             && state.versions.iter().any(|version| version.content.is_counter() && expired.contains(version.dot))
         {
-            return Some(Cleanup::Eventual(counter_command(key, CounterOperation::Expire)));
+            return Some(Cleanup::Eventual(Box::new(counter_command(key, CounterOperation::Expire))));
         }
         let operation = Operation::Write { content: None, seen: Some(expired), condition: Condition::Always };
-        Some(Cleanup::Eventual(Command { key, operation, options: Options::default() }))
+        Some(Cleanup::Eventual(Box::new(Command { key, operation, options: Options::default() })))
     }
 
     pub(crate) fn on_message(&mut self, cx: &mut Context, store: &LocalStore, from: NodeId, message: HintCheckMessage) {

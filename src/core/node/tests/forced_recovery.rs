@@ -41,7 +41,7 @@ pub(super) fn finish_generation(scene: &mut Scene, layout: &Arc<Layout>) {
 fn write_that_is_stored_between_two_promises_survives() {
     let mut scene = Scene::of(3);
     let ([a, b, c], first) = (scene.primaries(), scene.first_layout());
-    let strong = Arc::new(first.with_strong_prefix(KeyPrefix::new(b"s/")).unwrap());
+    let strong = Arc::new(first.with_strong_prefix(&KeyPrefix::new(b"s/")).unwrap());
     start_generation(&mut scene, a, &first, &strong);
     finish_generation(&mut scene, &strong);
 
@@ -84,7 +84,7 @@ fn write_that_is_stored_between_two_promises_survives() {
 fn owner_that_rejects_after_the_quorum_has_accepted_becomes_a_voter() {
     let mut scene = Scene::of(3);
     let ([a, b, c], first) = (scene.primaries(), scene.first_layout());
-    let strong = Arc::new(first.with_strong_prefix(KeyPrefix::new(b"s/")).unwrap());
+    let strong = Arc::new(first.with_strong_prefix(&KeyPrefix::new(b"s/")).unwrap());
     start_generation(&mut scene, a, &first, &strong);
     finish_generation(&mut scene, &strong);
     scene.wipe(c);
@@ -114,7 +114,7 @@ fn owner_that_rejects_after_the_quorum_has_accepted_becomes_a_voter() {
 fn proposer_does_not_trust_what_it_stored_in_an_earlier_generation() {
     let mut scene = Scene::of(3);
     let ([a, b, c], first) = (scene.primaries(), scene.first_layout());
-    let strong = Arc::new(first.with_strong_prefix(KeyPrefix::new(b"s/")).unwrap());
+    let strong = Arc::new(first.with_strong_prefix(&KeyPrefix::new(b"s/")).unwrap());
     start_generation(&mut scene, a, &first, &strong);
     finish_generation(&mut scene, &strong);
     scene.run(a, put("s/key", "1"));
@@ -135,7 +135,7 @@ fn register_that_was_not_chosen_does_not_hide_a_later_stored_write() {
     let mut scene = Scene::of(3);
     let [a, b, c] = scene.primaries();
     let first = scene.first_layout();
-    let strong = Arc::new(first.with_strong_prefix(KeyPrefix::new(b"s/")).unwrap());
+    let strong = Arc::new(first.with_strong_prefix(&KeyPrefix::new(b"s/")).unwrap());
     start_generation(&mut scene, a, &first, &strong);
     finish_generation(&mut scene, &strong);
     let content = |value: &'static str| NewContent { value: value.into(), ..NewContent::default() };

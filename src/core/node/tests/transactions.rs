@@ -21,7 +21,7 @@ use std::sync::Arc;
 fn decision_that_was_not_chosen_does_not_commit() {
     let mut scene = Scene::of(3);
     let ([a, b, c], first) = (scene.primaries(), scene.first_layout());
-    let strong = Arc::new(first.with_strong_prefix(KeyPrefix::new(b"s/")).unwrap());
+    let strong = Arc::new(first.with_strong_prefix(&KeyPrefix::new(b"s/")).unwrap());
     start_generation(&mut scene, a, &first, &strong);
     finish_generation(&mut scene, &strong);
     let Command { key, operation: Operation::Write { content: Some(content), .. }, .. } = put("s/key", "aborted")
@@ -74,7 +74,7 @@ fn strong_scene(partitions: u32) -> (Scene, [NodeId; 3]) {
 pub(super) fn strong_scene_with_shards(partitions: u32, shards: [usize; 3]) -> (Scene, [NodeId; 3]) {
     let mut scene = Scene::new(partitions, &shards);
     let (nodes, first) = (scene.primaries(), scene.first_layout());
-    let strong = Arc::new(first.with_strong_prefix(KeyPrefix::new(b"s/")).unwrap());
+    let strong = Arc::new(first.with_strong_prefix(&KeyPrefix::new(b"s/")).unwrap());
     start_generation(&mut scene, nodes[0], &first, &strong);
     let versions = vec![Arc::clone(&first), Arc::clone(&strong)];
     let both = LiveLayouts { versions, ..LiveLayouts::single(first) };
@@ -379,7 +379,7 @@ fn queue_opens_no_attempt_for_the_keys_of_a_stalled_batch() {
 fn large_value_is_stored_from_the_chosen_register_only() {
     let mut scene = Scene::of(3);
     let ([a, b, c], first) = (scene.primaries(), scene.first_layout());
-    let strong = Arc::new(first.with_strong_prefix(KeyPrefix::new(b"s/")).unwrap());
+    let strong = Arc::new(first.with_strong_prefix(&KeyPrefix::new(b"s/")).unwrap());
     start_generation(&mut scene, a, &first, &strong);
     finish_generation(&mut scene, &strong);
     let content = Some(NewContent { value: vec![0; 100_000].into(), ..NewContent::default() });
@@ -479,7 +479,7 @@ impl Rooms {
         let mut scene = Scene::new(8, &[1; 6]);
         let first = scene.first_layout();
         let partition_keys = PartitionKeys::new(vec![PartitionRule { prefix: KeyPrefix::new("s/"), segments: 1 }]);
-        let layout = Arc::new(Layout { partition_keys, ..first.with_strong_prefix(KeyPrefix::new("s/")).unwrap() });
+        let layout = Arc::new(Layout { partition_keys, ..first.with_strong_prefix(&KeyPrefix::new("s/")).unwrap() });
         let both =
             LiveLayouts { versions: vec![Arc::clone(&first), Arc::clone(&layout)], ..LiveLayouts::single(first) };
         for layouts in [both, LiveLayouts::single(Arc::clone(&layout))] {

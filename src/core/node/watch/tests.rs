@@ -273,7 +273,7 @@ fn positions_that_the_logs_have_discarded_are_unknown() {
 fn only_a_layout_with_other_owners_invalidates_positions() {
     let mut harness = Harness::new();
     let start = harness.changes(None);
-    harness.adopt(harness.view.layout().with_strong_prefix(Default::default()).unwrap());
+    harness.adopt(harness.view.layout().with_strong_prefix(&Default::default()).unwrap());
     assert_eq!(harness.changes(Some(&start)).extent, ChangesExtent::All);
     harness.adopt(harness.view.layout().change(nodes(4), 3).unwrap());
     harness.adopt(harness.view.layout().change(nodes(3), 3).unwrap());
@@ -285,7 +285,7 @@ fn waiting_watch_gets_a_cursor_of_a_new_layout_that_outlasts_a_restart() {
     let mut harness = Harness::new();
     let start = harness.changes(None);
     harness.start(Some(&start), Wait::ForChange);
-    harness.adopt(harness.view.layout().with_strong_prefix(Default::default()).unwrap());
+    harness.adopt(harness.view.layout().with_strong_prefix(&Default::default()).unwrap());
     let renewed = harness.response();
     assert_eq!(renewed.extent, ChangesExtent::All);
     harness.replace_follower();

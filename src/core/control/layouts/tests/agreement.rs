@@ -271,7 +271,7 @@ fn forced_change_continues_after_finishing_an_accepted_layout() {
     let one = first(&[1, 2, 3]);
     let without_lost = Layout::clone(&next(&one, &[1])).declaring_dead([NodeId(2), NodeId(3)]).unwrap();
     let forced = Arc::new(without_lost.forced());
-    let strong = Arc::new(one.with_strong_prefix(Default::default()).unwrap());
+    let strong = Arc::new(one.with_strong_prefix(&Default::default()).unwrap());
     // The new node 4 is down, and the last layout removes the survivor.
     let cases: [(_, &[u64]); 3] =
         [(strong, &[2, 3]), (next(&one, &[1, 2, 3, 4]), &[2, 3, 4]), (next(&one, &[2, 3]), &[2, 3])];

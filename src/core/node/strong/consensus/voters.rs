@@ -170,7 +170,7 @@ mod tests {
     #[test]
     fn one_of_two_voters_rebuilds_during_a_change_only_after_a_forced_recovery() {
         let first = Layout::first(ClusterId(1), Partitioning::new(1).unwrap(), 2, nodes([1, 2])).unwrap();
-        let before = first.with_strong_prefix(KeyPrefix::new(b"s/")).unwrap();
+        let before = first.with_strong_prefix(&KeyPrefix::new(b"s/")).unwrap();
         let changed = before.change(nodes([1, 3]), 2).unwrap();
         let recovered = changed.with_forced_recovery(1_000).unwrap();
         let versions = [before, changed, recovered].map(Arc::new);

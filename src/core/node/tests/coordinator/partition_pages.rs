@@ -31,7 +31,7 @@ fn eventual_scene(nodes: u64) -> (Scene, [NodeId; 3]) {
 fn strong_scene() -> (Scene, [NodeId; 3]) {
     let (mut scene, nodes) = eventual_scene(3);
     let first = layout(&scene);
-    let strong = Arc::new(first.with_strong_prefix(KeyPrefix::new("s/")).unwrap());
+    let strong = Arc::new(first.with_strong_prefix(&KeyPrefix::new("s/")).unwrap());
     start_generation(&mut scene, nodes[0], &first, &strong);
     finish_generation(&mut scene, &strong);
     (scene, nodes)

@@ -29,7 +29,7 @@ fn set_all(scene: &mut Scene, layouts: &LiveLayouts) {
 
 fn make_strong(scene: &mut Scene) -> Arc<Layout> {
     let ([a, ..], first) = (scene.primaries(), scene.first_layout());
-    let strong = Arc::new(first.with_strong_prefix(KeyPrefix::default()).unwrap());
+    let strong = Arc::new(first.with_strong_prefix(&KeyPrefix::default()).unwrap());
     start_generation(scene, a, &first, &strong);
     finish_generation(scene, &strong);
     strong
