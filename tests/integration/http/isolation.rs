@@ -142,8 +142,10 @@ fn slow_expressions_do_not_block_other_users() {
         stream.get_mut().write_all(slow.as_bytes()).unwrap();
         stream
     });
-    let find = |user: &User| keys(&expect(200, user.send(post("/query", &query("bob/", "x")))).json().unwrap());
-    assert_eq!(find(&bob), ["bob/k"]);
+    let find = post("/query", &query("bob/", "x"));
+    assert_eq!(keys(&expect(200, bob.send(find.clone())).json().unwrap()), ["bob/k"]);
     drop(running);
-    assert_eq!(find(&eve), ["bob/k"], "the work of a disconnected client stops");
+    // This query waits for the same user's queued pages, but must not wait for the timeout of their queries.
+    let found = expect(200, eve.send(find.query("timeout", "30s")));
+    assert_eq!(keys(&found.json().unwrap()), ["bob/k"], "the work of a disconnected client stops");
 }
