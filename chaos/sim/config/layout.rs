@@ -46,11 +46,8 @@ fn plan(
         Some(groups) if config.replica_groups => Layout::first_with_groups(cluster, partitioning, groups, nodes),
         _ => Layout::first(cluster, partitioning, config.replicas, nodes),
     }?;
-    Ok(if config.mixed_versions {
-        Layout { cluster_version: VersionRange::SUPPORTED.oldest, ..layout }
-    } else {
-        Layout { partition_keys: partition_keys(config), ..layout }
-    })
+    let cluster_version = if config.mixed_versions { VersionRange::SUPPORTED.oldest } else { layout.cluster_version };
+    Ok(Layout { cluster_version, partition_keys: partition_keys(config), ..layout })
 }
 
 /// Divides `nodes` into groups of `size`. Returns `None` if some would be left over.
