@@ -29,6 +29,9 @@ pub struct NodeSettings {
     values: BTreeMap<String, String>,
     /// A hash of each secret in `cluster.secret_file`. Only peers see the hashes.
     secrets: Vec<String>,
+    /// The incarnation since which each entry of the node has kept a secret of the previous one. It is set
+    /// only in published settings, and is 0 if release 0.2.0 has published the secret.
+    secret_since: u64,
     /// Whether `tls.authority_key` is set.
     is_issuer: bool,
 }
@@ -64,7 +67,7 @@ impl NodeSettings {
             values.push((ALLOW_UNENCRYPTED, storage.allow_unencrypted.to_string()));
         }
         let values = values.into_iter().map(|(name, value)| (name.into(), value)).collect();
-        Self { values, secrets: Vec::new(), is_issuer: tls.authority_key.is_some() }
+        Self { values, secrets: Vec::new(), secret_since: 0, is_issuer: tls.authority_key.is_some() }
     }
 
     /// Describes `settings`. Fails if a file in `cluster.secret_file` is unusable.
@@ -109,6 +112,18 @@ impl NodeSettings {
 
     pub(super) fn secrets(&self) -> &[String] {
         &self.secrets
+    }
+
+    pub(super) fn shares_secret_with(&self, other: &NodeSettings) -> bool {
+        self.secrets.iter().any(|secret| other.secrets.contains(secret))
+    }
+
+    pub(super) fn secret_since(&self) -> u64 {
+        self.secret_since
+    }
+
+    pub(super) fn with_secret_since(&self, secret_since: u64) -> NodeSettings {
+        NodeSettings { secret_since, ..self.clone() }
     }
 
     fn get(&self, name: &str) -> Option<&str> {

@@ -70,12 +70,19 @@ impl ClusterSettings {
     }
 
     /// Returns the changes that publish the settings of node `me`, and that remove the entries of revoked nodes.
-    pub fn changes(&self, me: NodeId, own: &NodeSettings) -> Vec<PolicyChange> {
+    pub fn changes(&self, me: NodeId, own: &NodeSettings, incarnation: u64) -> Vec<PolicyChange> {
+        let own = &own.with_secret_since(self.secret_since(me, own).unwrap_or(incarnation));
         let mut changes: Vec<_> = self.revoked.iter().map(|node| (format!("{ENTRY_PREFIX}{node}"), None)).collect();
         if self.get(me) != Some(own) {
             changes.push((format!("{ENTRY_PREFIX}{me}"), Some(serde_json::json!(own).to_string())));
         }
         changes
+    }
+
+    /// Returns since when `node` has had a secret of its `current` settings, or `None` if it has not published one yet.
+    pub(super) fn secret_since(&self, node: NodeId, current: &NodeSettings) -> Option<u64> {
+        let published = self.get(node)?;
+        (published.shares_secret_with(current) || current.secrets().is_empty()).then(|| published.secret_since())
     }
 
     /// Checks that node `me` may store data with its `own` settings. A node that already has unencrypted data may
@@ -94,6 +101,8 @@ pub(super) struct ComparedNode<'a> {
     pub(super) capacity: u32,
     /// The incarnation number, which derives from the start time, or `None` if the node is down.
     pub(super) running_since: Option<u64>,
+    /// The incarnation since which the node has had its secret.
+    pub(super) secret_since: u64,
     pub(super) settings: &'a NodeSettings,
 }
 
@@ -126,19 +135,20 @@ pub(super) fn differences(nodes: &[ComparedNode<'_>]) -> Vec<SettingDifference> 
 }
 
 /// Fails if a majority of all `total` nodes is among `nodes` and has none of the secrets in `own`, and one of them is running.
-/// If exactly half have another secret, the node that started first decides.
+/// If exactly half have another secret, the older secret is right, so that a damaged file stops only its own node. If
+/// their age is unknown, the node that started first decides.
 pub(super) fn check_secret(
     own: &NodeSettings,
     nodes: &[ComparedNode<'_>],
     total: usize,
 ) -> Result<(), SettingConflict> {
-    let (same, other): (Vec<_>, Vec<_>) =
-        nodes.iter().partition(|node| node.settings.secrets().iter().any(|secret| own.secrets().contains(secret)));
+    let (same, other): (Vec<_>, Vec<_>) = nodes.iter().partition(|node| node.settings.shares_secret_with(own));
     let first_start = |group: &[&ComparedNode<'_>]| group.iter().filter_map(|node| node.running_since).min();
     if first_start(&other).is_none() {
         return Ok(());
     }
-    if 2 * other.len() > total || (2 * other.len() == total && first_start(&other) < first_start(&same)) {
+    let rank = |group: &[&ComparedNode<'_>]| (group.iter().map(|node| node.secret_since).min(), first_start(group));
+    if 2 * other.len() > total || (2 * other.len() == total && rank(&other) < rank(&same)) {
         let names: Vec<&str> = other.iter().map(|node| node.name).collect();
         return Err(SettingConflict::OtherSecret(names.join(", ")));
     }
@@ -170,7 +180,8 @@ mod tests {
     #[test]
     fn minority_or_later_node_has_the_wrong_secret() {
         let [x, y] = ["x", "y"].map(|hash| serde_json::from_value::<NodeSettings>(json!({"secrets": [hash]})).unwrap());
-        let node = |settings, running_since| ComparedNode { name: "n", capacity: 1, running_since, settings };
+        let node =
+            |settings, running_since| ComparedNode { name: "n", capacity: 1, running_since, secret_since: 0, settings };
         let passes = |nodes: &[ComparedNode<'_>], total| [&x, &y].map(|own| check_secret(own, nodes, total).is_ok());
         for third in [Some(3), None] {
             assert_eq!(passes(&[node(&x, Some(1)), node(&y, Some(2)), node(&y, third)], 3), [false, true]);
@@ -178,5 +189,7 @@ mod tests {
         let two = [node(&x, Some(1)), node(&y, Some(2))];
         assert_eq!(passes(&two, 2), [true, false]);
         assert_eq!(passes(&two, 3), [true, true], "the secret of the third node is unknown");
+        let [first, second] = two;
+        assert_eq!(passes(&[ComparedNode { secret_since: 1, ..first }, second], 2), [false, true]);
     }
 }

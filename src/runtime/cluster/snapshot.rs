@@ -167,6 +167,7 @@ impl ClusterSnapshot {
                 name,
                 capacity,
                 running_since: running.map(|member| member.incarnation),
+                secret_since: self.settings.secret_since(id, settings).unwrap_or(u64::MAX),
                 settings,
             });
         }

@@ -49,7 +49,12 @@ fn settings_changes(snapshot: &ClusterSnapshot, is_synchronized: bool) -> Vec<Po
     let me = snapshot.view.me;
     let is_checked = !snapshot.own_settings.lacks_key() || is_synchronized;
     let is_member = snapshot.halted.is_none() && snapshot.policies.get(&PeerRules::revocation_name(me)).is_none();
-    if is_checked && is_member { snapshot.settings.changes(me, &snapshot.own_settings) } else { Vec::new() }
+    let Some(own) = snapshot.members.get(&me) else { return Vec::new() };
+    if is_checked && is_member {
+        snapshot.settings.changes(me, &snapshot.own_settings, own.incarnation)
+    } else {
+        Vec::new()
+    }
 }
 
 impl AdmissionTask {

@@ -4,7 +4,7 @@ use super::commands::{fails, path, send, set_namespace, succeeds};
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair, make_strong};
 use crate::support::process::wait_for;
 use dunlin_client::{Method, Request};
-use hyper::header::IF_MATCH;
+use hyper::header::{ACCEPT, IF_MATCH};
 use serde_json::json;
 use std::fs;
 
@@ -68,6 +68,21 @@ fn other_secret_is_refused_unless_the_old_one_is_listed_too() {
         let read = reader.send(Request::get(b"k"));
         send(writer, Request::put(b"k", "2").header(IF_MATCH, read.header("etag").unwrap()));
     }
+}
+
+#[test]
+fn damaged_secret_does_not_stop_a_node_that_starts_later() {
+    let cluster = two_nodes();
+    let nodes = ["a", "b"].map(|name| cluster.serve(name, &[]));
+    nodes[1].wait_ready();
+    set_namespace(nodes[0].wait_ready(), "n", r#"{"r": "1"}"#);
+    drop(nodes);
+    fs::write(path(&cluster, "cluster/a/secret"), [7; 32]).unwrap();
+    let a = cluster.serve("a", &[]);
+    a.url();
+    let b = cluster.serve("b", &[]);
+    b.wait_for_log("cluster.secret_file differs between nodes");
+    send(b.wait_ready(), Request::get(b"k").query("r", "1").header(ACCEPT, "application/vnd.dunlin.siblings+json"));
 }
 
 #[test]
