@@ -84,7 +84,7 @@ fn describe_risk(node: &str, risk: CertificateRisk) -> CertificateProblem {
             ),
             format!(
                 "start {node} while a running node still has an earlier certificate, or append the ca.pem (tls.ca) of a \
-                 running node to that of {node}"
+                 running node to that of {node}. If it is gone for good, remove or revoke it"
             ),
         ),
         CertificateRisk::UnrecordedKey => {
@@ -107,7 +107,11 @@ fn describe_refusal(verifier: &str, node: &str, cause: Cause) -> CertificateProb
         ),
         Cause::Rules(Rejection::ReplacedAuthority) => (
             format!("a CA rotation has replaced the authority that signed it, and its key is not recorded for {node}"),
-            format!("restore the previous certificate and key of {node} and restart it, or {}", reissue(node)),
+            format!(
+                "restore the previous certificate and key of {node} and restart it, or {}. If only {verifier} refuses it, \
+                 that node has missed a rotation by release 0.2.0: run `dunlin cluster rotate` first, and finally {append}",
+                reissue(node)
+            ),
         ),
         Cause::Rules(Rejection::MissedRotation) => (
             format!("{verifier} has missed the CA rotation that generated its authority"),

@@ -118,7 +118,8 @@ impl Members {
         Ok(rules.rotate(now, salt))
     }
 
-    /// Returns the risks of the nodes in the newest layout, and of the other members that are up.
+    /// Returns the risks of the nodes in the newest layout, and of the other members that are up. Of a stopped gateway,
+    /// it returns only the missed rotations.
     pub fn risks(&self, rules: &PeerRules, now: WallTime) -> Vec<(NodeId, CertificateRisk)> {
         let mut risks = Vec::new();
         for node in self.current() {
@@ -136,9 +137,11 @@ impl Members {
                 }
                 _ => {}
             }
+        }
+        for (node, keys) in &rules.nodes {
             let missed = keys.rotations.map_or(0, |known| rules.rotations().saturating_sub(known));
-            if missed > 0 && !self.is_up(node) {
-                risks.push((node, CertificateRisk::MissedRotations(missed)));
+            if missed > 0 && !self.is_up(*node) && !rules.revoked.contains_key(node) {
+                risks.push((*node, CertificateRisk::MissedRotations(missed)));
             }
         }
         risks
