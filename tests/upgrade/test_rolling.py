@@ -115,3 +115,17 @@ def test_upgrade_gives_no_ttl_to_a_prefix_that_had_none(tmp_path: Path) -> None:
         with cluster.client() as db:
             assert db.put("s/ann/key", "value").expires_at is None
             assert db.put("s/bob/key", "value").expires_at is not None
+
+
+def test_damaged_layout_of_the_old_binary_stops_only_its_own_node(tmp_path: Path) -> None:
+    with Cluster(tmp_path, OLD) as cluster:
+        cluster.start_all(OLD)
+        cluster.stop(2)
+        layout = cluster.directory(2) / "data" / "layout.json"
+        intact = layout.read_text()
+        layout.write_text(intact.replace('"version":1', '"version":3', 1))
+        with pytest.raises(Refused, match="corrupt or was edited"):
+            cluster.run(NEW, "serve --node-http-address 127.0.0.1:0 --config", cluster.directory(2) / "node.toml")
+        layout.write_text(intact)
+        cluster.start(2, NEW)
+        cluster.wait_until_ready()

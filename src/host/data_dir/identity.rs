@@ -9,7 +9,7 @@ use super::removal::load_removal;
 use crate::process::error::ServeError;
 use crate::settings::Settings;
 use dunlin_core::control::{LayoutState, Removal};
-use dunlin_model::base::{ClusterId, NodeId, VersionRange, WallTime};
+use dunlin_model::base::{ClusterId, ClusterVersion, NodeId, VersionRange, WallTime};
 use dunlin_model::policy::Policies;
 use dunlin_model::ring::Layout;
 use dunlin_state::{Owner, StateFile, replace_files, table};
@@ -20,7 +20,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Copied from `cluster.layout_file` on the first start, after which that setting is ignored.
+/// Copied from `cluster.layout_file` on the first start.
 const LAYOUT: StateFile<Layout> = StateFile::new(&table::LAYOUT);
 const ENDPOINT_SECRET: StateFile<EndpointSecret> = StateFile::new(&table::ENDPOINT_SECRET);
 const INCARNATION: StateFile<Incarnation> = StateFile::new(&table::INCARNATION);
@@ -179,7 +179,29 @@ pub fn create_data_dir(directory: &Path) -> Result<(), ServeError> {
 /// after validation.
 fn layouts(settings: &Settings, directory: &DataDir) -> Result<(LayoutState, Option<Layout>), ServeError> {
     let Some(initial) = directory.load(&LAYOUT)? else { return configured_layouts(settings) };
-    Ok((load_layouts(directory)?.unwrap_or_else(|| LayoutState::new(Arc::new(initial))), None))
+    if let Some(layouts) = load_layouts(directory)? {
+        return Ok((layouts, None));
+    }
+    let is_member = directory.owner()?.is_some_and(|owner| initial.node(owner.node).is_some());
+    if is_member && initial.cluster_version == ClusterVersion::V3 {
+        compare_with_original(settings, &initial)?;
+    }
+    Ok((LayoutState::new(Arc::new(initial)), None))
+}
+
+/// Release 0.2.0 has copied `cluster.layout_file` without a checksum, so only that file can show damage to the copy.
+fn compare_with_original(settings: &Settings, copy: &Layout) -> Result<(), ServeError> {
+    // A node that has joined has no such file, and `dunlin certs issue` can replace it with a later layout.
+    let Ok((_, Some(original))) = configured_layouts(settings) else { return Ok(()) };
+    if original.cluster != copy.cluster || original.version > copy.version || original == *copy {
+        return Ok(());
+    }
+    Err(ServeError::Refused(format!(
+        "{} differs from {}, from which it was copied, so one of them is corrupt or was edited. Replace the file that \
+         differs from that of the other nodes",
+        settings.node.data_dir.join(table::LAYOUT.name).display(),
+        settings.cluster.layout_file.display()
+    )))
 }
 
 fn configured_layouts(settings: &Settings) -> Result<(LayoutState, Option<Layout>), ServeError> {

@@ -84,7 +84,7 @@ settings! {
         /// only the keys in strong namespaces are.
         consistency: Consistency = "eventual", Bounds::NONE;
         "Choose it before creating the cluster. Strong keys cannot become eventual again."
-        /// The initial layout. It is read only if the data directory is empty.
+        /// The initial layout. It is used only if the data directory is empty.
         layout_file: PathBuf = "layout.json", Bounds::NONE;
         "Rarely needs changing."
         /// Files with the 32-byte secret that signs context tokens, identical on all nodes. With two files, both are
