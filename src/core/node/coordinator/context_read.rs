@@ -74,6 +74,10 @@ impl Dependency {
             {
                 Dependency::Versions
             }
+            // With `w=1`, an acknowledged increment can be on any one replica.
+            Operation::Counter(CounterOperation::Delete { .. }) if options.w == Quorum::Count(1) => {
+                Dependency::Counter(Quorum::All)
+            }
             Operation::Counter(_) => Dependency::Counter(options.r),
             _ if operation.is_conditional() => Dependency::LiveDots,
             _ => Dependency::Context,
@@ -102,7 +106,7 @@ impl ContextRead {
         };
         let r = match (dependency, options.r) {
             (Dependency::Context, Quorum::Count(1) | Quorum::LocalMajority) => options.r,
-            (Dependency::Counter(r @ (Quorum::Count(1) | Quorum::LocalMajority)), _) => r,
+            (Dependency::Counter(r @ (Quorum::Count(1) | Quorum::LocalMajority | Quorum::All)), _) => r,
             (Dependency::AllOwners, _) => Quorum::All,
             _ => options.r.at_least_majority(layout.copies()),
         };

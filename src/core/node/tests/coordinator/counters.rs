@@ -61,6 +61,17 @@ fn keys(scene: &mut Scene) -> [usize; 3] {
 }
 
 #[test]
+fn delete_with_quorums_of_one_removes_an_increment_that_is_on_one_replica() {
+    let mut scene = Scene::of(3);
+    let [a, b, c] = scene.primaries();
+    let weak = |command: Command| command.with(|options| (options.r, options.w) = (Quorum::Count(1), Quorum::Count(1)));
+    sum(run_alone(&mut scene, a, increment("k", 5)));
+    written(scene.run(b, weak(delete(None))));
+    sum(scene.run(c, weak(increment("k", 1))));
+    assert_eq!(visible(&mut scene), ["1"]);
+}
+
+#[test]
 fn sequential_increments_count_up_even_on_a_stale_coordinator() {
     let mut scene = Scene::of(4);
     let [a, _, c] = scene.primaries();
