@@ -138,7 +138,7 @@ impl Oracle {
     /// Records that the plain write `id` may or may not supersede `victim`.
     ///
     /// This happens if `id` supersedes an unacknowledged put that superseded `victim`, and clock resets have erased
-    /// that fact from all disks (clock-reset rule), and if `id` deletes a counter.
+    /// that fact from all disks (clock-reset rule), if `id` deletes a counter, and if it wins a race (race rule).
     pub fn may_supersede(&mut self, id: WriteId, victim: WriteId) {
         self.maybe_superseded.entry(id).or_default().insert(victim);
     }

@@ -5,7 +5,7 @@
 
 use crate::checkers::{Lineage, Superseded, covers};
 use crate::oracle::WriteId;
-use dunlin_model::causal::{Dot, DotSet, Outline};
+use dunlin_model::causal::{Dot, DotSet, Outline, Version, WriteMode};
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,6 +29,10 @@ pub(super) struct CausalHistory {
     /// Plain puts that were in `kept` before they became orphans. Deliveries are not tracked while a put is in `kept`,
     /// so any node may have received them.
     previously_kept: BTreeSet<WriteId>,
+    /// For each key, the version of each plain or conditional put.
+    versions: BTreeMap<usize, BTreeMap<WriteId, Version>>,
+    /// Pairs of a plain put and a conditional put that has lost a race with it (race rule).
+    races: Vec<(WriteId, WriteId)>,
 }
 
 impl CausalHistory {
@@ -58,6 +62,28 @@ impl CausalHistory {
     /// other writes.
     pub(super) fn replicated(&mut self, key: usize, write: WriteId, dot: Dot, state: Replicated) {
         self.replicated.entry(key).or_default().entry(write).or_insert((dot, state));
+    }
+
+    /// Records the version of a put when it first appears. Returns its races with the earlier puts that it does not supersede.
+    pub(super) fn add_version(
+        &mut self,
+        key: usize,
+        write: WriteId,
+        new: &Version,
+        supersedes: impl Fn(Dot) -> bool,
+    ) -> &[(WriteId, WriteId)] {
+        let known = self.races.len();
+        let versions = self.versions.entry(key).or_default();
+        if new.content.mode != WriteMode::WithContext && versions.insert(write, new.clone()).is_none() {
+            for (other, earlier) in versions.iter().filter(|(_, earlier)| !supersedes(earlier.dot)) {
+                if new.content.wins_race_with(&earlier.content) {
+                    self.races.push((write, *other));
+                } else if earlier.content.wins_race_with(&new.content) {
+                    self.races.push((*other, write));
+                }
+            }
+        }
+        &self.races[known..]
     }
 
     /// Updates the orphans after a clock reset. `is_orphan` takes a key and a dot.
@@ -135,7 +161,7 @@ impl CausalHistory {
             let context = context.clone();
             (*write, Superseded { live, context })
         }));
-        Lineage { dots, superseded }
+        Lineage { dots, superseded, races: self.races.clone() }
     }
 }
 

@@ -15,7 +15,7 @@ use dunlin_core::replication::{
     Sloppiness, WriteResult,
 };
 use dunlin_model::base::{Key, Random, Time};
-use dunlin_model::causal::{Dot, DotSet, Filled, Outline};
+use dunlin_model::causal::{Dot, DotSet, Filled, Outline, Version};
 use dunlin_store::{Body, Record};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -382,11 +382,24 @@ impl Workload {
     /// Records a replication message. For a plain put that gets no response, it is the only evidence of the superseded
     /// writes.
     pub(crate) fn replicated(&mut self, state: &Filled, dots: &DotSet) {
+        self.find_races(&state.versions, |dot| covers(&state.context, dot) && !state.has(dot));
         for version in state.versions.iter().filter(|version| covers(dots, version.dot)) {
             let write = write_of(&version.content.value).filter(|write| self.oracle.contains(*write));
             if let Some(write) = write.filter(|write| self.oracle.past(*write).is_none()) {
                 let sent = Replicated { live: state.live_dots(), context: eventual(&state.context) };
                 self.causal.replicated(self.oracle.write(write).key, write, version.dot, sent);
+            }
+        }
+    }
+
+    /// Lets a plain put stand for the conditional puts that lose a race with it (race rule).
+    fn find_races(&mut self, versions: &[Version], supersedes: impl Fn(Dot) -> bool) {
+        for version in versions {
+            let Some(write) = write_of(&version.content.value).filter(|write| self.oracle.contains(*write)) else {
+                continue;
+            };
+            for (winner, loser) in self.causal.add_version(self.oracle.write(write).key, write, version, &supersedes) {
+                self.oracle.may_supersede(*winner, *loser);
             }
         }
     }
@@ -415,6 +428,8 @@ impl Workload {
 
     /// Records that `record` has become durable on `node`.
     pub(super) fn stored(&mut self, node: usize, record: &Record) {
+        // A version that was not replicated is stored without its context.
+        self.find_races(record.body.versions(), |_| false);
         let Some((key, dots)) = written_by(record) else { return };
         if let Some(key) = self.keys.iter().position(|known| known == key) {
             self.causal.stored(node, key, &dots);

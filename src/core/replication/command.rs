@@ -157,6 +157,16 @@ impl From<Option<u64>> for NewExpiry {
     }
 }
 
+impl Command {
+    /// Returns whether the first primary orders this write with the conditional writes of its key. That includes a plain
+    /// delete, which leaves no version that could win a race (race rule), unless its `r` avoids other nodes or zones.
+    pub fn is_ordered(&self) -> bool {
+        let is_plain_delete = matches!(self.operation, Operation::Write { content: None, seen: None, .. });
+        let is_local = matches!(self.options.r, Quorum::Count(1) | Quorum::LocalMajority);
+        self.operation.is_conditional() || (is_plain_delete && !is_local && !self.key.is_internal())
+    }
+}
+
 impl Operation {
     /// Returns whether this is a write with a precondition. A patch requires that the value which it reads is current.
     pub fn is_conditional(&self) -> bool {
@@ -185,7 +195,7 @@ impl ContentPatch {
     pub fn apply(&self, key: &Key, current: Option<&Content>) -> Result<NewContent, TransactionError> {
         let refused = |error| TransactionError::of_patch(key, error);
         let current = current.ok_or_else(|| refused(PatchError::Absent))?;
-        if current.metadata.iter().any(|(name, _)| name == ":content-encoding") {
+        if current.is_encoded() {
             return Err(refused(PatchError::Encoded));
         }
         let too_large = || refused(PatchError::TooLarge(self.max_bytes));
@@ -240,11 +250,14 @@ pub enum Condition {
 }
 
 impl Condition {
-    /// Returns the mode of a write that has this condition and the context `seen`.
-    pub fn write_mode(&self, seen: Option<&DotSet>) -> WriteMode {
+    /// Returns the mode of a write that has this condition and the context `seen`, over the state `visible`.
+    pub fn write_mode(&self, seen: Option<&DotSet>, visible: &Filled) -> WriteMode {
+        let plain = visible.versions.iter().filter(|version| version.content.mode == WriteMode::Plain);
         match (self, seen) {
             (Condition::Always, None) => WriteMode::Plain,
             (Condition::Always, Some(_)) => WriteMode::WithContext,
+            // The write has not raced with a value that its context spares, so it must not lose to it (race rule).
+            (_, Some(seen)) if plain.clone().any(|version| !seen.contains(version.dot)) => WriteMode::WithContext,
             _ => WriteMode::Conditional,
         }
     }

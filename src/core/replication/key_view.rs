@@ -2,7 +2,7 @@
 
 use dunlin_model::base::{HybridTime, Key, WallTime};
 use dunlin_model::causal::{Actor, Content, Counter, Dot, DotSet, Filled, Token, TokenSecret, Version, is_deleted};
-use dunlin_model::policy::Namespace;
+use dunlin_model::policy::{Conflicts, Namespace};
 use smallvec::SmallVec;
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ pub struct Sibling {
 /// The state of a key with expired versions hidden, equal versions merged, and a counter shown as one decimal value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyView {
-    /// The siblings, newest first.
+    /// The siblings, newest first. A plain write that has won a race counts as the newest (race rule).
     pub values: Vec<Sibling>,
     /// The hash of all live dots, including those of expired versions.
     pub live_hash: u64,
@@ -48,9 +48,15 @@ impl KeyView {
         let all = state.versions.len();
         let is_partly_expired = Counter::of(&state.versions).is_some_and(|counter| counter.has_expired_part(now));
         let mut values = Vec::from_iter(Sibling::of_counter(&state.versions, now));
-        for Version { dot, content } in state.versions {
-            if !content.is_counter() && !content.has_expired(now) {
-                values.push(Sibling { dot, content, dots: [dot].into() });
+        let conflicts = namespace.conflicts.unwrap_or_default();
+        // The loser of a race expires with the winner (race rule).
+        let expired = || state.versions.iter().filter(|version| version.content.has_expired(now));
+        let has_lost = |content: &Content| {
+            conflicts != Conflicts::Siblings && expired().any(|other| other.content.wins_race_with(content))
+        };
+        for Version { dot, content } in &state.versions {
+            if !content.is_counter() && !content.has_expired(now) && !has_lost(content) {
+                values.push(Sibling { dot: *dot, content: Arc::clone(content), dots: [*dot].into() });
             }
         }
         let visible: usize = values.iter().map(|sibling| sibling.dots.len()).sum();
@@ -63,17 +69,29 @@ impl KeyView {
             same
         });
         values.sort_by_key(|sibling| std::cmp::Reverse(sibling.recency()));
-        let modes = values.iter().map(|sibling| sibling.content.mode);
-        let newest_wins = namespace.conflicts.unwrap_or_default().newest_wins(modes);
+        let winner = conflicts.winner(values.iter().map(|sibling| &*sibling.content));
+        if let Some(through_winner) = winner.and_then(|position| values.get_mut(..=position)) {
+            through_winner.rotate_right(1);
+        }
         KeyView {
             values,
             live_hash,
             hides_expired: visible < all || is_partly_expired,
-            newest_wins,
+            newest_wins: winner.is_some(),
             omitted_bytes: 0,
             context: state.context,
             live,
         }
+    }
+
+    /// Returns the siblings that a GET shows.
+    pub fn shown(&self) -> impl Iterator<Item = &Sibling> {
+        self.values.iter().take(if self.newest_wins { 1 } else { self.values.len() })
+    }
+
+    /// Returns whether a GET shows a value that queries cannot examine.
+    pub fn shows_opaque_value(&self) -> bool {
+        self.shown().any(|sibling| sibling.content.is_opaque())
     }
 
     /// Returns the hash that entity tags are compared with, or `None` if the key has no visible value.
@@ -181,6 +199,23 @@ mod tests {
         Arc::make_mut(&mut oldest.content).mode = WriteMode::WithContext;
         let view = view(vec![oldest, version(2, "a", None), version(3, "b", None)]);
         assert_eq!((view.values.len(), view.newest_wins), (2, false));
+    }
+
+    #[test]
+    fn plain_write_follows_a_conditional_one_only_in_a_race() {
+        for (written_at, first, is_resolved) in [(2, "plain", true), (5_000, "patched", false)] {
+            let mut patched = version(written_at, "patched", None);
+            Arc::make_mut(&mut patched.content).mode = WriteMode::Conditional;
+            let view = view(vec![version(1, "plain", None), patched]);
+            assert_eq!((&*view.values[0].content.value, view.newest_wins), (first.as_bytes(), is_resolved));
+        }
+    }
+
+    #[test]
+    fn loser_of_a_race_expires_with_the_winner() {
+        let mut patched = version(2, "patched", None);
+        Arc::make_mut(&mut patched.content).mode = WriteMode::Conditional;
+        assert_eq!(view(vec![version(1, "plain", Some(100)), patched]).values, []);
     }
 
     #[test]

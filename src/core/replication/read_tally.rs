@@ -110,7 +110,8 @@ fn without_values(outline: Outline) -> Filled {
         metadata: Vec::new(),
         written_at: HybridTime::default(),
         expires_at: None,
-        mode: WriteMode::WithContext,
+        // A write that spares the version must assume that it can win a race.
+        mode: WriteMode::Plain,
         chunks: None,
     });
     let versions = outline.versions.iter().map(|v| Version { dot: v.dot, content: Arc::clone(&nothing) }).collect();

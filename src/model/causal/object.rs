@@ -10,6 +10,10 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
+/// Concurrent versions whose timestamps differ by more milliseconds than this come from a fault, and not from a race. It is
+/// the default timeout of a request.
+const MAX_RACE_MS: u64 = 2_000;
+
 /// The value and metadata of one version.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Content {
@@ -176,6 +180,24 @@ impl Content {
     /// Returns a sort key that is equal for versions that readers merge.
     pub fn merge_key(&self) -> impl Ord {
         (self.mode == WriteMode::Conditional, &self.value, &self.chunks, &self.content_type, &self.metadata)
+    }
+
+    /// Returns whether this is a plain write that has raced with the conditional write or patch `other`. Because `other`
+    /// has not seen it, the only serial order has the plain write last (race rule).
+    pub fn wins_race_with(&self, other: &Content) -> bool {
+        self.mode == WriteMode::Plain
+            && other.mode == WriteMode::Conditional
+            && self.written_at.wall().0.abs_diff(other.written_at.wall().0) <= MAX_RACE_MS
+    }
+
+    /// Returns whether the value has a stored `Content-Encoding`.
+    pub fn is_encoded(&self) -> bool {
+        self.metadata.iter().any(|(name, _)| name == ":content-encoding")
+    }
+
+    /// Returns whether queries cannot examine the contents of the value, because it is large or encoded.
+    pub fn is_opaque(&self) -> bool {
+        self.is_chunked() || self.is_encoded()
     }
 
     /// Returns whether the version belongs to a convergent counter.

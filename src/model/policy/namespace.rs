@@ -1,7 +1,7 @@
 //! Namespaces: settings that apply to all keys with a given prefix.
 
 use super::{Compression, KeyPrefix, Policies, PrefixMap, Quorum, quorum};
-use crate::causal::WriteMode;
+use crate::causal::{Content, WriteMode};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
@@ -103,13 +103,17 @@ pub enum BlindWrites {
 }
 
 impl Conflicts {
-    /// Returns whether a read returns only the newest of the unexpired values that were written in these `modes`.
-    pub fn newest_wins(self, mut modes: impl Iterator<Item = WriteMode>) -> bool {
-        match self {
-            Conflicts::Auto => modes.all(|mode| mode == WriteMode::Plain),
+    /// Returns the position of the only value that a read returns, or `None` if the read reports a conflict. `values` are
+    /// the unexpired siblings, newest first.
+    pub fn winner<'a>(self, mut values: impl Iterator<Item = &'a Content> + Clone) -> Option<usize> {
+        let all = values.clone();
+        let is_overwritten = |value: &Content| all.clone().any(|other| other.wins_race_with(value));
+        let is_resolved = match self {
+            Conflicts::Auto => values.clone().all(|value| value.mode == WriteMode::Plain || is_overwritten(value)),
             Conflicts::Siblings => false,
             Conflicts::Newest => true,
-        }
+        };
+        if is_resolved { values.position(|value| !is_overwritten(value)) } else { None }
     }
 }
 

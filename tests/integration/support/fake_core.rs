@@ -113,7 +113,7 @@ impl FakeCore {
         let created = state.versions.is_empty();
         let expires_at = content.as_ref().and_then(|content| content.expiry.time(now, None));
         let live = if content.is_some() { DotSet::from(dot) } else { DotSet::EMPTY };
-        let mode = condition.write_mode(seen.as_ref());
+        let mode = condition.write_mode(seen.as_ref(), state);
         let content = content.map(|NewContent { value, content_type, metadata, .. }| {
             Arc::new(Content { value, content_type, metadata, written_at, expires_at, mode, chunks: None })
         });

@@ -15,6 +15,8 @@ pub struct Lineage {
     pub dots: BTreeMap<WriteId, Dot>,
     /// The dots that each write is known to supersede.
     pub superseded: Vec<(WriteId, Superseded)>,
+    /// Pairs of a plain put and a conditional put that is removed with it (race rule).
+    pub races: Vec<(WriteId, WriteId)>,
 }
 
 /// The dots that a write supersedes, according to its token or, for a plain write, its response.
@@ -35,7 +37,8 @@ pub fn check_dots(oracle: &Oracle, key: usize, lineage: &Lineage, live: &WriteSe
             let detail = format!("{id:?} of key {key} is live as {dot:?}, although {by:?} superseded it");
             return Some(Violation::new(Property::NoResurrection, detail));
         }
-        let lost = oracle.must_survive(*id) && !is_replaced(oracle, key, lineage, seen, (*id, *dot));
+        let has_lost_race = lineage.races.iter().any(|(winner, loser)| loser == id && !live.contains(*winner));
+        let lost = oracle.must_survive(*id) && !has_lost_race && !is_replaced(oracle, key, lineage, seen, (*id, *dot));
         let detail = || format!("{id:?} of key {key} is missing, although no write that observed {dot:?} replaced it");
         lost.then(|| Violation::new(Property::NoLostUpdates, detail()))
     });
@@ -95,7 +98,7 @@ mod tests {
         let [a, b] = [0, 10].map(|at| acknowledged(&mut oracle, at, WriteKind::Put, Seen::Exactly(set(&[]))));
         let numbered = [(a, 1), (b, 2)].map(|(id, counter)| (id, Dot { actor: Actor(1), counter }));
         let superseded = Superseded { live: dots(live), context: dots(context) };
-        (oracle, Lineage { dots: numbered.into(), superseded: vec![(b, superseded)] })
+        (oracle, Lineage { dots: numbered.into(), superseded: vec![(b, superseded)], races: Vec::new() })
     }
 
     #[test]

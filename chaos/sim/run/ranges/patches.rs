@@ -9,10 +9,13 @@ use crate::run::script::run_script;
 use crate::run::simulation::{STARTUP_TIME, Simulation};
 use crate::workload::{ClusterIo, FIRST_GROUP, strict};
 use dunlin_core::listing::{ListingError, ListingIo};
-use dunlin_core::replication::{Command, Condition, ContentPatch, Failure, NewContent, Operation, Options, Outcome};
-use dunlin_model::base::{Key, Random};
+use dunlin_core::replication::{
+    Command, Condition, ContentPatch, Failure, KeyView, NewContent, Operation, Options, Outcome,
+};
+use dunlin_model::base::{Key, Random, WallTime};
 use dunlin_model::filter::{Patch, PatchFormat};
-use futures_util::future::join_all;
+use dunlin_model::policy::Namespace;
+use futures_util::future::{join, join_all};
 use std::time::Duration;
 
 const CLIENTS: usize = 64;
@@ -22,6 +25,9 @@ const FAULTY_KEYS: usize = 4;
 
 /// Under faults, the clients start at this interval.
 const INTERVAL: Duration = Duration::from_millis(50);
+
+/// The number of keys on which patches race with a plain put or delete.
+const PLAIN_RACES: usize = 16;
 
 /// Runs one seed on an eventual or a strong table. Returns the counters of the run, or its violations.
 pub fn patches(seed: u64) -> Result<Counters, Vec<Violation>> {
@@ -55,6 +61,33 @@ fn run_stages(simulation: &mut Simulation) -> Option<()> {
     let failure = outcomes.iter().find(|outcome| !matches!(outcome, Outcome::Read(_)));
     if values != 1 || failure.is_some() {
         simulation.world.cx.fail(Property::Availability, format!("without faults: {values} values, {failure:?}"));
+    }
+    for number in 0..PLAIN_RACES {
+        race_with_plain_write(simulation, number)?;
+    }
+    Some(())
+}
+
+/// Checks that a plain put or delete takes effect, whichever of the concurrent patches precede it (race rule).
+fn race_with_plain_write(simulation: &mut Simulation, number: usize) -> Option<()> {
+    let is_put = number.is_multiple_of(2);
+    let (outcome, shown) = run_script(simulation, "racing", async move |cluster| {
+        let key = create(&cluster, &format!("{FIRST_GROUP}plain{number}")).await;
+        let node = cluster.connect_to_any()?;
+        let content = is_put.then(|| NewContent { value: "[null]".into(), ..NewContent::default() });
+        let operation = Operation::Write { content, seen: None, condition: Condition::Always };
+        let write = async {
+            cluster.sleep(Duration::from_micros(500) * number as u32).await;
+            node.execute(Command { key: key.clone(), operation, options: strict() }).await
+        };
+        let patches = join_all((0..4).map(|client| append(&cluster, &key, client, Duration::from_millis(1))));
+        let (outcome, _) = join(write, patches).await;
+        // The rule is for the default conflict mode. The other simulated clients ask for all siblings.
+        let view = KeyView::new(node.get(&key, strict()).await?, WallTime(0), &Namespace::default());
+        Ok((outcome, Vec::from_iter(view.shown().map(|sibling| sibling.content.value.clone()))))
+    })?;
+    if shown.len() != usize::from(is_put) || shown.iter().any(|value| !value.starts_with(b"[null")) {
+        simulation.world.cx.fail(Property::Durability, format!("a read shows {shown:?} after {outcome:?}"));
     }
     Some(())
 }

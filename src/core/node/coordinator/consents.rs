@@ -66,6 +66,10 @@ impl Consents {
         !self.requests.is_empty()
     }
 
+    pub(super) fn has_other_coordinators(&self) -> bool {
+        !self.coordinators.is_empty()
+    }
+
     /// Ignores a peer that is not connected in the view, because this node would not request the consent back.
     pub(super) fn on_request(&mut self, cx: &Context, from: NodeId, request: u64) {
         if cx.view.boot_id_of(from).is_some() {
@@ -84,7 +88,7 @@ impl Consents {
         }
     }
 
-    /// Grants the peers' requests. No conditional write of the partition may be open. Of two nodes that are both
+    /// Grants the peers' requests. No ordered write of the partition may be open. Of two nodes that are both
     /// acquiring, the one with the lower id goes first.
     pub(super) fn grant(&mut self, cx: &mut Context, partition: PartitionId) {
         self.coordinators.retain(|peer| cx.view.boot_id_of(*peer).is_some());

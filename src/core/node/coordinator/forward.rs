@@ -3,7 +3,7 @@
 //! A write goes to a second primary only after the first has responded that it wrote nothing. Without a response the
 //! outcome is unknown (forward-once rule).
 //!
-//! A conditional write tries the primaries strictly in preference order, so that all nodes choose the same one
+//! A conditional write or a plain delete tries the primaries strictly in preference order, so that all nodes choose the same one
 //! (first-primary rule). It cannot avoid a primary that is merely late, as other writes do. Instead it first probes the
 //! primary with a read, so that a dead primary delays the write but does not leave its outcome unknown. The
 //! probe also reads the contexts of the primaries that are nearer, which usually saves the coordinator that round trip.
@@ -21,6 +21,10 @@ use std::time::Duration;
 /// How long a conditional write waits for a probe before it tries the next primary. A busy node responds much sooner,
 /// because a probe waits for no `fsync`, and half of the default timeout remains for the write.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A plain delete waits for a probe for a round trip plus its timeout divided by this. It promises no single winner, so it
+/// gives up sooner than a conditional write.
+const DELETE_PROBE_DIVISOR: u32 = 8;
 
 #[derive(Debug, Default)]
 pub(super) struct Forwards(BTreeMap<ForwardId, Forward>);
@@ -75,10 +79,14 @@ impl Forwards {
         let partition = cx.partition_of(&command.key);
         let Options { r, w, .. } = command.options;
         let primaries = cx.primaries(partition);
-        let mut untried = if command.operation.is_conditional() {
+        let mut untried = if command.is_ordered() {
             let is_usable =
                 |node: &NodeId| if *node == cx.me.node { local == LocalAttempt::InOrder } else { cx.view.is_up(*node) };
-            primaries.iter().copied().filter(is_usable).collect()
+            let mut usable: Vec<NodeId> = primaries.iter().copied().filter(is_usable).collect();
+            if !command.operation.is_conditional() {
+                usable.sort_by_key(|node| cx.peers.is_silent(*node, cx.now.time, probe_timeout(cx, &command, *node)));
+            }
+            usable
         } else {
             let members = cx.view.owners(partition).quorum_members(w, cx.view.zone());
             let others: Nodes = primaries.iter().copied().filter(|node| !members.contains(node)).collect();
@@ -101,7 +109,7 @@ impl Forwards {
         if forward.to == cx.me.node {
             return Some((forward.origin, forward.remaining_command(cx.now.time)));
         }
-        if forward.command.operation.is_conditional() && !forward.untried.is_empty() {
+        if forward.command.is_ordered() && !forward.untried.is_empty() {
             self.probe(cx, forward);
         } else {
             self.send(cx, forward);
@@ -111,7 +119,8 @@ impl Forwards {
 
     fn probe(&mut self, cx: &mut Context, mut forward: Forward) {
         let id = ForwardId(cx.next_id());
-        cx.timers.set(forward.deadline.min(cx.now.time + PROBE_TIMEOUT), CoordinatorTimer::ForwardDeadline(id));
+        let timeout = probe_timeout(cx, &forward.command, forward.to);
+        cx.timers.set(forward.deadline.min(cx.now.time + timeout), CoordinatorTimer::ForwardDeadline(id));
         cx.peers.on_request(forward.to, cx.now.time);
         let request = RequestId::Probe(id.0);
         let key = forward.command.key.clone();
@@ -231,6 +240,14 @@ impl Forwards {
         cx.timers.cancel(CoordinatorTimer::ForwardDeadline(id));
         self.0.remove(&id)
     }
+}
+
+fn probe_timeout(cx: &Context, command: &Command, primary: NodeId) -> Duration {
+    if command.operation.is_conditional() {
+        return PROBE_TIMEOUT;
+    }
+    let share = Duration::from_millis(command.options.timeout_ms) / DELETE_PROBE_DIVISOR;
+    PROBE_TIMEOUT.min(share + cx.view.round_trip(primary))
 }
 
 impl Forward {

@@ -122,7 +122,10 @@ impl Coordinator {
         }
         let has_space = store.space() == DiskSpace::Available || !is_put;
         let is_able = eligible && has_space && store.may_allocate(cx, partition);
-        let needs_first_primary = command.operation.is_conditional() && matches!(origin, Origin::Client { .. });
+        // A peer needs this node's consent before it can race with a plain delete, and a grant waits for open deletes.
+        let may_race = command.operation.is_conditional()
+            || (command.is_ordered() && self.consents.get(&partition).is_some_and(Consents::has_other_coordinators));
+        let needs_first_primary = may_race && matches!(origin, Origin::Client { .. });
         if is_able && !needs_first_primary {
             return self.coordinate(cx, store, origin, command, quorums, forwarding);
         }
@@ -200,7 +203,7 @@ impl Coordinator {
     fn advance_consents(&mut self, cx: &mut Context, store: &mut LocalStore, partition: PartitionId) {
         let Some(consents) = self.consents.get_mut(&partition) else { return };
         if consents.has_requests()
-            && !self.writes.values().any(|write| write.partition() == partition && write.is_conditional())
+            && !self.writes.values().any(|write| write.partition() == partition && write.is_ordered())
         {
             consents.grant(cx, partition);
         }
@@ -254,7 +257,7 @@ impl Coordinator {
             cx.timers.cancel(timer(id));
         }
         let write = self.writes.remove(&id)?;
-        if write.is_conditional() && self.consents.get(&write.partition()).is_some_and(Consents::has_requests) {
+        if write.is_ordered() && self.consents.get(&write.partition()).is_some_and(Consents::has_requests) {
             cx.timers.set(cx.now.time, CoordinatorTimer::Consents(write.partition()));
         }
         Some(write)

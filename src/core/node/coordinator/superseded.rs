@@ -8,6 +8,7 @@ use dunlin_model::base::{HybridTime, Key, WallTime};
 use dunlin_model::causal::{Content, DotSet, Filled, WriteMode, bytes_of_all};
 use dunlin_model::filter::PatchError;
 use dunlin_model::policy::Conflicts;
+use std::cmp::Reverse;
 
 /// Applies a patch to the value that a read of `visible` would return. The result is conditional, so that readers never
 /// merge it with a concurrent patch.
@@ -39,12 +40,29 @@ pub(super) fn expiry_source<'a>(
 ) -> Option<&'a Content> {
     let expiry = |content: &Content| content.expires_at.unwrap_or(WallTime(u64::MAX));
     let mut values = Vec::from_iter(visible.versions.iter().filter(|version| expiry(&version.content) > wall));
-    if conflicts.newest_wins(values.iter().map(|version| version.content.mode)) {
-        let newest = *values.iter().max_by_key(|version| (version.content.written_at, version.dot))?;
+    values.sort_by_key(|version| Reverse((version.content.written_at, version.dot)));
+    if let Some(winner) = conflicts.winner(values.iter().map(|version| &*version.content)) {
+        let newest = *values.get(winner)?;
         values.retain(|version| version.dot == newest.dot || version.content.merges_with(&newest.content));
     }
     let last = values.into_iter().max_by_key(|version| (seen.contains(version.dot), expiry(&version.content)))?;
     Some(&last.content)
+}
+
+/// Adds the versions of `own` that have lost a race with a version in `seen`. They would otherwise return (race rule).
+pub(super) fn add_race_losers(cx: &Context, key: &Key, own: &Filled, seen: &mut DotSet) {
+    if own.versions.len() < 2
+        || cx.view.namespaces.effective(key.as_bytes()).and_then(|namespace| namespace.conflicts)
+            == Some(Conflicts::Siblings)
+    {
+        return;
+    }
+    for loser in &own.versions {
+        if own.versions.iter().any(|winner| seen.contains(winner.dot) && winner.content.wins_race_with(&loser.content))
+        {
+            seen.insert(loser.dot);
+        }
+    }
 }
 
 /// Rejects a write whose contexts show that the cluster or this node's store has been rolled back.

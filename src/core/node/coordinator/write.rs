@@ -12,7 +12,7 @@ use super::context_read::{ContextProgress, ContextRead, Dependency};
 use super::copies::{Copies, NewVersion};
 use super::counter::{CounterUpdate, CounterWrite};
 use super::hybrid_clock::HybridClock;
-use super::superseded::{check_contexts, check_siblings, expiry_source, patched_content};
+use super::superseded::{add_race_losers, check_contexts, check_siblings, expiry_source, patched_content};
 use crate::node::context::{Context, CoordinatorTimer, NodeEvent, Origin};
 use crate::node::local::{Base, Completion, LocalStore, Replica, UpdateError, sibling_count};
 use crate::replication::{
@@ -37,6 +37,8 @@ pub(super) struct Write {
     /// The client's context. Without one, the write supersedes every version that the coordinator sees.
     seen: Option<DotSet>,
     condition: Condition,
+    /// See [`Command::is_ordered`].
+    is_ordered: bool,
     dependency: Dependency,
     options: Options,
     deadline: Time,
@@ -88,6 +90,7 @@ impl Write {
         quorums: Vec<TallyRow>,
         forwarding: Forwarding,
     ) -> Option<Write> {
+        let is_ordered = command.is_ordered();
         let Command { key, operation, options } = command;
         let dependency = Dependency::of(&operation, &options);
         let (change, seen, condition) = match operation {
@@ -116,6 +119,7 @@ impl Write {
             change,
             seen,
             condition,
+            is_ordered,
             dependency,
             options,
             deadline,
@@ -147,8 +151,8 @@ impl Write {
         self.revision
     }
 
-    pub(super) fn is_conditional(&self) -> bool {
-        self.condition != Condition::Always || matches!(self.change, Change::Patch(_))
+    pub(super) fn is_ordered(&self) -> bool {
+        self.is_ordered
     }
 
     pub(super) fn is_finished(&self) -> bool {
@@ -335,7 +339,8 @@ impl Write {
         written_at: HybridTime,
     ) -> Result<Draft, Failure> {
         // With an outdated layout, this node may not know that the key is strong (no-mixing rule).
-        let seen = self.seen.clone().unwrap_or_else(|| visible.context.clone()).without_actor(Actor::STRONG);
+        let mut seen = self.seen.clone().unwrap_or_else(|| visible.context.clone()).without_actor(Actor::STRONG);
+        add_race_losers(cx, &self.key, own, &mut seen);
         check_contexts(cx, replica, &seen, &visible.context)?;
         check_siblings(self.content(), own, &seen)?;
         let content = self.take_content(cx, written_at, visible, &seen);
@@ -381,7 +386,7 @@ impl Write {
         visible: &Filled,
         seen: &DotSet,
     ) -> Option<Arc<Content>> {
-        let mode = self.condition.write_mode(self.seen.as_ref());
+        let mode = self.condition.write_mode(self.seen.as_ref(), visible);
         let Change::Value(content) = &mut self.change else { return None };
         let content = content.take()?;
         let mut previous = None;

@@ -3,7 +3,7 @@
 use crate::control::{PeerState, View};
 use crate::node::Input;
 use crate::node::tests::scene::{CommandExt, Scene, delete, failure, get, put, put_sibling, values, written};
-use crate::replication::{Command, Condition, Failure, Message, Outcome, Quorum};
+use crate::replication::{Command, Condition, Failure, Message, Outcome, Quorum, RequestId};
 use dunlin_model::base::limits::MAX_SIBLINGS;
 use dunlin_model::base::{NodeId, Random};
 use dunlin_model::causal::{DotSet, WriteMode, live_hash};
@@ -37,6 +37,46 @@ fn racing_conditional_writes_have_one_winner_with_any_quorums() {
             assert_eq!(race(&mut scene, delete("k").only_if(Condition::Exists)), 1);
         }
     }
+}
+
+#[test]
+fn plain_delete_waits_for_a_dead_first_primary_once_and_only_beside_conditional_writes() {
+    let mut scene = Scene::of(3);
+    let [a, b, c] = scene.primaries();
+    let request = scene.command(c, delete("k"));
+    assert!(
+        scene.packets(c, a).iter().all(
+            |packet| !matches!(&packet.message, Message::Read(read) if matches!(read.request, RequestId::Probe(_)))
+        )
+    );
+    scene.settle();
+    written(scene.outcome(request).unwrap());
+    written(scene.run(a, put("k", "1").only_if(Condition::Absent)));
+    for waits_ms in [[260, 200, 0], [0, 0, 0]] {
+        let request = scene.command(b, delete("k"));
+        for wait_ms in waits_ms {
+            scene.settle_without(&[a]);
+            scene.wait(wait_ms);
+        }
+        written(scene.outcome(request).unwrap());
+    }
+}
+
+#[test]
+fn delete_of_the_winner_of_a_race_also_removes_the_loser() {
+    let mut scene = Scene::of(3);
+    let [a, b, c] = scene.primaries();
+    scene.acquire_consents();
+    let plain = scene.command(c, put("k", "plain").with(|options| options.r = Quorum::Count(1)));
+    let delayed = [a, b].map(|node| scene.lose(c, node));
+    scene.down(a, c);
+    written(scene.run(a, put("k", "conditional").only_if(Condition::Absent)));
+    scene.up(a, c);
+    delayed.into_iter().flatten().for_each(|packet| scene.deliver_packet(packet));
+    assert_eq!(values(&scene.run(b, get("k"))).len(), 2);
+    let context = written(scene.outcome(plain).unwrap()).context;
+    written(scene.run(b, delete("k").with_context(&context)));
+    assert!(values(&scene.run(b, get("k"))).is_empty());
 }
 
 #[test]
