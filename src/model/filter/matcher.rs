@@ -133,6 +133,7 @@ fn holds(ValueCondition { field, operator, .. }: &ValueCondition, operand: &Json
     let Ok(found) = field.select(value) else { return false };
     match (found, *operator) {
         (found, Operator::Exists) => *operand == Json::Bool(found.is_some()),
+        (Some(found), Operator::Ne) if *operand == Json::Null => found != Json::Null,
         (Some(Json::String(text)), operator) => holds_for_text(operator, operand, &text),
         (Some(found), Operator::Eq) => found == *operand,
         (Some(found), Operator::Ne) => discriminant(&found) == discriminant(operand) && found != *operand,
