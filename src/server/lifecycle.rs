@@ -569,7 +569,7 @@ fn http_state(
     let mut state = HttpState::new(settings.node.name.clone(), cluster, service, limits);
     state.set_durability(settings.storage.durability);
     tokio::spawn(state.large.collect(settings.storage.chunk_grace));
-    tokio::spawn(state.large.discard_revoked(Arc::clone(&drivers.usage)));
+    tokio::spawn(state.large.discard_abandoned(Arc::clone(&drivers.usage)));
     let advertised = settings.node.advertise_address.as_ref().and_then(|address| address.host().parse().ok());
     state.allowed_hosts.extend(settings.node.allowed_hosts.iter().cloned().chain(advertised));
     state.allowed_origins.clone_from(&settings.node.allowed_origins);

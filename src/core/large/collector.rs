@@ -303,18 +303,26 @@ impl<S: ObjectStore> Collector<S> {
 
     /// Returns how much longer an upload stays open without new data, or `None` if no client can still be using it.
     async fn time_to_close(&self, id: UploadId, completions: &Completions) -> Result<Option<Duration>, UploadError> {
-        let store = &self.store;
-        let open = read(store, Attempts::Few, Entry::Open.key(id), Quorum::Majority).await?;
-        let Some(opened) = newest(&open) else { return Ok(None) };
         if completions.result().is_some() {
             return Ok(None);
         }
-        let activity = read(store, Attempts::Few, Entry::Activity.key(id), Quorum::Majority).await?;
-        let (settings, started_at): (UploadSettings, WallTime) = decode(opened)?;
-        let last: WallTime = newest(&activity).map_or(Ok(started_at), decode)?;
-        // A time in the far future comes from a wrong clock, and must not keep the upload open until then.
-        Ok(settings.idle_ms.checked_sub(store.now().wall.0.abs_diff(last.0)).map(Duration::from_millis))
+        let Some((settings, idle_ms)) = read_idle_ms(&self.store, id).await? else { return Ok(None) };
+        Ok(settings.idle_ms.checked_sub(idle_ms).map(Duration::from_millis))
     }
+}
+
+/// Returns the settings of an upload and the milliseconds since its last activity, or `None` if it is not open.
+pub(super) async fn read_idle_ms(
+    store: &impl ObjectStore,
+    id: UploadId,
+) -> Result<Option<(UploadSettings, u64)>, UploadError> {
+    let open = read(store, Attempts::Few, Entry::Open.key(id), Quorum::Majority).await?;
+    let Some(opened) = newest(&open) else { return Ok(None) };
+    let activity = read(store, Attempts::Few, Entry::Activity.key(id), Quorum::Majority).await?;
+    let (settings, started_at): (UploadSettings, WallTime) = decode(opened)?;
+    let last: WallTime = newest(&activity).map_or(Ok(started_at), decode)?;
+    // A time in the far future comes from a wrong clock, and must not keep the upload open until then.
+    Ok(Some((settings, store.now().wall.0.abs_diff(last.0))))
 }
 
 /// Closes an upload, and deletes all of it unless a request has begun to complete it (discard rule). Returns the number

@@ -67,7 +67,9 @@ pub struct CollectionDuty {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UploadError {
     /// The upload is not open.
-    #[error("the upload does not exist, or it was completed, aborted or idle for too long")]
+    #[error(
+        "the upload does not exist, or it was completed, aborted, idle for too long, or idle while its quota was needed"
+    )]
     NotFound,
     /// The part with this number is missing, although a later one exists or the upload has none.
     #[error("part {0} is missing; parts must be numbered from 1 without gaps")]

@@ -180,6 +180,12 @@ impl<S: ObjectStore> Upload<S> {
         collector::discard(&self.store, self.id).await.map(drop)
     }
 
+    /// Returns the milliseconds since data last arrived, or since the upload began. Fails if it has been closed.
+    pub async fn idle_ms(&self) -> Result<u64, UploadError> {
+        let (_, idle_ms) = collector::read_idle_ms(&self.store, self.id).await?.ok_or(UploadError::NotFound)?;
+        Ok(idle_ms)
+    }
+
     /// Postpones the expiry of the upload. Fails if it has been closed.
     pub async fn keep_open(&self) -> Result<(), UploadError> {
         record_activity(self.store.clone(), self.id).await

@@ -16,6 +16,10 @@ use std::sync::Arc;
 /// Maximum number of keys in a range. After a write, the next scan reads this many entries of the key files.
 const RANGE_KEYS: usize = 4096;
 
+/// The outcomes of uploads count toward a prefix only beyond this many bytes in one store. Clients cannot delete them, so
+/// they must not fill a quota in ordinary use, but they must not fill a disk either.
+const UNCOUNTED_OUTCOME_BYTES: u64 = 64 << 20;
+
 /// One measurement of a store, in steps of a few milliseconds. It includes all writes from before its first step.
 #[derive(Debug)]
 pub struct UsageScan {
@@ -26,6 +30,8 @@ pub struct UsageScan {
     remaining: Vec<(Vec<u8>, Vec<u8>)>,
     /// The last upload whose objects count, with the client's key. It may continue in the next range.
     counted_upload: Option<(UploadId, Key)>,
+    /// The bytes of the outcomes of uploads found so far, by the position of the prefix.
+    outcome_bytes: BTreeMap<usize, u64>,
     /// The bytes found so far under each prefix, including those of its open uploads.
     pub bytes: Vec<PartitionBytes>,
     /// The open uploads found so far.
@@ -49,6 +55,7 @@ impl UsageScan {
             positions: PrefixMap::new(prefixes.iter().cloned().zip(0..)),
             remaining,
             counted_upload: None,
+            outcome_bytes: BTreeMap::new(),
             bytes: vec![PartitionBytes::new(); prefixes.len()],
             uploads: Vec::new(),
             largest: None,
@@ -133,7 +140,19 @@ impl UsageScan {
         for (completion, partition, bytes) in &totals.completions {
             // Collection comes much later, and needs all primaries.
             if completion.age(now) < completion.retention {
-                self.add_for_key(&completion.key, *partition, *bytes);
+                self.add_outcome(&completion.key, *partition, *bytes);
+            }
+        }
+    }
+
+    fn add_outcome(&mut self, key: &Key, partition: PartitionId, bytes: u64) {
+        for (_, position) in self.positions.matches(key.as_bytes()) {
+            let total = self.outcome_bytes.entry(*position).or_default();
+            *total += bytes;
+            if *total > UNCOUNTED_OUTCOME_BYTES
+                && let Some(sizes) = self.bytes.get_mut(*position)
+            {
+                *sizes.entry(partition).or_default() += bytes;
             }
         }
     }
@@ -184,6 +203,10 @@ fn select_completion(completions: &mut BTreeMap<UploadId, NewestEntry>, entry: &
 }
 
 fn add_entry<D: Disk>(totals: &mut Totals, finder: &KeyFinder<D>, entry: &NewestEntry) {
+    // A deleted counter remains until all nodes are up, but no client can see or free it.
+    if entry.content_bytes == 0 && !entry.key.is_internal() {
+        return;
+    }
     let partition = entry.partition;
     let bytes = entry_bytes(entry);
     let Some((id, kind)) = Entry::parse(&entry.key) else {
@@ -242,8 +265,9 @@ mod tests {
     }
 
     #[test]
-    fn completion_record_counts_until_its_retention_ends() {
-        let ranges = [Totals { completions: vec![(completion(), PartitionId(0), 7)], ..Totals::default() }];
+    fn completion_records_beyond_the_limit_count_until_their_retention_ends() {
+        let completions = [UNCOUNTED_OUTCOME_BYTES, 7].map(|bytes| (completion(), PartitionId(0), bytes)).into();
+        let ranges = [Totals { completions, ..Totals::default() }];
         assert_eq!(usage_at(RETENTION - Duration::from_millis(1), &ranges), 7);
         assert_eq!(usage_at(RETENTION, &ranges), 0);
     }

@@ -1,9 +1,9 @@
 //! Large values for a protocol front end: access checks, memory limits and background tasks around [`dunlin_core::large`].
 
+mod abandoned;
 mod collection;
 mod pacing;
 mod reader;
-mod revocation;
 mod service;
 mod store;
 mod writer;

@@ -1,8 +1,8 @@
 //! Streamed puts, reads of byte ranges, and uploads.
 
+use super::abandoned::AbandonedUploads;
 use super::collection;
 use super::reader::ValueReader;
-use super::revocation;
 use super::store::ClusterStore;
 use super::writer::{CHUNK_BYTES, ChunkWriter, STREAM_LEASE, StreamedUpload};
 use crate::auth::{AccessDenied, Authenticator, Caller};
@@ -65,9 +65,11 @@ impl LargeValues {
         collection::run(self.store.clone(), grace, Arc::clone(&self.metrics))
     }
 
-    /// Returns the task that discards each upload whose credential may no longer write its key. It never ends.
-    pub fn discard_revoked(&self, usage: Arc<UsageExchange>) -> impl Future<Output = ()> + use<> {
-        revocation::run(self.store.clone(), Arc::clone(&self.authenticator), usage)
+    /// Returns the task that discards each upload whose credential may no longer write its key, or that is idle in a
+    /// full namespace. It never ends.
+    pub fn discard_abandoned(&self, usage: Arc<UsageExchange>) -> impl Future<Output = ()> + use<> {
+        let authenticator = Arc::clone(&self.authenticator);
+        AbandonedUploads { store: self.store.clone(), authenticator, quotas: Arc::clone(&self.quotas) }.run(usage)
     }
 
     /// Starts to delete all unused chunks without a grace period. Call it when a request does not fit.
@@ -160,7 +162,7 @@ impl LargeValues {
 
     /// Starts a new part of an upload that other requests can complete or abort.
     pub fn part_writer(&self, caller: &Caller, upload: &Upload<ClusterStore>) -> ChunkWriter {
-        self.writer(caller, upload, Quorum::Majority).while_open(upload.id())
+        self.writer(caller, upload, Quorum::Majority).while_open(upload)
     }
 
     /// Starts a new part of `upload`, whose chunks wait for `w` copies and at least for a majority.
@@ -326,8 +328,8 @@ impl LargeValues {
     }
 }
 
-/// Returns how long an idle upload, its name and its outcome are kept. No request can delete the outcome, so a visitor
-/// could otherwise keep a shared quota full for a day after its token has expired.
+/// Returns how long an idle upload, its name and its outcome are kept. A scoped token cannot use them after
+/// it has expired.
 fn upload_lifetime_ms(token_expiry: Option<WallTime>, now: WallTime) -> u64 {
     match token_expiry {
         Some(expiry) => expiry.0.saturating_sub(now.0).clamp(MIN_UPLOAD_IDLE_MS, UPLOAD_IDLE_MS),

@@ -37,7 +37,7 @@ pub struct ChunkWriter {
     caller: Caller,
     key: Key,
     /// The upload, if another request can close it during the transfer.
-    closable: Option<UploadId>,
+    closable: Option<(UploadId, Heartbeat)>,
     metrics: LargeValueMetrics,
 }
 
@@ -45,8 +45,12 @@ pub struct ChunkWriter {
 #[derive(Debug)]
 pub struct StreamedUpload {
     upload: Upload<ClusterStore>,
-    heartbeat: JoinHandle<()>,
+    _heartbeat: Heartbeat,
 }
+
+/// Keeps an upload from becoming idle, however slowly its data arrives, until this value is dropped.
+#[derive(Debug)]
+struct Heartbeat(JoinHandle<()>);
 
 impl ChunkWriter {
     pub(super) fn new(
@@ -59,9 +63,10 @@ impl ChunkWriter {
         ChunkWriter { writer, permits, store, quotas, caller, key, closable: None, metrics }
     }
 
-    /// Checks before each chunk under a quota that `upload` is open. No measurement counts the chunks of a closed one.
-    pub(super) fn while_open(mut self, upload: UploadId) -> Self {
-        self.closable = Some(upload);
+    /// Keeps `upload` from becoming idle, and checks before each chunk under a quota that it is open. No measurement counts
+    /// the chunks of a closed one.
+    pub(super) fn while_open(mut self, upload: &Upload<ClusterStore>) -> Self {
+        self.closable = Some((upload.id(), Heartbeat::start(upload.clone())));
         self
     }
 
@@ -70,7 +75,7 @@ impl ChunkWriter {
         // An empty part is also charged, because it stores a record.
         let bytes = chunk.len() + CHUNK_OVERHEAD_BYTES;
         let charges = self.writer.alongside(self.quotas.charge(&self.caller, &[(&self.key, bytes)])).await??;
-        if let Some(id) = self.closable
+        if let Some((id, _)) = self.closable
             && !charges.is_empty()
         {
             let found = self.writer.alongside(Box::pin(Upload::find(self.store.clone(), id))).await?;
@@ -115,17 +120,28 @@ impl Drop for ChunkWriter {
     }
 }
 
-impl StreamedUpload {
-    pub(super) fn new(upload: Upload<ClusterStore>) -> Self {
-        let renewed = upload.clone();
+impl Heartbeat {
+    fn start(upload: Upload<ClusterStore>) -> Self {
         let heartbeat = tokio::spawn(as_tenant(current_tenant(), async move {
             loop {
                 tokio::time::sleep(HEARTBEAT_INTERVAL).await;
                 // The next heartbeat retries. If the upload has been closed, the request finds that out itself.
-                let _ = tokio::time::timeout(HEARTBEAT_INTERVAL, renewed.keep_open()).await;
+                let _ = tokio::time::timeout(HEARTBEAT_INTERVAL, upload.keep_open()).await;
             }
         }));
-        Self { upload, heartbeat }
+        Self(heartbeat)
+    }
+}
+
+impl Drop for Heartbeat {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+impl StreamedUpload {
+    pub(super) fn new(upload: Upload<ClusterStore>) -> Self {
+        Self { _heartbeat: Heartbeat::start(upload.clone()), upload }
     }
 
     pub(super) fn upload(&self) -> &Upload<ClusterStore> {
@@ -143,7 +159,6 @@ impl StreamedUpload {
 
 impl Drop for StreamedUpload {
     fn drop(&mut self) {
-        self.heartbeat.abort();
         let upload = self.upload.clone();
         clean_up(async move { upload.discard().await });
     }

@@ -11,9 +11,10 @@ use super::response::{Acks, ConditionMode, ReadResponse, ReadStatus, Reply, Writ
 use super::spans::CallSpans;
 use crate::auth::{AuthError, Authenticator, Caller, Delegation, TokenSecrets};
 use crate::cluster::clock::ClusterClock;
+use crate::cluster::uuids::UuidGenerator;
 use crate::fairness::FairSemaphore;
 use crate::telemetry::metrics::Metrics;
-use crate::usage::{Quotas, UsageExchange, UsageScope, with_charges};
+use crate::usage::{QuotaError, Quotas, UsageExchange, UsageScope, with_charges};
 use bytes::Bytes;
 use dunlin_api::{Consistency, Role};
 use dunlin_core::listing::{ListingMode, Pager};
@@ -531,6 +532,22 @@ impl PreparedPut<'_> {
         self.service.write_reply(self.write, WriteKind::Put, outcome.split_explanation()).await
     }
 
+    /// Returns whether `content` supersedes a value of at least its size. A context without a condition is not enough, because
+    /// any number of concurrent writes could supersede the same value, and would all remain as siblings.
+    async fn needs_no_space(&self, content: &NewContent) -> bool {
+        let PreparedWrite { key, mode, options, conditions: WriteConditions { seen, condition }, .. } = &self.write;
+        if self.is_in_transaction() || (seen.is_some() && !matches!(condition, Condition::LiveHashIn(_))) {
+            return false;
+        }
+        let (Outcome::Read(read), _) = self.service.execute(mode, key, replication::Operation::Get, *options).await
+        else {
+            return false;
+        };
+        let mut sufficient =
+            read.state.versions.iter().filter(|old| old.content.total_bytes() >= content.bytes() as u64);
+        sufficient.any(|old| seen.as_ref().is_none_or(|seen| seen.contains(old.dot)))
+    }
+
     /// Stores a value of up to [`MAX_INLINE_VALUE_BYTES`].
     pub async fn execute(self, attributes: ValueAttributes, value: Bytes) -> Reply<WriteResponse> {
         let limit = self.service.max_inline_value_bytes();
@@ -540,6 +557,8 @@ impl PreparedPut<'_> {
         let content = NewContent { value, ..self.empty_content(attributes) };
         let charges = match self.service.quotas.charge(&self.caller, &[(self.key(), content.bytes())]).await {
             Ok(charges) => charges,
+            // Boxed to keep this rare path out of the future of every write.
+            Err(QuotaError::Exceeded { .. }) if Box::pin(self.needs_no_space(&content)).await => Vec::new(),
             Err(error) => return ServiceError::from(error).into(),
         };
         with_charges(charges, self.service.write(self.write, Some(content))).await

@@ -8,18 +8,27 @@ use dunlin_core::usage::QuotaInput;
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin_model::base::{Key, KeyPrefix};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
 /// How long a write waits to be charged to one namespace.
 const CHARGE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Maximum number of refused writes that are remembered.
+const MAX_REFUSALS: usize = 1024;
+
+/// How long [`Quotas::full_namespaces`] waits for all its namespaces.
+const FULL_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why a write was refused. Nothing was written.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum QuotaError {
     /// The namespace is full, or the write is larger than the whole quota.
-    #[error("the write exceeds the quota of {limit} bytes of the namespace {prefix:?}; delete keys or raise max_bytes")]
+    #[error(
+        "the write exceeds the quota of {limit} bytes of the namespace {prefix:?}; delete keys or raise max_bytes. \
+         Unfinished uploads also count, and so does a large value until its replacement is complete"
+    )]
     Exceeded {
         /// The prefix of the namespace.
         prefix: KeyPrefix,
@@ -47,6 +56,8 @@ pub struct Quotas {
     exchange: Option<Arc<UsageExchange>>,
     cluster_usage: DisplayedUsage,
     local_usage: DisplayedUsage,
+    /// The keys whose writes were refused since the last [`Self::take_refusals`], each with the refusing namespace.
+    refusals: Mutex<BTreeMap<Key, KeyPrefix>>,
 }
 
 impl Quotas {
@@ -57,6 +68,7 @@ impl Quotas {
             exchange,
             cluster_usage: DisplayedUsage::default(),
             local_usage: DisplayedUsage::default(),
+            refusals: Mutex::default(),
         }
     }
 
@@ -81,11 +93,47 @@ impl Quotas {
             let bytes = bytes + limit.saturating_sub(bytes).min((growing * MAX_INLINE_VALUE_BYTES) as u64);
             match Box::pin(timeout(CHARGE_TIMEOUT, exchange.charge(&prefix, limit, bytes))).await {
                 Ok(Some(charge)) => charges.push(charge),
-                Ok(None) => return Err(QuotaError::Exceeded { prefix: prefix.clone(), limit }),
+                Ok(None) => {
+                    let mut refusals = self.refusals.lock().unwrap_or_else(PoisonError::into_inner);
+                    if let Some((key, _)) = writes.first()
+                        && bytes <= limit
+                        && refusals.len() < MAX_REFUSALS
+                    {
+                        refusals.insert(Key::clone(key), prefix.clone());
+                    }
+                    return Err(QuotaError::Exceeded { prefix, limit });
+                }
                 Err(_) => return Err(QuotaError::Unmeasured(prefix.clone())),
             }
         }
         Ok(charges)
+    }
+
+    /// Returns the keys whose writes this node has refused since the last call, each with the refusing namespace.
+    pub(crate) fn take_refusals(&self) -> BTreeMap<Key, KeyPrefix> {
+        std::mem::take(&mut *self.refusals.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Returns the namespaces of `keys` that would refuse any write. Returns none during a restore, which may exceed quotas.
+    pub(crate) async fn full_namespaces(&self, keys: &[&Key]) -> BTreeSet<KeyPrefix> {
+        let mut full = BTreeSet::new();
+        let rules = Arc::clone(&self.authenticator.rules());
+        let Some(exchange) = self.exchange.as_ref().filter(|_| rules.restoring.is_none()) else {
+            return BTreeSet::new();
+        };
+        let mut limits = BTreeMap::new();
+        for key in keys {
+            for (prefix, namespace) in rules.namespaces.matches(key.as_bytes()) {
+                limits.extend(namespace.max_bytes.map(|limit| (prefix, limit)));
+            }
+        }
+        let deadline = Instant::now() + FULL_CHECK_TIMEOUT;
+        for (prefix, limit) in limits {
+            if let Ok(None) = timeout_at(deadline, exchange.charge(prefix, limit, 1)).await {
+                full.insert(prefix.clone());
+            }
+        }
+        full
     }
 
     /// Lets the next write through this node use the space that a finished delete of `key` has freed.

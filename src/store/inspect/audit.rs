@@ -192,7 +192,7 @@ impl<'a, D: Disk> Audit<'a, D> {
                 (None, None) => return Ok(()),
                 (Some(_), None) => Unmatched::Entry,
                 (None, Some(_)) => Unmatched::Record,
-                (Some(entry), Some(record)) if entry == record => Unmatched::Neither,
+                (Some(entry), Some(record)) if describes(entry, record) => Unmatched::Neither,
                 (Some(entry), Some(record)) if rank(entry) <= rank(record) => Unmatched::Entry,
                 _ => Unmatched::Record,
             };
@@ -384,6 +384,13 @@ enum Unmatched {
     Neither,
     Entry,
     Record,
+}
+
+/// Compares a stored entry with the one that is computed from its record. Release 0.2.0 has stored other sizes for deleted
+/// counters and for empty contents.
+fn describes(entry: &KeyEntry, record: &KeyEntry) -> bool {
+    entry == record
+        || (record.content_bytes <= 1 && *entry == KeyEntry { content_bytes: entry.content_bytes, ..record.clone() })
 }
 
 /// Returns the sort key of a key file entry.

@@ -17,7 +17,8 @@ pub(crate) struct KeyEntry {
     pub(crate) length: u32,
     /// The record's contribution to its partition's hash (data-hash rule).
     pub(crate) entry_hash: u64,
-    /// The uncompressed size of the record's versions, including their chunks.
+    /// The uncompressed size of the record's versions, including their chunks. It is 0 only after a delete, also of a
+    /// counter.
     pub(crate) content_bytes: u64,
     pub(crate) kind: EntryKind,
 }

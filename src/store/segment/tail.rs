@@ -6,7 +6,7 @@ use crate::format::meta_state::MetaDelta;
 use crate::format::sealed::{KeyFileStamp, SealedSegment};
 use crate::key_file::{EntryKind, KeyEntry, KeyRun};
 use crate::{Body, Record, RecordLocation, Sequence};
-use dunlin_model::causal::{Object, entry_hash};
+use dunlin_model::causal::{Object, entry_hash, is_deleted};
 
 /// A summary of an unsealed segment's records, with everything needed to seal it.
 #[derive(Debug)]
@@ -83,7 +83,7 @@ fn entry_of(sequence: Sequence, record: &Record, location: RecordLocation) -> Op
     };
     let RecordLocation { offset, length, .. } = location;
     let sizes = record.body.versions().iter().map(|version| version.content.total_bytes());
-    let content_bytes = sizes.fold(0, u64::saturating_add);
+    let content_bytes = if is_deleted(record.body.versions()) { 0 } else { sizes.fold(0, u64::saturating_add).max(1) };
     Some(KeyEntry {
         partition: record.partition,
         key: key.clone(),

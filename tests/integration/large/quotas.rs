@@ -185,12 +185,42 @@ fn put_after_the_charge_of_a_commit_is_a_conflict() {
 }
 
 #[test]
-fn outcome_of_an_upload_counts_after_its_value_is_deleted() {
+fn outcome_of_an_upload_does_not_fill_a_quota() {
     let (_cluster, node) = single_node(&[]);
     let upload = begin(&node, "/uploads", &json!({"key": "q/a"}));
     expect(204, node.send(Request::raw(Method::PUT, format!("/uploads/{upload}/1")).body(vec![0; 1])));
     expect(201, node.send(post(&format!("/uploads/{upload}/complete"), &Value::Null)));
     expect(204, node.send(Request::delete(b"q/a")));
     run(&node, &["namespace", "set", "q/", "--max-bytes", "1000"]);
-    expect_refused(&node, put("q/a", "x"));
+    wait_for_usage(&node, "q/", 0);
+    expect(201, node.send(put("q/a", "x")));
+}
+
+#[test]
+fn deleted_counters_do_not_count_while_a_node_is_down() {
+    let names = ["a", "b", "c"];
+    let cluster = Cluster::init(&names.map(|name| (name, free_port_pair())));
+    let [a, _b, c] = names.map(|name| cluster.serve(name, &[]));
+    a.wait_ready().wait_for_members(&names);
+    expect(200, a.send(set_namespace("q/", &json!({"type": "counter", "max_bytes": 500}))));
+    c.stop();
+    for number in 0..30 {
+        let key = format!("q/{number}");
+        expect(200, a.send(post("/txn", &json!({"then": [{"op": "increment", "key": key}]}))));
+        expect(204, a.send(Request::delete(key.as_bytes())));
+    }
+    wait_for_usage(&a, "q/", 0);
+}
+
+#[test]
+fn full_namespace_accepts_a_smaller_value_and_discards_an_idle_upload() {
+    let (_cluster, node) = single_node(&[]);
+    let uploads = ["other", "q/a"].map(|key| begin(&node, "/uploads", &json!({"key": key})));
+    expect(204, node.send(Request::raw(Method::PUT, format!("/uploads/{}/1", uploads[1])).body(vec![0; MIB])));
+    expect(201, node.send(put("q/b", vec![0; 20_000])));
+    run(&node, &["namespace", "set", "q/", "--max-bytes", "15000"]);
+    expect_refused(&node, put("q/b", vec![0; 20_001]));
+    expect(204, node.send(put("q/b", vec![0; 10_000])));
+    wait_for_usage(&node, "q/", 10_000);
+    assert_eq!(uploads.map(|id| node.send(Request::raw(Method::GET, format!("/uploads/{id}"))).status), [200, 404]);
 }
