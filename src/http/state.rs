@@ -10,7 +10,6 @@ use super::tls::HttpTls;
 use dunlin_api::Code;
 use dunlin_host::settings::{AllowedOrigin, Durability, HostPattern};
 use dunlin_model::base::ClusterId;
-use dunlin_runtime::cluster::uuids::UuidGenerator;
 use dunlin_runtime::fairness::FairSemaphore;
 use dunlin_runtime::large::LargeValues;
 use dunlin_runtime::service::KeyValueService;
@@ -51,8 +50,6 @@ pub struct HttpState {
     pub(super) audit: AuditLog,
     /// Connects watches to the core.
     pub(super) watches: NodeIo,
-    /// Generates the keys of `POST /kv`.
-    pub(super) uuids: UuidGenerator,
     draining: AtomicBool,
     closing: AtomicBool,
     closing_started: Notify,
@@ -76,7 +73,6 @@ impl HttpState {
             tls: None,
             batch_values: FairSemaphore::new(limits.max_buffered_response_bytes),
             audit: AuditLog::default(),
-            uuids: UuidGenerator::default(),
             draining: AtomicBool::new(false),
             closing: AtomicBool::new(false),
             closing_started: Notify::new(),

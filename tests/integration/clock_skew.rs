@@ -1,10 +1,12 @@
 //! A real cluster in which one node has a wrong wall clock.
 
-use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
+use crate::support::manual_cluster::{Cluster, Node, free_port_pair, single_node};
 use crate::support::process::{dunlin, wait_for};
+use crate::support::requests::{expect, set_namespace};
 use dunlin_client::{Method, Request};
 use dunlin_host::process::wall_clock::system_wall_clock;
 use dunlin_model::base::WallTime;
+use serde_json::json;
 use std::ffi::OsString;
 use std::process::Command;
 
@@ -66,5 +68,24 @@ fn skewed_node_uses_the_cluster_time_and_is_reported() {
             assert_eq!(reader.send(Request::get(b"k")).status, 200);
         }
         [&correct[0], &skewed].into_iter().for_each(|node| assert_reported(node, skew_ms));
+    }
+}
+
+#[test]
+fn generated_key_follows_one_from_a_clock_that_is_ahead() {
+    let (_cluster, node) = single_node(&[]);
+    for consistency in ["eventual", "strong"] {
+        let settings = json!({"consistency": consistency, "partition_segments": 1});
+        expect(200, node.send(set_namespace(&format!("{consistency}/"), &settings)));
+        let prefix = format!("{consistency}/room/");
+        let ahead = system_wall_clock().0 + 1_900;
+        let mut last = format!("{prefix}{:08x}-{:04x}-7fff-bfff-ffffffffffff", ahead >> 16, ahead & 0xffff);
+        expect(201, node.send(Request::put(last.as_bytes(), "")));
+        for _ in 0..10 {
+            let posted = expect(201, node.send(Request::raw(Method::POST, "/kv").query("prefix", &prefix).body("x")));
+            let key = posted.json().unwrap()["key"].as_str().unwrap().to_owned();
+            assert!(key > last, "{key} follows {last}");
+            last = key;
+        }
     }
 }

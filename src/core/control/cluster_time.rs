@@ -33,8 +33,13 @@ impl ClusterTime {
     /// Returns `now` with its wall-clock time replaced by the cluster time, if they differ by more than
     /// [`MAX_SKEW_MS`].
     pub fn correct(&self, now: Now) -> Now {
+        self.correct_beyond(MAX_SKEW_MS, now)
+    }
+
+    /// Like [`Self::correct`], with another tolerance.
+    pub fn correct_beyond(&self, tolerance_ms: u64, now: Now) -> Now {
         let estimate = self.offset_ms.map(|offset_ms| wall_at(offset_ms, now.time));
-        Now { wall: estimate.filter(|wall| wall.0.abs_diff(now.wall.0) > MAX_SKEW_MS).unwrap_or(now.wall), ..now }
+        Now { wall: estimate.filter(|wall| wall.0.abs_diff(now.wall.0) > tolerance_ms).unwrap_or(now.wall), ..now }
     }
 
     /// Returns whether the estimate is reliable enough to delete expired data.

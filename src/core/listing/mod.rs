@@ -9,11 +9,13 @@
 //! | `item` | Turns the state of a key into an item |
 //! | `draft` | Puts the items in order, and decides where a page ends |
 //! | `pages` | Runs these stages, and applies the filter |
+//! | `last_keys` | Finds the keys that a generated key must follow |
 
 mod candidates;
 mod draft;
 mod io;
 mod item;
+mod last_keys;
 mod pages;
 mod snapshot;
 mod states;
@@ -24,4 +26,5 @@ pub use candidates::ListingMode;
 pub use draft::ListPage;
 pub use io::{ListingError, ListingIo, RegisterScan};
 pub use item::{ListDetail, ListItem, ListedValues};
+pub use last_keys::last_keys;
 pub use pages::Pager;

@@ -262,7 +262,7 @@ pub(super) async fn post_value(request: ApiRequest) -> Result<Response, Problem>
     // The permission must not depend on the generated part.
     caller.authorize(Role::Write, prefix.as_deref().unwrap_or_default())?;
     let name = match prefix {
-        Some(prefix) => [prefix, state.uuids.generate(state.service.clock()).to_string().into_bytes()].concat(),
+        Some(prefix) => state.service.generate_key(prefix.into(), options).await.to_vec(),
         None => URL_SAFE_NO_PAD.encode(rand::random::<[u8; 16]>()).into_bytes(),
     };
     let key = path::parse_key(&name)?;

@@ -34,6 +34,11 @@ impl ClusterClock {
         estimate.is_confirmed(now.time).then(|| estimate.correct(now).wall)
     }
 
+    /// Like [`Self::now`], but uses the local clock only while it is within `tolerance_ms` of the estimate.
+    pub(super) fn now_within(&self, tolerance_ms: u64) -> WallTime {
+        self.estimate.load().correct_beyond(tolerance_ms, self.uncorrected()).wall
+    }
+
     /// Returns the readings of the local clocks. The core applies the correction itself.
     pub fn uncorrected(&self) -> Now {
         Now { time: Time(u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX)), wall: (self.local)() }

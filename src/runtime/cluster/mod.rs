@@ -11,4 +11,4 @@ pub mod peer_requests;
 pub mod reports;
 pub mod settings;
 pub mod snapshot;
-pub mod uuids;
+pub(crate) mod uuids;

@@ -4,9 +4,9 @@ use super::attributes::{Ttl, ValueAttributes, content_patch};
 use super::consistency::{Mode, expiry_time};
 use super::core_handle::CoreHandle;
 use super::error::{ServiceError, failed};
-use super::listing::{Listing, ListingPermits};
+use super::listing::{Listing, ListingNode, ListingPermits};
 use super::preconditions::{EntityTags, Preconditions, WriteConditions, WriteKind};
-use super::request::{GetRequest, ListRequest, WriteRequest, listing_defaults};
+use super::request::{GetRequest, ListRequest, RequestOptions, WriteRequest, listing_defaults};
 use super::response::{Acks, ConditionMode, ReadResponse, ReadStatus, Reply, WriteResponse};
 use super::spans::CallSpans;
 use crate::auth::{AuthError, Authenticator, Caller, Delegation, TokenSecrets};
@@ -67,6 +67,7 @@ pub struct KeyValueService {
     batch_permits: FairSemaphore,
     /// Notified before an interactive transaction begins.
     transaction_begins: Notify,
+    uuids: UuidGenerator,
 }
 
 /// An authorized put that is waiting for its value. See [`KeyValueService::prepare_put`].
@@ -93,6 +94,7 @@ impl KeyValueService {
             quotas: Arc::new(Quotas::new(Arc::clone(&config.authenticator), config.usage.clone())),
             listing_permits: ListingPermits::new(config.max_listings, config.core.shards()),
             transaction_begins: Notify::new(),
+            uuids: UuidGenerator::default(),
             batch_permits: FairSemaphore::new(MAX_BATCH_OPERATIONS_IN_PROGRESS),
             config,
         }
@@ -247,6 +249,13 @@ impl KeyValueService {
         })
     }
 
+    /// Returns `prefix` followed by a UUIDv7. Within a partition key, it sorts after the keys that any node has generated
+    /// for acknowledged writes, if their quorums overlap with `options`. The caller must have authorized the write.
+    pub async fn generate_key(&self, prefix: Bytes, options: RequestOptions) -> Bytes {
+        let options = options.for_write(self.defaults(), &self.settings_of(&prefix));
+        ListingNode::new(&self.config, &self.listing_permits).generate_key(&self.uuids, prefix, options).await
+    }
+
     /// Like [`Self::prepare_put`], for a generated key. Every setting of `blind_writes` allows the write.
     pub fn prepare_post(&self, caller: &Caller, request: WriteRequest) -> Result<PreparedPut<'_>, ServiceError> {
         let write = self.prepare_write(caller, request, WriteKind::Post)?;
@@ -316,8 +325,7 @@ impl KeyValueService {
     /// the whole prefix.
     pub fn list(&self, caller: &Caller, request: &ListRequest) -> Result<Listing, ServiceError> {
         caller.authorize(Role::Read, &request.prefix)?;
-        let permits = self.listing_permits.clone();
-        let ServiceConfig { core, secrets, clock, authenticator, .. } = &self.config;
+        let core = self.core();
         let query = request.to_query();
         let shared = query.shared_prefix();
         let is_strict = request.options.sloppiness == Some(Sloppiness::Strict);
@@ -333,15 +341,7 @@ impl KeyValueService {
             None => ListingMode::of_quorum(request.options.r),
         };
         let pager = Pager::new(query, request.detail, mode, options);
-        Listing::new(
-            pager,
-            options.timeout_ms,
-            core.clone(),
-            clock.clone(),
-            secrets.clone(),
-            Arc::clone(authenticator),
-            permits,
-        )
+        Listing::new(pager, options.timeout_ms, ListingNode::new(&self.config, &self.listing_permits))
     }
 
     pub(super) fn namespace(&self, key: &Key) -> Namespace {

@@ -3,12 +3,14 @@
 use super::consistency::expiry_time;
 use super::core_handle::CoreHandle;
 use super::error::{ServiceError, failed};
+use super::key_value::ServiceConfig;
 use crate::auth::{Authenticator, TokenSecrets};
 use crate::cluster::clock::ClusterClock;
+use crate::cluster::uuids::{UuidGenerator, latest_predecessor, successor};
 use crate::fairness::{FairSemaphore, Permit};
 use bytes::Bytes;
-use dunlin_core::listing::{ListItem, ListPage, ListingError, ListingIo, Pager, RegisterScan};
-use dunlin_core::replication::{Command, Failure, KeyView, ListCommand, Outcome, StrongCommand};
+use dunlin_core::listing::{ListItem, ListPage, ListingError, ListingIo, Pager, RegisterScan, last_keys};
+use dunlin_core::replication::{Command, Failure, KeyView, ListCommand, Options, Outcome, StrongCommand};
 use dunlin_model::base::{Key, KeyPrefix, WallTime};
 use dunlin_model::causal::{Filled, TokenSecret};
 use dunlin_model::filter::{Filter, Pointer};
@@ -17,6 +19,8 @@ use dunlin_store::{KeyQuery, indexes_of};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
+use uuid::Uuid;
+use uuid::fmt::Hyphenated;
 
 /// While all permits are in use, a page ends after this long, so that long timeouts do not delay other listings.
 const CONTENDED_PAGE_TIME: Duration = Duration::from_millis(500);
@@ -31,6 +35,9 @@ const SHARDS_PER_LISTING_LIMIT: usize = 4;
 const MAX_ATTEMPTS: u32 = 5;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
+/// The search for the predecessor of a generated key takes at most the timeout of its write divided by this.
+const PREDECESSOR_TIMEOUT_DIVISOR: u64 = 2;
+
 /// A listing in progress.
 #[derive(Debug)]
 pub struct Listing {
@@ -41,7 +48,7 @@ pub struct Listing {
 
 /// The parts of a node that a listing uses.
 #[derive(Debug)]
-struct ListingNode {
+pub(super) struct ListingNode {
     core: CoreHandle,
     clock: ClusterClock,
     secrets: TokenSecrets,
@@ -103,16 +110,7 @@ impl Plan {
 
 impl Listing {
     /// Fails if the order of the listing needs a higher cluster version or an index.
-    pub(super) fn new(
-        pager: Pager,
-        timeout_ms: u64,
-        core: CoreHandle,
-        clock: ClusterClock,
-        secrets: TokenSecrets,
-        authenticator: Arc<Authenticator>,
-        permits: ListingPermits,
-    ) -> Result<Listing, ServiceError> {
-        let node = ListingNode { core, clock, secrets, authenticator, permits };
+    pub(super) fn new(pager: Pager, timeout_ms: u64, node: ListingNode) -> Result<Listing, ServiceError> {
         node.check_order(pager.query())?;
         Ok(Listing { pager, node, timeout: Duration::from_millis(timeout_ms) })
     }
@@ -176,6 +174,39 @@ fn shell_word(text: &str) -> String {
 }
 
 impl ListingNode {
+    pub(super) fn new(config: &ServiceConfig, permits: &ListingPermits) -> ListingNode {
+        ListingNode {
+            core: config.core.clone(),
+            clock: config.clock.clone(),
+            secrets: config.secrets.clone(),
+            authenticator: Arc::clone(&config.authenticator),
+            permits: permits.clone(),
+        }
+    }
+
+    /// Returns `prefix` and a new UUID. Within a partition key, it follows the UUIDs that the read quorum has under `prefix`.
+    pub(super) async fn generate_key(&self, uuids: &UuidGenerator, prefix: Bytes, mut options: Options) -> Bytes {
+        let key_of = |uuid: Uuid| Bytes::from([&*prefix, uuid.to_string().as_bytes()].concat());
+        let mut uuid = uuids.generate(&self.clock);
+        if self.core.consistency().partition_of_prefix(&prefix).is_none() {
+            return key_of(uuid);
+        }
+        let end = key_of(latest_predecessor(uuid));
+        let range = KeyQuery { prefix: prefix.clone(), from: key_of(uuid), end, ..KeyQuery::default() };
+        options.timeout_ms = options.timeout_ms.div_ceil(PREDECESSOR_TIMEOUT_DIVISOR);
+        let timeout = Duration::from_millis(options.timeout_ms);
+        let search =
+            async { last_keys(&self.begin_page(&range, timeout).await.ok()?, range.clone(), options).await.ok() };
+        // Like a plain write without a read quorum, the write continues after a failure, and the clocks decide its order.
+        for key in tokio::time::timeout(timeout, search).await.ok().flatten().unwrap_or_default() {
+            let text = key.as_bytes().get(prefix.len()..prefix.len() + Hyphenated::LENGTH).unwrap_or_default();
+            if let Ok(predecessor) = Uuid::try_parse_ascii(text) {
+                uuid = uuid.max(successor(predecessor));
+            }
+        }
+        key_of(uuid)
+    }
+
     fn check_order(&self, query: &KeyQuery) -> Result<(), ServiceError> {
         if let Some(order) = &query.order
             && self.plan(query) == Plan::Scan
