@@ -85,6 +85,10 @@ pub struct Page {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(pattern = "^(index|scan)$")]
     pub plan: Option<Cow<'static, str>>,
+    /// The number of keys that may be missing because their values are above 1 MiB or compressed. It is a
+    /// lower bound from 100 on. Absent if the query has examined all values.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub skipped: Option<usize>,
 }
 
 /// A [`Page`] with `count=true`, which has no `items`. OpenAPI describes both with one schema.
@@ -98,6 +102,9 @@ pub struct Count {
     /// As in a [`Page`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub plan: Option<Cow<'static, str>>,
+    /// As in a [`Page`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub skipped: Option<usize>,
 }
 
 /// The line of a folder in an NDJSON listing.

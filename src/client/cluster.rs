@@ -318,7 +318,8 @@ impl Cluster {
         }
     }
 
-    /// Returns all keys that match a query, up to its limit. The result is not a snapshot.
+    /// Returns all keys that match a query, up to its limit. The result is not a snapshot. Logs a warning if the query has
+    /// [skipped](QueryPage::skipped) values.
     pub async fn find(&self, query: &Query) -> Result<Vec<Found>, RequestError> {
         Ok(query.all(|request| self.send(request)).await?.items)
     }

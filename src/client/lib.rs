@@ -40,7 +40,7 @@ pub use hyper::{HeaderMap, Method, StatusCode, Uri};
 pub use identity::{DifferentClusters, WrongCluster};
 pub use large::{Download, DownloadPosition, Upload, UploadOptions};
 pub use placement::Placement;
-pub use query::{Condition, ConditionError, Found, Listed, Query, QueryPage};
+pub use query::{Condition, ConditionError, Found, Listed, Query, QueryPage, skipped_warning};
 pub use read_result::{OmittedSibling, ReadResult, Sibling};
 pub use request::{InvalidResponse, Request, Response, escaped, key_path};
 pub use request_error::{Problem, RequestError};

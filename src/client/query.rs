@@ -131,6 +131,16 @@ pub struct QueryPage<T = Found> {
     pub cursor: Option<String>,
     /// `index` or `scan`.
     pub plan: String,
+    /// The number of keys that may be missing because their values are above 1 MiB or compressed.
+    pub skipped: usize,
+}
+
+/// Describes a [`QueryPage::skipped`] above 0.
+pub fn skipped_warning(skipped: usize) -> String {
+    format!(
+        "the result may be incomplete: the query skipped at least {skipped} of the values, because they are above 1 MiB or \
+         compressed; store the fields to query in a smaller, unencoded value"
+    )
 }
 
 impl Query {
@@ -264,14 +274,21 @@ impl Query {
     /// Parses the response to [`Query::request`].
     pub fn parse(&self, response: &Response) -> Result<QueryPage<Listed>, InvalidResponse> {
         let mut page = if self.is_count {
-            let Count { count, next, plan } = response.parse()?;
-            Page { count: Some(count), next, plan, ..Page::default() }
+            let Count { count, next, plan, skipped } = response.parse()?;
+            Page { count: Some(count), next, plan, skipped, ..Page::default() }
         } else {
             response.parse()?
         };
         let plan = page.plan.as_deref().unwrap_or("scan").to_owned();
         if self.limit == Some(0) {
-            return Ok(QueryPage { items: Vec::new(), count: 0, next: None, cursor: self.cursor.clone(), plan });
+            return Ok(QueryPage {
+                items: Vec::new(),
+                count: 0,
+                next: None,
+                cursor: self.cursor.clone(),
+                plan,
+                skipped: 0,
+            });
         }
         let items = self.take_items(&mut page)?;
         let count = page.count.map_or(items.len(), |count| count as usize);
@@ -280,7 +297,7 @@ impl Query {
             Some(cursor) if limit != Some(0) => Some(Query { limit, ..self.clone() }.resume(cursor)),
             _ => None,
         };
-        Ok(QueryPage { items, count, next, cursor: page.next, plan })
+        Ok(QueryPage { items, count, next, cursor: page.next, plan, skipped: page.skipped.unwrap_or(0) })
     }
 
     /// Merges the keys and the folders of a page.
@@ -308,12 +325,12 @@ impl Query {
 
     /// Like [`Query::parse`], with decoded values.
     pub(super) fn page(&self, response: &Response) -> Result<QueryPage, RequestError> {
-        let QueryPage { items, count, next, cursor, plan } = self.parse(response)?;
-        Ok(QueryPage { items: items.into_iter().map(Found::from).collect(), count, next, cursor, plan })
+        let QueryPage { items, count, next, cursor, plan, skipped } = self.parse(response)?;
+        Ok(QueryPage { items: items.into_iter().map(Found::from).collect(), count, next, cursor, plan, skipped })
     }
 
-    /// Joins all pages up to the limit, which `send` requests.
-    pub(super) async fn all<F: Future<Output = Result<Response, RequestError>>>(
+    /// Joins all pages up to the limit, which `send` requests. Logs a warning if they have skipped values.
+    pub async fn all<F: Future<Output = Result<Response, RequestError>>>(
         &self,
         send: impl Fn(Request) -> F,
     ) -> Result<QueryPage, RequestError> {
@@ -321,7 +338,15 @@ impl Query {
         while let Some(query) = all.next {
             let page = query.page(&send(query.request()).await?)?;
             all.items.extend(page.items);
-            all = QueryPage { items: all.items, count: all.count + page.count, ..page };
+            all = QueryPage {
+                items: all.items,
+                count: all.count + page.count,
+                skipped: all.skipped + page.skipped,
+                ..page
+            };
+        }
+        if all.skipped > 0 {
+            tracing::warn!("{}", skipped_warning(all.skipped));
         }
         Ok(all)
     }

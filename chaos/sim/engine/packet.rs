@@ -24,6 +24,9 @@ impl Packet {
             Message::Policy(PolicyMessage::Replicate { .. } | PolicyMessage::Acknowledge { .. }) => {
                 version.max(ClusterVersion::V4)
             }
+            Message::List(ListMessage::Response { page: Some(ref page), .. }) if !page.skipped.is_empty() => {
+                version.max(ClusterVersion::V4)
+            }
             _ => version,
         };
         if encoding == Encoding::Direct {

@@ -9,7 +9,7 @@ import uuid
 import pytest
 from dev_cluster import Cluster
 
-from dunlin import AsyncClient, Client, DunlinError
+from dunlin import AsyncClient, Client, DunlinError, errors
 
 
 def test_both_clients_find_keys_by_value_and_by_field(cluster: Cluster) -> None:
@@ -30,3 +30,11 @@ def test_both_clients_find_keys_by_value_and_by_field(cluster: Cluster) -> None:
         with pytest.raises(DunlinError, match=r"where\[0\]\.field"):
             list(db.find(where=[{"field": "age", "ge": 18}]))
     assert asyncio.run(find_async()) == [prefix + "binary", prefix + "b"]
+
+
+def test_query_warns_of_values_that_it_cannot_examine(cluster: Cluster) -> None:
+    prefix = f"{uuid.uuid4()}/"
+    with Client(cluster.urls) as db:
+        db.put(prefix + "a", b"compressed", headers={"content-encoding": "gzip"})
+        with pytest.warns(errors.SkippedValuesWarning, match="at least 1 "):
+            assert db.page(prefix, where=[{"field": "/age", "ge": 18}]).skipped == 1

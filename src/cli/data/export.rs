@@ -8,7 +8,7 @@ use crate::process::escape;
 use crate::process::terminal::value_field;
 use clap::Args;
 use dunlin_api::{Folder, text_or_base64};
-use dunlin_client::{Listed, Query};
+use dunlin_client::{Listed, Query, skipped_warning};
 use serde_json::{Value, json};
 use std::io;
 
@@ -83,6 +83,7 @@ pub(super) async fn print_listing(
     }
     let mut pages = Pages::of_query(&session, result.apply(query), parameters);
     let mut count = 0;
+    let mut skipped = 0;
     loop {
         let page = match pages.next_page(usize::MAX).await {
             Ok(Some(page)) => page,
@@ -90,6 +91,7 @@ pub(super) async fn print_listing(
             Err(error) => return failed(&mut output, error),
         };
         count += page.count;
+        skipped += page.skipped;
         for listed in &page.items {
             writeln!(output.stdout, "{}", line_of(listed, format))?;
         }
@@ -98,6 +100,9 @@ pub(super) async fn print_listing(
     if result.is_count() {
         let line = if format == ItemFormat::Json { json!({"count": count}) } else { json!(count) };
         writeln!(output.stdout, "{line}")?;
+    }
+    if skipped > 0 {
+        writeln!(output.stderr, "warning: {}", skipped_warning(skipped))?;
     }
     Ok(Exit::Done)
 }

@@ -191,23 +191,22 @@ impl Session {
     }
 
     async fn find(&self, query: Query, result: &ResultArgs) -> Result<String, CommandError> {
-        let query = result.apply(query);
-        if result.is_count() {
-            let count = match &self.open {
-                Some((transaction, _)) => transaction.count(&query).await?,
-                None => self.cluster.count(&query).await?,
-            };
-            return Ok(format!("{count}\n"));
-        }
-        let found = match &self.open {
-            Some((transaction, _)) => transaction.find(&query).await?,
-            None => self.cluster.find(&query).await?,
+        let query = result.apply(if result.is_count() { query.count_only() } else { query });
+        let page = match &self.open {
+            Some((transaction, _)) => query.all(|request| transaction.send(request)).await?,
+            None => query.all(|request| self.cluster.send(request)).await?,
         };
+        if page.skipped > 0 {
+            eprintln!("warning: {}", dunlin_client::skipped_warning(page.skipped));
+        }
+        if result.is_count() {
+            return Ok(format!("{}\n", page.count));
+        }
         let line = |key: &[u8]| match std::str::from_utf8(key) {
             Ok(_) => escape::field(key) + "\n",
             Err(_) => format!("(base64) {}\n", STANDARD.encode(key)),
         };
-        Ok(found.iter().map(|found| line(&found.key)).collect())
+        Ok(page.items.iter().map(|found| line(&found.key)).collect())
     }
 
     async fn begin(&mut self, exclusive: Option<&str>) -> Result<String, CommandError> {

@@ -54,6 +54,8 @@ pub(super) struct Candidates {
     outdated: BTreeSet<Key>,
     /// Whether the replicas are known to have the latest write of all other strong keys.
     is_covered: bool,
+    /// The outdated keys that have no position, because their values are opaque.
+    opaque: Vec<Key>,
     snapshot: Option<Snapshot>,
 }
 
@@ -69,6 +71,10 @@ enum Unstored {
 impl Candidates {
     pub(super) fn known(&self) -> &BTreeMap<Key, Outcome> {
         &self.known
+    }
+
+    pub(super) fn is_snapshot(&self) -> bool {
+        self.snapshot.is_some()
     }
 
     /// Starts over with one attempt to read a snapshot of `range`. [`Self::end_snapshot`] must follow.
@@ -107,6 +113,7 @@ impl Candidates {
     ) -> Result<KeyPage, ListingError> {
         let mut page = self.collect(io, mode, range, command).await?;
         page.copies.retain(|copy| !self.outdated.contains(&copy.key));
+        page.skipped.extend(self.opaque.iter().cloned());
         if !self.is_covered {
             remove_strong_copies(io, range, &mut page);
         }
@@ -155,6 +162,7 @@ impl Candidates {
         let mut candidates: Vec<Candidate> = page.take_candidates().chain(unstored.iter().cloned()).collect();
         if let Some(mut local) = local {
             candidates.extend(local.take_candidates());
+            local.skipped.append(&mut page.skipped);
             page = KeyPage { reach: page.reach.earlier(local.reach, query.direction), ..local };
         }
         let KeyPage { keys, terms, reach, .. } = KeyPage::select(&query, candidates, page.reach);
@@ -210,7 +218,7 @@ impl Candidates {
 
     /// Returns the positions of the outdated keys. In the order of a field they depend on the values, so the keys are read.
     async fn locate(
-        &self,
+        &mut self,
         io: &impl ListingIo,
         range: &KeyQuery,
         options: Options,
@@ -222,6 +230,7 @@ impl Candidates {
         let mut candidates = Vec::new();
         for keys in keys.chunks(READ_CONCURRENCY) {
             let views = read_views(io, keys, &mut Copies::default(), &self.known, options).await?;
+            self.opaque.extend(views.iter().filter(|(_, view)| view.shows_opaque_value()).map(|(key, _)| key.clone()));
             let field = order.field.clone();
             // A strong key has at most one value.
             let locate = move |(key, view): (Key, KeyView)| {

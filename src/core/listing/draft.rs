@@ -19,6 +19,9 @@ pub struct ListPage {
     pub folders: Vec<Bytes>,
     /// The bound for [`KeyQuery::resume_at`]. `None` if the listing is complete.
     pub next: Option<Bytes>,
+    /// The number of keys whose values the query could not examine. It is a lower bound from 100 on. In the order of a
+    /// field such keys have no position, so the first page counts all of them.
+    pub skipped: usize,
 }
 
 /// The items found so far. A folder is represented by its *witness*, the first of its keys that has a value.
@@ -34,6 +37,8 @@ pub(super) struct Draft {
     /// In the order of a field: the keys of the items.
     keys: BTreeSet<Key>,
     bytes: usize,
+    /// The keys that were reported to have opaque values.
+    skipped: BTreeSet<Key>,
 }
 
 #[derive(Debug)]
@@ -54,7 +59,15 @@ impl Draft {
     pub(super) fn new(query: KeyQuery) -> Draft {
         let positions = query.positions();
         let items = Vec::with_capacity(query.limit.min(MAX_PAGE_KEYS));
-        Draft { query, rest: positions.clone(), positions, items, keys: BTreeSet::new(), bytes: 0 }
+        Draft {
+            query,
+            rest: positions.clone(),
+            positions,
+            items,
+            keys: BTreeSet::new(),
+            bytes: 0,
+            skipped: BTreeSet::new(),
+        }
     }
 
     /// Returns the query for the first `limit` candidates that have not been examined.
@@ -88,6 +101,29 @@ impl Draft {
         }
         self.bytes += term.len() + item.value_bytes();
         self.items.push(PlacedItem { position, item });
+    }
+
+    pub(super) fn skip(&mut self, keys: impl IntoIterator<Item = Key>) {
+        self.skipped.extend(keys);
+    }
+
+    /// Returns the skipped keys that belong to this page. The draft must have been trimmed.
+    pub(super) fn take_skipped(&mut self) -> Vec<Key> {
+        let mut skipped = std::mem::take(&mut self.skipped);
+        if skipped.is_empty() || self.query.order.as_ref().is_some_and(|order| !order.resume.is_empty()) {
+            return Vec::new();
+        }
+        for item in self.items() {
+            skipped.remove(&item.key);
+        }
+        let keys = self.query.keys();
+        let is_later = |key: &Key| self.query.order.is_none() && self.rest.contains(key.as_bytes());
+        skipped.into_iter().filter(|key| keys.contains(key.as_bytes()) && !is_later(key)).collect()
+    }
+
+    /// Returns whether `position` is in the part of the page that has been examined.
+    pub(super) fn has_examined(&self, position: &[u8]) -> bool {
+        !self.rest.contains(position)
     }
 
     /// Records that all positions up to and including `span` have been examined.

@@ -8,10 +8,14 @@ use super::snapshot::{ATTEMPTS, Attempt};
 use super::states::{Copies, READ_CONCURRENCY, read_views, state_of};
 use crate::replication::{Failure, InteractiveOperation, KeyView, ListCommand, MAX_PAGE_KEYS, Operation, Options};
 use bytes::Bytes;
-use dunlin_model::base::Key;
+use dunlin_model::base::{Key, Span};
 use dunlin_model::filter::{Matcher, Pointer, order_term};
 use dunlin_store::{CopyDetail, CopyRequest, KeyPage, KeyQuery};
+use std::collections::BTreeSet;
 use std::sync::Arc;
+
+/// A recheck requests at least this many keys, so that one snapshot of each replica usually covers the page.
+const MIN_RECHECK_KEYS: usize = 256;
 
 /// Builds the pages of one listing. A page is a snapshot if all keys of the range are strong and share a partition key.
 #[derive(Debug)]
@@ -58,11 +62,11 @@ impl Pager {
         Ok(self.read(io, limit, Output::Items).await?.1)
     }
 
-    /// Counts up to `limit` more items and folders, page by page. Returns their number and the last [`ListPage::next`].
+    /// Counts up to `limit` more items and folders, page by page. Returns their number, and the last page with the
+    /// skipped keys of all.
     /// Like a page, a count ends early when it is due or on a failure.
-    pub async fn count(&mut self, io: &impl ListingIo, limit: usize) -> Result<(usize, Option<Bytes>), ListingError> {
-        let (count, page) = self.read(io, limit, Output::Count).await?;
-        Ok((count, page.next))
+    pub async fn count(&mut self, io: &impl ListingIo, limit: usize) -> Result<(usize, ListPage), ListingError> {
+        self.read(io, limit, Output::Count).await
     }
 
     /// Like [`Self::read_pages`], but repeats it until it has read a snapshot, if the range has snapshots.
@@ -127,7 +131,7 @@ impl Pager {
         let mut last = ListPage::default();
         loop {
             last = match self.build_page(io, page_limit.min(limit - count)).await {
-                Ok(page) => page,
+                Ok(page) => ListPage { skipped: last.skipped + page.skipped, ..page },
                 Err(_) if last.next.is_some() => return Ok((count, last)),
                 Err(error) => return Err(error),
             };
@@ -148,7 +152,8 @@ impl Pager {
         }
         draft.trim();
         self.validate_expiry(io, &mut draft).await?;
-        let page = draft.finish();
+        let skipped = self.count_skipped(io, &draft.take_skipped()).await;
+        let page = ListPage { skipped, ..draft.finish() };
         if let Some(next) = &page.next {
             self.query.resume_at(next.clone());
         }
@@ -157,15 +162,17 @@ impl Pager {
 
     async fn fill(&mut self, io: &impl ListingIo, draft: &mut Draft) -> Result<(), ListingError> {
         let mut examined = 0;
+        let mut needs_recheck = false;
+        let mut read = BTreeSet::new();
         loop {
             // The requests grow with the number of absent keys, so that a small page passes many of them in few rounds.
             let absent = examined - draft.items().count();
             let query = draft.next_query(draft.missing().max(absent).min(MAX_PAGE_KEYS));
-            let mut page = self.list(io, &query).await?;
+            let mut page = self.list(io, draft, &query).await?;
             let mut copies = Copies::take_from(&mut page);
             let mut index = 0;
             for keys in page.keys.chunks(READ_CONCURRENCY) {
-                let mut found = self.read_items(io, keys, &mut copies).await?.into_iter().peekable();
+                let mut found = self.read_items(io, draft, keys, &mut copies).await?.into_iter().peekable();
                 for key in keys {
                     if let Some((term, item)) = found.next_if(|(_, item)| item.key == *key) {
                         draft.add(&term, item);
@@ -185,10 +192,65 @@ impl Pager {
             }
             examined += page.keys.len();
             draft.pass_page(&query, &page.reach);
-            if draft.missing() == 0 || io.is_page_due() {
-                return Ok(());
+            let is_finished = draft.missing() == 0 || io.is_page_due();
+            needs_recheck |= !is_finished && self.query.order.is_some() && !self.candidates.is_snapshot();
+            if needs_recheck {
+                read.extend(page.keys);
+            }
+            if is_finished {
+                return if needs_recheck { self.recheck(io, draft, read).await } else { Ok(()) };
             }
         }
+    }
+
+    /// Lists the examined positions again, and adds the keys that are not in `read`. Between two requests for candidates,
+    /// a key can move from the range of the second into that of the first (recheck rule).
+    async fn recheck(
+        &mut self,
+        io: &impl ListingIo,
+        draft: &mut Draft,
+        mut read: BTreeSet<Key>,
+    ) -> Result<(), ListingError> {
+        let mut query =
+            KeyQuery { limit: (2 * read.len()).clamp(MIN_RECHECK_KEYS, MAX_PAGE_KEYS), ..self.query.clone() };
+        while !io.is_page_due() {
+            let command = ListCommand { query: query.clone(), options: self.options };
+            let mut page = self.candidates.next(io, &self.mode, &self.query, command).await?;
+            let mut moved = Vec::new();
+            for candidate in page.take_candidates() {
+                if draft.has_examined(&candidate.position()) && read.insert(candidate.key.clone()) {
+                    moved.push(candidate.key);
+                }
+            }
+            for keys in moved.chunks(READ_CONCURRENCY) {
+                for (term, item) in self.read_items(io, draft, keys, &mut Copies::default()).await? {
+                    draft.add(&term, item);
+                }
+                if draft.is_too_large() {
+                    return Ok(());
+                }
+            }
+            match page.reach.through() {
+                Some(last) if draft.has_examined(last) => query.resume_at(Span::only(last).exit(query.direction)),
+                _ => break,
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the number of `keys` from the first that a read confirms as opaque. A replica may have reported a value that
+    /// is overwritten or expired, but reading them all would cost more than the page.
+    async fn count_skipped(&self, io: &impl ListingIo, mut keys: &[Key]) -> usize {
+        while let Some((first, rest)) = keys.split_at_checked(1)
+            && !io.is_page_due()
+        {
+            match read_views(io, first, &mut Copies::default(), self.candidates.known(), self.options).await {
+                Ok(views) if !views.iter().any(|(_, view)| view.shows_opaque_value()) => keys = rest,
+                // A value that cannot be read has not been examined either.
+                _ => break,
+            }
+        }
+        keys.len()
     }
 
     /// Examines the other keys of a folder whose first candidate is absent, until one has a value or the page is due
@@ -202,10 +264,10 @@ impl Pager {
         let mut limit = READ_CONCURRENCY;
         while !draft.has_passed(folder) && !io.is_page_due() {
             let query = draft.folder_query(folder, limit);
-            let mut page = self.list(io, &query).await?;
+            let mut page = self.list(io, draft, &query).await?;
             let mut copies = Copies::take_from(&mut page);
             for keys in page.keys.chunks(READ_CONCURRENCY) {
-                if let Some((term, witness)) = self.read_items(io, keys, &mut copies).await?.into_iter().next() {
+                if let Some((term, witness)) = self.read_items(io, draft, keys, &mut copies).await?.into_iter().next() {
                     draft.add(&term, witness);
                     return Ok(());
                 }
@@ -216,22 +278,33 @@ impl Pager {
         Ok(())
     }
 
-    async fn list(&mut self, io: &impl ListingIo, query: &KeyQuery) -> Result<KeyPage, ListingError> {
+    async fn list(
+        &mut self,
+        io: &impl ListingIo,
+        draft: &mut Draft,
+        query: &KeyQuery,
+    ) -> Result<KeyPage, ListingError> {
         let needs_values = query.examines_values() || self.detail == ListDetail::Values;
         let detail = if needs_values { CopyDetail::Values } else { CopyDetail::Summary };
         let copies = Some(CopyRequest { detail, limit: query.limit, partition: None });
         let command = ListCommand { query: KeyQuery { copies, ..query.clone() }, options: self.options };
-        self.candidates.next(io, &self.mode, &self.query, command).await
+        let mut page = self.candidates.next(io, &self.mode, &self.query, command).await?;
+        draft.skip(page.skipped.drain(..));
+        Ok(page)
     }
 
     /// Reads `keys`, and returns the items of those that have a matching value in the same order, each with its term.
     async fn read_items(
         &self,
         io: &impl ListingIo,
+        draft: &mut Draft,
         keys: &[Key],
         copies: &mut Copies,
     ) -> Result<Vec<(Bytes, ListItem)>, ListingError> {
         let views = read_views(io, keys, copies, self.candidates.known(), self.options).await?;
+        if self.query.skips_opaque_values() {
+            draft.skip(views.iter().filter(|(_, view)| view.shows_opaque_value()).map(|(key, _)| key.clone()));
+        }
         let mut items = Vec::with_capacity(views.len());
         let secret = io.signing_secret();
         let mut add = |term, key, view| {
@@ -296,8 +369,7 @@ fn matching_term(
     field: Option<&Pointer>,
     is_due: &dyn Fn() -> bool,
 ) -> Option<Bytes> {
-    let shown = if view.newest_wins { 1 } else { view.values.len() };
-    let values = view.values.iter().take(shown).filter_map(|sibling| sibling.content.inline_value());
+    let values = view.shown().filter_map(|sibling| sibling.content.inline_value());
     let mut matching = values.filter(|value| matcher.matches(value, is_due) == Some(true));
     match field {
         Some(field) => matching.find_map(|value| order_term(field, value)),

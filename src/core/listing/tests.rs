@@ -22,6 +22,8 @@ struct FakeNode {
     majority: States,
     nearest: States,
     local_majority: States,
+    /// Replaces `majority` after the first page of candidates.
+    later: Option<States>,
     /// Committed writes that are only in a register.
     pending: States,
     own_writes: States,
@@ -63,7 +65,7 @@ impl FakeNode {
         match r {
             Quorum::Count(1) => &self.nearest,
             Quorum::LocalMajority => &self.local_majority,
-            _ => &self.majority,
+            _ => self.later.as_ref().filter(|_| self.has_received("list")).unwrap_or(&self.majority),
         }
     }
 
@@ -75,6 +77,10 @@ impl FakeNode {
 
     fn has_received(&self, request: &str) -> bool {
         self.requests.lock().unwrap().iter().any(|received| received == request)
+    }
+
+    fn count(&self, pager: &mut Pager, limit: usize) -> Result<(usize, Option<Bytes>), ListingError> {
+        pager.count(self, limit).now_or_never().unwrap().map(|(count, page)| (count, page.next))
     }
 
     /// Returns the next items as `key=value`.
@@ -350,7 +356,7 @@ fn pages_and_counts_equal_a_sorted_map_despite_stale_expired_and_unstored_keys()
             let limit = 1 + random.below(8) as usize;
             let pager = || Pager::new(query.clone(), ListDetail::Summary, mode.clone(), Options::default());
             if !node.is_due && listed.is_empty() {
-                assert_eq!(pager().count(&node, usize::MAX).now_or_never().unwrap(), Ok((expected.len(), None)));
+                assert_eq!(node.count(&mut pager(), usize::MAX), Ok((expected.len(), None)));
             }
             let page = pager().next_page(&node, limit).now_or_never().unwrap().unwrap();
             let mut names: Vec<String> = page.items.iter().map(|item| item.key.to_string()).collect();
@@ -380,6 +386,19 @@ fn key_whose_field_changes_after_it_is_listed_moves_within_the_page() {
 }
 
 #[test]
+fn key_that_passes_the_end_of_the_first_candidates_is_in_the_page() {
+    let node = FakeNode {
+        nearest: states(&[("a", 4)]),
+        majority: states(&[("a", 3), ("b", 5), ("c", 9)]),
+        later: Some(states(&[("a", 3), ("b", 2), ("c", 9)])),
+        ..FakeNode::default()
+    };
+    let query = KeyQuery { order: ordered(), ..KeyQuery::default() };
+    let mut pager = Pager::new(query, committed().detail(), ListingMode::BestEffort, Options::default());
+    assert_eq!(node.page(&mut pager, 2).unwrap(), ["b=2", "a=3"]);
+}
+
+#[test]
 fn folders_need_few_rounds_although_one_starts_with_many_deleted_keys() {
     let mut node = FakeNode::default();
     for number in 0..200 {
@@ -387,7 +406,7 @@ fn folders_need_few_rounds_although_one_starts_with_many_deleted_keys() {
         node.nearest.extend(states(&[(&format!("f7/{number}"), 1)]));
     }
     let mut pager = Pager::new(folders(), ListDetail::Summary, ListingMode::BestEffort, Options::default());
-    assert_eq!(pager.count(&node, 100).now_or_never().unwrap(), Ok((50, None)));
+    assert_eq!(node.count(&mut pager, 100), Ok((50, None)));
     assert_eq!(node.requests.lock().unwrap().iter().filter(|request| *request == "list").count(), 4);
 }
 
@@ -396,7 +415,7 @@ fn transaction_lists_a_folder_whose_witness_has_just_expired() {
     let majority = states(&[("s/1", 1), ("s/2", 2), ("sa/1", 3), ("sb", 4)]);
     let node = FakeNode { majority, unexpired: states(&[("s/2", 2), ("sa/1", 3), ("sb", 4)]), ..FakeNode::default() };
     let mut pager = Pager::new(folders(), ListDetail::Summary, transaction(), Options::default());
-    assert_eq!(pager.count(&node, 9).now_or_never().unwrap(), Ok((3, None)));
+    assert_eq!(node.count(&mut pager, 9), Ok((3, None)));
     assert!(node.has_received("validate s/2"));
 }
 

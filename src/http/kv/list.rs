@@ -34,7 +34,7 @@ const CHUNK_ITEMS: usize = 256;
 /// NDJSON is not declared as a second content type. Client generators would then combine both types into one without
 /// `items`, or would name NDJSON in `Accept` and fail to parse it.
 const PAGE_DESCRIPTION: &str = "One page. With `Accept: application/x-ndjson`, the body instead has one `Item` per line, \
-                                or an object with `prefix` for a folder, and streams all items unless `limit` is set.";
+                                or an object with `prefix` or `skipped`, and streams all items unless `limit` is set.";
 
 /// List keys in byte order
 ///
@@ -83,8 +83,13 @@ async fn respond(request: ApiRequest, query: ListQuery) -> Result<Response, Prob
         error => Problem::from(error),
     };
     let mut response = if is_count {
-        let (count, next) = listing.count(limit.unwrap_or(usize::MAX)).await.map_err(problem)?;
-        let count = Count { count: count as u64, next: cursor(next.as_deref()), plan: plan.map(Into::into) };
+        let (count, last) = listing.count(limit.unwrap_or(usize::MAX)).await.map_err(problem)?;
+        let count = Count {
+            count: count as u64,
+            next: cursor(last.next.as_deref()),
+            plan: plan.map(Into::into),
+            skipped: skipped(&last),
+        };
         response::json(StatusCode::OK, &count)
     } else if is_ndjson {
         let first = listing.next_page(limit.unwrap_or(CHUNK_ITEMS)).await.map_err(problem)?;
@@ -116,11 +121,16 @@ async fn respond(request: ApiRequest, query: ListQuery) -> Result<Response, Prob
     Ok(response)
 }
 
+fn skipped(page: &ListPage) -> Option<usize> {
+    (page.skipped > 0).then_some(page.skipped)
+}
+
 /// Converts the items and the folders.
 fn json_page(page: ListPage, state: &HttpState) -> Page {
     let status = state.service.core().status();
+    let skipped = skipped(&page);
     let items = page.items.into_iter().map(|item| item_of(item, &status.actors)).collect();
-    let mut json = Page { items, ..Page::default() };
+    let mut json = Page { items, skipped, ..Page::default() };
     for folder in page.folders {
         match text_or_base64(&folder) {
             (Some(text), _) => json.prefixes.get_or_insert_default().push(text),
@@ -130,10 +140,11 @@ fn json_page(page: ListPage, state: &HttpState) -> Page {
     json
 }
 
-/// Returns one line for each item and folder, in the order of the listing.
+/// Returns one line for each item and folder, in the order of the listing, and one for the skipped keys.
 fn lines(page: ListPage, direction: Direction, state: &HttpState) -> Bytes {
     let status = state.service.core().status();
     let mut lines = Vec::new();
+    let mut skipped = skipped(&page);
     let mut items = page.items.into_iter().peekable();
     let mut folders = page.folders.into_iter().peekable();
     loop {
@@ -144,6 +155,8 @@ fn lines(page: ListPage, direction: Direction, state: &HttpState) -> Bytes {
             lines.extend(response::to_json(&Folder { prefix, prefix_b64 }));
         } else if let Some(item) = items.next() {
             lines.extend(response::to_json(&item_of(item, &status.actors)));
+        } else if let Some(skipped) = skipped.take() {
+            lines.extend(response::to_json(&json!({"skipped": skipped})));
         } else {
             return lines.into();
         }

@@ -19,7 +19,7 @@ mod term;
 mod tests;
 
 pub use condition::{Filter, MAX_CONDITIONS, OperandError, Operator, ValueCondition};
-pub use index::{IndexDefinition, Lookup, scope_of, split_entry};
+pub use index::{IndexDefinition, Lookup, OPAQUE_TERM, scope_of, split_entry};
 pub use json::MAX_OPERAND_DEPTH;
 pub use json_text::{JsonText, without_byte_order_mark};
 pub use matcher::{Matcher, PatternError, PatternErrorKind};

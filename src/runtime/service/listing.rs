@@ -128,7 +128,7 @@ impl Listing {
     }
 
     /// Like [`Self::next_page`], for [`Pager::count`].
-    pub async fn count(&mut self, limit: usize) -> Result<(usize, Option<Bytes>), ServiceError> {
+    pub async fn count(&mut self, limit: usize) -> Result<(usize, ListPage), ServiceError> {
         let io = self.node.begin_page(self.pager.query(), self.timeout).await?;
         self.pager.count(&io, limit).await.map_err(|error| self.node.error_of(error))
     }

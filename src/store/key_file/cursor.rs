@@ -79,7 +79,7 @@ impl<D: Disk> KeyCursor<D> {
     }
 
     /// Returns the highest separator of a block that sorts before `key`.
-    pub(super) fn separator_before(&self, key: &[u8]) -> Option<&[u8]> {
+    pub(crate) fn separator_before(&self, key: &[u8]) -> Option<&[u8]> {
         let number = self.blocks.first_for(key);
         let separator = match &self.blocks {
             Blocks::File(file) => file.separator(number),

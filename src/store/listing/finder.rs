@@ -15,6 +15,7 @@ use dunlin_model::base::{Direction, PartitionKey, Span};
 use dunlin_model::causal::{Actor, Version};
 use dunlin_model::filter::{IndexDefinition, Lookup, Matcher, Pointer};
 use dunlin_model::policy::{KeyPrefix, Namespace};
+use std::cell::RefCell;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -157,12 +158,19 @@ impl<D: Disk> KeyFinder<D> {
         let mut lookup = search.query.lookup(search.indexes);
         loop {
             let attempt = self.lister.read(snapshot, |key_files| {
-                let searcher = Searcher { search, matcher: &matcher, source: self.source(snapshot), key_files };
-                match (&lookup, &search.query.order) {
+                let searcher = Searcher {
+                    search,
+                    matcher: &matcher,
+                    source: self.source(snapshot),
+                    key_files,
+                    skipped: RefCell::default(),
+                };
+                let selection = match (&lookup, &search.query.order) {
                     (Some((definition, lookup)), _) => self.look_up(&searcher, definition, lookup),
                     (None, Some(order)) => OrderedPage::new(&searcher, &order.field).scan(),
                     (None, None) => Ok(searcher.scan()?),
-                }
+                };
+                selection.map(|selection| Selection { skipped: Vec::from_iter(searcher.skipped.take()), ..selection })
             });
             match (attempt, lookup.take()) {
                 (Ok(page), _) => return Ok(page),
@@ -182,6 +190,9 @@ impl<D: Disk> KeyFinder<D> {
     ) -> Result<Selection, SearchError> {
         self.merged_files().read(definition.id(), &searcher.source.snapshot.sealed, |files| {
             let index = self.indexes.reader(&searcher.source, files, definition)?;
+            if searcher.search.query.skips_opaque_values() {
+                searcher.look_up_opaque(&index)?;
+            }
             match (lookup, &searcher.search.query.order) {
                 (Lookup::Term(term), _) => Ok(searcher.look_up_term(&index, term)?),
                 (Lookup::Range(terms), None) => Ok(searcher.look_up_range(&index, terms)?),

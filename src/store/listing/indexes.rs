@@ -7,7 +7,7 @@ use super::{KeySnapshot, ListError};
 use crate::disk::files::remove_if_exists;
 use crate::format::names::{index_file_name, is_index_file};
 use crate::format::sealed::SealedSegment;
-use crate::key_file::{KeyFile, KeyFileError, NewestEntry, Traversal, write_key_file};
+use crate::key_file::{KeyCursor, KeyFile, KeyFileError, NewestEntry, Traversal, write_key_file};
 use crate::merged::Sources;
 use crate::{Disk, DiskError, FileName};
 use dunlin_model::filter::IndexDefinition;
@@ -132,8 +132,16 @@ impl<D: Disk> IndexReader<'_, D> {
     fn merge(&self, traversal: &Traversal, is_needed: impl Fn(&KeyFile<D>) -> bool) -> Result<Merge<D>, KeyFileError> {
         let mut merge = Merge::new(traversal.direction());
         let start = &traversal.span().start;
-        let files = self.files.iter().filter(|file| is_needed(file)).map(|file| file.iter_from(start));
-        for cursor in self.merged.merged_from(start).chain(files) {
+        // The opaque term sorts first, so the files that lack it cost no read.
+        let starts_in_span = |cursor: &KeyCursor<D>| cursor.separator_before(&traversal.span().end).is_some();
+        let mut cursors = Vec::from_iter(self.merged.merged_from(start).filter(starts_in_span));
+        for file in &self.files {
+            let cursor = file.iter_from(start);
+            if starts_in_span(&cursor) && is_needed(file) {
+                cursors.push(cursor);
+            }
+        }
+        for cursor in cursors {
             merge.add_cursor(cursor, traversal)?;
         }
         for index in self.in_memory.values() {

@@ -8,7 +8,7 @@ use crate::segment::scan::Window;
 use crate::{Body, Disk, DiskError, ReadError, Reader, Record, RecordLocation, Sequence};
 use dunlin_model::base::{Key, Span};
 use dunlin_model::causal::searchable_values;
-use dunlin_model::filter::{IndexDefinition, scope_of, split_entry};
+use dunlin_model::filter::{IndexDefinition, OPAQUE_TERM, scope_of, split_entry};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -171,6 +171,9 @@ impl MemoryIndex {
             if let Some(partition_key) = key.partition_key() {
                 entries.insert([&scope_of(partition_key.bytes_in(key.as_bytes())), &*term, key.as_bytes()].concat());
             }
+        }
+        if object.versions.iter().any(|version| version.content.is_opaque()) {
+            entries.insert([OPAQUE_TERM, key.as_bytes()].concat());
         }
         for entry in entries {
             self.run.push(KeyEntry {

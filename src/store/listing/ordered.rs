@@ -18,6 +18,10 @@ const MAX_BATCH_ENTRIES: usize = 4096;
 /// records whose order is unknown, so it fails instead.
 const MAX_COST: usize = ENTRIES_PER_RECORD << 21;
 
+/// A page does not run out of time before it has cost this much for each requested key. Keys that change often have many
+/// overwritten entries, and a key can be missed if it moves between two pages (recheck rule).
+const MIN_COST_PER_KEY: usize = 64;
+
 /// A page that is being built.
 pub(super) struct OrderedPage<'a, D: Disk> {
     searcher: &'a Searcher<'a, D>,
@@ -53,7 +57,7 @@ impl<'a, D: Disk> OrderedPage<'a, D> {
         let keys = search.query.keys();
         self.add_unindexed(index, &keys)?;
         // The next page reads the unindexed records again, so this one spends at least as much on the index.
-        let min_cost = 2 * self.cost;
+        let min_cost = (2 * self.cost).max(MIN_COST_PER_KEY.saturating_mul(search.query.limit));
         let mut uncounted_keys = self.searcher.all_keys()?;
         let span = entries_at(self.positions.clone()).intersection(terms.clone());
         let mut entries = index.entries(&self.searcher.scoped_traversal(&span, direction))?;
@@ -127,8 +131,13 @@ impl<'a, D: Disk> OrderedPage<'a, D> {
             };
             if tie_of(&term).is_some() || current.sequence != entry.sequence {
                 self.add_record(current)?;
-            } else if search.query.filter.is_none() || self.searcher.may_match(current) {
+            } else if search.query.filter.is_none() {
                 self.first.insert(term, current.clone());
+            } else {
+                self.charge(record_cost(current))?;
+                if self.searcher.may_match(current) {
+                    self.first.insert(term, current.clone());
+                }
             }
         }
         Ok(())

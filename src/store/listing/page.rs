@@ -25,6 +25,10 @@ pub struct KeyPage {
     pub copies: Vec<KeyCopy>,
     /// The strong revisions that the page reflects, if it is from one replica of one partition and has requested copies.
     pub revisions: DotSet,
+    /// The first keys whose values the query could not examine, in any order. They may be beyond `reach`, and their values
+    /// may have been overwritten. Peers receive them from cluster version 4 on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub skipped: Vec<Key>,
 }
 
 /// The end of the range that a page covers.
@@ -51,6 +55,7 @@ pub struct Candidate {
 pub(super) struct Selection {
     pub(super) entries: Vec<(Bytes, NewestEntry)>,
     pub(super) reach: PageEnd,
+    pub(super) skipped: Vec<Key>,
 }
 
 impl KeyPage {
@@ -148,7 +153,7 @@ impl Selection {
     }
 
     pub(super) fn into_page(self) -> KeyPage {
-        let mut page = KeyPage { reach: self.reach, ..KeyPage::default() };
+        let mut page = KeyPage { reach: self.reach, skipped: self.skipped, ..KeyPage::default() };
         page.keys.reserve(self.entries.len());
         page.entry_hashes.reserve(self.entries.len());
         for (term, entry) in self.entries {

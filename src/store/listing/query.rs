@@ -115,6 +115,12 @@ impl KeyQuery {
         self.filter.is_some() || self.order.is_some()
     }
 
+    /// Returns whether the page depends on the contents of [opaque](dunlin_model::causal::Content::is_opaque) values.
+    /// A search for exact bytes does not.
+    pub fn skips_opaque_values(&self) -> bool {
+        self.order.is_some() || self.filter.as_ref().is_some_and(|filter| !filter.conditions.is_empty())
+    }
+
     /// Selects the index that serves the query, and the entries to read. Returns `None` if there is none.
     pub fn lookup<'a>(&self, indexes: &'a [IndexDefinition]) -> Option<(&'a IndexDefinition, Lookup)> {
         let Some(order) = &self.order else {

@@ -9,11 +9,13 @@ use crate::key_file::{KeyFileError, NewestEntry, Traversal};
 use crate::merged::Sources;
 use crate::{Body, Disk, Record};
 use bytes::Bytes;
-use dunlin_model::base::{Direction, Span};
+use dunlin_model::base::{Direction, Key, Span};
 use dunlin_model::causal::searchable_values;
-use dunlin_model::filter::{IndexDefinition, Matcher, scope_of, split_entry};
+use dunlin_model::filter::{IndexDefinition, Matcher, OPAQUE_TERM, scope_of, split_entry};
 use dunlin_model::ring::PartitionId;
 use std::borrow::Cow;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 
 /// An index also has entries for records that were overwritten since. A lookup of one term with more candidates than this
 /// removes those, which costs a seek in the key files. Fewer are cheaper to leave to the coordinator's reads.
@@ -33,6 +35,9 @@ const MAX_RANGE_CANDIDATES: usize = 4096;
 
 /// Maximum total size of the terms of a page.
 const MAX_PAGE_TERM_BYTES: usize = 1 << 20;
+
+/// Maximum number of skipped keys that a page reports. It keeps a lookup cheap among any number of opaque values.
+const MAX_SKIPPED_KEYS: usize = 100;
 
 /// A request for one page.
 #[derive(Clone, Copy)]
@@ -63,6 +68,8 @@ pub(super) struct Searcher<'a, D: Disk> {
     pub(super) matcher: &'a Matcher,
     pub(super) source: IndexSource<'a, D>,
     pub(super) key_files: &'a Sources<D>,
+    /// The first keys with opaque values.
+    pub(super) skipped: RefCell<BTreeSet<Key>>,
 }
 
 impl<D: Disk> Searcher<'_, D> {
@@ -71,6 +78,37 @@ impl<D: Disk> Searcher<'_, D> {
         let mut page = Selection::default();
         self.fill(&mut page, &mut self.all_keys()?, None, |_| (self.search.is_due)())?;
         Ok(page)
+    }
+
+    /// Adds the first keys that `index` has as opaque to the skipped keys.
+    pub(super) fn look_up_opaque(&self, index: &IndexReader<'_, D>) -> Result<(), KeyFileError> {
+        let query = self.search.query;
+        let traversal = self.source.lister.index_traversal(OPAQUE_TERM, &query.keys(), query.direction);
+        let mut entries = index.keys_of_term(OPAQUE_TERM, &traversal)?;
+        if entries.peek().is_none() {
+            return Ok(());
+        }
+        let mut all_keys = self.all_keys()?;
+        while self.skipped.borrow().len() < MAX_SKIPPED_KEYS
+            && let Some(entry) = entries.next_key()?
+        {
+            match all_keys.find_live(entry.key.as_bytes())? {
+                Some(current) if self.stands_for(&entry, &current) => self.skip(&current.key),
+                _ => index.count_overwritten(&entry),
+            }
+        }
+        Ok(())
+    }
+
+    fn skip(&self, key: &Key) {
+        let mut skipped = self.skipped.borrow_mut();
+        skipped.insert(key.clone());
+        if skipped.len() > MAX_SKIPPED_KEYS {
+            match self.search.query.direction {
+                Direction::Ascending => skipped.pop_last(),
+                Direction::Descending => skipped.pop_first(),
+            };
+        }
     }
 
     /// Reads the records that have `term`.
@@ -208,7 +246,14 @@ impl<D: Disk> Searcher<'_, D> {
         }
     }
 
+    /// Also adds a record with an opaque value to the skipped keys.
     pub(super) fn matching_values<'r>(&self, record: &'r Record) -> impl Iterator<Item = Cow<'r, [u8]>> {
+        if let Body::Object { key, object, .. } = &record.body
+            && self.search.query.skips_opaque_values()
+            && object.versions.iter().any(|version| version.content.is_opaque())
+        {
+            self.skip(key);
+        }
         let values = searchable_values(record.body.versions());
         values.filter(|value| self.matcher.matches(value, self.search.is_due) != Some(false))
     }

@@ -2,6 +2,7 @@
 
 use super::fixture::*;
 use crate::support::dev_cluster::Cluster;
+use crate::support::process::dunlin;
 use crate::support::requests::{expect_problem, keys, set_namespace, with_header};
 use dunlin_client::{Method, Request};
 use serde_json::{Value, json};
@@ -51,4 +52,37 @@ fn listings_take_bounds_a_direction_a_delimiter_and_an_order() {
     assert_eq!(names(&cluster, top), "k/b/2 k/a k/c k/b/1");
     let positive = json!({"prefix": "k/", "order_by": "/score", "where": [{"field": "/score", "gt": 0}]});
     assert_eq!(names(&cluster, positive), "k/c k/a");
+}
+
+#[test]
+fn queries_report_the_values_that_they_cannot_examine() {
+    let cluster = Cluster::start(1, |_| {});
+    let large = put("k/b", &json!({"n": 1, "text": "x".repeat(1 << 20)}));
+    let encoded = with_header(Request::put(b"k/d", "compressed"), "content-encoding", "gzip");
+    cluster.write_all([put("k/a", &json!({"n": 1})), large, put("k/c", &json!({"n": 1})), encoded]);
+    let skipped = |mut query: Value| {
+        query["prefix"] = json!("k/");
+        let mut sum = 0;
+        loop {
+            let page = ok(&cluster.send(post("/query", &query)));
+            sum += page["skipped"].as_u64().unwrap_or(0);
+            if page["next"].is_null() {
+                return sum;
+            }
+            query["cursor"] = page["next"].clone();
+        }
+    };
+    for indexes in [json!([]), json!(["/n"])] {
+        ok(&cluster.send(set_namespace("k/", &json!({"indexes": indexes}))));
+        assert_eq!(skipped(json!({"where": [{"field": "/n", "eq": 1}], "limit": 1})), 2);
+        assert_eq!(skipped(json!({"where": [{"field": "/n", "gt": 0}], "count": true, "reverse": true})), 2);
+        assert_eq!(skipped(json!({"where": [{"field": "/n", "eq": 2}], "start": "k/c"})), 1);
+        assert_eq!(skipped(json!({"value": "x"})), 0);
+    }
+    assert_eq!(skipped(json!({"order_by": "/n", "limit": 1})), 2);
+    let output = dunlin().args(["find", "--where", "/n!=null", "--url", &cluster.urls[0]]).output().unwrap();
+    assert_eq!(output.stdout, b"k/a\nk/c\n");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("skipped at least 2"), "{output:?}");
+    cluster.write_all([put("k/b", &json!({})), Request::delete(b"k/d")]);
+    assert_eq!(skipped(json!({"order_by": "/n"})), 0);
 }

@@ -94,7 +94,7 @@ fn check_siblings_and_expiry(cluster: &Cluster) {
     }
     let lines =
         cluster.send(post("/query", &json!({"where": [{"contains": "2"}]})).header(ACCEPT, "application/x-ndjson"));
-    assert_eq!(String::from_utf8_lossy(&lines.body).lines().count(), 2);
+    assert_eq!(String::from_utf8_lossy(&lines.body).lines().skip(2).collect::<String>(), r#"{"skipped":1}"#);
 }
 
 async fn check_client(url: &str) {

@@ -95,7 +95,8 @@ impl Reader<'_> {
         let mut cursor = None;
         for _ in 0..MAX_PAGES {
             let limit = self.node.cluster().pick(&LIMITS);
-            let (count, next) = self.pager(ListDetail::Summary, cursor).count(&self.node, limit).await?;
+            let (count, ListPage { next, .. }) =
+                self.pager(ListDetail::Summary, cursor).count(&self.node, limit).await?;
             total += count;
             if next.is_none() {
                 let possible = self.table.states_since(first);

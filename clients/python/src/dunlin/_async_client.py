@@ -411,7 +411,7 @@ class AsyncClient(Connection):
         async for page in self._pages(listing):
             items.extend(map(entry_of_item, page["items"]))
             prefixes.extend(folder.key for folder in listing.folders(page))
-        return Page(items, prefixes, listing.cursor)
+        return Page(items, prefixes, listing.cursor, listing.skipped)
 
     async def watch(
         self, prefix: Prefixes = "", *, values: bool = True, initial: bool = False, after: str | None = None

@@ -412,7 +412,7 @@ class Client(Connection):
         for page in self._pages(listing):
             items.extend(map(entry_of_item, page["items"]))
             prefixes.extend(folder.key for folder in listing.folders(page))
-        return Page(items, prefixes, listing.cursor)
+        return Page(items, prefixes, listing.cursor, listing.skipped)
 
     def watch(
         self, prefix: Prefixes = "", *, values: bool = True, initial: bool = False, after: str | None = None

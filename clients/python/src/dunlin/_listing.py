@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import base64
+import warnings
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass
 from typing import Any, TypeAlias
 
 from ._translation import bytes_field
+from .errors import SkippedValuesWarning
 from .values import Folder, check_type, key_bytes, key_text
 
 Where: TypeAlias = Iterable[Mapping[str, object]]
@@ -33,6 +35,8 @@ class Listing:
     count: bool = False
     cursor: str | None = ""
     """Empty before the first page, and `None` after the last one."""
+    skipped: int = 0
+    """The number of values that the pages so far could not examine."""
 
     def __post_init__(self) -> None:
         self.where = [*self.where]
@@ -70,6 +74,9 @@ class Listing:
     def advance(self, page: Mapping[str, Any]) -> None:
         """Moves past a page."""
         self.cursor = page.get("next")
+        if page.get("skipped"):
+            self.skipped += page["skipped"]
+            warnings.warn(SkippedValuesWarning(page["skipped"]), stacklevel=1)
         if self.limit is not None:
             size = page["count"] if self.count else len(page["items"]) + len(self.folders(page))
             self.limit = max(0, self.limit - size)

@@ -253,3 +253,17 @@ def from_answer(status: int, members: Mapping[str, Any]) -> DunlinError:
     error = DunlinError.by_code.get(code, DunlinError)(detail or code, status=status, members=members)
     error.code = code
     return error
+
+
+class SkippedValuesWarning(RuntimeWarning):
+    """A page of a query may be incomplete, because the query could not examine at least `skipped` values."""
+
+    def __init__(self, skipped: int) -> None:
+        super().__init__(skipped)
+        self.skipped = skipped
+
+    def __str__(self) -> str:
+        return (
+            f"the result may be incomplete: the query skipped at least {self.skipped} of the values, because they are "
+            "above 1 MiB or compressed; store the fields to query in a smaller, unencoded value"
+        )

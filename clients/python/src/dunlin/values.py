@@ -211,6 +211,8 @@ class Page:
     """With a delimiter: the folders."""
     next: str | None
     """The URL-safe cursor for the next page, which may be empty. `None` at the end of the range."""
+    skipped: int = 0
+    """The number of keys that may be missing because their values are above 1 MiB or compressed."""
 
 
 @dataclass(frozen=True)

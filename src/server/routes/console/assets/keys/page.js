@@ -205,9 +205,9 @@ function moveFocus(event) {
   event.target.closest('li')?.[sibling]?.firstElementChild.focus();
 }
 
-function Entries({ entries, hasMore, plan, isRestricted, view, query, selected, onMore }) {
+function Entries({ entries, hasMore, plan, skipped, isRestricted, view, query, selected, onMore }) {
   const { prefix, where } = view;
-  if (entries.length === 0 && !hasMore) {
+  if (entries.length === 0 && !hasMore && !skipped) {
     if (view.start || view.end) return html`<${Empty} icon="folder" title="No keys">Nothing was found in this range.<//>`;
     if (where)
       return html`<${Empty} icon="search" title="No matches">No value below this prefix meets all conditions.<//>`;
@@ -223,7 +223,7 @@ function Entries({ entries, hasMore, plan, isRestricted, view, query, selected, 
   ].filter(([count]) => count);
   const summary = hasMore
     ? `Showing the first ${number(entries.length)}`
-    : counts.map((count) => counted(...count)).join(', ');
+    : counts.map((count) => counted(...count)).join(', ') || 'No matches';
   const hidden = isRestricted ? 0 : parentOf(prefix).length;
   return html`
     <ul class="entries" onKeyDown=${moveFocus}>
@@ -242,6 +242,7 @@ function Entries({ entries, hasMore, plan, isRestricted, view, query, selected, 
       <small>
         ${isRestricted ? 'You can read only these prefixes.' : summary}
         ${plan && (plan === 'index' ? ' · found with an index' : ' · found by a scan')}
+        ${skipped > 0 && ` · skipped at least ${counted(skipped, 'large or encoded value')}`}
         ${!isRestricted && (hasMore || folders > 0) && html`<div><${KeyCount} query=${query} /></div>`}
       </small>
       ${hasMore && html`<${Button} onClick=${onMore}>Load more<//>`}

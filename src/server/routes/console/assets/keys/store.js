@@ -210,23 +210,25 @@ async function* pagesOf({ prefix, start, end, reverse, conditions, orderBy }, fi
   } while (cursor);
 }
 
-/** Returns `{entries, hasMore, plan}` with the first keys of `query` and, with a `delimiter`, its folders. */
+/** Returns `{entries, hasMore, plan, skipped}` with the first keys of `query` and, with a `delimiter`, its folders. */
 export async function listKeys(query, pages, delimiter) {
   const entries = [];
   let sent = 0;
+  let skipped = 0;
   let page;
   for await (page of pagesOf(query, { limit: PAGE_KEYS, delimiter })) {
     const { items, prefixes = [], prefixes_b64 = [] } = page;
     for (const item of items) entries.push({ ...item, key: fromField(item, 'key') });
     for (const key of [...prefixes.map(fromText), ...prefixes_b64.map(atob)]) entries.push({ key, isFolder: true });
     sent++;
+    skipped += page.skipped ?? 0;
     if (sent >= pages * MAX_PAGE_REQUESTS || entries.length >= pages * PAGE_KEYS) break;
   }
   if (delimiter) {
     entries.sort((a, b) => (a.key < b.key ? -1 : 1));
     if (query.reverse) entries.reverse();
   }
-  return { entries, hasMore: Boolean(page.next), plan: page.plan };
+  return { entries, hasMore: Boolean(page.next), plan: page.plan, skipped };
 }
 
 /** Yields the number of keys in each page of `query`. */
