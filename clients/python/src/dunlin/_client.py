@@ -130,7 +130,7 @@ class Client(Connection):
         """
         return self._run(self._operations.delete_prefix(prefix, progress))
 
-    def increment(self, key: str | bytes, by: int = 1, *, ttl: Ttl | None = None) -> int:
+    def increment(self, key: str | bytes, by: int = 1, *, ttl: PutTtl | None = None) -> int:
         """Adds to the decimal value of a strong key or a counter, and returns the sum. An absent key counts as 0.
 
         The sum of a convergent counter may lack concurrent increments. The increment is never repeated after
@@ -161,7 +161,7 @@ class Client(Connection):
         """
         return self._run(self._operations.patch(Patch(key, patch, ttl, only_if)))
 
-    def touch(self, key: str | bytes, ttl: Ttl) -> Written:
+    def touch(self, key: str | bytes, ttl: Ttl | Literal["none"]) -> Written:
         """Makes a strong key expire `ttl` from now, and keeps its value and revision. Raises `NotFound` if absent."""
         return cast(Written, self._run(self._operations.apply(Touch(key, ttl))))
 
@@ -195,7 +195,7 @@ class Client(Connection):
         """Yields a value of any size in pieces of up to 8 MiB, from byte `start` on.
 
         Raises `NotFound`, `SiblingsFound` unless `sibling` is the id of one, or `PreconditionFailed` if the key changes
-        before the last piece.
+        before the last piece. Raises `RangeNotSatisfiable` if `start` exceeds the size.
 
         only_if: a `Head` that must be unchanged. To resume a download with `start`, pass the same one to both calls.
         """
@@ -403,8 +403,10 @@ class Client(Connection):
         """Returns `limit` entries and folders, or fewer at the end of the range. See `list` and `find`.
 
         cursor: the `next` of the previous page, from any client. The other arguments, except `limit`, must be the same.
-        It cannot lead outside `prefix`, but it replaces `start` and `end`.
+        `start` and `end` may be omitted.
         """
+        if limit == 0:
+            raise ValueError("the limit of a page must be at least 1")
         listing = Listing(prefix, start, end, reverse=reverse, limit=limit, value=value, where=where, order_by=order_by)
         listing = replace(listing, cursor=cursor or "", delimiter=delimiter, values=True)
         items: list[Entry] = []

@@ -18,6 +18,7 @@ from . import errors
 from ._placement import Placement
 from ._process import RANDOM
 from ._proximity import TOLERANCE_SECONDS, Proximity
+from .values import check_type
 
 T = TypeVar("T")
 
@@ -29,6 +30,9 @@ INITIAL_BACKOFF_SECONDS = 0.05
 
 MAX_BACKOFF_SECONDS = 1.0
 """Maximum backoff."""
+
+MAX_TIMEOUT_SECONDS = 60
+"""The longest timeout that the server accepts."""
 
 MAX_MISDIRECTED_ROUNDS = 6
 """How often in a row all URLs may lead to wrong servers. A load balancer may choose a right one in the next round."""
@@ -68,6 +72,16 @@ class Options:
     """Seconds after which no new attempt starts. 0 disables retries."""
     repeat_writes: bool = False
     """Retries writes with an unknown outcome, except increments and patches. A retry may overwrite a newer value."""
+
+    def __post_init__(self) -> None:
+        # The client itself uses these options. The server checks the others.
+        check_type("timeout", self.timeout, (int, float), "a number of seconds")
+        check_type("retry_for", self.retry_for, (int, float), "a number of seconds")
+        check_type("repeat_writes", self.repeat_writes, bool, "bool")
+        if not 0 < self.timeout <= MAX_TIMEOUT_SECONDS:
+            raise ValueError(f"timeout must be above 0 and at most {MAX_TIMEOUT_SECONDS} seconds")
+        if not self.retry_for >= 0:
+            raise ValueError("retry_for must be at least 0")
 
 
 @dataclass(frozen=True)
@@ -305,6 +319,7 @@ def deliver(request: Request, nodes: Nodes, options: Options, after: float = 0.0
     A write is retried only if it certainly had no effect, or if `repeat_writes` is set. The first attempt starts
     after `after` seconds.
     """
+    _check_headers(request.headers)
     if request.key is not None or request.prefix:
         yield from nodes.refresh_placement()
     last_start = time.monotonic() + options.retry_for
@@ -339,6 +354,15 @@ def deliver(request: Request, nodes: Nodes, options: Options, after: float = 0.0
         # Jitter keeps clients from retrying in lockstep.
         after = max(retry_after, backoff) * RANDOM.uniform(1.0, 1.5)
         backoff = min(2 * backoff, MAX_BACKOFF_SECONDS)
+
+
+def _check_headers(headers: Mapping[str, str]) -> None:
+    """Raises `ValueError` for a header that HTTP cannot transmit unchanged (RFC 9110, section 5)."""
+    for name, text in headers.items():
+        if not re.fullmatch("[-0-9A-Za-z!#$%&'*+.^_`|~]+", name):
+            raise ValueError(f"{name!r} is not a valid header name")
+        if not re.fullmatch("[\t -~]*", text) or text != text.strip():
+            raise ValueError(f"{name} is {text!r}: header values must be printable ASCII without surrounding spaces")
 
 
 def is_quorum_of_strong_key(problem: Mapping[str, Any]) -> bool:

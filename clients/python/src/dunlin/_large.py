@@ -52,6 +52,7 @@ class Uploads:
 
     def put_part(self, upload: Upload, number: int, data: bytes) -> Steps[None]:
         """Stores or replaces a part."""
+        check_type("number", number, int, "int")
         path = f"{_path(upload)}/{number}"
         yield from self._sending.send("PUT", path, body=body_of(data), results=frozenset({204}), rounds=PART_TIMEOUTS)
 
@@ -102,11 +103,14 @@ class Download:
     def __init__(
         self, operations: Operations, key: str | bytes, sibling: str | None, start: int, only_if: Seen | None
     ) -> None:
+        check_type("start", start, int, "int")
+        if only_if is not None:
+            check_type("only_if", only_if, Seen, "a Head or an Entry")
         if start < 0:
             raise ValueError("start must not be negative")
         self._operations, self._key, self._offset = operations, key, start
         self._parameters: dict[str, Any] = {} if sibling is None else {"sibling": sibling}
-        self._context = "" if only_if is None else only_if.context
+        self._context = None if only_if is None else only_if.context
         self._version: object = None
         self._size: int | None = None
 
@@ -115,7 +119,7 @@ class Download:
         if self._size is not None and self._offset >= self._size:
             return b""
         headers = {"range": f"bytes={self._offset}-{self._offset + PART_BYTES - 1}"}
-        if self._context:
+        if self._context is not None:
             headers["if-match"] = f'"{self._context}"'
         path, results = path_of(self._key), frozenset({200, 206, 416})
         response = yield from self._operations.send(
@@ -124,7 +128,9 @@ class Download:
         size = _total_size(response)
         if self._size not in (None, size) or self._version not in (None, _version(response)):
             raise errors.PreconditionFailed("the value changed during the download", status=412)
-        self._context = self._context or context_of(response)
+        if self._offset > size:
+            raise errors.RangeNotSatisfiable(f"start is {self._offset}, but the value has {size} bytes", status=416)
+        self._context = self._context or context_of(response) or None
         self._version = _version(response)
         self._size = size
         expected = f"bytes {self._offset}-{self._offset + len(response.body) - 1}/{size}"

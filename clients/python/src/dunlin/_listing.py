@@ -54,6 +54,9 @@ class Listing:
 
     def is_query(self) -> bool:
         """Returns whether the request is `POST /query` instead of `GET /kv`."""
+        if self.cursor and (self.start or self.end):
+            # Together they could exceed a proxy's limit for URLs.
+            return True
         return bool(self.where) or self.value is not None or self.order_by is not None
 
     def parameters(self, page_size: int) -> dict[str, Any]:
@@ -77,6 +80,8 @@ class Listing:
         if page.get("skipped"):
             self.skipped += page["skipped"]
             warnings.warn(SkippedValuesWarning(page["skipped"]), stacklevel=1)
+        # The cursor contains the bounds.
+        self.start = self.end = ""
         if self.limit is not None:
             size = page["count"] if self.count else len(page["items"]) + len(self.folders(page))
             self.limit = max(0, self.limit - size)
@@ -89,15 +94,14 @@ class Listing:
     def _fields(self, page_size: int) -> dict[str, Any]:
         fields: dict[str, Any] = {
             "prefix": key_bytes(self.prefix),
+            "start": key_bytes(self.start),
+            "end": key_bytes(self.end),
             "delimiter": key_bytes(self.delimiter),
             "reverse": self.reverse,
             "values": self.values,
             "count": self.count,
             "cursor": self.cursor,
         }
-        # A cursor contains the bounds.
-        if not self.cursor:
-            fields |= {"start": key_bytes(self.start), "end": key_bytes(self.end)}
         if self.limit is not None:
             fields["limit"] = min(self.limit, page_size)
         elif not self.count:

@@ -15,7 +15,7 @@ from . import errors
 from ._delivery import Options, Steps
 from ._operations import Operations
 from ._process import current_process
-from ._translation import seconds_of
+from ._translation import MIN_DURATION_SECONDS, seconds_of
 from ._waiter import Waiter
 from .values import Compare, Delete, Get, Put, Touch, Ttl, key_bytes, key_text
 
@@ -39,6 +39,10 @@ class Lock:
     """A lock on a strong key, which the client renews in the background."""
 
     def __init__(self, operations: Operations, key: str | bytes, ttl: Ttl, wait: Ttl | None) -> None:
+        if not MIN_DURATION_SECONDS <= seconds_of(ttl) < math.inf:
+            raise ValueError("ttl must be finite and at least 1 ms")
+        if wait is not None and not seconds_of(wait) >= 0:
+            raise ValueError("wait must be at least 0, or None for no limit")
         outside = replace(operations, transaction=ContextVar("dunlin_transaction", default=None), bound=None)
         # All requests of a lock are safe to repeat.
         self._operations = outside.with_options(r=None, w=None, sloppy=None, repeat_writes=True)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import base64
 import json
-import re
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextvars import ContextVar
@@ -442,9 +441,6 @@ class Operations:
         query = urlencode({"timeout": milliseconds(self.options.timeout), **(parameters or {})}, quote_via=quote)
         # All keys of a transaction are strong.
         quorum = self._quorum_query(listing=(method, path) in LISTINGS) if transaction is None else ""
-        for name, text in (headers or {}).items():
-            if not re.fullmatch("[\t -~]*", text):
-                raise ValueError(f"{name} is {text!r}: header values must be printable ASCII")
         request = Request(
             method=method,
             path=f"{path}?{query}{quorum}",

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import base64
 import json
+import math
 from collections.abc import Mapping
 from datetime import datetime, timedelta, timezone
 from email.utils import parsedate_to_datetime
+from types import NoneType
 from typing import Any
 from urllib.parse import quote
 
@@ -41,6 +43,9 @@ OCTET_STREAM = "application/octet-stream"
 META = "dunlin-meta-"
 STORED_HEADERS = ("cache-control", "content-disposition", "content-encoding", "content-language")
 
+MIN_DURATION_SECONDS = 0.001
+"""The shortest duration that the server accepts."""
+
 
 # Requests
 
@@ -58,8 +63,12 @@ def seconds_of(duration: Ttl) -> float:
 
 
 def milliseconds(duration: Ttl) -> str:
-    """Formats a duration as a query parameter of at least 1 ms."""
-    return f"{max(1, round(seconds_of(duration) * 1000))}ms"
+    """Formats a duration in whole milliseconds. The server checks its range."""
+    microseconds = seconds_of(duration) * 1_000_000
+    if not -math.inf < microseconds < math.inf:
+        return str(microseconds)
+    # The float 1.001 is slightly less than 1001 ms.
+    return f"{round(microseconds) // 1000}ms"
 
 
 def bytes_field(name: str, key: str | bytes) -> dict[str, str]:
@@ -77,25 +86,31 @@ def body_of(value: Value) -> bytes:
 
 def put_attributes(put: Put) -> tuple[dict[str, str], dict[str, str]]:
     """Returns the headers and query parameters of a put. A `Sibling` value supplies the defaults."""
-    check_type("content_type", put.content_type or "", str, "str")
-    check_type("metadata", put.metadata or {}, Mapping, "a mapping")
-    check_type("headers", put.headers or {}, Mapping, "a mapping")
+    check_type("content_type", put.content_type, (str, NoneType), "str")
+    check_type("metadata", put.metadata, (Mapping, NoneType), "a mapping")
+    check_type("headers", put.headers, (Mapping, NoneType), "a mapping")
     attributes = put.value if isinstance(put.value, Sibling) else Sibling(b"", OCTET_STREAM)
     content_type = "text/plain; charset=utf-8" if isinstance(put.value, str) else attributes.content_type
-    headers = {"content-type": put.content_type or content_type, **conditions(put)}
+    headers = {"content-type": content_type if put.content_type is None else put.content_type, **conditions(put)}
     for name, text in (attributes.metadata if put.metadata is None else put.metadata).items():
         check_type("a metadata name", name, str, "str")
         check_type(f"metadata[{name!r}]", text, str, "str")
-        headers[META + name.lower()] = text
+        _add_header(headers, META + name, text)
     for name, text in (attributes.headers if put.headers is None else put.headers).items():
         if str(name).lower() not in STORED_HEADERS:
             raise ValueError(f"the header {name!r} cannot be stored; use metadata, or one of {STORED_HEADERS}")
         check_type(f"headers[{name!r}]", text, str, "str")
-        headers[name.lower()] = text
+        _add_header(headers, name, text)
     ttl = put.ttl
     if ttl is None and attributes.expires_at is not None:
         ttl = attributes.expires_at - datetime.now(timezone.utc)
     return headers, ttl_field(ttl)
+
+
+def _add_header(headers: dict[str, str], name: str, text: str) -> None:
+    if name.lower() in headers:
+        raise ValueError(f"{name} is repeated: the names of headers and metadata are not case-sensitive")
+    headers[name.lower()] = text
 
 
 def ttl_field(ttl: PutTtl | None) -> dict[str, str]:
@@ -148,11 +163,10 @@ def batch_item_of(operation: Operation) -> dict[str, Any]:
     if isinstance(operation, Get):
         return {"op": "get", **item}
     if isinstance(operation, Touch):
-        return {"op": "touch", **item, "ttl": milliseconds(operation.ttl)}
+        return {"op": "touch", **item, **ttl_field(operation.ttl)}
     if isinstance(operation, Increment):
         check_type("by", operation.by, int, "int")
-        item |= {} if operation.ttl is None else {"ttl": milliseconds(operation.ttl)}
-        return {"op": "increment", **item, "by": operation.by}
+        return {"op": "increment", **item, **ttl_field(operation.ttl), "by": operation.by}
     headers = conditions(operation)
     members = {"dunlin-context": "context", "if-match": "if_match", "if-none-match": "if_none_match"}
     item |= {members[name]: text for name, text in headers.items() if name in members}

@@ -14,7 +14,7 @@ from . import errors
 from ._delivery import Response, Steps
 from ._operations import READ_STATUSES, Operations
 from ._process import RANDOM
-from ._translation import milliseconds, path_of, seconds_of
+from ._translation import MIN_DURATION_SECONDS, milliseconds, path_of, seconds_of
 from .values import Compare, Delete, Get, Put, Ttl, key_text
 
 QUEUE_SUFFIX = b"#dunlin-queue"
@@ -220,7 +220,7 @@ class Waiter:
 
     def _poll(self, operations: Operations, key: bytes, tag: str | None) -> Steps[Response]:
         """Waits until `key` does not match `tag`, or the next renewal is due. Returns at once without a tag."""
-        wait = {"wait": milliseconds(max(0.0, self._poll_seconds() - operations.delay))}
+        wait = {"wait": milliseconds(max(MIN_DURATION_SECONDS, self._poll_seconds() - operations.delay))}
         headers = {} if tag is None else {"if-none-match": tag}
         # The request may take its usual timeout after the wait.
         rounds = 1 + math.ceil(RENEWAL_SECONDS / operations.options.timeout)

@@ -261,7 +261,7 @@ class Increment:
 
     key: str | bytes
     by: int = 1
-    ttl: Ttl | None = None
+    ttl: PutTtl | None = None
 
 
 @dataclass(frozen=True)
@@ -269,7 +269,7 @@ class Touch:
     """A change of the expiry in a batch. See `Client.touch` for the fields."""
 
     key: str | bytes
-    ttl: Ttl
+    ttl: Ttl | Literal["none"]
 
 
 Operation: TypeAlias = Get | Put | Patch | Delete | Increment | Touch
@@ -305,8 +305,8 @@ class TxnResult:
 
 
 def check_type(name: str, value: object, types: type | tuple[type, ...], expected: str) -> None:
-    """Raises a `TypeError` that names the argument, unless `value` has one of the `types`."""
-    if not isinstance(value, types):
+    """Raises a `TypeError` that names the argument, unless `value` has one of the `types`. A bool is not a number."""
+    if not isinstance(value, types) or (isinstance(value, bool) and types is not bool):
         raise TypeError(f"{name} has the type {type(value).__name__}, but must be {expected}")
 
 
