@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from dev_cluster import Cluster
+from dev_cluster import Cluster, wait_until
 from django.core.exceptions import ImproperlyConfigured
 
 from dunlin import Client
@@ -125,3 +125,11 @@ else:
     assert Session(session.session_key)["user"] == "ada"
 """
     subprocess.run([sys.executable, "-c", settings + program], check=True)
+
+
+@pytest.mark.parametrize("timeout", [0.0001, 0.001])
+def test_timeout_that_passes_during_the_call_expires_the_value(cache: DunlinCache, timeout: float) -> None:
+    cache.set("touched", 1)
+    assert cache.touch("touched", timeout)
+    cache.set("set", 1, timeout)
+    wait_until(lambda: not cache.get_many(["touched", "set"]))

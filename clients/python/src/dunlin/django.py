@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import atexit
 import hashlib
+import logging
 import pickle
+from collections import UserDict
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import fields, replace
 from datetime import datetime, timedelta, timezone
-from typing import Any, cast
+from typing import Any, NoReturn, cast
 from urllib.parse import quote
 
 from asgiref.sync import sync_to_async
+from django.contrib.sessions.backends.cache import SessionStore
 from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
 from django.core.exceptions import ImproperlyConfigured
 
@@ -20,6 +23,7 @@ from . import errors
 from ._client import Client
 from ._connection import DEFAULT_URL
 from ._delivery import Options
+from ._translation import MIN_DURATION_SECONDS
 from .values import Compare, Condition, Delete, Entry, Get, Increment, Put, Sibling, Written
 
 __all__ = ["DunlinCache"]
@@ -40,12 +44,46 @@ _WRITTEN_BY_SET = {"operation": "set"}
 _SET_CONDITIONS = (Condition.ABSENT, Condition.PRESENT) * 4
 """The attempts of `set`. More than two are needed only if the key is deleted meanwhile."""
 
+_NO_ROOM = (errors.QuotaExceeded, errors.DiskFull, errors.ValueTooLarge)
+"""The refusals of a write that cause a miss instead of an exception."""
+
+_CACHED_DB_PREFIX = "django.contrib.sessions.cached_db"
+"""Starts the keys of sessions that are also in a database."""
+
+_logger = logging.getLogger(__name__)
+
 _clients: dict[str, Client] = {}
 """One client for each configuration. Django creates a backend for each thread, and under ASGI for each request."""
 
 
+class _UnreadSession(UserDict[str, Any]):
+    """The result of a failed read of a session. Any access to its data raises the error of the read.
+
+    Django's session engine treats an exception of `get` as a missing session, and deletes the user's cookie.
+    """
+
+    def __init__(self, key: str, error: errors.DunlinError) -> None:
+        self._key = key
+        self._error = error
+        self._is_reported = False
+
+    def check_write(self, key: Any) -> None:
+        """Raises the error before the session is replaced or deleted, unless the caller has already received it."""
+        if key == self._key and not self._is_reported:
+            self._report()
+
+    def _report(self, *_: object) -> NoReturn:
+        self._is_reported = True
+        raise self._error
+
+    data = cast(Any, property(_report))
+    __reduce_ex__ = _report
+
+
 class DunlinCache(BaseCache):
     """Stores a cache under a key prefix, which can be eventual or strong. Failed requests raise a `DunlinError`.
+
+    A write for which there is no room is logged and causes a miss, unless it stores a session.
 
     `LOCATION` has the URLs of the nodes. `OPTIONS` has `prefix`, arguments of `Client`, and fields of `Options`.
     """
@@ -58,10 +96,20 @@ class DunlinCache(BaseCache):
         self._prefix = f"{prefix}{quote(self.key_prefix, safe='')}:"
         self._repeats_writes = options.get("repeat_writes", False)
         self._db = _shared_client(location or DEFAULT_URL, options)
+        self._unread: _UnreadSession | None = None
 
     def get(self, key: Any, default: Any = None, version: int | None = None) -> Any:
         stored_key = self._stored_key(key, version)
-        entry = self._db.get(stored_key)
+        if _is_session(key):
+            self._unread = None
+            try:
+                # A fallback or a single replica may lack a session that exists.
+                entry = self._db.get(stored_key) or self._db.with_options(r="quorum", sloppy=False).get(stored_key)
+            except errors.DunlinError as error:
+                self._unread = _UnreadSession(key, error)
+                return self._unread
+        else:
+            entry = self._db.get(stored_key)
         if entry.truncated:
             # `_winner` cannot see large siblings. If they remained, `add` could not fill the key after this miss.
             self._delete(stored_key)
@@ -72,12 +120,12 @@ class DunlinCache(BaseCache):
         return bool(self._db.head(self._stored_key(key, version)))
 
     def set(self, key: Any, value: Any, timeout: float | None = DEFAULT_TIMEOUT, version: int | None = None) -> None:
-        stored_key = self._stored_key(key, version)
+        self._check_unread(key)
         seconds = self.get_backend_timeout(timeout)
         if seconds == 0:
-            self._delete(stored_key)
+            self.delete(key, version)
         else:
-            self._put(stored_key, _encode(value), seconds)
+            self._store(key, _encode(value), seconds, version)
 
     def add(self, key: Any, value: Any, timeout: float | None = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
         seconds = self.get_backend_timeout(timeout)
@@ -88,6 +136,9 @@ class DunlinCache(BaseCache):
             self._db.put(stored_key, _encode(value), ttl=seconds or "none", only_if=Condition.ABSENT)
         except errors.PreconditionFailed:
             return False
+        except _NO_ROOM as error:
+            _report_refusal(key, error)
+            return False
         return True
 
     def touch(self, key: Any, timeout: float | None = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
@@ -95,18 +146,25 @@ class DunlinCache(BaseCache):
         seconds = self.get_backend_timeout(timeout)
         if seconds == 0:
             return self._delete(stored_key)
+        expiry = None if seconds is None else datetime.now(timezone.utc) + timedelta(seconds=seconds)
 
         def with_new_expiry(siblings: Sequence[Sibling]) -> Sibling:
-            expiry = None if seconds is None else datetime.now(timezone.utc) + timedelta(seconds=seconds)
             return replace(_winner(siblings), expires_at=expiry, metadata={})
 
         try:
-            if seconds is not None:
-                with suppress(errors.NotStrong):
-                    self._db.touch(stored_key, seconds)
-                    return True
+            with suppress(errors.NotStrong):
+                self._db.touch(stored_key, seconds or "none")
+                return True
             self._db.update(stored_key, with_new_expiry)
         except (errors.NotFound, errors.ValueOmitted):
+            return False
+        except errors.ParameterInvalid:
+            if expiry is None or (expiry - datetime.now(timezone.utc)).total_seconds() >= MIN_DURATION_SECONDS:
+                raise
+            # The timeout has passed during the update.
+            return self._delete(stored_key)
+        except _NO_ROOM as error:
+            self._evict(key, version, error)
             return False
         return True
 
@@ -119,8 +177,12 @@ class DunlinCache(BaseCache):
             return self._increment_by_update(stored_key, delta)
         except errors.NotFound:
             raise ValueError(f"Key '{key}' not found") from None
+        except _NO_ROOM as error:
+            self._evict(key, version, error)
+            raise ValueError(f"Key '{key}' not found") from error
 
     def delete(self, key: Any, version: int | None = None) -> bool:
+        self._check_unread(key)
         return self._delete(self._stored_key(key, version))
 
     # If an operation of a batch fails, these methods repeat it alone, which tries other nodes or raises the error.
@@ -142,21 +204,21 @@ class DunlinCache(BaseCache):
         if seconds == 0:
             self.delete_many(data, version)
             return []
+        pending = {key: _encode(value) for key, value in data.items()}
         puts = {}
-        for key, value in data.items():
-            body = _encode(value)
-            if len(body) > _MAX_BATCH_VALUE_BYTES:
-                self.set(key, value, timeout, version)
-            else:
+        for key, body in pending.items():
+            if len(body) <= _MAX_BATCH_VALUE_BYTES:
                 puts[key] = Put(self._stored_key(key, version), body, metadata=_WRITTEN_BY_SET, ttl=seconds or "none")
         for condition in (Condition.ABSENT, Condition.PRESENT):
             results = self._db.batch([replace(put, only_if=condition) for put in puts.values()])
             for key, result in zip(list(puts), results, strict=True):
                 if isinstance(result, Written):
-                    del puts[key]
-        for key in puts:
-            self.set(key, data[key], timeout, version)
-        return []
+                    del puts[key], pending[key]
+        refused = []
+        for key, body in pending.items():
+            if not self._store(key, body, seconds, version):
+                refused.append(key)
+        return refused
 
     def delete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
         deletes = {key: Delete(self._stored_key(key, version), only_if=Condition.PRESENT) for key in keys}
@@ -193,7 +255,7 @@ class DunlinCache(BaseCache):
             timeout = self.default_timeout
         if timeout is None or timeout > _MAX_TTL_SECONDS:
             return None
-        return max(0, timeout)
+        return 0 if timeout < MIN_DURATION_SECONDS else timeout
 
     def _stored_key(self, key: Any, version: int | None) -> str:
         # Without escaping, a proxy could normalize a key that contains a URL.
@@ -201,6 +263,25 @@ class DunlinCache(BaseCache):
         if len(self._prefix.encode()) + len(name) > _MAX_KEY_BYTES:
             name = "sha256=" + hashlib.sha256(name.encode()).hexdigest()
         return self._prefix + name
+
+    def _check_unread(self, key: Any) -> None:
+        # Django's `save` and `cycle_key` read a session, and then write it without an access to the data.
+        if self._unread is not None:
+            self._unread.check_write(key)
+
+    def _store(self, key: Any, body: bytes, seconds: float | None, version: int | None) -> bool:
+        """Replaces a value, and returns whether there was room for it."""
+        try:
+            self._put(self._stored_key(key, version), body, seconds)
+        except _NO_ROOM as error:
+            self._evict(key, version, error)
+            return False
+        return True
+
+    def _evict(self, key: Any, version: int | None, refusal: errors.DunlinError) -> None:
+        """Deletes a value that is outdated because its change was refused."""
+        _report_refusal(key, refusal)
+        self.delete(key, version)
 
     def _put(self, stored_key: str, body: bytes, seconds: float | None) -> None:
         # Only a conditional write is ordered with `add`, `incr` and `touch`. A plain one could leave their value as a
@@ -261,6 +342,20 @@ def _shared_client(urls: str | Sequence[str], options: dict[str, Any]) -> Client
         if _clients.setdefault(configuration, client) is client:
             atexit.register(client.close)
     return _clients[configuration]
+
+
+def _is_session(key: Any) -> bool:
+    """Returns whether the key has the only copy of a session."""
+    stores: list[type[SessionStore]] = [SessionStore, *SessionStore.__subclasses__()]
+    prefixes = tuple(store.cache_key_prefix for store in stores)
+    return isinstance(key, str) and key.startswith(prefixes) and not key.startswith(_CACHED_DB_PREFIX)
+
+
+def _report_refusal(key: Any, refusal: errors.DunlinError) -> None:
+    """Logs a refused write, or raises its error if the key is a session."""
+    if _is_session(key):
+        raise refusal
+    _logger.warning("a value was not cached: %s", refusal)
 
 
 def _winner(siblings: Sequence[Sibling]) -> Sibling:
