@@ -2,11 +2,12 @@
 
 use super::problem::ProblemDetails;
 use super::timestamp::Timestamp;
-use serde::de::{IgnoredAny, SeqAccess, Visitor};
+use serde::de::{Error, IgnoredAny, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
 use utoipa::ToSchema;
 
 /// Maximum number of operations in a batch. Larger batches do not improve throughput.
@@ -55,7 +56,7 @@ pub enum BatchOperation {
         #[serde(skip_serializing_if = "Option::is_none")]
         content_type: Option<String>,
         /// The time to live of the value.
-        #[serde(skip_serializing_if = "Option::is_none")]
+        #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
         ttl: Option<TimeToLive>,
         /// User metadata by name.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -64,13 +65,13 @@ pub enum BatchOperation {
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         headers: BTreeMap<String, String>,
         /// Context token from an earlier response.
-        #[serde(skip_serializing_if = "Option::is_none")]
+        #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
         context: Option<String>,
         /// As the `If-Match` header.
-        #[serde(skip_serializing_if = "Option::is_none")]
+        #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
         if_match: Option<String>,
         /// As the `If-None-Match` header.
-        #[serde(skip_serializing_if = "Option::is_none")]
+        #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
         if_none_match: Option<String>,
     },
     /// Adds to the decimal signed 64-bit value of a strong key or a counter, and returns the new `value`. An absent key
@@ -84,10 +85,10 @@ pub enum BatchOperation {
         #[serde(skip_serializing_if = "Option::is_none")]
         key_b64: Option<String>,
         /// The number to add. The default is 1.
-        #[serde(default, deserialize_with = "integer", skip_serializing_if = "Option::is_none")]
+        #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
         by: Option<i64>,
         /// The time to live if the key is created. An existing key keeps its expiry.
-        #[serde(skip_serializing_if = "Option::is_none")]
+        #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
         ttl: Option<TimeToLive>,
     },
     /// Changes only the expiry of a strong key, which keeps its revision.
@@ -122,13 +123,13 @@ pub enum BatchOperation {
         #[serde(skip_serializing_if = "Option::is_none")]
         content_type: Option<String>,
         /// The new time to live. By default, the value keeps its expiry.
-        #[serde(skip_serializing_if = "Option::is_none")]
+        #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
         ttl: Option<TimeToLive>,
         /// As the `If-Match` header.
-        #[serde(skip_serializing_if = "Option::is_none")]
+        #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
         if_match: Option<String>,
         /// As the `If-None-Match` header.
-        #[serde(skip_serializing_if = "Option::is_none")]
+        #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
         if_none_match: Option<String>,
     },
     /// Deletes a key.
@@ -141,13 +142,13 @@ pub enum BatchOperation {
         #[serde(skip_serializing_if = "Option::is_none")]
         key_b64: Option<String>,
         /// Context token from an earlier response.
-        #[serde(skip_serializing_if = "Option::is_none")]
+        #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
         context: Option<String>,
         /// As the `If-Match` header.
-        #[serde(skip_serializing_if = "Option::is_none")]
+        #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
         if_match: Option<String>,
         /// As the `If-None-Match` header.
-        #[serde(skip_serializing_if = "Option::is_none")]
+        #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
         if_none_match: Option<String>,
     },
 }
@@ -243,9 +244,12 @@ pub struct BatchResult {
     pub problem: Option<Box<ProblemDetails>>,
 }
 
-/// Refuses `null`, which is how JavaScript encodes `NaN`, so that it does not select the default.
-fn integer<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<i64>, D::Error> {
-    i64::deserialize(deserializer).map(Some)
+/// Refuses `null`, which is how JavaScript encodes `NaN` and a missing header, so that it does not select the default.
+pub(super) fn not_null<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Option<T>, D::Error> {
+    match Option::<T>::deserialize(deserializer)? {
+        None => Err(D::Error::custom("a field is null; give it a value, or omit it")),
+        given => Ok(given),
+    }
 }
 
 /// Keeps at most `MAX_BATCH_OPERATIONS + 1` operations: enough to detect an oversized batch without allocating all of it.
@@ -270,6 +274,13 @@ pub(super) fn bounded_operations<'de, D: Deserializer<'de>>(deserializer: D) -> 
         }
     }
     deserializer.deserialize_seq(Operations)
+}
+
+impl From<Duration> for TimeToLive {
+    /// Rounds down to whole milliseconds, so the server refuses less than one.
+    fn from(duration: Duration) -> TimeToLive {
+        format!("{}ms", duration.as_millis()).into()
+    }
 }
 
 impl From<String> for TimeToLive {

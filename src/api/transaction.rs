@@ -1,6 +1,6 @@
 //! The requests and responses of `/txn` and `/transactions`.
 
-use super::batch::{BatchOperation, BatchResult, TimeToLive, bounded_operations};
+use super::batch::{BatchOperation, BatchResult, TimeToLive, bounded_operations, not_null};
 use super::timestamp::Timestamp;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -58,13 +58,13 @@ pub struct TxnResults {
 #[serde(deny_unknown_fields)]
 pub struct BeginRequest {
     /// How long the transaction survives without a request.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     pub ttl: Option<TimeToLive>,
     /// A key prefix that is read-only for all other clients until the transaction ends.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     pub exclusive: Option<String>,
     /// Replaces `exclusive` with base64, for bytes that are not UTF-8.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     pub exclusive_b64: Option<String>,
     /// Makes other writers of the exclusive prefix wait instead of failing. One that has waited for half of its timeout
     /// aborts the transaction.

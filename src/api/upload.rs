@@ -1,6 +1,6 @@
 //! The requests and responses of `/uploads`.
 
-use super::batch::TimeToLive;
+use super::batch::{TimeToLive, not_null};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
@@ -19,7 +19,7 @@ pub struct UploadRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub content_type: Option<String>,
     /// The time to live of the value.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     pub ttl: Option<TimeToLive>,
     /// User metadata by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

@@ -16,6 +16,7 @@ use utoipa::ToSchema;
 
 /// The body of a compatibility request. Each route uses some of the fields.
 #[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
 pub(super) struct CompatRequest {
     #[schema(required, value_type = String)]
     key: Option<String>,

@@ -167,9 +167,10 @@ mod tests {
 
     #[test]
     fn repeated_metadata_header_is_joined() {
-        let pairs = [("dunlin-meta-b", "1"), ("dunlin-meta-a", "2"), ("dunlin-meta-b", "3"), ("dunlin-meta-", "4")];
+        let pairs = [("dunlin-meta-b", "1"), ("dunlin-meta-a", "2"), ("dunlin-meta-b", "3")];
         let expected = [("a", "2"), ("b", "1, 3")].map(|(name, value)| (name.to_owned(), value.to_owned()));
         assert_eq!(attributes(&headers(&pairs), None).ok(), ValueAttributes::new(None, expected.into(), None).ok());
+        assert!(attributes(&headers(&[("dunlin-meta-", "4")]), None).is_err());
     }
 
     #[test]

@@ -67,11 +67,16 @@ impl ListQuery {
         parsed.finish(&cursor)
     }
 
-    /// Parses the body of `POST /query`. Its fields override the `options` of the query string.
+    /// Parses the body of `POST /query`. Its fields must not contradict the `options` of the query string.
     pub(super) fn from_json(body: &[u8], options: RequestOptions) -> Result<ListQuery, Problem> {
         let text: JsonText = std::str::from_utf8(body).map_err(malformed)?.parse().map_err(malformed)?;
         let mut fields = text.members().ok_or_else(|| malformed("expected a JSON object"))?;
-        fields.retain(|name, value| value.as_str() != "null" || !JSON_FIELDS.contains(&name.as_str()));
+        if let Some(name) = text.repeated_name() {
+            return Err(invalid_at(&name, "is repeated"));
+        }
+        // A search for the value `null` must not match all keys.
+        fields
+            .retain(|name, value| value.as_str() != "null" || name == "value" || !JSON_FIELDS.contains(&name.as_str()));
         if let Some(name) =
             fields.keys().filter_map(|name| name.strip_suffix("_b64")).find(|name| fields.contains_key(*name))
         {
@@ -90,6 +95,10 @@ impl ListQuery {
             let bytes = parameter_bytes(&name, value)?;
             parsed.set(name.trim_end_matches("_b64"), bytes, &mut cursor)?;
         }
+        let merged = parsed.request.options;
+        check_unchanged("r", options.r, merged.r)?;
+        check_unchanged("sloppy", options.sloppiness, merged.sloppiness)?;
+        check_unchanged("timeout", options.timeout_ms, merged.timeout_ms)?;
         parsed.finish(&cursor)
     }
 
@@ -147,6 +156,13 @@ impl ListQuery {
         request.resume = resume;
         Ok(self)
     }
+}
+
+fn check_unchanged<T: Copy + PartialEq>(name: &str, in_url: Option<T>, merged: Option<T>) -> Result<(), Problem> {
+    if in_url.is_some() && in_url != merged {
+        return Err(invalid_at(name, "has different values in the URL and in the body; omit one of them"));
+    }
+    Ok(())
 }
 
 fn malformed(reason: impl std::fmt::Display) -> Problem {

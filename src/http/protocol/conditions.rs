@@ -50,6 +50,9 @@ impl Conditions {
         let Some(mut members) = condition.members() else {
             return Err(invalid_at(field_path, r#"must be an object, such as {"field": "/age", "ge": 18}"#));
         };
+        if let Some(name) = condition.repeated_name() {
+            return Err(invalid_at(&format!("{field_path}.{name}"), "is repeated; use a separate condition for each"));
+        }
         let invalid_field = |reason: String| invalid_at(&format!("{field_path}.field"), reason);
         let field = match members.remove("field").map(|field| field.string()) {
             None => None,
@@ -77,6 +80,10 @@ impl Conditions {
             if operand.depth() > MAX_OPERAND_DEPTH {
                 let reason = format!("the operand has more than {MAX_OPERAND_DEPTH} levels of arrays and objects");
                 return Err(invalid_at(&field_path, reason).limit(MAX_OPERAND_DEPTH));
+            }
+            if field.is_none() && operator != Operator::Exists && !operand.as_str().starts_with('"') {
+                let reason = r#"must be a string without a field; add "field": "" to compare the whole value as JSON"#;
+                return Err(invalid_at(&field_path, reason));
             }
             self.parsed.push(ValueCondition { field: field.clone().map(Pointer::for_condition), operator, operand });
             self.field_paths.push(field_path);

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 use serde_json::Value;
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
@@ -41,6 +41,20 @@ impl JsonText {
             members.insert(replace_surrogates(&unescape(tokens.token())).into_owned(), JsonText(tokens.value().into()));
         }
         Some(members)
+    }
+
+    /// Returns the first name that two members of this object have. Nested objects are not examined.
+    pub fn repeated_name(&self) -> Option<String> {
+        let mut tokens = Tokens(self.0.strip_prefix('{')?);
+        let mut names = BTreeSet::new();
+        while tokens.has_item() {
+            let name = replace_surrogates(&unescape(tokens.token())).into_owned();
+            if let Some(repeated) = names.replace(name) {
+                return Some(repeated);
+            }
+            tokens.value();
+        }
+        None
     }
 
     /// Returns the number of nested levels of arrays and objects.

@@ -57,8 +57,8 @@ pub enum AttributeError {
     /// The content type is too long or has a forbidden character.
     #[error("must be printable ASCII of at most {MAX_CONTENT_TYPE_BYTES} bytes")]
     ContentType,
-    /// A metadata name is not a token as defined by RFC 9110, section 5.6.2.
-    #[error("has a name that is not a valid header name")]
+    /// A metadata name is not a token as defined by RFC 9110, section 5.6.2, or differs from another only in case.
+    #[error("has a name that is not a valid header name, or is repeated in another case")]
     MetadataName,
     /// A metadata value has a forbidden character.
     #[error("has a value that is not printable ASCII")]
@@ -86,7 +86,7 @@ impl Ttl {
 }
 
 impl ValueAttributes {
-    /// Validates the attributes. Metadata names are converted to lower case, and entries with an empty name are dropped.
+    /// Validates the attributes. Metadata names are converted to lower case.
     /// Without `ttl` the default of the namespace applies.
     pub fn new(
         content_type: Option<&str>,
@@ -205,8 +205,10 @@ pub fn stored_header<'a>(content: &'a Content, name: &str) -> Option<&'a str> {
 fn normalize_metadata(metadata: BTreeMap<String, String>) -> Result<Vec<(String, String)>, AttributeError> {
     let mut normalized = BTreeMap::new();
     let mut bytes = 0;
-    for (mut name, value) in metadata.into_iter().filter(|(name, _)| !name.is_empty()) {
-        if !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte)) {
+    for (mut name, value) in metadata {
+        if name.is_empty()
+            || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte))
+        {
             return Err(AttributeError::MetadataName);
         }
         if !is_printable(&value) {
@@ -217,7 +219,9 @@ fn normalize_metadata(metadata: BTreeMap<String, String>) -> Result<Vec<(String,
             return Err(AttributeError::MetadataTooLarge);
         }
         name.make_ascii_lowercase();
-        normalized.insert(name, value);
+        if normalized.insert(name, value).is_some() {
+            return Err(AttributeError::MetadataName);
+        }
     }
     Ok(normalized.into_iter().collect())
 }
