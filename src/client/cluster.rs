@@ -13,7 +13,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use dunlin_api::{
     BatchOperation, BatchResult, BatchResults, Item, MAX_BATCH_OPERATIONS, Page, Role, SIBLINGS_JSON, ScopedToken,
-    ScopedTokenRequest, Siblings, Txn, TxnResults,
+    ScopedTokenRequest, Siblings, TimeToLive, Txn, TxnResults,
 };
 use dunlin_model::base::ClusterId;
 use hyper::header::ACCEPT;
@@ -188,9 +188,7 @@ impl Cluster {
         mut progress: impl FnMut(u64),
     ) -> Result<u64, RequestError> {
         if prefix.is_empty() {
-            let code = "parameter_invalid".into();
-            let detail = "an empty prefix would delete all keys".into();
-            return Err(RequestError::Refused(Problem { status: StatusCode::BAD_REQUEST, code, detail }));
+            return Err(RequestError::invalid_argument("an empty prefix would delete all keys"));
         }
         let add = |request: Request, (name, value): &(&str, &str)| request.query(name, value);
         let batch = parameters.iter().fold(Request::raw(Method::POST, "/batch"), add);
@@ -259,7 +257,7 @@ impl Cluster {
     /// `not_incrementable` if the value or the sum is not a signed 64-bit integer. If concurrent increments have left
     /// that range, one that does not bring the sum back into it can be applied but reported as an unknown outcome.
     pub async fn increment(&self, key: &[u8], by: i64, ttl: Option<Duration>) -> Result<i64, RequestError> {
-        self.increment_with(key, by, ttl, &[]).await
+        self.increment_with(key, by, ttl.map(TimeToLive::from), &[]).await
     }
 
     /// Like [`Cluster::increment`], with any of the query parameters `r`, `w`, `sloppy` and `timeout`. A strong key
@@ -268,7 +266,7 @@ impl Cluster {
         &self,
         key: &[u8],
         by: i64,
-        ttl: Option<Duration>,
+        ttl: Option<TimeToLive>,
         parameters: &[(&str, &str)],
     ) -> Result<i64, RequestError> {
         let txn = Txn { then: vec![increment(key, by, ttl)], ..Txn::default() };
@@ -281,8 +279,8 @@ impl Cluster {
     }
 
     /// Makes a strong key expire `ttl` from now, and keeps its value and revision. Fails with the code `not_found` if the
-    /// key has no value.
-    pub async fn touch(&self, key: &[u8], ttl: Duration) -> Result<(), RequestError> {
+    /// key has no value. `ttl` is a [`Duration`], or a `String` such as `10m` or `none`.
+    pub async fn touch(&self, key: &[u8], ttl: impl Into<TimeToLive>) -> Result<(), RequestError> {
         self.apply(touch(key, ttl)).await.map(drop)
     }
 

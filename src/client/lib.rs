@@ -32,7 +32,7 @@ pub use connection::{
     Client, ClientError, FetchError, IDLE_TIMEOUT, MAX_IDLE_PER_NODE, MAX_RESPONSE_BYTES, RESPONSE_TIMEOUT,
     ResponseBody,
 };
-pub use dunlin_api::{Role, ScopedToken};
+pub use dunlin_api::{Role, ScopedToken, TimeToLive};
 pub use dunlin_model::base::ClusterId;
 pub use dunlin_model::filter::{JsonText, Operator};
 pub use hyper::header::HeaderName;

@@ -47,7 +47,7 @@ pub(super) fn put(key: &[u8], value: &str, ttl: Duration) -> BatchOperation {
         value: Some(value.into()),
         value_b64: None,
         content_type: None,
-        ttl: Some(time_to_live(ttl)),
+        ttl: Some(ttl.into()),
         metadata: BTreeMap::new(),
         headers: BTreeMap::new(),
         context: None,
@@ -67,16 +67,12 @@ pub(super) fn delete_if_present(item: &Item) -> BatchOperation {
     BatchOperation::Delete { key, key_b64, context: None, if_match: Some("*".into()), if_none_match: None }
 }
 
-pub(super) fn increment(key: &[u8], by: i64, ttl: Option<Duration>) -> BatchOperation {
-    BatchOperation::Increment { key: None, key_b64: base64(key), by: Some(by), ttl: ttl.map(time_to_live) }
+pub(super) fn increment(key: &[u8], by: i64, ttl: Option<TimeToLive>) -> BatchOperation {
+    BatchOperation::Increment { key: None, key_b64: base64(key), by: Some(by), ttl }
 }
 
-pub(super) fn touch(key: &[u8], ttl: Duration) -> BatchOperation {
-    BatchOperation::Touch { key: None, key_b64: base64(key), ttl: time_to_live(ttl) }
-}
-
-pub(super) fn time_to_live(ttl: Duration) -> TimeToLive {
-    format!("{}ms", ttl.as_millis()).into()
+pub(super) fn touch(key: &[u8], ttl: impl Into<TimeToLive>) -> BatchOperation {
+    BatchOperation::Touch { key: None, key_b64: base64(key), ttl: ttl.into() }
 }
 
 pub(super) fn base64(key: &[u8]) -> Option<String> {

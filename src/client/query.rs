@@ -210,13 +210,14 @@ impl Query {
         if cursor.is_empty() {
             return self;
         }
-        // The cursor contains the bounds.
-        Query { start: Vec::new(), end: Vec::new(), cursor: Some(cursor.into()), ..self }
+        Query { cursor: Some(cursor.into()), ..self }
     }
 
     /// Returns the request for the first page.
     pub fn request(&self) -> Request {
-        if self.value.is_none() && self.conditions.is_empty() && self.order_by.is_none() {
+        // A cursor and bounds together could exceed a proxy's limit for URLs.
+        let fits_url = self.cursor.is_none() || (self.start.is_empty() && self.end.is_empty());
+        if fits_url && self.value.is_none() && self.conditions.is_empty() && self.order_by.is_none() {
             return self.listing_request().routed_by(&self.prefix);
         }
         let base64 = |bytes: &[u8]| if bytes.is_empty() { None } else { Some(STANDARD.encode(bytes)) };
@@ -294,7 +295,10 @@ impl Query {
         let count = page.count.map_or(items.len(), |count| count as usize);
         let limit = self.limit.map(|limit| limit.saturating_sub(count));
         let next = match &page.next {
-            Some(cursor) if limit != Some(0) => Some(Query { limit, ..self.clone() }.resume(cursor)),
+            // The cursor contains the bounds.
+            Some(cursor) if limit != Some(0) => {
+                Some(Query { limit, start: Vec::new(), end: Vec::new(), ..self.clone() }.resume(cursor))
+            }
             _ => None,
         };
         Ok(QueryPage { items, count, next, cursor: page.next, plan, skipped: page.skipped.unwrap_or(0) })

@@ -31,6 +31,14 @@ pub struct Problem {
     pub detail: String,
 }
 
+impl RequestError {
+    /// Refuses an argument that the client itself uses.
+    pub(super) fn invalid_argument(detail: &str) -> RequestError {
+        let code = "parameter_invalid".into();
+        RequestError::Refused(Problem { status: StatusCode::BAD_REQUEST, code, detail: detail.into() })
+    }
+}
+
 impl Problem {
     /// Parses an error response. If the body has no `detail` field, the whole body is used instead.
     pub(super) fn parse(response: &Response) -> Problem {

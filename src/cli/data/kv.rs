@@ -74,8 +74,8 @@ pub struct PutArgs {
     /// The connection and the request options.
     #[command(flatten)]
     pub target: Target,
-    /// Value; omit it or pass - to read from standard input
-    #[arg(allow_hyphen_values = true)]
+    /// Value; omit it or pass - to read from standard input. Put -- before a value that looks like an option
+    #[arg(allow_negative_numbers = true)]
     pub value: Option<OsString>,
     /// Read the value from this file, which may have any size. Repeating an interrupted command resumes the upload
     #[arg(long, short, value_name = "FILE", conflicts_with = "value")]
@@ -104,8 +104,8 @@ pub(crate) struct PostArgs {
     prefix: OsString,
     #[command(flatten)]
     target: Target,
-    /// Value; omit it or pass - to read from standard input
-    #[arg(allow_hyphen_values = true)]
+    /// Value; omit it or pass - to read from standard input. Put -- before a value that looks like an option
+    #[arg(allow_negative_numbers = true)]
     value: Option<OsString>,
     /// Content type to store with the value
     #[arg(long)]
@@ -639,6 +639,8 @@ mod tests {
     fn value_may_start_with_a_hyphen() {
         let line = Line::<PutArgs>::parse_from(["put", "k", "-1", "--w", "all"]);
         assert_eq!((line.args.value, line.args.target.quorum.w.as_deref()), (Some("-1".into()), Some("all")));
+        assert!(Line::<PutArgs>::try_parse_from(["put", "k", "--if-absnet"]).is_err());
+        assert_eq!(Line::<PutArgs>::parse_from(["put", "k", "--", "--x"]).args.value, Some("--x".into()));
         assert!(Line::<GetArgs>::try_parse_from(["get"]).is_err());
         assert_eq!(
             Line::<DeleteArgs>::parse_from(["delete", "k", "--url", "http://a"]).args.target.connection.url(),

@@ -2,13 +2,13 @@
 
 use super::process_tree::ProcessTree;
 use super::supervisor::{forward_signals, monotonic_ms};
-use super::update::parse_ttl;
 use crate::process::block_on::{block_on, cannot_start};
 use crate::process::shutdown::Signals;
 use crate::remote::connection::ConnectionArgs;
 use anyhow::{Result, anyhow};
 use dunlin_client::Lock;
 use dunlin_host::platform::platform;
+use dunlin_host::settings::parse_duration;
 use rustix::process::{Pid, kill_process};
 use std::ffi::OsString;
 use std::io;
@@ -125,8 +125,10 @@ async fn send_deadlines(lock: &Lock, mut pipe: pipe::Sender) -> io::Result<()> {
 }
 
 fn ttl(text: &str) -> Result<Duration> {
-    parse_ttl(text)
+    text.parse()
+        .map(Duration::from_secs)
         .ok()
+        .or_else(|| parse_duration(text))
         .filter(|ttl| (MIN_TTL..=MAX_TTL).contains(ttl))
         .ok_or_else(|| anyhow!("expected a duration from 1s to 1d, such as 10s"))
 }

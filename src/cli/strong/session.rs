@@ -1,6 +1,5 @@
 //! Executes the commands of `dunlin shell`.
 
-use super::update::parse_ttl;
 use crate::data::find::QueryArgs;
 use crate::data::pages::{RangeArgs, ResultArgs};
 use crate::process::{escape, terminal};
@@ -8,7 +7,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Parser;
 use dunlin_client::{
-    Cluster, InvalidResponse, Query, ReadResult, Request, RequestError, Response, Transaction, TransactionOptions,
+    Cluster, InvalidResponse, Query, ReadResult, Request, RequestError, Response, TimeToLive, Transaction,
+    TransactionOptions,
 };
 use std::io::{self, IsTerminal};
 use std::time::Duration;
@@ -168,16 +168,16 @@ impl Session {
 
     async fn increment(&self, key: &str, by: &str, ttl: Option<&str>) -> Result<String, CommandError> {
         let by = by.parse().map_err(|_| CommandError::Usage("expected a signed 64-bit integer"))?;
-        let ttl = ttl.map(parse_ttl).transpose().map_err(CommandError::Usage)?;
+        let ttl = ttl.map(|text| TimeToLive::from(text.to_owned()));
         let sum = match &self.open {
-            Some((transaction, _)) => transaction.increment(key.as_bytes(), by, ttl).await?,
-            None => self.cluster.increment(key.as_bytes(), by, ttl).await?,
+            Some((transaction, _)) => transaction.increment_with(key.as_bytes(), by, ttl).await?,
+            None => self.cluster.increment_with(key.as_bytes(), by, ttl, &[]).await?,
         };
         Ok(format!("{sum}\n"))
     }
 
     async fn touch(&self, key: &str, ttl: &str) -> Result<String, CommandError> {
-        let ttl = parse_ttl(ttl).map_err(CommandError::Usage)?;
+        let ttl = ttl.to_owned();
         match &self.open {
             Some((transaction, _)) => transaction.touch(key.as_bytes(), ttl).await?,
             None => self.cluster.touch(key.as_bytes(), ttl).await?,

@@ -6,8 +6,7 @@ use crate::process::stdout::print;
 use crate::remote::connection::ConnectionArgs;
 use crate::remote::quorum::QuorumArgs;
 use anyhow::Result;
-use dunlin_client::RequestError;
-use dunlin_host::settings::parse_duration;
+use dunlin_client::{RequestError, TimeToLive};
 use dunlin_model::base::limits::MAX_TIMEOUT_MS;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
@@ -25,9 +24,9 @@ pub(crate) struct Increment {
     /// The number to add
     #[arg(long, default_value_t = 1, allow_negative_numbers = true, value_name = "N")]
     by: i64,
-    /// Time to live if the key is created, e.g. 10m; an existing key keeps its expiry
-    #[arg(long, value_parser = parse_ttl)]
-    ttl: Option<Duration>,
+    /// Time to live if the key is created, e.g. 10m or none; an existing key keeps its expiry
+    #[arg(long)]
+    ttl: Option<String>,
     #[command(flatten)]
     quorum: QuorumArgs,
     #[command(flatten)]
@@ -41,9 +40,9 @@ pub(crate) struct Increment {
 pub(crate) struct Touch {
     /// The key
     key: OsString,
-    /// Time to live from now, e.g. 10m, 1h or 7d
-    #[arg(long, value_parser = parse_ttl)]
-    ttl: Duration,
+    /// Time to live from now, e.g. 10m, 1h or 7d, or none to remove the expiry
+    #[arg(long)]
+    ttl: String,
     #[command(flatten)]
     connection: ConnectionArgs,
 }
@@ -59,7 +58,8 @@ impl Increment {
                 cluster = cluster.with_retry_policy(policy);
             }
             let parameters = Vec::from_iter(self.quorum.parameters());
-            let sum = cluster.increment_with(self.key.as_bytes(), self.by, self.ttl, &parameters).await?;
+            let ttl = self.ttl.map(TimeToLive::from);
+            let sum = cluster.increment_with(self.key.as_bytes(), self.by, ttl, &parameters).await?;
             print(&format!("{sum}\n"))
         })
     }
@@ -81,10 +81,4 @@ fn run(command: impl Future<Output = Result<()>>) -> ExitCode {
         Some(RequestError::Refused(problem)) if problem.code == "not_found" => ExitStatus::FAILED.into(),
         _ => ExitStatus::CLIENT_FAILED.into(),
     }
-}
-
-/// Parses a duration with a unit, or a number of seconds.
-pub(super) fn parse_ttl(text: &str) -> Result<Duration, &'static str> {
-    let ttl = text.parse().map(Duration::from_secs).ok().or_else(|| parse_duration(text));
-    ttl.ok_or("expected a duration, such as 10s")
 }

@@ -44,6 +44,9 @@ impl Lock {
         ttl: Duration,
         cancelled: impl Future<Output = E>,
     ) -> Result<Lock, E> {
+        if ttl < Duration::from_millis(1) {
+            return Err(RequestError::invalid_argument("the ttl of a lock must be at least 1 ms").into());
+        }
         // All requests of a lock are safe to repeat.
         let cluster = cluster.with_retry_policy(RetryPolicy { in_doubt: InDoubt::Retry, ..cluster.retry_policy() });
         let lease = Lease::new(cluster.clone(), key, ttl);

@@ -1,11 +1,11 @@
 //! Interactive transactions on strong keys.
 
 use super::marker::CommitMarker;
-use crate::operation::{self, base64, only_result, time_to_live};
+use crate::operation::{self, base64, only_result};
 use crate::{Cluster, Found, InDoubt, Problem, Query, ReadResult, Request, RequestError, Response, RetryPolicy};
 use bytes::Bytes;
 use dunlin_api::{
-    BatchOperation, BatchResult, BatchResults, BeginRequest, Begun, Depth, PrefetchKey, bytes_of, header,
+    BatchOperation, BatchResult, BatchResults, BeginRequest, Begun, Depth, PrefetchKey, TimeToLive, bytes_of, header,
 };
 use dunlin_model::base::limits::MAX_TRANSACTION_KEYS;
 use hyper::{Method, StatusCode};
@@ -110,7 +110,7 @@ impl Transaction {
     ) -> Result<Transaction, RequestError> {
         let policy = RetryPolicy { in_doubt: InDoubt::Report, ..cluster.retry_policy() };
         let settings = BeginRequest {
-            ttl: options.ttl.map(time_to_live),
+            ttl: options.ttl.map(TimeToLive::from),
             exclusive_b64: options.exclusive.as_deref().and_then(base64),
             prefetch: reads.lock().iter().map(|key| PrefetchKey { key: None, key_b64: base64(key) }).collect(),
             ..BeginRequest::default()
@@ -204,11 +204,16 @@ impl Transaction {
 
     /// Like [`Cluster::increment`], at the commit. It counts as a read of the key.
     pub async fn increment(&self, key: &[u8], by: i64, ttl: Option<Duration>) -> Result<i64, RequestError> {
+        self.increment_with(key, by, ttl.map(TimeToLive::from)).await
+    }
+
+    /// Like [`Transaction::increment`], with any time to live of the HTTP API, such as `none`.
+    pub async fn increment_with(&self, key: &[u8], by: i64, ttl: Option<TimeToLive>) -> Result<i64, RequestError> {
         operation::sum(self.apply(operation::increment(key, by, ttl)).await?)
     }
 
     /// Like [`Cluster::touch`], at the commit. It counts as a read of the key.
-    pub async fn touch(&self, key: &[u8], ttl: Duration) -> Result<(), RequestError> {
+    pub async fn touch(&self, key: &[u8], ttl: impl Into<TimeToLive>) -> Result<(), RequestError> {
         self.apply(operation::touch(key, ttl)).await.map(drop)
     }
 
