@@ -8,6 +8,7 @@ mod compat;
 mod concurrency;
 mod configs;
 mod deployment;
+mod edge_values;
 mod environment;
 mod find;
 mod guides;
