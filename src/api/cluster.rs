@@ -1,6 +1,6 @@
 //! Responses of the health and cluster endpoints.
 
-use super::role::Grant;
+use super::role::{Grant, KeyGrant};
 use super::status::{PartitionStatus, PreferredNode};
 use crate::status::Unavailable;
 use crate::timestamp::Timestamp;
@@ -31,8 +31,11 @@ pub struct Ready {
 pub struct CallerInfo {
     /// `user NAME`, `token ID` or `anonymous`.
     pub name: String,
-    /// The permissions.
+    /// The permissions for prefixes.
     pub grants: Vec<Grant>,
+    /// The permission of a scoped token for one key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key_grant: Option<KeyGrant>,
 }
 
 /// The assignment of partitions to nodes.

@@ -40,16 +40,32 @@ pub struct Grant {
     pub prefix: KeyPrefix,
 }
 
+/// A role for exactly one key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct KeyGrant {
+    /// The granted role.
+    pub role: Role,
+    /// The percent-encoded key.
+    pub key: String,
+}
+
 /// The permissions and the lifetime of a new scoped token.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ScopedTokenRequest {
-    /// The prefixes of the keys, without percent-encoding. Either this or `prefix_b64` is required.
+    /// The prefixes of the keys, without percent-encoding. Exactly one of `prefix`, `prefix_b64`, `key` and `key_b64`
+    /// is required.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub prefix: Option<Prefixes>,
     /// The prefixes in base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub prefix_b64: Option<Prefixes>,
+    /// The only key of the token, without percent-encoding. Longer keys that start with it are not included.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// The only key in base64.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key_b64: Option<String>,
     /// `read` or `write`.
     pub role: Role,
     /// The lifetime, at most 30 days.
@@ -96,9 +112,16 @@ impl ScopedTokenRequest {
         ScopedTokenRequest {
             prefix: None,
             prefix_b64: Some(encoded),
+            key: None,
+            key_b64: None,
             role,
             ttl: format!("{}ms", ttl.as_millis()).into(),
         }
+    }
+
+    /// Creates the request for exactly one key.
+    pub fn for_key(key: &[u8], role: Role, ttl: Duration) -> ScopedTokenRequest {
+        ScopedTokenRequest { prefix_b64: None, key_b64: Some(STANDARD.encode(key)), ..Self::new(&[], role, ttl) }
     }
 }
 

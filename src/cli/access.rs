@@ -20,6 +20,8 @@ use dunlin_runtime::auth::BearerToken;
 use dunlin_store::Compression;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
 /// Manage per-prefix settings (consistency, type, partition keys, TTL, quorums, conflicts, compression, indexes, quota)
@@ -217,6 +219,9 @@ pub(super) struct CreateScopedToken {
     /// Role to grant: read or write, with a percent-encoded key prefix, e.g. write:cart/ada/. Repeatable with the same role
     #[arg(long = "role", required = true, value_name = "ROLE[:PREFIX]")]
     roles: Vec<Grant>,
+    /// Grant the role for exactly this key, taken literally, instead of a prefix
+    #[arg(long)]
+    key: Option<OsString>,
     /// Lifetime of the token, at most 30d
     #[arg(long, alias = "ttl", value_parser = duration, default_value = "1h")]
     expires: Duration,
@@ -368,13 +373,20 @@ impl TokenCommand {
                 let token: NewToken = admin.parse("/admin/tokens", &response)?;
                 admin.show(&token, &format!("{}\n", token.token))
             }
-            Self::Scoped(CreateScopedToken { roles, expires, admin }) => {
+            Self::Scoped(CreateScopedToken { roles, key, expires, admin }) => {
                 let role = match roles.as_slice() {
                     [first, others @ ..] if others.iter().all(|other| other.role == first.role) => first.role,
                     _ => return Err(usage("a scoped token has the same role for all its prefixes".to_owned())),
                 };
                 let prefixes: Vec<&[u8]> = roles.iter().map(|grant| grant.prefix.as_bytes()).collect();
-                let body = json!(ScopedTokenRequest::new(&prefixes, role, expires)).to_string();
+                let request = match key {
+                    None => ScopedTokenRequest::new(&prefixes, role, expires),
+                    Some(_) if prefixes.iter().any(|prefix| !prefix.is_empty()) => {
+                        return Err(usage("--key needs a role without a prefix, such as --role read".to_owned()));
+                    }
+                    Some(key) => ScopedTokenRequest::for_key(key.as_bytes(), role, expires),
+                };
+                let body = json!(request).to_string();
                 let token: ScopedToken = admin.request(Method::POST, "/auth/scoped-tokens", Some(body))?;
                 admin.show(&token, &format!("{}\n", token.token))
             }

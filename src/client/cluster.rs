@@ -292,10 +292,23 @@ impl Cluster {
         role: Role,
         ttl: Duration,
     ) -> Result<ScopedToken, RequestError> {
-        let body = ScopedTokenRequest::new(prefixes, role, ttl);
+        self.request_scoped_token(&ScopedTokenRequest::new(prefixes, role, ttl)).await
+    }
+
+    /// Like [`Self::create_scoped_token`], for exactly one key.
+    pub async fn create_scoped_token_for_key(
+        &self,
+        key: &[u8],
+        role: Role,
+        ttl: Duration,
+    ) -> Result<ScopedToken, RequestError> {
+        self.request_scoped_token(&ScopedTokenRequest::for_key(key, role, ttl)).await
+    }
+
+    async fn request_scoped_token(&self, body: &ScopedTokenRequest) -> Result<ScopedToken, RequestError> {
         // The request stores nothing, so it is safe to repeat.
         let cluster = self.with_retry_policy(RetryPolicy { in_doubt: InDoubt::Retry, ..self.retry_policy() });
-        Ok(cluster.send(Request::raw(Method::POST, "/auth/scoped-tokens").json(&body)).await?.parse()?)
+        Ok(cluster.send(Request::raw(Method::POST, "/auth/scoped-tokens").json(body)).await?.parse()?)
     }
 
     pub(super) async fn apply(&self, operation: BatchOperation) -> Result<BatchResult, RequestError> {

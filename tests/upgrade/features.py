@@ -91,6 +91,12 @@ def scoped_tokens(cluster: Cluster) -> None:
     assert cluster.request("GET", "/kv/other", headers=headers).status_code == 403
 
 
+def token_for_one_key(cluster: Cluster) -> None:
+    headers = bearer(cluster.run(NEW, "token scoped --role write --key invoice/1"))
+    send(cluster, "PUT", "/kv/invoice/1", content="2", headers=headers)
+    assert cluster.request("GET", "/kv/invoice/10", headers=headers).status_code == 403
+
+
 def disable_authentication(cluster: Cluster) -> None:
     cluster.run(NEW, "auth disable")
     for url in cluster.urls:
@@ -98,7 +104,7 @@ def disable_authentication(cluster: Cluster) -> None:
 
 
 # These are refused until the cluster has the newest version.
-NEW_FEATURES = [partition_keys, counters, removed_schema]
+NEW_FEATURES = [partition_keys, counters, removed_schema, token_for_one_key]
 
 # These work between nodes of both binaries.
 SHARED_FEATURES = [

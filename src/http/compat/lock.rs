@@ -108,7 +108,7 @@ async fn change(request: &ApiRequest, action: Action) -> Result<Response, Proble
 
 fn strong_key(request: &ApiRequest) -> Result<Key, Problem> {
     let key = Input::from_query(request, &LOCK)?.key()?;
-    request.caller.authorize(LOCK.role, key.as_bytes())?;
+    request.caller.authorize_key(LOCK.role, &key)?;
     if request.state.service.core().consistency().of(key.as_bytes()) != Consistency::Strong {
         return Err(Problem::new(Code::NotStrong, "a lock needs a key in a strong namespace"));
     }

@@ -219,7 +219,7 @@ async fn patch_value(
 ) -> Result<Response, Problem> {
     let KeyQuery { options, ttl, .. } = KeyQuery::parse(&PATCH, head.uri.query())?;
     // A caller without access must not use the body budget.
-    caller.authorize(Role::Write, key.as_bytes())?;
+    caller.authorize_key(Role::Write, &key)?;
     let content_type = head.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let format = headers::patch_format(content_type.unwrap_or_default())?;
     let ttl = headers::ttl(&head.headers, ttl)?;

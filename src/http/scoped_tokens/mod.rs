@@ -8,10 +8,10 @@ use crate::routing::{ApiRequest, BODY_ERRORS, Route};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use dunlin_api::{Code, Prefixes, Role, ScopedToken, ScopedTokenRequest, Timestamp};
+use dunlin_api::{Code, Prefixes, Role, ScopedToken, ScopedTokenRequest, Timestamp, bytes_of};
 use dunlin_core::replication::MAX_WATCHED_PREFIXES;
-use dunlin_model::base::WallTime;
 use dunlin_model::base::limits::MAX_KEY_BYTES;
+use dunlin_model::base::{ClusterVersion, WallTime};
 use dunlin_runtime::auth::Delegation;
 use hyper::StatusCode;
 use hyper::header::CACHE_CONTROL;
@@ -27,6 +27,8 @@ const MAX_PREFIXES_BYTES: usize = 2048;
 /// Large enough for prefixes of the maximum length with JSON escapes.
 const MAX_BODY_BYTES: usize = 16 << 10;
 
+const NEEDS_ONE_SCOPE: &str = "the body needs exactly one of prefix, prefix_b64, key and key_b64";
+
 pub(crate) fn routes() -> Vec<Route> {
     let endpoint = Endpoint { scope: Scope::PerKey, ..Endpoint::new("auth", Role::Read) };
     vec![Route::new(endpoint, routes!(create_scoped_token)).errors(&[BODY_ERRORS])]
@@ -34,7 +36,7 @@ pub(crate) fn routes() -> Vec<Route> {
 
 /// Create a scoped token
 ///
-/// The token has one role for its prefixes, which the caller must have too. It is signed and not stored, is valid on every
+/// The token has one role for its prefixes or its key, which the caller must have too. It is signed and not stored, is valid on every
 /// node that accepts the caller's credential, and ends with it. A scoped token cannot create another.
 #[utoipa::path(
     post, path = "/auth/scoped-tokens", tag = "access",
@@ -43,18 +45,39 @@ pub(crate) fn routes() -> Vec<Route> {
 )]
 async fn create_scoped_token(request: ApiRequest) -> Result<Response, Problem> {
     let body = request.read_body(MAX_BODY_BYTES).await?;
-    let ScopedTokenRequest { prefix, prefix_b64, role, ttl } =
+    let ScopedTokenRequest { prefix, prefix_b64, key, key_b64, role, ttl } =
         serde_json::from_slice(&body.value).map_err(|error| malformed(&error.to_string()))?;
-    let prefixes = parse_prefixes(prefix, prefix_b64)?;
+    let key = parse_key(key.as_deref(), key_b64.as_deref())?;
+    let prefixes = match key {
+        None => parse_prefixes(prefix, prefix_b64)?,
+        Some(_) if prefix.is_some() || prefix_b64.is_some() => return Err(malformed(NEEDS_ONE_SCOPE)),
+        Some(_) => Vec::new(),
+    };
     if !matches!(role, Role::Read | Role::Write) {
         return Err(Problem::invalid_parameter("role", "cannot be given to a scoped token", &["read", "write"]));
     }
     let service = &request.state.service;
+    if key.is_some() && ClusterVersion(service.core().status().cluster_version) < ClusterVersion::V4 {
+        let reason = "needs cluster version 4; upgrade all nodes, and run `dunlin cluster upgrade`";
+        return Err(Problem::invalid_parameter("key", reason, &["prefix"]));
+    }
     let expires_at = WallTime(service.now().0.saturating_add(kv::lifetime_ms(ttl, MAX_TTL_MS)?));
-    let token = service.create_scoped_token(&request.caller, Delegation { role, prefixes, expires_at })?;
+    let token = service.create_scoped_token(&request.caller, Delegation { role, prefixes, expires_at, key })?;
     let mut response = response::json(StatusCode::CREATED, &ScopedToken { token, expires_at: Timestamp(expires_at) });
     response::set(&mut response, CACHE_CONTROL, "no-store");
     Ok(response)
+}
+
+fn parse_key(text: Option<&str>, encoded: Option<&str>) -> Result<Option<Bytes>, Problem> {
+    let key = match (text, encoded) {
+        (None, None) => return Ok(None),
+        (Some(_), Some(_)) => return Err(malformed(NEEDS_ONE_SCOPE)),
+        _ => bytes_of(text, encoded).ok_or_else(|| malformed("key_b64 is not base64"))?,
+    };
+    if !(1..=MAX_KEY_BYTES).contains(&key.len()) {
+        return Err(Problem::invalid_parameter("key", "is empty or too long", &["1..1024 bytes"]));
+    }
+    Ok(Some(key.into()))
 }
 
 /// A token may have as many prefixes as a watch, because an `EventSource` has only one token.
@@ -65,7 +88,7 @@ fn parse_prefixes(text: Option<Prefixes>, encoded: Option<Prefixes>) -> Result<V
             let decoded = encoded.into_vec().into_iter().map(|prefix| STANDARD.decode(prefix).map(Bytes::from));
             decoded.collect::<Result<_, _>>().map_err(|error| malformed(&format!("prefix_b64: {error}")))?
         }
-        _ => return Err(malformed("the body needs either prefix or prefix_b64")),
+        _ => return Err(malformed(NEEDS_ONE_SCOPE)),
     };
     if prefixes.iter().any(|prefix| prefix.len() > MAX_KEY_BYTES) {
         return Err(Problem::invalid_parameter("prefix", "exceeds the maximum key length", &["0..1024 bytes"]));
@@ -80,5 +103,5 @@ fn parse_prefixes(text: Option<Prefixes>, encoded: Option<Prefixes>) -> Result<V
 
 fn malformed(reason: &str) -> Problem {
     Problem::new(Code::RequestMalformed, format!("invalid request for a scoped token: {reason}"))
-        .allowed(json!({"prefix": "or prefix_b64", "role": "read or write", "ttl": "1h"}))
+        .allowed(json!({"prefix": "or prefix_b64, key or key_b64", "role": "read or write", "ttl": "1h"}))
 }

@@ -220,8 +220,8 @@ impl Authenticator {
         // The caller is checked after the rules are loaded, so that an old password cannot get a token of the new one.
         let rules = self.rules.load();
         let current = self.resolve(caller.credential(), now);
-        for prefix in &delegation.prefixes {
-            current.authorize(delegation.role, prefix)?;
+        for prefix in delegation.scope() {
+            current.check_grants(delegation.role, prefix)?;
         }
         let credential_id = match caller.credential() {
             Credential::Scoped(_) | Credential::Unauthenticated => return Err(AccessDenied::CannotDelegate),
@@ -287,8 +287,11 @@ impl Authenticator {
     /// Fails if `caller` has lost any permission since it was authenticated.
     pub fn confirm(&self, caller: &Caller, now: WallTime) -> Result<(), AccessDenied> {
         let current = self.resolve(caller.credential(), now);
-        let mut checks =
-            caller.grants().into_iter().flatten().map(|grant| current.authorize(grant.role, grant.prefix.as_bytes()));
+        let mut checks = caller
+            .grants()
+            .into_iter()
+            .flatten()
+            .map(|grant| current.check_grants(grant.role, grant.prefix.as_bytes()));
         checks.find(|check| !matches!(check, Ok(()) | Err(AccessDenied::NotSynchronized))).unwrap_or(Ok(()))
     }
 
@@ -301,7 +304,7 @@ impl Authenticator {
     pub(crate) fn is_revoked(&self, owner: &UploadOwner, key: &Key, now: WallTime) -> bool {
         let credential = Credential::from_recorded(&owner.credential);
         self.version_of(&credential) >= owner.version
-            && self.resolve(&credential, now).authorize(Role::Write, key.as_bytes()).is_err()
+            && self.resolve(&credential, now).authorize_key(Role::Write, key).is_err()
     }
 
     fn version_of(&self, credential: &Credential) -> Option<PolicyVersion> {

@@ -2,7 +2,7 @@
 
 use super::credential::Credential;
 use dunlin_api::{Grant, Role};
-use dunlin_model::base::{Tenant, WallTime};
+use dunlin_model::base::{Key, Tenant, WallTime};
 use dunlin_model::policy::KeyPrefix;
 use std::sync::Arc;
 
@@ -84,9 +84,32 @@ impl Caller {
         Caller::Authenticated(Arc::new(Principal { grants, freshness, credential, name, tenant }))
     }
 
-    /// Checks that the caller has `role` for `key` and for all keys that start with it. Pass an empty key for an operation
+    /// Checks that the caller has `role` for all keys that start with `prefix`. Pass an empty prefix for an operation
     /// that does not concern particular keys.
-    pub fn authorize(&self, role: Role, key: &[u8]) -> Result<(), AccessDenied> {
+    pub fn authorize(&self, role: Role, prefix: &[u8]) -> Result<(), AccessDenied> {
+        self.check_grants(role, prefix)?;
+        if role != Role::Public && self.only_key().is_some() {
+            return Err(self.forbidden(role, " for a prefix, because the token is valid for only one key"));
+        }
+        Ok(())
+    }
+
+    /// Checks that the caller has `role` for one key.
+    pub fn authorize_key(&self, role: Role, key: &Key) -> Result<(), AccessDenied> {
+        if self.only_key().is_some_and(|only| only != key.as_bytes()) {
+            return Err(self.forbidden(role, " for this key, because the token is valid for only one other key"));
+        }
+        self.check_grants(role, key.as_bytes())
+    }
+
+    /// Returns the key to which a scoped token restricts the caller's grants, if it does.
+    pub fn only_key(&self) -> Option<&[u8]> {
+        let Credential::Scoped(claims) = self.credential() else { return None };
+        claims.key()
+    }
+
+    /// Checks that a grant covers `key`, regardless of [`Self::only_key`].
+    pub(super) fn check_grants(&self, role: Role, key: &[u8]) -> Result<(), AccessDenied> {
         let principal = match self {
             _ if role == Role::Public => return Ok(()),
             Caller::Unrestricted => return Ok(()),
@@ -107,7 +130,11 @@ impl Caller {
             Role::Read | Role::Write => " for this key or prefix",
             Role::Public | Role::Metrics | Role::Admin => "",
         };
-        Err(AccessDenied::Forbidden { caller: self.name().to_owned(), role, scope })
+        Err(self.forbidden(role, scope))
+    }
+
+    fn forbidden(&self, role: Role, scope: &'static str) -> AccessDenied {
+        AccessDenied::Forbidden { caller: self.name().to_owned(), role, scope }
     }
 
     /// Returns the freshness of the rules that authenticated the caller, or `None` if it is anonymous.
@@ -118,7 +145,7 @@ impl Caller {
         }
     }
 
-    /// Returns whether the caller has `role` for at least one prefix.
+    /// Returns whether the caller has `role` for at least one key.
     pub fn has_role(&self, role: Role) -> bool {
         match self {
             Caller::Authenticated(principal) => principal.grants.iter().any(|grant| grant.role >= role),
@@ -128,7 +155,8 @@ impl Caller {
         }
     }
 
-    /// Returns the caller's grants. Fails if it has no credentials and needs them, or if that is not known yet.
+    /// Returns the caller's grants, which [`Self::only_key`] restricts further. Fails if it has no credentials and needs
+    /// them, or if that is not known yet.
     pub fn grants(&self) -> Result<Vec<Grant>, AccessDenied> {
         match self {
             Caller::Authenticated(principal) => Ok(principal.grants.clone()),

@@ -1,4 +1,4 @@
-//! Scoped tokens: signed delegations of a role for some prefixes, which no node stores. See docs/internals/policies.md.
+//! Scoped tokens: signed delegations of a role for some prefixes or one key, which no node stores. See docs/internals/policies.md.
 
 use super::rules::{AUTHENTICATION_DISABLED, AccessRules, intersection, policy_of_token, policy_of_user};
 use base64::Engine;
@@ -22,6 +22,10 @@ pub struct Delegation {
     pub prefixes: Vec<Bytes>,
     /// The time from which the token is rejected.
     pub expires_at: WallTime,
+    /// The only key for which the token has the role. Needs cluster version 4. `prefixes` is then empty, so a binary
+    /// that does not know this field grants nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<Bytes>,
 }
 
 /// The contents of a scoped token. Its holder can read them.
@@ -43,6 +47,13 @@ struct Creator {
     grants: Vec<Grant>,
     /// Changes when the credential or the signing key is replaced, but not with the grants.
     digest: u64,
+}
+
+impl Delegation {
+    /// Returns the prefixes, or the key. The creator needs the role for each of them.
+    pub(super) fn scope(&self) -> impl Iterator<Item = &Bytes> {
+        self.prefixes.iter().chain(&self.key)
+    }
 }
 
 impl Claims {
@@ -83,7 +94,7 @@ impl Claims {
     }
 
     pub(super) fn name(&self) -> ScopedName {
-        let scope = self.delegation.prefixes.iter().fold(0, |seed, prefix| xxh3_64_with_seed(prefix, seed)) as u16;
+        let scope = self.delegation.scope().fold(0, |seed, prefix| xxh3_64_with_seed(prefix, seed)) as u16;
         ScopedName { creator: self.creator.clone(), scope, id: self.id }
     }
 
@@ -99,6 +110,10 @@ impl Claims {
         self.delegation.expires_at
     }
 
+    pub(super) fn key(&self) -> Option<&[u8]> {
+        self.delegation.key.as_deref()
+    }
+
     /// Returns whether the token was created while authentication was off.
     pub(super) fn is_anonymous(&self) -> bool {
         self.creator == Grantee::Anonymous
@@ -112,15 +127,20 @@ impl Claims {
     /// Returns the permissions that both the token and its creator have, or `None` if the token has ended.
     pub(super) fn grants(&self, rules: &AccessRules, now: WallTime) -> Option<Vec<Grant>> {
         let creator = Creator::find(rules, &self.creator, self.credential_id.as_deref(), now)?;
-        let Delegation { role, prefixes, expires_at } = &self.delegation;
+        let Delegation { role, expires_at, key, .. } = &self.delegation;
         if now >= *expires_at || creator.digest != self.creator_digest {
             return None;
         }
         // Even a leaked signing key must not give the admin role.
         let role = Role::Write.min(*role);
         let own: Vec<Grant> =
-            prefixes.iter().map(|prefix| Grant { role, prefix: KeyPrefix::new(prefix.to_vec()) }).collect();
-        Some(intersection(&own, &creator.grants))
+            self.delegation.scope().map(|prefix| Grant { role, prefix: KeyPrefix::new(prefix.to_vec()) }).collect();
+        let mut grants = intersection(&own, &creator.grants);
+        if let Some(key) = key {
+            // The creator may have been restricted to longer keys.
+            grants.retain(|grant| key.starts_with(grant.prefix.as_bytes()));
+        }
+        Some(grants)
     }
 }
 

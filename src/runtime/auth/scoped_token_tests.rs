@@ -1,7 +1,8 @@
 //! Tests of the permissions and the end of scoped tokens.
 
 use super::*;
-use dunlin_model::base::{NodeId, Tenant, WallTime};
+use dunlin_api::Role;
+use dunlin_model::base::{Key, NodeId, Tenant, WallTime};
 use dunlin_model::causal::TokenSecret;
 use dunlin_model::policy::{PeerRules, Policies, PolicyChange, PolicyEdit, Revocation};
 use serde_json::{Value, json};
@@ -52,7 +53,8 @@ impl Cluster {
     fn create(&self, credential: &str, grant: &str) -> Result<String, AccessDenied> {
         let creator = self.node().resolve(&Credential::from_recorded(credential), NOW);
         let dunlin_api::Grant { role, prefix } = grant.parse().unwrap();
-        let delegation = Delegation { role, prefixes: vec![prefix.as_bytes().to_vec().into()], expires_at: EXPIRY };
+        let delegation =
+            Delegation { role, prefixes: vec![prefix.as_bytes().to_vec().into()], expires_at: EXPIRY, key: None };
         self.node().sign_scoped_token(&secret(), &creator, delegation, NOW)
     }
 
@@ -144,8 +146,42 @@ fn rotation_and_each_revocation_of_a_node_end_all_tokens() {
 fn token_from_an_admin_token_is_valid_only_in_the_same_process() {
     let start = || Authenticator::new(&Policies::default(), AnonymousAccess::Denied, Some(BearerToken::generate()));
     let node = start();
-    let delegation = Delegation { role: dunlin_api::Role::Read, prefixes: vec!["a".into()], expires_at: EXPIRY };
+    let delegation = Delegation { role: Role::Read, prefixes: vec!["a".into()], expires_at: EXPIRY, key: None };
     let token = node.sign_scoped_token(&secret(), &node.resolve(&Credential::NodeAdmin, NOW), delegation, NOW).unwrap();
     let accepted = [node, start()].map(|node| node.authenticate_scoped_token([&secret()], &token, NOW).is_ok());
     assert_eq!(accepted, [true, false]);
+}
+
+fn delegation_of_key(key: &'static str) -> Delegation {
+    Delegation { role: Role::Write, prefixes: Vec::new(), expires_at: EXPIRY, key: Some(key.into()) }
+}
+
+#[test]
+fn token_for_a_key_covers_no_prefix_and_follows_the_grants_of_its_creator() {
+    let mut cluster = Cluster::with_credentials();
+    let creator = cluster.node().resolve(&Credential::from_recorded(PASSWORD), NOW);
+    let create = |key| cluster.node().sign_scoped_token(&secret(), &creator, delegation_of_key(key), NOW);
+    assert!(matches!(create("a"), Err(AccessDenied::Forbidden { .. })));
+    let holder = cluster.holder(&create("a/1").unwrap(), NOW).unwrap();
+    let recorded = Credential::from_recorded(&holder.credential().to_string());
+    for (role, prefix, can_read, can_write) in
+        [("admin", "", true, true), ("read", "a/1", true, false), ("write", "a/10", false, false)]
+    {
+        cluster.update("user/ada", &json!({"grants": [{"role": role, "prefix": prefix}]}));
+        let current = cluster.node().resolve(&recorded, NOW);
+        let allows = |role: Role, key: &str| current.authorize_key(role, &Key::new(key).unwrap()).is_ok();
+        assert_eq!([allows(Role::Read, "a/1"), allows(Role::Write, "a/1")], [can_read, can_write]);
+        assert!(!allows(Role::Read, "a/10") && current.authorize(Role::Read, b"a/1").is_err());
+        assert_eq!(current.has_role(Role::Read), can_read);
+        assert_eq!(cluster.node().confirm(&holder, NOW).is_ok(), can_write);
+    }
+}
+
+#[test]
+fn delegation_of_a_key_is_invalid_in_the_format_of_cluster_version_3() {
+    let is_valid = |delegation: Delegation| {
+        rmp_serde::from_slice::<(Role, Vec<bytes::Bytes>, WallTime)>(&rmp_serde::to_vec(&delegation).unwrap()).is_ok()
+    };
+    assert!(!is_valid(delegation_of_key("a/1")));
+    assert!(is_valid(Delegation { key: None, ..delegation_of_key("a/1") }));
 }

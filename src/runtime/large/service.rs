@@ -138,7 +138,7 @@ impl LargeValues {
         attributes: ValueAttributes,
         timeout_ms: Option<u64>,
     ) -> Result<UploadId, ServiceError> {
-        caller.authorize(Role::Write, key.as_bytes())?;
+        caller.authorize_key(Role::Write, &key)?;
         let attributes = service.empty_content(&key, attributes)?;
         let settings = self.check_upload(caller, key, attributes).await?;
         Ok(Upload::begin(self.store.with_timeout(timeout_ms), settings).await?.id())
@@ -155,7 +155,7 @@ impl LargeValues {
         let UploadState::Open(upload) = Upload::find(self.store.with_timeout(timeout_ms), id).await? else {
             return Err(UploadError::NotFound.into());
         };
-        caller.authorize(Role::Write, upload.settings().key.as_bytes())?;
+        caller.authorize_key(Role::Write, &upload.settings().key)?;
         check_owner(caller, upload.settings())?;
         Ok(upload)
     }
@@ -259,7 +259,7 @@ impl LargeValues {
         name: &str,
         key: &Key,
     ) -> Result<Option<NamedUpload<ClusterStore>>, ServiceError> {
-        caller.authorize(Role::Write, key.as_bytes())?;
+        caller.authorize_key(Role::Write, key)?;
         Ok(NamedUpload::find(self.store.clone(), name.as_bytes(), key).await?)
     }
 

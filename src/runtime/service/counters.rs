@@ -94,7 +94,7 @@ impl<'a> Counters<'a> {
         convert: impl FnOnce(Outcome) -> Option<T>,
     ) -> Result<Reply<T>, ServiceError> {
         let service = self.service;
-        self.caller.authorize(Role::Write, key.as_bytes())?;
+        self.caller.authorize_key(Role::Write, key)?;
         if !service.is_counter(key) {
             return Err(ServiceError::NotCounter(KeyPrefix::new(key.as_bytes())));
         }

@@ -182,7 +182,7 @@ impl KeyValueService {
     pub async fn get(&self, caller: &Caller, request: GetRequest) -> Reply<ReadResponse<'_>> {
         let GetRequest { key, options, preconditions, selection } = request;
         let key = self.place(key);
-        let verified = (caller.authorize(Role::Read, key.as_bytes()).map_err(ServiceError::from))
+        let verified = (caller.authorize_key(Role::Read, &key).map_err(ServiceError::from))
             .and_then(|()| Ok(preconditions.verify(&self.config.secrets.accepted(), &key)?))
             .and_then(|conditions| Ok((conditions, Mode::of(self.core(), caller, &key, &options)?)));
         let (conditions, mode) = match verified {
@@ -381,7 +381,7 @@ impl KeyValueService {
     ) -> Result<PreparedWrite, ServiceError> {
         let WriteRequest { key, options, preconditions } = request;
         let key = self.place(key);
-        caller.authorize(Role::Write, key.as_bytes())?;
+        caller.authorize_key(Role::Write, &key)?;
         let is_counter = self.is_counter(&key);
         if is_counter && kind != WriteKind::Delete {
             return Err(ServiceError::WriteOfCounter);

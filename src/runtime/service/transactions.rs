@@ -87,7 +87,7 @@ impl<'a> Transactions<'a> {
     /// Executes a one-shot transaction. Requires the `read` or `write` role for each key of both branches.
     pub async fn execute(&self, request: TransactionRequest) -> Result<TransactionResponse<'a>, ServiceError> {
         let TransactionRequest { comparisons, then, otherwise } = request;
-        comparisons.iter().try_for_each(|(key, _)| self.caller.authorize(Role::Read, key.as_bytes()))?;
+        comparisons.iter().try_for_each(|(key, _)| self.caller.authorize_key(Role::Read, key))?;
         let comparisons = comparisons.into_iter().map(|(key, check)| (self.service.place(key), check)).collect();
         let then = self.branch(then)?;
         let otherwise = self.branch(otherwise)?;
@@ -151,7 +151,7 @@ impl<'a> Transactions<'a> {
         exclusive: Option<(KeyPrefix, OtherWriters)>,
         prefetch: BTreeSet<Key>,
     ) -> Result<TransactionId, ServiceError> {
-        prefetch.iter().try_for_each(|key| self.caller.authorize(Role::Read, key.as_bytes()))?;
+        prefetch.iter().try_for_each(|key| self.caller.authorize_key(Role::Read, key))?;
         let mut timeout_ms = self.timeout_ms();
         if let Some((prefix, writers)) = &exclusive {
             // Paused writes keep their quota charges, and so delay all other visitors of the namespace.
@@ -180,6 +180,7 @@ impl<'a> Transactions<'a> {
             TransactionStep::Begin => InteractiveOperation::Begin,
             TransactionStep::Rollback => InteractiveOperation::Rollback,
             TransactionStep::Commit => {
+                // Each write was authorized for its key, so this only detects grants that were lost since then.
                 let grants = self.caller.grants()?.into_iter().filter(|grant| grant.role >= Role::Write);
                 InteractiveOperation::Commit { writable: grants.map(|grant| grant.prefix).collect() }
             }
@@ -275,7 +276,7 @@ impl<'a> Transactions<'a> {
                         ttl_ms: ttl.unwrap_or(Ttl::Keep).of_new_key(self.service.default_ttl_ms(&key)),
                     },
                     Update::Touch(_) if self.service.is_counter(&key) => {
-                        self.caller.authorize(Role::Write, key.as_bytes())?;
+                        self.caller.authorize_key(Role::Write, &key)?;
                         return Err(ServiceError::WriteOfCounter);
                     }
                     Update::Touch(ttl_ms) => KeyOperation::Touch(ttl_ms),
@@ -295,7 +296,7 @@ impl<'a> Transactions<'a> {
                 (Role::Write, put.key, put.preconditions, KeyOperation::Put(content))
             }
         };
-        self.caller.authorize(role, key.as_bytes())?;
+        self.caller.authorize_key(role, &key)?;
         if preconditions == Preconditions::default() {
             Ok((self.service.place(key), operation))
         } else {

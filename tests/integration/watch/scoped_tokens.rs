@@ -79,3 +79,75 @@ fn visitors_are_confined_and_separated_until_their_creator_is_revoked() {
     });
     assert!(!log.contains(&ada[ada.len() - 20..]) && !log.contains(&backend), "{log}");
 }
+
+/// Returns requests that succeed in this order, and need the permission for only the strong `key`.
+fn requests_for_key(key: &str) -> Vec<Request> {
+    let raw = |method: Method, start: &str| Request::raw(method, format!("{start}{key}"));
+    vec![
+        with_header(raw(Method::PUT, "/kv/").body("{}"), "content-type", "application/json"),
+        raw(Method::GET, "/kv/"),
+        raw(Method::HEAD, "/kv/"),
+        with_header(Request::get(key.as_bytes()).query("wait", "1ms"), "if-none-match", "*"),
+        with_header(raw(Method::PATCH, "/kv/").body("{}"), "content-type", "application/merge-patch+json"),
+        raw(Method::DELETE, "/kv/"),
+        post("/txn", &json!({"if": [{"key": key, "exists": true}]})),
+        post("/txn", &json!({"then": [{"op": "put", "key": key, "value": "v"}]})),
+        post("/uploads", &json!({"key": key})),
+        raw(Method::PUT, "/compat/set?value=v&key="),
+        raw(Method::GET, "/compat/get?key="),
+        post("/compat/add_value", &json!({"key": key, "value": "v", "finish_value": true})),
+        post("/compat/clear_key", &json!({"key": key})),
+        raw(Method::PUT, "/compat/lock?key=").json(&json!({"ID": "a"})),
+    ]
+}
+
+#[test]
+fn token_for_a_key_reaches_exactly_that_key() {
+    let cluster = Cluster::start_with_strong_namespace(1, |_| {});
+    let create = |mut body: Value| {
+        body["role"] = json!("write");
+        body["ttl"] = json!("1h");
+        cluster.send(post("/auth/scoped-tokens", &body))
+    };
+    for invalid in [
+        json!({"key": ""}),
+        json!({"key": null}),
+        json!({"key": ["a"]}),
+        json!({"key": "a".repeat(1025)}),
+        json!({"key": "a", "prefix": ""}),
+        json!({"key": "a", "key_b64": "YQ=="}),
+    ] {
+        expect(400, create(invalid));
+    }
+    let token = created(create(json!({"key": "strong/1"})), "token");
+    let send = |request: Request| cluster.send(bearer(&token, request));
+    for request in requests_for_key("strong/1") {
+        let response = send(request.clone());
+        assert!(response.status.as_u16() < 400, "{request:?}: {response:?}");
+    }
+    let ranges = [
+        Request::raw(Method::GET, "/kv?prefix=strong/1"),
+        Request::raw(Method::GET, "/watch?prefix=strong/1"),
+        Request::raw(Method::GET, "/compat/kv"),
+        Request::raw(Method::POST, "/kv?prefix=strong/1").body("v"),
+        post("/query", &json!({"prefix": "strong/1"})),
+        post("/transactions", &json!({"exclusive": "strong/1"})),
+    ];
+    for request in ["strong/10", "strong/1/", "strong/"].into_iter().flat_map(requests_for_key).chain(ranges) {
+        assert_eq!(send(request.clone()).status, 403, "{request:?}");
+    }
+    let ops = ["strong/1", "strong/10"].map(|key| json!({"op": "get", "key": key}));
+    let batch = send(post("/batch", &json!({"ops": ops}))).json().unwrap();
+    assert_eq!(batch["results"][0]["status"], 200);
+    assert_eq!(batch["results"][1]["status"], 403);
+
+    let id = created(send(post("/transactions", &json!({}))), "id");
+    expect(403, send(with_header(Request::put(b"strong/10", "new"), "dunlin-transaction", &id)));
+    assert!(send(with_header(Request::put(b"strong/1", "new"), "dunlin-transaction", &id)).status.is_success());
+    assert!(send(Request::raw(Method::POST, format!("/transactions/{id}/commit"))).status.is_success());
+    assert_eq!(&send(Request::get(b"strong/1")).body[..], b"new");
+
+    let caller = send(Request::raw(Method::GET, "/whoami")).json().unwrap();
+    assert_eq!(caller["grants"], json!([]));
+    assert_eq!(caller["key_grant"], json!({"role": "write", "key": "strong/1"}));
+}

@@ -546,12 +546,19 @@ class AsyncClient(Connection):
             raise
         await asyncio.shield(self._drive(lock._release(None), is_limited=False))
 
-    async def create_scoped_token(self, prefix: Prefixes, *, role: Literal["read", "write"], ttl: Ttl) -> str:
-        """Returns a token for a browser or a link, which has `role` for one prefix or a list of up to 64.
+    async def create_scoped_token(
+        self,
+        prefix: Prefixes | None = None,
+        *,
+        key: str | bytes | None = None,
+        role: Literal["read", "write"],
+        ttl: Ttl,
+    ) -> str:
+        """Returns a token for a browser or a link, which has `role` for up to 64 prefixes or for exactly one `key`.
 
         It ends after `ttl` (at most 30 days), or with the credential of this client, which must have that role.
         """
-        return await self._run(self._operations.create_scoped_token(prefix, role, ttl))
+        return await self._run(self._operations.create_scoped_token(prefix, key, role, ttl))
 
     async def close(self) -> None:
         """Closes the connection pools of this process, which clients from `with_options` share."""

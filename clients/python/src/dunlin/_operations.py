@@ -412,10 +412,16 @@ class Operations:
         listing.advance(page)
         return page
 
-    def create_scoped_token(self, prefix: Prefixes, role: str, ttl: Ttl) -> Steps[str]:
+    def create_scoped_token(self, prefix: Prefixes | None, key: str | bytes | None, role: str, ttl: Ttl) -> Steps[str]:
         """Creates a scoped token. The request stores nothing, and is not part of a transaction."""
-        encoded = [base64.b64encode(each).decode() for each in prefix_list(prefix)]
-        body = json.dumps({"prefix_b64": encoded, "role": role, "ttl": milliseconds(ttl)}).encode()
+        scope: dict[str, object] = {}
+        if prefix is not None:
+            scope["prefix_b64"] = [base64.b64encode(each).decode() for each in prefix_list(prefix)]
+        if key is not None:
+            scope["key_b64"] = base64.b64encode(key_bytes(key)).decode()
+        if len(scope) != 1:
+            raise ValueError("a scoped token needs either a prefix or a key")
+        body = json.dumps({**scope, "role": role, "ttl": milliseconds(ttl)}).encode()
         request = Request("POST", "/auth/scoped-tokens", self.options.timeout, body=body, results=frozenset({201}))
         response = yield from deliver(request, self.nodes, self.options, self.delay)
         return str(response.json()["token"])

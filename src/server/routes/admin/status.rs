@@ -2,8 +2,8 @@
 
 use crate::admission::AdmissionService;
 use dunlin_api::{
-    CallerInfo, ClusterEvents, ClusterStatus, Code, History, KeyPlacement, Live, NodeReports, Partitions, Ready, Ring,
-    RingPartition, Role, text_or_base64,
+    CallerInfo, ClusterEvents, ClusterStatus, Code, History, KeyGrant, KeyPlacement, Live, NodeReports, Partitions,
+    Ready, Ring, RingPartition, Role, text_or_base64,
 };
 use dunlin_http::protocol::endpoint::{Endpoint, Example, Kind, Location, Parameter};
 use dunlin_http::protocol::path;
@@ -133,7 +133,14 @@ pub(super) async fn get_events(request: ApiRequest) -> Result<Response, Problem>
     (status = 200, description = "The caller. On a cluster without users and tokens, it is an anonymous admin.", body = CallerInfo),
 ))]
 pub(super) async fn get_caller(request: ApiRequest) -> Result<Response, Problem> {
-    let caller = CallerInfo { name: request.caller.name().to_owned(), grants: request.caller.grants()? };
+    let name = request.caller.name().to_owned();
+    let grants = request.caller.grants()?;
+    let caller = if request.caller.only_key().is_some() {
+        let key_grant = grants.first().map(|grant| KeyGrant { role: grant.role, key: grant.prefix.to_string() });
+        CallerInfo { name, grants: Vec::new(), key_grant }
+    } else {
+        CallerInfo { name, grants, key_grant: None }
+    };
     Ok(response::json(StatusCode::OK, &caller))
 }
 

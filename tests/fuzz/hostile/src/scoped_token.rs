@@ -27,7 +27,8 @@ fn check(bytes: &[u8]) {
     );
 
     let grant = Grant { role: Role::Read, prefix: KeyPrefix::new(bytes) };
-    let delegation = || Delegation { role: Role::Read, prefixes: vec![bytes.to_vec().into()], expires_at: WallTime(2) };
+    let delegation =
+        || Delegation { role: Role::Read, prefixes: vec![bytes.to_vec().into()], expires_at: WallTime(2), key: None };
     let sign = |secret| node.sign_scoped_token(secret, &Caller::Unrestricted, delegation(), now).unwrap();
     let token = sign(&secret);
     let at = bytes.iter().map(|byte| usize::from(*byte)).sum::<usize>() % token.len();
