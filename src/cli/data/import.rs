@@ -34,7 +34,8 @@ const MAX_REPORTED_PROBLEMS: usize = 1000;
 /// Without --key, each line is like {"key": "a", "value": "b"}, where the value can be any JSON. Optional fields are
 /// content_type, ttl, metadata and headers. Lines from `dunlin export` also keep their siblings and expiry times.
 ///
-/// With --key 'user/{id}', each JSON line or CSV row is stored as a JSON object. CSV needs a header row.
+/// With --key 'user/{id}', each JSON line or CSV row is stored as a JSON object. CSV needs a header row. So does a
+/// table in the text format of PostgreSQL or MySQL, for which you pass --quotes text.
 ///
 /// The files of a directory are stored under their relative paths, with content types from their names.
 ///
@@ -204,6 +205,7 @@ impl<'a> Importer<'a> {
                 // These do not count as problems, so that many links cannot hide a failure.
                 writeln!(self.stderr, "dunlin: {}: skipped, because {reason}", escape::line(location.to_string()))
             }
+            Record::Warning(warning) => self.report(format_args!("{location}: warning: {warning}")),
             Record::Invalid(error) => self.reject(&location, &error),
         }
     }

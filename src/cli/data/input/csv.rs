@@ -1,32 +1,36 @@
-//! Reads CSV (RFC 4180) with a header, and converts each row into a JSON object.
+//! Reads CSV (RFC 4180) or a database dump with a header, and converts each row into a JSON object.
 //!
 //! `csv_core` accepts any input, so a missing quote would merge rows without an error. This module therefore compares
 //! each quoted field with the bytes that it came from, to which the higher-level `csv` crate gives no access.
 
+use super::dump::{DumpRows, has_escapes};
 use super::record::{JSON, Location, NewValue, Record, RecordError};
+use super::row::{MAX_FIELDS, MAX_ROW_BYTES, Row, Rows};
 use super::template::KeyTemplate;
 use csv_core::{ReadFieldResult, Reader, ReaderBuilder};
 use dunlin_model::filter::JsonText;
 use std::collections::BTreeSet;
 use std::io::{self, BufRead};
 
-/// Maximum size of a row. After a missing quote, the rest of the input can be one row.
-const MAX_ROW_BYTES: usize = 64 << 20;
-
-/// Maximum number of fields in a row.
-pub(super) const MAX_FIELDS: usize = 1 << 16;
-
 /// Number of bytes of a field that are decoded in one step.
 const DECODE_BUFFER_BYTES: usize = 1024;
 
-/// The meaning of a quote at the start of a field.
+const MERGED_NULLS: &str = "empty fields with and without quotes are stored alike; to keep the NULLs of a database, \
+                            export its text format and pass --quotes text";
+
+/// The meaning of quotes and backslashes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Quotes {
     /// Quotes enclose a field, as in the files of spreadsheets
     Csv,
-    /// Quotes are ordinary characters, as in the tab-separated output of databases
+    /// The text format of PostgreSQL and MySQL: a backslash starts an escape, \N is null, and quotes are ordinary characters
     Text,
-    /// The row is refused. This is the default for tabs, with which both meanings are common.
+    /// Quotes and backslashes are ordinary characters
+    None,
+    /// Like `Csv`, but a row with escapes is refused. This is the default for delimiters other than commas and tabs.
+    #[value(skip)]
+    AssumedCsv,
+    /// A row with quotes or escapes is refused. This is the default for tabs, with which all meanings are common.
     #[value(skip)]
     Unknown,
 }
@@ -38,63 +42,83 @@ enum HeaderError {
     Malformed(#[from] RecordError),
     #[error("the CSV header has two columns named {0:?}")]
     Duplicate(String),
-    #[error("the CSV header has no column {name:?}, only {columns:?}; check the name, --delimiter and --format")]
+    #[error(
+        "the CSV header has no column {name:?}, only {columns:?}; check the name, --delimiter and --format, and that the first row names the columns"
+    )]
     Missing { name: String, columns: Vec<String> },
+    #[error("the first row must name the columns, and end with LF or CRLF; in PostgreSQL, use COPY with HEADER")]
+    Absent,
 }
 
 /// A reader of the rows after the header.
-pub(super) struct CsvRecords<R> {
-    rows: Rows<R>,
+pub(super) struct CsvRecords {
+    rows: Box<dyn Rows>,
     columns: Vec<String>,
     template: KeyTemplate,
     /// The names of the columns that are stored as numbers.
     numbers: Vec<String>,
 }
 
-/// Splits the input into rows and fields.
-struct Rows<R> {
+/// A reader of rows without backslash escapes.
+struct CsvRows<R> {
     input: R,
     parser: Reader,
+    delimiter: u8,
     quotes: Quotes,
     /// The line of `last_byte`.
     line: usize,
     last_byte: u8,
+    empty_fields: EmptyFields,
 }
 
-struct Row {
-    first_line: usize,
-    fields: Result<Vec<String>, RecordError>,
+/// The forms of empty fields so far. PostgreSQL writes NULL without quotes, and an empty string with them.
+#[derive(Default)]
+struct EmptyFields {
+    has_quoted: bool,
+    has_unquoted: bool,
+    is_reported: bool,
 }
 
-impl<R: BufRead> CsvRecords<R> {
+impl CsvRecords {
     /// Reads the header. Fails if it repeats a name, or lacks a column of `template` or `numbers`.
     pub(super) fn new(
-        input: R,
+        input: impl BufRead + Send + 'static,
         delimiter: u8,
         quotes: Quotes,
         template: KeyTemplate,
         numbers: Vec<String>,
     ) -> io::Result<Self> {
-        let parser = ReaderBuilder::new().delimiter(delimiter).quoting(quotes != Quotes::Text).build();
-        let rows = Rows { input, parser, quotes, line: 0, last_byte: b'\n' };
+        let rows: Box<dyn Rows> = match quotes {
+            Quotes::Text => Box::new(DumpRows::new(input, delimiter)),
+            _ => Box::new(CsvRows::new(input, delimiter, quotes)),
+        };
         let mut records = CsvRecords { rows, columns: Vec::new(), template, numbers };
         if let Some(header) = records.rows.read()? {
             let line = header.first_line;
-            records.columns =
-                records.columns_of(header).map_err(|error| io::Error::other(format!("line {line}: {error}")))?;
+            records.columns = records
+                .columns_of(header, quotes)
+                .map_err(|error| io::Error::other(format!("line {line}: {error}")))?;
         }
         Ok(records)
     }
 
     /// Reads the next row. Fails if the row exceeds the limits.
     pub(super) fn read(&mut self) -> io::Result<Option<(Location, Record)>> {
+        if let Some(warning) = self.rows.take_warning() {
+            return Ok(Some(warning));
+        }
         let Some(row) = self.rows.read()? else { return Ok(None) };
         let location = Location::Line(row.first_line);
         Ok(Some((location, self.convert(row).unwrap_or_else(Record::Invalid))))
     }
 
-    fn columns_of(&self, header: Row) -> Result<Vec<String>, HeaderError> {
-        let columns = header.fields?;
+    fn columns_of(&self, header: Row, quotes: Quotes) -> Result<Vec<String>, HeaderError> {
+        let columns = header.fields?.into_iter().collect::<Option<Vec<String>>>().ok_or(HeaderError::Absent)?;
+        // Databases write no header by default, and a template such as {1} could match the first row.
+        let has_numeric_name = self.template.fields().any(|name| name.parse::<u64>().is_ok());
+        if quotes == Quotes::Text && (has_numeric_name || columns.iter().any(|name| name.contains('\r'))) {
+            return Err(HeaderError::Absent);
+        }
         let mut names = BTreeSet::new();
         for name in &columns {
             if !names.insert(name.as_str()) {
@@ -115,27 +139,36 @@ impl<R: BufRead> CsvRecords<R> {
             return Err(RecordError::FieldCount { found: fields.len(), expected: self.columns.len() });
         }
         // Concatenated files have several headers, each of which can start with a byte-order mark.
-        if fields.iter().map(|field| field.trim_start_matches('\u{feff}')).eq(&self.columns) {
+        if fields
+            .iter()
+            .map(|field| field.as_deref().unwrap_or_default().trim_start_matches('\u{feff}'))
+            .eq(&self.columns)
+        {
             return Err(RecordError::RepeatedHeader);
         }
         let key =
             self.template.key(|name| match self.columns.iter().zip(&fields).find(|(column, _)| *column == name) {
-                Some((_, field)) => Ok(field.as_bytes().to_vec()),
+                Some((_, Some(field))) => Ok(field.as_bytes().to_vec()),
+                Some((_, None)) => Err(RecordError::field(name, "is null, so it cannot be part of a key")),
                 None => Err(RecordError::MissingField(name.to_owned())),
             })?;
         let mut members = Vec::new();
         for (name, field) in self.columns.iter().zip(fields) {
-            let value = if self.numbers.contains(name) { number(name, &field)? } else { JsonText::from(field) };
+            let value = match field {
+                Some(field) if self.numbers.contains(name) => number(name, &field)?,
+                Some(field) => JsonText::from(field),
+                None => JsonText::from(serde_json::Value::Null),
+            };
             members.push(format!("{}:{value}", JsonText::from(name.as_str())));
         }
         NewValue::from_bytes(key, format!("{{{}}}", members.join(",")).into_bytes(), Some(JSON)).map(Record::New)
     }
 }
 
-impl<R: BufRead> Rows<R> {
+impl<R: BufRead + Send> Rows for CsvRows<R> {
     fn read(&mut self) -> io::Result<Option<Row>> {
         let Some(first_line) = self.skip_line_breaks()? else { return Ok(None) };
-        let mut fields = Vec::new();
+        let mut fields: Vec<Vec<u8>> = Vec::new();
         let mut row_bytes = 0;
         let mut has_quotes = false;
         let mut has_valid_quotes = true;
@@ -164,8 +197,13 @@ impl<R: BufRead> Rows<R> {
                             has_valid_quotes = false;
                         }
                     }
+                    if field.is_empty() && source.starts_with(b"\"") {
+                        self.empty_fields.has_quoted = true;
+                    } else if field.is_empty() {
+                        self.empty_fields.has_unquoted = true;
+                    }
                     source.clear();
-                    fields.push(String::from_utf8(std::mem::take(&mut field)).map_err(|_| RecordError::NotUtf8));
+                    fields.push(std::mem::take(&mut field));
                     if record_end {
                         break;
                     }
@@ -174,10 +212,32 @@ impl<R: BufRead> Rows<R> {
         }
         let fields = match self.quotes {
             Quotes::Unknown if has_quotes => Err(RecordError::AmbiguousQuote(self.line)),
-            Quotes::Csv if !has_valid_quotes => Err(RecordError::Quoting(self.line)),
-            _ => fields.into_iter().collect(),
+            Quotes::Csv | Quotes::AssumedCsv if !has_valid_quotes => Err(RecordError::Quoting(self.line)),
+            Quotes::Unknown | Quotes::AssumedCsv if has_escapes(&fields.join(&self.delimiter), self.delimiter) => {
+                Err(RecordError::AmbiguousBackslash)
+            }
+            _ => fields
+                .into_iter()
+                .map(|field| String::from_utf8(field).map(Some).map_err(|_| RecordError::NotUtf8))
+                .collect(),
         };
         Ok(Some(Row { first_line, fields }))
+    }
+
+    fn take_warning(&mut self) -> Option<(Location, Record)> {
+        let EmptyFields { has_quoted, has_unquoted, is_reported } = self.empty_fields;
+        if is_reported || !has_quoted || !has_unquoted {
+            return None;
+        }
+        self.empty_fields.is_reported = true;
+        Some((Location::Line(self.line), Record::Warning(MERGED_NULLS)))
+    }
+}
+
+impl<R: BufRead> CsvRows<R> {
+    fn new(input: R, delimiter: u8, quotes: Quotes) -> Self {
+        let parser = ReaderBuilder::new().delimiter(delimiter).quoting(quotes != Quotes::None).build();
+        CsvRows { input, parser, delimiter, quotes, line: 0, last_byte: b'\n', empty_fields: EmptyFields::default() }
     }
 
     /// Returns the line on which the next row starts, or `None` at the end of the input.

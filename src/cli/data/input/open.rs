@@ -15,6 +15,9 @@ use std::path::PathBuf;
 /// The first bytes of a file written by `dunlin backup`.
 pub(crate) const BACKUP_MAGIC: [u8; 8] = *b"DUNLINBK";
 
+/// The first bytes of the output of `pg_dump`, `mysqldump`, `mariadb-dump` and the `.dump` command of SQLite.
+const SQL_DUMP_STARTS: [&str; 7] = ["--\n", "--\r\n", "PGDMP", "-- MySQL dump", "-- MariaDB dump", "/*M!", "PRAGMA "];
+
 /// Maximum number of bytes that are read to determine the format.
 const MAX_DETECTION_BYTES: u64 = 4096;
 
@@ -33,10 +36,10 @@ pub(crate) struct InputArgs {
     /// Format of the input [default: from the file name, or else the first character]
     #[arg(long)]
     format: Option<Format>,
-    /// Character between CSV fields, or "tab" [default: a comma, or a tab for a .tsv file]
+    /// Character between CSV fields, or "tab" [default: a comma, or a tab for a .tsv file or a database dump]
     #[arg(long, value_name = "CHARACTER", value_parser = parse_delimiter)]
     delimiter: Option<u8>,
-    /// Meaning of a quote at the start of a field [default: csv, but an error between tabs]
+    /// Meaning of quotes and backslashes [default: csv for commas; with other delimiters, an ambiguous row is an error]
     #[arg(long)]
     quotes: Option<Quotes>,
     /// CSV columns to store as JSON numbers instead of strings
@@ -63,6 +66,11 @@ pub(crate) enum OpenError {
     Utf16,
     #[error("the input is compressed; decompress it first")]
     Compressed,
+    #[error(
+        "the input is an SQL dump; export one table with a header row, for example with \
+         psql -c 'COPY users TO STDOUT WITH (HEADER)', and import that with --quotes text"
+    )]
+    SqlDump,
     #[error("CSV needs a key template with the name of a column, such as --key 'user/{{id}}'")]
     MissingTemplate,
     #[error("--delimiter, --quotes and --numbers apply only to CSV, not to JSON lines; see --key and --format")]
@@ -98,6 +106,7 @@ impl InputArgs {
         let mut input = BufReader::new(input);
         let start = read_start(&mut input)?;
         let format = self.format_of(&start)?;
+        let delimiter = self.delimiter_of(&start);
         let input = Cursor::new(start).chain(input);
         match format {
             Format::Jsonl if self.has_csv_options() => Err(OpenError::NotCsv),
@@ -107,8 +116,7 @@ impl InputArgs {
             }
             Format::Csv => {
                 let template = self.key.clone().ok_or(OpenError::MissingTemplate)?;
-                let delimiter = self.delimiter.unwrap_or(if self.extension() == "tsv" { b'\t' } else { b',' });
-                let quotes = self.quotes.unwrap_or(if delimiter == b'\t' { Quotes::Unknown } else { Quotes::Csv });
+                let quotes = self.quotes_for(delimiter);
                 let mut rows = CsvRecords::new(input, delimiter, quotes, template, self.numbers.clone())?;
                 Ok(Box::new(iter::from_fn(move || rows.read().transpose())))
             }
@@ -118,6 +126,7 @@ impl InputArgs {
     fn format_of(&self, start: &[u8]) -> Result<Format, OpenError> {
         match start {
             _ if start.starts_with(&BACKUP_MAGIC) => return Err(OpenError::Backup),
+            _ if is_sql_dump(start) => return Err(OpenError::SqlDump),
             [0xff, 0xfe, ..] | [0xfe, 0xff, ..] if start.contains(&0) => return Err(OpenError::Utf16),
             // gzip, Zstandard and ZIP
             [0x1f, 0x8b, ..] | [0x28, 0xb5, 0x2f, 0xfd, ..] | [b'P', b'K', 3, 4, ..] => {
@@ -139,6 +148,21 @@ impl InputArgs {
         })
     }
 
+    fn delimiter_of(&self, header: &[u8]) -> u8 {
+        let is_dump_with_tabs =
+            self.quotes == Some(Quotes::Text) && (header.contains(&b'\t') || !header.contains(&b','));
+        self.delimiter.unwrap_or(if is_dump_with_tabs || self.extension() == "tsv" { b'\t' } else { b',' })
+    }
+
+    fn quotes_for(&self, delimiter: u8) -> Quotes {
+        match self.quotes {
+            Some(quotes) => quotes,
+            None if delimiter == b'\t' => Quotes::Unknown,
+            None if delimiter == b',' || self.extension() == "csv" => Quotes::Csv,
+            None => Quotes::AssumedCsv,
+        }
+    }
+
     fn extension(&self) -> String {
         self.file.extension().unwrap_or_default().to_string_lossy().to_ascii_lowercase()
     }
@@ -146,6 +170,11 @@ impl InputArgs {
     fn has_csv_options(&self) -> bool {
         self.delimiter.is_some() || self.quotes.is_some() || !self.numbers.is_empty()
     }
+}
+
+fn is_sql_dump(start: &[u8]) -> bool {
+    start.trim_ascii_end().ends_with(b" FROM stdin;")
+        || SQL_DUMP_STARTS.iter().any(|known| start.starts_with(known.as_bytes()))
 }
 
 /// Reads to the end of the first line that is not blank, and removes a byte-order mark.

@@ -24,6 +24,8 @@ pub(crate) enum Record {
     New(NewValue),
     /// A directory entry that is not imported, with the reason.
     Skipped(&'static str),
+    /// A remark about earlier records, which does not affect the exit status.
+    Warning(&'static str),
     Invalid(RecordError),
 }
 
@@ -65,8 +67,18 @@ pub(crate) enum RecordError {
     Quoting(usize),
     #[error("the row repeats the header")]
     RepeatedHeader,
-    #[error("a quote at the start of a field needs --quotes csv or --quotes text; skipped through line {0}")]
+    #[error(
+        "a quote at the start of a field needs --quotes csv, --quotes text or --quotes none; skipped through line {0}"
+    )]
     AmbiguousQuote(usize),
+    #[error("a backslash needs --quotes text if the input is a database dump, or else --quotes none or --quotes csv")]
+    AmbiguousBackslash,
+    #[error("a backslash starts no escape of a database dump; to keep backslashes, import again with --quotes none")]
+    UnknownEscape,
+    #[error("an escaped 0 before a digit is octal in PostgreSQL, but NUL in MySQL; export the row as JSON instead")]
+    AmbiguousOctal,
+    #[error("the row exceeds {0} fields")]
+    TooManyFields(usize),
     #[error("the line is from `dunlin export`; import it without --key")]
     ExportWithTemplate,
     #[error("not imported, because it has the secrets of a Dunlin cluster; for a backup, use `dunlin restore`")]

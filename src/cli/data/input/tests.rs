@@ -1,7 +1,7 @@
-use super::csv::MAX_FIELDS;
 use super::json::JsonLines;
 use super::open::InputArgs;
 use super::record::{Location, Record};
+use super::row::MAX_FIELDS;
 use super::template::KeyTemplate;
 use clap::Parser;
 use std::fs;
@@ -28,6 +28,7 @@ fn describe((location, record): (Location, Record)) -> String {
     match record {
         Record::Exported(_) => format!("{location}: exported"),
         Record::Skipped(_) => format!("{location}: skipped"),
+        Record::Warning(warning) => format!("{location}: {warning}"),
         Record::Invalid(error) => format!("{location}: {error}"),
         Record::New(value) => {
             let bytes = io::read_to_string(value.bytes).unwrap();
@@ -211,7 +212,9 @@ fn ambiguous_quotes_are_refused() {
     check(
         "a.tsv --key {id}",
         rows,
-        &["line 2: a quote at the start of a field needs --quotes csv or --quotes text; skipped through line 3"],
+        &[
+            "line 2: a quote at the start of a field needs --quotes csv, --quotes text or --quotes none; skipped through line 3",
+        ],
     );
     check("a.tsv --key {id} --quotes csv", rows, &[r#"line 2: 1 = {"id":"1","a":"x\n2\t12"}"#]);
     check("a.tsv --key {id} --quotes text", rows, &[r#"line 2: 1 = {"id":"1","a":"\"x"}"#, "line 3: 2 = "]);
@@ -255,4 +258,94 @@ fn contents_of_a_file_reveal_a_backup_or_another_charset() {
     assert!(describe(records.next().unwrap().unwrap()).contains("dunlin restore"));
     let Some(Ok((_, Record::New(page)))) = records.next() else { panic!("the file is readable") };
     assert_eq!(page.options.content_type.as_deref(), Some("text/html"));
+}
+
+/// The samples are the output of PostgreSQL 15 and MariaDB 10.11 for the same table.
+#[test]
+fn database_dumps_yield_the_values_of_their_table() {
+    let rows = [
+        r#"1 = {"id":"1","n":1.50,"note":"a\tb\nc\r\nd"}"#,
+        r#"2 = {"id":"2","n":null,"note":null}"#,
+        r#"3 = {"id":"3","n":0,"note":""}"#,
+        r#"4 = {"id":"4","n":0,"note":"\\N"}"#,
+        r#"5 = {"id":"5","n":0,"note":"C:\\new\\"}"#,
+        r#"6 = {"id":"6","n":0,"note":"\"é\", x|y"}"#,
+        r#"7 = {"id":"7","n":0,"note":"\b\f\u000b\u001a"}"#,
+        r#"8 = {"id":"8","n":0,"note":"\n\\.\n"}"#,
+    ];
+    let postgres = include_str!("samples/postgres.tsv");
+    let with_crlf = postgres.replace('\n', "\r\n");
+    let cut_from_sql = format!("id\tn\tnote{}", include_str!("samples/postgres.sql").split_once("stdin;").unwrap().1);
+    let consecutive = [2, 3, 4, 5, 6, 7, 8, 9];
+    for (options, input, lines) in [
+        ("", postgres, consecutive),
+        ("", with_crlf.as_str(), consecutive),
+        ("", cut_from_sql.as_str(), consecutive),
+        ("--delimiter |", include_str!("samples/postgres-pipes.txt"), consecutive),
+        ("", include_str!("samples/mysql.tsv"), [2, 5, 6, 7, 8, 9, 10, 11]),
+    ] {
+        let expected = Vec::from_iter(lines.iter().zip(rows).map(|(line, row)| format!("line {line}: {row}")));
+        let expected = Vec::from_iter(expected.iter().map(String::as_str));
+        check(&format!("--key {{id}} --quotes text --numbers n {options}"), input, &expected);
+    }
+}
+
+#[test]
+fn row_of_a_dump_is_decoded_or_refused() {
+    for (row, expected) in [
+        (r"1|\1011\x4a\xc3\251\0\Z", r#"1 = {"id":"1","a":"A1Jé\u0000\u001a"}"#),
+        ("1|x\r\n", r#"1 = {"id":"1","a":"x\r"}"#),
+        (r"1|\012", "an escaped 0 before a digit"),
+        (r"1|\xff", "the text is not UTF-8"),
+        (r"1|C:\Users", "a backslash starts no escape"),
+        (r"1|\Nx", "a backslash starts no escape"),
+        (r"1|x\", "a backslash starts no escape"),
+        (r"\N|x", r#"the field "id" is null"#),
+    ] {
+        check("--key {id} --quotes text --delimiter |", format!("id|a\n{row}"), &[&format!("line 2: {expected}")]);
+    }
+}
+
+#[test]
+fn dump_that_is_not_one_table_with_a_header_is_refused() {
+    for arguments in ["", "--key {id}", "--key {id} --quotes text"] {
+        check(arguments, include_str!("samples/postgres.sql"), &["the input is an SQL dump"]);
+    }
+    for (key, input, expected) in [
+        ("{id}", "COPY notes (n, id, note) FROM stdin;\n", "the input is an SQL dump"),
+        ("{id}", include_str!("samples/postgres-headerless.tsv"), "line 1: the first row must name the columns"),
+        ("{1}", "1\ta\n2\tb\n", "line 1: the first row must name the columns"),
+        ("{id}", "id\ta\r1\tb\r", "line 1: the first row must name the columns"),
+        ("{id}", "id\n1\n\\.\n2\n", "line 4: the input continues after the end marker"),
+    ] {
+        check(&format!("--key {key} --quotes text"), input, &[expected]);
+    }
+}
+
+#[test]
+fn ambiguous_backslashes_are_refused() {
+    for field in [r"\N", r"C:\new", r"a\\b", r"a\"] {
+        let refused = ["line 2: a backslash needs --quotes text"];
+        check("a.tsv --key {id}", format!("id\ta\n1\t{field}\n"), &refused);
+        check("--key {id} --delimiter |", format!("id|a\n1|{field}\n"), &refused);
+        let kept = format!(r#"line 2: 1 = {{"id":"1","a":{field:?}}}"#);
+        check("a.tsv --key {id} --quotes none", format!("id\ta\n1\t{field}\n"), &[&kept]);
+    }
+    check("a.tsv --key {id}", "id\ta\n1\tC:\\Users\\bo", &[r#"line 2: 1 = {"id":"1","a":"C:\\Users\\bo"}"#]);
+}
+
+#[test]
+fn csv_that_distinguishes_null_from_an_empty_string_causes_one_warning() {
+    let expected = [
+        "line 2: 1 = ",
+        r#"line 5: 2 = {"id":"2","n":"","note":""}"#,
+        r#"line 6: 3 = {"id":"3","n":"0","note":""}"#,
+        "line 6: empty fields with and without quotes",
+        r#"line 7: 4 = {"id":"4","n":"0","note":"\\N"}"#,
+        "line 8: 5 = ",
+        "line 9: 6 = ",
+        "line 10: 7 = ",
+        "line 11: 8 = ",
+    ];
+    check("--key {id}", include_str!("samples/postgres.csv"), &expected);
 }
