@@ -57,6 +57,7 @@ pub enum BatchOperation {
         content_type: Option<String>,
         /// The time to live of the value.
         #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+        #[schema(nullable = false)]
         ttl: Option<TimeToLive>,
         /// User metadata by name.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -66,12 +67,15 @@ pub enum BatchOperation {
         headers: BTreeMap<String, String>,
         /// Context token from an earlier response.
         #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+        #[schema(nullable = false)]
         context: Option<String>,
         /// As the `If-Match` header.
         #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+        #[schema(nullable = false)]
         if_match: Option<String>,
         /// As the `If-None-Match` header.
         #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+        #[schema(nullable = false)]
         if_none_match: Option<String>,
     },
     /// Adds to the decimal signed 64-bit value of a strong key or a counter, and returns the new `value`. An absent key
@@ -86,9 +90,11 @@ pub enum BatchOperation {
         key_b64: Option<String>,
         /// The number to add. The default is 1.
         #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+        #[schema(nullable = false)]
         by: Option<i64>,
         /// The time to live if the key is created. An existing key keeps its expiry.
         #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+        #[schema(nullable = false)]
         ttl: Option<TimeToLive>,
     },
     /// Changes only the expiry of a strong key, which keeps its revision.
@@ -124,12 +130,15 @@ pub enum BatchOperation {
         content_type: Option<String>,
         /// The new time to live. By default, the value keeps its expiry.
         #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+        #[schema(nullable = false)]
         ttl: Option<TimeToLive>,
         /// As the `If-Match` header.
         #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+        #[schema(nullable = false)]
         if_match: Option<String>,
         /// As the `If-None-Match` header.
         #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+        #[schema(nullable = false)]
         if_none_match: Option<String>,
     },
     /// Deletes a key.
@@ -143,12 +152,15 @@ pub enum BatchOperation {
         key_b64: Option<String>,
         /// Context token from an earlier response.
         #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+        #[schema(nullable = false)]
         context: Option<String>,
         /// As the `If-Match` header.
         #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+        #[schema(nullable = false)]
         if_match: Option<String>,
         /// As the `If-None-Match` header.
         #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+        #[schema(nullable = false)]
         if_none_match: Option<String>,
     },
 }

@@ -59,12 +59,15 @@ pub struct TxnResults {
 pub struct BeginRequest {
     /// How long the transaction survives without a request.
     #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     pub ttl: Option<TimeToLive>,
     /// A key prefix that is read-only for all other clients until the transaction ends.
     #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     pub exclusive: Option<String>,
     /// Replaces `exclusive` with base64, for bytes that are not UTF-8.
     #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     pub exclusive_b64: Option<String>,
     /// Makes other writers of the exclusive prefix wait instead of failing. One that has waited for half of its timeout
     /// aborts the transaction.

@@ -20,6 +20,7 @@ pub struct UploadRequest {
     pub content_type: Option<String>,
     /// The time to live of the value.
     #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     pub ttl: Option<TimeToLive>,
     /// User metadata by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

@@ -15,6 +15,9 @@ use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
+/// Fields that describe one value, and would have no effect next to `siblings` or `part`.
+const VALUE_FIELDS: [&str; 6] = ["value_b64", "content_type", "metadata", "headers", "ttl", "expires_at"];
+
 /// A parsed line.
 pub(crate) enum Line {
     Entry(Entry),
@@ -81,6 +84,7 @@ struct EncodedSibling {
     #[serde(default)]
     headers: BTreeMap<String, String>,
     expires_at: Option<String>,
+    ttl: Option<Value>,
 }
 
 #[derive(Deserialize)]
@@ -101,6 +105,14 @@ impl Line {
         let mut line: Value =
             serde_json::from_slice(without_byte_order_mark(line)).map_err(|error| anyhow!("invalid JSON: {error}"))?;
         let key = key_bytes(&line).context("missing or invalid key")?;
+        if line.get("key").is_some_and(Value::is_string) && line.get("key_b64").is_some_and(Value::is_string) {
+            bail!("expected either key or key_b64");
+        }
+        if let Some(name) = VALUE_FIELDS.into_iter().find(|name| line.get(*name).is_some()) {
+            bail!(
+                "the line of an export cannot have {name}; each sibling has its own value, attributes and expires_at"
+            );
+        }
         if let Some(part) = line.get_mut("part").map(Value::take) {
             let EncodedPart { sibling, offset, bytes_b64, content_type, metadata, headers } =
                 serde_json::from_value(part).map_err(|error| anyhow!("invalid part field: {error}"))?;
@@ -140,7 +152,10 @@ impl Sibling {
 
 impl EncodedSibling {
     fn decode(self) -> Result<Sibling> {
-        let EncodedSibling { value_b64, size, incomplete, content_type, metadata, headers, expires_at } = self;
+        let EncodedSibling { value_b64, size, incomplete, content_type, metadata, headers, expires_at, ttl } = self;
+        if ttl.is_some() {
+            bail!("a sibling cannot have a ttl; use expires_at");
+        }
         let expiry = match expires_at.as_deref().map(humantime::parse_rfc3339) {
             None => Expiry::Never,
             Some(Ok(at)) => Expiry::At(at),
@@ -263,6 +278,15 @@ mod tests {
     }
 
     #[test]
+    fn field_without_effect_is_rejected() {
+        for name in ["ttl", "content_type", "key_b64"] {
+            let mut line = json!({"key": "k", "siblings": [{"value_b64": ""}]});
+            line[name] = json!("eA==");
+            assert!(Line::parse(line.to_string().as_bytes()).is_err(), "{name}");
+        }
+    }
+
+    #[test]
     fn malformed_sibling_is_rejected() {
         let parse = |sibling: Value| Line::parse(json!({"key": "k", "siblings": [sibling]}).to_string().as_bytes());
         let Ok(Line::Entry(entry)) = parse(json!({"value_b64": "eA==", "expires_at": "2096-02-29T00:00:00.500Z"}))
@@ -275,6 +299,7 @@ mod tests {
         for wrong in [
             json!({"value": "x"}),
             json!({"value_b64": "?"}),
+            json!({"value_b64": "", "ttl": 5}),
             json!({"value_b64": "", "expires_at": "tomorrow"}),
             json!({"value_b64": "", "expires_at": "2026-13-01T00:00:00Z"}),
             json!({"value_b64": "", "metadata": {"a": 1}}),

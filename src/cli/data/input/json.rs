@@ -8,7 +8,7 @@ use dunlin_api::TimeToLive;
 use dunlin_model::filter::{JsonText, without_byte_order_mark};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead, Read};
 
 /// Maximum length of a line. It exceeds the export line of the largest possible key, which is 252 MiB before base64.
@@ -124,6 +124,7 @@ fn key_and_value(mut fields: Fields) -> Result<NewValue, RecordError> {
         value.options.content_type = Some(content_type);
     }
     value.options.metadata = take(&mut fields, "metadata", "must be an object of strings")?.unwrap_or_default();
+    check_metadata(&value.options.metadata)?;
     value.options.headers = take(&mut fields, "headers", "must be an object of strings")?.unwrap_or_default();
     value.options.ttl = match take(&mut fields, "ttl", "must be whole seconds, or a duration such as \"10m\"")? {
         Some(TimeToLive::Seconds(seconds)) => Some(seconds.0.to_string()),
@@ -134,6 +135,20 @@ fn key_and_value(mut fields: Fields) -> Result<NewValue, RecordError> {
         Some(name) => Err(RecordError::UnknownField(name)),
         None => Ok(value),
     }
+}
+
+/// Refuses metadata that would change when it is sent in HTTP headers.
+fn check_metadata(metadata: &BTreeMap<String, String>) -> Result<(), RecordError> {
+    let mut names = BTreeSet::new();
+    for (name, value) in metadata {
+        if !names.insert(name.to_ascii_lowercase()) {
+            return Err(RecordError::field("metadata", "has names that differ only in case"));
+        }
+        if value.trim_ascii() != value.as_str() {
+            return Err(RecordError::field("metadata", "has a value that starts or ends with a space"));
+        }
+    }
+    Ok(())
 }
 
 /// Removes and decodes an optional field. Null counts as absent.

@@ -75,6 +75,8 @@ fn line_with_key_and_value_is_stored_exactly_or_refused() {
         (r#"{"key":"a","value":1,"ttl":-1}"#, r#"the field "ttl" must be"#),
         (r#"{"key":"a","value":"\ud83d"}"#, r#"the field "value" has an unpaired surrogate"#),
         (r#"{"key":"a","value":1}{}"#, "invalid JSON: trailing characters at column 22"),
+        (r#"{"key":"a","value":1,"metadata":{"A":"x","a":"y"}}"#, r#"the field "metadata" has names"#),
+        (r#"{"key":"a","value":1,"metadata":{"a":" x"}}"#, r#"the field "metadata" has a value"#),
         ("[1, 2]", "invalid JSON: expected one object per line; convert"),
     ] {
         check("", format!("\u{feff}\r\n{line}\r\n"), &[&format!("line 2: {expected}")]);
