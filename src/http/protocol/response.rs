@@ -53,6 +53,24 @@ pub(crate) fn set_untrusted(response: &mut Response) {
     headers.insert(CONTENT_SECURITY_POLICY, const { HeaderValue::from_static("sandbox; default-src 'none'") });
 }
 
+/// Relaxes [`set_untrusted`] for sound and video. A browser's player requests the URL again, which fails from the opaque
+/// origin of a full sandbox. Scripts remain forbidden.
+pub(crate) fn allow_playback(response: &mut Response, content_type: &str) {
+    const POLICY: &str = "sandbox allow-same-origin; default-src 'none'; media-src 'self'";
+    if is_media(content_type) {
+        response.headers_mut().insert(CONTENT_SECURITY_POLICY, const { HeaderValue::from_static(POLICY) });
+    }
+}
+
+fn is_media(content_type: &str) -> bool {
+    let Some((kind, rest)) = content_type.split_once('/') else { return false };
+    let subtype = rest.split(';').next().unwrap_or_default().trim();
+    let is_playable =
+        kind.eq_ignore_ascii_case("audio") || kind.eq_ignore_ascii_case("video") || subtype.eq_ignore_ascii_case("ogg");
+    // Browsers use the last type of a list, and can render any type with `+xml` as a document.
+    is_playable && !rest.contains('/') && !subtype.contains('+')
+}
+
 /// Makes caches revalidate a negotiated response. Otherwise they may infer a lifetime from `Last-Modified`.
 pub fn set_revalidate(response: &mut Response) {
     let headers = response.headers_mut();

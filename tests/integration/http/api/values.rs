@@ -1,7 +1,7 @@
 //! Requests for one key: values, conditions, tokens and parameters.
 
 use super::fixture::*;
-use crate::support::requests::status_and_code;
+use crate::support::requests::{status_and_code, with_header};
 use dunlin_client::{Method, Request};
 use dunlin_core::replication::{
     CallKind, CallResult, Explain, Explanation, Failure, Operation, Options, Outcome, Quorum, ReplicaCall, Sloppiness,
@@ -36,6 +36,33 @@ fn value_is_written_read_replaced_and_deleted() {
         assert_eq!(status_and_code(&gone), problem(404, "not_found"));
         assert!(gone.context().is_some() && gone.header("etag").is_some());
         assert_eq!(gone.header("content-type"), Some("application/problem+json"));
+    });
+}
+
+#[test]
+fn only_sound_and_video_keep_their_origin_in_the_sandbox() {
+    const FULL: &str = "sandbox; default-src 'none'";
+    const MEDIA: &str = "sandbox allow-same-origin; default-src 'none'; media-src 'self'";
+    with_api(async |api| {
+        for (content_type, policy) in [
+            ("audio/wav", MEDIA),
+            ("Video/WebM;codecs=vp8,opus", MEDIA),
+            ("application/ogg", MEDIA),
+            ("text/html", FULL),
+            ("image/svg+xml", FULL),
+            ("audio/x+xml", FULL),
+            ("audio/wav;a=b, text/html", FULL),
+        ] {
+            let put = api.send(with_header(Request::put(b"a", "sound"), "content-type", content_type)).await;
+            assert!(put.status.is_success(), "{put:?}");
+            for (name, value, status) in
+                [("accept", "*/*", 200), ("range", "bytes=1-", 206), ("if-none-match", "*", 304)]
+            {
+                let get = api.send(with_header(Request::get(b"a"), name, value)).await;
+                assert_eq!(get.status.as_u16(), status, "{content_type}");
+                assert_eq!(get.header("content-security-policy"), Some(policy), "{content_type}");
+            }
+        }
     });
 }
 
