@@ -103,8 +103,7 @@ def test_token_gives_access_to_only_one_list(url: str) -> None:
         access = http.post(f"/lists/{own}/tokens").json()
         lists = f"{access['nodes'][0]}/kv/lists"
         token = {"access_token": access["token"]}
-        # The list was written with a quorum of 1.
-        assert http.get(f"{lists}/{own}/details", params={**token, "r": "all"}).status_code == 200
+        assert http.get(f"{lists}/{own}/details", params={**token, "r": "quorum"}).status_code == 200
         assert http.get(f"{lists}/{other}/details", params=token).status_code == 403
         assert http.get(f"{lists}/{own}/details").status_code == 401
 
@@ -127,6 +126,18 @@ def test_page_renews_its_token_and_resumes_after_a_refusal(url: str, visit: Call
     expect(bob.page.get_by_role("status")).to_have_text("Live")
     bob.click("milk", "More")
     ada.sees(milk=2)
+
+
+def test_page_uses_majorities_in_a_healthy_cluster(url: str, visit: Callable[[str], Visitor]) -> None:
+    ada = visit(url)
+    requested = []
+    ada.page.on("request", lambda request: requested.append(httpx.URL(request.url)))
+    ada.add("milk", "milk")
+    ada.sees(milk=2)
+    ada.click("milk", "Remove")
+    ada.add("milk", "tea")
+    ada.sees(milk=1, tea=1)
+    assert {request.query for request in requested if request.path == "/batch"} == {b"r=quorum&w=quorum"}
 
 
 def test_both_sides_of_a_partition_work_and_converge(

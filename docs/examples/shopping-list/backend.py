@@ -5,6 +5,7 @@ import re
 import secrets
 from http.server import SimpleHTTPRequestHandler
 from pathlib import Path
+from urllib.error import HTTPError
 from urllib.request import ProxyHandler, Request, build_opener
 
 TOKEN_TTL_SECONDS = 600
@@ -38,7 +39,14 @@ class Backend(SimpleHTTPRequestHandler):
 
     def create_list(self):
         list_id = secrets.token_hex(16)
-        self.call_any_node("PUT", f"/kv/lists/{list_id}/details", {"title": "Shopping list", "note": ""})
+        path = f"/kv/lists/{list_id}/details"
+        details = {"title": "Shopping list", "note": ""}
+        try:
+            self.call_any_node("PUT", path, details)
+        except HTTPError as error:
+            if error.code != 503:
+                raise
+            self.call_any_node("PUT", path + "?w=1", details)
         return {"id": list_id}
 
     def create_token(self, list_id):
@@ -48,12 +56,15 @@ class Backend(SimpleHTTPRequestHandler):
         return {"token": token, "ttl": TOKEN_TTL_SECONDS, "nodes": self.nodes}
 
     def call_any_node(self, method, path, body):
+        failure = OSError("no node is reachable")
         for node in self.nodes:
             try:
                 return call(node, self.token, method, path, body)
             except OSError as error:
                 self.log_error("%s failed: %s", node, error)
-        raise OSError("the request failed on all nodes")
+                if isinstance(error, HTTPError):
+                    failure = error
+        raise failure
 
     def respond(self, body):
         self.send_response(200)

@@ -65,8 +65,8 @@ def cluster(data, page_port):
 def configure(node, admin_token):
     """Creates the namespaces, and returns a token for the backend."""
     admin = partial(call, node, admin_token)
-    # With quorums of 1, a node that is cut off from the others still serves its visitors.
-    settings = {"partition_segments": 1, "r": "1", "w": "1"}
+    # With this `r`, a watch falls back to one replica while there is no majority. The page's writes set their own.
+    settings = {"partition_segments": 1, "r": "1"}
     admin("PUT", "/admin/namespaces/lists/", {**settings, "conflicts": "newest"})
     admin("PUT", "/admin/namespaces/quantities/", {**settings, "type": "counter"})
     # The first token turns authentication on, and must be an admin's.

@@ -1,5 +1,6 @@
 const RETRY_MS = 1000;
 const TIMEOUT_MS = 10_000;
+const MAX_PROBES = 10;
 
 /** Sends a request, and returns the JSON of its response. Throws unless it succeeds. */
 export async function fetchJson(url, options) {
@@ -30,8 +31,8 @@ export class Connection {
   }
 
   async batch(ops) {
-    const { results } = await this.#send("POST", "/batch", "application/json", { ops });
-    for (const { problem } of results) {
+    const quorum = await this.#chooseQuorum(ops);
+    for (const { problem } of await this.#sendBatch(ops, quorum)) {
       if (problem) throw new Error(problem.detail);
     }
   }
@@ -42,6 +43,24 @@ export class Connection {
 
   get #node() {
     return this.nodes[this.#options.nodeIndex];
+  }
+
+  /**
+   * Returns "quorum", or "one" if the node reports that it has no majority. The probe is a read, because requests get
+   * 504 in the first seconds of a partition, and an increment cannot be repeated after that.
+   */
+  async #chooseQuorum(ops) {
+    const reads = ops.map(({ key }) => ({ op: "get", key }));
+    for (let probe = 0; probe < MAX_PROBES; probe++) {
+      const results = await this.#sendBatch(reads, "quorum");
+      if (results.some(({ problem }) => problem?.code === "too_few_replicas")) return "one";
+      if (results.every(({ status }) => status !== 504)) return "quorum";
+    }
+    throw new Error("the replicas do not respond");
+  }
+
+  async #sendBatch(ops, quorum) {
+    return (await this.#send("POST", `/batch?r=${quorum}&w=${quorum}`, "application/json", { ops })).results;
   }
 
   #send(method, path, type, body) {
