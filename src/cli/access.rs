@@ -86,6 +86,7 @@ pub(super) enum TokenCommand {
 #[derive(Args)]
 pub(super) struct SetNamespace {
     /// Key prefix, percent-encoded; '' matches all keys
+    #[arg(value_parser = new_prefix)]
     prefix: KeyPrefix,
     /// How to handle concurrent writes: auto (the newest plain write wins, other values are kept), siblings (keep all)
     /// or newest (discard the others) [default: auto]
@@ -170,7 +171,7 @@ pub(super) struct AddUser {
     /// User name; for certificate authentication, the certificate's common name
     name: String,
     /// Role to grant: metrics, read, write or admin. All but admin accept a key prefix, e.g. read:logs/. Repeatable
-    #[arg(long = "role", required = true, value_name = "ROLE[:PREFIX]")]
+    #[arg(long = "role", required = true, value_name = "ROLE[:PREFIX]", value_parser = new_grant)]
     roles: Vec<Grant>,
     /// Set no password. An existing user keeps its password, and a new one can only use a client certificate
     #[arg(long)]
@@ -202,7 +203,7 @@ pub(super) struct SetPassword {
 #[derive(Args)]
 pub(super) struct CreateToken {
     /// Role to grant: metrics, read, write or admin. All but admin accept a key prefix, e.g. read:logs/. Repeatable
-    #[arg(long = "role", required = true, value_name = "ROLE[:PREFIX]")]
+    #[arg(long = "role", required = true, value_name = "ROLE[:PREFIX]", value_parser = new_grant)]
     roles: Vec<Grant>,
     /// Lifetime of the token, e.g. 1h or 30d [default: until revoked]
     #[arg(long, value_parser = duration)]
@@ -217,7 +218,7 @@ pub(super) struct CreateToken {
 #[derive(Args)]
 pub(super) struct CreateScopedToken {
     /// Role to grant: read or write, with a percent-encoded key prefix, e.g. write:cart/ada/. Repeatable with the same role
-    #[arg(long = "role", required = true, value_name = "ROLE[:PREFIX]")]
+    #[arg(long = "role", required = true, value_name = "ROLE[:PREFIX]", value_parser = new_grant)]
     roles: Vec<Grant>,
     /// Grant the role for exactly this key, taken literally, instead of a prefix
     #[arg(long)]
@@ -507,6 +508,27 @@ fn named<T: DeserializeOwned>(text: &str) -> Result<T> {
     Ok(serde_json::from_value(Value::from(text))?)
 }
 
+/// Parses the prefix of a namespace or grant, which users may mistake for a pattern or a URL path.
+fn new_prefix(text: &str) -> Result<KeyPrefix> {
+    if let Some((start, _)) = text.split_once('*') {
+        return Err(anyhow!(
+            "a prefix has no wildcards: use '{start}' for all keys that start with it, or %2A for a literal *"
+        ));
+    }
+    if text.starts_with('/') {
+        eprintln!("warning: '{text}' matches only keys that start with a slash, and the key of /kv/a/b is a/b");
+    }
+    Ok(text.parse()?)
+}
+
+fn new_grant(text: &str) -> Result<Grant> {
+    let grant: Grant = text.parse()?;
+    if let Some((_, prefix)) = text.split_once(':') {
+        new_prefix(prefix)?;
+    }
+    Ok(grant)
+}
+
 fn default_ttl(text: &str) -> Result<DefaultTtl> {
     if text == "none" {
         return Ok(DefaultTtl::Unlimited);
@@ -541,6 +563,13 @@ mod tests {
         let seconds = |text| duration(text).map(|duration| duration.as_secs()).ok();
         assert_eq!((seconds("30d"), seconds("600"), seconds("10m")), (Some(2_592_000), Some(600), Some(600)));
         assert!(seconds("0").is_none() && seconds("soon").is_none());
+    }
+
+    #[test]
+    fn asterisk_in_a_prefix_must_be_escaped() {
+        assert!(new_prefix("bank/*").unwrap_err().to_string().contains("'bank/'"));
+        assert!(new_grant("read:user/*/cart").is_err());
+        assert_eq!(new_grant("read:a%2A").unwrap().prefix.as_bytes(), b"a*");
     }
 
     #[test]

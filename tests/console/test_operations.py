@@ -14,6 +14,9 @@ def test_namespace_is_created_edited_and_removed(admin: Console, cluster: Cluste
 
     admin.open("namespaces")
     admin.button("New namespace").click()
+    admin.dialog.get_by_label("Key prefix").fill("carts/*")
+    admin.button("Save", admin.dialog).click()
+    expect(admin.dialog).to_contain_text("no wildcards")
     admin.dialog.get_by_label("Key prefix").fill("carts/")
     admin.dialog.get_by_label("Default TTL").fill("90m")
     admin.dialog.get_by_label("Sloppy quorums").select_option("false")

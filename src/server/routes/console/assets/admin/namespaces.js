@@ -95,6 +95,8 @@ function NamespaceForm({ namespace, all, onSaved }) {
   async function save({ prefix: typed, ttl, sloppy, indexes, quota, ...settings }) {
     const prefix = old.prefix ?? fromDisplay(typed);
     if (!namespace && all.some((other) => other.prefix === prefix)) throw new Error('This namespace already exists.');
+    if (typed?.includes('*')) throw new Error('A prefix has no wildcards. Remove the *, or write \\x2a for a literal one.');
+    if (typed?.startsWith('/')) throw new Error('The key of /kv/a/b is a/b. Remove the first /, or write it as \\x2f.');
     const pointers = indexes
       .split('\n')
       .map((line) => line.trim())
