@@ -1,6 +1,7 @@
 //! The options that select keys, and the pages of their listing.
 
 use super::session::Session;
+use crate::process::escape;
 use anyhow::{Result, anyhow};
 use clap::Args;
 use dunlin_api::Item;
@@ -59,12 +60,32 @@ impl RangeArgs {
 }
 
 impl BoundArgs {
+    /// Returns the query, and warns on standard error if the bounds are probably a mistake.
     pub(super) fn query(&self, prefix: &[u8]) -> Query {
-        Query::default()
-            .prefix(prefix)
-            .start(self.start.as_deref().unwrap_or_default().as_bytes())
-            .end(self.end.as_deref().unwrap_or_default().as_bytes())
+        let start = self.start.as_deref().unwrap_or_default().as_bytes();
+        let end = self.end.as_deref().unwrap_or_default().as_bytes();
+        if let Some(warning) = bounds_warning(prefix, start, end) {
+            eprintln!("warning: {warning}");
+        }
+        Query::default().prefix(prefix).start(start).end(end)
     }
+}
+
+/// Explains why the bounds select no key or have no effect. An empty bound is absent.
+fn bounds_warning(prefix: &[u8], start: &[u8], end: &[u8]) -> Option<String> {
+    for (option, bound, excludes_all) in [("--start", start, start > prefix), ("--end", end, end < prefix)] {
+        if !bound.is_empty() && !bound.starts_with(prefix) {
+            let effect = if excludes_all { "excludes all keys" } else { "has no effect" };
+            let whole = escape::field(&[prefix, bound].concat());
+            return Some(format!(
+                "{option} is outside the prefix, so it {effect}; pass a whole key, such as '{whole}'"
+            ));
+        }
+    }
+    if !end.is_empty() && start >= end {
+        return Some("the range is empty: --start must be below --end, also with --reverse".into());
+    }
+    None
 }
 
 impl ResultArgs {
@@ -118,5 +139,27 @@ impl<'a> Pages<'a> {
         let mut page = query.parse(&response).map_err(|error| anyhow!("invalid response: {error}"))?;
         self.next = page.next.take();
         Ok(Some(page))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn swapped_and_relative_bounds_are_explained() {
+        let warning = |start: &str, end: &str| bounds_warning(b"log/", start.as_bytes(), end.as_bytes());
+        for (start, end, reason) in [
+            ("log/2", "log/1", "must be below --end"),
+            ("2", "", "has no effect; pass a whole key, such as 'log/2'"),
+            ("x", "", "excludes all keys"),
+            ("", "2", "excludes all keys"),
+            ("", "x", "has no effect"),
+        ] {
+            assert!(warning(start, end).unwrap().contains(reason), "{start}..{end}");
+        }
+        for (start, end) in [("", ""), ("log/1", ""), ("log/1", "log/2")] {
+            assert_eq!(warning(start, end), None);
+        }
     }
 }
