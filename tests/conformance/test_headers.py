@@ -60,6 +60,12 @@ def test_content_that_would_be_misread_is_refused(node: Node, key: str) -> None:
     assert node.request("DELETE", key, {"Cache-Control": "no-cache"}, b"{}").status == 204
 
 
+def test_caches_keep_a_value_no_longer_than_its_ttl(node: Node, key: str) -> None:
+    node.put(key, b"v", cache_control="max-age=86400", dunlin_ttl="600")
+    assert 0 < int(str(node.request("GET", key)["cache-control"]).removeprefix("max-age=")) <= 600
+    assert node.request("GET", key, {"Cache-Control": "no-cache"})["cache-control"] == "max-age=86400"
+
+
 def test_stored_headers_label_only_responses_that_are_the_value(node: Node, key: str) -> None:
     value = gzip.compress(b"{}")
     node.put(key, value, content_encoding="gzip", cache_control="max-age=60")
