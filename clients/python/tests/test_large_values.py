@@ -12,7 +12,7 @@ import pytest
 from dev_cluster import Cluster
 from proxy import Call, Reply, proxy
 
-from dunlin import Client, Condition, Get, _large, errors
+from dunlin import Client, Condition, Get, Put, _large, errors
 
 VALUE = os.urandom((1 << 20) + 1000)
 
@@ -123,3 +123,11 @@ def test_asynchronous_file_is_refused(db: Any, key: str) -> None:
     for transfer in (db.get_file, db.put_file):
         with pytest.raises(TypeError, match="asynchronous"):
             transfer(key, anyio.wrap_file(io.BytesIO()))
+
+
+def test_batch_fetches_the_values_that_exceed_one_response(db: Any, key: str) -> None:
+    value = "v" * 1_000_000
+    db.put(key, value)
+    assert [entry.text == value for entry in db.batch([Get(key)] * 18)] == [True] * 18
+    # A repeated read would see the later write.
+    assert isinstance(db.batch([*[Get(key)] * 18, Put(key, "new")])[17], errors.Overloaded)

@@ -6,6 +6,7 @@ import base64
 import json
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from typing import Any
@@ -327,6 +328,20 @@ class Operations:
         return results
 
     def _send_batch(self, operations: Sequence[Operation], items: list[dict[str, Any]]) -> Steps[list[Result]]:
+        """Sends a batch, and repeats the reads that did not fit into the response for as long as they become fewer."""
+        results = yield from self._send_batch_once(operations, items)
+        sent = len(operations)
+        # After a failure, the remaining reads keep their errors, and the writes their results.
+        with suppress(errors.DunlinError):
+            while 0 < len(omitted := _omitted_reads(operations, results)) < sent:
+                sent = len(omitted)
+                reads = [operations[index] for index in omitted]
+                repeated = yield from self._send_batch_once(reads, [items[index] for index in omitted])
+                for index, result in zip(omitted, repeated, strict=True):
+                    results[index] = result
+        return results
+
+    def _send_batch_once(self, operations: Sequence[Operation], items: list[dict[str, Any]]) -> Steps[list[Result]]:
         body = json.dumps({"ops": items}).encode()
         writes = any(not isinstance(operation, Get) for operation in operations)
         rounds = 1 + len(operations) // BATCH_CONCURRENCY
@@ -502,6 +517,17 @@ def _may_have_written(operation: Operation, result: Result) -> bool:
     if isinstance(result, errors.DunlinError):
         return isinstance(result, errors.OutcomeUnknown)
     return not isinstance(operation, Get)
+
+
+def _omitted_reads(operations: Sequence[Operation], results: Sequence[Result]) -> list[int]:
+    """Returns the positions of the reads for which the node had no memory, unless a later operation writes the key."""
+    omitted: dict[bytes, list[int]] = {}
+    for index, (operation, result) in enumerate(zip(operations, results, strict=True)):
+        if not isinstance(operation, Get):
+            omitted.pop(key_bytes(operation.key), None)
+        elif isinstance(result, errors.Overloaded):
+            omitted.setdefault(key_bytes(operation.key), []).append(index)
+    return [index for indexes in omitted.values() for index in indexes]
 
 
 def _is_quorum_refused(result: Result) -> bool:
