@@ -1,14 +1,15 @@
 //! `dunlin list` and `dunlin export`.
 
+use super::entry::key_bytes;
 use super::exporter::{ExportError, Exporter, ReadQuorum};
 use super::kv::{Exit, Output};
 use super::pages::{Pages, RangeArgs, ResultArgs};
-use super::session::ClusterArgs;
+use super::session::{ClusterArgs, Session};
 use crate::process::escape;
 use crate::process::terminal::value_field;
 use clap::Args;
-use dunlin_api::{Folder, text_or_base64};
-use dunlin_client::{Listed, Query, skipped_warning};
+use dunlin_api::{Consistency, Folder, NamespaceInfo, Namespaces, ValueType, text_or_base64};
+use dunlin_client::{Listed, Method, Query, Request, skipped_warning};
 use serde_json::{Value, json};
 use std::io;
 
@@ -133,15 +134,61 @@ pub(super) async fn export(args: &ExportArgs, mut output: Output<'_>) -> io::Res
         Ok(session) => session,
         Err(error) => return failed(&mut output, error),
     };
-    let mut write_line = |line: &Value| writeln!(output.stdout, "{line}");
+    let mut first_key: Option<Vec<u8>> = None;
+    let mut last_key = None;
+    let mut write_line = |line: &Value| {
+        last_key = key_bytes(line);
+        if first_key.is_none() {
+            first_key = key_bytes(line);
+        }
+        writeln!(output.stdout, "{line}")
+    };
     let exported = Exporter::new(&session, &args.quorum, &mut write_line).run(&args.range).await;
     output.stdout.flush()?;
+    if exported.is_ok()
+        && let Some((first, last)) = first_key.zip(last_key)
+    {
+        for note in namespace_notes(&session, &first, &last).await {
+            writeln!(output.stderr, "note: before an import, {note}")?;
+        }
+    }
     match exported {
         Ok(0) => Ok(Exit::Done),
         Ok(keys) => failed(&mut output, format!("all keys were exported, but {keys} have an incomplete value")),
         Err(ExportError::Output(error)) => Err(error),
         Err(error) => failed(&mut output, format!("{error}; to resume, pass the last exported key to --start")),
     }
+}
+
+/// Returns the steps that give another cluster the namespaces of the keys from `first` to `last`.
+async fn namespace_notes(session: &Session, first: &[u8], last: &[u8]) -> Vec<String> {
+    let response = session.fetch(Request::raw(Method::GET, "/admin/namespaces")).await;
+    let Ok(Ok(Namespaces { namespaces, .. })) = response.map(|response| response.parse::<Namespaces>()) else {
+        return vec![
+            "create any strong and counter namespaces; an admin sees them with `dunlin namespace list`".into(),
+        ];
+    };
+    let overlaps = |prefix: &[u8]| first.starts_with(prefix) || (first < prefix && prefix <= last);
+    namespaces.iter().filter(|namespace| overlaps(namespace.prefix.as_bytes())).filter_map(schema_note).collect()
+}
+
+/// Names the command for the settings that a prefix cannot get once it has keys.
+fn schema_note(namespace: &NamespaceInfo) -> Option<String> {
+    let mut options = Vec::new();
+    if namespace.consistency == Some(Consistency::Strong) {
+        options.push("--consistency strong".to_owned());
+    }
+    if matches!(namespace.value_type, Some(ValueType::Counter)) {
+        options.push("--type counter".to_owned());
+    }
+    if let Some(segments) = namespace.partition_segments {
+        options.push(format!("--partition-segments {segments}"));
+    }
+    if options.is_empty() {
+        return None;
+    }
+    let prefix = namespace.prefix.to_string().replace('\'', "%27").replace('*', "%2A");
+    Some(format!("run: dunlin namespace set '{prefix}' {}", options.join(" ")))
 }
 
 /// Prints an error and returns the exit status for it.

@@ -62,10 +62,18 @@ pub(super) fn write_samples(node: &Node, prefix: &str) {
     write_siblings(node, &key(b"siblings"), 3, |number| number.to_string());
 }
 
+/// Returns the standard output of an export that must succeed.
+#[track_caller]
+pub(super) fn exported(arguments: &[&str]) -> String {
+    let output = dunlin().arg("export").args(arguments).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}
+
 /// Exports a cluster. Returns the values of each key, newest first, without the modification time and with the expiry time
 /// replaced by the number of days left.
 pub(super) fn contents(connection: &[&str]) -> BTreeMap<String, Value> {
-    let lines = succeeds(&[&["export"], connection].concat());
+    let lines = exported(connection);
     let entry = |line: &str| {
         let mut line: Value = serde_json::from_str(line).unwrap();
         let mut siblings = line.as_object_mut().unwrap().remove("siblings").unwrap();

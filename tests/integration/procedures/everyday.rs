@@ -1,6 +1,6 @@
 //! Commands for keys, namespaces and users, in scripts and at a terminal.
 
-use super::commands::{fails, send, set_namespace, succeeds, write_samples};
+use super::commands::{exported, fails, send, set_namespace, succeeds, write_samples};
 use crate::support::manual_cluster::{Node, make_strong, single_node};
 use crate::support::process::{dunlin, open_terminal};
 use crate::support::requests::expect;
@@ -162,7 +162,7 @@ fn quorum_options_work_on_a_prefix_with_strong_keys() {
         for key in ["p/a", "p/strong/b", "p/z"] {
             send(&node, Request::put(key.as_bytes(), "v"));
         }
-        assert_eq!(succeeds(&["export", "--r", r, "--url", &url]).lines().count(), 3);
+        assert_eq!(exported(&["--r", r, "--url", &url]).lines().count(), 3);
         assert!(succeeds(&["backup", "--force", "--to", &file, "--r", r, "--url", &url]).contains("3 keys"));
         succeeds(&words(&format!("delete --prefix p/ --yes --r {r} --w all --sloppy false"), &url));
         assert_eq!(succeeds(&words("list", &url)), "");

@@ -1,6 +1,8 @@
 //! Exports, JSON lines, CSV and directories import into any namespace and over any existing values.
 
-use super::commands::{contents, fails, path, run, send, set_namespace, succeeds, write_samples, write_siblings};
+use super::commands::{
+    contents, exported, fails, path, run, send, set_namespace, succeeds, write_samples, write_siblings,
+};
 use crate::support::guide::run_examples;
 use crate::support::manual_cluster::{make_strong, single_node};
 use crate::support::process::{dunlin, wait_for};
@@ -21,7 +23,7 @@ fn import_is_independent_of_namespace_settings_and_existing_values() {
     namespaces.iter().for_each(|(prefix, _)| write_samples(&from, prefix));
     write_siblings(&from, b"reject/most", 64, |number| number.to_string());
     let (file, expected) = (path(&source, "export"), contents(&["--url", &from.url()]));
-    fs::write(&file, succeeds(&["export", "--url", &from.url()])).unwrap();
+    fs::write(&file, exported(&["--url", &from.url()])).unwrap();
     assert_eq!(expected.len(), 16);
 
     let (_target, into) = single_node(&[]);
