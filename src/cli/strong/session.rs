@@ -11,10 +11,16 @@ use dunlin_client::{
     TransactionOptions,
 };
 use std::io::{self, IsTerminal};
+use std::pin::pin;
 use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
 
 /// How long a transaction survives between two commands. A person may type slowly.
 const TRANSACTION_TTL: Duration = Duration::from_secs(600);
+
+/// The TTL of an exclusive transaction, for which a killed shell blocks the prefix. A running shell renews it.
+const EXCLUSIVE_TTL: Duration = Duration::from_secs(30);
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
 
 const HELP: &str = "\
 get KEY             print the value of a key
@@ -71,16 +77,33 @@ pub(super) struct Session {
     cluster: Cluster,
     open: Option<(Transaction, u64)>,
     /// The exclusive prefix of the transaction that was begun last.
-    exclusive: String,
+    exclusive: Option<String>,
+    renew_at: Instant,
 }
 
 impl Session {
     pub(super) fn new(cluster: Cluster) -> Session {
-        Session { cluster, open: None, exclusive: String::new() }
+        Session { cluster, open: None, exclusive: None, renew_at: Instant::now() }
     }
 
     pub(super) fn depth(&self) -> u64 {
         self.open.as_ref().map_or(0, |(_, depth)| *depth)
+    }
+
+    /// Waits for `input`, and meanwhile renews an exclusive transaction for up to [`TRANSACTION_TTL`].
+    pub(super) async fn wait_for<T>(&mut self, input: impl Future<Output = T>) -> T {
+        let (Some((transaction, _)), Some(_)) = (&self.open, &self.exclusive) else { return input.await };
+        let mut input = pin!(input);
+        let started = Instant::now();
+        while started.elapsed() + EXCLUSIVE_TTL < TRANSACTION_TTL {
+            if let Ok(received) = timeout_at(self.renew_at, &mut input).await {
+                return received;
+            }
+            // If the transaction is lost, the next command reports that.
+            let _ = transaction.renew().await;
+            self.renew_at = Instant::now() + RENEWAL_INTERVAL;
+        }
+        input.await
     }
 
     /// Executes one command, and returns its output.
@@ -187,7 +210,7 @@ impl Session {
 
     /// In an exclusive transaction, the default prefix is that of the transaction.
     fn default_prefix(&self) -> &[u8] {
-        if self.open.is_some() { self.exclusive.as_bytes() } else { b"" }
+        if self.open.is_some() { self.exclusive.as_deref().unwrap_or_default().as_bytes() } else { b"" }
     }
 
     async fn find(&self, query: Query, result: &ResultArgs) -> Result<String, CommandError> {
@@ -215,12 +238,13 @@ impl Session {
             (Some((transaction, depth)), None) => *depth = transaction.begin_nested().await?,
             (None, _) => {
                 let options = TransactionOptions {
-                    ttl: Some(TRANSACTION_TTL),
+                    ttl: Some(if exclusive.is_some() { EXCLUSIVE_TTL } else { TRANSACTION_TTL }),
                     exclusive: exclusive.map(Vec::from),
                     marker_prefix: None,
                 };
                 self.open = Some((Transaction::begin(&self.cluster, &options).await?, 1));
-                self.exclusive = exclusive.unwrap_or_default().to_owned();
+                self.exclusive = exclusive.map(str::to_owned);
+                self.renew_at = Instant::now() + RENEWAL_INTERVAL;
             }
         }
         Ok(format!("depth {}\n", self.depth()))

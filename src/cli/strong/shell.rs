@@ -162,7 +162,7 @@ async fn prompt(session: &mut Session) -> Result<()> {
     eprintln!("Type `help` for the commands.");
     loop {
         let prompt = if session.depth() == 0 { "dunlin> ".into() } else { format!("dunlin[{}]> ", session.depth()) };
-        let Some(line) = input.line(prompt).await? else { return Ok(()) };
+        let Some(line) = session.wait_for(input.line(prompt)).await? else { return Ok(()) };
         match execute(session, &line).await {
             Ok(ControlFlow::Break(())) => return Ok(()),
             Ok(ControlFlow::Continue(())) => {}
@@ -175,7 +175,7 @@ async fn prompt(session: &mut Session) -> Result<()> {
 async fn script(session: &mut Session) -> Result<()> {
     let input = Input::start(|_| io::stdin().lines().next().transpose());
     for number in 1_u64.. {
-        let Some(line) = input.line(String::new()).await? else { break };
+        let Some(line) = session.wait_for(input.line(String::new())).await? else { break };
         let at_line = |failure| anyhow!("line {number}: {failure}");
         if execute(session, &line).await.map_err(at_line)?.is_break() {
             return Ok(());

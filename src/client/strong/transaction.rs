@@ -315,6 +315,11 @@ impl Transaction {
         }
     }
 
+    /// Makes one attempt to restart the transaction's TTL. A failure does not prevent the commit.
+    pub async fn renew(&self) -> Result<(), RequestError> {
+        self.coordinator.without_retries().send(self.step("validate")).await.map(drop)
+    }
+
     /// Discards all levels.
     pub async fn abort(self) -> Result<(), RequestError> {
         self.cluster.send(Request::raw(Method::DELETE, format!("/transactions/{}", self.id))).await.map(drop)

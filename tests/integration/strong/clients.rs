@@ -4,14 +4,14 @@ use super::fixture::*;
 use crate::support::manual_cluster::Node;
 use crate::support::process::{Process, dunlin, open_terminal, runtime, wait_for};
 use crate::support::requests::expect;
-use dunlin_client::{Cluster, Lock, RequestError, RetryPolicy, Transaction, TransactionOptions};
+use dunlin_client::{Cluster, Lock, Method, Request, RequestError, RetryPolicy, Transaction, TransactionOptions};
 use dunlin_host::platform::{PORTABLE_VARIABLE, platform};
 use futures_util::future::try_join_all;
 use rustix::process::{Pid, Signal, kill_process};
 use std::cell::Cell;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use tokio::sync::Barrier;
 
 #[test]
@@ -173,6 +173,14 @@ fn check_shell(node: &Node) {
     let mut input = shell.stdin.take().unwrap();
     input.write_all(b"begin sh/\n").unwrap();
     assert_eq!(BufReader::new(shell.stdout.take().unwrap()).lines().next().unwrap().unwrap(), "depth 1");
+    let expiry = || {
+        let open = node.send(Request::raw(Method::GET, "/transactions")).json().unwrap();
+        let own = open["transactions"].as_array().unwrap().iter().find(|one| one["exclusive"] == "sh/").unwrap();
+        humantime::parse_rfc3339(own["expires_at"].as_str().unwrap()).unwrap()
+    };
+    let first = expiry();
+    assert!(first < SystemTime::now() + Duration::from_secs(60));
+    wait_for("the idle shell to renew", || (expiry() > first + Duration::from_secs(1)).then_some(()));
     kill_process(Pid::from_child(&shell), Signal::TERM).unwrap();
     assert_eq!(shell.wait().unwrap().code(), Some(1));
     wait_for("the prefix to be writable", || node.send(put("sh/a", "three")).status.is_success().then_some(()));
