@@ -136,6 +136,10 @@ impl From<AuthError> for Problem {
             AuthError::InvalidCredentials => {
                 Problem::unauthenticated("the credentials are invalid, expired or revoked")
             }
+            AuthError::OtherAdminToken => Problem::unauthenticated(
+                "the scoped token was created with an admin-token, which is valid only on one node until it restarts; \
+                 create it with a password or a token from `dunlin token create`",
+            ),
             AuthError::NotSynchronized => AccessDenied::NotSynchronized.into(),
             AuthError::Busy => {
                 let detail = "too many password checks are in progress; retry, or use a bearer token";

@@ -62,6 +62,8 @@ pub struct Credentials<'a> {
 pub enum AuthError {
     /// The token or password is wrong, expired or revoked.
     InvalidCredentials,
+    /// The scoped token was created with the admin token of another node, or of an earlier process.
+    OtherAdminToken,
     /// The password was not checked in time, because of other checks.
     Busy,
     /// The credentials are unknown here, but the node has just started and its peers may have newer policies.
@@ -250,7 +252,7 @@ impl Authenticator {
             return Err(rejection);
         }
         if claims.is_from_other_admin_token(self.admin_id()) {
-            return Err(AuthError::InvalidCredentials);
+            return Err(AuthError::OtherAdminToken);
         }
         let grants = claims.grants(&rules, now).ok_or(rejection)?;
         Ok(Caller::authenticated(Credential::Scoped(claims.into()), grants, freshness))

@@ -148,8 +148,8 @@ fn token_from_an_admin_token_is_valid_only_in_the_same_process() {
     let node = start();
     let delegation = Delegation { role: Role::Read, prefixes: vec!["a".into()], expires_at: EXPIRY, key: None };
     let token = node.sign_scoped_token(&secret(), &node.resolve(&Credential::NodeAdmin, NOW), delegation, NOW).unwrap();
-    let accepted = [node, start()].map(|node| node.authenticate_scoped_token([&secret()], &token, NOW).is_ok());
-    assert_eq!(accepted, [true, false]);
+    let errors = [node, start()].map(|node| node.authenticate_scoped_token([&secret()], &token, NOW).err());
+    assert_eq!(errors, [None, Some(AuthError::OtherAdminToken)]);
 }
 
 fn delegation_of_key(key: &'static str) -> Delegation {
