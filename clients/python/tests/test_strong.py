@@ -420,3 +420,10 @@ def test_cancel_scope_ends_a_lock_and_a_transaction(cluster: Cluster, key: str) 
                 await db.transact(lambda: db.put(f"{key}/data/a", "writable"))
 
     asyncio.run(run())
+
+
+def test_lock_warns_of_a_key_with_data(db: Client, key: str, caplog: pytest.LogCaptureFixture) -> None:
+    db.put(key, "data")
+    with pytest.raises(errors.LockHeld), db.lock(key, wait=0):
+        pass
+    assert "separate key" in caplog.text

@@ -114,6 +114,10 @@ fn check_lock(node: &Node) {
     expect(204, node.send(put("lock", "another holder")));
     assert_eq!(wait_for("the command to be terminated", || holder.exit_status()).code(), Some(1));
     assert_eq!(value(node.send(get("lock"))), "another holder");
+
+    let mut waiter = Process::start(lock(node, "5s", "true"));
+    wait_for("the warning", || waiter.log().contains("separate key").then_some(()));
+    waiter.terminate();
 }
 
 fn check_waiter_order(node: &Node) {

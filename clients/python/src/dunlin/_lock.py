@@ -13,6 +13,7 @@ from dataclasses import replace
 
 from . import errors
 from ._delivery import Options, Steps
+from ._identity import LOG
 from ._operations import Operations
 from ._process import current_process
 from ._translation import MIN_DURATION_SECONDS, seconds_of
@@ -83,6 +84,8 @@ class Lock:
         # The key has this holder if an attempt with an unknown outcome has taken effect.
         if not succeeded and result.get("value") != self._holder:
             self._may_hold_key = False
+            if result["status"] == 200 and not result.get("expires_at"):
+                LOG.warning("%r has a value that never expires; use a separate key for the lock", key_text(self._key))
             return False
         self.revision = result["revision"]
         if not succeeded or time.monotonic() >= sent_at + self._interval:
