@@ -14,8 +14,9 @@ import httpx
 import pytest
 from dev_cluster import Cluster, wait_until
 from django.conf import settings
+from django.contrib.sessions.backends.base import UpdateError
 from django.contrib.sessions.backends.cache import SessionStore
-from django.core.cache import cache
+from django.core.cache import cache, caches
 from django.http import HttpRequest, HttpResponse
 from django.test import Client as Browser
 from django.test import override_settings
@@ -71,18 +72,19 @@ def test_full_cache_causes_misses_but_unsaved_session_is_an_error(
 
         assert browser.get("/page").content == b"page"
         assert any(record.name == "dunlin.django" and prefix in record.message for record in caplog.records)
-        cache.set("set", 2)
-        cache.set(copy, 2)
-        asyncio.run(cache.aset("aset", 2))
-        assert cache.set_many({"many": 2, "large": bytes(1 << 20)}) == ["many", "large"]
+        cache.set("set", 20)
+        cache.set(copy, 20)
+        asyncio.run(cache.aset("aset", 20))
+        assert cache.set_many({"many": 20, "large": bytes(1 << 20)}) == ["many", "large"]
         with pytest.raises(ValueError, match="not found"):
-            cache.incr("incr")
+            cache.incr("incr", 10**18)
         assert not cache.add("add", 2)
         assert cache.get_or_set("new", 2) == 2
         assert cache.get_many([*old, "new"]) == {"add": 1}
-        assert cache.touch("touch", None) == cache.has_key("touch") == (kind == "strong")
+        assert cache.touch("touch", None)
+        assert cache.has_key("touch")
 
-        assert browser.get("/user?name=bob").status_code == 500
+        assert browser.get("/user?name=robert").status_code == 500
         for write in (SessionStore().create, browser.session.cycle_key):
             with pytest.raises(errors.QuotaExceeded):
                 write()
@@ -123,4 +125,15 @@ def test_session_is_not_written_after_a_failed_read(cluster: Cluster, monkeypatc
                     write()
         assert browser.get("/user").content == b"ada"
         browser.session.flush()
+        assert browser.get("/user").content == b"anonymous"
+
+
+def test_save_does_not_undo_a_concurrent_logout(cluster: Cluster) -> None:
+    with site(cluster) as browser:
+        key = SessionStore(browser.session.session_key).cache_key
+        sessions = caches[settings.SESSION_CACHE_ALIAS]
+        data = sessions.get(key)
+        sessions.delete(key)
+        with pytest.raises(UpdateError):
+            sessions.set(key, data)
         assert browser.get("/user").content == b"anonymous"

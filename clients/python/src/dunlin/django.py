@@ -15,6 +15,7 @@ from typing import Any, NoReturn, cast
 from urllib.parse import quote
 
 from asgiref.sync import sync_to_async
+from django.contrib.sessions.backends.base import UpdateError
 from django.contrib.sessions.backends.cache import SessionStore
 from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
 from django.core.exceptions import ImproperlyConfigured
@@ -24,7 +25,7 @@ from ._client import Client
 from ._connection import DEFAULT_URL
 from ._delivery import Options
 from ._translation import MIN_DURATION_SECONDS
-from .values import Compare, Condition, Delete, Entry, Get, Increment, Put, Sibling, Written
+from .values import Compare, Condition, Delete, Entry, Get, Increment, Put, PutTtl, Sibling, Written
 
 __all__ = ["DunlinCache"]
 
@@ -97,6 +98,7 @@ class DunlinCache(BaseCache):
         self._repeats_writes = options.get("repeat_writes", False)
         self._db = _shared_client(location or DEFAULT_URL, options)
         self._unread: _UnreadSession | None = None
+        self._existing_session: str | None = None
 
     def get(self, key: Any, default: Any = None, version: int | None = None) -> Any:
         stored_key = self._stored_key(key, version)
@@ -108,6 +110,7 @@ class DunlinCache(BaseCache):
             except errors.DunlinError as error:
                 self._unread = _UnreadSession(key, error)
                 return self._unread
+            self._existing_session = stored_key if entry else None
         else:
             entry = self._db.get(stored_key)
         if entry.truncated:
@@ -284,6 +287,15 @@ class DunlinCache(BaseCache):
         self.delete(key, version)
 
     def _put(self, stored_key: str, body: bytes, seconds: float | None) -> None:
+        if stored_key == self._existing_session:
+            # Django checks that a session exists and then sets it. That must not undo a logout in between.
+            self._existing_session = None
+            try:
+                ttl: PutTtl = seconds or "none"
+                self._db.put(stored_key, body, metadata=_WRITTEN_BY_SET, ttl=ttl, only_if=Condition.PRESENT)
+            except errors.PreconditionFailed as error:
+                raise UpdateError from error
+            return
         # Only a conditional write is ordered with `add`, `incr` and `touch`. A plain one could leave their value as a
         # sibling, which would reappear when the new value expires.
         once = self._db.with_options(retry_for=0)
