@@ -9,6 +9,7 @@ use dunlin_model::base::WallTime;
 use serde_json::json;
 use std::ffi::OsString;
 use std::process::Command;
+use std::time::{Duration, SystemTime};
 
 const HOUR_MS: i64 = 3_600_000;
 
@@ -63,7 +64,7 @@ fn skewed_node_uses_the_cluster_time_and_is_reported() {
             let write = || Request::put(b"k", "v").query("ttl", "30m");
             let written = wait_for("a write", || Some(writer.send(write())).filter(|put| put.status.is_success()));
             let expires_at = humantime::parse_rfc3339(written.header("dunlin-expires-at").unwrap()).unwrap();
-            let minutes = expires_at.duration_since(std::time::SystemTime::now()).unwrap().as_secs() / 60;
+            let minutes = expires_at.duration_since(SystemTime::now()).unwrap().as_secs() / 60;
             assert!((25..=30).contains(&minutes), "{minutes}");
             assert_eq!(reader.send(Request::get(b"k")).status, 200);
         }
@@ -88,4 +89,20 @@ fn generated_key_follows_one_from_a_clock_that_is_ahead() {
             last = key;
         }
     }
+}
+
+#[test]
+fn import_uses_the_time_of_the_cluster() {
+    let cluster = Cluster::init(&[("a", free_port_pair())]);
+    let node = serve_skewed(&cluster, "a", -HOUR_MS);
+    let expires_at = SystemTime::now() - Duration::from_secs(600);
+    let sibling = json!({"value_b64": "", "expires_at": humantime::format_rfc3339_millis(expires_at).to_string()});
+    let file = cluster.path("export");
+    std::fs::write(&file, json!({"key": "k", "siblings": [sibling]}).to_string()).unwrap();
+    assert!(
+        dunlin().arg("import").arg(file).args(["--url", &node.wait_ready().url()]).output().unwrap().status.success()
+    );
+    let read = expect(200, node.send(Request::get(b"k")));
+    let stored = humantime::parse_rfc3339(read.header("dunlin-expires-at").unwrap()).unwrap();
+    assert!(stored.duration_since(expires_at).unwrap_or_else(|early| early.duration()) < Duration::from_secs(60));
 }

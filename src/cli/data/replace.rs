@@ -12,7 +12,7 @@ use dunlin_model::base::limits::MAX_SIBLINGS;
 use dunlin_runtime::service::{MAX_TTL_MS, StoredHeaders, ValueAttributes};
 use hyper::header::{CONTENT_TYPE, HeaderName, IF_MATCH, IF_NONE_MATCH};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::SystemTime;
+use std::time::{Instant, SystemTime};
 
 /// Maximum number of conditional writes for the first value. More than two are needed only if other clients create and
 /// delete the key at the same time.
@@ -43,6 +43,8 @@ pub(super) enum ReplaceError {
 struct KeyWriter<'a> {
     session: &'a Session,
     key: &'a [u8],
+    /// The cluster time at one instant.
+    started: (SystemTime, Instant),
     /// Whether any request was sent more than once.
     has_repeated: AtomicBool,
 }
@@ -50,7 +52,8 @@ struct KeyWriter<'a> {
 /// Makes the unexpired values of `entry` the only values of its key. Each must be inline or have an upload.
 pub(super) async fn replace(session: &Session, entry: &Entry) -> Result<Replaced, ReplaceError> {
     let key = entry.key.as_slice();
-    let now = SystemTime::now();
+    let now = session.now().await.map_err(|error| ReplaceError::Cluster(error.to_string()))?;
+    let started = (now, Instant::now());
     let live: Vec<&Sibling> = entry.siblings.iter().filter(|one| one.is_live_at(now)).collect();
     // An upload can be completed only once, so another round would remove its value.
     let max_rounds = if live.iter().all(|one| inline(one).is_some()) { MAX_ROUNDS } else { 1 };
@@ -61,7 +64,7 @@ pub(super) async fn replace(session: &Session, entry: &Entry) -> Result<Replaced
     }
     let mut rounds = 0;
     loop {
-        let writer = KeyWriter { session, key, has_repeated: AtomicBool::new(false) };
+        let writer = KeyWriter { session, key, started, has_repeated: AtomicBool::new(false) };
         let outcome = writer.write_all(&live).await;
         rounds += 1;
         // A repeated write may have been applied twice and left an extra sibling, which the next round supersedes.
@@ -92,7 +95,7 @@ impl KeyWriter<'_> {
             // Equal values remain separate siblings only if their writes are conditional.
             let has_equal = live.iter().filter(|other| inline(other) == inline(sibling)).count() > 1;
             let write = || {
-                let request = put(key, sibling).context(context);
+                let request = self.put(sibling).context(context);
                 if has_equal { request.header(IF_MATCH, "*") } else { request }
             };
             succeeded(&self.send(write).await?)?;
@@ -109,11 +112,11 @@ impl KeyWriter<'_> {
 
     async fn write_first(&self, sibling: &Sibling) -> Result<(), ReplaceError> {
         for condition in [IF_NONE_MATCH, IF_MATCH].iter().cycle().take(MAX_CONDITIONAL_WRITES) {
-            let response = self.send(|| put(self.key, sibling).header(condition.clone(), "*")).await?;
+            let response = self.send(|| self.put(sibling).header(condition.clone(), "*")).await?;
             if response.code().is_some_and(|code| code == "wrong_type") {
                 // The key is a counter. Unlike an increment, a reset is safe to repeat. It reads all reachable replicas,
                 // whatever the namespace says, because the increments that it misses would count twice.
-                let reset = || put(self.key, sibling).query("reset", "true").query("r", "all");
+                let reset = || self.put(sibling).query("reset", "true").query("r", "all");
                 let response = self.send(reset).await?;
                 if matches!(response.status, StatusCode::BAD_REQUEST | StatusCode::PAYLOAD_TOO_LARGE) {
                     return Err(ReplaceError::WrongType(describe_problem(&response)));
@@ -125,6 +128,11 @@ impl KeyWriter<'_> {
             }
         }
         Err(ReplaceError::Key("other clients keep creating and deleting the key".into()))
+    }
+
+    fn put(&self, sibling: &Sibling) -> Request {
+        let (time, instant) = self.started;
+        with_expiry(put(self.key, sibling), &sibling.expiry, time + instant.elapsed())
     }
 
     async fn send(&self, request: impl Fn() -> Request) -> Result<Response, ReplaceError> {
@@ -168,11 +176,11 @@ fn inline(sibling: &Sibling) -> Option<&Bytes> {
 }
 
 /// Adds the `ttl` parameter for `expiry` to a write.
-fn with_expiry(request: Request, expiry: &Expiry) -> Request {
+fn with_expiry(request: Request, expiry: &Expiry, now: SystemTime) -> Request {
     match expiry {
         Expiry::Never => request.query("ttl", "none"),
         Expiry::At(at) => {
-            let left = at.duration_since(SystemTime::now()).unwrap_or_default();
+            let left = at.duration_since(now).unwrap_or_default();
             request.query("ttl", &format!("{}ms", left.as_millis().clamp(1, MAX_TTL_MS.into())))
         }
         Expiry::Ttl(Some(ttl)) => request.query("ttl", ttl),
@@ -180,14 +188,13 @@ fn with_expiry(request: Request, expiry: &Expiry) -> Request {
     }
 }
 
-/// Builds the write of one value.
+/// Builds the write of one value, without its expiry.
 fn put(key: &[u8], sibling: &Sibling) -> Request {
     if let Content::InParts { upload: Some(upload), .. } = &sibling.content {
-        return with_expiry(upload.completion(), &sibling.expiry);
+        return upload.completion();
     }
     let value = inline(sibling).cloned().unwrap_or_default();
-    let mut request =
-        with_expiry(Request::put(key, value), &sibling.expiry).header(CONTENT_TYPE, &sibling.content_type);
+    let mut request = Request::put(key, value).header(CONTENT_TYPE, &sibling.content_type);
     // `replace` has checked that the names are valid.
     let metadata =
         sibling.metadata.iter().map(|(name, value)| (format!("{}{name}", header::META_PREFIX), value.clone()));

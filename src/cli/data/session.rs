@@ -4,10 +4,13 @@ use super::files::connect;
 use crate::remote::connection::{ConnectionArgs, Nodes};
 use anyhow::{Result, anyhow, bail};
 use clap::Args;
-use dunlin_client::{Client, ClientError, Cluster, Request, Response, StatusCode};
+use dunlin_client::{Client, ClientError, Cluster, Method, Request, Response, StatusCode};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::OnceCell;
+
+/// The resolution of a `Date` header.
+const DATE_RESOLUTION: Duration = Duration::from_secs(1);
 
 /// Maximum attempts for a request until the first one has succeeded. They outlast a node's startup.
 const MAX_FIRST_ATTEMPTS: u32 = 8;
@@ -39,6 +42,8 @@ pub(crate) struct Session {
     nodes: Nodes,
     connection: ConnectionArgs,
     cluster: OnceCell<Cluster>,
+    /// The cluster time at one instant.
+    cluster_time: OnceCell<(SystemTime, Instant)>,
     timeout: Option<String>,
     /// Until a request has succeeded, a connection failure probably means a wrong URL and is not retried.
     has_succeeded: AtomicBool,
@@ -76,6 +81,7 @@ impl Session {
             nodes,
             connection,
             cluster: OnceCell::new(),
+            cluster_time: OnceCell::new(),
             timeout,
             has_succeeded: AtomicBool::new(false),
             retry_warning: RetryWarning::default(),
@@ -90,6 +96,20 @@ impl Session {
     /// Returns a client that may use any node of the cluster.
     pub(super) async fn cluster(&self) -> Result<&Cluster> {
         Ok(self.cluster.get_or_try_init(|| connect(&self.connection)).await?)
+    }
+
+    /// Returns the cluster time. It is the local time if that is plausible, and otherwise accurate to about a second.
+    pub(super) async fn now(&self) -> Result<SystemTime> {
+        let measure = async || -> Result<_> {
+            let sent_at = Instant::now();
+            let response = self.send(|| Request::raw(Method::GET, "/whoami")).await?;
+            let date = response.header("date").and_then(|date| httpdate::parse_http_date(date).ok());
+            let local = SystemTime::now();
+            let now = date.map_or(local, |date| local.clamp(date, date + DATE_RESOLUTION + sent_at.elapsed()));
+            Ok((now, Instant::now()))
+        };
+        let (time, measured_at) = self.cluster_time.get_or_try_init(measure).await?;
+        Ok(*time + measured_at.elapsed())
     }
 
     /// Adds the `timeout` parameter to a request for keys, if one was given.

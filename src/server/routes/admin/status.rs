@@ -3,7 +3,7 @@
 use crate::admission::AdmissionService;
 use dunlin_api::{
     CallerInfo, ClusterEvents, ClusterStatus, Code, History, KeyGrant, KeyPlacement, Live, NodeReports, Partitions,
-    Ready, Ring, RingPartition, Role, text_or_base64,
+    Ready, Ring, RingPartition, Role, Timestamp, text_or_base64,
 };
 use dunlin_http::protocol::endpoint::{Endpoint, Example, Kind, Location, Parameter};
 use dunlin_http::protocol::path;
@@ -141,7 +141,10 @@ pub(super) async fn get_caller(request: ApiRequest) -> Result<Response, Problem>
     } else {
         CallerInfo { name, grants, key_grant: None }
     };
-    Ok(response::json(StatusCode::OK, &caller))
+    let mut response = response::json(StatusCode::OK, &caller);
+    // Imports compute TTLs from this header, so it has the cluster time instead of the local one.
+    response::set(&mut response, hyper::header::DATE, Timestamp(request.state.service.now()).http_date());
+    Ok(response)
 }
 
 /// List all partitions with their primaries
