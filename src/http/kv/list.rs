@@ -14,10 +14,11 @@ use crate::state::HttpState;
 use axum::body::Body;
 use bytes::Bytes;
 use dunlin_api::header::NEXT;
-use dunlin_api::{Count, Folder, Page, Query, text_or_base64};
+use dunlin_api::{Code, Count, Folder, Page, Query, text_or_base64};
 use dunlin_model::base::Direction;
 use dunlin_runtime::service::{ListPage, Listing, ServiceError};
 use futures_util::{Stream, stream};
+use hyper::header::{CONTENT_LENGTH, HeaderValue};
 use hyper::{Method, StatusCode};
 use serde_json::json;
 use std::sync::Arc;
@@ -43,6 +44,11 @@ const PAGE_DESCRIPTION: &str = "One page. With `Accept: application/x-ndjson`, t
     (status = 200, description = PAGE_DESCRIPTION, body = Page),
 ))]
 pub(super) async fn list_keys(request: ApiRequest) -> Result<Response, Problem> {
+    if !matches!(request.head.headers.get(CONTENT_LENGTH).map(HeaderValue::as_bytes), None | Some(b"0"))
+        && !matches!(request.read_body(MAX_QUERY_BYTES).await?.value.trim_ascii(), b"" | b"{}" | b"null")
+    {
+        return Err(Problem::new(Code::RequestMalformed, "a listing takes no body; send a query to POST /query"));
+    }
     let query = ListQuery::parse(request.head.uri.query())?;
     respond(request, query).await
 }

@@ -35,6 +35,7 @@ fn listings_take_bounds_a_direction_a_delimiter_and_an_order() {
 
     let list = || Request::raw(Method::GET, "/kv");
     assert_eq!(ok(&cluster.send(list().query("count", "true"))), json!({"count": 5}));
+    expect_problem(400, "request_malformed", cluster.send(list().body(r#"{"prefix": "k/"}"#)));
     let counted = ok(&cluster.send(list().query("count", "true").query("limit", "2")));
     assert!(counted["count"] == 2 && counted["next"].is_string());
     let folders = list().query("delimiter", "/");
