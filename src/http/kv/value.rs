@@ -111,7 +111,7 @@ async fn get_value(state: &HttpState, caller: &Caller, head: &Parts, key: Key) -
             }
             if let Some(value) = read::raw_value(&read, &accept) {
                 // A 304 needs the same policy, because a browser updates its cached headers from it.
-                response::allow_playback(&mut response, &value.content.content_type);
+                response::allow_media(&mut response, &value.content.content_type);
                 // A cache with a fresh response would answer a long poll at once.
                 if wait.is_none() {
                     caching::apply_stored(&mut response, &value.content, caller, &head.headers, state.service.now());

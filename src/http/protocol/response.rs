@@ -54,11 +54,14 @@ pub(crate) fn set_untrusted(response: &mut Response) {
 }
 
 /// Relaxes [`set_untrusted`] for sound and video. A browser's player requests the URL again, which fails from the opaque
-/// origin of a full sandbox. Scripts remain forbidden.
-pub(crate) fn allow_playback(response: &mut Response, content_type: &str) {
+/// origin of a full sandbox. An SVG image may use its own styles. Scripts remain forbidden.
+pub(crate) fn allow_media(response: &mut Response, content_type: &str) {
     const POLICY: &str = "sandbox allow-same-origin; default-src 'none'; media-src 'self'";
+    const SVG_POLICY: &str = "sandbox; default-src 'none'; style-src 'unsafe-inline'; img-src data:";
     if is_media(content_type) {
         response.headers_mut().insert(CONTENT_SECURITY_POLICY, const { HeaderValue::from_static(POLICY) });
+    } else if content_type.starts_with("image/svg+xml") {
+        response.headers_mut().insert(CONTENT_SECURITY_POLICY, const { HeaderValue::from_static(SVG_POLICY) });
     }
 }
 

@@ -49,7 +49,7 @@ fn only_sound_and_video_keep_their_origin_in_the_sandbox() {
             ("Video/WebM;codecs=vp8,opus", MEDIA),
             ("application/ogg", MEDIA),
             ("text/html", FULL),
-            ("image/svg+xml", FULL),
+            ("image/svg+xml", "sandbox; default-src 'none'; style-src 'unsafe-inline'; img-src data:"),
             ("audio/x+xml", FULL),
             ("audio/wav;a=b, text/html", FULL),
         ] {
