@@ -5,6 +5,7 @@
 
 use crate::checkers::{Lineage, Superseded, covers};
 use crate::oracle::WriteId;
+use dunlin_model::base::WallTime;
 use dunlin_model::causal::{Dot, DotSet, Outline, Version, WriteMode};
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,7 +32,7 @@ pub(super) struct CausalHistory {
     previously_kept: BTreeSet<WriteId>,
     /// For each key, the version of each plain or conditional put.
     versions: BTreeMap<usize, BTreeMap<WriteId, Version>>,
-    /// Pairs of a plain put and a conditional put that has lost a race with it (race rule).
+    /// Pairs of a plain put and another put that has lost a race with it (race rule).
     races: Vec<(WriteId, WriteId)>,
 }
 
@@ -76,9 +77,9 @@ impl CausalHistory {
         let versions = self.versions.entry(key).or_default();
         if new.content.mode != WriteMode::WithContext && versions.insert(write, new.clone()).is_none() {
             for (other, earlier) in versions.iter().filter(|(_, earlier)| !supersedes(earlier.dot)) {
-                if new.content.wins_race_with(&earlier.content) {
+                if wins_race(new, earlier) {
                     self.races.push((write, *other));
-                } else if earlier.content.wins_race_with(&new.content) {
+                } else if wins_race(earlier, new) {
                     self.races.push((*other, write));
                 }
             }
@@ -163,6 +164,10 @@ impl CausalHistory {
         }));
         Lineage { dots, superseded, races: self.races.clone() }
     }
+}
+
+fn wins_race(winner: &Version, loser: &Version) -> bool {
+    winner.content.wins_race_with(&loser.content) || winner.expires_with(loser, WallTime(u64::MAX))
 }
 
 /// The state of a key in a coordinator's replication message.

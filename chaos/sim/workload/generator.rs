@@ -392,7 +392,7 @@ impl Workload {
         }
     }
 
-    /// Lets a plain put stand for the conditional puts that lose a race with it (race rule).
+    /// Lets a plain put stand for the puts that lose a race with it (race rule).
     fn find_races(&mut self, versions: &[Version], supersedes: impl Fn(Dot) -> bool) {
         for version in versions {
             let Some(write) = write_of(&version.content.value).filter(|write| self.oracle.contains(*write)) else {

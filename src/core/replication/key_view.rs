@@ -50,12 +50,11 @@ impl KeyView {
         let mut values = Vec::from_iter(Sibling::of_counter(&state.versions, now));
         let conflicts = namespace.conflicts.unwrap_or_default();
         // The loser of a race expires with the winner (race rule).
-        let expired = || state.versions.iter().filter(|version| version.content.has_expired(now));
-        let has_lost = |content: &Content| {
-            conflicts != Conflicts::Siblings && expired().any(|other| other.content.wins_race_with(content))
+        let has_lost = |loser: &Version| {
+            conflicts != Conflicts::Siblings && state.versions.iter().any(|winner| winner.expires_with(loser, now))
         };
-        for Version { dot, content } in &state.versions {
-            if !content.is_counter() && !content.has_expired(now) && !has_lost(content) {
+        for version @ Version { dot, content } in &state.versions {
+            if !content.is_counter() && !content.has_expired(now) && !has_lost(version) {
                 values.push(Sibling { dot: *dot, content: Arc::clone(content), dots: [*dot].into() });
             }
         }
@@ -216,6 +215,7 @@ mod tests {
         let mut patched = version(2, "patched", None);
         Arc::make_mut(&mut patched.content).mode = WriteMode::Conditional;
         assert_eq!(view(vec![version(1, "plain", Some(100)), patched]).values, []);
+        assert_eq!(view(vec![version(1, "older", None), version(2, "newer", Some(100))]).values, []);
     }
 
     #[test]

@@ -188,9 +188,11 @@ impl Content {
     /// Returns whether this is a plain write that has raced with the conditional write or patch `other`. Because `other`
     /// has not seen it, the only serial order has the plain write last (race rule).
     pub fn wins_race_with(&self, other: &Content) -> bool {
-        self.mode == WriteMode::Plain
-            && other.mode == WriteMode::Conditional
-            && self.written_at.wall().0.abs_diff(other.written_at.wall().0) <= MAX_RACE_MS
+        other.mode == WriteMode::Conditional && self.is_plain_in_race_with(other)
+    }
+
+    fn is_plain_in_race_with(&self, other: &Content) -> bool {
+        self.mode == WriteMode::Plain && self.written_at.wall().0.abs_diff(other.written_at.wall().0) <= MAX_RACE_MS
     }
 
     /// Returns whether the value has a stored `Content-Encoding`.
@@ -248,6 +250,19 @@ pub fn bytes_of(value: &Bytes, content_type: &str, metadata: &[(String, String)]
 /// Returns the combined content size of the versions, in bytes.
 pub fn bytes_of_all<'a>(versions: impl IntoIterator<Item = &'a Version>) -> usize {
     versions.into_iter().map(|version| version.content.bytes()).sum()
+}
+
+impl Version {
+    /// Returns whether this version has expired at `now`, and has won a race with `other`, which therefore expires too
+    /// (race rule). Unlike in [`Content::wins_race_with`], `other` can also be an older plain write.
+    pub fn expires_with(&self, other: &Version, now: WallTime) -> bool {
+        let winner = &self.content;
+        let loser = &other.content;
+        let is_older_plain =
+            loser.mode == WriteMode::Plain && (loser.written_at, other.dot) < (winner.written_at, self.dot);
+        winner.has_expired(now)
+            && (winner.wins_race_with(loser) || (is_older_plain && winner.is_plain_in_race_with(loser)))
+    }
 }
 
 impl Object {

@@ -15,7 +15,7 @@ pub struct Lineage {
     pub dots: BTreeMap<WriteId, Dot>,
     /// The dots that each write is known to supersede.
     pub superseded: Vec<(WriteId, Superseded)>,
-    /// Pairs of a plain put and a conditional put that is removed with it (race rule).
+    /// Pairs of a plain put and another put that is removed with it (race rule).
     pub races: Vec<(WriteId, WriteId)>,
 }
 

@@ -58,7 +58,9 @@ pub(super) fn add_race_losers(cx: &Context, key: &Key, own: &Filled, seen: &mut 
         return;
     }
     for loser in &own.versions {
-        if own.versions.iter().any(|winner| seen.contains(winner.dot) && winner.content.wins_race_with(&loser.content))
+        let mut superseded = own.versions.iter().filter(|version| seen.contains(version.dot));
+        if superseded
+            .any(|winner| winner.content.wins_race_with(&loser.content) || winner.expires_with(loser, cx.now.wall))
         {
             seen.insert(loser.dot);
         }
