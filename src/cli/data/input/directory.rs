@@ -135,12 +135,24 @@ fn read_start(mut file: &File) -> io::Result<Vec<u8>> {
     Ok(start)
 }
 
+/// An imported directory is often a web site, whose visitors must not read these entries.
+fn is_private(name: &str) -> bool {
+    matches!(name, ".git" | ".env") || name.starts_with(".env.")
+}
+
 impl Iterator for Directory {
     type Item = (Location, Record);
 
     fn next(&mut self) -> Option<(Location, Record)> {
         loop {
             match self.entries.next()? {
+                Ok(entry) if entry.depth() > 0 && is_private(&entry.file_name().to_string_lossy()) => {
+                    if entry.file_type().is_dir() {
+                        self.entries.skip_current_dir();
+                    }
+                    let skipped = Record::Skipped("it usually holds secrets; store it with a separate command");
+                    return Some((Location::File(entry.into_path()), skipped));
+                }
                 // The root may be a link to a directory.
                 Ok(entry) if entry.depth() == 0 || entry.file_type().is_dir() => {
                     if is_node_directory(entry.path()) {

@@ -351,3 +351,15 @@ fn csv_that_distinguishes_null_from_an_empty_string_causes_one_warning() {
     ];
     check("--key {id}", include_str!("samples/postgres.csv"), &expected);
 }
+
+#[test]
+fn repository_and_environment_files_are_skipped() {
+    let root = tempfile::tempdir().unwrap();
+    fs::create_dir(root.path().join(".git")).unwrap();
+    for name in [".git/config", ".env", ".env.local", ".nojekyll"] {
+        fs::write(root.path().join(name), "x").unwrap();
+    }
+    let records = Command::parse_from(["import", root.path().to_str().unwrap()]).input.open().unwrap();
+    let skipped = Vec::from_iter(records.map(|record| matches!(record, Ok((_, Record::Skipped(_))))));
+    assert_eq!(skipped, [true, true, true, false]);
+}
