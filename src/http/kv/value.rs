@@ -114,7 +114,7 @@ async fn get_value(state: &HttpState, caller: &Caller, head: &Parts, key: Key) -
                 response::allow_media(&mut response, &value.content.content_type);
                 // A cache with a fresh response would answer a long poll at once.
                 if wait.is_none() {
-                    caching::apply_stored(&mut response, &value.content, caller, &head.headers, state.service.now());
+                    caching::apply_stored(&mut response, &value.content, caller, &head.headers, state.service.clock());
                 }
             }
             response

@@ -94,6 +94,9 @@ pub(crate) fn check_types(headers: &HeaderMap, types: &[String]) -> Result<(), P
 /// A coding that is merely not listed passes (RFC 9110, section 12.4.1). A value has only one representation, and many
 /// libraries send `identity` by default because they leave decoding to the application.
 pub(crate) fn check_encoding(headers: &HeaderMap, content_encoding: Option<&str>) -> Result<(), Problem> {
+    if !headers.contains_key(ACCEPT_ENCODING) {
+        return Ok(());
+    }
     let quality_of = |coding: &str| {
         let lines = headers.get_all(ACCEPT_ENCODING).iter().filter_map(|line| line.to_str().ok());
         let mut items = lines.flat_map(|line| line.split(','));

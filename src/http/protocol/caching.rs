@@ -1,9 +1,9 @@
 //! The caching headers of a stored value (RFC 9111).
 
 use super::response::{self, Response};
-use dunlin_model::base::WallTime;
 use dunlin_model::causal::Content;
 use dunlin_runtime::auth::Caller;
+use dunlin_runtime::cluster::clock::ClusterClock;
 use dunlin_runtime::service::stored_header;
 use hyper::header::{AUTHORIZATION, CACHE_CONTROL, VARY};
 use hyper::{HeaderMap, StatusCode};
@@ -20,7 +20,7 @@ pub(crate) fn apply_stored(
     content: &Content,
     caller: &Caller,
     request: &HeaderMap,
-    now: WallTime,
+    clock: &ClusterClock,
 ) {
     let Some(stored) = stored_header(content, "cache-control") else { return };
     if !response.status().is_success() && response.status() != StatusCode::NOT_MODIFIED {
@@ -32,7 +32,7 @@ pub(crate) fn apply_stored(
     response::set(response, VARY, if wants_current { "*" } else { VARY_IF_CACHEABLE });
     // No cache reuses a response with `Vary: *`, and a client may write its header back.
     let directives = match content.expires_at {
-        Some(expiry) if !wants_current => limit_lifetime(stored, expiry.0.saturating_sub(now.0) / 1000),
+        Some(expiry) if !wants_current => limit_lifetime(stored, expiry.0.saturating_sub(clock.now().0) / 1000),
         _ => stored.to_owned(),
     };
     // `Vary` cannot name a client certificate.

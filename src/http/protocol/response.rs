@@ -66,12 +66,13 @@ pub(crate) fn allow_media(response: &mut Response, content_type: &str) {
 }
 
 fn is_media(content_type: &str) -> bool {
-    let Some((kind, rest)) = content_type.split_once('/') else { return false };
-    let subtype = rest.split(';').next().unwrap_or_default().trim();
-    let is_playable =
-        kind.eq_ignore_ascii_case("audio") || kind.eq_ignore_ascii_case("video") || subtype.eq_ignore_ascii_case("ogg");
+    let starts_with = |start: &&str| content_type.get(..start.len()).is_some_and(|own| own.eq_ignore_ascii_case(start));
+    if !["audio/", "video/", "application/ogg"].iter().any(starts_with) {
+        return false;
+    }
+    let essence = content_type.split(';').next().unwrap_or_default();
     // Browsers use the last type of a list, and can render any type with `+xml` as a document.
-    is_playable && !rest.contains('/') && !subtype.contains('+')
+    content_type.matches('/').count() == 1 && !essence.contains('+')
 }
 
 /// Makes caches revalidate a negotiated response. Otherwise they may infer a lifetime from `Last-Modified`.
