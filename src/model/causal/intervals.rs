@@ -129,7 +129,8 @@ impl Intervals {
         if other.above.len() > FEW_RANGES {
             *self = Self::of(self.ranges().chain(other.ranges()).collect());
         } else {
-            other.ranges().for_each(|(start, end)| self.insert_range(start, end));
+            self.insert_range(1, other.base);
+            other.above.iter().for_each(|(start, end)| self.insert_range(*start, *end));
         }
     }
 
@@ -146,6 +147,9 @@ impl Intervals {
     /// Returns the difference, or `None` if it has more than `max_ranges` ranges.
     pub fn bounded_difference(&self, max_ranges: usize, other: &Intervals) -> Option<Intervals> {
         let mut left = Intervals::default();
+        if self.highest() <= other.base {
+            return Some(left);
+        }
         for (start, end) in self.ranges() {
             let mut next = other.base.checked_add(1).map(|above| above.max(start));
             // Binary search, because `other` can have thousands of ranges while `self` is often a single dot.
