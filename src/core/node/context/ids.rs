@@ -3,7 +3,7 @@
 use dunlin_model::base::NodeId;
 
 /// One attempt to forward a write to a primary.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct ForwardId(pub(crate) u64);
 
 /// A query for a peer's partition clocks.
@@ -11,7 +11,7 @@ pub(crate) struct ForwardId(pub(crate) u64);
 pub(crate) struct QueryId(pub(crate) u64);
 
 /// An anti-entropy session in which this node pulls one partition from one peer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct SessionId(pub(crate) u64);
 
 /// A request for one page of an anti-entropy session.

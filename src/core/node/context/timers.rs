@@ -4,13 +4,19 @@ use super::ids::{ForwardId, SessionId};
 use crate::replication::{ReadId, WriteId};
 use dunlin_model::base::Time;
 use dunlin_model::ring::PartitionId;
-use std::collections::{BTreeMap, BTreeSet};
+use indexmap::IndexMap;
+use rustc_hash::FxBuildHasher;
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+
+/// The queue is rebuilt once it has this many entries for each timer that is set.
+const MAX_ENTRIES_PER_TIMER: usize = 4;
 
 /// Identifies a timer and the component that handles it. Timers that are due at the same time fire in this order.
 ///
 /// A timer whose subject no longer exists is ignored, so canceling is optional. Command timers are canceled anyway,
 /// because thousands of them would accumulate.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Timer {
     Coordinator(CoordinatorTimer),
     AntiEntropy(AntiEntropyTimer),
@@ -28,7 +34,7 @@ pub(crate) enum Timer {
     StrongSweep,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum CoordinatorTimer {
     WriteDeadline(WriteId),
     /// Replicas are slow to return their contexts: query another one, or continue without them.
@@ -46,7 +52,7 @@ pub(crate) enum CoordinatorTimer {
     Consents(PartitionId),
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum AntiEntropyTimer {
     /// Check whether a session has timed out.
     Session(SessionId),
@@ -73,18 +79,19 @@ impl From<AntiEntropyTimer> for Timer {
 /// Pending timers in deadline order. Each timer has at most one deadline.
 #[derive(Debug, Default)]
 pub(crate) struct Timers {
-    queue: BTreeSet<(Time, Timer)>,
-    deadlines: BTreeMap<Timer, Time>,
+    /// Most timers are cancelled, so their entries remain until they are first. The first entry is always current.
+    queue: BinaryHeap<Reverse<(Time, Timer)>>,
+    deadlines: IndexMap<Timer, Time, FxBuildHasher>,
 }
 
 impl Timers {
     /// Sets a timer, replacing its previous deadline.
     pub(crate) fn set(&mut self, at: Time, timer: impl Into<Timer>) {
         let timer = timer.into();
-        if let Some(previous) = self.deadlines.insert(timer, at) {
-            self.queue.remove(&(previous, timer));
+        self.queue.push(Reverse((at, timer)));
+        if self.deadlines.insert(timer, at).is_some() {
+            self.drop_outdated();
         }
-        self.queue.insert((at, timer));
     }
 
     /// Sets a timer unless it is set already.
@@ -101,26 +108,36 @@ impl Timers {
     }
 
     pub(crate) fn cancel(&mut self, timer: impl Into<Timer>) {
-        let timer = timer.into();
-        if let Some(at) = self.deadlines.remove(&timer) {
-            self.queue.remove(&(at, timer));
+        if self.deadlines.swap_remove(&timer.into()).is_some() {
+            self.drop_outdated();
+        }
+    }
+
+    fn drop_outdated(&mut self) {
+        if self.queue.len() > MAX_ENTRIES_PER_TIMER * self.deadlines.len() {
+            self.queue.clear();
+            self.queue.extend(self.deadlines.iter().map(|(timer, at)| Reverse((*at, *timer))));
+        }
+        while let Some(Reverse((at, timer))) = self.queue.peek()
+            && self.deadlines.get(timer) != Some(at)
+        {
+            self.queue.pop();
         }
     }
 
     /// Removes and returns the earliest timer if it is due.
     pub(crate) fn due(&mut self, now: Time) -> Option<Timer> {
-        let first = *self.queue.first()?;
-        if first.0 > now {
+        let Reverse((at, timer)) = *self.queue.peek()?;
+        if at > now {
             return None;
         }
-        self.queue.remove(&first);
-        self.deadlines.remove(&first.1);
-        Some(first.1)
+        self.cancel(timer);
+        Some(timer)
     }
 
     /// Returns the earliest deadline.
     pub(crate) fn next(&self) -> Time {
-        self.queue.first().map_or(Time::NEVER, |(at, _)| *at)
+        self.queue.peek().map_or(Time::NEVER, |Reverse((at, _))| *at)
     }
 }
 
