@@ -3,6 +3,7 @@
 mod chunks;
 mod conditions;
 mod confirmation;
+mod costs;
 mod counters;
 mod explain;
 mod forwards;

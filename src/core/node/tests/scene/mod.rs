@@ -37,6 +37,7 @@ pub(super) struct Scene {
     responses: BTreeMap<u64, Vec<Outcome>>,
     now: Now,
     next_request: u64,
+    costs: Costs,
     generation: u64,
     shards: BTreeMap<NodeId, usize>,
     /// The configuration for nodes that start from now on.
@@ -89,7 +90,19 @@ pub(super) struct Packet {
     pub(super) message: Message,
 }
 
+/// The work of all nodes.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Costs {
+    pub(super) allocations: u64,
+    pub(super) messages: u64,
+}
+
 impl Scene {
+    /// Returns the work since the last call.
+    pub(super) fn take_costs(&mut self) -> Costs {
+        std::mem::take(&mut self.costs)
+    }
+
     /// Creates `nodes` nodes with one partition and N = 3 at most. All are up, complete and idle.
     pub(super) fn of(nodes: u64) -> Self {
         Self::with_shards(&vec![1; nodes as usize])
@@ -123,6 +136,7 @@ impl Scene {
             responses: BTreeMap::new(),
             now: Now { time: Time(1), wall: WallTime(1_000_000) },
             next_request: 0,
+            costs: Costs::default(),
             generation: 0,
             shards: (1..).map(NodeId).zip(shards.iter().copied()).collect(),
             config: NodeConfig {
@@ -377,9 +391,12 @@ impl Scene {
     }
 
     fn handle(&mut self, at: NodeId, input: Input) {
-        let mut effects = Vec::new();
+        // The runtime reuses this buffer, so its growth is no cost of a request.
+        let mut effects = Vec::with_capacity(16);
         let now = self.now;
-        self.test_node(at).node.handle(now, input, &mut effects);
+        let node = &mut self.test_node(at).node;
+        let allocated = allocation_counter::measure(|| node.handle(now, input, &mut effects));
+        self.costs.allocations += allocated.count_total;
         effects.into_iter().for_each(|effect| self.execute(at, effect));
     }
 
@@ -387,6 +404,7 @@ impl Scene {
         let test_node = self.nodes.get_mut(&at).unwrap();
         match effect {
             Effect::Send { to, message } => {
+                self.costs.messages += to.len() as u64;
                 self.in_flight.extend(to.into_iter().map(|to| Packet { from: at, to, message: message.clone() }));
             }
             Effect::Loopback(message) => self.in_flight.extend([Packet { from: at, to: at, message }]),
