@@ -10,6 +10,11 @@ dev *args:
 bench *args:
     cargo run --release -- bench --local --json target/bench.json --html target/bench.html {{args}}
 
+# Count instructions, allocations and system calls per request, and compare them with the baseline (needs Valgrind)
+[group("run")]
+costs *args:
+    cargo build --profile count && DUNLIN_BINARY=target/count/dunlin tests/bench/costs.py {{args}}
+
 # Build an archive, a .deb and a wheel in target/packages, from a given binary or the dist profile (needs cargo-deb)
 [group("release")]
 [no-cd]
