@@ -223,7 +223,7 @@ const KINDS: [&str; 13] = [
     "nothing",
 ];
 
-/// The kinds that it chooses from with the probability [`EXTRA_FRACTION`].
+/// The message kinds that [`Network::drop_one_kind`] chooses from with the probability [`EXTRA_FRACTION`].
 const EXTRA_KINDS: [&str; 6] = ["list", "list response", "strong", "strong response", "layout", "policy"];
 
 /// Returns the name of a message's kind, for the trace and for [`Network::drop_one_kind`].
