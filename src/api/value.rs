@@ -85,7 +85,7 @@ pub struct Page {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(pattern = "^(index|scan)$")]
     pub plan: Option<Cow<'static, str>>,
-    /// The number of keys that may be missing because their values are above 1 MiB or compressed. It is a
+    /// The number of keys that may be missing because their values are above 1 MiB, compressed or invalid JSON. It is a
     /// lower bound from 100 on. Absent if the query has examined all values.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub skipped: Option<usize>,

@@ -131,15 +131,15 @@ pub struct QueryPage<T = Found> {
     pub cursor: Option<String>,
     /// `index` or `scan`.
     pub plan: String,
-    /// The number of keys that may be missing because their values are above 1 MiB or compressed.
+    /// The number of keys that may be missing because their values are above 1 MiB, compressed or invalid JSON.
     pub skipped: usize,
 }
 
 /// Describes a [`QueryPage::skipped`] above 0.
 pub fn skipped_warning(skipped: usize) -> String {
     format!(
-        "the result may be incomplete: the query skipped at least {skipped} of the values, because they are above 1 MiB or \
-         compressed; store the fields to query in a smaller, unencoded value"
+        "the result may be incomplete: the query skipped at least {skipped} of the values, because they are above 1 MiB, \
+         compressed or invalid JSON; store the fields to query in a small, valid JSON value"
     )
 }
 

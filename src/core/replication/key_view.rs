@@ -3,6 +3,7 @@
 use dunlin_model::base::{HybridTime, Key, WallTime};
 use dunlin_model::causal::{Actor, Content, Counter, Dot, DotSet, Filled, Token, TokenSecret, Version, is_deleted};
 use dunlin_model::policy::{Conflicts, Namespace};
+use dunlin_store::is_opaque;
 use smallvec::SmallVec;
 use std::sync::Arc;
 
@@ -90,7 +91,7 @@ impl KeyView {
 
     /// Returns whether a GET shows a value that queries cannot examine.
     pub fn shows_opaque_value(&self) -> bool {
-        self.shown().any(|sibling| sibling.content.is_opaque())
+        self.shown().any(|sibling| is_opaque(&sibling.content))
     }
 
     /// Returns the hash that entity tags are compared with, or `None` if the key has no visible value.

@@ -14,9 +14,6 @@ use std::sync::Arc;
 /// the default timeout of a request.
 const MAX_RACE_MS: u64 = 2_000;
 
-/// The first bytes of gzip data (RFC 1952), which clients also store without a `Content-Encoding`.
-const GZIP_MAGIC: [u8; 3] = [0x1f, 0x8b, 8];
-
 /// The value and metadata of one version.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Content {
@@ -198,11 +195,6 @@ impl Content {
     /// Returns whether the value has a stored `Content-Encoding`.
     pub fn is_encoded(&self) -> bool {
         self.metadata.iter().any(|(name, _)| name == ":content-encoding")
-    }
-
-    /// Returns whether queries cannot examine the contents of the value, because it is large or encoded.
-    pub fn is_opaque(&self) -> bool {
-        self.is_chunked() || self.is_encoded() || self.value.starts_with(&GZIP_MAGIC)
     }
 
     /// Returns whether the version belongs to a convergent counter.

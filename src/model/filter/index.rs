@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 /// Identifies how entries are computed. It is part of an index's id, so other files are rebuilt and never read.
 const TERM_VERSION: u64 = 3;
 
-/// The term of the keys that have an [opaque](crate::causal::Content::is_opaque) value. Its sort key is one zero byte, so
+/// The term of the keys that have an opaque value, which queries cannot examine. Its sort key is one zero byte, so
 /// it sorts before all scopes and all other terms.
 pub const OPAQUE_TERM: &[u8] = &[0, u8::MAX, 0, 0];
 

@@ -67,6 +67,11 @@ impl JsonText {
     }
 }
 
+/// Returns whether `document` is valid JSON in UTF-8, with or without a byte-order mark.
+pub fn is_json(document: &[u8]) -> bool {
+    Tokens::of_document(document).is_some()
+}
+
 impl FromStr for JsonText {
     type Err = serde_json::Error;
 

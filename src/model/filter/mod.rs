@@ -21,7 +21,7 @@ mod tests;
 pub use condition::{Filter, MAX_CONDITIONS, OperandError, Operator, ValueCondition};
 pub use index::{IndexDefinition, Lookup, OPAQUE_TERM, scope_of, split_entry};
 pub use json::MAX_OPERAND_DEPTH;
-pub use json_text::{JsonText, without_byte_order_mark};
+pub use json_text::{JsonText, is_json, without_byte_order_mark};
 pub use matcher::{Matcher, PatternError, PatternErrorKind};
 pub use patch::{Patch, PatchError, PatchFormat, quote_patches};
 pub use pointer::{MAX_POINTER_BYTES, MAX_POINTER_DEPTH, Pointer, PointerError};

@@ -1,5 +1,6 @@
 //! The in-memory form of one index of one segment.
 
+use super::is_opaque;
 use super::snapshot::Segment;
 use super::{KeyLister, KeySnapshot};
 use crate::key_file::{EntryKind, KeyCursor, KeyEntry, KeyFileError, KeyRun};
@@ -172,7 +173,7 @@ impl MemoryIndex {
                 entries.insert([&scope_of(partition_key.bytes_in(key.as_bytes())), &*term, key.as_bytes()].concat());
             }
         }
-        if object.versions.iter().any(|version| version.content.is_opaque()) {
+        if object.versions.iter().any(|version| is_opaque(&version.content)) {
             entries.insert([OPAQUE_TERM, key.as_bytes()].concat());
         }
         for entry in entries {

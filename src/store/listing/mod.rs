@@ -42,6 +42,6 @@ pub use finder::{KeyFinder, indexes_of};
 pub use indexes::IndexStatus;
 pub use lister::{KeyLister, ListError, MAX_OPEN_KEY_FILES};
 pub use page::{Candidate, KeyPage, PageEnd};
-pub use query::{FieldOrder, KeyQuery};
+pub use query::{FieldOrder, KeyQuery, is_opaque};
 pub use search::Search;
 pub use snapshot::KeySnapshot;

@@ -7,10 +7,14 @@ use super::CopyRequest;
 use bytes::Bytes;
 use dunlin_model::base::limits::MAX_KEY_BYTES;
 use dunlin_model::base::{Direction, Key, Span, Tenant};
-use dunlin_model::filter::{Filter, IndexDefinition, Lookup, Pointer};
+use dunlin_model::causal::Content;
+use dunlin_model::filter::{Filter, IndexDefinition, Lookup, Pointer, is_json};
 use dunlin_model::ring::{PartitionId, Partitioning};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+
+/// The first bytes of gzip data (RFC 1952), which clients also store without a `Content-Encoding`.
+const GZIP_MAGIC: [u8; 3] = [0x1f, 0x8b, 8];
 
 /// The keys to list, and their order.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -45,6 +49,16 @@ pub struct FieldOrder {
     pub field: Pointer,
     /// The [bound](Direction) of the remaining positions, or empty at the start of the listing.
     pub resume: Bytes,
+}
+
+/// Returns whether queries cannot examine a value, because it is large, encoded, or invalid JSON with a JSON content type.
+pub fn is_opaque(content: &Content) -> bool {
+    if content.is_chunked() || content.is_encoded() || content.value.starts_with(&GZIP_MAGIC) {
+        return true;
+    }
+    let media_type = content.content_type.split(';').next().unwrap_or_default().trim_end();
+    let syntax = media_type.rsplit(['/', '+']).next().unwrap_or_default();
+    syntax.eq_ignore_ascii_case("json") && !content.value.is_empty() && !is_json(&content.value)
 }
 
 impl KeyQuery {
@@ -115,7 +129,7 @@ impl KeyQuery {
         self.filter.is_some() || self.order.is_some()
     }
 
-    /// Returns whether the page depends on the contents of [opaque](dunlin_model::causal::Content::is_opaque) values.
+    /// Returns whether the page depends on the contents of [opaque](is_opaque) values.
     /// A search for exact bytes does not.
     pub fn skips_opaque_values(&self) -> bool {
         self.order.is_some() || self.filter.as_ref().is_some_and(|filter| !filter.conditions.is_empty())

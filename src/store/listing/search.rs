@@ -1,6 +1,7 @@
 //! Finds the keys of one page whose values match a filter, in key order. See docs/internals/find.md.
 
 use super::indexes::IndexReader;
+use super::is_opaque;
 use super::memory_index::IndexSource;
 use super::merge::Merge;
 use super::page::{Selection, compare, position_of};
@@ -250,7 +251,7 @@ impl<D: Disk> Searcher<'_, D> {
     pub(super) fn matching_values<'r>(&self, record: &'r Record) -> impl Iterator<Item = Cow<'r, [u8]>> {
         if let Body::Object { key, object, .. } = &record.body
             && self.search.query.skips_opaque_values()
-            && object.versions.iter().any(|version| version.content.is_opaque())
+            && object.versions.iter().any(|version| is_opaque(&version.content))
         {
             self.skip(key);
         }

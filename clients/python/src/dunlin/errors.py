@@ -265,5 +265,5 @@ class SkippedValuesWarning(RuntimeWarning):
     def __str__(self) -> str:
         return (
             f"the result may be incomplete: the query skipped at least {self.skipped} of the values, because they are "
-            "above 1 MiB or compressed; store the fields to query in a smaller, unencoded value"
+            "above 1 MiB, compressed or invalid JSON; store the fields to query in a small, valid JSON value"
         )

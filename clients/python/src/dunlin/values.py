@@ -212,7 +212,7 @@ class Page:
     next: str | None
     """The URL-safe cursor for the next page, which may be empty. `None` at the end of the range."""
     skipped: int = 0
-    """The number of keys that may be missing because their values are above 1 MiB or compressed."""
+    """The number of keys that may be missing because their values are above 1 MiB, compressed or invalid JSON."""
 
 
 @dataclass(frozen=True)

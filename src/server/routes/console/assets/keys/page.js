@@ -242,7 +242,7 @@ function Entries({ entries, hasMore, plan, skipped, isRestricted, view, query, s
       <small>
         ${isRestricted ? 'You can read only these prefixes.' : summary}
         ${plan && (plan === 'index' ? ' · found with an index' : ' · found by a scan')}
-        ${skipped > 0 && ` · skipped at least ${counted(skipped, 'large or encoded value')}`}
+        ${skipped > 0 && ` · skipped at least ${counted(skipped, 'large, encoded or invalid value')}`}
         ${!isRestricted && (hasMore || folders > 0) && html`<div><${KeyCount} query=${query} /></div>`}
       </small>
       ${hasMore && html`<${Button} onClick=${onMore}>Load more<//>`}
