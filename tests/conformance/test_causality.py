@@ -157,6 +157,12 @@ def test_token_of_another_key_is_rejected(node: Node, key: str, header: str) -> 
     assert_token_rejected(node, key, header, node.put(key + "/other", "x").context)
 
 
+def test_cache_with_an_invalid_etag_gets_the_value(node: Node, key: str) -> None:
+    for status, token in [(304, node.put(key, "x").context), (200, node.put(key + "/other", "x").context)]:
+        validators = {"If-None-Match": f'"{token}"', "If-Modified-Since": "Fri, 01 Jan 2100 00:00:00 GMT"}
+        assert node.request("GET", key, validators).status == status
+
+
 def test_modified_token_is_rejected(node: Node, key: str) -> None:
     token = node.put(key, "x").context
     for place, letter in enumerate(token):

@@ -25,7 +25,7 @@ use dunlin_runtime::service::{
 };
 use dunlin_runtime::watch::get_when_changed;
 use hyper::body::{Body, Incoming};
-use hyper::header::{CONTENT_TYPE, HeaderValue, LOCATION, RANGE};
+use hyper::header::{CONTENT_TYPE, HeaderValue, IF_MODIFIED_SINCE, LOCATION, RANGE};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
 
@@ -88,7 +88,11 @@ async fn get_value(state: &HttpState, caller: &Caller, head: &Parts, key: Key) -
     let KeyQuery { options, selection, wait, .. } = KeyQuery::parse(&GET, head.uri.query())?;
     let preconditions = headers::preconditions(&head.headers)?;
     let options = headers::in_transaction(options, &head.headers)?;
-    let request = GetRequest { key, options, preconditions, selection };
+    let mut request = GetRequest { key, options, preconditions, selection };
+    // Caches send both validators (RFC 9111, section 4.3.1). Their tags can predate a rotation or a restore.
+    if request.preconditions.if_none_match.is_some() && head.headers.contains_key(IF_MODIFIED_SINCE) {
+        state.service.drop_invalid_tags(&mut request);
+    }
     let reply = match wait {
         None => state.service.get(caller, request).await,
         Some(_) if options.transaction.is_some() => {

@@ -56,6 +56,13 @@ pub(super) enum WriteKind {
 }
 
 impl Preconditions {
+    /// Removes the tags of `if_none_match` that are not valid for `key`.
+    pub(super) fn drop_invalid_tags(&mut self, secrets: &[TokenSecret], key: &Key) {
+        if let Some(EntityTags::Listed(tags)) = &mut self.if_none_match {
+            tags.retain(|tag| verify_tag(secrets, key, tag).is_ok());
+        }
+    }
+
     /// Verifies every token, including those that have no effect on the request.
     pub(super) fn verify(&self, secrets: &[TokenSecret], key: &Key) -> Result<VerifiedPreconditions, TokenError> {
         let verify_tags = |tags: &EntityTags| match tags {
