@@ -196,8 +196,7 @@ async fn get(request: &ApiRequest, input: &Input, shape: Shape) -> Result<Respon
     let read = request.state.service.get(&input.caller, newest).await.result?;
     let content = &read.selected().first().ok_or_else(not_found)?.content;
     if content.is_chunked() {
-        return large_value(&read.key, request.state.large.read(content, 0..content.size()).await?, content, shape)
-            .await;
+        return large_value(&read.key, &request.state.large, content, shape).await;
     }
     Ok(respond(&value_body(&read.key, content, shape)))
 }

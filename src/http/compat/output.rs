@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dunlin_api::{CompatResponse, CompatValue, text_or_base64};
 use dunlin_model::base::Key;
 use dunlin_model::causal::Content;
-use dunlin_runtime::large::ValueReader;
+use dunlin_runtime::large::{LargeValues, ValueReader};
 use dunlin_runtime::service::{ListItem, Listing, ServiceError, stored_header};
 use futures_util::stream::{self, Stream, StreamExt};
 use hyper::StatusCode;
@@ -67,38 +67,54 @@ fn streamed(
     json_response(Body::from_stream(chunks.map(|chunk| chunk.map(Bytes::from))))
 }
 
-/// Streams a value that is stored in chunks as text. If it does not start as text, returns only its `size`.
+/// Streams a value that is stored in chunks as text. If it is not text, returns only its `size`.
 pub(super) async fn large_value(
     key: &Key,
-    mut reader: ValueReader,
+    values: &LargeValues,
     content: &Content,
     shape: Shape,
 ) -> Result<Response, Problem> {
     let mut start = CompatResponse { content_encoding: encoding_of(content), ..key_body(key) };
-    let mut pending = Vec::new();
-    let Ok(first) = take_text(&mut pending, &reader.next().await.transpose()?.unwrap_or_default()) else {
+    // The form of the response cannot change once it has started, so the value is read twice.
+    if !is_text(values.read(content, 0..content.size()).await?).await? {
         start.size = Some(content.size());
         start.truncated = Some(true);
         return Ok(respond(&start));
-    };
+    }
+    let reader = values.read(content, 0..content.size()).await?;
     let (open, separator, end) = if shape == Shape::Array { ("[\"", "\",\"", "\"]}") } else { ("\"", "", "\"}") };
     let mut start = to_json(&start);
     start.pop();
-    start.extend(format!(",\"value\":{open}{first}").into_bytes());
-    let rest = stream::try_unfold((reader, pending), move |(mut reader, mut pending)| async move {
+    start.extend(format!(",\"value\":{open}").into_bytes());
+    let rest = stream::try_unfold((reader, Vec::new(), ""), move |(mut reader, mut pending, before)| async move {
         match reader.next().await.transpose().map_err(io::Error::other)? {
             Some(bytes) => {
-                let text = format!("{separator}{}", take_text(&mut pending, &bytes)?);
-                Ok(Some((text.into_bytes(), (reader, pending))))
+                let text = format!("{before}{}", escape(&take_text(&mut pending, &bytes)?));
+                Ok(Some((text.into_bytes(), (reader, pending, separator))))
             }
-            None if pending.is_empty() => Ok(None),
-            None => Err(io::Error::other("the value ends within a character")),
+            None => Ok(None),
         }
     });
     Ok(streamed(start, rest, end))
 }
 
-/// Appends `bytes` to `pending`, and removes and returns its complete characters, escaped for a JSON string.
+async fn is_text(mut reader: ValueReader) -> Result<bool, Problem> {
+    let mut pending = Vec::new();
+    while let Some(bytes) = reader.next().await.transpose()? {
+        if take_text(&mut pending, &bytes).is_err() {
+            return Ok(false);
+        }
+    }
+    Ok(pending.is_empty())
+}
+
+/// Returns the contents of the JSON string for `text`.
+fn escape(text: &str) -> String {
+    let quoted = json!(text).to_string();
+    quoted.get(1..quoted.len() - 1).unwrap_or_default().to_owned()
+}
+
+/// Appends `bytes` to `pending`, and removes and returns its complete characters.
 fn take_text(pending: &mut Vec<u8>, bytes: &[u8]) -> io::Result<String> {
     pending.extend_from_slice(bytes);
     let complete = match std::str::from_utf8(pending) {
@@ -107,8 +123,7 @@ fn take_text(pending: &mut Vec<u8>, bytes: &[u8]) -> io::Result<String> {
         Err(error) => return Err(io::Error::other(error)),
     };
     let incomplete = pending.split_off(complete);
-    let quoted = json!(String::from_utf8_lossy(&std::mem::replace(pending, incomplete))).to_string();
-    Ok(quoted.get(1..quoted.len() - 1).unwrap_or_default().to_owned())
+    String::from_utf8(std::mem::replace(pending, incomplete)).map_err(io::Error::other)
 }
 
 /// Returns one JSON object with all keys of `listing` and their newest values.

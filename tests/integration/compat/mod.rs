@@ -81,6 +81,8 @@ fn check_parts(cluster: &Cluster) {
     let joined: String = pieces.as_array().unwrap().iter().map(|piece| piece.as_str().unwrap()).collect();
     assert!(joined == format!("\"a{long}z") && ok(&cluster.send(get("get?key=p")))["value"] == joined);
     assert_eq!(ok(&cluster.send(get("kv")))["p"], json!({"size": joined.len(), "truncated": true}));
+    cluster.put(b"p", &[long.as_bytes(), b"\xff"].concat());
+    assert_eq!(ok(&call("get_value", "bob", "", false))["truncated"], true, "binary data can start as text");
     ok(&call("clear_key", "bob", "", false));
     for user in ["ann", "bob"] {
         ok(&call("add_value", user, "new", true));
