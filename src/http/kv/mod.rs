@@ -24,4 +24,4 @@ pub(super) use value::{handle_key, key_endpoint, write_response};
 pub(super) use batch::{decode, parse_ttl};
 pub(super) use headers::{invalid_attribute, preconditions};
 pub(super) use parameters::{COMPLETE_UPLOAD, UPLOADS};
-pub(super) use query::{KeyQuery, digits, lifetime_ms};
+pub(super) use query::{KeyQuery, digits, explain_bare_timeout, lifetime_ms};

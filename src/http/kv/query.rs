@@ -2,6 +2,7 @@
 
 use crate::protocol::endpoint::Endpoint;
 use crate::protocol::problem::Problem;
+use crate::protocol::response::{Response, to_json};
 use dunlin_api::{Limit, TimeToLive};
 use dunlin_core::replication::{Explain, Quorum, Sloppiness};
 use dunlin_model::base::limits::MAX_TIMEOUT_MS;
@@ -69,6 +70,17 @@ pub(super) fn set_option(options: &mut RequestOptions, name: &str, value: &str) 
     Ok(())
 }
 
+/// Adds the unit of `timeout` to a server error, if `query` has a bare number that could be meant as seconds.
+pub(crate) fn explain_bare_timeout(query: &str, response: &mut Response) {
+    if let Some(mut problem) = response.extensions().get::<Problem>().cloned()
+        && let Some(number) = query.split('&').find_map(|pair| digits(pair.strip_prefix("timeout=")?))
+        && number <= MAX_TIMEOUT_MS / 1000
+    {
+        problem.details.detail += &format!("; timeout={number} is in milliseconds, so write {number}s for seconds");
+        *response.body_mut() = to_json(&problem.details).into();
+    }
+}
+
 /// Parses a time to live: a duration, `none` or `keep`. A bare number is in seconds.
 pub(super) fn ttl(name: &str, value: &str) -> Result<Ttl, Problem> {
     match value {
@@ -120,11 +132,22 @@ pub(super) fn duration_ms(name: &str, value: &str, default_unit: &str, max_ms: u
 mod tests {
     use super::super::parameters::{DELETE, GET, PUT};
     use super::*;
+    use axum::response::IntoResponse;
     use dunlin_api::Code;
     use dunlin_api::Role;
 
     fn parse(query: &str, endpoint: Endpoint) -> Result<KeyQuery, Code> {
         KeyQuery::parse(&endpoint, Some(query)).map_err(|problem| problem.code)
+    }
+
+    #[tokio::test]
+    async fn server_error_names_the_unit_of_an_ambiguous_timeout() {
+        for (query, is_named) in [("r=1&timeout=5", true), ("timeout=5ms", false), ("timeout=500", false)] {
+            let mut response = Problem::new(Code::Overloaded, "busy").into_response();
+            explain_bare_timeout(query, &mut response);
+            let body = axum::body::to_bytes(response.into_body(), usize::MAX).await.unwrap();
+            assert_eq!(String::from_utf8_lossy(&body).contains("for seconds"), is_named, "{query}");
+        }
     }
 
     #[test]

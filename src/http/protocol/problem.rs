@@ -110,6 +110,7 @@ impl Problem {
     }
 }
 
+/// The response for a server error keeps the problem as an extension.
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
         let mut response =
@@ -125,6 +126,9 @@ impl IntoResponse for Problem {
                 response::set(&mut response, RETRY_AFTER, RETRY_AFTER_SECONDS);
             }
             _ => {}
+        }
+        if self.status().is_server_error() {
+            response.extensions_mut().insert(self);
         }
         response
     }

@@ -57,6 +57,9 @@ async fn respond(api: &Api, state: &Arc<HttpState>, request: Request<Incoming>, 
     } else {
         Box::pin(dispatch_routed(api, state, peer, &head, body)).await
     };
+    if let Some(query) = head.uri.query() {
+        kv::explain_bare_timeout(query, &mut response);
+    }
     audit(state, peer, &head, endpoint, &response);
     watch::keep_reconnecting(&head, &mut response);
     response::set(&mut response, CLUSTER, state.cluster.as_str());
