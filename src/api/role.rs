@@ -5,7 +5,7 @@ use super::timestamp::Timestamp;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use dunlin_model::policy::{KeyPrefix, PrefixError};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
@@ -35,7 +35,7 @@ pub struct Grant {
     /// The granted role.
     pub role: Role,
     /// The percent-encoded key prefix. Omit it for all keys.
-    #[serde(default, skip_serializing_if = "KeyPrefix::is_empty")]
+    #[serde(default, skip_serializing_if = "KeyPrefix::is_empty", serialize_with = "escape_asterisks")]
     #[schema(value_type = String)]
     pub prefix: KeyPrefix,
 }
@@ -183,6 +183,11 @@ impl FromStr for Grant {
         let grant = Grant { role, prefix };
         if grant.is_valid() { Ok(grant) } else { Err(GrantError::AdminWithPrefix) }
     }
+}
+
+/// A request with an unescaped `*` in a grant is refused, because it looks like a wildcard.
+fn escape_asterisks<S: Serializer>(prefix: &KeyPrefix, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(&prefix.to_string().replace('*', "%2A"))
 }
 
 #[cfg(test)]

@@ -125,8 +125,15 @@ impl Caller {
         if principal.grants.iter().any(|grant| grant.allows(role, key)) {
             return Ok(());
         }
+        let looks_mistaken = |grant: &Grant| {
+            let prefix = grant.prefix.as_bytes();
+            prefix.contains(&b'*') || (prefix.starts_with(b"/") && !key.starts_with(b"/"))
+        };
         let scope = match role {
             Role::Read | Role::Write if key.is_empty() => " for all keys",
+            Role::Read | Role::Write if principal.grants.iter().any(looks_mistaken) => {
+                " for this key or prefix; prefixes are literal, so grant a/ instead of a/* or /a/"
+            }
             Role::Read | Role::Write => " for this key or prefix",
             Role::Public | Role::Metrics | Role::Admin => "",
         };

@@ -152,6 +152,16 @@ fn token_from_an_admin_token_is_valid_only_in_the_same_process() {
     assert_eq!(errors, [None, Some(AuthError::OtherAdminToken)]);
 }
 
+#[test]
+fn denial_explains_a_prefix_that_looks_like_a_pattern_or_path() {
+    let cluster = Cluster::default();
+    for (grant, is_explained) in [("read:bank/*", true), ("read:/bank/", true), ("read:shop/", false)] {
+        let holder = cluster.holder(&cluster.create("anonymous", grant).unwrap(), NOW).unwrap();
+        let denial = holder.authorize(Role::Read, b"bank/1").unwrap_err().to_string();
+        assert_eq!(denial.contains("prefixes are literal"), is_explained, "{grant}");
+    }
+}
+
 fn delegation_of_key(key: &'static str) -> Delegation {
     Delegation { role: Role::Write, prefixes: Vec::new(), expires_at: EXPIRY, key: Some(key.into()) }
 }

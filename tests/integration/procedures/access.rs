@@ -48,6 +48,31 @@ impl Admin {
 }
 
 #[test]
+fn asterisk_in_a_namespace_or_grant_must_be_escaped() {
+    let cluster = Cluster::init(&[("a", free_port_pair())]);
+    let admin = Admin::start(&cluster, "a");
+    admin.node.wait_ready();
+    admin.run("user add ada --role admin --role read:bank/%2A --no-password");
+    for (prefix, is_refused) in [("bank/*", true), ("user/*/cart", true), ("bank/%2A", false), ("/bank/", false)] {
+        let grants = json!({"grants": [{"role": "admin"}, {"role": "read", "prefix": prefix}]});
+        for request in [
+            Request::raw(Method::PUT, format!("/admin/namespaces/{prefix}")).json(&json!({"ttl_ms": 1000})),
+            Request::raw(Method::PUT, "/admin/users/ada").json(&grants),
+            Request::raw(Method::PATCH, "/admin/users/ada").json(&grants),
+            Request::raw(Method::POST, "/admin/tokens").json(&grants),
+        ] {
+            let response = admin.send(request);
+            if is_refused {
+                assert!(expect(400, response).problem().unwrap().detail.contains("%2A"));
+            } else {
+                assert!(response.status.is_success(), "{response:?}");
+            }
+        }
+    }
+    expect(204, admin.send(Request::raw(Method::DELETE, "/admin/namespaces/bank/*")));
+}
+
+#[test]
 fn authentication_stays_on_until_it_is_disabled() {
     let cluster = Cluster::init(&[("a", free_port_pair())]);
     let admin = Admin::start(&cluster, "a");

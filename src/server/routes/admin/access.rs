@@ -15,7 +15,7 @@ use dunlin_runtime::service::{AccessAdmin, AccessError};
 use hyper::StatusCode;
 use hyper::header::CACHE_CONTROL;
 use serde::de::DeserializeOwned;
-use serde_json::json;
+use serde_json::{Value, json};
 
 /// Large enough for a user with the maximum number of grants.
 const MAX_BODY_BYTES: usize = 64 << 10;
@@ -87,7 +87,7 @@ pub(super) async fn set_user(request: ApiRequest) -> Result<Response, Problem> {
     let admin = credential_admin(&request)?;
     let body = request.read_body(MAX_BODY_BYTES).await?;
     let name: String = name(&request)?;
-    let user: UserRequest = parse_json(&body.value)?;
+    let user: UserRequest = parse_with_grants(&body.value)?;
     let change = json!({"user": name, "set": user.redacted()});
     admin.set_user(&name, user).await?;
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), change))
@@ -103,7 +103,7 @@ pub(super) async fn set_user(request: ApiRequest) -> Result<Response, Problem> {
     responses((status = 204, description = "The change is durable, and in force on all responsive nodes")),
 )]
 pub(super) async fn update_user(request: ApiRequest) -> Result<Response, Problem> {
-    let user: UserRequest = parse_json(&request.read_body(MAX_BODY_BYTES).await?.value)?;
+    let user: UserRequest = parse_with_grants(&request.read_body(MAX_BODY_BYTES).await?.value)?;
     let name = name(&request)?;
     let change = json!({"user": name, "set": user.redacted()});
     credential_admin(&request)?.update_user(&name, user).await?;
@@ -149,7 +149,7 @@ pub(super) async fn list_tokens(request: ApiRequest) -> Response {
 pub(super) async fn create_token(request: ApiRequest) -> Result<Response, Problem> {
     let admin = credential_admin(&request)?;
     let body = request.read_body(MAX_BODY_BYTES).await?;
-    let settings: TokenRequest = parse_json(&body.value)?;
+    let settings: TokenRequest = parse_with_grants(&body.value)?;
     let (token, error) = admin.create_token(settings.clone(), Some(request.caller.name().into())).await?;
     let mut response = match error {
         None => response::json(StatusCode::CREATED, &token),
@@ -240,6 +240,24 @@ pub(super) fn parse_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem>
         };
         Problem::new(Code::RequestMalformed, format!("{reason} (line {}, column {})", error.line(), error.column()))
     })
+}
+
+/// Like [`parse_json`], but also checks the prefixes of `grants`. Once they are decoded, `*` equals `%2A`.
+fn parse_with_grants<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem> {
+    let fields: Value = parse_json(body)?;
+    for grant in fields.get("grants").and_then(Value::as_array).into_iter().flatten() {
+        check_no_wildcard(grant.get("prefix").and_then(Value::as_str).unwrap_or_default())?;
+    }
+    parse_json(body)
+}
+
+/// Refuses a percent-encoded prefix that looks like a pattern.
+pub(super) fn check_no_wildcard(prefix: &str) -> Result<(), Problem> {
+    if prefix.contains('*') {
+        let allowed = ["the start of the keys without *", "%2A for a literal *"];
+        return Err(Problem::invalid_parameter("prefix", "has no wildcards", &allowed));
+    }
+    Ok(())
 }
 
 pub(super) fn name(request: &ApiRequest) -> Result<String, Problem> {

@@ -1,6 +1,6 @@
 //! `/admin/namespaces`.
 
-use super::access::parse_json;
+use super::access::{check_no_wildcard, parse_json};
 use super::strong::invalid;
 use crate::prefixes::{PrefixAdmin, PrefixAdminError, Switch};
 use dunlin_api::{
@@ -143,6 +143,7 @@ pub(super) async fn remove_namespace(request: ApiRequest) -> Result<Response, Pr
 
 async fn patch_namespace(request: &ApiRequest, mut patch: NamespacePatch) -> Result<Response, Problem> {
     let service = &request.state.service;
+    check_no_wildcard(request.raw_path_parameter())?;
     let prefix = prefix(request)?;
     // `Namespace` ignores unknown fields so that it can read policies from newer nodes. Here they are likely to be typos.
     let known = [&Namespace::FIELDS[..], &SCHEMA_FIELDS].concat();
