@@ -369,6 +369,7 @@ impl Network {
     /// Returns a connection to any reachable address in `found` other than this node. If `name` has no connection yet,
     /// an address that is already connected is preferred, which saves a handshake.
     async fn connect_to_any(self: &Arc<Self>, name: &str, found: Vec<SocketAddr>) -> Result<Connection, DialError> {
+        self.admission.refusals().record_lookup(name, &found);
         let known = |remote: &SocketAddr| self.connection_to(&canonical(*remote));
         if self.connection_to(name).is_none()
             && let Some(known) = found.iter().find_map(known)

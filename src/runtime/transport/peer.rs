@@ -8,7 +8,7 @@ use super::quic::admission::while_admitted;
 use super::quic::close::Close;
 use super::quic::counters::Counters;
 use super::quic::dual_stack::DualStackEndpoint;
-use super::quic::endpoint::{DialError, dial};
+use super::quic::endpoint::{DialError, dial_any, dial_at, resolve};
 use super::quic::limits::{
     BULK_QUEUE_BYTES, DUPLICATE_SEARCH_TIME, FOREGROUND_QUEUE_BYTES, HANDSHAKE_TIMEOUT, IDLE_TIMEOUT, INITIAL_BACKOFF,
     KEEP_ALIVE, LARGE_QUEUE_BYTES, MAX_BACKOFF, STABLE_CONNECTION_AGE, STALE_DIAL, WRITE_BYTES,
@@ -291,7 +291,9 @@ impl Dialler {
     /// the handshake.
     pub(super) async fn connect(&self, address: &str) -> Result<Established, DialError> {
         let client = self.client.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let connection = dial(&self.endpoint, &client, address, &self.name).await?;
+        let found = resolve(&self.endpoint, address).await?;
+        self.admission.refusals().record_lookup(address, &found);
+        let connection = dial_any(found, |remote| dial_at(&self.endpoint, &client, remote, &self.name)).await?;
         let hello = timeout(HANDSHAKE_TIMEOUT, read_hello(&connection));
         let hello = while_admitted(&self.admission, &connection, hello).await.ok_or(DialError::RejectedPeer)?;
         let (hello, sockets) = hello.map_err(|_| DialError::Timeout(connection.remote_address()))??;

@@ -2,6 +2,7 @@
 
 use dunlin_api::{CertificateProblem, Timestamp};
 use dunlin_core::control::{CertificateRisk, Members, Rejection};
+use dunlin_core::membership::MemberTable;
 use dunlin_host::tls::refusals::{Cause, Refusal, Refusals};
 use dunlin_model::base::{NodeId, WallTime};
 use dunlin_model::policy::PeerRules;
@@ -14,6 +15,7 @@ const SOLVED_AFTER: Duration = Duration::from_secs(2);
 /// Describes the risks of the members and the recent refusals.
 pub(super) fn problems(
     members: &Members,
+    table: &MemberTable,
     rules: &PeerRules,
     refusals: &Refusals,
     now: WallTime,
@@ -28,7 +30,7 @@ pub(super) fn problems(
         let (peer, problem) = match refusal {
             Refusal::OfPeer(peer, cause) => (Some(peer), describe_refusal(&me, &name(peer), cause)),
             Refusal::ByPeer(address, cause) => {
-                let peer = node_at(members, &address);
+                let peer = node_at(members, table, refusals, &address);
                 let verifier = peer.map_or_else(|| format!("the node at {address}"), name);
                 (peer, describe_refusal(&verifier, &me, cause))
             }
@@ -50,9 +52,16 @@ pub(super) fn describe_unusable_files(node: &str, error: &str) -> CertificatePro
     }
 }
 
-fn node_at(members: &Members, address: &str) -> Option<NodeId> {
-    let mut nodes = members.layouts.newest().nodes.iter();
-    nodes.find(|node| node.address == address || node.membership_address == address).map(|node| node.id)
+/// Only `table` has the addresses of gateways, and of nodes that have moved since the layout was committed.
+fn node_at(members: &Members, table: &MemberTable, refusals: &Refusals, address: &str) -> Option<NodeId> {
+    let matches = |advertised: &str| refusals.is_address_of(advertised, address);
+    for node in &members.layouts.newest().nodes {
+        if matches(&node.address) || matches(&node.membership_address) {
+            return Some(node.id);
+        }
+    }
+    let mut identities = table.values().map(|member| &member.identity);
+    identities.find(|peer| matches(&peer.peer_address) || matches(&peer.membership_address)).map(|peer| peer.node)
 }
 
 fn reissue(node: &str) -> String {

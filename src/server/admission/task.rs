@@ -174,7 +174,8 @@ impl AdmissionTask {
 
     /// Publishes the problems with certificates, and logs the new ones.
     fn report_problems(&self, members: &Members, rules: &PeerRules) {
-        let mut current = problems(members, rules, self.admission.refusals(), self.clock.now());
+        let cluster = self.service.snapshot();
+        let mut current = problems(members, &cluster.members, rules, self.admission.refusals(), self.clock.now());
         if let Some(error) = &*self.service.reload_failure.borrow() {
             current.insert(describe_unusable_files(&self.settings.node.name, error));
         }

@@ -99,8 +99,7 @@ fn wait_until_solved(a: &Node, b: &Node) {
 #[test]
 fn node_that_has_missed_rotations_returns_with_the_authorities_of_a_peer() {
     let names = ["a", "b", "c"];
-    // A dial that began before a renewal can succeed. Only failed incoming handshakes then show the problem, by IP address.
-    let cluster = Cluster::init_at(&names.map(|name| format!("{name}=127.0.0.1:{}", free_port_pair())), 8);
+    let cluster = Cluster::init(&names.map(|name| (name, free_port_pair())));
     let [a, mut b, _c] = names.map(|name| cluster.serve(name, &[]));
     // The second time, `b` knows that the CA of its `ca.pem` has been replaced.
     for known in [0, 2] {
