@@ -32,6 +32,7 @@ ENV DUNLIN_NODE_DATA_DIR=/data \
 VOLUME /data
 # HTTP, peer data and membership.
 EXPOSE 8101/tcp 7400/udp 7401/udp
-HEALTHCHECK --interval=5s --start-period=1m CMD ["dunlin", "cluster", "status", "--ready"]
+HEALTHCHECK --interval=5s --start-period=1m \
+    CMD dunlin cluster status --ready || dunlin cluster status --ready --url https://127.0.0.1:8101
 ENTRYPOINT ["dunlin"]
 CMD ["serve"]

@@ -6,9 +6,11 @@ use base64::engine::general_purpose::STANDARD;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use hyper_rustls::{ConfigBuilderExt, HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::connect::HttpConnector;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +26,7 @@ pub struct Security {
     authorization: Option<HeaderValue>,
     authorities: Option<Vec<CertificateDer<'static>>>,
     certificate: Option<ClientCertificate>,
+    accepts_any_server: bool,
 }
 
 /// A client certificate chain. Clones share the private key.
@@ -40,6 +43,11 @@ impl fmt::Debug for ClientCertificate {
 }
 
 impl Security {
+    /// Accepts any server certificate. This is only for health checks: never add credentials or send data.
+    pub fn unverified() -> Security {
+        Security { accepts_any_server: true, ..Security::default() }
+    }
+
     /// Authenticates with a bearer token.
     pub fn token(self, token: &str) -> Result<Security, ClientError> {
         self.authorized(&format!("Bearer {token}"))
@@ -101,6 +109,10 @@ impl Security {
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(|error| failed(&error))?;
         let config = match &self.authorities {
+            None if self.accepts_any_server => {
+                let verifier = AnyServer(provider.signature_verification_algorithms);
+                config.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
+            }
             // Loading the system's root CAs takes several milliseconds, so it is done only for HTTPS.
             None if urls.iter().any(|url| url.starts_with("https:")) => {
                 config.with_native_roots().map_err(|error| failed(&error))?
@@ -121,6 +133,45 @@ impl Security {
         };
         let connector = HttpsConnectorBuilder::new().with_tls_config(config);
         Ok(connector.https_or_http().enable_http1().wrap_connector(plain))
+    }
+}
+
+/// The verifier of [`Security::unverified`].
+#[derive(Debug)]
+struct AnyServer(WebPkiSupportedAlgorithms);
+
+impl ServerCertVerifier for AnyServer {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls12_signature(message, certificate, signed, &self.0)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls13_signature(message, certificate, signed, &self.0)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_schemes()
     }
 }
 

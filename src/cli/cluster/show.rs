@@ -5,7 +5,7 @@ use crate::process::table::columns;
 use crate::remote::admin::AdminArgs;
 use anyhow::Result;
 use dunlin_api::{
-    self as api, BootstrapStatus, ClusterStatus, HintStatus, KeyPlacement, MemberState, NodeReport, NodeReports, Ready,
+    self as api, BootstrapStatus, ClusterStatus, HintStatus, KeyPlacement, MemberState, NodeReport, NodeReports,
     TransferStatus, Unavailable,
 };
 use dunlin_client::{Method, key_path};
@@ -19,7 +19,8 @@ use std::fmt::Write;
 /// Show one node's view of the members, hints and bootstrap transfers
 #[derive(clap::Args)]
 pub(crate) struct Status {
-    /// Only check whether the node is ready, and exit with status 1 if it is not. Needs no credentials
+    /// Only check whether the node is ready, and exit with status 1 if it is not. Needs no credentials. Without --ca,
+    /// it accepts any certificate at a loopback IP address
     #[arg(long)]
     ready: bool,
     #[command(flatten)]
@@ -38,7 +39,7 @@ pub(crate) struct Ring {
 impl Status {
     pub(super) fn run(self) -> Result<()> {
         if self.ready {
-            return self.admin.print("/readyz", |_: &Ready| "ready\n".into());
+            return self.admin.check_ready();
         }
         let reports = self.admin.send(Method::GET, "/cluster/nodes", None)?;
         if reports.status == StatusCode::FORBIDDEN {

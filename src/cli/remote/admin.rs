@@ -47,6 +47,12 @@ impl AdminArgs {
         self.format.print(&response.json(), &table(&self.parse(path, &response)?))
     }
 
+    /// Prints that the node is ready, or fails.
+    pub(crate) fn check_ready(mut self) -> Result<()> {
+        self.connection = self.connection.for_health_check();
+        self.print("/readyz", |_: &Ready| "ready\n".into())
+    }
+
     /// Prints the response as JSON if `--json` was given, and `text` otherwise.
     pub(crate) fn show(&self, response: &impl Serialize, text: &str) -> Result<()> {
         self.format.print(response, text)

@@ -2,8 +2,9 @@
 
 use super::login::LoginArgs;
 use crate::process::exit::usage;
-use dunlin_client::{Client, ClientError, Cluster, Method, Request, Response, ResponseBody, StatusCode};
+use dunlin_client::{Client, ClientError, Cluster, Method, Request, Response, ResponseBody, Security, StatusCode};
 use futures_util::stream::{FuturesOrdered, StreamExt};
+use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -58,6 +59,17 @@ impl ConnectionArgs {
     pub(super) fn client_for<'a>(&self, urls: impl IntoIterator<Item = &'a str>) -> Result<Client, ClientError> {
         let first = self.first_client.get_or_init(|| self.login.client(self.urls()));
         first.as_ref().map_err(Clone::clone)?.for_urls(urls)
+    }
+
+    /// Makes the clients for a loopback address accept any certificate and send no credentials, unless a CA was given.
+    /// The health check of a container knows neither the CA nor the names in the certificate.
+    pub(super) fn for_health_check(mut self) -> Self {
+        let address = self.url.strip_prefix("https://").and_then(|rest| rest.parse::<SocketAddr>().ok());
+        if self.login.ca.is_none() && address.is_some_and(|address| address.ip().is_loopback()) {
+            let client = Client::for_cluster(self.urls(), Security::unverified(), self.login.cluster_id);
+            self.first_client = Arc::new(OnceLock::from(client));
+        }
+        self
     }
 
     /// Returns a client that also discovers the other nodes.

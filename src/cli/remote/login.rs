@@ -15,7 +15,7 @@ pub struct LoginArgs {
     pub credentials: CredentialArgs,
     /// Use only nodes of the cluster with this id, which `dunlin cluster status` shows [default: that of the URLs]
     #[arg(long, env = "DUNLIN_CLUSTER_ID", value_name = "ID")]
-    cluster_id: Option<ClusterId>,
+    pub(super) cluster_id: Option<ClusterId>,
     /// CA certificate (PEM) for verifying HTTPS nodes [default: the system's root CAs]
     #[arg(long, env = "DUNLIN_CA", value_name = "FILE")]
     pub ca: Option<PathBuf>,

@@ -65,8 +65,11 @@ fn client_certificate_authenticates_a_user() {
     wait_for("the node to become ready", || {
         cli(&["cluster", "status", "--ready"]).status().unwrap().success().then_some(())
     });
+    assert!(cli(&["cluster", "status", "--ready"]).env_remove("DUNLIN_CA").status().unwrap().success());
 
     let token = std::fs::read_to_string(home.join("a/data/admin-token")).unwrap();
+    let unverified = cli(&["cluster", "status", "--token", token.trim()]).env_remove("DUNLIN_CA").status().unwrap();
+    assert!(!unverified.success(), "only the health check may accept an unknown CA");
     let mut add = cli(&["user", "add", "ada", "--role", "write:ada/", "--no-password"]);
     assert!(!add.status().unwrap().success(), "the first user must be an admin");
     for user in [
