@@ -92,13 +92,18 @@ def test_set_wins_over_a_concurrent_touch(cluster: Cluster, key: str) -> None:
     assert cache.get("a") == "new"
 
 
-def test_large_siblings_are_a_miss_that_can_be_filled(cluster: Cluster, key: str) -> None:
+@pytest.mark.parametrize("method", ["get", "incr"])
+def test_large_siblings_are_a_miss_that_can_be_filled(cluster: Cluster, key: str, method: str) -> None:
     cache = cache_at(cluster, key)
     with Client(cluster.urls) as db:
         absent = db.get(f"{key}::1:a")
         cache.set("a", bytes(1 << 20))
         db.put(absent.key, "1", context=absent)
-    assert cache.get("a") is None
+    if method == "get":
+        assert cache.get("a") is None
+    else:
+        with pytest.raises(ValueError, match="not found"):
+            cache.incr("a")
     assert cache.add("a", 2)
 
 

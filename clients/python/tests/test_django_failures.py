@@ -81,6 +81,9 @@ def test_full_cache_causes_misses_but_unsaved_session_is_an_error(
         assert not cache.add("add", 2)
         assert cache.get_or_set("new", 2) == 2
         assert cache.get_many([*old, "new"]) == {"add": 1}
+        with pytest.raises(ValueError, match="separate cache"):
+            cache.incr("new")
+        assert cache.incr("add") == cache.get("add") == 2
         assert cache.touch("touch", None)
         assert cache.has_key("touch")
 

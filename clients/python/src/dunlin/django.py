@@ -48,6 +48,8 @@ _SET_CONDITIONS = (Condition.ABSENT, Condition.PRESENT) * 4
 _NO_ROOM = (errors.QuotaExceeded, errors.DiskFull, errors.ValueTooLarge)
 """The refusals of a write that cause a miss instead of an exception."""
 
+_FULL_CACHE = ", because the cache is full: raise its quota, or keep counters in a separate cache"
+
 _CACHED_DB_PREFIX = "django.contrib.sessions.cached_db"
 """Starts the keys of sessions that are also in a database."""
 
@@ -100,6 +102,7 @@ class DunlinCache(BaseCache):
         self._setter = self._db.with_options(repeat_writes=self._repeats_sets)
         self._unread: _UnreadSession | None = None
         self._existing_session: str | None = None
+        self._refused_add: str | None = None
 
     def get(self, key: Any, default: Any = None, version: int | None = None) -> Any:
         stored_key = self._stored_key(key, version)
@@ -136,12 +139,14 @@ class DunlinCache(BaseCache):
         if seconds == 0:
             return not self.has_key(key, version)
         stored_key = self._stored_key(key, version)
+        self._refused_add = None
         try:
             self._db.put(stored_key, _encode(value), ttl=seconds or "none", only_if=Condition.ABSENT)
         except errors.PreconditionFailed:
             return False
         except _NO_ROOM as error:
             _report_refusal(key, error)
+            self._refused_add = stored_key
             return False
         return True
 
@@ -176,14 +181,20 @@ class DunlinCache(BaseCache):
         stored_key = self._stored_key(key, version)
         try:
             if _is_int64(delta):
-                with suppress(errors.NotStrong, errors.NotIncrementable):
+                # A full namespace accepts an update that does not grow the value.
+                with suppress(errors.NotStrong, errors.NotIncrementable, errors.QuotaExceeded):
                     return self._increment_on_server(stored_key, delta)
             return self._increment_by_update(stored_key, delta)
         except errors.NotFound:
+            reason = _FULL_CACHE if stored_key == self._refused_add else ""
+            raise ValueError(f"Key '{key}' not found{reason}") from None
+        except errors.ValueOmitted:
+            # The same miss as in `get`.
+            self._delete(stored_key)
             raise ValueError(f"Key '{key}' not found") from None
         except _NO_ROOM as error:
             self._evict(key, version, error)
-            raise ValueError(f"Key '{key}' not found") from error
+            raise ValueError(f"Key '{key}' not found{_FULL_CACHE}") from error
 
     def delete(self, key: Any, version: int | None = None) -> bool:
         self._check_unread(key)
