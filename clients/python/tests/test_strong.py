@@ -21,6 +21,7 @@ from dev_cluster import Cluster, wait_until
 from proxy import Call, Reply, proxy
 
 from dunlin import AsyncClient, Client, Compare, Condition, Get, Increment, Options, Put, Touch, errors
+from dunlin._waiter import queue_key
 
 
 @pytest.fixture
@@ -158,8 +159,13 @@ def test_increment_and_touch(db: Client, key: str) -> None:
 
 
 def count_waiters(db: Client, key: str) -> int:
-    queue = db.get(key + "#dunlin-queue")
+    queue = db.get(queue_key(key.encode()))
     return len(json.loads(queue.text)) if queue else 0
+
+
+def test_long_lock_key_has_the_same_queue_as_in_rust() -> None:
+    assert queue_key(b"k" * 1011) == b"k" * 1011 + b"#dunlin-queue"
+    assert queue_key(b"k" * 1012) == b"k" * 967 + b"pxOWO8VCDhvPXLCdoZokpntlzCy0Y0_jGuTS3f_gS2I=#dunlin-queue"
 
 
 def test_lock_skips_a_crashed_waiter(db: Client, key: str) -> None:
@@ -169,6 +175,7 @@ def test_lock_skips_a_crashed_waiter(db: Client, key: str) -> None:
 
 
 def test_waiters_are_served_in_order_and_do_not_block_renewals(cluster: Cluster, other: Client, key: str) -> None:
+    key = key.ljust(1024, "k")
     order: list[int] = []
 
     async def wait(db: AsyncClient, number: int) -> None:
@@ -189,7 +196,7 @@ def test_waiters_are_served_in_order_and_do_not_block_renewals(cluster: Cluster,
 
     asyncio.run(run())
     assert order == [*range(6)]
-    assert not [*other.list(key)]
+    assert not [*other.list(key.rstrip("k"))]
 
 
 def test_lock_and_transaction_survive_a_frozen_node(own_cluster: Cluster, key: str) -> None:

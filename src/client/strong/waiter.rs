@@ -4,10 +4,13 @@ use super::queue::{Queue, RENEWING_WAITERS, Ticket};
 use crate::operation::{delete, get, if_revision, put};
 use crate::request::{InvalidResponse, Request};
 use crate::{Cluster, RequestError, Response, RetryPolicy};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE;
 use dunlin_api::Txn;
 use dunlin_model::base::limits::MAX_KEY_BYTES;
 use hyper::StatusCode;
 use hyper::header::{ETAG, IF_NONE_MATCH};
+use ring::digest::{SHA256, digest};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -61,7 +64,7 @@ impl<'a> Waiter<'a> {
             queue_cluster: cluster
                 .with_retry_policy(RetryPolicy { retry_for: QUEUE_RETRY_TIME, ..cluster.retry_policy() }),
             lock_key,
-            queue_key: [lock_key, QUEUE_SUFFIX].concat(),
+            queue_key: queue_key(lock_key),
             queue: Queue::default(),
             ticket: None,
             renewed: None,
@@ -73,12 +76,10 @@ impl<'a> Waiter<'a> {
 
     /// Returns whether other clients are known to wait.
     pub(super) async fn has_rivals(&self) -> bool {
-        self.has_queue()
-            && self
-                .queue_cluster
-                .send(Request::head(&self.queue_key))
-                .await
-                .is_ok_and(|response| response.status == StatusCode::OK)
+        self.queue_cluster
+            .send(Request::head(&self.queue_key))
+            .await
+            .is_ok_and(|response| response.status == StatusCode::OK)
     }
 
     /// Joins the queue if necessary. Returns when all earlier waiters have left it, and the lock has no holder.
@@ -110,16 +111,8 @@ impl<'a> Waiter<'a> {
         }
     }
 
-    fn has_queue(&self) -> bool {
-        self.queue_key.len() <= MAX_KEY_BYTES
-    }
-
     /// Returns when no earlier waiter is left.
     async fn await_front(&mut self) -> Result<(), RequestError> {
-        if !self.has_queue() {
-            self.renew_at = Instant::now() + RENEWAL_INTERVAL;
-            return Ok(());
-        }
         loop {
             let ticket = self.refresh().await?;
             let earlier = self.queue.before(ticket);
@@ -193,5 +186,30 @@ impl<'a> Waiter<'a> {
         let policy = cluster.retry_policy();
         let attempt_timeout = policy.attempt_timeout.saturating_add(wait);
         cluster.with_retry_policy(RetryPolicy { attempt_timeout, ..policy }).send(request).await
+    }
+}
+
+/// Returns the key of a lock's queue. A hash replaces the end of a lock key that leaves no room for the suffix.
+fn queue_key(lock_key: &[u8]) -> Vec<u8> {
+    let room = MAX_KEY_BYTES - QUEUE_SUFFIX.len();
+    let mut key = lock_key.to_vec();
+    if key.len() > room {
+        let hash = URL_SAFE.encode(digest(&SHA256, lock_key));
+        key.truncate(room - hash.len());
+        key.extend_from_slice(hash.as_bytes());
+    }
+    key.extend_from_slice(QUEUE_SUFFIX);
+    key
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_lock_key_has_the_same_queue_as_in_python() {
+        assert_eq!(queue_key(&[b'k'; 1011]), ("k".repeat(1011) + "#dunlin-queue").into_bytes());
+        let hashed = "k".repeat(967) + "pxOWO8VCDhvPXLCdoZokpntlzCy0Y0_jGuTS3f_gS2I=#dunlin-queue";
+        assert_eq!(queue_key(&[b'k'; 1012]), hashed.into_bytes());
     }
 }

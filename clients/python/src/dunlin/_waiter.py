@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import base64
+import hashlib
 import json
 import math
 import time
@@ -52,6 +54,15 @@ NOW = 0
 """In a stored entry, the time of the write that has stored it."""
 
 MAX_KEY_BYTES = 1024
+
+
+def queue_key(lock_key: bytes) -> bytes:
+    """Returns the key of a lock's queue. A hash replaces the end of a lock key that leaves no room for the suffix."""
+    room = MAX_KEY_BYTES - len(QUEUE_SUFFIX)
+    if len(lock_key) > room:
+        digest = base64.urlsafe_b64encode(hashlib.sha256(lock_key).digest())
+        lock_key = lock_key[: room - len(digest)] + digest
+    return lock_key + QUEUE_SUFFIX
 
 
 class Ticket(NamedTuple):
@@ -107,9 +118,8 @@ class Waiter:
         retry_for = min(operations.options.retry_for, QUEUE_RETRY_SECONDS)
         self._queue_operations = operations.with_options(retry_for=retry_for)
         self._lock_key = lock_key
-        self._queue_key = lock_key + QUEUE_SUFFIX
+        self._queue_key = queue_key(lock_key)
         self._give_up_at = math.inf if wait is None else time.monotonic() + seconds_of(wait)
-        self._has_queue = len(self._queue_key) <= MAX_KEY_BYTES
         self._queue = Queue()
         self._ticket: Ticket | None = None
         self._renewed: int | None = None
@@ -133,7 +143,7 @@ class Waiter:
     def has_rivals(self) -> Steps[bool]:
         """Returns whether other clients are known to wait."""
         try:
-            return self._has_queue and bool((yield from self._queue_operations.get(self._queue_key)))
+            return bool((yield from self._queue_operations.get(self._queue_key)))
         except errors.Misdirected:
             # A write of the lock to another server would have an unknown outcome.
             raise
@@ -165,9 +175,6 @@ class Waiter:
 
     def _await_front(self) -> Steps[None]:
         """Returns when no earlier waiter is left."""
-        if not self._has_queue:
-            self._renew_at = time.monotonic() + RENEWAL_SECONDS
-            return
         while True:
             ticket = yield from self._refresh()
             if not (earlier := self._queue.before(ticket)):
