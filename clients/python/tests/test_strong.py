@@ -429,8 +429,9 @@ def test_cancel_scope_ends_a_lock_and_a_transaction(cluster: Cluster, key: str) 
     asyncio.run(run())
 
 
-def test_lock_warns_of_a_key_with_data(db: Client, key: str, caplog: pytest.LogCaptureFixture) -> None:
+@pytest.mark.parametrize("wait", [0, None])
+def test_lock_refuses_a_key_with_data(db: Client, key: str, wait: int | None) -> None:
     db.put(key, "data")
-    with pytest.raises(errors.LockHeld), db.lock(key, wait=0):
+    with pytest.raises(errors.LockHeld, match="separate key"), db.lock(key, ttl=0.5, wait=wait):
         pass
-    assert "separate key" in caplog.text
+    assert [entry.text for entry in db.entries(key)] == ["data"]

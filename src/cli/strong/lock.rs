@@ -6,7 +6,7 @@ use crate::process::block_on::{block_on, cannot_start};
 use crate::process::shutdown::Signals;
 use crate::remote::connection::ConnectionArgs;
 use anyhow::{Result, anyhow};
-use dunlin_client::{Cluster, Lock, Request};
+use dunlin_client::Lock;
 use dunlin_host::platform::platform;
 use dunlin_host::settings::parse_duration;
 use rustix::process::{Pid, kill_process};
@@ -28,13 +28,10 @@ const MIN_TTL: Duration = Duration::from_secs(1);
 /// The longest TTL. A crashed holder blocks all others for that long.
 const MAX_TTL: Duration = Duration::from_secs(24 * 3600);
 
-/// How long the command waits for a lock before it looks for a reason.
-const WARNING_DELAY: Duration = Duration::from_secs(1);
-
 /// Run a command while holding a lock
 ///
 /// Waits until KEY, which must be in a strong namespace, has no value. Then holds and renews it until the command exits.
-/// Waiters get the lock in the order of their arrival.
+/// Waiters get the lock in the order of their arrival. The wait for a value that never expires fails after the TTL.
 ///
 /// When the command exits, the lock is lost or this process is killed, all remaining processes of the command get SIGTERM,
 /// and SIGKILL after a tenth of the TTL.
@@ -68,12 +65,7 @@ impl LockCommand {
         // The path is unavailable after an upgrade has replaced the file, which can happen during a long wait.
         let dunlin = std::env::current_exe().map_err(|error| anyhow!("cannot find the dunlin binary: {error}"))?;
         let interrupted = async {
-            tokio::select! {
-                _ = signals.next() => {}
-                () = self.explain_wait(&cluster) => {
-                    signals.next().await;
-                }
-            }
+            signals.next().await;
             anyhow!("interrupted while waiting for the lock")
         };
         let lock = Lock::acquire_until(&cluster, self.key.as_bytes(), self.ttl, interrupted).await;
@@ -86,17 +78,6 @@ impl LockCommand {
             eprintln!("dunlin: cannot release the lock, so it will expire: {error}");
         }
         result?.ok_or_else(|| anyhow!("the lock was lost, so the command was terminated"))
-    }
-
-    /// Warns if the lock is still unavailable after [`WARNING_DELAY`], and its key holds data instead of a lease.
-    async fn explain_wait(&self, cluster: &Cluster) {
-        tokio::time::sleep(WARNING_DELAY).await;
-        if let Ok(head) = cluster.send(Request::head(self.key.as_bytes())).await
-            && head.status.is_success()
-            && head.header("dunlin-expires-at").is_none()
-        {
-            eprintln!("warning: waiting for a value that never expires; use a separate key for the lock");
-        }
     }
 
     /// Runs the command until all its processes have ended. Returns `None` if the lock was lost.

@@ -33,6 +33,7 @@ impl Lock {
     /// within 5 s, and a lock that was just taken expires too.
     ///
     /// Fails with the code `not_strong` for an eventual key, and if a request does not succeed within the retry time.
+    /// Fails with `parameter_invalid` if it has waited for `ttl`, and the key has a value that never expires.
     pub async fn acquire(cluster: &Cluster, key: &[u8], ttl: Duration) -> Result<Lock, RequestError> {
         Self::acquire_until(cluster, key, ttl, std::future::pending()).await
     }
@@ -50,7 +51,7 @@ impl Lock {
         // All requests of a lock are safe to repeat.
         let cluster = cluster.with_retry_policy(RetryPolicy { in_doubt: InDoubt::Retry, ..cluster.retry_policy() });
         let lease = Lease::new(cluster.clone(), key, ttl);
-        let mut waiter = Waiter::new(&cluster, key);
+        let mut waiter = Waiter::new(&cluster, key, ttl);
         let result = tokio::select! {
             lock = Self::take_in_turn(lease, &mut waiter) => lock.map_err(E::from),
             error = cancelled => Err(error),

@@ -46,6 +46,9 @@ pub(super) struct Waiter<'a> {
     queue_cluster: Cluster,
     lock_key: &'a [u8],
     queue_key: Vec<u8>,
+    started: Instant,
+    /// The TTL of the lock, which limits the wait for a value that never expires.
+    ttl: Duration,
     queue: Queue,
     ticket: Option<Ticket>,
     /// The time in this waiter's entry when `renew_at` was set.
@@ -58,13 +61,15 @@ pub(super) struct Waiter<'a> {
 }
 
 impl<'a> Waiter<'a> {
-    pub(super) fn new(cluster: &'a Cluster, lock_key: &'a [u8]) -> Self {
+    pub(super) fn new(cluster: &'a Cluster, lock_key: &'a [u8], ttl: Duration) -> Self {
         Waiter {
             cluster,
             queue_cluster: cluster
                 .with_retry_policy(RetryPolicy { retry_for: QUEUE_RETRY_TIME, ..cluster.retry_policy() }),
             lock_key,
             queue_key: queue_key(lock_key),
+            started: Instant::now(),
+            ttl,
             queue: Queue::default(),
             ticket: None,
             renewed: None,
@@ -93,8 +98,14 @@ impl<'a> Waiter<'a> {
                 }
                 Err(refused) => return Err(refused),
             }
-            if self.poll(self.cluster, self.lock_key, Some("*")).await?.status == StatusCode::NOT_FOUND {
+            let holder = self.poll(self.cluster, self.lock_key, Some("*")).await?;
+            if holder.status == StatusCode::NOT_FOUND {
                 return Ok(());
+            }
+            if holder.header("dunlin-expires-at").is_none() && self.started.elapsed() >= self.ttl {
+                return Err(RequestError::invalid_argument(
+                    "the key has a value that never expires; use a separate key for the lock",
+                ));
             }
         }
     }

@@ -115,9 +115,9 @@ fn check_lock(node: &Node) {
     assert_eq!(wait_for("the command to be terminated", || holder.exit_status()).code(), Some(1));
     assert_eq!(value(node.send(get("lock"))), "another holder");
 
-    let mut waiter = Process::start(lock(node, "5s", "true"));
-    wait_for("the warning", || waiter.log().contains("separate key").then_some(()));
-    waiter.terminate();
+    let mut waiter = Process::start(lock(node, "1s", "true"));
+    wait_for("the remedy", || waiter.log().contains("separate key").then_some(()));
+    assert_eq!(wait_for("the refusal", || waiter.exit_status()).code(), Some(1));
 }
 
 fn check_waiter_order(node: &Node) {

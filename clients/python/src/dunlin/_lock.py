@@ -13,7 +13,6 @@ from dataclasses import replace
 
 from . import errors
 from ._delivery import Options, Steps
-from ._identity import LOG
 from ._operations import Operations
 from ._process import current_process
 from ._translation import MIN_DURATION_SECONDS, seconds_of
@@ -48,7 +47,7 @@ class Lock:
         # All requests of a lock are safe to repeat.
         self._operations = outside.with_options(r=None, w=None, sloppy=None, repeat_writes=True)
         self._key, self._holder = key_bytes(key), uuid.uuid4().hex
-        self._waiter = Waiter(self._operations, self._key, wait)
+        self._waiter = Waiter(self._operations, self._key, ttl, wait)
         self._interval = max(seconds_of(ttl) / RENEWALS_PER_TTL, MIN_INTERVAL_SECONDS)
         self._lease = max(seconds_of(ttl), FAILOVER_SECONDS + 2 * self._interval)
         self._renewed_at, self._has_ended = -math.inf, False
@@ -84,8 +83,8 @@ class Lock:
         # The key has this holder if an attempt with an unknown outcome has taken effect.
         if not succeeded and result.get("value") != self._holder:
             self._may_hold_key = False
-            if result["status"] == 200 and not result.get("expires_at"):
-                LOG.warning("%r has a value that never expires; use a separate key for the lock", key_text(self._key))
+            if result["status"] == 200:
+                self._waiter.check_expiry(result.get("expires_at"))
             return False
         self.revision = result["revision"]
         if not succeeded or time.monotonic() >= sent_at + self._interval:

@@ -113,13 +113,14 @@ class Queue:
 class Waiter:
     """One position in the queue of a lock. Mutual exclusion does not depend on the queue."""
 
-    def __init__(self, operations: Operations, lock_key: bytes, wait: Ttl | None) -> None:
+    def __init__(self, operations: Operations, lock_key: bytes, ttl: Ttl, wait: Ttl | None) -> None:
         self._operations = operations
         retry_for = min(operations.options.retry_for, QUEUE_RETRY_SECONDS)
         self._queue_operations = operations.with_options(retry_for=retry_for)
         self._lock_key = lock_key
         self._queue_key = queue_key(lock_key)
         self._give_up_at = math.inf if wait is None else time.monotonic() + seconds_of(wait)
+        self._refuse_data_at = time.monotonic() + seconds_of(ttl if wait is None else wait)
         self._queue = Queue()
         self._ticket: Ticket | None = None
         self._renewed: int | None = None
@@ -140,6 +141,12 @@ class Waiter:
         if not self.remaining():
             raise self.timeout_error()
 
+    def check_expiry(self, expires_at: str | None) -> None:
+        """Raises `LockHeld` if the key's value never expires, and `wait` or else the TTL has passed."""
+        if expires_at is None and time.monotonic() >= self._refuse_data_at:
+            key = key_text(self._lock_key)
+            raise errors.LockHeld(f"{key!r} has a value that never expires; use a separate key for the lock")
+
     def has_rivals(self) -> Steps[bool]:
         """Returns whether other clients are known to wait."""
         try:
@@ -158,8 +165,10 @@ class Waiter:
             except (errors.Unavailable, errors.OutcomeUnknown):
                 # The partition of the lock may be available although that of the queue is not.
                 self._renew_at = time.monotonic() + RENEWAL_SECONDS
-            if (yield from self._poll(self._operations, self._lock_key, "*")).status == 404:
+            holder = yield from self._poll(self._operations, self._lock_key, "*")
+            if holder.status == 404:
                 return
+            self.check_expiry(holder.headers.get("dunlin-expires-at"))
             self.check_time()
 
     def leave(self) -> Steps[None]:
