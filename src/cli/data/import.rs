@@ -206,6 +206,7 @@ impl<'a> Importer<'a> {
                 writeln!(self.stderr, "dunlin: {}: skipped, because {reason}", escape::line(location.to_string()))
             }
             Record::Warning(warning) => self.report(format_args!("{location}: warning: {warning}")),
+            Record::Note(note) => writeln!(self.stderr, "note: {}", escape::line(note)),
             Record::Invalid(error) => self.reject(&location, &error),
         }
     }

@@ -9,7 +9,7 @@ use super::row::{MAX_FIELDS, MAX_ROW_BYTES, Row, Rows};
 use super::template::KeyTemplate;
 use csv_core::{ReadFieldResult, Reader, ReaderBuilder};
 use dunlin_model::filter::JsonText;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead};
 
 /// Number of bytes of a field that are decoded in one step.
@@ -17,6 +17,8 @@ const DECODE_BUFFER_BYTES: usize = 1024;
 
 const MERGED_NULLS: &str = "empty fields with and without quotes are stored alike; to keep the NULLs of a database, \
                             export its text format and pass --quotes text";
+
+const STRING_NUMBERS: &str = "numbers were stored as strings; to compare or sort them, import again and add --numbers";
 
 /// The meaning of quotes and backslashes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -57,6 +59,8 @@ pub(super) struct CsvRecords {
     template: KeyTemplate,
     /// The names of the columns that are stored as numbers.
     numbers: Vec<String>,
+    /// For each position of a column with a non-empty string, whether all such strings are JSON numbers.
+    is_numeric: BTreeMap<usize, bool>,
 }
 
 /// A reader of rows without backslash escapes.
@@ -92,7 +96,7 @@ impl CsvRecords {
             Quotes::Text => Box::new(DumpRows::new(input, delimiter)),
             _ => Box::new(CsvRows::new(input, delimiter, quotes)),
         };
-        let mut records = CsvRecords { rows, columns: Vec::new(), template, numbers };
+        let mut records = CsvRecords { rows, columns: Vec::new(), template, numbers, is_numeric: BTreeMap::new() };
         if let Some(header) = records.rows.read()? {
             let line = header.first_line;
             records.columns = records
@@ -107,9 +111,25 @@ impl CsvRecords {
         if let Some(warning) = self.rows.take_warning() {
             return Ok(Some(warning));
         }
-        let Some(row) = self.rows.read()? else { return Ok(None) };
+        let Some(row) = self.rows.read()? else { return Ok(self.take_numbers_note()) };
         let location = Location::Line(row.first_line);
         Ok(Some((location, self.convert(row).unwrap_or_else(Record::Invalid))))
+    }
+
+    /// Names the columns outside the key whose numbers were stored as strings.
+    fn take_numbers_note(&mut self) -> Option<(Location, Record)> {
+        let mut names = Vec::new();
+        for (position, name) in self.columns.iter().enumerate() {
+            let is_in_key = self.template.fields().any(|field| field == name.as_str());
+            if self.is_numeric.remove(&position) == Some(true) && !is_in_key && !name.is_empty() {
+                names.push(name.as_str());
+            }
+        }
+        if names.is_empty() {
+            return None;
+        }
+        let note = format!("{STRING_NUMBERS} {:?}", names.join(","));
+        Some((Location::Line(1), Record::Note(note)))
     }
 
     fn columns_of(&self, header: Row, quotes: Quotes) -> Result<Vec<String>, HeaderError> {
@@ -133,7 +153,7 @@ impl CsvRecords {
         Ok(columns)
     }
 
-    fn convert(&self, row: Row) -> Result<Record, RecordError> {
+    fn convert(&mut self, row: Row) -> Result<Record, RecordError> {
         let fields = row.fields?;
         if fields.len() != self.columns.len() {
             return Err(RecordError::FieldCount { found: fields.len(), expected: self.columns.len() });
@@ -153,10 +173,16 @@ impl CsvRecords {
                 None => Err(RecordError::MissingField(name.to_owned())),
             })?;
         let mut members = Vec::new();
-        for (name, field) in self.columns.iter().zip(fields) {
+        for (position, (name, field)) in self.columns.iter().zip(fields).enumerate() {
             let value = match field {
                 Some(field) if self.numbers.contains(name) => number(name, &field)?,
-                Some(field) => JsonText::from(field),
+                Some(field) => {
+                    if !field.is_empty() {
+                        let is_numeric = self.is_numeric.entry(position).or_insert(true);
+                        *is_numeric = *is_numeric && number(name, &field).is_ok();
+                    }
+                    JsonText::from(field)
+                }
                 None => JsonText::from(serde_json::Value::Null),
             };
             members.push(format!("{}:{value}", JsonText::from(name.as_str())));

@@ -26,6 +26,8 @@ pub(crate) enum Record {
     Skipped(&'static str),
     /// A remark about earlier records, which does not affect the exit status.
     Warning(&'static str),
+    /// A remark about the whole input, which is printed without a location.
+    Note(String),
     Invalid(RecordError),
 }
 

@@ -29,6 +29,7 @@ fn describe((location, record): (Location, Record)) -> String {
         Record::Exported(_) => format!("{location}: exported"),
         Record::Skipped(_) => format!("{location}: skipped"),
         Record::Warning(warning) => format!("{location}: {warning}"),
+        Record::Note(note) => note,
         Record::Invalid(error) => format!("{location}: {error}"),
         Record::New(value) => {
             let bytes = io::read_to_string(value.bytes).unwrap();
@@ -144,6 +145,12 @@ fn number_columns_keep_their_digits() {
         r#"line 5: the field "n" is not a JSON number"#,
     ];
     check("--key {id} --numbers n", "id,n\na,-12345678901234567890.10\nb,\nc,007\nd,true", &expected);
+}
+
+#[test]
+fn columns_with_only_numbers_are_named_at_the_end() {
+    let note = r#"numbers were stored as strings; to compare or sort them, import again and add --numbers "age""#;
+    check("--key {id}", "id,zip,age,empty\n1,01234,36,\n2,98765,,", &["line 2: 1 = ", "line 3: 2 = ", note]);
 }
 
 #[test]
@@ -348,6 +355,7 @@ fn csv_that_distinguishes_null_from_an_empty_string_causes_one_warning() {
         "line 9: 6 = ",
         "line 10: 7 = ",
         "line 11: 8 = ",
+        "numbers were stored as strings",
     ];
     check("--key {id}", include_str!("samples/postgres.csv"), &expected);
 }
