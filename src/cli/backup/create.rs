@@ -5,6 +5,7 @@ use super::archive::ArchiveWriter;
 use super::manifest::{Contents, Manifest};
 use super::previous::PreviousBackup;
 use super::snapshot::Source;
+use crate::data::entry::key_bytes;
 use crate::data::session::Session;
 use anyhow::{Result, bail};
 use dunlin_store::SecretKey;
@@ -32,6 +33,7 @@ pub(super) async fn create(session: &Session, options: &Backup, key: Option<&Sec
     let mut previous = PreviousBackup::default();
     if is_replacing {
         previous = PreviousBackup::open(&to, key.map_or(&[], std::slice::from_ref), cluster)?;
+        previous.check_prefix(manifest.key_prefix())?;
     }
     std::fs::create_dir_all(directory)?;
     // The temporary file has mode 600, and is removed after an error.
@@ -40,10 +42,14 @@ pub(super) async fn create(session: &Session, options: &Backup, key: Option<&Sec
     archive.write_line(&serde_json::to_string(&manifest)?)?;
     let progress = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
     let mut keys = 0;
+    let mut covered_keys = 0;
     let mut incomplete = 0;
     let mut write_line = |line: &Value| {
         if let Some(Value::Array(siblings)) = line.get("siblings") {
             keys += 1;
+            if key_bytes(line).is_some_and(|key| previous.covers(&key)) {
+                covered_keys += 1;
+            }
             if siblings.iter().any(|sibling| sibling.get("incomplete").is_some()) {
                 incomplete += 1;
             }
@@ -56,8 +62,8 @@ pub(super) async fn create(session: &Session, options: &Backup, key: Option<&Sec
     source.export(directory, &mut write_line).await?;
     // A URL that was down at the start may now show that the command has chosen the wrong cluster.
     session.client().verify_urls().await?;
-    previous.check_replaceable(keys)?;
     let file = archive.finish()?;
+    previous.check_size(covered_keys, file.as_file().metadata()?.len())?;
     file.as_file().sync_all()?;
     if is_replacing && incomplete > 0 {
         let mut other = to.clone().into_os_string();

@@ -54,7 +54,8 @@ pub(super) struct Backup {
     /// Encrypt the backup with this key: 32 random bytes or 64 hexadecimal digits
     #[arg(long, value_name = "FILE")]
     encryption_key_file: Option<PathBuf>,
-    /// Replace the file if it exists, once the new backup is complete. A backup of another cluster is never replaced
+    /// Replace the file if it exists, once the new backup is complete. A backup is kept if it is of another cluster,
+    /// extends beyond --prefix, or has more than twice as many keys
     #[arg(long)]
     force: bool,
     /// Back up only the keys with this prefix, taken literally, and their namespaces, without users and tokens

@@ -1,24 +1,31 @@
-//! Keeps `dunlin backup --force` from replacing the backup of another cluster, or any backup by an empty one.
+//! Keeps `dunlin backup --force` from replacing the backup of another cluster, or any backup by one that lacks most of its keys.
 
 use super::archive::ArchiveReader;
 use super::manifest::Manifest;
 use crate::data::entry::Line;
 use crate::data::input::open::BACKUP_MAGIC;
 use anyhow::{Result, anyhow, bail, ensure};
-use dunlin_model::base::ClusterId;
+use dunlin_model::base::{ClusterId, KeyPrefix};
 use dunlin_store::SecretKey;
 use std::fs::File;
-use std::io::{BufRead, BufReader};
+use std::io::{self, BufRead, BufReader};
 use std::path::Path;
 use std::time::SystemTime;
 
 const REMEDY: &str = "Check --url; to back up this cluster anyway, choose another name or move the file away";
 
+/// A backup is not replaced by one that is smaller by more than this factor.
+const MAX_SHRINK_FACTOR: u64 = 2;
+
 /// The file that a new backup replaces.
 #[derive(Default)]
 pub(super) struct PreviousBackup {
-    /// Whether the file has unexpired keys.
-    has_keys: bool,
+    /// The prefix of all its keys, or `None` if the file is not a backup.
+    prefix: Option<KeyPrefix>,
+    /// The number of its unexpired keys.
+    keys: u64,
+    /// The size of the file if not all keys could be counted, and otherwise 0.
+    unreadable_bytes: u64,
 }
 
 impl PreviousBackup {
@@ -34,12 +41,12 @@ impl PreviousBackup {
         }
         let archive = ArchiveReader::new(file, keys)?;
         if cluster.is_some_and(|cluster| archive.is_of(cluster)) {
-            // A file that is corrupt, or has an earlier encryption key, must not stop further backups.
-            let mut lines = archive.split(b'\n').map_while(Result::ok).skip(1);
-            let has_keys = lines.any(
-                |line| matches!(Line::parse(&line), Ok(Line::Entry(entry)) if entry.is_live_at(SystemTime::now())),
-            );
-            return Ok(PreviousBackup { has_keys });
+            let mut previous = PreviousBackup { prefix: Some(KeyPrefix::default()), ..PreviousBackup::default() };
+            // A file that is corrupt, or has an earlier encryption key, must not stop further full backups.
+            if previous.count_keys(archive).is_err() {
+                previous.unreadable_bytes = path.metadata()?.len();
+            }
+            return Ok(previous);
         }
         let mut lines = archive.split(b'\n');
         let first = lines.next().transpose().map_err(|error| anyhow!("it may be of another cluster, and {error}"))?;
@@ -52,11 +59,45 @@ impl PreviousBackup {
         bail!("it may be of another cluster, because it records no cluster id")
     }
 
-    /// Fails if a backup with this number of keys would lose all keys, as after a restart in in-memory mode.
-    pub(super) fn check_replaceable(&self, keys: u64) -> Result<()> {
+    fn count_keys(&mut self, archive: impl BufRead) -> io::Result<()> {
+        let mut lines = archive.split(b'\n');
+        let manifest: Manifest = serde_json::from_slice(&lines.next().transpose()?.unwrap_or_default())?;
+        self.prefix = Some(manifest.prefix.unwrap_or_default());
+        let now = SystemTime::now();
+        for line in lines {
+            if matches!(Line::parse(&line?), Ok(Line::Entry(entry)) if entry.is_live_at(now)) {
+                self.keys += 1;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether `key` has the prefix of this backup.
+    pub(super) fn covers(&self, key: &[u8]) -> bool {
+        self.prefix.as_ref().is_some_and(|prefix| key.starts_with(prefix.as_bytes()))
+    }
+
+    /// Fails unless a backup of `prefix` includes the whole prefix of this backup.
+    pub(super) fn check_prefix(&self, prefix: &[u8]) -> Result<()> {
         ensure!(
-            keys > 0 || !self.has_keys,
-            "the existing file was kept, because it has keys and the new backup has none. {REMEDY}"
+            self.prefix.as_ref().is_none_or(|own| own.as_bytes().starts_with(prefix)),
+            "the existing file was kept, because it may have keys outside this prefix; choose another name or move the \
+             file away"
+        );
+        Ok(())
+    }
+
+    /// Fails if the new backup is much smaller, as after a mass deletion. `keys` counts its keys that this backup covers.
+    pub(super) fn check_size(&self, keys: u64, bytes: u64) -> Result<()> {
+        ensure!(
+            keys * MAX_SHRINK_FACTOR >= self.keys,
+            "the existing file was kept, because it has {} keys and the new backup has {keys}. {REMEDY}",
+            self.keys
+        );
+        ensure!(
+            bytes * MAX_SHRINK_FACTOR >= self.unreadable_bytes,
+            "the existing file was kept, because it has {} bytes and the new backup has {bytes}. {REMEDY}",
+            self.unreadable_bytes
         );
         Ok(())
     }

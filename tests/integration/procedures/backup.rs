@@ -117,6 +117,33 @@ fn failed_restore_with_force_allows_no_restore_without_it() {
 }
 
 #[test]
+fn backup_is_not_replaced_by_one_that_lacks_most_of_its_keys() {
+    let (cluster, node) = single_node(&[]);
+    let url = node.url();
+    let [full, part, encrypted, key] = ["full", "part", "encrypted", "key"].map(|name| path(&cluster, name));
+    fs::write(&key, "0f".repeat(32)).unwrap();
+    let back_up = |file| ["backup", "--force", "--to", file, "--url", &url];
+    write_samples(&node, "a/");
+    let large: String = (0..2000).map(|number: u32| (number * number).to_string()).collect();
+    send(&node, Request::put(b"a/large", large));
+    send(&node, Request::put(b"flag/1", "on"));
+    succeeds(&back_up(&full));
+    succeeds(&[&back_up(&part)[..], &["--prefix", "a/"]].concat());
+    succeeds(&[&back_up(&encrypted)[..], &["--encryption-key-file", &key]].concat());
+    send(&node, Request::delete(b"a/plain"));
+    succeeds(&back_up(&full));
+
+    let files = || [&full, &part, &encrypted].map(|file| fs::read(file).unwrap());
+    let before = files();
+    succeeds(&["delete", "--prefix", "a/", "--yes", "--url", &url]);
+    for (file, reason) in [(&full, "backup has 1."), (&part, "backup has 0."), (&encrypted, "bytes")] {
+        fails(&back_up(file), reason);
+        fails(&[&back_up(file)[..], &["--prefix", "flag/"]].concat(), "outside this prefix");
+    }
+    assert!(files() == before);
+}
+
+#[test]
 fn node_backup_is_verified_and_never_silently_replaces_data() {
     let (cluster, node) = single_node(&[]);
     let [data, backup, altered] = ["cluster/a/data", "backup", "altered"].map(|name| path(&cluster, name));

@@ -91,7 +91,7 @@ fn node_of_another_cluster_gets_no_write_and_replaces_no_backup() {
     is_kept("may be of another cluster");
     succeeds(&["backup", "--force", "--to", &file, "--url", &majority]);
     is_kept(&format!("backup of cluster {id}"));
-    fails(&["backup", "--force", "--to", &file, "--url", &majority, "--prefix", "none/"], "the new backup has none");
+    fails(&["backup", "--force", "--to", &file, "--url", &majority, "--prefix", "none/"], "outside this prefix");
 
     // A backup of cluster version 2 has no cluster id.
     fs::copy(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/v2/backup"), &file).unwrap();
