@@ -6,7 +6,7 @@ use dunlin_client::{Method, Request};
 use dunlin_model::policy::KeyPrefix;
 use dunlin_model::policy::{self, Quorum};
 use dunlin_model::ring::PartitionRule;
-use dunlin_runtime::service::StoredCredentials;
+use dunlin_runtime::auth::StoredCredentials;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};

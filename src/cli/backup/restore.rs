@@ -23,8 +23,8 @@ use dunlin_api::{Authentication, ClusterStatus, RecoveryRequest, RestoreRequest,
 use dunlin_client::{Method, Request, escaped};
 use dunlin_model::base::KeyPrefix;
 use dunlin_model::ring::PartitionRule;
+use dunlin_runtime::auth::StoredCredentials;
 use dunlin_runtime::maintenance::restore::Existing;
-use dunlin_runtime::service::StoredCredentials;
 use dunlin_store::SecretKey;
 use indicatif::{ProgressBar, ProgressFinish};
 use serde::Serialize;

@@ -17,6 +17,7 @@ mod scoped_token;
 #[cfg(test)]
 mod scoped_token_tests;
 mod setup;
+mod stored_credentials;
 mod token;
 mod token_secrets;
 
@@ -33,5 +34,6 @@ pub(super) use rules::{
 pub use rules::{AccessRules, Certificate, Token, User};
 pub use scoped_token::{Claims, Delegation, SCOPED_TOKEN_PREFIX};
 pub use setup::{create_authenticator, write_admin_token};
+pub use stored_credentials::StoredCredentials;
 pub use token::BearerToken;
 pub use token_secrets::TokenSecrets;

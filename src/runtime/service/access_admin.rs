@@ -4,7 +4,8 @@ use super::attributes::MAX_TTL_MS;
 use super::consistency::ConsistencyMap;
 use crate::auth::{
     AUTHENTICATION_DISABLED, AccessRules, Authenticator, BearerToken, Certificate, MAX_PASSWORD_BYTES, PasswordHash,
-    RESTORE_POLICY, Token, User, policies_of_certificate, policy_of_removed_user, policy_of_token, policy_of_user,
+    RESTORE_POLICY, StoredCredentials, Token, policies_of_certificate, policy_of_removed_user, policy_of_token,
+    policy_of_user,
 };
 use crate::cluster::clock::ClusterClock;
 use crate::cluster::control_handle::ControlHandle;
@@ -15,13 +16,11 @@ use dunlin_model::filter::Pointer;
 use dunlin_model::policy::{
     AUTHENTICATION_ENTRY, INHERITS_FIELD, KeyPrefix, Namespace, PolicyEdit, PolicyError, namespace_entry_name,
 };
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use serde_json::{Map, Value, json};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, MutexGuard, Semaphore};
-use utoipa::ToSchema;
 
 /// Maximum number of indexes per namespace. Each one reads every record of the namespace once more.
 const MAX_INDEXES: usize = 12;
@@ -64,42 +63,6 @@ pub struct AccessAdmin {
     clock: ClusterClock,
     control: ControlHandle,
     authenticator: Arc<Authenticator>,
-}
-
-/// Users and tokens as they are stored, with the hashes of their passwords and secrets.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct StoredCredentials {
-    /// Users by name.
-    #[schema(value_type = Object)]
-    pub users: BTreeMap<String, User>,
-    /// Tokens by id.
-    #[schema(value_type = Object)]
-    pub tokens: BTreeMap<String, Token>,
-    /// Client certificates by fingerprint, including the revoked ones.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    #[schema(value_type = Object)]
-    pub certificates: BTreeMap<String, Certificate>,
-    /// True if authentication is on although there are no users or tokens.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub requires_authentication: bool,
-}
-
-impl StoredCredentials {
-    /// Returns the credentials of `rules`.
-    pub fn of(rules: &AccessRules) -> StoredCredentials {
-        StoredCredentials {
-            users: rules.users.clone(),
-            tokens: rules.tokens.iter().map(|(id, token)| (id.to_string(), Token::clone(token))).collect(),
-            certificates: rules.certificates.clone(),
-            requires_authentication: rules.requires_authentication && !rules.has_credentials(),
-        }
-    }
-
-    /// Returns whether restoring these credentials turns authentication on.
-    pub fn enables_authentication(&self) -> bool {
-        self.requires_authentication || !self.users.is_empty() || !self.tokens.is_empty()
-    }
 }
 
 type Edits = Vec<(String, PolicyEdit)>;

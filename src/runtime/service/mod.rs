@@ -26,7 +26,7 @@ mod spans;
 mod transactions;
 
 pub use crate::auth::TokenSecrets;
-pub use access_admin::{AccessAdmin, AccessError, StoredCredentials};
+pub use access_admin::{AccessAdmin, AccessError};
 pub use attributes::{
     AttributeError, DEFAULT_CONTENT_TYPE, HeaderError, MAX_CONTENT_TYPE_BYTES, MAX_METADATA_BYTES,
     MAX_STORED_HEADER_BYTES, MAX_TTL_MS, StoredHeaders, Ttl, ValueAttributes, stored_header, stored_headers,

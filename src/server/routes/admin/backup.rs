@@ -7,7 +7,7 @@ use dunlin_http::protocol::problem::Problem;
 use dunlin_http::protocol::response::{self, Response};
 use dunlin_http::routing::ApiRequest;
 use dunlin_model::policy::MAX_DOCUMENT_BYTES;
-use dunlin_runtime::service::StoredCredentials;
+use dunlin_runtime::auth::StoredCredentials;
 use hyper::StatusCode;
 use hyper::header::CACHE_CONTROL;
 use serde_json::json;
