@@ -140,6 +140,14 @@ groups:
           summary: settings that should be equal differ between nodes
           description: "dunlin cluster status shows the settings and the nodes. Correct the settings and restart those nodes."
 
+      - alert: DunlinRestoreUnfinished
+        expr: max(dunlin_unfinished_restores) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: a restore is unfinished, so keys may be missing and backups are refused
+          description: "If dunlin restore has stopped, run it again. To keep the partial data instead, run the command that dunlin cluster status shows."
+
       - alert: DunlinChangeWaits
         expr: max(dunlin_live_layouts) > 1 and on() count(up{job="dunlin"} == 0) > 0
         for: 15m

@@ -215,6 +215,34 @@ pub struct RestoreStatus {
     /// The id of the backup, or null if no restore is in progress.
     #[schema(required)]
     pub backup: Option<String>,
+    /// All restores that are running or were interrupted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub restores: Vec<UnfinishedRestore>,
+}
+
+/// A restore that is running or was interrupted.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct UnfinishedRestore {
+    /// Identifies the backup and the prefix.
+    pub id: String,
+    /// The prefix of the keys that it writes.
+    #[schema(value_type = String)]
+    pub prefix: KeyPrefix,
+    /// Whether it was allowed to overwrite keys.
+    pub forced: bool,
+}
+
+/// The record of an unfinished restore.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RestoreMarker {
+    /// The prefix of the keys that it writes.
+    #[schema(value_type = String)]
+    pub prefix: KeyPrefix,
+    /// Whether it is allowed to overwrite keys.
+    pub forced: bool,
+    /// The BLAKE3 hash of the secret of its token, in hexadecimal.
+    pub token_hash: String,
 }
 
 /// The confirmation of a forced recovery.

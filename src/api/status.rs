@@ -69,6 +69,9 @@ pub struct ClusterStatus {
     /// A warning for each default quorum of a namespace or node that exceeds the replicas. Requests use all replicas instead.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub limited_quorums: Vec<String>,
+    /// The ids of the restores that are running or were interrupted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unfinished_restores: Vec<String>,
     /// The certificates that keep a node from connecting, or soon will.
     #[serde(default)]
     pub certificate_problems: Vec<CertificateProblem>,

@@ -29,7 +29,7 @@ type FreeForm =
   | `${"get_value" | "patch_value"}.data`
   | "patch_value.body"
   | `${"run_batch.body.ops" | `run_txn.body.${"then" | "else"}`}.value`
-  | `${"export_credentials.data" | "complete_restore.body"}.${string}.${string}`
+  | `${"export_credentials.data" | "import_credentials.body" | "complete_restore.body"}.${string}.${string}`
   | `compat_${"lock" | "unlock"}.${"body" | "error"}.${string}`
   | `query_keys.body.where.${"eq" | "ne" | "contains"}`
   | `get_openapi.data.${string}`

@@ -156,6 +156,11 @@ impl<R: Read> ArchiveReader<R> {
         blake3::hash(&self.header.salt).to_hex().chars().take(16).collect()
     }
 
+    /// Returns a hasher whose results cannot be computed without this file.
+    pub(super) fn keyed_hasher(&self) -> blake3::Hasher {
+        blake3::Hasher::new_keyed(&self.header.salt)
+    }
+
     /// Returns whether the header names this cluster. It needs no key.
     pub(super) fn is_of(&self, ClusterId(id): ClusterId) -> bool {
         self.header.salt.starts_with(&id.to_be_bytes())

@@ -3,6 +3,7 @@
 use super::Backup;
 use super::archive::ArchiveWriter;
 use super::manifest::{Contents, Manifest};
+use super::marker::check_no_restore;
 use super::previous::PreviousBackup;
 use super::snapshot::Source;
 use crate::data::entry::key_bytes;
@@ -29,6 +30,7 @@ pub(super) async fn create(session: &Session, options: &Backup, key: Option<&Sec
     }
     let mut manifest = Manifest::fetch(session).await?;
     manifest.limit_to(options.prefix.as_deref())?;
+    check_no_restore(session, manifest.key_prefix()).await?;
     let cluster = session.client().cluster_id();
     let mut previous = PreviousBackup::default();
     if is_replacing {
@@ -62,6 +64,7 @@ pub(super) async fn create(session: &Session, options: &Backup, key: Option<&Sec
     source.export(directory, &mut write_line).await?;
     // A URL that was down at the start may now show that the command has chosen the wrong cluster.
     session.client().verify_urls().await?;
+    check_no_restore(session, manifest.key_prefix()).await?;
     let file = archive.finish()?;
     previous.check_size(covered_keys, file.as_file().metadata()?.len())?;
     file.as_file().sync_all()?;

@@ -220,6 +220,12 @@ pub(super) async fn fetch_json<T: DeserializeOwned>(session: &Session, path: &st
         .map_err(|_| anyhow!("{path}: unexpected response; check that --url points to a Dunlin node of this version"))
 }
 
+/// Sends a request with a JSON body, and fails unless the status is 2xx.
+pub(super) async fn send_json(session: &Session, method: Method, path: &str, body: &impl Serialize) -> Result<()> {
+    let response = session.fetch(Request::raw(method, path).json(body)).await;
+    response.map(drop).map_err(|error| anyhow!("{path}: {error}"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

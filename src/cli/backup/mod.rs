@@ -5,6 +5,7 @@
 mod archive;
 mod create;
 mod manifest;
+mod marker;
 mod node;
 mod previous;
 mod restore;
@@ -25,7 +26,7 @@ use restore::VerifiedBackup;
 use serde_json::json;
 use std::ffi::OsString;
 use std::fmt::Display;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 const BACKUP_USAGE: &str = "dunlin backup --to <FILE> [--url <URL>] [OPTIONS]    (whole cluster)
@@ -83,7 +84,11 @@ pub(super) struct Backup {
 #[command(override_usage = RESTORE_USAGE)]
 pub(super) struct Restore {
     /// The file or directory that `dunlin backup` wrote
-    backup: PathBuf,
+    #[arg(required_unless_present = "abandon")]
+    backup: Option<PathBuf>,
+    /// End an unfinished restore, and keep what it has written. `dunlin cluster status` shows the id
+    #[arg(long, value_name = "ID", conflicts_with_all = ["backup", "to", "check", "force", "prefix", "encryption_key_file"])]
+    abandon: Option<String>,
     /// For a node backup: the data directory to restore into
     #[arg(long, value_name = "DATA_DIR")]
     to: Option<PathBuf>,
@@ -152,14 +157,24 @@ impl Backup {
 
 impl Restore {
     pub(super) fn run(&self) -> Result<()> {
+        if let Some(id) = &self.abandon {
+            let session = self.cluster.session().map_err(usage)?;
+            block_on(marker::remove(&session, id)).map_err(|error| cannot_start(&error))??;
+            return self.format.print(&json!({"abandoned": id}), "abandoned the restore; its keys were kept\n");
+        }
+        let path = self.backup.as_deref().ok_or_else(|| usage("give the path of a backup"))?;
         let encryption = load_keys(&self.encryption_key_file)?;
-        if self.backup.is_dir() { self.restore_node(encryption.as_ref()) } else { self.restore_cluster(encryption) }
+        if path.is_dir() {
+            self.restore_node(path, encryption.as_ref())
+        } else {
+            self.restore_cluster(path, encryption)
+        }
     }
 
-    fn restore_cluster(&self, encryption: Option<Encryption>) -> Result<()> {
+    fn restore_cluster(&self, path: &Path, encryption: Option<Encryption>) -> Result<()> {
         let keys = encryption.map(|encryption| encryption.master_keys).unwrap_or_default();
         let backup =
-            VerifiedBackup::open(&self.backup, &keys, self.prefix.as_deref()).map_err(|error| self.invalid(&error))?;
+            VerifiedBackup::open(path, &keys, self.prefix.as_deref()).map_err(|error| invalid(path, &error))?;
         if self.to.is_some() {
             return Err(usage("a cluster backup is restored into a running cluster; use --url, not --to"));
         }
@@ -188,19 +203,19 @@ impl Restore {
         self.format.print(&done, &format!("restored {description}: {summary}\n"))
     }
 
-    fn restore_node(&self, encryption: Option<&Encryption>) -> Result<()> {
+    fn restore_node(&self, path: &Path, encryption: Option<&Encryption>) -> Result<()> {
         if self.prefix.is_some() {
             return Err(usage("--prefix needs a cluster backup, but this is a backup of one node"));
         }
         OpenFiles::raise();
-        verify_node(&self.backup, encryption).map_err(|error| self.invalid(&error))?;
+        verify_node(path, encryption).map_err(|error| invalid(path, &error))?;
         if self.check {
-            return self.format.print(&json!({"directory": self.backup.to_string_lossy()}), "the backup is intact\n");
+            return self.format.print(&json!({"directory": path.to_string_lossy()}), "the backup is intact\n");
         }
         let Some(data) = &self.to else {
             return Err(usage("this is a backup of one node; stop the node and pass --to with its data directory"));
         };
-        let moved_to = restore_node(&self.backup, data, self.existing())
+        let moved_to = restore_node(path, data, self.existing())
             .map_err(|error| anyhow!("cannot restore into {}: {error}", data.display()))?;
         let moved_to = moved_to.map(|path| path.display().to_string());
         if let Some(path) = &moved_to {
@@ -213,10 +228,10 @@ impl Restore {
     fn existing(&self) -> Existing {
         if self.force { Existing::Overwrite } else { Existing::Refuse }
     }
+}
 
-    fn invalid(&self, error: &dyn Display) -> anyhow::Error {
-        anyhow!("{}: {error}; nothing was written", self.backup.display())
-    }
+fn invalid(backup: &Path, error: &dyn Display) -> anyhow::Error {
+    anyhow!("{}: {error}; nothing was written", backup.display())
 }
 
 /// Loads keys from `files`, or else from the environment variable that nodes use.

@@ -1,49 +1,46 @@
 //! Restores a cluster backup into a running cluster.
 //!
 //! 1. Verify the whole file, and check that the cluster has no keys.
-//! 2. Record the backup's id in the cluster. It lets the same restore continue after an interruption. The cluster
-//!    removes an id that has not been renewed for an hour.
+//! 2. Record a marker in the cluster, and continue with its token. The token derives from the backup and the operator's
+//!    credentials, so the same command can continue after an interruption, even if step 4 has ended the operator's access.
 //! 3. Create the namespaces, because some settings can be given only to an empty namespace. If any is strong, force a
 //!    recovery, which raises the revisions above those of the old cluster, so that fencing tokens stay valid.
-//! 4. Import the keys.
-//! 5. Add the users and tokens and remove the id, in one atomic change. This comes last because it can invalidate the
-//!    operator's credentials, and the first user ends anonymous access.
+//! 4. Add the users and tokens, so that the keys are never unprotected. Under cluster version 3 this comes last, because
+//!    the marker has no token.
+//! 5. Import the keys, and remove the marker.
 //!
 //! With a prefix, the steps apply only to its keys and namespaces.
 
 use super::archive::ArchiveReader;
-use super::manifest::{Contents, Manifest, Namespace, fetch_json};
+use super::manifest::{Contents, Manifest, Namespace, fetch_json, send_json};
+use super::marker::{self, Marker};
 use crate::data::entry::{Line, key_bytes};
 use crate::data::import::{Summary, import_lines};
 use crate::data::pages::{Pages, RangeArgs};
 use crate::data::session::Session;
 use crate::process::escape::Escaped;
 use anyhow::{Result, anyhow, bail};
-use dunlin_api::{Authentication, ClusterStatus, RecoveryRequest, RestoreRequest, RestoreStatus};
+use dunlin_api::{Authentication, ClusterStatus, RecoveryRequest};
 use dunlin_client::{Method, Request, escaped};
 use dunlin_model::base::KeyPrefix;
 use dunlin_model::ring::PartitionRule;
-use dunlin_runtime::auth::StoredCredentials;
+use dunlin_runtime::auth::{BearerToken, StoredCredentials};
 use dunlin_runtime::maintenance::restore::Existing;
 use dunlin_store::SecretKey;
 use indicatif::{ProgressBar, ProgressFinish};
-use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, BufRead, Seek};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
-
-/// How often a running restore records its id again.
-const RENEWAL_INTERVAL: Duration = Duration::from_secs(600);
 
 /// A backup file that has been read once without errors.
 pub(super) struct VerifiedBackup {
     id: String,
+    /// A hash that only a reader of the backup can compute.
+    seed: [u8; 32],
     manifest: Manifest,
     keys: u64,
     /// The keys with a value of which the cluster had lost a part.
@@ -68,7 +65,12 @@ impl VerifiedBackup {
         }
         let archive = ArchiveReader::new(&file, encryption_keys)?;
         let mut id = archive.id();
-        let mut lines = archive.split(b'\n');
+        let mut hasher = archive.keyed_hasher();
+        let mut lines = archive.split(b'\n').inspect(|line| {
+            if let Ok(line) = line {
+                hasher.update(line);
+            }
+        });
         let mut keys = 0;
         let mut manifest: Manifest = serde_json::from_slice(&lines.next().transpose()?.unwrap_or_default())?;
         manifest.limit_to(prefix)?;
@@ -95,7 +97,7 @@ impl VerifiedBackup {
         file.rewind()?;
         let mut lines = ArchiveReader::new(file, encryption_keys)?.split(b'\n');
         lines.next().transpose()?;
-        Ok(VerifiedBackup { id, manifest, keys, incomplete, line_count, lines })
+        Ok(VerifiedBackup { id, seed: hasher.finalize().into(), manifest, keys, incomplete, line_count, lines })
     }
 
     pub(super) fn incomplete_keys(&self) -> &[Vec<u8>] {
@@ -108,20 +110,15 @@ impl VerifiedBackup {
 
     /// Writes the backup into the cluster. Keys and policies that are not in the backup are kept. The summary
     /// has failures only for the keys that are counters in the cluster and cannot hold their values.
-    pub(super) async fn restore(self, session: &Arc<Session>, existing: Existing) -> Result<Summary> {
-        let VerifiedBackup { id, mut manifest, line_count, lines, .. } = self;
+    pub(super) async fn restore(self, operator: &Arc<Session>, existing: Existing) -> Result<Summary> {
+        let VerifiedBackup { id, seed, mut manifest, line_count, lines, .. } = self;
         let prefix = manifest.key_prefix().to_vec();
+        let token = BearerToken::of_restore(&id, operator.derive_secret(&seed)?);
+        let session = &authorized_session(operator, &token).await?;
         let target = Manifest::fetch(session).await?;
         manifest.adapt_inheritance(&target)?;
-        let RestoreStatus { backup: restoring } = fetch_json(session, "/admin/restore").await?;
-        if existing == Existing::Refuse && restoring.as_ref() != Some(&id) && has_keys(session, &prefix).await? {
-            if manifest.prefix.is_some() {
-                bail!("the prefix is not empty, so nothing was written. Pass --force to overwrite its keys");
-            }
-            bail!(
-                "the cluster is not empty, so nothing was written. Restore into a new cluster, or pass --force \
-                        to overwrite the keys, namespaces, users and tokens that are also in the backup"
-            );
+        if existing == Existing::Refuse && !marker::is_resumable(session, &id).await? {
+            check_empty(session, &manifest).await?;
         }
         // A recovery affects all strong keys and needs all nodes, so the restore of a prefix avoids it in a cluster in use.
         let needs_recovery = manifest.namespaces.iter().any(Namespace::is_strong)
@@ -132,9 +129,9 @@ impl VerifiedBackup {
         check_strong_namespaces(&manifest.namespaces, &target.namespaces)?;
         let incomplete =
             |error: anyhow::Error| anyhow!("{error}; the restore is incomplete, so run the same command again");
-        // Only a restore that began without keys may continue without --force.
-        let start = RestoreRequest { backup: if existing == Existing::Refuse { id } else { format!("{id}-forced") } };
-        send_json(session, Method::PUT, "/admin/restore", &start).await?;
+        let marker = Marker::create(session, &id, &prefix, existing, &token).await?;
+        let has_token = matches!(marker, Marker::Own);
+        let session = &if has_token { Arc::new(session.with_token(token.reveal())?) } else { Arc::clone(session) };
         for prefix in counters {
             let path = format!("/admin/namespaces/{}", escaped(prefix.as_bytes()));
             let settings = json!({"type": "counter", "conflicts": null, "blind_writes": null});
@@ -153,37 +150,59 @@ impl VerifiedBackup {
             let confirmation = RecoveryRequest { accept_data_loss: true };
             send_json(session, Method::POST, "/admin/recover", &confirmation).await.map_err(incomplete)?;
         }
+        let credentials = |path: &'static str| {
+            restore_credentials(session, path, manifest.credentials.clone(), &target.credentials, existing)
+        };
+        if has_token && manifest.prefix.is_none() {
+            credentials("/admin/credentials").await.map_err(incomplete)?;
+        }
 
         let progress = ProgressBar::new(line_count).with_finish(ProgressFinish::AndClear);
         let lines = progress.wrap_iter(lines).filter(|line| !line.as_ref().is_ok_and(|line| is_outside(line, &prefix)));
         let mut stderr = Escaped(io::stderr());
         let imported = tokio::select! {
             imported = import_lines(session, lines, &mut stderr) => imported,
-            never = keep_renewing(session, &start) => match never {},
+            never = marker.keep_renewing(session) => match never {},
         };
         let summary = imported.map_err(|error| incomplete(error.into()))?;
         if summary.has_retryable_failures() {
-            return Err(incomplete(anyhow!("{summary}; users and tokens were not restored")));
+            return Err(incomplete(anyhow!("{summary}")));
         }
 
-        restore_credentials(session, manifest.credentials, &target.credentials, existing).await.map_err(incomplete)?;
+        if has_token {
+            marker::remove(session, &id).await.map_err(incomplete)?;
+        } else {
+            credentials("/admin/restore/complete").await.map_err(incomplete)?;
+        }
         Ok(summary)
     }
 }
 
-/// Keeps the cluster from treating the restore as abandoned.
-async fn keep_renewing(session: &Session, start: &RestoreRequest) -> Infallible {
-    loop {
-        tokio::time::sleep(RENEWAL_INTERVAL).await;
-        if let Err(error) = send_json(session, Method::PUT, "/admin/restore", start).await {
-            eprintln!("warning: cannot record that the restore is still running: {error}");
-        }
-    }
+/// Returns the `operator`'s session, or one with the `token` of an interrupted restore that has ended the operator's access.
+async fn authorized_session(operator: &Arc<Session>, token: &BearerToken) -> Result<Arc<Session>> {
+    let probe = || Request::raw(Method::GET, "/admin/restore");
+    let Err(error) = operator.fetch(probe()).await else { return Ok(Arc::clone(operator)) };
+    let resumed = operator.with_token(token.reveal())?;
+    if resumed.fetch(probe()).await.is_ok() { Ok(Arc::new(resumed)) } else { Err(error) }
 }
 
-/// Adds the `restored` credentials to a cluster that has the `present` ones, and ends the restore.
+async fn check_empty(session: &Session, manifest: &Manifest) -> Result<()> {
+    if has_keys(session, manifest.key_prefix()).await? {
+        if manifest.prefix.is_some() {
+            bail!("the prefix is not empty, so nothing was written. Pass --force to overwrite its keys");
+        }
+        bail!(
+            "the cluster is not empty, so nothing was written. Restore into a new cluster, or pass --force \
+             to overwrite the keys, namespaces, users and tokens that are also in the backup"
+        );
+    }
+    Ok(())
+}
+
+/// Adds the `restored` credentials to a cluster that has the `present` ones, with a POST to `path`.
 async fn restore_credentials(
     session: &Session,
+    path: &str,
     mut restored: StoredCredentials,
     present: &StoredCredentials,
     existing: Existing,
@@ -195,7 +214,7 @@ async fn restore_credentials(
     let ends_anonymous_access = present.enables_authentication()
         && restored.enables_authentication()
         && !fetch_json::<Authentication>(session, "/admin/auth").await?.enabled;
-    send_json(session, Method::POST, "/admin/restore/complete", &restored).await?;
+    send_json(session, Method::POST, path, &restored).await?;
     report_access(present, &restored);
     if ends_anonymous_access {
         eprintln!("the cluster now requires authentication; to turn it off again, run `dunlin auth disable`");
@@ -380,9 +399,4 @@ fn keep_existing<T: PartialEq>(kind: &str, restored: &mut BTreeMap<String, T>, p
 
 fn report_kept(kind: &str, name: &str) {
     eprintln!("{kind} {name:?} exists and differs from the backup; it was kept, and --force would replace it");
-}
-
-async fn send_json(session: &Session, method: Method, path: &str, body: &impl Serialize) -> Result<()> {
-    let response = session.fetch(Request::raw(method, path).json(body)).await;
-    response.map(drop).map_err(|error| anyhow!("{path}: {error}"))
 }

@@ -99,6 +99,10 @@ fn status_table(status: &ClusterStatus) -> String {
     if let Some(blocked) = &status.layout_blocked {
         let _ = writeln!(out, "WARNING: the layout change is {blocked}");
     }
+    for id in &status.unfinished_restores {
+        let remedy = format!("If it has stopped, repeat it, or run `dunlin restore --abandon {id}`");
+        let _ = writeln!(out, "WARNING: a restore is unfinished, so keys may be missing. {remedy}");
+    }
     for problem in &status.certificate_problems {
         let _ = writeln!(out, "WARNING: {problem}");
     }

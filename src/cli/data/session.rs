@@ -88,6 +88,16 @@ impl Session {
         })
     }
 
+    /// Returns a session with the same cluster that authenticates with `token`.
+    pub(crate) fn with_token(&self, token: String) -> Result<Session> {
+        Session::new(self.connection.with_token(token)?, self.timeout.clone())
+    }
+
+    /// Returns a secret that cannot be computed without both `seed` and the credentials of this session.
+    pub(crate) fn derive_secret(&self, seed: &[u8; 32]) -> Result<[u8; 32]> {
+        self.connection.login().derive_secret(seed)
+    }
+
     /// Returns the client for the listed nodes.
     pub(crate) fn client(&self) -> &Client {
         self.nodes.client()

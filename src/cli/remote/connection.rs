@@ -45,6 +45,16 @@ impl ConnectionArgs {
         Self { url: url.unwrap_or_else(|| DEFAULT_URL.into()), login, first_client: Arc::default() }
     }
 
+    /// Returns options for the same cluster with `token` as the credential.
+    pub(crate) fn with_token(&self, token: String) -> Result<Self, ClientError> {
+        Ok(Self::new(Some(self.url.clone()), self.login.with_token(token, self.client()?.cluster_id())))
+    }
+
+    /// Returns the options for authentication and TLS.
+    pub(crate) fn login(&self) -> &LoginArgs {
+        &self.login
+    }
+
     /// Returns the list of URLs as it was given.
     pub(crate) fn url(&self) -> &str {
         &self.url

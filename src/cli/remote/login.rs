@@ -64,6 +64,24 @@ impl Secret {
 }
 
 impl LoginArgs {
+    /// Returns these options with `token` as the credential, for only this cluster.
+    pub(super) fn with_token(&self, token: String, cluster_id: Option<ClusterId>) -> LoginArgs {
+        let credentials = CredentialArgs { token: Some(Secret(token)), user: None };
+        LoginArgs { credentials, cluster_id, ..self.clone() }
+    }
+
+    /// Returns a secret that cannot be computed without both `seed` and these credentials.
+    pub(crate) fn derive_secret(&self, seed: &[u8; 32]) -> anyhow::Result<[u8; 32]> {
+        let mut hasher = blake3::Hasher::new_keyed(seed);
+        if let Some(header) = self.credentials.security()?.authorization() {
+            hasher.update(header.as_bytes());
+        }
+        if let Some(key) = &self.certificate_key {
+            hasher.update(&std::fs::read(key)?);
+        }
+        Ok(hasher.finalize().into())
+    }
+
     /// Creates a client for `urls` with these options. Fails if a URL, file or credential is invalid.
     pub fn client(&self, urls: impl IntoIterator<Item = impl Into<String>>) -> Result<Client, ClientError> {
         let read = |path: &PathBuf| {

@@ -137,7 +137,9 @@ async fn authenticate(state: &HttpState, head: &Parts, peer: &Peer) -> Result<Ca
     }
     let authenticator = state.service.authenticator();
     if authenticator.is_open() {
-        return Ok(Caller::Unrestricted);
+        let header = head.headers.get(AUTHORIZATION).map(scheme_and_value);
+        let restore = header.and_then(|(_, token)| authenticator.authenticate_restore(token));
+        return Ok(restore.unwrap_or(Caller::Unrestricted));
     }
     let decoded;
     let credentials = match head.headers.get(AUTHORIZATION).map(scheme_and_value) {

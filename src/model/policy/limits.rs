@@ -46,6 +46,7 @@ impl KindLimit {
             "namespace" => limit("namespace", 4096, 2 << 20, "remove some"),
             "certificate" => limit("certificate", 4096, 1 << 20, "revoke some"),
             "ticket" => limit("ticket", 2048, 1 << 20, "revoke some, or wait until some expire"),
+            "restore" => limit("restore", 256, 1 << 20, "complete or abandon some"),
             _ => None,
         }
     }

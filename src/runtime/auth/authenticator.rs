@@ -277,6 +277,7 @@ impl Authenticator {
                 let is_current = |user: &&User| stored.is_none_or(|stored| user.accepts(stored, now));
                 rules.users.get(user).filter(is_current).map(|user| user.grants.clone())
             }
+            Credential::Token(_) if rules.restores.has_token(credential) => Some(admin_grants()),
             Credential::Token(id) => {
                 let token = rules.tokens.get(id.as_str()).filter(|token| token.expires_at.is_none_or(|at| now < at));
                 token.map(|token| token.grants.clone())
@@ -313,13 +314,21 @@ impl Authenticator {
         self.rules().version_of(&credential.grantee()?)
     }
 
+    /// Identifies a restore by its token, which is valid even while authentication is off.
+    pub fn authenticate_restore(&self, text: &str) -> Option<Caller> {
+        let freshness = self.freshness();
+        let given = BearerToken::parse(text)?;
+        let matches = self.rules.load().restores.token_hash(given.id())? == given.hash();
+        matches.then(|| Caller::authenticated(Credential::Token(given.id().into()), admin_grants(), freshness))
+    }
+
     fn authenticate_token(&self, text: &str, now: WallTime, freshness: RulesFreshness) -> Option<Caller> {
         let given = BearerToken::parse(text)?;
         if let Some(own) = self.admin.as_ref().filter(|own| own.id() == given.id()) {
             return (own.hash() == given.hash()).then(admin);
         }
         let rules = self.rules.load();
-        let token = rules.tokens.get(given.id())?;
+        let Some(token) = rules.tokens.get(given.id()) else { return self.authenticate_restore(text) };
         let matches = blake3::Hash::from_hex(&token.hash).is_ok_and(|hash| hash == given.hash());
         let is_unexpired = token.expires_at.is_none_or(|expires_at| now < expires_at);
         let caller = || Caller::authenticated(Credential::Token(given.id().into()), token.grants.clone(), freshness);
@@ -354,17 +363,33 @@ impl Authenticator {
 /// The holder of the node's admin token. Anyone who can read that file can also read the node's key and the cluster
 /// secret.
 fn admin() -> Caller {
-    Caller::authenticated(
-        Credential::NodeAdmin,
-        vec![Grant { role: Role::Admin, prefix: KeyPrefix::default() }],
-        RulesFreshness::Synchronized,
-    )
+    Caller::authenticated(Credential::NodeAdmin, admin_grants(), RulesFreshness::Synchronized)
+}
+
+fn admin_grants() -> Vec<Grant> {
+    vec![Grant { role: Role::Admin, prefix: KeyPrefix::default() }]
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use dunlin_model::base::NodeId;
+
+    #[test]
+    fn token_of_a_restore_and_its_uploads_end_with_its_marker() {
+        let (mut policies, now, key) = (Policies::default(), WallTime(1), Key::new("k").unwrap());
+        let [token, wrong] = [1, 2].map(|byte| BearerToken::of_restore("id", [byte; 32]));
+        let marker = serde_json::json!({"prefix": "", "forced": false, "token_hash": token.hash().to_string()});
+        let unaware = Authenticator::new(&policies, AnonymousAccess::Denied, None);
+        let [running, ended] = [Some(marker.to_string()), None].map(|marker| {
+            policies.write(now, NodeId(1), "restore/id", marker).unwrap();
+            Authenticator::new(&policies, AnonymousAccess::Denied, None)
+        });
+        assert!(running.authenticate_restore(&wrong.reveal()).is_none());
+        assert!(ended.authenticate_restore(&token.reveal()).is_none());
+        let owner = running.upload_owner(&running.authenticate_restore(&token.reveal()).unwrap());
+        assert_eq!([unaware, running, ended].map(|node| node.is_revoked(&owner, &key, now)), [false, false, true]);
+    }
 
     #[test]
     fn upload_is_revoked_only_by_rules_that_are_at_least_as_new() {

@@ -12,6 +12,7 @@ mod caller;
 mod compression;
 mod credential;
 mod password;
+mod restores;
 mod rules;
 mod scoped_token;
 #[cfg(test)]
@@ -27,9 +28,10 @@ pub use compression::NamespaceCompression;
 pub use credential::Credential;
 pub use dunlin_host::data_dir::ADMIN_TOKEN_FILE;
 pub use password::{LoginOrigin, MAX_PASSWORD_BYTES, PasswordHash};
+pub use restores::Restores;
+pub(super) use restores::{RESTORE_POLICY, policy_of_restore};
 pub(super) use rules::{
-    AUTHENTICATION_DISABLED, RESTORE_POLICY, policies_of_certificate, policy_of_removed_user, policy_of_token,
-    policy_of_user,
+    AUTHENTICATION_DISABLED, policies_of_certificate, policy_of_removed_user, policy_of_token, policy_of_user,
 };
 pub use rules::{AccessRules, Certificate, Token, User};
 pub use scoped_token::{Claims, Delegation, SCOPED_TOKEN_PREFIX};

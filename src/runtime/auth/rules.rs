@@ -1,6 +1,7 @@
 //! The users, tokens and namespaces parsed from the cluster's policies.
 
 use super::password::PasswordHash;
+use super::restores::{RESTORE_POLICY, RESTORE_TOKEN, Restores, policy_of_restore};
 use dunlin_api::{Grant, Role};
 use dunlin_host::tls::client_certificate::ClientCertificate;
 use dunlin_host::tls::inspect::is_signed_by;
@@ -28,10 +29,7 @@ const REMOVED_USER: &str = "removed-user/";
 /// The name of the policy that turns authentication off, until a user or token is written.
 pub(crate) const AUTHENTICATION_DISABLED: &str = "authentication-disabled";
 
-/// The name of the policy that holds the id of a backup while it is being restored.
-pub(crate) const RESTORE_POLICY: &str = "restore";
-
-/// A restore that has not written its policy again for this long is abandoned. `dunlin restore` writes it every ten minutes.
+/// A restore that has not written the shared marker for this long is abandoned. `dunlin restore` writes it every ten minutes.
 const RESTORE_TIMEOUT_MS: u64 = 3_600_000;
 
 /// An immutable snapshot of the access rules.
@@ -47,8 +45,8 @@ pub struct AccessRules {
     pub certificates: BTreeMap<String, Certificate>,
     /// Whether authentication is on. The first user or token turns it on, and only an admin turns it off.
     pub requires_authentication: bool,
-    /// The id of the backup whose restore has started but not completed.
-    pub restoring: Option<String>,
+    /// The restores that have started but not completed.
+    pub restores: Restores,
     /// Whether any namespace has a quota.
     pub has_quotas: bool,
     /// The source of these rules, including invalid and removed entries.
@@ -150,7 +148,7 @@ impl AccessRules {
             tokens: self.tokens.clone(),
             certificates: self.certificates.clone(),
             requires_authentication: requires_authentication(policies),
-            restoring: policies.get(RESTORE_POLICY).map(str::to_owned),
+            restores: Restores::of(policies),
             has_quotas,
             policies: policies.clone(),
             signing_salt: PeerRules::signing_salt(policies),
@@ -206,7 +204,10 @@ impl AccessRules {
     pub(super) fn version_of(&self, grantee: &Grantee) -> Option<PolicyVersion> {
         match grantee {
             Grantee::User(name) => self.policies.modified(&policy_of_user(name)),
-            Grantee::Token(id) => self.policies.modified(&policy_of_token(id)),
+            Grantee::Token(id) => match id.strip_prefix(RESTORE_TOKEN) {
+                Some(restore) => self.policies.modified(&policy_of_restore(restore)),
+                None => self.policies.modified(&policy_of_token(id)),
+            },
             Grantee::Anonymous | Grantee::NodeAdmin => None,
         }
     }
@@ -234,10 +235,10 @@ impl AccessRules {
             || self.tokens.iter().any(|(id, token)| is_permanent_admin(token) && policy_of_token(id) != except)
     }
 
-    /// Returns whether a restore is unfinished, and has not been renewed for an hour.
+    /// Returns whether the shared marker of restores exists, and has not been renewed for an hour.
     pub(crate) fn has_abandoned_restore(&self, now: WallTime) -> bool {
         let Some(renewal) = self.policies.version(RESTORE_POLICY) else { return false };
-        self.restoring.is_some() && now.0.saturating_sub(renewal.time.wall().0) > RESTORE_TIMEOUT_MS
+        self.restores.shared().is_some() && now.0.saturating_sub(renewal.time.wall().0) > RESTORE_TIMEOUT_MS
     }
 
     /// Returns the policy names of the tokens and certificates that expired before `before`, oldest first.

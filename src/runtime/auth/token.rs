@@ -1,5 +1,6 @@
 //! Bearer tokens. The secret is shown once at creation, and only its hash is stored.
 
+use super::restores::RESTORE_TOKEN;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use std::fmt;
@@ -19,6 +20,11 @@ impl BearerToken {
     pub fn generate() -> BearerToken {
         let secret = URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>());
         BearerToken { id: format!("{:016x}", rand::random::<u64>()), secret }
+    }
+
+    /// Returns the token of the restore with this id.
+    pub fn of_restore(id: &str, secret: [u8; 32]) -> BearerToken {
+        BearerToken { id: format!("{RESTORE_TOKEN}{id}"), secret: URL_SAFE_NO_PAD.encode(secret) }
     }
 
     /// Parses a token. Returns `None` if the text has another format.

@@ -1,7 +1,7 @@
 //! Discards the uploads of revoked credentials, and idle uploads whose quota is needed.
 
 use super::store::ClusterStore;
-use crate::auth::{ACCESS_CHECK_INTERVAL, Authenticator};
+use crate::auth::{ACCESS_CHECK_INTERVAL, Authenticator, Credential};
 use crate::usage::{Quotas, UsageExchange};
 use dunlin_core::large::{Entry, ObjectStore, Upload, UploadError};
 use dunlin_core::usage::OpenUpload;
@@ -73,6 +73,10 @@ impl AbandonedUploads {
     }
 
     async fn discard_if_abandoned(&self, open: &OpenUpload, demand: &Demand) -> Result<(), UploadError> {
+        // A restore may exceed the quota. Its uploads are discarded when its token ends.
+        if self.authenticator.rules().restores.has_token(&Credential::from_recorded(&open.settings.owner.credential)) {
+            return Ok(());
+        }
         let key = &open.settings.key;
         let is_revoked = self.authenticator.is_revoked(&open.settings.owner, key, self.store.now().wall)
             && self.is_collector_of(open);

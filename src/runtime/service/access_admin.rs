@@ -4,12 +4,12 @@ use super::attributes::MAX_TTL_MS;
 use super::consistency::ConsistencyMap;
 use crate::auth::{
     AUTHENTICATION_DISABLED, AccessRules, Authenticator, BearerToken, Certificate, MAX_PASSWORD_BYTES, PasswordHash,
-    RESTORE_POLICY, StoredCredentials, Token, policies_of_certificate, policy_of_removed_user, policy_of_token,
-    policy_of_user,
+    RESTORE_POLICY, StoredCredentials, Token, policies_of_certificate, policy_of_removed_user, policy_of_restore,
+    policy_of_token, policy_of_user,
 };
 use crate::cluster::clock::ClusterClock;
 use crate::cluster::control_handle::ControlHandle;
-use dunlin_api::{Consistency, Grant, NewToken, Role, TokenRequest, UserRequest};
+use dunlin_api::{Consistency, Grant, NewToken, RestoreMarker, Role, TokenRequest, UserRequest};
 use dunlin_host::tls::client_certificate::ClientCertificate;
 use dunlin_model::base::WallTime;
 use dunlin_model::filter::Pointer;
@@ -331,17 +331,41 @@ impl AccessAdmin {
         self.apply_checked(checking, self.with_authentication_kept(vec![(policy, PolicyEdit::Remove)])).await
     }
 
-    /// Records that the backup with this id is being restored, so that an interrupted restore can be recognized.
+    /// Records a restore until [`Self::remove_restore`].
+    pub async fn set_restore(&self, id: &str, marker: &RestoreMarker) -> Result<(), AccessError> {
+        self.apply(vec![(policy_of_restore(id), PolicyEdit::Set(to_text(marker)?))]).await
+    }
+
+    /// Ends a restore, whether or not it has written all keys.
+    pub async fn remove_restore(&self, id: &str) -> Result<(), AccessError> {
+        let mut edits = vec![(policy_of_restore(id), PolicyEdit::Remove)];
+        if self.authenticator.rules().restores.shared() == Some(id) {
+            edits.push((RESTORE_POLICY.to_owned(), PolicyEdit::Remove));
+        } else {
+            self.check_exists(&policy_of_restore(id), || format!("restore {id:?}"))?;
+        }
+        self.apply(edits).await
+    }
+
+    /// Writes the id of a backup to the marker that restores share under cluster version 3.
     pub async fn start_restore(&self, backup: String) -> Result<(), AccessError> {
         self.apply(vec![(RESTORE_POLICY.into(), PolicyEdit::Set(backup))]).await
     }
 
-    /// Adds or replaces `credentials` and ends the restore, in one atomic change. Other users and tokens are kept. Tokens
-    /// that have expired, or that this cluster has revoked, are left out.
+    /// Like [`Self::import_credentials`], and removes the shared marker in the same change.
     pub async fn complete_restore(&self, credentials: StoredCredentials) -> Result<(), AccessError> {
+        self.write_credentials(credentials, vec![(RESTORE_POLICY.to_owned(), PolicyEdit::Remove)]).await
+    }
+
+    /// Adds or replaces `credentials` in one atomic change. Other users and tokens are kept. Tokens that have expired, or
+    /// that this cluster has revoked, are left out.
+    pub async fn import_credentials(&self, credentials: StoredCredentials) -> Result<(), AccessError> {
+        self.write_credentials(credentials, Edits::new()).await
+    }
+
+    async fn write_credentials(&self, credentials: StoredCredentials, mut edits: Edits) -> Result<(), AccessError> {
         let checking = self.checking.lock().await;
         let before = Arc::clone(&self.authenticator.rules());
-        let mut edits = vec![(RESTORE_POLICY.to_owned(), PolicyEdit::Remove)];
         if credentials.enables_authentication() {
             edits = self.with_authentication_on(edits);
         }
@@ -394,7 +418,7 @@ impl AccessAdmin {
         }
     }
 
-    /// An unfinished restore exempts admins from quotas, and lets its backup overwrite keys, so it must not last forever.
+    /// The shared marker exempts admins from quotas, and lets its backup overwrite keys, so it must not last forever.
     async fn end_abandoned_restore(&self) -> Result<(), AccessError> {
         let Some(now) = self.clock.confirmed_now() else { return Ok(()) };
         let is_abandoned = self.authenticator.rules().has_abandoned_restore(now);

@@ -1,7 +1,7 @@
 //! Drives the quota protocol of the core with the transport, the scanner and a timer.
 
 use super::scanner::Scanner;
-use crate::auth::RESTORE_POLICY;
+use crate::auth::Restores;
 use crate::cluster::snapshot::ClusterSnapshot;
 use crate::fairness::lock;
 use crate::transport::Transport;
@@ -175,8 +175,8 @@ async fn run(exchange: Weak<UsageExchange>, mut cluster: watch::Receiver<Arc<Clu
             exchange.handle(QuotaInput::View(Arc::clone(&snapshot.view)));
         }
         // The writes of a restore are not charged.
-        let restore = snapshot.policies.version(RESTORE_POLICY);
-        if previous.replace(snapshot).is_some_and(|previous| previous.policies.version(RESTORE_POLICY) != restore) {
+        let restores = Restores::of(&snapshot.policies).ids();
+        if previous.replace(snapshot).is_some_and(|previous| Restores::of(&previous.policies).ids() != restores) {
             exchange.handle(QuotaInput::Invalidate);
         }
         let delay = exchange.tick();

@@ -114,11 +114,11 @@ impl Quotas {
         std::mem::take(&mut *self.refusals.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Returns the namespaces of `keys` that would refuse any write. Returns none during a restore, which may exceed quotas.
+    /// Returns the namespaces of `keys` that would refuse any write. Returns none during a restore without a token.
     pub(crate) async fn full_namespaces(&self, keys: &[&Key]) -> BTreeSet<KeyPrefix> {
         let mut full = BTreeSet::new();
         let rules = Arc::clone(&self.authenticator.rules());
-        let Some(exchange) = self.exchange.as_ref().filter(|_| rules.restoring.is_none()) else {
+        let Some(exchange) = self.exchange.as_ref().filter(|_| rules.restores.shared().is_none()) else {
             return BTreeSet::new();
         };
         let mut limits = BTreeMap::new();
@@ -164,7 +164,10 @@ impl Quotas {
         let rules = self.authenticator.rules();
         let mut totals = BTreeMap::new();
         // A backup can hold more than the quota, and must still be restored completely.
-        if !rules.has_quotas || (rules.restoring.is_some() && caller.has_role(Role::Admin)) {
+        if !rules.has_quotas
+            || rules.restores.has_token(caller.credential())
+            || (rules.restores.shared().is_some() && caller.has_role(Role::Admin))
+        {
             return totals;
         }
         for (key, bytes) in writes {

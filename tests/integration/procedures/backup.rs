@@ -2,6 +2,7 @@
 
 use super::commands::{contents, fails, path, run, send, set_namespace, succeeds, write_samples};
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair, single_node};
+use crate::support::process::wait_for;
 use crate::support::requests::with_header;
 use dunlin_client::{Method, Request};
 use std::fs;
@@ -105,15 +106,51 @@ fn incomplete_restore_continues_after_a_restart_and_keeps_the_operators_password
 }
 
 #[test]
-fn failed_restore_with_force_allows_no_restore_without_it() {
+fn unfinished_restores_are_independent_and_visible_and_protect_their_keys() {
+    const INCOMPLETE: &str = "run the same command again";
     let (source, from) = single_node(&[]);
-    send(&from, Request::put(b"large", vec![0; 2000]));
-    let file = path(&source, "backup");
-    succeeds(&["backup", "--to", &file, "--url", &from.url()]);
+    for (key, size) in [("a/large", 2000), ("a/small", 500), ("b/large", 2000), ("b/small", 1), ("c/small", 1)] {
+        send(&from, Request::put(key.as_bytes(), vec![0; size]));
+    }
+    set_namespace(&from, "a/", r#"{"max_bytes": 100}"#);
+    let token = succeeds(&["token", "create", "--role", "admin", "--url", &from.url()]);
+    let [file, fragment] = ["backup", "fragment"].map(|name| path(&source, name));
+    succeeds(&["backup", "--to", &file, "--token", token.trim(), "--url", &from.url()]);
+
     let (_target, node) = single_node(&["--limits-max-value-bytes", "1KiB"]);
-    send(&node, Request::put(b"plain", "newer"));
-    fails(&["restore", &file, "--force", "--url", &node.url()], "run the same command again");
-    fails(&["restore", &file, "--url", &node.url()], "the cluster is not empty");
+    let url = node.url();
+    for prefix in ["a/", "b/", "a/", "b/"] {
+        fails(&["restore", &file, "--prefix", prefix, "--url", &url], INCOMPLETE);
+    }
+    succeeds(&["restore", &file, "--prefix", "c/", "--url", &url]);
+    assert_eq!(node.send(Request::get(b"a/small")).status, 200);
+    assert_eq!(node.send(Request::put(b"a/new", "x")).status, 507);
+    let ids = wait_for("two unfinished restores", || {
+        node.get_json("/cluster")["unfinished_restores"].as_array().filter(|ids| ids.len() == 2).cloned()
+    });
+    wait_for("the metric", || {
+        let metrics = node.send(Request::raw(Method::GET, "/metrics")).body;
+        String::from_utf8_lossy(&metrics).contains("dunlin_unfinished_restores 2").then_some(())
+    });
+    succeeds(&["backup", "--to", &fragment, "--prefix", "c/", "--url", &url]);
+    let back_up = ["backup", "--force", "--to", &fragment, "--url", &url];
+    for id in ids.iter().map(|id| id.as_str().unwrap()) {
+        assert!(run(&["cluster", "status", "--url", &url]).1.contains(&format!("restore --abandon {id}")));
+        fails(&back_up, "a restore is unfinished");
+        succeeds(&["restore", "--abandon", id, "--url", &url]);
+    }
+    succeeds(&back_up);
+    fails(&["restore", &file, "--prefix", "a/", "--url", &url], "the prefix is not empty");
+
+    // The first attempt ends anonymous access, but the same command can continue.
+    for _ in 0..2 {
+        fails(&["restore", &file, "--force", "--url", &url], INCOMPLETE);
+        assert_eq!(node.send(Request::get(b"a/small")).status, 401);
+    }
+    fails(&["restore", &file, "--url", &url], "the cluster is not empty");
+    // The backup alone gives no access to a restore that was started with credentials.
+    fails(&["restore", &file, "--force", "--token", token.trim(), "--url", &url], INCOMPLETE);
+    fails(&["restore", &file, "--force", "--url", &url], "401");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Builds the [`ClusterStatus`] and decides whether the node is ready for clients.
 
 use super::vote_readiness::VoteReadiness;
+use crate::auth::Restores;
 use crate::cluster::availability::unavailable;
 use crate::cluster::snapshot::ClusterSnapshot;
 use crate::telemetry::progress::{ProgressTracker, time_left};
@@ -154,6 +155,7 @@ impl StatusBuilder {
             setting_differences: self.setting_differences.clone(),
             limited_quorums: self.limited_quorums.clone(),
             layout_blocked,
+            unfinished_restores: Restores::of(&self.members.policies).ids(),
             certificate_problems: Vec::new(),
             outliers: Default::default(),
             ready: reasons.is_empty(),

@@ -20,6 +20,7 @@ pub(super) struct PeerMetrics {
     messages: Family<OutcomeLabel, Counter>,
     connections: Family<OutcomeLabel, Counter>,
     setting_differences: Gauge,
+    unfinished_restores: Gauge,
 }
 
 impl PeerMetrics {
@@ -29,10 +30,13 @@ impl PeerMetrics {
         registry.register("peer_connections", connections, self.connections.clone());
         let differences = "Settings that should be equal on all nodes, but are not";
         registry.register("setting_differences", differences, self.setting_differences.clone());
+        let restores = "Cluster restores that are running or were interrupted";
+        registry.register("unfinished_restores", restores, self.unfinished_restores.clone());
     }
 
     pub(super) fn observe_status(&self, status: &ClusterStatus) {
         self.setting_differences.set(gauge(status.setting_differences.len() as u64));
+        self.unfinished_restores.set(gauge(status.unfinished_restores.len() as u64));
     }
 
     pub(super) fn observe(&self, counters: &TransportCounters) {

@@ -1,21 +1,22 @@
-//! `/admin/credentials` and `/admin/restore`: the parts of a cluster backup that the other endpoints do not cover.
+//! `/admin/credentials`, `/admin/restores` and `/admin/restore`: the parts of a cluster backup that the other endpoints do not cover.
 
-use super::access::{credential_admin, parse_json};
-use dunlin_api::{RestoreRequest, RestoreStatus};
+use super::access::{credential_admin, name, parse_json};
+use dunlin_api::{Code, RestoreMarker, RestoreRequest, RestoreStatus};
 use dunlin_http::audit::with_change;
 use dunlin_http::protocol::problem::Problem;
 use dunlin_http::protocol::response::{self, Response};
 use dunlin_http::routing::ApiRequest;
+use dunlin_model::base::ClusterVersion;
 use dunlin_model::policy::MAX_DOCUMENT_BYTES;
 use dunlin_runtime::auth::StoredCredentials;
 use hyper::StatusCode;
 use hyper::header::CACHE_CONTROL;
-use serde_json::json;
+use serde_json::{Value, json};
 
 /// Large enough for a full policy document.
 const MAX_CREDENTIALS_BYTES: usize = MAX_DOCUMENT_BYTES;
 
-const MAX_RESTORE_REQUEST_BYTES: usize = 1 << 10;
+const MAX_RESTORE_REQUEST_BYTES: usize = 4 << 10;
 
 /// Export all users and tokens
 ///
@@ -30,16 +31,79 @@ pub(super) async fn export_credentials(request: ApiRequest) -> Response {
     with_change(response, json!({"exported": "credentials"}))
 }
 
-/// Get the restore in progress
-#[utoipa::path(get, path = "/admin/restore", tag = "access", responses(
-    (status = 200, description = "The backup whose restore has started but not completed", body = RestoreStatus),
-))]
-pub(super) async fn get_restore(request: ApiRequest) -> Response {
-    let backup = request.state.service.authenticator().rules().restoring.clone();
-    response::json(StatusCode::OK, &RestoreStatus { backup })
+/// Import users and tokens
+///
+/// Adds or replaces the given users and tokens in one atomic change, and keeps all others. Tokens that have expired,
+/// or that this cluster has revoked, are left out.
+#[utoipa::path(
+    post, path = "/admin/credentials", tag = "access",
+    request_body(content = StoredCredentials, example = json!({"users": {}, "tokens": {}})),
+    responses((status = 204, description = "The change is durable, and in force on all responsive nodes")),
+)]
+pub(super) async fn import_credentials(request: ApiRequest) -> Result<Response, Problem> {
+    let admin = credential_admin(&request)?;
+    let body = request.read_trusted_body(MAX_CREDENTIALS_BYTES).await?;
+    let credentials: StoredCredentials = parse_json(&body.value)?;
+    let change = describe(&credentials);
+    admin.import_credentials(credentials).await?;
+    Ok(with_change(response::empty(StatusCode::NO_CONTENT), change))
 }
 
-/// Start a restore
+/// Record a restore
+///
+/// Until the restore is ended, the status reports it, and `dunlin_restore-<restore>_<secret>` is an admin token to which
+/// quotas do not apply. Needs cluster version 4.
+#[utoipa::path(
+    put, path = "/admin/restores/{restore}", tag = "access",
+    params(("restore" = String, Path, description = "The id of the restore", example = "9d2e5b7c01a4f368")),
+    request_body(content = RestoreMarker, example = json!({"prefix": "a/", "forced": false, "token_hash": "0".repeat(64)})),
+    responses((status = 204, description = "The change is durable, and in force on all responsive nodes")),
+)]
+pub(super) async fn set_restore(request: ApiRequest) -> Result<Response, Problem> {
+    let admin = credential_admin(&request)?;
+    let id = name(&request)?;
+    let body = request.read_body(MAX_RESTORE_REQUEST_BYTES).await?;
+    let marker: RestoreMarker = parse_json(&body.value)?;
+    let invalid = |detail: &'static str| Problem::new(Code::ParameterInvalid, detail);
+    if ClusterVersion(request.state.service.core().status().cluster_version) < ClusterVersion::V4 {
+        return Err(invalid("this needs cluster version 4; run `dunlin cluster upgrade`"));
+    }
+    if id.is_empty() || !id.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') {
+        return Err(invalid("the id of a restore must consist of ASCII letters, digits and hyphens"));
+    }
+    if blake3::Hash::from_hex(&marker.token_hash).is_err() {
+        return Err(invalid("token_hash must be 64 hexadecimal digits"));
+    }
+    admin.set_restore(&id, &marker).await?;
+    Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"restore": id})))
+}
+
+/// End a restore
+///
+/// Completes or abandons the restore, and revokes its token. Everything that it has written is kept.
+#[utoipa::path(
+    delete, path = "/admin/restores/{restore}", tag = "access",
+    params(("restore" = String, Path, description = "The id of the restore", example = "9d2e5b7c01a4f368")),
+    responses((status = 204, description = "The restore has ended")),
+)]
+pub(super) async fn remove_restore(request: ApiRequest) -> Result<Response, Problem> {
+    let admin = credential_admin(&request)?;
+    let id = name(&request)?;
+    admin.remove_restore(&id).await?;
+    Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"restore": id, "ended": true})))
+}
+
+/// List the unfinished restores
+#[utoipa::path(get, path = "/admin/restore", tag = "access", responses(
+    (status = 200, description = "The restores that have started but not completed", body = RestoreStatus),
+))]
+pub(super) async fn get_restore(request: ApiRequest) -> Response {
+    let restores = request.state.service.authenticator().rules().restores.list();
+    let backup = restores.first().map(|restore| restore.id.clone());
+    response::json(StatusCode::OK, &RestoreStatus { backup, restores })
+}
+
+/// Start a restore under cluster version 3
 ///
 /// Only records the id of the backup, so that `dunlin restore` can recognize an interrupted restore.
 #[utoipa::path(
@@ -56,10 +120,9 @@ pub(super) async fn start_restore(request: ApiRequest) -> Result<Response, Probl
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), change))
 }
 
-/// Complete a restore
+/// Complete a restore under cluster version 3
 ///
-/// Adds or replaces the given users and tokens in one atomic change, and keeps all others. Tokens that have expired,
-/// or that this cluster has revoked, are left out.
+/// Like `POST /admin/credentials`, and clears the id from `PUT /admin/restore` in the same change.
 #[utoipa::path(
     post, path = "/admin/restore/complete", tag = "access",
     request_body(content = StoredCredentials, example = json!({"users": {}, "tokens": {}})),
@@ -69,9 +132,14 @@ pub(super) async fn complete_restore(request: ApiRequest) -> Result<Response, Pr
     let admin = credential_admin(&request)?;
     let body = request.read_trusted_body(MAX_CREDENTIALS_BYTES).await?;
     let credentials: StoredCredentials = parse_json(&body.value)?;
-    let users: Vec<_> = credentials.users.keys().collect();
-    let tokens: Vec<_> = credentials.tokens.keys().collect();
-    let change = json!({"restored": {"users": users, "tokens": tokens}});
+    let change = describe(&credentials);
     admin.complete_restore(credentials).await?;
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), change))
+}
+
+/// Describes restored credentials for the audit log.
+fn describe(credentials: &StoredCredentials) -> Value {
+    let users: Vec<_> = credentials.users.keys().collect();
+    let tokens: Vec<_> = credentials.tokens.keys().collect();
+    json!({"restored": {"users": users, "tokens": tokens}})
 }

@@ -23,6 +23,10 @@ export function assess({ cluster, nodes, ring, hasReports }) {
   const differences = (cluster?.setting_differences ?? []).map(noteOnSetting);
   const notes = [...unavailable, ...differences, ...(hasReports ? nodes.filter(isUp).flatMap(notesOn) : [])];
   for (const warning of cluster?.limited_quorums ?? []) notes.push(`The ${warning}.`);
+  for (const id of cluster?.unfinished_restores ?? []) {
+    const remedy = `If it has stopped, repeat it, or run dunlin restore --abandon ${id}`;
+    notes.push(`A restore is unfinished, so keys may be missing. ${remedy}.`);
+  }
   const blocked = cluster?.layout_blocked;
   if (blocked) notes.push(`The layout change waits for ${listed(blocked.nodes)}. Remedy: ${blocked.remedy}.`);
   for (const { problem, remedy } of cluster?.certificate_problems ?? []) notes.push(`${problem}. Remedy: ${remedy}.`);

@@ -1,0 +1,95 @@
+//! The record of an unfinished restore in the cluster.
+
+use super::manifest::{fetch_json, send_json};
+use crate::data::session::Session;
+use anyhow::{Result, bail};
+use dunlin_api::{ClusterStatus, RestoreMarker, RestoreRequest, RestoreStatus, UnfinishedRestore};
+use dunlin_client::{Method, Request, escaped};
+use dunlin_model::base::{ClusterVersion, KeyPrefix};
+use dunlin_runtime::auth::BearerToken;
+use dunlin_runtime::maintenance::restore::Existing;
+use std::convert::Infallible;
+use std::time::Duration;
+
+/// How often a running restore writes the shared marker again.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(600);
+
+/// How the cluster has recorded a restore.
+pub(super) enum Marker {
+    /// The marker of only this restore. It lasts until it is removed, and makes the restore's token valid.
+    Own,
+    /// The only marker of cluster version 3. It expires after an hour, and has no token.
+    Shared(RestoreRequest),
+}
+
+impl Marker {
+    /// Records the restore `id` of the keys with `prefix`.
+    pub(super) async fn create(
+        session: &Session,
+        id: &str,
+        prefix: &[u8],
+        existing: Existing,
+        token: &BearerToken,
+    ) -> Result<Marker> {
+        let forced = existing == Existing::Overwrite;
+        let ClusterStatus { cluster_version, .. } = fetch_json(session, "/cluster").await?;
+        if ClusterVersion(cluster_version) < ClusterVersion::V4 {
+            let start = RestoreRequest { backup: if forced { format!("{id}-forced") } else { id.to_owned() } };
+            send_json(session, Method::PUT, "/admin/restore", &start).await?;
+            return Ok(Marker::Shared(start));
+        }
+        let marker = RestoreMarker { prefix: KeyPrefix::new(prefix), forced, token_hash: token.hash().to_string() };
+        send_json(session, Method::PUT, &path(id), &marker).await?;
+        Ok(Marker::Own)
+    }
+
+    /// Keeps the marker from expiring.
+    pub(super) async fn keep_renewing(&self, session: &Session) -> Infallible {
+        let Marker::Shared(start) = self else { return std::future::pending().await };
+        loop {
+            tokio::time::sleep(RENEWAL_INTERVAL).await;
+            if let Err(error) = send_json(session, Method::PUT, "/admin/restore", start).await {
+                eprintln!("warning: cannot record that the restore is still running: {error}");
+            }
+        }
+    }
+}
+
+/// Ends a restore.
+pub(super) async fn remove(session: &Session, id: &str) -> Result<()> {
+    session.fetch(Request::raw(Method::DELETE, path(id))).await.map(drop)
+}
+
+/// Returns whether the restore is unfinished and began without keys, so that it may continue without --force.
+pub(super) async fn is_resumable(session: &Session, id: &str) -> Result<bool> {
+    Ok(unfinished(session).await?.iter().any(|restore| restore.id == id && !restore.forced))
+}
+
+/// Fails if an unfinished restore writes keys with `prefix`.
+pub(super) async fn check_no_restore(session: &Session, prefix: &[u8]) -> Result<()> {
+    for restore in unfinished(session).await? {
+        if restore.prefix.overlaps(&KeyPrefix::new(prefix)) {
+            bail!(
+                "a restore is unfinished, so keys may be missing. If it has stopped, repeat it, or run \
+                 `dunlin restore --abandon {}`",
+                restore.id
+            );
+        }
+    }
+    Ok(())
+}
+
+async fn unfinished(session: &Session) -> Result<Vec<UnfinishedRestore>> {
+    let RestoreStatus { backup, mut restores } = fetch_json(session, "/admin/restore").await?;
+    // Release 0.2.0 reports only `backup`.
+    if restores.is_empty()
+        && let Some(id) = backup
+    {
+        restores.push(UnfinishedRestore { id, prefix: KeyPrefix::default(), forced: false });
+    }
+    Ok(restores)
+}
+
+fn path(id: &str) -> String {
+    format!("/admin/restores/{}", escaped(id.as_bytes()))
+}
