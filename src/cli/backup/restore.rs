@@ -120,9 +120,7 @@ impl VerifiedBackup {
         if existing == Existing::Refuse && !marker::is_resumable(session, &id).await? {
             check_empty(session, &manifest).await?;
         }
-        // A recovery affects all strong keys and needs all nodes, so the restore of a prefix avoids it in a cluster in use.
-        let needs_recovery = manifest.namespaces.iter().any(Namespace::is_strong)
-            && (manifest.prefix.is_none() || !has_keys(session, &[]).await?);
+        let needs_recovery = needs_recovery(session, &manifest, &target).await?;
         let rules = missing_partition_rules(session, &manifest.namespaces, &target.namespaces).await?;
         let counters = missing_counters(session, &manifest, &target.namespaces).await?;
         keep_outer_namespaces(session, &mut manifest.namespaces, &prefix, &target.namespaces).await?;
@@ -197,6 +195,24 @@ async fn check_empty(session: &Session, manifest: &Manifest) -> Result<()> {
         );
     }
     Ok(())
+}
+
+/// Returns whether to raise the revisions by a forced recovery. That affects all strong keys and needs all nodes, so the
+/// restore of a prefix avoids it in a cluster with strong keys, and in the backup's own cluster unless that is empty.
+async fn needs_recovery(session: &Session, backup: &Manifest, target: &Manifest) -> Result<bool> {
+    let has_strong_keys = backup.namespaces.iter().any(Namespace::is_strong);
+    if !has_strong_keys || backup.prefix.is_none() {
+        return Ok(has_strong_keys);
+    }
+    if backup.cluster_id == target.cluster_id {
+        return Ok(!has_keys(session, &[]).await?);
+    }
+    for prefix in target.strong_prefixes() {
+        if has_keys(session, prefix).await? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Adds the `restored` credentials to a cluster that has the `present` ones, with a POST to `path`.

@@ -109,5 +109,5 @@ fn prefix_limits_backup_and_restore() {
     expect(201, new.send(put("other", "kept")));
     run(&new, &["restore", &part]);
     assert_eq!(listed_keys(new.send(list(""))), ["other", "s/a/1", "s/a/2"]);
-    assert!(revision(&new.send(get("s/a/1"))) > 0);
+    assert!(revision(&new.send(get("s/a/1"))) > revision(&node.send(get("s/a/1"))));
 }
