@@ -207,7 +207,7 @@ pub enum InteractiveOperation {
     },
     /// Discards all levels. The outcome is [`StrongOutcome::Depth`] 0.
     Abort,
-    /// Returns the size of the largest value that any level stores for each key, as [`StrongOutcome::Sizes`].
+    /// Returns the size of each new value that a commit would store, as [`StrongOutcome::Sizes`].
     ListSizes,
 }
 

@@ -72,14 +72,10 @@ fn full_namespace_refuses_every_write_that_stores_bytes() {
     }
     let batch = expect(200, node.send(post("/batch", &json!({"ops": [write]}))));
     assert_eq!(batch.json().unwrap()["results"][0]["status"], 507);
-    // Increments and rollbacks can race with a commit, so neither may add bytes that were never charged.
+    // An increment can race with a commit, so it must not add bytes that were never charged.
     let in_transaction = |request: Request| node.send(with_header(request, "dunlin-transaction", &transaction));
     let batch = expect(200, in_transaction(post("/batch", &json!({"ops": [{"op": "increment", "key": "q/a"}]}))));
     assert_eq!(batch.json().unwrap()["results"][0]["status"], 507);
-    expect(200, node.send(post(&format!("/transactions/{transaction}/begin"), &Value::Null)));
-    expect(204, in_transaction(Request::delete(b"q/buffered")));
-    expect_refused(&node, commit.clone());
-    expect(200, node.send(post(&format!("/transactions/{transaction}/rollback"), &Value::Null)));
     expect(200, node.send(get("q/lock")));
     expect(200, node.send(post("/txn", &json!({"then": [{"op": "touch", "key": "q/lock", "ttl": "1h"}]}))));
     expect(201, node.send(put("other", "x")));
@@ -168,20 +164,30 @@ fn namespace_over_its_quota_is_restored_completely() {
 }
 
 #[test]
-fn put_after_the_charge_of_a_commit_is_a_conflict() {
+fn commit_conflicts_only_if_a_value_has_grown_since_it_was_charged() {
     let (_cluster, node) = single_node(&[]);
     expect(200, make_strong(&node, "q/"));
     run(&node, &["namespace", "set", "q/", "--max-bytes", "1000"]);
-    let transaction = begin(&node, "/transactions", &json!({"ttl": "60s"}));
-    let write =
-        |key: &str, bytes: usize| node.send(with_header(put(key, vec![0; bytes]), "dunlin-transaction", &transaction));
-    let commit = post(&format!("/transactions/{transaction}/commit"), &Value::Null);
-    expect(201, write("q/a", 600));
-    expect(201, write("q/b", 600));
-    expect_refused(&node, commit.clone());
-    expect(204, write("q/b", 1));
-    expect(409, node.send(commit));
-    expect(404, node.send(get("q/a")));
+    for (change, status, read_status) in [("grow", 409, 404), ("rollback", 409, 404), ("none", 200, 200)] {
+        let transaction = begin(&node, "/transactions", &json!({"ttl": "60s"}));
+        let write = |key: &str, bytes: usize| {
+            node.send(with_header(put(key, vec![0; bytes]), "dunlin-transaction", &transaction))
+        };
+        let step = |name: &str| post(&format!("/transactions/{transaction}/{name}"), &Value::Null);
+        expect(201, write("q/a", 700));
+        expect(200, node.send(step("begin")));
+        expect(204, write("q/a", 600));
+        expect(201, write("q/b", 600));
+        expect_refused(&node, step("commit"));
+        expect(204, write("q/b", 300));
+        match change {
+            "grow" => _ = expect(204, write("q/a", 601)),
+            "rollback" => _ = expect(200, node.send(step("rollback"))),
+            _ => {}
+        }
+        expect(status, node.send(step("commit")));
+        expect(read_status, node.send(get("q/a")));
+    }
 }
 
 #[test]

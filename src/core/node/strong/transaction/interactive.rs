@@ -356,7 +356,7 @@ impl Interactive {
                 ..write_result(before.as_ref(), &KeyChange { revision: 0, content }, wall)
             })
         };
-        self.buffer.add(key, operation, version);
+        self.buffer.add(key, operation, before.as_ref(), version);
         Ok(outcome)
     }
 

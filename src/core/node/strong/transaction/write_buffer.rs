@@ -13,16 +13,8 @@ const MAX_UPDATES: usize = 1000;
 pub(super) struct WriteBuffer {
     /// Outermost first.
     levels: Vec<BTreeMap<Key, Write>>,
-    sizes: Sizes,
-}
-
-/// Whether the sizes with which commits are charged to quotas cover the buffered writes.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Sizes {
-    Unlisted,
-    Listed,
-    /// A value was written after a listing. This is final, because a commit does not say which listing it has used.
-    Outdated,
+    /// The sizes that all calls of [`Self::list_sizes`] have covered. A commit does not say with which listing it was charged.
+    listed: Option<BTreeMap<Key, usize>>,
 }
 
 /// The effect of one level on one key.
@@ -30,6 +22,8 @@ struct Write {
     /// The last put or delete of this or an outer level, and the increments and touches after it.
     operations: Vec<KeyOperation>,
     version: Option<Version>,
+    /// False if the operations only increment or touch a committed value, which needs no quota.
+    is_new_value: bool,
 }
 
 impl Write {
@@ -40,7 +34,7 @@ impl Write {
 
 impl WriteBuffer {
     pub(super) fn new() -> WriteBuffer {
-        WriteBuffer { levels: vec![BTreeMap::new()], sizes: Sizes::Unlisted }
+        WriteBuffer { levels: vec![BTreeMap::new()], listed: None }
     }
 
     pub(super) fn depth(&self) -> usize {
@@ -102,36 +96,44 @@ impl WriteBuffer {
         self.writes().map(|write| write.operations.len() - 1).sum::<usize>() < MAX_UPDATES
     }
 
-    /// Returns whether a value was written after [`Self::list_sizes`].
+    /// Returns whether a commit would store more than [`Self::list_sizes`] has reported for some key.
     pub(super) fn has_outdated_sizes(&self) -> bool {
-        self.sizes == Sizes::Outdated
+        let Some(listed) = &self.listed else { return false };
+        self.sizes().iter().any(|(key, bytes)| listed.get(key).is_none_or(|covered| covered < bytes))
     }
 
-    /// Returns the largest size in bytes that a commit could store for each key.
+    /// Returns the sizes in bytes with which a commit is charged to quotas.
     pub(super) fn list_sizes(&mut self) -> Vec<(Key, usize)> {
-        if self.sizes == Sizes::Unlisted {
-            self.sizes = Sizes::Listed;
-        }
-        let is_touch = |operation: &KeyOperation| matches!(operation, KeyOperation::Touch(_));
-        let mut sizes = BTreeMap::<Key, usize>::new();
-        // All levels count, because a rollback can arrive between this request and the commit.
-        for (key, write) in self.levels.iter().flatten() {
-            if let Some(version) = &write.version
-                && !write.operations.iter().all(is_touch)
-            {
-                let largest = sizes.entry(key.clone()).or_default();
-                *largest = version.content.bytes().max(*largest);
-            }
-        }
+        let sizes = self.sizes();
+        let earlier = self.listed.take().unwrap_or_else(|| sizes.clone());
+        let covered = sizes.iter().filter_map(|(key, bytes)| Some((key.clone(), *bytes.min(earlier.get(key)?))));
+        self.listed = Some(covered.collect());
         sizes.into_iter().collect()
     }
 
-    /// Adds a write, which results in `version`, to the innermost level.
-    pub(super) fn add(&mut self, key: Key, mut operation: KeyOperation, version: Option<Version>) {
-        if self.sizes == Sizes::Listed && matches!(operation, KeyOperation::Put(_) | KeyOperation::Increment { .. }) {
-            self.sizes = Sizes::Outdated;
+    fn sizes(&self) -> BTreeMap<Key, usize> {
+        let mut sizes = BTreeMap::new();
+        for (key, write) in self.buffered() {
+            if let Some(version) = &write.version
+                && write.is_new_value
+            {
+                sizes.insert(key.clone(), version.content.bytes());
+            }
         }
+        sizes
+    }
+
+    /// Adds a write, which turns `before` into `version`, to the innermost level.
+    pub(super) fn add(
+        &mut self,
+        key: Key,
+        mut operation: KeyOperation,
+        before: Option<&Version>,
+        version: Option<Version>,
+    ) {
         let replaces = matches!(operation, KeyOperation::Put(_) | KeyOperation::Delete);
+        let is_new_value =
+            replaces || before.is_none() || self.buffered().get(&key).is_some_and(|write| write.is_new_value);
         if let KeyOperation::Put(content) = &mut operation
             && let NewExpiry::Keep(if_absent) = content.expiry
             && let Some(replaced) = self.buffered().remove(&key)
@@ -144,7 +146,7 @@ impl WriteBuffer {
         };
         let operations = earlier.into_iter().flatten().chain([operation]).collect();
         if let Some(level) = self.levels.last_mut() {
-            level.insert(key, Write { operations, version });
+            level.insert(key, Write { operations, version, is_new_value });
         }
     }
 
