@@ -77,7 +77,7 @@ def test_full_cache_causes_misses_but_unsaved_session_is_an_error(
         asyncio.run(cache.aset("aset", 20))
         assert cache.set_many({"many": 20, "large": bytes(1 << 20)}) == ["many", "large"]
         with pytest.raises(ValueError, match="not found"):
-            cache.incr("incr", 10**18)
+            cache.incr("incr", 10**19)
         assert not cache.add("add", 2)
         assert cache.get_or_set("new", 2) == 2
         assert cache.get_many([*old, "new"]) == {"add": 1}

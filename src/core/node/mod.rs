@@ -46,4 +46,5 @@ pub use context::{
     ClientActivity, Clients, Effect, Input, NodeConfig, NodeEvent, ReadKind, StoreResponse, transfer_cost,
 };
 pub use sharding::{Route, Sharding};
+pub use strong::Preview;
 pub use watch::{Watch, WatchCursor, WatchEvent, WatchIo, WatchRequest, WatchStart, changed_keys};

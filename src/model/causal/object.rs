@@ -222,6 +222,11 @@ impl Content {
         self.chunks.as_deref().map_or(0, ChunkList::size).saturating_add(self.bytes() as u64)
     }
 
+    /// Returns [`Self::total_bytes`] without the chunk list, whose size depends on how the value was uploaded.
+    pub fn client_bytes(&self) -> u64 {
+        self.total_bytes() - self.chunks.as_deref().map_or(0, ChunkList::bytes) as u64
+    }
+
     /// Returns whether the value is stored in chunks instead of in `value`.
     pub fn is_chunked(&self) -> bool {
         self.chunks.is_some()

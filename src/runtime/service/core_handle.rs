@@ -13,6 +13,8 @@ use dunlin_core::replication::{
     StrongCommand, StrongOperation, StrongOutcome,
 };
 use dunlin_model::base::{Key, Tenant};
+use dunlin_model::causal::Version;
+use futures_util::future::BoxFuture;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -127,6 +129,18 @@ impl CoreHandle {
     pub async fn changes(&self, command: ChangesCommand) -> Outcome {
         let options = Options { timeout_ms: command.timeout_ms, ..Options::default() };
         self.submit(0, options, ClientRequest::Changes(command.into()), |_, _| Failure::NotReady).await
+    }
+
+    /// Reads the committed versions of a key, whose space a write to a full namespace can reuse. Returns none if the read
+    /// fails, so that the refusal stands. The future is boxed to keep this rare path out of the future of every write.
+    pub(crate) fn replaceable_versions(&self, key: &Key, options: Options) -> BoxFuture<'_, Vec<Version>> {
+        let command = Command { key: key.clone(), operation: Operation::Get, options };
+        Box::pin(async move {
+            match self.execute(command).await.split_explanation() {
+                (Outcome::Read(read), _) => read.state.versions.to_vec(),
+                _ => Vec::new(),
+            }
+        })
     }
 
     /// Executes a request that involves several strong keys. Fails like [`Self::execute`].

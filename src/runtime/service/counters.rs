@@ -8,11 +8,12 @@ use super::preconditions::Preconditions;
 use super::request::{RequestOptions, WriteRequest};
 use super::response::{IncrementResponse, Reply, WriteResponse};
 use crate::auth::Caller;
-use crate::usage::with_charges;
+use crate::usage::{Charge, QuotaError, with_charges};
 use bytes::Bytes;
 use dunlin_api::{Consistency, Role};
-use dunlin_core::replication::{CounterOperation, NewExpiry, Operation, Outcome};
+use dunlin_core::replication::{CounterOperation, NewExpiry, Operation, Options, Outcome};
 use dunlin_model::base::{Key, KeyPrefix};
+use dunlin_model::causal::has_value;
 
 /// The longest value that an increment stores. A quota is charged this much until its next measurement.
 pub(super) const MAX_COUNTER_BYTES: usize = "-9223372036854775808".len();
@@ -85,6 +86,18 @@ impl<'a> Counters<'a> {
         }
     }
 
+    /// Charges a write of a counter or of a strong number. A full namespace accepts it if the key has a value.
+    pub(super) async fn charge(&self, key: &Key, options: Options) -> Result<Vec<Charge>, QuotaError> {
+        let charged = self.service.quotas().charge(self.caller, &[(key, MAX_COUNTER_BYTES)]).await;
+        if matches!(charged, Err(QuotaError::Exceeded { .. })) {
+            let versions = self.service.core().replaceable_versions(key, options).await;
+            if has_value(&versions, self.service.now()) {
+                return Ok(Vec::new());
+            }
+        }
+        charged
+    }
+
     /// Fails if the operation does not reach the core. `convert` returns `None` for an outcome of the wrong kind.
     async fn execute<T>(
         &self,
@@ -100,7 +113,7 @@ impl<'a> Counters<'a> {
         }
         let mode = Mode::of(service.core(), self.caller, key, &options)?;
         let options = options.for_write(service.defaults(), &service.namespace(key));
-        let charges = service.quotas().charge(self.caller, &[(key, MAX_COUNTER_BYTES)]).await?;
+        let charges = self.charge(key, options).await?;
         let (outcome, explanation) =
             with_charges(charges, service.execute(&mode, key, Operation::Counter(operation), options)).await;
         service.metrics().count_quorum("counter", &outcome);

@@ -20,12 +20,12 @@ use dunlin_api::{Consistency, Role};
 use dunlin_core::listing::{ListingMode, Pager};
 use dunlin_core::replication::{
     self, Command, Condition, CounterOperation, Explanation, Failure, KeyView, NewContent, NewExpiry, Options, Outcome,
-    Quorum, ReadResult, Sloppiness,
+    Quorum, ReadResult, Sloppiness, TransactionError,
 };
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin_model::base::{Key, KeyPrefix, WallTime};
 use dunlin_model::causal::{DotSet, Token};
-use dunlin_model::filter::Patch;
+use dunlin_model::filter::{Patch, PatchError};
 use dunlin_model::policy::{BlindWrites, Namespace};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -283,7 +283,7 @@ impl KeyValueService {
     }
 
     /// Changes a JSON value, and returns the new one. Requires the `write` role, which includes `read`. Returns `Err` if
-    /// the patch does not reach the core.
+    /// the patch does not reach the core, or would grow a full namespace.
     pub async fn patch(
         &self,
         caller: &Caller,
@@ -294,11 +294,27 @@ impl KeyValueService {
         let PreparedWrite { key, mode, options, conditions, .. } =
             self.prepare_write(caller, request, WriteKind::Patch)?;
         let copying = if patch.has_copy() { BTreeSet::from([&key]) } else { BTreeSet::new() };
-        let charges = self.quotas.charge_copying(caller, &[(&key, patch.bytes())], &copying).await?;
-        let patch = content_patch(patch, ttl, self.max_inline_value_bytes());
+        let mut max_bytes = self.max_inline_value_bytes();
+        let mut refusal = None;
+        let charges = match self.quotas.charge_copying(caller, &[(&key, patch.bytes())], &copying).await {
+            Err(error @ QuotaError::Exceeded { .. }) => {
+                let versions = self.core().replaceable_versions(&key, options).await;
+                max_bytes = max_bytes.min(versions.iter().map(|old| old.content.value.len()).max().unwrap_or(0));
+                refusal = Some(error);
+                Vec::new()
+            }
+            charged => charged?,
+        };
+        let patch = content_patch(patch, ttl, max_bytes);
         let operation = replication::Operation::Patch(patch, conditions.condition);
         let (outcome, explanation) = with_charges(charges, self.execute(&mode, &key, operation, options)).await;
         self.config.metrics.count_quorum("write", &outcome);
+        if let Some(refusal) = refusal
+            && let Outcome::Failed(Failure::Transaction(TransactionError::Patch(_, error))) = &outcome
+            && matches!(**error, PatchError::TooLarge(_))
+        {
+            return Err(refusal.into());
+        }
         let result = match outcome {
             Outcome::Read(read) => Ok(ReadResponse::of_operation(key.clone(), read, &self.config.secrets)),
             outcome => Err(self.write_error(&key, outcome)),
@@ -537,20 +553,16 @@ impl PreparedPut<'_> {
         self.service.write_reply(self.write, WriteKind::Put, outcome.split_explanation()).await
     }
 
-    /// Returns whether `content` supersedes a value of at least its size. A context without a condition is not enough, because
+    /// Returns the size of the largest value that the put supersedes. A context without a condition is not enough, because
     /// any number of concurrent writes could supersede the same value, and would all remain as siblings.
-    async fn needs_no_space(&self, content: &NewContent) -> bool {
-        let PreparedWrite { key, mode, options, conditions: WriteConditions { seen, condition }, .. } = &self.write;
-        if self.is_in_transaction() || (seen.is_some() && !matches!(condition, Condition::LiveHashIn(_))) {
-            return false;
+    pub(crate) async fn replaced_bytes(&self) -> Option<u64> {
+        let PreparedWrite { key, options, conditions: WriteConditions { seen, condition }, .. } = &self.write;
+        if seen.is_some() && !matches!(condition, Condition::LiveHashIn(_)) {
+            return None;
         }
-        let (Outcome::Read(read), _) = self.service.execute(mode, key, replication::Operation::Get, *options).await
-        else {
-            return false;
-        };
-        let mut sufficient =
-            read.state.versions.iter().filter(|old| old.content.total_bytes() >= content.bytes() as u64);
-        sufficient.any(|old| seen.as_ref().is_none_or(|seen| seen.contains(old.dot)))
+        let versions = self.service.core().replaceable_versions(key, *options).await;
+        let superseded = versions.iter().filter(|old| seen.as_ref().is_none_or(|seen| seen.contains(old.dot)));
+        superseded.map(|old| old.content.client_bytes()).max()
     }
 
     /// Stores a value of up to [`MAX_INLINE_VALUE_BYTES`].
@@ -562,8 +574,9 @@ impl PreparedPut<'_> {
         let content = NewContent { value, ..self.empty_content(attributes) };
         let charges = match self.service.quotas.charge(&self.caller, &[(self.key(), content.bytes())]).await {
             Ok(charges) => charges,
-            // Boxed to keep this rare path out of the future of every write.
-            Err(QuotaError::Exceeded { .. }) if Box::pin(self.needs_no_space(&content)).await => Vec::new(),
+            Err(QuotaError::Exceeded { .. }) if self.replaced_bytes().await >= Some(content.bytes() as u64) => {
+                Vec::new()
+            }
             Err(error) => return ServiceError::from(error).into(),
         };
         with_charges(charges, self.service.write(self.write, Some(content))).await

@@ -3,7 +3,7 @@
 use super::Ttl;
 use super::attributes::content_patch;
 use super::consistency::{Mode, Session, unexpected};
-use super::counters::MAX_COUNTER_BYTES;
+use super::counters::{Counters, MAX_COUNTER_BYTES};
 use super::error::{ServiceError, failed};
 use super::key_value::KeyValueService;
 use super::preconditions::Preconditions;
@@ -11,11 +11,12 @@ use super::request::{Operation, RequestOptions, Update};
 use super::response::{OperationReply, ReadResponse, Reply, WriteResponse};
 use super::spans::CallSpans;
 use crate::auth::{ACCESS_CHECK_INTERVAL, Caller, Credential};
-use crate::usage::{Charge, with_charges};
+use crate::usage::{Charge, QuotaError, with_charges};
 use dunlin_api::{Consistency, Role};
+use dunlin_core::node::Preview;
 use dunlin_core::replication::{
     Comparison, Explain, Explanation, Failure, InteractiveOperation, InteractiveRequest, KeyOperation, OpenTransaction,
-    OtherWriters, Outcome, StrongCommand, StrongOperation, StrongOutcome, Transaction, TransactionId,
+    OtherWriters, Outcome, StrongCommand, StrongOperation, StrongOutcome, Transaction, TransactionError, TransactionId,
 };
 use dunlin_model::base::limits::MAX_TIMEOUT_MS;
 use dunlin_model::base::{Key, KeyPrefix};
@@ -99,9 +100,15 @@ impl<'a> Transactions<'a> {
         let timeout_ms = self.await_switch(&keys, self.timeout_ms()).await?;
         let branches = [&transaction.then, &transaction.otherwise];
         let writes: Vec<_> = branches.into_iter().flatten().filter_map(stored_bytes).collect();
-        let charges = self.service.quotas().charge_copying(self.caller, &writes, &transaction.copying_keys()).await?;
+        let charged = self.service.quotas().charge_copying(self.caller, &writes, &transaction.copying_keys()).await;
         let [then, otherwise] = branches.map(|branch| branch.iter().map(|(key, _)| key.clone()).collect::<Vec<_>>());
-        let outcome = with_charges(charges, self.run(StrongOperation::Execute(transaction), timeout_ms)).await;
+        let outcome = match charged {
+            Ok(charges) => with_charges(charges, self.run(StrongOperation::Execute(transaction), timeout_ms)).await,
+            Err(refusal @ QuotaError::Exceeded { .. }) => {
+                Box::pin(self.run_unless_growing(&transaction, timeout_ms, refusal)).await?
+            }
+            Err(error) => return Err(error.into()),
+        };
         self.service.metrics().count_quorum("transaction", &outcome);
         match outcome {
             Outcome::Strong(StrongOutcome::Executed { succeeded, results }) => {
@@ -111,6 +118,48 @@ impl<'a> Transactions<'a> {
             }
             other => Err(unexpected(other, self.service.core())),
         }
+    }
+
+    /// Executes a transaction whose largest possible size was refused, unless its actual effect grows a full namespace.
+    async fn run_unless_growing(
+        &self,
+        transaction: &Transaction,
+        timeout_ms: u64,
+        refusal: QuotaError,
+    ) -> Result<Outcome, QuotaError> {
+        let started = Instant::now();
+        let remaining_ms = || timeout_ms.saturating_sub(started.elapsed().as_millis() as u64);
+        let then = transaction.keys().into_iter().map(|key| (key.clone(), KeyOperation::Get)).collect();
+        let read = StrongOperation::Execute(Transaction { then, ..Transaction::default() });
+        // A step with less time would risk an unknown outcome.
+        let has_time = || remaining_ms() > timeout_ms / 4;
+        while has_time() {
+            let reads = match self.service.core().execute_strong(StrongCommand::new(read.clone(), remaining_ms())).await
+            {
+                Outcome::Strong(outcome) => outcome.into_results(),
+                Outcome::Failed(Failure::Transaction(TransactionError::TooManyBytes)) => return Err(refusal),
+                failure => return Ok(failure),
+            };
+            let Preview { succeeded, old_sizes, new_sizes, guarded } = match Preview::new(transaction, reads) {
+                Ok(preview) => preview,
+                Err(error) => return Ok(Outcome::Failed(error.into())),
+            };
+            let replaced: Vec<_> = old_sizes.iter().map(|(key, bytes)| (key, *bytes)).collect();
+            let writes: Vec<_> = new_sizes.iter().map(|(key, bytes)| (key, *bytes)).collect();
+            let charges =
+                self.service.quotas().charge_growing(self.caller, &writes, &BTreeSet::new(), &replaced).await?;
+            if !has_time() {
+                break;
+            }
+            match with_charges(charges, self.run(StrongOperation::Execute(guarded), remaining_ms())).await {
+                Outcome::Strong(StrongOutcome::Executed { succeeded: false, .. }) => {}
+                Outcome::Strong(StrongOutcome::Executed { results, .. }) => {
+                    return Ok(Outcome::Strong(StrongOutcome::Executed { succeeded, results }));
+                }
+                failure => return Ok(failure),
+            }
+        }
+        Ok(Outcome::Failed(TransactionError::Contended.into()))
     }
 
     /// Executes one update on its own, or in the interactive transaction that `options` names.
@@ -131,11 +180,11 @@ impl<'a> Transactions<'a> {
                 .pop()
                 .ok_or(ServiceError::UnexpectedOutcome { in_doubt: true });
         };
-        let write = self.authorize(operation)?;
-        // Like a put, an increment is refused at once in a full namespace.
-        let stored = stored_bytes(&write);
-        let _charges = self.service.quotas().charge(self.caller, stored.as_slice()).await?;
-        let (key, operation) = write;
+        let (key, operation) = self.authorize(operation)?;
+        // Like a put, an increment that needs space is refused before the commit.
+        if matches!(operation, KeyOperation::Increment { .. }) {
+            Counters::new(self.service, self.caller).charge(&key, self.service.defaults()).await?;
+        }
         let apply = InteractiveOperation::Apply(key.clone(), operation);
         match self.run(session.operation(apply), self.timeout_ms()).await {
             Outcome::Failed(failure) => Err(failed(failure, core, None)),
@@ -221,12 +270,33 @@ impl<'a> Transactions<'a> {
         match session.run(core, InteractiveOperation::ListSizes, self.timeout_ms()).await {
             Outcome::Strong(StrongOutcome::Sizes(sizes)) => {
                 let writes: Vec<_> = sizes.iter().map(|(key, bytes)| (key, *bytes)).collect();
-                Ok(self.service.quotas().charge(self.caller, &writes).await?)
+                let mut charged = self.service.quotas().charge(self.caller, &writes).await;
+                if matches!(charged, Err(QuotaError::Exceeded { .. })) {
+                    let growing = self.growing_writes(writes).await;
+                    charged = self.service.quotas().charge(self.caller, &growing).await;
+                }
+                Ok(charged?)
             }
             // The transaction has ended. A repeated commit returns the first outcome.
             Outcome::Failed(Failure::Transaction(_)) => Ok(Vec::new()),
             other => Err(unexpected(other, core)),
         }
+    }
+
+    /// Returns the writes that are larger than the committed values of their keys. It holds one value at a time.
+    async fn growing_writes<'k>(&self, writes: Vec<(&'k Key, usize)>) -> Vec<(&'k Key, usize)> {
+        let mut growing = Vec::new();
+        let started = Instant::now();
+        for (key, bytes) in writes {
+            let mut versions = Vec::new();
+            if started.elapsed() < Duration::from_millis(self.timeout_ms()) {
+                versions = self.service.core().replaceable_versions(key, self.service.defaults()).await;
+            }
+            if versions.iter().all(|old| old.content.client_bytes() < bytes as u64) {
+                growing.push((key, bytes));
+            }
+        }
+        growing
     }
 
     /// Returns the only user whose transactions the caller may see, or `None` for an admin.

@@ -37,7 +37,7 @@ fn begin(node: &Node, path: &str, settings: &Value) -> String {
 }
 
 #[test]
-fn full_namespace_refuses_every_write_that_stores_bytes() {
+fn full_namespace_refuses_every_write_that_grows_the_data() {
     let (_cluster, node) = single_node(&[]);
     expect(200, make_strong(&node, "q/"));
     expect(200, node.send(set_namespace("q/inner/", &json!({"max_bytes": 100 * MIB}))));
@@ -229,4 +229,52 @@ fn full_namespace_accepts_a_smaller_value_and_discards_an_idle_upload() {
     expect(204, node.send(put("q/b", vec![0; 10_000])));
     wait_for_usage(&node, "q/", 10_000);
     assert_eq!(uploads.map(|id| node.send(Request::raw(Method::GET, format!("/uploads/{id}"))).status), [200, 404]);
+}
+
+#[test]
+fn full_namespace_accepts_writes_that_do_not_grow_the_data() {
+    let (_cluster, node) = single_node(&[]);
+    expect(200, make_strong(&node, "q/s/"));
+    expect(200, node.send(set_namespace("q/c/", &json!({"type": "counter"}))));
+    let increment = |key: &str| post("/txn", &json!({"then": [{"op": "increment", "key": key, "by": 9}]}));
+    let patch = |key: &str, number: u32| Request::patch(key.as_bytes(), json!({"n": number}).to_string());
+    let keys = [("q/doc", "q/c/n"), ("q/s/doc", "q/s/n")];
+    for (document, counter) in keys {
+        expect(201, node.send(put(document, r#"{"n":1}"#)));
+        expect(200, node.send(increment(counter)));
+    }
+    let write = |key: &str, value: &str| json!({"op": "put", "key": key, "value": value});
+    expect(200, node.send(post("/txn", &json!({"then": [write("q/s/a", "x")]}))));
+    run(&node, &["namespace", "set", "q/", "--max-bytes", "50"]);
+
+    for (document, counter) in keys {
+        expect_refused(&node, patch(document, 10));
+        expect(200, node.send(patch(document, 2)));
+        expect(200, node.send(increment(counter)));
+        expect_refused(&node, increment(&format!("{counter}2")));
+    }
+    let swap =
+        json!({"if": [{"key": "q/s/a", "value": "x"}], "then": [write("q/s/a", "y")], "else": [write("q/s/a", "yy")]});
+    expect(200, node.send(post("/txn", &swap)));
+    expect_refused(&node, post("/txn", &swap));
+    let untaken = post("/txn", &json!({"if": swap["if"], "then": [write("q/s/new", "x")]}));
+    assert_eq!(expect(200, node.send(untaken)).json().unwrap()["succeeded"], false);
+    let rename = |to: &str| post("/txn", &json!({"then": [{"op": "delete", "key": "q/s/a"}, write(to, "y")]}));
+    let mut statuses = std::thread::scope(|scope| {
+        let node = &node;
+        let renames = ["q/s/b", "q/s/c", "q/s/d"].map(|to| scope.spawn(move || node.send(rename(to)).status));
+        renames.map(|thread| thread.join().unwrap())
+    });
+    statuses.sort();
+    assert_eq!(statuses, [200, 507, 507]);
+
+    let transaction = begin(&node, "/transactions", &json!({"ttl": "60s"}));
+    let within = |request: Request| with_header(request, "dunlin-transaction", &transaction);
+    expect_refused(&node, within(put("q/s/doc", r#"{"n":10}"#)));
+    expect(204, node.send(within(put("q/s/doc", r#"{"n":3}"#))));
+    expect(200, node.send(within(patch("q/s/doc", 4))));
+    expect(200, node.send(within(post("/batch", &json!({"ops": [{"op": "increment", "key": "q/s/n", "by": 100}]})))));
+    expect(200, node.send(post(&format!("/transactions/{transaction}/commit"), &Value::Null)));
+    assert_eq!(node.get_json("/kv/q/s/doc"), json!({"n": 4}));
+    assert_eq!(node.get_json("/kv/q/s/n"), 118);
 }

@@ -19,6 +19,7 @@ mod transaction;
 
 pub(crate) use consensus::acceptor::{missing_votes, on_key_loaded, on_vote_durable, on_vote_failed};
 pub(crate) use consensus::evaluate::{has_expired, read_result};
+pub use transaction::preview::Preview;
 
 use crate::control::View;
 use crate::node::context::{Context, NodeEvent, Origin};

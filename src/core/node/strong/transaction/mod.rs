@@ -8,6 +8,7 @@
 //! | `commit`, `snapshot` | Execute a batch with two-phase commit, or without locks if it only reads |
 //! | `interactive`, `open_transactions`, `outcomes` | Interactive transactions |
 //! | `exclusive` | The prefix locks of exclusive transactions |
+//! | `preview` | Predicts the sizes that a transaction stores |
 
 pub(super) mod commit;
 pub(super) mod contention;
@@ -16,6 +17,7 @@ pub(super) mod exclusive;
 pub(super) mod interactive;
 pub(super) mod open_transactions;
 mod outcomes;
+pub(super) mod preview;
 mod queue;
 mod snapshot;
 mod write_buffer;

@@ -1,0 +1,65 @@
+//! Predicts how a transaction changes the size of the data, so that a full namespace can accept it.
+
+use crate::node::strong::consensus::evaluate::{Values, evaluate, revision_of};
+use crate::replication::{Comparison, KeyOperation, Outcome, StrongOutcome, Transaction, TransactionError};
+use dunlin_model::base::{Key, WallTime};
+use std::collections::BTreeMap;
+
+/// The effect that a transaction would have had on a snapshot of its keys.
+#[derive(Debug)]
+pub struct Preview {
+    /// Whether all comparisons were true.
+    pub succeeded: bool,
+    /// The sizes in bytes of the values that are replaced or deleted.
+    pub old_sizes: BTreeMap<Key, usize>,
+    /// The sizes in bytes of the new values. Values that are only incremented or touched are in neither map.
+    pub new_sizes: BTreeMap<Key, usize>,
+    /// Executes the selected branch if the prediction still holds, and otherwise does nothing.
+    pub guarded: Transaction,
+}
+
+impl Preview {
+    /// Evaluates `transaction`. `reads` has the outcomes of reading [`Transaction::keys`] at one instant, in that order.
+    /// Fails as the transaction would have failed at that instant.
+    pub fn new(transaction: &Transaction, reads: Vec<Outcome>) -> Result<Preview, TransactionError> {
+        let mut values = Values::new();
+        for (key, read) in transaction.keys().into_iter().zip(reads) {
+            if let Outcome::Read(mut read) = read
+                && let Some(version) = read.state.versions.pop()
+            {
+                values.insert(key.clone(), version);
+            }
+        }
+        // Sizes depend on neither revisions nor the time.
+        let (outcome, changes) = evaluate(transaction, &values, |_| 1, WallTime(0))?;
+        let succeeded = matches!(outcome, StrongOutcome::Executed { succeeded: true, .. });
+        let branch = if succeeded { &transaction.then } else { &transaction.otherwise };
+        let unchanged = |key: &Key| (key.clone(), Comparison::Revision(revision_of(values.get(key))));
+        let mut comparisons = transaction.comparisons.clone();
+        if !succeeded {
+            comparisons = comparisons.iter().map(|(key, _)| unchanged(key)).collect();
+        }
+        let mut old_sizes = BTreeMap::new();
+        let mut new_sizes = BTreeMap::new();
+        for (key, change) in changes {
+            let is_replaced = branch.iter().any(|(written, operation)| {
+                *written == key
+                    && matches!(operation, KeyOperation::Put(_) | KeyOperation::Patch(_) | KeyOperation::Delete)
+            });
+            if !is_replaced && values.contains_key(&key) {
+                comparisons.push((key, Comparison::Exists));
+                continue;
+            }
+            // Otherwise concurrent transactions could all use the space of one old value.
+            comparisons.push(unchanged(&key));
+            if let Some(old) = values.get(&key) {
+                old_sizes.insert(key.clone(), old.content.client_bytes() as usize);
+            }
+            if let Some(new) = change.content {
+                new_sizes.insert(key, new.bytes());
+            }
+        }
+        let guarded = Transaction { comparisons, then: branch.clone(), otherwise: Vec::new() };
+        Ok(Preview { succeeded, old_sizes, new_sizes, guarded })
+    }
+}
