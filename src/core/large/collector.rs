@@ -102,7 +102,7 @@ impl Usage {
 
     fn keeps(&self, entry: Entry) -> bool {
         match entry {
-            Entry::Open | Entry::Activity | Entry::Part(_) => false,
+            Entry::Open | Entry::Activity | Entry::Part(_) | Entry::OverQuota => false,
             Entry::Completion => self.completion,
             Entry::Chunk { part, .. } => self.parts.contains(&part),
         }

@@ -28,6 +28,8 @@ pub enum Entry {
         /// The position within the part, from 0.
         index: u32,
     },
+    /// Marks an upload that has exceeded a quota in order to replace a value. Requires cluster version 4.
+    OverQuota,
 }
 
 /// What is fixed when an upload begins.
@@ -73,6 +75,7 @@ const ACTIVITY: u8 = 1;
 const COMPLETION: u8 = 2;
 const PART: u8 = 3;
 const CHUNK: u8 = 4;
+const OVER_QUOTA: u8 = 5;
 
 impl Entry {
     /// Returns the key of this entry of `upload`.
@@ -81,6 +84,7 @@ impl Entry {
             Entry::Open => vec![OPEN],
             Entry::Activity => vec![ACTIVITY],
             Entry::Completion => vec![COMPLETION],
+            Entry::OverQuota => vec![OVER_QUOTA],
             Entry::Part(number) => [&[PART][..], &number.to_be_bytes()].concat(),
             Entry::Chunk { part, index } => [&[CHUNK][..], &part.to_be_bytes(), &index.to_be_bytes()].concat(),
         };
@@ -99,6 +103,7 @@ impl Entry {
             [OPEN] => Entry::Open,
             [ACTIVITY] => Entry::Activity,
             [COMPLETION] => Entry::Completion,
+            [OVER_QUOTA] => Entry::OverQuota,
             [PART, high, low] => Entry::Part(u16::from_be_bytes([*high, *low])),
             [CHUNK, rest @ ..] => {
                 let (part, index) = rest.split_first_chunk()?;
@@ -207,6 +212,7 @@ mod tests {
             Entry::Part(256),
             chunk(1, 256),
             chunk(2, 0),
+            Entry::OverQuota,
         ];
         assert!(entries.map(|entry| entry.key(upload)).is_sorted());
         let partitioning = Partitioning::new(Partitioning::MAX_COUNT).unwrap();

@@ -93,6 +93,18 @@ impl<S: ObjectStore> Upload<S> {
         record_activity(self.store.clone(), self.id).await
     }
 
+    /// Writes [`Entry::OverQuota`].
+    pub async fn mark_over_quota(&self) -> Result<(), UploadError> {
+        let record = write(Entry::OverQuota.key(self.id), Some(encode(&())), None, Quorum::Majority);
+        apply(&self.store, Attempts::Few, record).await
+    }
+
+    /// Returns whether the upload has [`Entry::OverQuota`].
+    pub async fn is_over_quota(&self) -> Result<bool, UploadError> {
+        let state = read(&self.store, Attempts::Few, Entry::OverQuota.key(self.id), Quorum::Majority).await?;
+        Ok(!state.versions.is_empty())
+    }
+
     /// Returns the parts by number.
     pub async fn parts(&self) -> Result<BTreeMap<u16, Part>, UploadError> {
         let mut parts = BTreeMap::new();
@@ -126,11 +138,11 @@ impl<S: ObjectStore> Upload<S> {
 
     /// Replaces an error by [`UploadError::InDoubt`] if another request may have written the value. The collector may
     /// have deleted parts and chunks since, and the client must not conclude that nothing was written.
-    async fn unless_completed<T>(&self, result: Result<T, UploadError>) -> Result<T, UploadError> {
+    pub async fn unless_completed<T, E: From<UploadError>>(&self, result: Result<T, E>) -> Result<T, E> {
         if result.is_err() {
             let completions = Completions::read(&self.store, Attempts::Few, self.id, Quorum::Majority).await?;
             if completions.key().is_some() {
-                return Err(UploadError::InDoubt);
+                return Err(UploadError::InDoubt.into());
             }
         }
         result

@@ -3,6 +3,7 @@
 mod abandoned;
 mod collection;
 mod pacing;
+mod quotas;
 mod reader;
 mod service;
 mod store;

@@ -2,6 +2,7 @@
 
 use super::abandoned::AbandonedUploads;
 use super::collection;
+use super::quotas::UploadQuotas;
 use super::reader::ValueReader;
 use super::store::ClusterStore;
 use super::writer::{CHUNK_BYTES, ChunkWriter, STREAM_LEASE, StreamedUpload};
@@ -9,7 +10,7 @@ use crate::auth::{AccessDenied, Authenticator, Caller};
 use crate::fairness::{FairSemaphore, as_tenant, current_tenant};
 use crate::service::{KeyValueService, PreparedPut, Reply, ServiceError, Ttl, ValueAttributes, WriteResponse};
 use crate::telemetry::metrics::Metrics;
-use crate::usage::{Quotas, UsageExchange};
+use crate::usage::{QuotaError, Quotas, UsageExchange};
 use bytes::Bytes;
 use dunlin_api::Role;
 use dunlin_core::large::{NamedUpload, ObjectStore, Upload, UploadError, UploadSettings, UploadState};
@@ -40,6 +41,7 @@ pub struct LargeValues {
     store: ClusterStore,
     authenticator: Arc<Authenticator>,
     quotas: Arc<Quotas>,
+    upload_quotas: Arc<UploadQuotas>,
     max_value_bytes: usize,
     chunk_writes: FairSemaphore,
     read_ahead: FairSemaphore,
@@ -49,8 +51,11 @@ pub struct LargeValues {
 impl LargeValues {
     /// Creates the service.
     pub fn new(service: &KeyValueService) -> LargeValues {
+        let store = ClusterStore::new(service.core().clone(), service.clock().clone());
+        let upload_quotas = UploadQuotas::new(Arc::clone(service.quotas()), service.core().clone(), store.clone());
         LargeValues {
-            store: ClusterStore::new(service.core().clone(), service.clock().clone()),
+            store,
+            upload_quotas: Arc::new(upload_quotas),
             authenticator: Arc::clone(&service.config().authenticator),
             quotas: Arc::clone(service.quotas()),
             max_value_bytes: service.config().max_value_bytes,
@@ -114,7 +119,7 @@ impl LargeValues {
         let settings = UploadSettings { idle_ms: STREAM_LEASE.as_millis() as u64, retention_ms: 0, ..settings };
         let upload = Upload::begin(self.store.clone(), settings).await?;
         let writer = self.writer(put.caller(), &upload, put.options().w);
-        Ok((StreamedUpload::new(upload), writer))
+        Ok((StreamedUpload::new(upload, Arc::clone(&self.upload_quotas)), writer))
     }
 
     /// Makes the part that the writer of `upload` has stored the value of the key.
@@ -141,7 +146,9 @@ impl LargeValues {
         caller.authorize_key(Role::Write, &key)?;
         let attributes = service.empty_content(&key, attributes)?;
         let settings = self.check_upload(caller, key, attributes).await?;
-        Ok(Upload::begin(self.store.with_timeout(timeout_ms), settings).await?.id())
+        let upload = Upload::begin(self.store.with_timeout(timeout_ms), settings).await?;
+        self.admit(caller, &upload).await?;
+        Ok(upload.id())
     }
 
     /// Returns an open upload, whose records are read and written within `timeout_ms`. Requires the `write` role for its key.
@@ -167,7 +174,7 @@ impl LargeValues {
 
     /// Starts a new part of `upload`, whose chunks wait for `w` copies and at least for a majority.
     fn writer(&self, caller: &Caller, upload: &Upload<ClusterStore>, w: Quorum) -> ChunkWriter {
-        let quota = (Arc::clone(&self.quotas), caller.clone(), upload.settings().key.clone());
+        let quota = (Arc::clone(&self.upload_quotas), caller.clone(), upload.clone());
         ChunkWriter::new(
             upload.writer(w),
             self.store.clone(),
@@ -213,7 +220,9 @@ impl LargeValues {
             Some(named) => named,
             None => {
                 let settings = self.check_upload(caller, key.clone(), NewContent::default()).await?;
-                NamedUpload::begin(self.store.clone(), name.as_bytes(), settings).await?
+                let named = NamedUpload::begin(self.store.clone(), name.as_bytes(), settings).await?;
+                self.admit(caller, named.upload()).await?;
+                named
             }
         };
         named.append(self.part_writer(caller, named.upload()).write_all(piece).await?).await?;
@@ -286,6 +295,11 @@ impl LargeValues {
         parts: Vec<Part>,
         attributes: NewContent,
     ) -> Reply<WriteResponse> {
+        let bytes = Part::total(&parts) + attributes.bytes() as u64;
+        let checked = Box::pin(self.upload_quotas.check_completion(&put, upload, bytes)).await;
+        if let Err(error) = Box::pin(upload.unless_completed(checked)).await {
+            return error.into();
+        }
         let (upload, command) = match upload.join(parts, attributes).await {
             Ok(content) => (upload.clone(), put.command(content)),
             Err(error) => return ServiceError::from(error).into(),
@@ -295,31 +309,42 @@ impl LargeValues {
             .await
             .unwrap_or(Err(UploadError::InDoubt))
         {
-            Ok(outcome) => put.reply(outcome).await,
+            Ok(outcome) => {
+                // The old value no longer counts.
+                self.quotas.on_delete(put.key());
+                put.reply(outcome).await
+            }
             Err(error) => ServiceError::from(error).into(),
         }
     }
 
-    /// Returns the settings of a new upload, unless its namespace is full.
+    /// Discards a new upload that could store nothing, so that open records do not accumulate in a full namespace.
+    async fn admit(&self, caller: &Caller, upload: &Upload<ClusterStore>) -> Result<(), ServiceError> {
+        let charged = self.upload_quotas.charge(caller, upload, 0).await;
+        if charged.is_err() {
+            upload.discard().await?;
+        }
+        charged.map(drop)
+    }
+
+    /// Returns the settings of a new upload, unless its namespace is full and it has no large value to replace.
     async fn check_upload(
         &self,
         caller: &Caller,
         key: Key,
         attributes: NewContent,
     ) -> Result<UploadSettings, ServiceError> {
+        let key = self.store.place(key);
         // The open record is stored under an internal key.
-        self.quotas.charge(caller, &[(&key, MAX_STORED_KEY_BYTES + attributes.bytes())]).await?;
+        match self.quotas.charge(caller, &[(&key, MAX_STORED_KEY_BYTES + attributes.bytes())]).await {
+            Ok(_) => {}
+            Err(QuotaError::Exceeded { .. }) if self.upload_quotas.max_excess(&key).await.is_some() => {}
+            Err(error) => return Err(error.into()),
+        }
         let chunk_bytes = const { NonZeroU32::new(CHUNK_BYTES as u32).expect("a chunk is not empty") };
         let owner = self.authenticator.upload_owner(caller);
         let lifetime_ms = upload_lifetime_ms(caller.scoped_token_expiry(), self.store.now().wall);
-        Ok(UploadSettings {
-            key: self.store.place(key),
-            attributes,
-            chunk_bytes,
-            idle_ms: lifetime_ms,
-            retention_ms: lifetime_ms,
-            owner,
-        })
+        Ok(UploadSettings { key, attributes, chunk_bytes, idle_ms: lifetime_ms, retention_ms: lifetime_ms, owner })
     }
 
     fn check_size(&self, bytes: u64) -> Result<(), ServiceError> {

@@ -1,15 +1,14 @@
 //! Writes chunks within the node's memory limit.
 
+use super::quotas::UploadQuotas;
 use super::store::ClusterStore;
 use crate::auth::Caller;
 use crate::fairness::{FairSemaphore, as_tenant, current_tenant};
 use crate::service::ServiceError;
 use crate::telemetry::metrics::LargeValueMetrics;
-use crate::usage::Quotas;
 use bytes::Bytes;
 use dunlin_core::large::{PartWriter, Upload, UploadError, UploadState};
 use dunlin_core::replication::Failure;
-use dunlin_model::base::Key;
 use dunlin_model::base::limits::{MAX_INLINE_VALUE_BYTES, MAX_STORED_KEY_BYTES};
 use dunlin_model::causal::{Part, UploadId};
 use std::sync::Arc;
@@ -33,9 +32,9 @@ pub struct ChunkWriter {
     /// At least one permit for each chunk that the node is writing.
     permits: FairSemaphore,
     store: ClusterStore,
-    quotas: Arc<Quotas>,
+    quotas: Arc<UploadQuotas>,
     caller: Caller,
-    key: Key,
+    upload: Upload<ClusterStore>,
     /// The upload, if another request can close it during the transfer.
     closable: Option<(UploadId, Heartbeat)>,
     metrics: LargeValueMetrics,
@@ -45,6 +44,7 @@ pub struct ChunkWriter {
 #[derive(Debug)]
 pub struct StreamedUpload {
     upload: Upload<ClusterStore>,
+    quotas: Arc<UploadQuotas>,
     _heartbeat: Heartbeat,
 }
 
@@ -57,10 +57,10 @@ impl ChunkWriter {
         writer: PartWriter<ClusterStore>,
         store: ClusterStore,
         permits: FairSemaphore,
-        (quotas, caller, key): (Arc<Quotas>, Caller, Key),
+        (quotas, caller, upload): (Arc<UploadQuotas>, Caller, Upload<ClusterStore>),
         metrics: LargeValueMetrics,
     ) -> Self {
-        ChunkWriter { writer, permits, store, quotas, caller, key, closable: None, metrics }
+        ChunkWriter { writer, permits, store, quotas, caller, upload, closable: None, metrics }
     }
 
     /// Keeps `upload` from becoming idle, and checks before each chunk under a quota that it is open. No measurement counts
@@ -74,9 +74,9 @@ impl ChunkWriter {
     pub async fn write(&mut self, chunk: Bytes) -> Result<(), ServiceError> {
         // An empty part is also charged, because it stores a record.
         let bytes = chunk.len() + CHUNK_OVERHEAD_BYTES;
-        let charges = self.writer.alongside(self.quotas.charge(&self.caller, &[(&self.key, bytes)])).await??;
+        let charges = self.writer.alongside(self.quotas.charge(&self.caller, &self.upload, bytes)).await??;
         if let Some((id, _)) = self.closable
-            && !charges.is_empty()
+            && !charges.as_ref().is_some_and(Vec::is_empty)
         {
             let found = self.writer.alongside(Box::pin(Upload::find(self.store.clone(), id))).await?;
             // Other failures are left to the write, which retries for longer.
@@ -140,8 +140,8 @@ impl Drop for Heartbeat {
 }
 
 impl StreamedUpload {
-    pub(super) fn new(upload: Upload<ClusterStore>) -> Self {
-        Self { _heartbeat: Heartbeat::start(upload.clone()), upload }
+    pub(super) fn new(upload: Upload<ClusterStore>, quotas: Arc<UploadQuotas>) -> Self {
+        Self { _heartbeat: Heartbeat::start(upload.clone()), upload, quotas }
     }
 
     pub(super) fn upload(&self) -> &Upload<ClusterStore> {
@@ -159,6 +159,7 @@ impl StreamedUpload {
 
 impl Drop for StreamedUpload {
     fn drop(&mut self) {
+        self.quotas.end_replacement(self.upload.id());
         let upload = self.upload.clone();
         clean_up(async move { upload.discard().await });
     }

@@ -114,6 +114,11 @@ impl UsageExchange {
         if decision.await == Ok(QuotaDecision::Accepted) { Some(charge) } else { None }
     }
 
+    /// See [`QuotaNode::known_usage`].
+    pub(super) fn known_usage(&self, prefix: &KeyPrefix) -> u64 {
+        lock(&self.state).node.known_usage(prefix)
+    }
+
     /// Passes an input to the protocol, and performs the effects.
     pub(crate) fn handle(self: &Arc<Self>, input: QuotaInput) {
         self.handle_locked(lock(&self.state), input);

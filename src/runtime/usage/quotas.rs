@@ -27,7 +27,7 @@ pub enum QuotaError {
     /// The namespace is full, or the write is larger than the whole quota.
     #[error(
         "the write exceeds the quota of {limit} bytes of the namespace {prefix:?}; delete keys or raise max_bytes. \
-         Unfinished uploads also count, and so does a large value until its replacement is complete"
+         Unfinished uploads also count"
     )]
     Exceeded {
         /// The prefix of the namespace.
@@ -123,6 +123,27 @@ impl Quotas {
             }
         }
         Ok(charges)
+    }
+
+    /// Returns whether any quota limits the writes of `caller` to `key`.
+    pub(crate) fn applies(&self, caller: &Caller, key: &Key) -> bool {
+        !self.bytes_by_quota(caller, &[(key, 0)]).is_empty()
+    }
+
+    /// Fails if a namespace of `key` would be full even with `freed` bytes less.
+    pub(crate) async fn check_room(&self, caller: &Caller, key: &Key, freed: u64) -> Result<(), QuotaError> {
+        let Some(exchange) = &self.exchange else { return Ok(()) };
+        // A refusal then reports a new measurement.
+        self.on_delete(key);
+        for (prefix, limit) in self.bytes_by_quota(caller, &[(key, 0)]).into_keys() {
+            let Ok(charge) = timeout(CHARGE_TIMEOUT, exchange.charge(&prefix, limit, 1)).await else {
+                return Err(QuotaError::Unmeasured(prefix.clone()));
+            };
+            if charge.is_none() && exchange.known_usage(&prefix).saturating_sub(freed) >= limit {
+                return Err(QuotaError::Exceeded { prefix, limit });
+            }
+        }
+        Ok(())
     }
 
     /// Returns the keys whose writes this node has refused since the last call, each with the refusing namespace.

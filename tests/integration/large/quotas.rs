@@ -278,3 +278,25 @@ fn full_namespace_accepts_writes_that_do_not_grow_the_data() {
     assert_eq!(node.get_json("/kv/q/s/doc"), json!({"n": 4}));
     assert_eq!(node.get_json("/kv/q/s/n"), 118);
 }
+
+#[test]
+fn replacing_a_large_value_needs_room_only_for_its_growth() {
+    let (_cluster, node) = single_node(&[]);
+    expect(201, node.send(put("q/a", vec![0; 3 * MIB])));
+    run(&node, &["namespace", "set", "q/", "--max-bytes", "4MiB"]);
+    expect(204, node.send(put("q/a", vec![1; 3 * MIB + 1])));
+    run(&node, &["namespace", "set", "q/", "--max-bytes", "2MiB"]);
+    expect_refused(&node, put("q/a", vec![2; 3 * MIB + 2]));
+    let written = expect(204, node.send(put("q/a", vec![3; 2 * MIB])));
+
+    let upload = begin(&node, "/uploads", &json!({"key": "q/a"}));
+    expect_refused(&node, post("/uploads", &json!({"key": "q/a"})));
+    for (number, status) in [(1, 204), (2, 204), (3, 507)] {
+        expect(status, node.send(Request::raw(Method::PUT, format!("/uploads/{upload}/{number}")).body(vec![4; MIB])));
+    }
+    let complete = post(&format!("/uploads/{upload}/complete"), &Value::Null);
+    expect_refused(&node, complete.clone().context(written.context().unwrap()));
+    expect(204, node.send(complete));
+    assert!(expect(200, node.send(get("q/a"))).body == vec![4; 2 * MIB]);
+    wait_for_usage(&node, "q/", 2 * MIB);
+}

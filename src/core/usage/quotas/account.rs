@@ -50,6 +50,10 @@ impl Account {
         Account { prefix, ..Account::default() }
     }
 
+    pub(super) fn known_usage(&self) -> u64 {
+        self.known_usage
+    }
+
     pub(super) fn is_idle(&self) -> bool {
         self.waiting.is_empty() && self.in_progress.is_empty()
     }

@@ -57,6 +57,11 @@ impl QuotaNode {
         self.cx.timers.first().map_or(Time::NEVER, |(at, _)| *at)
     }
 
+    /// Returns the bytes in a namespace according to the last grant or refusal that this node has received.
+    pub fn known_usage(&self, prefix: &KeyPrefix) -> u64 {
+        self.accounts.get(prefix).map_or(0, Account::known_usage)
+    }
+
     /// Handles one input at the monotonic time `now`.
     pub fn handle(&mut self, now: Time, input: QuotaInput) -> Vec<QuotaEffect> {
         self.cx.now = now;
