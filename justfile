@@ -35,6 +35,7 @@ lint:
 [group("check")]
 ci: && sweeps
     .ci/run
+    cargo test --workspace --lib --test inputs -- --ignored
 
 # Type-check for macOS (needs `rustup target add aarch64-apple-darwin` and `pip install cargo-zigbuild ziglang`)
 [group("check")]

@@ -42,6 +42,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: Swatinem/rust-cache@v2
       - run: DUNLIN_EXHAUSTIVE=1 cargo test --locked --profile sim -p dunlin-sim --test simulation -- --include-ignored
+      - run: cargo test --locked --workspace --lib --test inputs -- --ignored
       - run: LAYOUT_SEEDS=400 cargo test --locked -p dunlin-core layouts
 
   dependencies:
