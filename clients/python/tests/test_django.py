@@ -12,9 +12,8 @@ from pathlib import Path
 import pytest
 from dev_cluster import Cluster, wait_until
 from django.core.exceptions import ImproperlyConfigured
-from proxy import Call, Reply, proxy
 
-from dunlin import Client, errors
+from dunlin import Client
 from dunlin.django import DunlinCache
 
 
@@ -139,24 +138,3 @@ def test_timeout_that_passes_during_the_call_expires_the_value(cache: DunlinCach
     assert cache.touch("touched", timeout)
     cache.set("set", 1, timeout)
     wait_until(lambda: not cache.get_many(["touched", "set"]))
-
-
-def test_set_is_repeated_after_a_lost_response(cluster: Cluster, prefix: str) -> None:
-    losses: list[Reply] = []
-
-    def lose_response(call: Call) -> Reply:
-        reply = call.forward(cluster.urls[0])
-        return losses.pop() if losses and call.method in ("PUT", "POST") else reply
-
-    with proxy(lose_response) as front:
-        cache = DunlinCache(front.url, {"OPTIONS": {"prefix": prefix}})
-        for name in ("a", "django.contrib.sessions.cache0123"):
-            losses.append(Reply(504))
-            assert cache.set_many({name: 1}) == []
-            assert cache.get(name) == 1
-            losses.append(Reply(504))
-            cache.set(name, 2)
-            assert (cache.get(name), losses) == (2, [])
-        losses.append(Reply(504))
-        with pytest.raises(errors.OutcomeUnknown):
-            DunlinCache(front.url, {"OPTIONS": {"prefix": prefix, "repeat_writes": False}}).set("a", 3)

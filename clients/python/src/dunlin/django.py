@@ -97,9 +97,8 @@ class DunlinCache(BaseCache):
         prefix = options.pop("prefix", _DEFAULT_PREFIX)
         # `clear` needs a prefix that no other cache shares, whatever KEY_FUNCTION does with KEY_PREFIX.
         self._prefix = f"{prefix}{quote(self.key_prefix, safe='')}:"
-        self._repeats_sets = options.get("repeat_writes", True)
+        self._repeats_writes = options.get("repeat_writes", False)
         self._db = _shared_client(location or DEFAULT_URL, options)
-        self._setter = self._db.with_options(repeat_writes=self._repeats_sets)
         self._unread: _UnreadSession | None = None
         self._existing_session: str | None = None
         self._refused_add: str | None = None
@@ -225,7 +224,7 @@ class DunlinCache(BaseCache):
             if len(body) <= _MAX_BATCH_VALUE_BYTES:
                 puts[key] = Put(self._stored_key(key, version), body, metadata=_WRITTEN_BY_SET, ttl=seconds or "none")
         for condition in (Condition.ABSENT, Condition.PRESENT):
-            results = self._setter.batch([replace(put, only_if=condition) for put in puts.values()])
+            results = self._db.batch([replace(put, only_if=condition) for put in puts.values()])
             for key, result in zip(list(puts), results, strict=True):
                 if isinstance(result, Written):
                     del puts[key], pending[key]
@@ -304,7 +303,7 @@ class DunlinCache(BaseCache):
             self._existing_session = None
             try:
                 ttl: PutTtl = seconds or "none"
-                self._setter.put(stored_key, body, metadata=_WRITTEN_BY_SET, ttl=ttl, only_if=Condition.PRESENT)
+                self._db.put(stored_key, body, metadata=_WRITTEN_BY_SET, ttl=ttl, only_if=Condition.PRESENT)
             except errors.PreconditionFailed as error:
                 raise UpdateError from error
             return
@@ -320,11 +319,11 @@ class DunlinCache(BaseCache):
             except errors.Unavailable:
                 break
             except errors.OutcomeUnknown:
-                if not self._repeats_sets:
+                if not self._repeats_writes:
                     raise
                 break
         # A plain write needs no majority.
-        self._setter.put(stored_key, body, metadata=_WRITTEN_BY_SET, ttl=seconds or "none")
+        self._db.put(stored_key, body, metadata=_WRITTEN_BY_SET, ttl=seconds or "none")
 
     def _delete(self, stored_key: str) -> bool:
         try:
