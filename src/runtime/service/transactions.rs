@@ -140,14 +140,12 @@ impl<'a> Transactions<'a> {
                 Outcome::Failed(Failure::Transaction(TransactionError::TooManyBytes)) => return Err(refusal),
                 failure => return Ok(failure),
             };
-            let Preview { succeeded, old_sizes, new_sizes, guarded } = match Preview::new(transaction, reads) {
+            let Preview { succeeded, growing, guarded } = match Preview::new(transaction, reads) {
                 Ok(preview) => preview,
                 Err(error) => return Ok(Outcome::Failed(error.into())),
             };
-            let replaced: Vec<_> = old_sizes.iter().map(|(key, bytes)| (key, *bytes)).collect();
-            let writes: Vec<_> = new_sizes.iter().map(|(key, bytes)| (key, *bytes)).collect();
-            let charges =
-                self.service.quotas().charge_growing(self.caller, &writes, &BTreeSet::new(), &replaced).await?;
+            let writes: Vec<_> = growing.iter().map(|(key, bytes)| (key, *bytes)).collect();
+            let charges = self.service.quotas().charge(self.caller, &writes).await?;
             if !has_time() {
                 break;
             }

@@ -74,7 +74,7 @@ impl Quotas {
 
     /// Charges writes of the given sizes in bytes to every namespace that contains their keys and has a quota.
     pub(crate) async fn charge(&self, caller: &Caller, writes: &[(&Key, usize)]) -> Result<Vec<Charge>, QuotaError> {
-        self.charge_growing(caller, writes, &BTreeSet::new(), &[]).await
+        self.charge_copying(caller, writes, &BTreeSet::new()).await
     }
 
     /// Like [`Self::charge`], but the values of the keys in `copying` can grow to the maximum size. That growth delays
@@ -85,24 +85,9 @@ impl Quotas {
         writes: &[(&Key, usize)],
         copying: &BTreeSet<&Key>,
     ) -> Result<Vec<Charge>, QuotaError> {
-        self.charge_growing(caller, writes, copying, &[]).await
-    }
-
-    /// Like [`Self::charge_copying`], but skips the namespaces in which the `replaced` values are as large as the writes.
-    pub(crate) async fn charge_growing(
-        &self,
-        caller: &Caller,
-        writes: &[(&Key, usize)],
-        copying: &BTreeSet<&Key>,
-        replaced: &[(&Key, usize)],
-    ) -> Result<Vec<Charge>, QuotaError> {
         let mut charges = Vec::new();
         let Some(exchange) = &self.exchange else { return Ok(charges) };
-        let mut totals = self.bytes_by_quota(caller, writes);
-        if !replaced.is_empty() {
-            let freed = self.bytes_by_quota(caller, replaced);
-            totals.retain(|quota, bytes| freed.get(quota).is_none_or(|freed| *freed < *bytes));
-        }
+        let totals = self.bytes_by_quota(caller, writes);
         // All requests take the namespaces in the same order, so they cannot deadlock.
         for ((prefix, limit), bytes) in totals {
             let growing = copying.iter().filter(|key| key.as_bytes().starts_with(prefix.as_bytes())).count();

@@ -259,14 +259,8 @@ fn full_namespace_accepts_writes_that_do_not_grow_the_data() {
     expect_refused(&node, post("/txn", &swap));
     let untaken = post("/txn", &json!({"if": swap["if"], "then": [write("q/s/new", "x")]}));
     assert_eq!(expect(200, node.send(untaken)).json().unwrap()["succeeded"], false);
-    let rename = |to: &str| post("/txn", &json!({"then": [{"op": "delete", "key": "q/s/a"}, write(to, "y")]}));
-    let mut statuses = std::thread::scope(|scope| {
-        let node = &node;
-        let renames = ["q/s/b", "q/s/c", "q/s/d"].map(|to| scope.spawn(move || node.send(rename(to)).status));
-        renames.map(|thread| thread.join().unwrap())
-    });
-    statuses.sort();
-    assert_eq!(statuses, [200, 507, 507]);
+    // A concurrent PUT could reuse the same space, so a move would let the data grow without a bound.
+    expect_refused(&node, post("/txn", &json!({"then": [{"op": "delete", "key": "q/s/a"}, write("q/s/b", "y")]})));
 
     let transaction = begin(&node, "/transactions", &json!({"ttl": "60s"}));
     let within = |request: Request| with_header(request, "dunlin-transaction", &transaction);

@@ -3,17 +3,15 @@
 use crate::node::strong::consensus::evaluate::{Values, evaluate, revision_of};
 use crate::replication::{Comparison, KeyOperation, Outcome, StrongOutcome, Transaction, TransactionError};
 use dunlin_model::base::{Key, WallTime};
-use std::collections::BTreeMap;
 
 /// The effect that a transaction would have had on a snapshot of its keys.
 #[derive(Debug)]
 pub struct Preview {
     /// Whether all comparisons were true.
     pub succeeded: bool,
-    /// The sizes in bytes of the values that are replaced or deleted.
-    pub old_sizes: BTreeMap<Key, usize>,
-    /// The sizes in bytes of the new values. Values that are only incremented or touched are in neither map.
-    pub new_sizes: BTreeMap<Key, usize>,
+    /// The sizes in bytes of the values that are new or larger than before, unless they are only incremented. Space that
+    /// another key frees does not count, because a concurrent write of that key may have been accepted for the same space.
+    pub growing: Vec<(Key, usize)>,
     /// Executes the selected branch if the prediction still holds, and otherwise does nothing.
     pub guarded: Transaction,
 }
@@ -39,8 +37,7 @@ impl Preview {
         if !succeeded {
             comparisons = comparisons.iter().map(|(key, _)| unchanged(key)).collect();
         }
-        let mut old_sizes = BTreeMap::new();
-        let mut new_sizes = BTreeMap::new();
+        let mut growing = Vec::new();
         for (key, change) in changes {
             let is_replaced = branch.iter().any(|(written, operation)| {
                 *written == key
@@ -50,16 +47,14 @@ impl Preview {
                 comparisons.push((key, Comparison::Exists));
                 continue;
             }
-            // Otherwise concurrent transactions could all use the space of one old value.
             comparisons.push(unchanged(&key));
-            if let Some(old) = values.get(&key) {
-                old_sizes.insert(key.clone(), old.content.client_bytes() as usize);
-            }
-            if let Some(new) = change.content {
-                new_sizes.insert(key, new.bytes());
+            if let Some(new) = change.content
+                && values.get(&key).is_none_or(|old| old.content.client_bytes() < new.bytes() as u64)
+            {
+                growing.push((key, new.bytes()));
             }
         }
         let guarded = Transaction { comparisons, then: branch.clone(), otherwise: Vec::new() };
-        Ok(Preview { succeeded, old_sizes, new_sizes, guarded })
+        Ok(Preview { succeeded, growing, guarded })
     }
 }
