@@ -51,14 +51,17 @@ pub struct FieldOrder {
     pub resume: Bytes,
 }
 
-/// Returns whether queries cannot examine a value, because it is large, encoded, or invalid JSON with a JSON content type.
+/// Returns whether queries cannot examine a value, because it is large, encoded, or invalid JSON.
 pub fn is_opaque(content: &Content) -> bool {
     if content.is_chunked() || content.is_encoded() || content.value.starts_with(&GZIP_MAGIC) {
         return true;
     }
     let media_type = content.content_type.split(';').next().unwrap_or_default().trim_end();
     let syntax = media_type.rsplit(['/', '+']).next().unwrap_or_default();
-    syntax.eq_ignore_ascii_case("json") && !content.value.is_empty() && !is_json(&content.value)
+    // Many clients store JSON without its content type.
+    let mut start = content.value.iter().filter(|byte| !byte.is_ascii_whitespace());
+    let looks_like_json = matches!((start.next(), start.next()), (Some(b'{'), Some(b'"')) | (Some(b'['), Some(b'{')));
+    (looks_like_json || syntax.eq_ignore_ascii_case("json")) && !content.value.is_empty() && !is_json(&content.value)
 }
 
 impl KeyQuery {
