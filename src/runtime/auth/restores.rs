@@ -4,9 +4,11 @@
 //! without losing access, and quotas can tell its writes from all others.
 
 use super::credential::Credential;
+use super::rules::{policy_of_token, policy_of_user};
 use dunlin_api::{RestoreMarker, UnfinishedRestore};
-use dunlin_model::base::KeyPrefix;
+use dunlin_model::base::{Grantee, KeyPrefix};
 use dunlin_model::policy::Policies;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The name of the one marker that all restores share under cluster version 3. It holds the id of a backup.
@@ -18,10 +20,20 @@ const MARKER: &str = "restore/";
 /// The id of a restore's token is this prefix followed by the id of the restore.
 pub(super) const RESTORE_TOKEN: &str = "restore-";
 
+/// The value of a marker.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct StoredMarker {
+    prefix: KeyPrefix,
+    forced: bool,
+    token_hash: String,
+    /// The policy of the user or token that has started the restore. Its removal revokes the restore's token.
+    creator: Option<String>,
+}
+
 /// The restores that are running or were interrupted.
 #[derive(Debug, Default)]
 pub struct Restores {
-    markers: BTreeMap<String, RestoreMarker>,
+    markers: BTreeMap<String, StoredMarker>,
     shared: Option<String>,
 }
 
@@ -30,12 +42,28 @@ impl Restores {
         let mut markers = BTreeMap::new();
         for (name, text) in policies.with_prefix(MARKER) {
             if let Some(id) = name.strip_prefix(MARKER)
-                && let Ok(marker) = serde_json::from_str::<RestoreMarker>(text)
+                && let Ok(mut marker) = serde_json::from_str::<StoredMarker>(text)
             {
+                if marker.creator.as_ref().is_some_and(|creator| policies.get(creator).is_none()) {
+                    marker.token_hash.clear();
+                }
                 markers.insert(id.to_owned(), marker);
             }
         }
         Restores { markers, shared: policies.get(RESTORE_POLICY).map(str::to_owned) }
+    }
+
+    /// Returns the value to store for a request of `caller`. A restore that continues with its own token keeps its creator.
+    pub(crate) fn new_marker(&self, request: RestoreMarker, caller: &Credential) -> StoredMarker {
+        let creator = match caller.grantee() {
+            Some(Grantee::User(name)) => Some(policy_of_user(&name)),
+            Some(Grantee::Token(id)) => match self.marker_of_token(&id) {
+                Some(marker) => marker.creator.clone(),
+                None => Some(policy_of_token(&id)),
+            },
+            Some(Grantee::Anonymous | Grantee::NodeAdmin) | None => None,
+        };
+        StoredMarker { prefix: request.prefix, forced: request.forced, token_hash: request.token_hash, creator }
     }
 
     /// Describes all restores. One with the shared marker comes first, and may write any key.
@@ -65,8 +93,11 @@ impl Restores {
     }
 
     pub(super) fn token_hash(&self, token_id: &str) -> Option<blake3::Hash> {
-        let marker = self.markers.get(token_id.strip_prefix(RESTORE_TOKEN)?)?;
-        blake3::Hash::from_hex(&marker.token_hash).ok()
+        blake3::Hash::from_hex(&self.marker_of_token(token_id)?.token_hash).ok()
+    }
+
+    fn marker_of_token(&self, token_id: &str) -> Option<&StoredMarker> {
+        self.markers.get(token_id.strip_prefix(RESTORE_TOKEN)?)
     }
 }
 

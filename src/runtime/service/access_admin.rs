@@ -3,9 +3,9 @@
 use super::attributes::MAX_TTL_MS;
 use super::consistency::ConsistencyMap;
 use crate::auth::{
-    AUTHENTICATION_DISABLED, AccessRules, Authenticator, BearerToken, Certificate, MAX_PASSWORD_BYTES, PasswordHash,
-    RESTORE_POLICY, StoredCredentials, Token, policies_of_certificate, policy_of_removed_user, policy_of_restore,
-    policy_of_token, policy_of_user,
+    AUTHENTICATION_DISABLED, AccessRules, Authenticator, BearerToken, Certificate, Credential, MAX_PASSWORD_BYTES,
+    PasswordHash, RESTORE_POLICY, StoredCredentials, Token, policies_of_certificate, policy_of_removed_user,
+    policy_of_restore, policy_of_token, policy_of_user,
 };
 use crate::cluster::clock::ClusterClock;
 use crate::cluster::control_handle::ControlHandle;
@@ -332,8 +332,9 @@ impl AccessAdmin {
     }
 
     /// Records a restore until [`Self::remove_restore`].
-    pub async fn set_restore(&self, id: &str, marker: &RestoreMarker) -> Result<(), AccessError> {
-        self.apply(vec![(policy_of_restore(id), PolicyEdit::Set(to_text(marker)?))]).await
+    pub async fn set_restore(&self, id: &str, marker: RestoreMarker, caller: &Credential) -> Result<(), AccessError> {
+        let marker = self.authenticator.rules().restores.new_marker(marker, caller);
+        self.apply(vec![(policy_of_restore(id), PolicyEdit::Set(to_text(&marker)?))]).await
     }
 
     /// Ends a restore, whether or not it has written all keys.

@@ -151,6 +151,12 @@ fn unfinished_restores_are_independent_and_visible_and_protect_their_keys() {
     // The backup alone gives no access to a restore that was started with credentials.
     fails(&["restore", &file, "--force", "--token", token.trim(), "--url", &url], INCOMPLETE);
     fails(&["restore", &file, "--force", "--url", &url], "401");
+
+    let revoked = succeeds(&["token", "create", "--role", "admin", "--token", token.trim(), "--url", &url]);
+    let restore = ["restore", &file, "--force", "--token", revoked.trim(), "--url", &url];
+    fails(&restore, INCOMPLETE);
+    succeeds(&["token", "revoke", revoked.split('_').nth(1).unwrap(), "--token", token.trim(), "--url", &url]);
+    fails(&restore, "401");
 }
 
 #[test]

@@ -74,7 +74,7 @@ pub(super) async fn set_restore(request: ApiRequest) -> Result<Response, Problem
     if blake3::Hash::from_hex(&marker.token_hash).is_err() {
         return Err(invalid("token_hash must be 64 hexadecimal digits"));
     }
-    admin.set_restore(&id, &marker).await?;
+    admin.set_restore(&id, marker, request.caller.credential()).await?;
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"restore": id})))
 }
 
