@@ -4,7 +4,7 @@ use super::Backup;
 use super::archive::ArchiveWriter;
 use super::manifest::{Contents, Manifest};
 use super::marker::check_no_restore;
-use super::previous::PreviousBackup;
+use super::previous::{KeyCounts, PreviousBackup};
 use super::snapshot::Source;
 use crate::data::entry::key_bytes;
 use crate::data::session::Session;
@@ -44,13 +44,14 @@ pub(super) async fn create(session: &Session, options: &Backup, key: Option<&Sec
     archive.write_line(&serde_json::to_string(&manifest)?)?;
     let progress = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
     let mut keys = 0;
-    let mut covered_keys = 0;
+    let mut covered = KeyCounts::default();
     let mut incomplete = 0;
     let mut write_line = |line: &Value| {
         if let Some(Value::Array(siblings)) = line.get("siblings") {
             keys += 1;
             if key_bytes(line).is_some_and(|key| previous.covers(&key)) {
-                covered_keys += 1;
+                covered.all += 1;
+                covered.permanent += u64::from(siblings.iter().any(is_permanent));
             }
             if siblings.iter().any(|sibling| sibling.get("incomplete").is_some()) {
                 incomplete += 1;
@@ -65,8 +66,11 @@ pub(super) async fn create(session: &Session, options: &Backup, key: Option<&Sec
     // A URL that was down at the start may now show that the command has chosen the wrong cluster.
     session.client().verify_urls().await?;
     check_no_restore(session, manifest.key_prefix()).await?;
+    if keys == 0 && manifest.key_prefix().contains(&b'*') {
+        bail!("no key has this prefix; a prefix has no wildcards, so omit the *");
+    }
     let file = archive.finish()?;
-    previous.check_size(covered_keys, file.as_file().metadata()?.len())?;
+    previous.check_size(&covered, file.as_file().metadata()?.len())?;
     file.as_file().sync_all()?;
     if is_replacing && incomplete > 0 {
         let mut other = to.clone().into_os_string();
@@ -82,4 +86,8 @@ pub(super) async fn create(session: &Session, options: &Backup, key: Option<&Sec
     if is_replacing { file.persist(&to) } else { file.persist_noclobber(&to) }?;
     File::open(directory)?.sync_all()?;
     Ok((manifest.contents(keys), incomplete))
+}
+
+fn is_permanent(sibling: &Value) -> bool {
+    sibling.get("expires_at").is_none_or(Value::is_null)
 }

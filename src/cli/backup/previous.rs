@@ -17,13 +17,20 @@ const REMEDY: &str = "Check --url; to back up this cluster anyway, choose anothe
 /// A backup is not replaced by one that is smaller by more than this factor.
 const MAX_SHRINK_FACTOR: u64 = 2;
 
+/// The numbers of keys in a backup. Many short-lived keys must not hide the loss of the permanent ones.
+#[derive(Default)]
+pub(super) struct KeyCounts {
+    pub(super) all: u64,
+    pub(super) permanent: u64,
+}
+
 /// The file that a new backup replaces.
 #[derive(Default)]
 pub(super) struct PreviousBackup {
     /// The prefix of all its keys, or `None` if the file is not a backup.
     prefix: Option<KeyPrefix>,
-    /// The number of its unexpired keys.
-    keys: u64,
+    /// Its unexpired keys.
+    keys: KeyCounts,
     /// The size of the file if not all keys could be counted, and otherwise 0.
     unreadable_bytes: u64,
 }
@@ -65,8 +72,9 @@ impl PreviousBackup {
         self.prefix = Some(manifest.prefix.unwrap_or_default());
         let now = SystemTime::now();
         for line in lines {
-            if matches!(Line::parse(&line?), Ok(Line::Entry(entry)) if entry.is_live_at(now)) {
-                self.keys += 1;
+            if let Ok(Line::Entry(entry)) = Line::parse(&line?) {
+                self.keys.all += u64::from(entry.is_live_at(now));
+                self.keys.permanent += u64::from(entry.is_permanent());
             }
         }
         Ok(())
@@ -88,12 +96,14 @@ impl PreviousBackup {
     }
 
     /// Fails if the new backup is much smaller, as after a mass deletion. `keys` counts its keys that this backup covers.
-    pub(super) fn check_size(&self, keys: u64, bytes: u64) -> Result<()> {
-        ensure!(
-            keys * MAX_SHRINK_FACTOR >= self.keys,
-            "the existing file was kept, because it has {} keys and the new backup has {keys}. {REMEDY}",
-            self.keys
-        );
+    pub(super) fn check_size(&self, keys: &KeyCounts, bytes: u64) -> Result<()> {
+        let counts = [(self.keys.all, keys.all, "keys"), (self.keys.permanent, keys.permanent, "keys without a TTL")];
+        for (old, new, kind) in counts {
+            ensure!(
+                new * MAX_SHRINK_FACTOR >= old,
+                "the existing file was kept, because it has {old} {kind} and the new backup has {new}. {REMEDY}"
+            );
+        }
         ensure!(
             bytes * MAX_SHRINK_FACTOR >= self.unreadable_bytes,
             "the existing file was kept, because it has {} bytes and the new backup has {bytes}. {REMEDY}",

@@ -134,6 +134,11 @@ impl Entry {
         self.siblings.iter().any(|sibling| sibling.is_live_at(time))
     }
 
+    /// Returns whether a sibling never expires.
+    pub(crate) fn is_permanent(&self) -> bool {
+        self.siblings.iter().any(|sibling| matches!(sibling.expiry, Expiry::Never))
+    }
+
     /// Returns whether the cluster had lost a part of one of the values.
     pub(crate) fn is_incomplete(&self) -> bool {
         self.siblings.iter().any(|sibling| matches!(sibling.content, Content::Incomplete))

@@ -183,6 +183,11 @@ fn backup_is_not_replaced_by_one_that_lacks_most_of_its_keys() {
         fails(&back_up(file), reason);
         fails(&[&back_up(file)[..], &["--prefix", "flag/"]].concat(), "outside this prefix");
     }
+    for number in 0..20 {
+        send(&node, Request::put(format!("cache/{number}").as_bytes(), "x").query("ttl", "1h"));
+    }
+    fails(&back_up(&full), "keys without a TTL");
+    fails(&["backup", "--to", &path(&cluster, "pattern"), "--prefix", "flag/*", "--url", &url], "no wildcards");
     assert!(files() == before);
 }
 
