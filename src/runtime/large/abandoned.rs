@@ -35,6 +35,12 @@ impl Demand {
         }
         self.refusals.values().any(covers).then_some(MAX_IDLE_MS_AFTER_REFUSAL)
     }
+
+    /// A restore may exceed the quota, so its idle uploads are discarded only if a client cannot write.
+    fn max_idle_ms_of_restore(&self, key: &Key) -> Option<u64> {
+        let is_refusing = self.refusals.values().any(|prefix| key.as_bytes().starts_with(prefix.as_bytes()));
+        is_refusing.then_some(MAX_IDLE_MS_WHEN_FULL)
+    }
 }
 
 /// The task that checks the open uploads in this node's store.
@@ -73,14 +79,12 @@ impl AbandonedUploads {
     }
 
     async fn discard_if_abandoned(&self, open: &OpenUpload, demand: &Demand) -> Result<(), UploadError> {
-        // A restore may exceed the quota. Its uploads are discarded when its token ends.
-        if self.authenticator.rules().restores.has_token(&Credential::from_recorded(&open.settings.owner.credential)) {
-            return Ok(());
-        }
         let key = &open.settings.key;
         let is_revoked = self.authenticator.is_revoked(&open.settings.owner, key, self.store.now().wall)
             && self.is_collector_of(open);
-        let max_idle_ms = demand.max_idle_ms(key);
+        let owner = Credential::from_recorded(&open.settings.owner.credential);
+        let is_restore = self.authenticator.rules().restores.has_token(&owner);
+        let max_idle_ms = if is_restore { demand.max_idle_ms_of_restore(key) } else { demand.max_idle_ms(key) };
         if is_revoked || max_idle_ms.is_some() {
             let upload = Upload::open(self.store.clone(), open.id).await?;
             if is_revoked || Some(upload.idle_ms().await?) > max_idle_ms {
