@@ -190,11 +190,13 @@ impl Key {
     }
 
     /// Returns whether the key is in a [`Keyspace`]. Clients never see such keys.
+    #[inline]
     pub fn is_internal(&self) -> bool {
         self.as_bytes().len() > MAX_KEY_BYTES
     }
 
     /// Returns the key's bytes.
+    #[inline]
     pub fn as_bytes(&self) -> &[u8] {
         match &self.0 {
             Repr::Short(length, short) => short.get(..usize::from(*length)).unwrap_or_default(),
@@ -216,6 +218,7 @@ impl Key {
 }
 
 impl PartialEq for Key {
+    #[inline]
     fn eq(&self, other: &Key) -> bool {
         self.as_bytes() == other.as_bytes() && self.partition_key() == other.partition_key()
     }
@@ -232,6 +235,7 @@ impl PartialOrd for Key {
 /// Keys are ordered lexicographically by their bytes. Of two keys with the same bytes, the one with a partition key
 /// comes first.
 impl Ord for Key {
+    #[inline]
     fn cmp(&self, other: &Key) -> Ordering {
         self.as_bytes().cmp(other.as_bytes()).then_with(|| other.partition_key().cmp(&self.partition_key()))
     }

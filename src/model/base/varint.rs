@@ -4,6 +4,7 @@
 const MAX_VARINT_BYTES: usize = 10;
 
 /// Appends `number` as a varint.
+#[inline]
 pub fn put_varint(bytes: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {
         bytes.push(number as u8 | 0x80);
@@ -43,6 +44,7 @@ pub fn take_bytes<'a>(bytes: &mut &'a [u8], count: usize) -> Option<&'a [u8]> {
 }
 
 /// Consumes a little-endian `u64` from the front of `bytes`. Returns `None` if there are fewer than eight.
+#[inline]
 pub fn take_u64(bytes: &mut &[u8]) -> Option<u64> {
     let (number, rest) = bytes.split_first_chunk::<8>()?;
     *bytes = rest;

@@ -23,8 +23,8 @@ pub struct DotSet {
     entries: Entries,
 }
 
-/// Inline size of the hash buffer: three actors with two ranges each.
-const INLINE_WORDS: usize = 3 * 6;
+/// Inline size of the hash buffer: four actors with two ranges each.
+const INLINE_WORDS: usize = 4 * 6;
 
 /// Up to this many actors are inserted one by one. Larger sets are sorted first, because each insertion is linear.
 const FEW_ACTORS: usize = 64;
@@ -41,6 +41,7 @@ impl DotSet {
     pub const EMPTY: DotSet = DotSet { entries: Entries::One(None) };
 
     /// Returns whether the set is empty.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
@@ -58,6 +59,7 @@ impl DotSet {
     }
 
     /// Returns the epoch below which all dots are implicitly contained, or 0 if there is none.
+    #[inline]
     pub fn gc_watermark(&self) -> u64 {
         // The watermark actor always sorts first.
         self.entries
@@ -123,10 +125,8 @@ impl DotSet {
 
     /// Adds a dot.
     pub fn insert(&mut self, dot: Dot) {
-        let is_new = || self.of(dot.actor).is_none_or(|own| !own.contains(dot.counter));
-        if dot.counter > 0 && !self.is_below_watermark(dot.actor) && is_new() {
-            self.entry(dot.actor).insert(dot.counter);
-            self.prune_below_watermark(dot.actor);
+        if dot.counter > 0 {
+            self.add(dot.actor, |own| own.contains(dot.counter), |own| own.insert(dot.counter));
         }
     }
 
@@ -141,17 +141,28 @@ impl DotSet {
 
     /// Adds counters of one actor.
     pub fn insert_all(&mut self, actor: Actor, counters: &Intervals) {
-        // Checking first avoids copying shared entries in the common case that nothing is new.
-        let is_new = || self.of(actor).is_none_or(|own| !counters.is_subset(own));
-        if !counters.is_empty() && !self.is_below_watermark(actor) && is_new() {
-            self.entry(actor).union(counters);
-            self.prune_below_watermark(actor);
+        if !counters.is_empty() {
+            self.add(actor, |own| counters.is_subset(own), |own| own.union(counters));
         }
     }
 
-    /// Removes covered entries if an insertion for `added` may have raised the GC watermark.
-    fn prune_below_watermark(&mut self, added: Actor) {
-        if added == Actor::GC_WATERMARK {
+    /// Adds at least one counter of `actor` with `insert`. If `is_contained` holds, shared entries are not copied.
+    fn add(&mut self, actor: Actor, is_contained: impl Fn(&Intervals) -> bool, insert: impl Fn(&mut Intervals)) {
+        match self.entries.binary_search_by_key(&actor, |(other, _)| *other) {
+            Ok(at) if self.entries.get(at).is_some_and(|(_, own)| is_contained(own)) => return,
+            Ok(at) => {
+                if let Some((_, own)) = self.entries.make_mut().get_mut(at) {
+                    insert(own);
+                }
+            }
+            Err(_) if self.is_below_watermark(actor) => return,
+            Err(at) => {
+                let mut counters = Intervals::default();
+                insert(&mut counters);
+                self.entries.insert(at, (actor, counters));
+            }
+        }
+        if actor == Actor::GC_WATERMARK {
             let watermark = self.gc_watermark();
             self.entries.retain(|(actor, _)| *actor == Actor::GC_WATERMARK || actor.epoch() >= watermark);
         }
@@ -162,8 +173,13 @@ impl DotSet {
         if self.is_empty() {
             return self.clone_from(other);
         }
-        if self.entries.are_shared_with(&other.entries) {
+        if other.is_empty() || self.entries.are_shared_with(&other.entries) {
             return;
+        }
+        // A peer's clock is usually equal or ahead. Sharing it saves a copy.
+        let is_covered = |(own, theirs): (&Entry, &Entry)| own.0 == theirs.0 && own.1.is_subset(&theirs.1);
+        if self.entries.len() == other.entries.len() && self.entries.iter().zip(&*other.entries).all(is_covered) {
+            return self.clone_from(other);
         }
         if other.entries.len() > FEW_ACTORS && !other.is_subset(self) {
             let own = std::mem::take(self);
@@ -260,6 +276,7 @@ impl DotSet {
     }
 
     /// Returns the actors with their counters, sorted by actor.
+    #[inline]
     pub fn iter(&self) -> impl Iterator<Item = (Actor, &Intervals)> {
         self.entries.iter().map(|(actor, counters)| (*actor, counters))
     }
@@ -280,37 +297,27 @@ impl DotSet {
         let mut words: SmallVec<[[u8; 8]; INLINE_WORDS]> = SmallVec::new();
         for (actor, counters) in self.iter() {
             words.push(actor.0.to_le_bytes());
-            for (start, end) in counters.ranges() {
+            counters.ranges().for_each(|(start, end)| {
                 words.push(start.to_le_bytes());
                 words.push(end.to_le_bytes());
-            }
+            });
             words.push([0; 8]);
         }
         xxhash_rust::xxh3::xxh3_64(words.as_flattened())
-    }
-
-    fn entry(&mut self, actor: Actor) -> &mut Intervals {
-        let at = match self.entries.binary_search_by_key(&actor, |(a, _)| *a) {
-            Ok(at) => at,
-            Err(at) => {
-                self.entries.insert(at, (actor, Intervals::default()));
-                at
-            }
-        };
-        #[expect(clippy::indexing_slicing, reason = "the entry was just found or inserted at this index")]
-        &mut self.entries.make_mut()[at].1
     }
 }
 
 impl FromIterator<Dot> for DotSet {
     fn from_iter<I: IntoIterator<Item = Dot>>(dots: I) -> Self {
-        let mut set = DotSet::default();
-        dots.into_iter().for_each(|dot| set.insert(dot));
+        let mut dots = dots.into_iter();
+        let mut set = dots.next().map(DotSet::from).unwrap_or_default();
+        dots.for_each(|dot| set.insert(dot));
         set
     }
 }
 
 impl From<Dot> for DotSet {
+    #[inline]
     fn from(dot: Dot) -> Self {
         let mut counters = Intervals::default();
         counters.insert(dot.counter);

@@ -11,16 +11,20 @@ use std::sync::Arc;
 /// An actor with its counters.
 pub(super) type Entry = (Actor, Intervals);
 
-/// Inline capacity of the shared allocation. A typical clock has one entry for each of three replicas.
-const INLINE_ENTRIES: usize = 3;
+/// Inline capacity of the shared allocation. A typical clock has one entry for each of three replicas, and one for
+/// the GC watermark or for strong keys.
+const INLINE_ENTRIES: usize = 4;
 
 /// A single entry is stored inline, so the set of one write does not allocate. Several entries are shared between
 /// clones until one changes, because the partition clock is cloned into every context.
 #[derive(Debug, Clone)]
 pub(super) enum Entries {
     One(Option<Entry>),
-    Several(Arc<SmallVec<[Entry; INLINE_ENTRIES]>>),
+    Several(Arc<EntryList>),
 }
+
+/// Entries that are not shared.
+pub(super) type EntryList = SmallVec<[Entry; INLINE_ENTRIES]>;
 
 impl Entries {
     /// Returns whether both use the same allocation, which implies equality.
@@ -32,8 +36,8 @@ impl Entries {
     pub(super) fn prefetch(&self) {
         if let Entries::Several(several) = self {
             black_box(Arc::strong_count(several));
-            if several.len() == INLINE_ENTRIES {
-                black_box(several.iter().take(INLINE_ENTRIES).fold(0, |all, (actor, _)| all | actor.0));
+            if !several.spilled() {
+                black_box(several.iter().fold(0, |all, (actor, _)| all | actor.0));
             }
         }
     }
@@ -76,6 +80,7 @@ impl Default for Entries {
 impl Deref for Entries {
     type Target = [Entry];
 
+    #[inline]
     fn deref(&self) -> &[Entry] {
         match self {
             Entries::One(one) => one.as_slice(),

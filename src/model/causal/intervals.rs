@@ -20,13 +20,18 @@ const FEW_RANGES: usize = 16;
 
 /// Implemented by hand so that the ranges are copied with `memcpy`. Clocks are cloned very often.
 impl Clone for Intervals {
+    #[inline]
     fn clone(&self) -> Self {
+        if self.above.is_empty() {
+            return Self::up_to(self.base);
+        }
         Self { base: self.base, above: Ranges::from_slice(&self.above) }
     }
 }
 
 impl Intervals {
     /// Returns the set `1..=base`.
+    #[inline]
     pub fn up_to(base: u64) -> Self {
         Self { base, above: Ranges::new() }
     }
@@ -45,11 +50,13 @@ impl Intervals {
     }
 
     /// Returns the inclusive ranges above the base, in ascending order.
+    #[inline]
     pub fn above(&self) -> &[(u64, u64)] {
         &self.above
     }
 
     /// Returns whether the set is empty.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.base == 0 && self.above.is_empty()
     }
@@ -60,6 +67,7 @@ impl Intervals {
     }
 
     /// Returns the highest counter, or 0 if the set is empty.
+    #[inline]
     pub fn highest(&self) -> u64 {
         self.above.last().map_or(self.base, |(_, end)| *end)
     }
@@ -79,11 +87,13 @@ impl Intervals {
     }
 
     /// Adds a counter. Zero is ignored.
+    #[inline]
     pub fn insert(&mut self, counter: u64) {
         self.insert_range(counter, counter);
     }
 
     /// Adds `start..=end`. Zero and empty ranges are ignored.
+    #[inline]
     pub fn insert_range(&mut self, start: u64, end: u64) {
         let start = start.max(1);
         if end < start || end <= self.base {
@@ -98,6 +108,11 @@ impl Intervals {
             }
             return;
         }
+        self.insert_among_ranges(start, end);
+    }
+
+    /// Adds a range that is not empty, starts above 0 and ends above the base.
+    fn insert_among_ranges(&mut self, start: u64, end: u64) {
         if let Some((_, last)) = self.above.last_mut()
             && *last == start - 1
         {
@@ -135,6 +150,7 @@ impl Intervals {
     }
 
     /// Returns whether every counter of `self` is in `other`.
+    #[inline]
     pub fn is_subset(&self, other: &Intervals) -> bool {
         self.base <= other.base && self.above.iter().all(|(start, end)| other.contains_range(*start, *end))
     }
@@ -195,8 +211,11 @@ impl Intervals {
     }
 
     fn contains_range(&self, start: u64, end: u64) -> bool {
+        if end <= self.base {
+            return true;
+        }
         let after = self.above.partition_point(|(first, _)| *first <= start);
-        end <= self.base || after.checked_sub(1).and_then(|at| self.above.get(at)).is_some_and(|(_, last)| end <= *last)
+        after.checked_sub(1).and_then(|at| self.above.get(at)).is_some_and(|(_, last)| end <= *last)
     }
 }
 
