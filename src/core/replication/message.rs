@@ -1,5 +1,7 @@
 //! The messages that nodes exchange about data. See docs/internals/replication.md.
 
+mod compact;
+
 use super::{
     AntiEntropyMessage, Command, LayoutMessage, Outcome, PolicyMessage, QuotaMessage, RunReport, StrongMessage,
     TimeMessage, WatchMessage,
@@ -125,15 +127,20 @@ impl Message {
     /// Maximum nesting depth of an encoded message. Valid messages reach about ten.
     const MAX_DEPTH: usize = 32;
 
-    /// Appends the message to `buffer` in the wire encoding of a cluster version. All supported versions use the same MessagePack.
+    /// Appends the message to `buffer` in the wire encoding of a cluster version.
     ///
-    /// A message is a map from the name of its variant to its fields. The four messages of quorum reads and writes are a
-    /// one-byte tag followed by the fields.
-    pub fn encode(&self, _version: ClusterVersion, buffer: &mut Vec<u8>) -> Result<(), rmp_serde::encode::Error> {
+    /// A message is a MessagePack map from the name of its variant to its fields. The four messages of quorum reads and writes are a
+    /// one-byte tag followed by the fields. From cluster version 4 on, their usual forms have a compact encoding.
+    pub fn encode(&self, version: ClusterVersion, buffer: &mut Vec<u8>) -> Result<(), rmp_serde::encode::Error> {
         fn tagged(buffer: &mut Vec<u8>, tag: u8, fields: impl Serialize) -> Result<(), rmp_serde::encode::Error> {
             buffer.push(tag);
             rmp_serde::encode::write(buffer, &fields)
         }
+        let start = buffer.len();
+        if version >= ClusterVersion::V4 && compact::encode(self, buffer).is_some() {
+            return Ok(());
+        }
+        buffer.truncate(start);
         match self {
             Message::Read(request) => tagged(buffer, READ, request),
             Message::ReadResponse { request, reply } => tagged(buffer, READ_RESPONSE, (request, reply)),
@@ -146,23 +153,27 @@ impl Message {
     /// Reverses [`Message::encode`] for any supported version, because nodes do not switch at the same time. Fails
     /// if the message is malformed or nested too deeply.
     pub fn decode(bytes: &[u8]) -> Result<Message, rmp_serde::decode::Error> {
-        fn value<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, rmp_serde::decode::Error> {
-            let mut deserializer = rmp_serde::Deserializer::from_read_ref(bytes);
-            deserializer.set_max_depth(Message::MAX_DEPTH);
-            T::deserialize(&mut deserializer)
-        }
         match bytes.split_first() {
-            Some((&READ, fields)) => value(fields).map(Message::Read),
+            Some((&compact::COMPACT, fields)) => {
+                compact::decode(fields).ok_or_else(|| serde::de::Error::custom("the compact message is malformed"))
+            }
+            Some((&READ, fields)) => decode_fields(fields).map(Message::Read),
             Some((&READ_RESPONSE, fields)) => {
-                value(fields).map(|(request, reply)| Message::ReadResponse { request, reply })
+                decode_fields(fields).map(|(request, reply)| Message::ReadResponse { request, reply })
             }
-            Some((&REPLICATE, fields)) => value(fields).map(Message::Replicate),
+            Some((&REPLICATE, fields)) => decode_fields(fields).map(Message::Replicate),
             Some((&REPLICATE_RESPONSE, fields)) => {
-                value(fields).map(|(request, reply)| Message::ReplicateResponse { request, reply })
+                decode_fields(fields).map(|(request, reply)| Message::ReplicateResponse { request, reply })
             }
-            _ => value(bytes),
+            _ => decode_fields(bytes),
         }
     }
+}
+
+fn decode_fields<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, rmp_serde::decode::Error> {
+    let mut deserializer = rmp_serde::Deserializer::from_read_ref(bytes);
+    deserializer.set_max_depth(Message::MAX_DEPTH);
+    T::deserialize(&mut deserializer)
 }
 
 /// A request for a node's status or usage, or the response. The driver handles these, and replication does not use them.

@@ -1,7 +1,8 @@
 //! Exact sets of dots, used for partition clocks and causal contexts.
 
-use super::entries::{Entries, Entry};
+use super::entries::{Entries, Entry, EntryList};
 use super::{Actor, Dot, Intervals};
+use crate::base::varint::{put_varint, take_u64, take_varint};
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use smallvec::SmallVec;
@@ -291,6 +292,49 @@ impl DotSet {
         self.entries.iter().map(|(_, counters)| 1 + counters.above().len()).sum()
     }
 
+    /// Appends the encoding of tokens and compact messages: the number of actors, and for each its id, its base and its
+    /// ranges as distances. All numbers except the ids are varints.
+    pub fn put_compact(&self, out: &mut Vec<u8>) {
+        put_varint(out, self.entries.len() as u64);
+        for (Actor(actor), counters) in self.iter() {
+            out.extend_from_slice(&actor.to_le_bytes());
+            put_varint(out, counters.base());
+            put_varint(out, counters.above().len() as u64);
+            let mut before = counters.base();
+            for (start, end) in counters.above() {
+                put_varint(out, start - before);
+                put_varint(out, end - start);
+                before = *end;
+            }
+        }
+    }
+
+    /// Consumes the result of [`Self::put_compact`] from the front of `bytes`. Returns `None` if it is truncated, or if an
+    /// entry is empty, out of order or below the GC watermark.
+    pub fn take_compact(bytes: &mut &[u8]) -> Option<DotSet> {
+        let mut entries = EntryList::new();
+        let mut previous = None;
+        let mut watermark = 0;
+        for _ in 0..take_varint(bytes)? {
+            let actor = Actor(take_u64(bytes)?);
+            let mut counters = Intervals::up_to(take_varint(bytes)?);
+            let mut before = counters.base();
+            for _ in 0..take_varint(bytes)? {
+                let start = before.checked_add(take_varint(bytes)?)?;
+                before = start.checked_add(take_varint(bytes)?)?;
+                counters.insert_range(start, before);
+            }
+            if counters.is_empty() || previous.replace(actor) >= Some(actor) || actor.epoch() < watermark {
+                return None;
+            }
+            if actor == Actor::GC_WATERMARK {
+                watermark = counters.base();
+            }
+            entries.push((actor, counters));
+        }
+        Some(DotSet { entries: entries.into() })
+    }
+
     /// Returns a platform-independent hash of the set.
     pub fn hash64(&self) -> u64 {
         // One-shot hashing is faster here, because the streaming state is larger than most sets.
@@ -556,6 +600,16 @@ mod tests {
         }
 
         #[test]
+        fn compact_encoding_round_trips_and_detects_truncation(a in models(), b in models()) {
+            for set in [a.built(), a.built().difference(&b.built())] {
+                let mut bytes = Vec::new();
+                set.put_compact(&mut bytes);
+                prop_assert_eq!(DotSet::take_compact(&mut &bytes[..]), Some(set));
+                prop_assert_eq!(DotSet::take_compact(&mut &bytes[..bytes.len() - 1]), None);
+            }
+        }
+
+        #[test]
         fn without_excludes_the_given_dots(a in models(), b in models()) {
             let left_out = Model { watermark: 0, ..b };
             let left = a.built().without(&left_out.built());
@@ -590,6 +644,16 @@ mod tests {
             }
             prop_assert_eq!(rmp_serde::from_slice::<DotSet>(&wire).unwrap(), set);
         }
+    }
+
+    #[test]
+    fn compact_encoding_refuses_invalid_entries() {
+        let is_valid = |entries: [(u64, u8); 2]| {
+            let entries = entries.map(|(actor, base)| [&actor.to_le_bytes()[..], &[base, 0]].concat());
+            DotSet::take_compact(&mut &[vec![2], entries.concat()].concat()[..]).is_some()
+        };
+        assert!(is_valid([(1, 1), (2, 1)]));
+        assert_eq!([[(2, 1), (1, 1)], [(1, 1), (1, 2)], [(1, 0), (2, 1)], [(0, 1), (2, 1)]].map(is_valid), [false; 4]);
     }
 
     /// With one insertion per entry, these inputs would take minutes.

@@ -71,6 +71,12 @@ impl Entries {
     }
 }
 
+impl From<EntryList> for Entries {
+    fn from(mut list: EntryList) -> Self {
+        if list.len() > 1 { Entries::Several(Arc::new(list)) } else { Entries::One(list.pop()) }
+    }
+}
+
 impl Default for Entries {
     fn default() -> Self {
         Entries::One(None)
