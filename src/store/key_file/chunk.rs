@@ -19,11 +19,22 @@ pub(super) struct Chunk {
     edges: Option<(KeyEntry, KeyEntry)>,
 }
 
+/// Returns the entries in key file order. Most comparisons need only the first 16 bytes of the keys, as one number.
+fn sort<'a>(entries: impl IntoIterator<Item = &'a KeyEntry>) -> Vec<&'a KeyEntry> {
+    let abbreviate = |entry: &'a KeyEntry| {
+        let mut start = [0; 16];
+        start.iter_mut().zip(entry.key.as_bytes()).for_each(|(to, from)| *to = *from);
+        (u128::from_be_bytes(start), entry)
+    };
+    let mut sorted: Vec<_> = entries.into_iter().map(abbreviate).collect();
+    sorted.sort_by(|one, other| one.0.cmp(&other.0).then_with(|| one.1.order(other.1)));
+    sorted.into_iter().map(|(_, entry)| entry).collect()
+}
+
 impl Chunk {
     /// Sorts and encodes `entries`.
     pub(super) fn of<'a>(segment: u32, entries: impl IntoIterator<Item = &'a KeyEntry>) -> Chunk {
-        let mut sorted: Vec<&KeyEntry> = entries.into_iter().collect();
-        sorted.sort_by(|one, other| one.order(other));
+        let sorted = sort(entries);
         let lowest = sorted.iter().map(|entry| entry.sequence).min().unwrap_or_default();
         let mut blocks = Vec::new();
         let mut block = BlockBuilder::default();
