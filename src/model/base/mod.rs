@@ -4,6 +4,7 @@
 
 mod caller_name;
 mod id;
+mod id_map;
 mod key;
 pub mod limits;
 mod majority;
@@ -18,6 +19,7 @@ mod version;
 
 pub use caller_name::{Grantee, MalformedName, ScopedName};
 pub use id::{ClusterId, IdError, NodeId};
+pub use id_map::IdMap;
 pub use key::{Key, KeyError, Keyspace, PartitionKey};
 pub use majority::majority;
 pub use node_map::{NodeMap, Nodes};

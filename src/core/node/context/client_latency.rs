@@ -1,8 +1,8 @@
 //! Measures the latency of the reads and writes that clients send to a shard.
 
 use crate::replication::ClientLoad;
-use dunlin_model::base::Time;
-use std::collections::{BTreeMap, VecDeque};
+use dunlin_model::base::{IdMap, Time};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 /// Maximum number of finished requests that are remembered.
@@ -18,7 +18,7 @@ const TAIL_PERCENTILE: usize = 97;
 #[derive(Debug, Default)]
 pub(crate) struct ClientLatency {
     /// Start times by request id.
-    started: BTreeMap<u64, Time>,
+    started: IdMap<u64, Time>,
     /// End times and latencies in microseconds, oldest first.
     samples: VecDeque<(Time, u64)>,
 }
@@ -26,8 +26,10 @@ pub(crate) struct ClientLatency {
 impl ClientLatency {
     pub(crate) fn on_start(&mut self, request: u64, now: Time) {
         self.started.insert(request, now);
-        if self.started.len() > MAX_TIMED {
-            self.started.pop_first();
+        if self.started.len() > MAX_TIMED
+            && let Some(oldest) = self.started.first_id()
+        {
+            self.started.remove(&oldest);
         }
     }
 

@@ -26,7 +26,7 @@ use crate::replication::{
 use consents::{Consents, WaitingWrite};
 use copies::{Copies, NewVersion};
 use dunlin_model::base::limits::MAX_OPEN_COMMANDS;
-use dunlin_model::base::{Key, NodeId};
+use dunlin_model::base::{IdMap, Key, NodeId};
 use dunlin_model::causal::Actor;
 use dunlin_model::ring::PartitionId;
 use dunlin_store::DiskSpace;
@@ -40,9 +40,9 @@ use write::Write;
 /// The commands in flight on one shard.
 #[derive(Debug, Default)]
 pub(crate) struct Coordinator {
-    /// Boxed because `BTreeMap` moves values on insert and remove.
-    writes: BTreeMap<WriteId, Box<Write>>,
-    reads: BTreeMap<ReadId, Box<Read>>,
+    /// Boxed, so that inserting and removing them copies only a pointer.
+    writes: IdMap<WriteId, Box<Write>>,
+    reads: IdMap<ReadId, Box<Read>>,
     forwards: Forwards,
     consents: BTreeMap<PartitionId, Consents>,
     /// The number of writes in `consents`.
@@ -83,7 +83,7 @@ impl Coordinator {
             }
             Operation::Get => match Read::start(cx, store, origin, command) {
                 Ok(read) if read.is_finished() => {}
-                Ok(read) => _ = self.reads.insert(read.id(), read),
+                Ok(read) => self.reads.insert(read.id(), read),
                 Err(failure) => cx.fail(origin, failure),
             },
             Operation::Write { .. } | Operation::Counter(_) | Operation::Patch(..) => {
@@ -454,7 +454,7 @@ impl Coordinator {
 
     /// Stops waiting for layout versions that have ended, and for nodes that are no longer owners.
     pub(crate) fn forget_ended_layouts(&mut self, cx: &mut Context) {
-        for id in self.writes.keys().copied().collect::<Vec<_>>() {
+        for id in self.writes.values().map(|write| write.id()).collect::<Vec<_>>() {
             self.step_write(cx, id, |write, cx, _| {
                 write.forget_ended_layouts(cx);
                 Ok(())
@@ -482,8 +482,8 @@ impl Coordinator {
 
     /// Returns the id of the oldest open read or write.
     pub(crate) fn oldest_request(&self) -> Option<u64> {
-        let write = self.writes.keys().next();
-        let read = self.reads.keys().next();
+        let write = self.writes.first_id();
+        let read = self.reads.first_id();
         write.map(|id| id.0).into_iter().chain(read.map(|id| id.0)).min()
     }
 

@@ -13,7 +13,7 @@ use super::replica::{Candidates, Replica};
 use super::replicas::Replicas;
 use crate::node::context::{Context, Effect, NodeEvent, ReadKind};
 use crate::replication::Want;
-use dunlin_model::base::Key;
+use dunlin_model::base::{IdMap, Key};
 use dunlin_model::causal::{Filled, Object, Outline, entry_hash, live_hash};
 use dunlin_model::ring::PartitionId;
 use dunlin_store::{Body, HintBody, PreviousEntry, Record, RecordLocation, Sequence};
@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 #[derive(Debug, Default)]
 pub(crate) struct Loads {
-    in_flight: BTreeMap<u64, Load>,
+    in_flight: IdMap<u64, Load>,
     /// Updates by the key that is being read for them.
     updates: BTreeMap<Key, Vec<Update>>,
     hint_reads: BTreeMap<u64, HintRead>,
@@ -88,7 +88,7 @@ impl Purpose {
 impl Loads {
     /// Returns the id of the oldest disk read in flight.
     pub(crate) fn oldest(&self) -> Option<u64> {
-        self.in_flight.keys().next().copied()
+        self.in_flight.first_id()
     }
 
     /// Iterates over the key hashes of the disk reads in flight for expiry.
