@@ -89,8 +89,8 @@ impl Timers {
     pub(crate) fn set(&mut self, at: Time, timer: impl Into<Timer>) {
         let timer = timer.into();
         self.queue.push(Reverse((at, timer)));
-        if self.deadlines.insert(timer, at).is_some() {
-            self.drop_outdated();
+        if let Some(previous) = self.deadlines.insert(timer, at) {
+            self.drop_outdated(previous, timer);
         }
     }
 
@@ -108,20 +108,24 @@ impl Timers {
     }
 
     pub(crate) fn cancel(&mut self, timer: impl Into<Timer>) {
-        if self.deadlines.swap_remove(&timer.into()).is_some() {
-            self.drop_outdated();
+        let timer = timer.into();
+        if let Some(at) = self.deadlines.swap_remove(&timer) {
+            self.drop_outdated(at, timer);
         }
     }
 
-    fn drop_outdated(&mut self) {
+    /// Restores the invariants of the queue after one of its entries was canceled or replaced.
+    fn drop_outdated(&mut self, at: Time, timer: Timer) {
         if self.queue.len() > MAX_ENTRIES_PER_TIMER * self.deadlines.len() {
             self.queue.clear();
             self.queue.extend(self.deadlines.iter().map(|(timer, at)| Reverse((*at, *timer))));
-        }
-        while let Some(Reverse((at, timer))) = self.queue.peek()
-            && self.deadlines.get(timer) != Some(at)
-        {
+        } else if self.queue.peek() == Some(&Reverse((at, timer))) {
             self.queue.pop();
+            while let Some(Reverse((at, timer))) = self.queue.peek()
+                && self.deadlines.get(timer) != Some(at)
+            {
+                self.queue.pop();
+            }
         }
     }
 
@@ -144,6 +148,35 @@ impl Timers {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use proptest::prelude::*;
+    use std::collections::BTreeMap;
+
+    proptest! {
+        #[test]
+        fn timers_match_a_map_of_deadlines(steps in proptest::collection::vec((0u8..4, 0u64..5, 0u64..5), 0..200)) {
+            let (mut timers, mut model) = (Timers::default(), BTreeMap::<Timer, Time>::new());
+            for (action, id, at) in steps {
+                let timer = Timer::from(CoordinatorTimer::ReadHedge(ReadId(id)));
+                match action {
+                    0 => {
+                        timers.cancel(timer);
+                        model.remove(&timer);
+                    }
+                    1 => {
+                        let first = model.iter().map(|(timer, at)| (*at, *timer)).min();
+                        let due = first.filter(|(first, _)| *first <= Time(at)).map(|(_, timer)| timer);
+                        prop_assert_eq!(timers.due(Time(at)), due);
+                        model.retain(|timer, _| Some(*timer) != due);
+                    }
+                    _ => {
+                        timers.set(Time(at), timer);
+                        model.insert(timer, Time(at));
+                    }
+                }
+                prop_assert_eq!(timers.next(), model.values().copied().min().unwrap_or(Time::NEVER));
+            }
+        }
+    }
 
     #[test]
     fn timers_fire_once_in_deadline_order() {
