@@ -25,6 +25,9 @@ pub(super) struct Read {
     key: Key,
     partition: PartitionId,
     timeout_ms: u64,
+    deadline: Time,
+    /// The timer that was set last. Only the earlier of the hedge and the deadline has one.
+    timer: Option<CoordinatorTimer>,
     tally: ReadTally,
     /// The number of primaries that count toward the quorum.
     replicas: usize,
@@ -69,7 +72,6 @@ impl Read {
         }
         candidates.reverse();
         let id = ReadId(cx.next_id());
-        cx.timers.set(cx.now.time + Duration::from_millis(options.timeout_ms), CoordinatorTimer::ReadDeadline(id));
         cx.traces.start(id.0, origin, &options, cx.me.node, cx.now.time);
         let mut read = Box::new(Read {
             id,
@@ -77,6 +79,8 @@ impl Read {
             key,
             partition,
             timeout_ms: options.timeout_ms,
+            deadline: cx.now.time + Duration::from_millis(options.timeout_ms),
+            timer: None,
             tally: ReadTally::new(required),
             replicas: members.len(),
             candidates,
@@ -94,7 +98,9 @@ impl Read {
             read.query_local(cx, store);
             if read.local_in_flight {
                 let hedge_at = cx.now.time + cx.hedge_delay(None, None, Want::Values, read.timeout_ms);
-                cx.timers.set(hedge_at, CoordinatorTimer::ReadHedge(id));
+                read.set_timer(cx, hedge_at);
+            } else if read.timer.is_none() && !read.is_finished() {
+                read.set_timer(cx, Time::NEVER);
             }
         } else {
             read.query(cx, store, required);
@@ -112,6 +118,21 @@ impl Read {
 
     pub(super) fn is_finished(&self) -> bool {
         self.origin.is_none()
+    }
+
+    /// Schedules the next hedge, or the deadline if that is not later.
+    fn set_timer(&mut self, cx: &mut Context, hedge_at: Time) {
+        let timer = if hedge_at < self.deadline {
+            CoordinatorTimer::ReadHedge(self.id)
+        } else {
+            CoordinatorTimer::ReadDeadline(self.id)
+        };
+        if let Some(previous) = self.timer.replace(timer)
+            && previous != timer
+        {
+            cx.timers.cancel(previous);
+        }
+        cx.timers.set(hedge_at.min(self.deadline), timer);
     }
 
     /// Queries up to `count` more nodes, which may include this one.
@@ -133,7 +154,8 @@ impl Read {
             None if is_chunk => CHUNK_HEDGE_DELAY,
             None => cx.hedge_delay(to.first(), self.candidates.last(), Want::Values, self.timeout_ms),
         };
-        cx.timers.set(cx.now.time + hedge_delay, CoordinatorTimer::ReadHedge(self.id));
+        let hedge_at = cx.now.time + hedge_delay;
+        self.set_timer(cx, hedge_at);
         if local.is_some() {
             self.query_local(cx, store);
         }
@@ -256,11 +278,12 @@ impl Read {
 
     /// Queries one more node because a response is late.
     pub(super) fn hedge(&mut self, cx: &mut Context, store: &mut LocalStore) {
+        self.set_timer(cx, Time::NEVER);
         if let Some(repair) = &mut self.blocking_repair {
             repair.on_late();
             self.advance(cx, store);
         } else if let Some(due) = self.transfer_deadline(cx).filter(|due| *due > cx.now.time) {
-            cx.timers.set(due, CoordinatorTimer::ReadHedge(self.id));
+            self.set_timer(cx, due);
         } else if !self.candidates.is_empty() && !self.tally.is_enough() {
             cx.emit(NodeEvent::ReadHedged);
             self.query(cx, store, 1);
@@ -290,8 +313,9 @@ impl Read {
     }
 
     fn finish(&mut self, cx: &mut Context, outcome: Outcome) {
-        cx.timers.cancel(CoordinatorTimer::ReadDeadline(self.id));
-        cx.timers.cancel(CoordinatorTimer::ReadHedge(self.id));
+        if let Some(timer) = self.timer.take() {
+            cx.timers.cancel(timer);
+        }
         if let Some(origin) = self.origin.take() {
             cx.respond(origin, outcome);
         }
