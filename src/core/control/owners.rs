@@ -16,6 +16,8 @@ pub struct OwnerTable {
     partitions: Vec<Owners>,
     /// The entry for partitions that do not exist, which a peer's message may name. It has no owners.
     unknown: Owners,
+    /// The zone of this node in the read layout, or else in the newest one.
+    zone: Option<String>,
     /// Computed for the first listing.
     replica_sets: OnceLock<Vec<Arc<[PartitionId]>>>,
 }
@@ -80,12 +82,17 @@ impl OwnerTable {
             layouts: Arc::clone(layouts),
             partitions: partitioning.all().map(owners_of).collect(),
             unknown: owners_of(PartitionId(partitioning.count())),
+            zone: layouts.read_layout().node(me).or_else(|| layouts.newest().node(me)).map(|me| me.zone.clone()),
             replica_sets: OnceLock::new(),
         }
     }
 
     pub(super) fn is_computed_from(&self, layouts: &Arc<LiveLayouts>) -> bool {
         Arc::ptr_eq(&self.layouts, layouts)
+    }
+
+    pub(super) fn zone(&self) -> Option<&str> {
+        self.zone.as_deref()
     }
 
     pub(super) fn replica_sets(&self) -> &[Arc<[PartitionId]>] {

@@ -122,8 +122,7 @@ impl View {
 
     /// Returns this node's zone.
     pub fn zone(&self) -> &str {
-        let me = self.layout().node(self.me).or_else(|| self.layouts.newest().node(self.me));
-        me.map_or(&self.configured_zone, |me| &me.zone)
+        self.owner_table.zone().unwrap_or(&self.configured_zone)
     }
 
     /// Returns the round-trip time to `node`, or zero if the node is near or has not been measured.
