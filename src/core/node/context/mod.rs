@@ -248,20 +248,32 @@ impl Context {
 
     /// Returns the peers in `nodes` that are up. Slow and unresponsive peers come last; the order is otherwise kept.
     pub(crate) fn rank_peers(&self, nodes: &[NodeId], work: Work) -> Nodes {
-        let up = nodes.iter().copied().filter(|node| *node != self.me.node && self.view.is_up(*node));
-        let farthest = nodes.iter().map(|node| self.view.round_trip(*node)).max().unwrap_or_default();
-        self.peers.rank(up.collect(), work, self.now.time, self.config.unresponsive_after, farthest)
+        self.rank_peers_by(nodes, work, |_| 0)
     }
 
     /// Like [`Self::rank_peers`], but puts the nearest of the responsive peers first.
     pub(crate) fn nearest_peers(&self, nodes: &[NodeId], work: Work) -> Nodes {
-        let mut nodes = match work {
-            Work::Read => self.peers.batch_order(nodes, self.now.time),
-            Work::Forward => Nodes::from_slice(nodes),
-        };
-        nodes.retain(|node| *node != self.me.node);
-        nodes.sort_by_key(|node| self.view.distance(*node));
-        self.rank_peers(&nodes, work)
+        self.rank_peers_by(nodes, work, |node| {
+            let joins_batch = work == Work::Read && self.peers.was_queried_at(node, self.now.time);
+            (self.view.distance(node), !joins_batch)
+        })
+    }
+
+    /// Like [`Self::rank_peers`], but sorts equally responsive peers by `key`.
+    fn rank_peers_by<K: Ord>(&self, nodes: &[NodeId], work: Work, key: impl Fn(NodeId) -> K) -> Nodes {
+        let mut up = Nodes::new();
+        let mut farthest = Duration::ZERO;
+        for node in nodes.iter().copied().filter(|node| *node != self.me.node) {
+            farthest = farthest.max(self.view.round_trip(node));
+            if self.view.is_up(node) {
+                up.push(node);
+            }
+        }
+        if up.len() > 1 {
+            up.sort_by_key(|node| key(*node));
+            self.peers.rank(&mut up, work, self.now.time, self.config.unresponsive_after, farthest);
+        }
+        up
     }
 
     /// Returns how long to wait for `peer` before sending a hedged read to `next`: its usual latency, but at least the

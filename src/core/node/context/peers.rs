@@ -2,7 +2,7 @@
 
 use super::hedge_delay::HedgeDelay;
 use crate::replication::Want;
-use dunlin_model::base::{NodeId, Nodes, Time};
+use dunlin_model::base::{NodeId, Time};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -117,15 +117,14 @@ enum Rank {
 impl Peers {
     /// Starts to wait for a peer, unless a wait of this kind is in progress.
     pub(crate) fn start_wait(&mut self, node: NodeId, awaited: Awaited, now: Time) {
-        let peer = self.peers.entry(node).or_default();
-        if peer.waited(awaited, now).is_none() {
-            peer.waits.set(awaited, Some(now));
-        }
+        self.peers.entry(node).or_default().start_wait(awaited, now);
     }
 
     /// Records that a peer has sent what was awaited.
     pub(crate) fn end_wait(&mut self, node: NodeId, awaited: Awaited) {
-        self.peers.entry(node).or_default().waits.set(awaited, None);
+        if let Some(peer) = self.peers.get_mut(&node) {
+            peer.waits.set(awaited, None);
+        }
     }
 
     /// Returns how long a wait has lasted, or `None` if it has ended or expired.
@@ -145,8 +144,9 @@ impl Peers {
 
     /// Records a request whose latency is measured.
     pub(crate) fn on_timed_request(&mut self, node: NodeId, work: Work, request: u64, now: Time) {
-        self.on_request(node, now);
-        self.peers.entry(node).or_default().latency_mut(work).on_request(request, now);
+        let peer = self.peers.entry(node).or_default();
+        peer.start_wait(Awaited::Message, now);
+        peer.latency_mut(work).on_request(request, now);
     }
 
     /// Records that queued bulk data to or from a peer has advanced.
@@ -185,9 +185,12 @@ impl Peers {
 
     /// Sorts `nodes` stably: responsive peers, then slow ones, then those silent for longer than `timeout` after a
     /// request. `farthest` is their longest round-trip time. A delay that it explains does not count against any peer.
-    pub(crate) fn rank(&self, mut nodes: Nodes, work: Work, now: Time, timeout: Duration, farthest: Duration) -> Nodes {
-        if nodes.len() < 2 {
-            return nodes;
+    pub(crate) fn rank(&self, nodes: &mut [NodeId], work: Work, now: Time, timeout: Duration, farthest: Duration) {
+        // The limits below are at least these, so a healthy cluster needs no comparison between peers.
+        let may_be_late =
+            |peer: &Peer| peer.is_silent(now, timeout) || peer.latency(work).is_slower(MIN_SLOW_LATENCY, now);
+        if !nodes.iter().filter_map(|node| self.peers.get(node)).any(may_be_late) {
+            return;
         }
         // A near peer is also silent while it coordinates a write with distant replicas.
         let timeout = timeout + farthest * FORWARD_ROUND_TRIPS;
@@ -204,16 +207,12 @@ impl Peers {
             Some(peer) if peer.latency(work).is_slower(slow, now) => Rank::Slow,
             _ => Rank::Responsive,
         });
-        nodes
     }
 
-    /// Moves the peers that were sent a read at this same instant to the front. Messages to one peer in one batch share
-    /// datagrams, and so do their responses.
-    pub(crate) fn batch_order(&self, nodes: &[NodeId], now: Time) -> Nodes {
-        let just_queried = |peer: &Peer| peer.reads.timed.back().is_some_and(|(_, sent_at)| *sent_at == now);
-        let mut nodes = Nodes::from_slice(nodes);
-        nodes.sort_by_key(|node| !self.peers.get(node).is_some_and(just_queried));
-        nodes
+    /// Returns whether a peer was sent a read at this same instant. Messages to one peer in one batch share datagrams,
+    /// and so do their responses.
+    pub(crate) fn was_queried_at(&self, node: NodeId, now: Time) -> bool {
+        self.peers.get(&node).and_then(|peer| peer.reads.timed.back()).is_some_and(|(_, sent_at)| *sent_at == now)
     }
 
     /// Returns how long to wait for `node` before sending a hedged read, or `None` if there are no samples.
@@ -227,6 +226,12 @@ impl Peers {
 }
 
 impl Peer {
+    fn start_wait(&mut self, awaited: Awaited, now: Time) {
+        if self.waited(awaited, now).is_none() {
+            self.waits.set(awaited, Some(now));
+        }
+    }
+
     fn waited(&self, awaited: Awaited, now: Time) -> Option<Duration> {
         let waited = now.since(self.waits.get(awaited)?);
         if waited < awaited.expiry() { Some(waited) } else { None }
@@ -322,7 +327,9 @@ mod tests {
     }
 
     fn first(peers: &Peers, work: Work, now: Time) -> NodeId {
-        peers.rank(Nodes::from_slice(&BOTH), work, now, TIMEOUT, Duration::ZERO)[0]
+        let mut nodes = BOTH;
+        peers.rank(&mut nodes, work, now, TIMEOUT, Duration::ZERO);
+        nodes[0]
     }
 
     /// Records a request sent at `from_ms` whose response takes `for_ms`.
@@ -417,7 +424,7 @@ mod tests {
     fn simultaneous_reads_go_to_the_same_peer() {
         let mut peers = Peers::default();
         peers.on_timed_request(NodeId(2), Work::Read, 1, at(5));
-        assert_eq!(peers.batch_order(&BOTH, at(5))[..], [NodeId(2), NodeId(1)]);
-        assert_eq!(peers.batch_order(&BOTH, at(6))[..], BOTH);
+        assert_eq!(BOTH.map(|node| peers.was_queried_at(node, at(5))), [false, true]);
+        assert_eq!(BOTH.map(|node| peers.was_queried_at(node, at(6))), [false, false]);
     }
 }

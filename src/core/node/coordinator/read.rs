@@ -331,17 +331,16 @@ fn read_candidates(
     primaries: &[NodeId],
     sloppiness: Sloppiness,
 ) -> Nodes {
-    let mut nodes = Nodes::new();
+    let mut nodes = cx.nearest_peers(primaries, Work::Read);
     if primaries.contains(&cx.me.node) && store.replica(partition).is_readable() {
-        nodes.push(cx.me.node);
+        nodes.insert(0, cx.me.node);
     }
-    nodes.extend(cx.nearest_peers(primaries, Work::Read));
     if sloppiness == Sloppiness::Sloppy {
         let fallbacks = cx.view.owners(partition).layout().fallbacks(partition);
         if fallbacks.contains(&cx.me.node) {
             nodes.push(cx.me.node);
         }
-        nodes.extend(cx.rank_peers(fallbacks, Work::Read));
+        nodes.extend_from_slice(&cx.rank_peers(fallbacks, Work::Read));
     }
     nodes
 }
