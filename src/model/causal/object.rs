@@ -317,10 +317,19 @@ impl<C: Clone> Filled<C> {
         self
     }
 
-    fn surviving(&self, other: &Filled<C>) -> Versions<C> {
-        let mut versions: Versions<C> =
-            self.versions.iter().filter(|v| other.has(v.dot) || !other.context.contains(v.dot)).cloned().collect();
-        versions.extend(other.versions.iter().filter(|v| !self.has(v.dot) && !self.context.contains(v.dot)).cloned());
+    /// Returns the versions of the result of [`Self::merge`].
+    pub fn surviving(&self, other: &Filled<C>) -> Versions<C> {
+        let mut versions = Versions::<C>::new();
+        for version in &self.versions {
+            if other.has(version.dot) || !other.context.contains(version.dot) {
+                versions.push(version.clone());
+            }
+        }
+        for version in &other.versions {
+            if !self.has(version.dot) && !self.context.contains(version.dot) {
+                versions.push(version.clone());
+            }
+        }
         versions.sort_by_key(|v| v.dot);
         versions
     }

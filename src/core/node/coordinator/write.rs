@@ -287,6 +287,8 @@ impl Write {
                 self.draft_counter(cx, store, update, &visible, written_at)?
             }
         };
+        // `visible` may share the pending clock's memory. Dropping it saves a copy when the clock is updated.
+        drop(visible);
 
         let dot = store.allocate_dot(cx, self.partition);
         let has_content = content.is_some();

@@ -319,18 +319,33 @@ impl LocalStore {
         let superseded = base.superseded;
         let previous = base.previous.clone();
         let mut before = replica.fill_pending(base);
-        before.context.union(&self.full_syncs.context_of(partition, key.hash64()));
+        if self.full_syncs.is_running(partition) {
+            before.context.union(&self.full_syncs.context_of(partition, key.hash64()));
+        }
+        let clock = replica.pending_clock();
+        let exceeds_clock = before.context != *clock;
         let is_full_sync = matches!(origin, MergeOrigin::Session(_)) && dots.is_empty();
         let mut new_dots = dots;
-        if !is_full_sync || replica.pending_clock().ranges() <= cx.config.max_clock_ranges {
-            // Include the key's own live dots: after a clock reset, the clock may not have them yet.
+        if !is_full_sync || clock.ranges() <= cx.config.max_clock_ranges {
             new_dots.insert_each(state.versions.iter().map(|version| version.dot));
-            new_dots.insert_each(before.versions.iter().map(|version| version.dot));
-            new_dots.insert_each(superseded.iter().map(|version| version.dot));
+            // Include the key's own live dots: after a clock reset, the clock may not have them yet.
+            if exceeds_clock {
+                new_dots.insert_each(before.versions.iter().map(|version| version.dot));
+                new_dots.insert_each(superseded.iter().map(|version| version.dot));
+            }
         }
-        let new_dots = new_dots.difference(replica.pending_clock());
-        let merged = before.clone().merge(&state);
-        let is_unchanged = superseded.is_none() && merged == before && new_dots.is_empty();
+        let new_dots = new_dots.difference(clock);
+        // Usually the record's dots and the clock cover both contexts, so all of their union would be stripped.
+        let is_covered = !exceeds_clock && state.context.is_subset_of_union(clock, &new_dots);
+        let merged = if is_covered {
+            Filled { versions: before.surviving(&state), context: DotSet::EMPTY }
+        } else {
+            before.clone().merge(&state)
+        };
+        let is_unchanged = superseded.is_none()
+            && new_dots.is_empty()
+            && merged.versions == before.versions
+            && (is_covered || merged.context == before.context);
         if is_unchanged && replica.is_settled() && !origin.completion().is_strong_delete() {
             return Ok(Merged::AlreadyDurable);
         }
