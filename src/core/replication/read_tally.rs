@@ -13,6 +13,7 @@ pub struct ReadTally {
     /// The coordinator's state when it sent the requests. A `Same` response refers to exactly this state
     /// (unchanged-response rule).
     own: Option<Filled>,
+    own_live_hash: u64,
     merged: Filled,
     /// The live hash of each counted response.
     responses: NodeMap<u64>,
@@ -21,36 +22,37 @@ pub struct ReadTally {
 impl ReadTally {
     /// Creates a tally that needs `required` responses.
     pub fn new(required: usize) -> Self {
-        Self { required, own: None, merged: Filled::default(), responses: NodeMap::default() }
+        Self { required, own: None, own_live_hash: 0, merged: Filled::default(), responses: NodeMap::default() }
     }
 
     /// Counts the coordinator's own state as a response.
-    pub fn count_own(&mut self, node: NodeId, state: &Filled) {
+    pub fn count_own(&mut self, node: NodeId, state: Filled) {
         self.own = Some(state.clone());
-        self.count(node, state);
+        self.own_live_hash = state.live_hash();
+        self.count(node, self.own_live_hash, state);
     }
 
     /// Returns the hashes of the coordinator's state, which let replicas respond with `Same`.
     pub fn known(&self) -> Option<KnownState> {
         let own = self.own.as_ref()?;
-        Some(KnownState { live_hash: own.live_hash(), context_hash: own.context.hash64() })
+        Some(KnownState { live_hash: self.own_live_hash, context_hash: own.context.hash64() })
     }
 
     /// Adds a replica's response. Returns false if it does not count: the replica is bootstrapping or failed, or it
     /// responded with `Same` although the coordinator sent no state.
     pub fn add_response(&mut self, node: NodeId, reply: ReadReply) -> bool {
-        let state = match reply {
-            ReadReply::Same => self.own.clone(),
-            ReadReply::SameVersions { context } => {
-                self.own.as_ref().map(|own| Filled { versions: own.versions.clone(), context })
+        match (reply, &self.own) {
+            // The merged state includes the coordinator's already.
+            (ReadReply::Same, Some(_)) => self.responses.insert(node, self.own_live_hash),
+            (ReadReply::SameVersions { context }, Some(own)) => {
+                let state = Filled { versions: own.versions.clone(), context };
+                self.count(node, self.own_live_hash, state);
             }
-            ReadReply::State(state) => Some(state),
-            ReadReply::Outline(outline) => Some(without_values(outline)),
-            ReadReply::NotReady | ReadReply::Failed => None,
-        };
-        match state {
-            Some(state) => self.count(node, &state),
-            None => return false,
+            (ReadReply::State(state), _) => self.count(node, state.live_hash(), state),
+            (ReadReply::Outline(outline), _) => self.count(node, outline.live_hash(), without_values(outline)),
+            (ReadReply::Same | ReadReply::SameVersions { .. }, None) | (ReadReply::NotReady | ReadReply::Failed, _) => {
+                return false;
+            }
         }
         true
     }
@@ -96,9 +98,9 @@ impl ReadTally {
         self.responses.iter().filter(|(_, live)| **live != whole).map(|(node, _)| *node).collect()
     }
 
-    fn count(&mut self, node: NodeId, state: &Filled) {
-        self.responses.insert(node, state.live_hash());
-        self.merged = std::mem::take(&mut self.merged).merge(state);
+    fn count(&mut self, node: NodeId, live_hash: u64, state: Filled) {
+        self.merged = if self.responses.is_empty() { state } else { std::mem::take(&mut self.merged).merge(&state) };
+        self.responses.insert(node, live_hash);
     }
 }
 
@@ -135,7 +137,7 @@ mod tests {
     #[test]
     fn same_response_counts_as_the_coordinator_state() {
         let mut tally = ReadTally::new(2);
-        tally.count_own(NodeId(1), &state(&[2], &[1, 2]));
+        tally.count_own(NodeId(1), state(&[2], &[1, 2]));
         assert!(!tally.is_enough());
         assert!(tally.add_response(NodeId(2), ReadReply::Same));
         assert!(tally.is_enough() && tally.stale_nodes().is_empty());
@@ -145,7 +147,7 @@ mod tests {
     #[test]
     fn context_without_versions_supersedes_other_responses() {
         let mut tally = ReadTally::new(2);
-        tally.count_own(NodeId(1), &state(&[1], &[1]));
+        tally.count_own(NodeId(1), state(&[1], &[1]));
         tally.add_response(NodeId(2), ReadReply::State(state(&[], &[1, 2])));
         assert!(tally.merged().versions.is_empty());
         assert_eq!(tally.stale_nodes(), [NodeId(1)]);

@@ -181,7 +181,7 @@ impl Read {
             if let Some(repair) = &mut self.blocking_repair {
                 repair.on_state(&self.tally, &state);
             }
-            self.tally.count_own(cx.me.node, &state);
+            self.tally.count_own(cx.me.node, state);
             if !self.layout.is_primary(self.partition, cx.me.node) {
                 self.hinted += 1;
             }

@@ -229,7 +229,7 @@ impl Write {
         } else if matches!(self.change, Change::Counter(_)) {
             // A primary may have returned an outdated state of this node's subtotal (own-subtotal rule).
             contexts = ReadTally::new(0);
-            contexts.count_own(cx.me.node, &store.hints().last_counter(&self.key));
+            contexts.count_own(cx.me.node, store.hints().last_counter(&self.key));
             Some(Ok(Base::default()))
         } else {
             // A fallback's hints count as one more response, not as its own state. Their values stay on disk, and a
