@@ -164,6 +164,9 @@ impl WriteTally {
     /// Returns the row that lacks the most copies, preferring the oldest version. A version that has lost all its
     /// owners requires no copy, and would make a successful write report none.
     fn weakest_row(&self) -> Option<&TallyRow> {
+        if let [only] = self.rows.as_slice() {
+            return Some(only);
+        }
         let lacking = |row: &TallyRow| row.required.saturating_sub(self.acks_of(row));
         self.rows.iter().max_by_key(|row| (lacking(row), row.required > 0, Reverse(row.version)))
     }
@@ -187,6 +190,9 @@ impl WriteTally {
     }
 
     fn may_be_lost(&self, node: NodeId, actor: Actor) -> bool {
+        if self.rebuilt.is_empty() {
+            return false;
+        }
         // Actor GC rotates the actor without a change of disk.
         let is_same_disk = |other: Actor| other == actor || other.successor(actor.epoch()) == actor;
         let may_be_newer = |other: Actor| !is_same_disk(other) && !self.in_order.contains(&(other, actor));

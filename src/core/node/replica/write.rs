@@ -98,6 +98,9 @@ impl ReplicaService {
 
     /// Returns the peers that have recently bootstrapped from this node, with their new actors.
     pub(crate) fn rebuilt(&mut self, cx: &Context) -> Vec<(NodeId, Actor)> {
+        if self.rebuilt.is_empty() {
+            return Vec::new();
+        }
         // No write outlives the maximum timeout, so older entries cannot affect any quorum.
         self.rebuilt.retain(|_, (_, at)| cx.now.time.since(*at) <= Duration::from_millis(MAX_TIMEOUT_MS));
         self.rebuilt.iter().map(|(node, (actor, _))| (*node, *actor)).collect()
