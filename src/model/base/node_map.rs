@@ -41,6 +41,9 @@ impl<V> NodeMap<V> {
 
     /// Sets the value for `node`, replacing any previous one.
     pub fn insert(&mut self, node: NodeId, value: V) {
+        if self.0.last().is_none_or(|(last, _)| *last < node) {
+            return self.0.push((node, value));
+        }
         match self.get_mut(&node) {
             Some(kept) => *kept = value,
             None => self.0.insert(self.0.partition_point(|(known, _)| *known < node), (node, value)),

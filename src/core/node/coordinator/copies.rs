@@ -93,7 +93,7 @@ impl Copies {
         tally: WriteTally,
         options: &Options,
     ) -> Self {
-        let replicas = cx.replicas(partition);
+        let replicas = cx.view.owners(partition).all();
         let mut fallbacks = cx.rank_peers(cx.view.layout().fallbacks(partition), Work::Read);
         fallbacks.retain(|node| !replicas.contains(node) && cx.may_hold_hints(*node));
         fallbacks.reverse();
@@ -108,7 +108,8 @@ impl Copies {
             is_late: false,
             tally,
             missing: replicas
-                .into_iter()
+                .iter()
+                .copied()
                 .filter(|node| *node != cx.me.node)
                 .map(|node| (node, HintState::None))
                 .collect(),
@@ -171,17 +172,24 @@ impl Copies {
             return;
         }
         if self.role == CopyKind::Primary {
-            let (up, down): (Nodes, Nodes) = self.missing.keys().copied().partition(|node| cx.view.is_up(*node));
-            for node in up.iter() {
-                cx.peers.on_request(*node, cx.now.time);
-            }
+            let mut awaited = Nodes::new();
+            let mut down = Nodes::new();
             let is_local = |node| cx.view.is_up(node) && !cx.view.is_remote(node);
-            let (background, awaited): (Nodes, Nodes) =
-                up.into_iter().partition(|node| cx.view.is_remote(*node) && self.tally.is_reachable_by(is_local));
+            for node in self.missing.keys().copied() {
+                if !cx.view.is_up(node) {
+                    down.push(node);
+                    continue;
+                }
+                cx.peers.on_request(node, cx.now.time);
+                if cx.view.is_remote(node) && self.tally.is_reachable_by(is_local) {
+                    self.background.push(node);
+                } else {
+                    awaited.push(node);
+                }
+            }
             cx.send(&awaited, version.message(cx, RequestId::Write(self.write), Vec::new()));
-            if !background.is_empty() {
-                cx.send(&background, version.message(cx, RequestId::BackgroundWrite(self.write), Vec::new()));
-                self.background = background;
+            if !self.background.is_empty() {
+                cx.send(&self.background, version.message(cx, RequestId::BackgroundWrite(self.write), Vec::new()));
             }
             for primary in down {
                 self.hint_for(cx, store, version, primary);

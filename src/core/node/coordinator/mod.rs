@@ -233,7 +233,7 @@ impl Coordinator {
     ) {
         let Some(write) = Write::new(cx, store, origin, command, quorums, forwarding) else { return };
         let id = write.id();
-        self.writes.insert(id, Box::new(write));
+        self.writes.insert(id, write);
         self.step_write(cx, id, |write, cx, clock| write.start(cx, store, clock));
     }
 

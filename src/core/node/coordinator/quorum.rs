@@ -3,7 +3,7 @@
 use crate::node::context::Context;
 use crate::replication::{Failure, Options, Sloppiness, TallyRow};
 use dunlin_model::base::NodeId;
-use dunlin_model::ring::{Layout, PartitionId};
+use dunlin_model::ring::PartitionId;
 
 /// Returns the owners and the required number of copies for each live layout version.
 ///
@@ -20,14 +20,18 @@ pub(super) fn write_quorums(
             && !owners.all().contains(node)
             && cx.may_hold_hints(**node)
     };
-    let quorum = |layout: &Layout| {
+    let mut rows = Vec::with_capacity(cx.view.layouts.versions.len());
+    for layout in &cx.view.layouts.versions {
         let row = owners.write_quorum(layout, options.w, zone)?;
-        let fallbacks = cx.view.layout().fallbacks(partition).iter().filter(is_usable);
-        let reachable = row.replicas.iter().chain(fallbacks).filter(|node| cx.view.is_up(**node)).count();
+        let mut reachable = row.replicas.iter().filter(|node| cx.view.is_up(**node)).count();
+        if reachable < row.required {
+            let fallbacks = cx.view.layout().fallbacks(partition).iter().filter(is_usable);
+            reachable += fallbacks.filter(|node| cx.view.is_up(**node)).count();
+        }
         if reachable < row.required {
             return Err(Failure::TooFewReplicas { required: row.required, reachable });
         }
-        Ok(row)
-    };
-    cx.view.layouts.versions.iter().map(|layout| quorum(layout)).collect()
+        rows.push(row);
+    }
+    Ok(rows)
 }

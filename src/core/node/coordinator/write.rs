@@ -89,7 +89,7 @@ impl Write {
         command: Command,
         quorums: Vec<TallyRow>,
         forwarding: Forwarding,
-    ) -> Option<Write> {
+    ) -> Option<Box<Write>> {
         let is_ordered = command.is_ordered();
         let Command { key, operation, options } = command;
         let dependency = Dependency::of(&operation, &options);
@@ -111,7 +111,7 @@ impl Write {
             Copies::new(cx, id, partition, WriteTally::new(quorums, options.sloppiness.of(options.w)), &options);
         let phase =
             Phase::ReadingContexts(ContextRead::new(cx, store, (id, partition), (&options, dependency), forwarding));
-        Some(Write {
+        Some(Box::new(Write {
             id,
             origin: Some(origin),
             key,
@@ -127,7 +127,7 @@ impl Write {
             copies,
             phase,
             sum: None,
-        })
+        }))
     }
 
     pub(super) fn id(&self) -> WriteId {
