@@ -360,9 +360,9 @@ impl Loads {
 /// Returns a key's outline from the version cache if the reader needs no values, or already has them.
 fn cached_outline(replica: &Replica, key: &Key, tag: ReadTag) -> Option<Outline> {
     let version = match tag {
-        ReadTag::Peer(PeerRead { want: Want::Outline, .. }) => replica.cached_version(key)?,
+        ReadTag::Peer(PeerRead { want: Want::Outline, .. }) => replica.cached_version(key, key.hash64())?,
         ReadTag::Peer(PeerRead { known: Some(known), .. }) => replica
-            .cached_version(key)
+            .cached_version(key, key.hash64())
             .filter(|version| known.live_hash == live_hash([version.meta.dot].into_iter()))?,
         _ => return None,
     };

@@ -49,12 +49,20 @@ impl PendingKeys {
         }
     }
 
-    /// Records that the key's oldest append is durable and has become the index entry `previous`.
-    pub(super) fn commit(&mut self, key: &Key, previous: PreviousEntry) {
-        let Some(pending) = self.get_mut(key) else { return };
-        pending.previous = previous;
+    /// Records that the key's oldest append is durable. `apply` replaces the key's index entry and returns the new one.
+    pub(super) fn commit(&mut self, key: &Key, apply: impl FnOnce(&PreviousEntry) -> PreviousEntry) {
+        let Some(pending) = self.get_mut(key) else {
+            apply(&PreviousEntry::default());
+            return;
+        };
+        pending.previous = apply(&pending.previous);
         pending.appended -= 1;
-        if pending.appended == 0 && self.first.take_if(|(own, _)| own == key).is_none() {
+        if pending.appended > 0 {
+            return;
+        }
+        if self.first.as_ref().is_some_and(|(_, first)| first.appended == 0) {
+            self.first = None;
+        } else {
             self.others.remove(key);
             if self.others.is_empty() {
                 // Free the memory, which an emptied map would keep.
@@ -97,7 +105,7 @@ mod tests {
                     let (count, _, previous) = model.get(&key).copied().unwrap_or((0, 0, step));
                     model.insert(key, (count + 1, step, previous));
                 } else {
-                    pending.commit(&key, previous);
+                    pending.commit(&key, |_| previous);
                     model.entry(key).and_modify(|(count, _, previous)| (*count, *previous) = (*count - 1, step));
                     model.retain(|_, (count, ..)| *count > 0);
                 }

@@ -175,9 +175,8 @@ impl Replica {
         !self.table.index.candidates(key.hash64()).eq(candidates.iter().copied())
     }
 
-    /// Returns the only live version of a key's durable record, if it is cached.
-    pub(super) fn cached_version(&self, key: &Key) -> Option<&CachedVersion> {
-        let hash = key.hash64();
+    /// Returns the only live version of a key's durable record, if it is cached. `hash` is the key's hash.
+    pub(super) fn cached_version(&self, key: &Key, hash: u64) -> Option<&CachedVersion> {
         self.versions.get(key, hash).filter(|version| self.table.index.holds(hash, version.location))
     }
 
@@ -187,10 +186,17 @@ impl Replica {
         if let Some(object) = self.pending_object(key) {
             return Some(Base { object: object.clone(), ..Base::default() });
         }
-        if self.dropping || self.table.index.candidates(key.hash64()).next().is_none() {
+        if self.dropping {
             return Some(Base::default());
         }
-        let cached = self.cached_version(key).filter(|cached| supersedes(cached.meta.dot))?;
+        let hash = key.hash64();
+        let Some(cached) = self.cached_version(key, hash) else {
+            let is_absent = self.table.index.candidates(hash).next().is_none();
+            return is_absent.then(Base::default);
+        };
+        if !supersedes(cached.meta.dot) {
+            return None;
+        }
         let entry_hash = entry_hash(key, &[Version { dot: cached.meta.dot, content: () }]);
         Some(Base {
             object: self.residual_of(key),
@@ -315,9 +321,7 @@ impl Replica {
         self.appends = self.appends.saturating_sub(1);
         match &record.body {
             Body::Object { key, object, .. } => {
-                let previous = self.pending_keys.get(key).map(|pending| pending.previous.clone()).unwrap_or_default();
-                let entry = self.table.apply(record, location, &previous);
-                self.pending_keys.commit(key, entry);
+                self.pending_keys.commit(key, |previous| self.table.apply(record, location, previous));
                 self.readable.update_fingerprint(&self.table);
                 if let [version] = object.versions.as_slice() {
                     let meta = VersionMeta::of(version);

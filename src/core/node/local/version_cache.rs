@@ -89,20 +89,26 @@ impl VersionCache {
 
     /// Loads the first entry that matches `hash` into the CPU cache.
     pub(super) fn prefetch_key(&self, hash: u64) {
-        let entry = self.matching(hash).next().and_then(|at| self.entries.get(at));
+        let entry = self.position(hash, |_| true).and_then(|at| self.entries.get(at));
         black_box(entry.map(|entry| (entry.location, entry.meta.written_at)));
     }
 
     fn find(&self, key: &Key, hash: u64) -> Option<usize> {
-        self.matching(hash).find(|at| self.entries.get(*at).is_some_and(|entry| entry.key == *key))
+        self.position(hash, |at| self.entries.get(at).is_some_and(|entry| entry.key == *key))
     }
 
-    /// Iterates over the positions whose tag matches `hash`.
-    fn matching(&self, hash: u64) -> impl Iterator<Item = usize> {
+    /// Returns the first position whose tag matches `hash` and that `is_wanted` accepts.
+    fn position(&self, hash: u64, is_wanted: impl Fn(usize) -> bool) -> Option<usize> {
         let tag = hash as u16;
-        let lines = self.tags.chunks(TAGS_PER_LINE).zip((0..).step_by(TAGS_PER_LINE));
-        let lines = lines.filter(move |(line, _)| line.contains(&tag));
-        lines.flat_map(move |(line, first)| (first..).zip(line).filter(move |(_, own)| **own == tag).map(|(at, _)| at))
+        // A whole line is compared at once.
+        let skipped = self.tags.as_chunks::<TAGS_PER_LINE>().0.iter().take_while(|line| !line.contains(&tag)).count();
+        let start = skipped * TAGS_PER_LINE;
+        for (at, own) in (start..).zip(self.tags.get(start..)?) {
+            if *own == tag && is_wanted(at) {
+                return Some(at);
+            }
+        }
+        None
     }
 }
 
