@@ -136,6 +136,23 @@ impl Index {
         self.spread(displacement);
     }
 
+    /// Removes the entry for `old` if it exists, and adds one for `new`, which must not already be in the index.
+    pub(super) fn replace(&mut self, hash: u64, old: RecordLocation, new: RecordLocation) {
+        // Removing the only entry resets the prefix, and the entries of a group must stay sorted by location.
+        if self.len > 1
+            && let Some(at) = self.find(hash, old)
+            && self.is_alone_in_group(at)
+            && let Some(slot) = self.slots.get_mut(at)
+        {
+            self.bytes -= u64::from(slot.location().length);
+            *slot = Slot::new(slot.kept(), new);
+            self.bytes += u64::from(slot.location().length);
+        } else {
+            self.remove(hash, old);
+            self.insert(hash, new);
+        }
+    }
+
     /// Removes an entry if it exists.
     pub fn remove(&mut self, hash: u64, location: RecordLocation) {
         let Some(at) = self.find(hash, location) else { return };
@@ -164,6 +181,11 @@ impl Index {
 
     fn slots_from(&self, start: usize) -> impl Iterator<Item = Slot> + '_ {
         self.slots.get(start..).unwrap_or_default().iter().copied()
+    }
+
+    fn is_alone_in_group(&self, at: usize) -> bool {
+        let kept = |at: usize| self.slots.get(at).map(|slot| slot.kept());
+        at.checked_sub(1).and_then(kept) != kept(at) && kept(at + 1) != kept(at)
     }
 
     fn find(&self, hash: u64, location: RecordLocation) -> Option<usize> {
@@ -530,6 +552,21 @@ mod tests {
                 is_well_formed(&index);
             }
             agrees(&index, &model, &probes);
+        }
+
+        #[test]
+        fn replacing_an_entry_equals_removing_and_inserting(hashes in proptest::collection::vec(hash(), 1..60)) {
+            let mut index = Index::default();
+            hashes.iter().zip(0..).for_each(|(hash, number)| index.insert(*hash, location(number)));
+            let mut expected = index.clone();
+            for (hash, number) in hashes.into_iter().zip(0..) {
+                let new = RecordLocation { length: 100, ..location(1000 - number) };
+                index.replace(hash, location(number), new);
+                expected.remove(hash, location(number));
+                expected.insert(hash, new);
+                is_well_formed(&index);
+                prop_assert_eq!(&index, &expected);
+            }
         }
 
         /// Pages through the index as a full sync does, inserting keys between pages.

@@ -262,18 +262,21 @@ impl PartitionTable {
         before: &PreviousEntry,
     ) -> PreviousEntry {
         let hash = key.hash64();
-        if let Some(old) = before.location {
-            self.index.remove(hash, old);
-        }
         self.remove_residual(key);
         let entry_hash = entry_hash(key, &object.versions);
         self.hash ^= before.entry_hash ^ entry_hash;
         let missing = object.residual.last_missing_in(&self.clock);
         if object.versions.is_empty() && missing.is_none() {
+            if let Some(old) = before.location {
+                self.index.remove(hash, old);
+            }
             self.internal.remove(&hash);
             return PreviousEntry::default();
         }
-        self.index.insert(hash, location);
+        match before.location {
+            Some(old) => self.index.replace(hash, old, location),
+            None => self.index.insert(hash, location),
+        }
         self.add_if_internal(key);
         if let Some(missing) = missing {
             let remains = if object.versions.is_empty() { Remains::Nothing } else { Remains::LiveVersions };
