@@ -56,8 +56,9 @@ impl RecentDots {
 
     /// Evicts the oldest dots until at most `limit` remain.
     pub(super) fn truncate(&mut self, limit: usize) {
-        let excess = self.dots.len().saturating_sub(limit);
-        self.dots.drain(..excess);
+        while self.dots.len() > limit {
+            self.dots.pop_front();
+        }
     }
 }
 

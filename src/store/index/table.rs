@@ -222,8 +222,14 @@ impl PartitionTable {
 
     /// Adds `dots` to the recent dots, evicting the oldest.
     pub fn remember(&mut self, key: &Key, dots: &DotSet) {
-        for dot in dots.dots().take(MAX_REMEMBERED_DOTS) {
-            self.recent.push(dot, key);
+        let mut remaining = MAX_REMEMBERED_DOTS;
+        for (actor, counters) in dots.iter() {
+            for (first, last) in counters.ranges() {
+                for counter in (first..=last).take(remaining) {
+                    self.recent.push(Dot { actor, counter }, key);
+                    remaining -= 1;
+                }
+            }
         }
     }
 
