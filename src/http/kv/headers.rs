@@ -2,6 +2,7 @@
 
 use super::query;
 use crate::protocol::problem::Problem;
+use crate::protocol::request_headers::RareHeaders;
 use dunlin_api::Code;
 use dunlin_api::header::{CONTEXT, META_PREFIX, STORED, TRANSACTION, TTL};
 use dunlin_core::replication::TransactionId;
@@ -18,6 +19,9 @@ use std::time::UNIX_EPOCH;
 
 /// Parses `Dunlin-Context`, `If-Match` and `If-None-Match`. The service verifies the tokens.
 pub(crate) fn preconditions(headers: &HeaderMap) -> Result<Preconditions, Problem> {
+    if !headers.has(CONTEXT) && !headers.has(IF_MATCH) && !headers.has(IF_NONE_MATCH) {
+        return Ok(Preconditions::default());
+    }
     let mut contexts = headers.get_all(CONTEXT).iter();
     let context = contexts.next().map(|value| text(value).into_owned());
     if contexts.next().is_some() {
@@ -32,7 +36,7 @@ pub(crate) fn preconditions(headers: &HeaderMap) -> Result<Preconditions, Proble
 
 /// Parses `If-Modified-Since`. It has no effect if it is not a date, or beside `If-None-Match` (RFC 9110, section 13.1.3).
 pub(super) fn if_modified_since(headers: &HeaderMap) -> Option<WallTime> {
-    let date = httpdate::parse_http_date(&text(headers.get(IF_MODIFIED_SINCE)?)).ok()?;
+    let date = httpdate::parse_http_date(&text(headers.first(IF_MODIFIED_SINCE)?)).ok()?;
     if headers.contains_key(IF_NONE_MATCH) {
         return None;
     }
@@ -61,7 +65,7 @@ pub(super) fn entity_tags(name: &str, list: &str) -> Result<EntityTags, Problem>
 /// Parses the headers that describe a new value. `query_ttl` is the `ttl` parameter, which excludes `Dunlin-TTL`.
 pub(super) fn attributes(headers: &HeaderMap, query_ttl: Option<Ttl>) -> Result<ValueAttributes, Problem> {
     let ttl = ttl(headers, query_ttl)?;
-    let content_type = headers.get(CONTENT_TYPE).map(text);
+    let content_type = headers.first(CONTENT_TYPE).map(text);
     let metadata = collect(headers, |name| name.as_str().strip_prefix(META_PREFIX));
     let stored = collect(headers, |name| STORED.contains(name).then_some(name.as_str()));
     let attributes = ValueAttributes::new(content_type.as_deref(), metadata, ttl)
@@ -71,6 +75,9 @@ pub(super) fn attributes(headers: &HeaderMap, query_ttl: Option<Ttl>) -> Result<
 
 /// Returns the time to live from the `ttl` parameter or from `Dunlin-TTL`.
 pub(super) fn ttl(headers: &HeaderMap, query_ttl: Option<Ttl>) -> Result<Option<Ttl>, Problem> {
+    if !headers.has(TTL) {
+        return Ok(query_ttl);
+    }
     let mut ttl = query_ttl;
     for value in headers.get_all(TTL) {
         if ttl.is_some() {
@@ -94,12 +101,11 @@ pub(super) fn patch_format(content_type: &str) -> Result<PatchFormat, Problem> {
 /// Adds the transaction that `Dunlin-Transaction` names to `options`. An invalid id is an error, because the request
 /// would otherwise take effect at once.
 pub(super) fn in_transaction(options: RequestOptions, headers: &HeaderMap) -> Result<RequestOptions, Problem> {
-    let mut ids = headers.get_all(TRANSACTION).iter();
-    match (ids.next(), ids.next()) {
-        (None, _) => Ok(options),
-        (Some(id), None) => Ok(RequestOptions { transaction: Some(text(id).parse::<TransactionId>()?), ..options }),
-        (Some(_), Some(_)) => Err(Problem::invalid_parameter("Dunlin-Transaction", "is repeated", &["once"])),
+    let Some(id) = headers.first(TRANSACTION) else { return Ok(options) };
+    if headers.get_all(TRANSACTION).iter().count() > 1 {
+        return Err(Problem::invalid_parameter("Dunlin-Transaction", "is repeated", &["once"]));
     }
+    Ok(RequestOptions { transaction: Some(text(id).parse::<TransactionId>()?), ..options })
 }
 
 /// Converts an attribute error, given the names that the request uses for the content type and the metadata.

@@ -25,7 +25,9 @@ impl KeyQuery {
     /// Parses a query string. Unknown, repeated and malformed parameters are errors.
     pub(crate) fn parse(endpoint: &Endpoint, query: Option<&str>) -> Result<KeyQuery, Problem> {
         let mut parsed = KeyQuery::default();
-        endpoint.visit_query(query, |name, bytes| parsed.set(name, bytes))?;
+        if query.is_some() {
+            endpoint.visit_query(query, |name, bytes| parsed.set(name, bytes))?;
+        }
         Ok(parsed)
     }
 

@@ -7,6 +7,7 @@ use super::{explain, headers, read};
 use crate::protocol::accept::{self, Accept};
 use crate::protocol::endpoint::Endpoint;
 use crate::protocol::problem::Problem;
+use crate::protocol::request_headers::RareHeaders;
 use crate::protocol::response::{self, Response};
 use crate::protocol::{caching, digest, path};
 use crate::routing::ApiRequest;
@@ -90,7 +91,7 @@ async fn get_value(state: &HttpState, caller: &Caller, head: &Parts, key: Key) -
     let options = headers::in_transaction(options, &head.headers)?;
     let mut request = GetRequest { key, options, preconditions, selection };
     // Caches send both validators (RFC 9111, section 4.3.1). Their tags can predate a rotation or a restore.
-    if request.preconditions.if_none_match.is_some() && head.headers.contains_key(IF_MODIFIED_SINCE) {
+    if request.preconditions.if_none_match.is_some() && head.headers.has(IF_MODIFIED_SINCE) {
         state.service.drop_invalid_tags(&mut request);
     }
     let reply = match wait {
@@ -141,7 +142,7 @@ async fn read_response(state: &HttpState, head: &Parts, read: &ReadResponse<'_>,
     }
     let streamed = match &rendered.payload {
         Payload::Value(content)
-            if content.is_chunked() || head.headers.contains_key(RANGE) || digest::is_wanted(&head.headers) =>
+            if content.is_chunked() || head.headers.has(RANGE) || digest::is_wanted(&head.headers) =>
         {
             content.clone()
         }

@@ -6,7 +6,7 @@ use crate::connections;
 use crate::peer::Peer;
 use crate::protocol::endpoint::{ACCESS_TOKEN, Endpoint, Scope, query_values};
 use crate::protocol::problem::Problem;
-use crate::protocol::request_headers;
+use crate::protocol::request_headers::{self, RareHeaders};
 use crate::protocol::response::{self, Response};
 use crate::state::HttpState;
 use base64::Engine;
@@ -58,8 +58,8 @@ async fn decide(state: &HttpState, endpoint: &Endpoint, head: &Parts, peer: &Pee
 
 /// Rejects a request that names another cluster. This node may have taken over the address of one of its nodes.
 pub(crate) fn check_cluster(state: &HttpState, head: &Parts) -> Result<(), Problem> {
-    if head.headers.get_all(CLUSTER).iter().all(|named| named.as_bytes().eq_ignore_ascii_case(state.cluster.as_bytes()))
-    {
+    let is_own = |named: &HeaderValue| named.as_bytes().eq_ignore_ascii_case(state.cluster.as_bytes());
+    if !head.headers.has(CLUSTER) || head.headers.get_all(CLUSTER).iter().all(is_own) {
         return Ok(());
     }
     let detail = format!(
@@ -80,7 +80,7 @@ pub(crate) fn check_site(state: &HttpState, head: &Parts) -> Result<(), Problem>
 /// Rejects a state-changing request that a browser sends on behalf of another site (cross-site request forgery). Such a
 /// request needs no CORS preflight and may carry the user's credentials. Clients other than browsers send no `Origin`.
 fn check_origin(head: &Parts) -> Result<(), Problem> {
-    let Some(origin) = head.headers.get(ORIGIN) else { return Ok(()) };
+    let Some(origin) = head.headers.first(ORIGIN) else { return Ok(()) };
     let site = origin.to_str().ok().and_then(|origin| origin.split_once("://")).map(|(_, site)| site.as_bytes());
     let is_allowed = head.extensions.get::<cors::Allowed>().is_some();
     if is_allowed || head.method.is_safe() || site == head.headers.get(HOST).map(HeaderValue::as_bytes) {
@@ -95,20 +95,21 @@ fn check_origin(head: &Parts) -> Result<(), Problem> {
 pub(crate) fn set_headers(head: &Parts, response: &mut Response) {
     // A `Basic` challenge makes a browser show its own login dialog, which a page that has tokens or a form does not want.
     if response.status() == StatusCode::UNAUTHORIZED
-        && (head.headers.contains_key("x-requested-with") || !matches!(scoped_token(head), Ok(None)))
+        && (head.headers.contains_key("x-requested-with")
+            || !matches!(scoped_token(head, authorization(head)), Ok(None)))
     {
         response::set(response, WWW_AUTHENTICATE, "Bearer realm=\"dunlin\"");
     }
-    if query_values(head, ACCESS_TOKEN).next().is_some() {
+    if head.uri.query().is_some() && query_values(head, ACCESS_TOKEN).next().is_some() {
         // A cache would keep the token as part of the URL, and could serve the response after the token has ended.
         response::set(response, CACHE_CONTROL, "private, no-store, no-transform");
         response::set(response, REFERRER_POLICY, "no-referrer");
     }
 }
 
-/// Returns the scoped token in the query or in `Authorization`. Fails if the query has any other kind of credential.
-fn scoped_token(head: &Parts) -> Result<Option<&str>, Problem> {
-    let header = head.headers.get(AUTHORIZATION).map(scheme_and_value);
+/// Returns the scoped token in the query or in the [`authorization`] `header`. Fails if the query has any other kind of
+/// credential.
+fn scoped_token<'a>(head: &'a Parts, header: Option<(&str, &'a str)>) -> Result<Option<&'a str>, Problem> {
     let mut in_query = query_values(head, ACCESS_TOKEN);
     let Some(token) = in_query.next() else {
         return Ok(match header {
@@ -132,17 +133,17 @@ fn scoped_token(head: &Parts) -> Result<Option<&str>, Problem> {
 }
 
 async fn authenticate(state: &HttpState, head: &Parts, peer: &Peer) -> Result<Caller, Problem> {
-    if let Some(token) = scoped_token(head)? {
+    let header = authorization(head);
+    if let Some(token) = scoped_token(head, header)? {
         return Ok(state.service.authenticate_scoped_token(token)?);
     }
     let authenticator = state.service.authenticator();
     if authenticator.is_open() {
-        let header = head.headers.get(AUTHORIZATION).map(scheme_and_value);
         let restore = header.and_then(|(_, token)| authenticator.authenticate_restore(token));
         return Ok(restore.unwrap_or(Caller::Unrestricted));
     }
     let decoded;
-    let credentials = match head.headers.get(AUTHORIZATION).map(scheme_and_value) {
+    let credentials = match header {
         None => Credentials { certificate: peer.certificate.as_ref(), ..Credentials::default() },
         Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => {
             Credentials { bearer: Some(token), ..Credentials::default() }
@@ -167,10 +168,11 @@ async fn authenticate(state: &HttpState, head: &Parts, peer: &Peer) -> Result<Ca
     Ok(caller)
 }
 
-fn scheme_and_value(header: &HeaderValue) -> (&str, &str) {
-    let text = header.to_str().unwrap_or_default();
+/// Returns the scheme and the value of `Authorization`.
+fn authorization(head: &Parts) -> Option<(&str, &str)> {
+    let text = head.headers.first(AUTHORIZATION)?.to_str().unwrap_or_default();
     let (scheme, value) = text.split_once(' ').unwrap_or((text, ""));
-    (scheme, value.trim())
+    Some((scheme, value.trim()))
 }
 
 fn name_and_password(decoded: &[u8]) -> Option<(&str, &[u8])> {

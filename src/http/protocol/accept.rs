@@ -1,6 +1,7 @@
 //! Content negotiation with the `Accept` and `Accept-Encoding` headers (RFC 9110, section 12.5).
 
 use super::problem::Problem;
+use super::request_headers::RareHeaders;
 use dunlin_api::{Code, SIBLINGS_JSON};
 use hyper::HeaderMap;
 use hyper::header::{ACCEPT, ACCEPT_ENCODING};
@@ -31,12 +32,11 @@ pub struct Accept {
 impl Accept {
     /// Parses the header. If it is absent or has no valid range, every type is acceptable.
     pub fn parse(headers: &HeaderMap) -> Accept {
-        let lines = headers.get_all(ACCEPT);
         // Fast path: curl and most libraries send `*/*`, which is equivalent to no header.
-        if lines.iter().all(|line| line == "*/*") {
+        if !headers.has(ACCEPT) || headers.get_all(ACCEPT).iter().all(|line| line == "*/*") {
             return Accept::default();
         }
-        let values = lines.iter().filter_map(|value| value.to_str().ok());
+        let values = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
         Accept { ranges: values.flat_map(|value| value.split(',')).filter_map(range).collect() }
     }
 
@@ -94,7 +94,10 @@ pub(crate) fn check_types(headers: &HeaderMap, types: &[String]) -> Result<(), P
 /// A coding that is merely not listed passes (RFC 9110, section 12.4.1). A value has only one representation, and many
 /// libraries send `identity` by default because they leave decoding to the application.
 pub(crate) fn check_encoding(headers: &HeaderMap, content_encoding: Option<&str>) -> Result<(), Problem> {
-    if !headers.contains_key(ACCEPT_ENCODING) {
+    // Most libraries send a list without quality values, which excludes nothing.
+    if !headers.has(ACCEPT_ENCODING)
+        || !headers.get_all(ACCEPT_ENCODING).iter().any(|line| line.as_bytes().contains(&b'='))
+    {
         return Ok(());
     }
     let quality_of = |coding: &str| {

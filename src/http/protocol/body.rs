@@ -3,6 +3,7 @@
 use super::body_budget::{BodyBudget, PartialBodyGuard};
 use super::digest::Verifier;
 use super::problem::Problem;
+use super::request_headers::RareHeaders;
 use crate::connections::{Stage, current_caller, current_is_shed, in_stage};
 use bytes::{Bytes, BytesMut};
 use dunlin_api::Code;
@@ -183,7 +184,7 @@ impl<'a> Pieces<'a> {
 }
 
 fn check_length(headers: &HeaderMap, body: &Incoming, limits: BodyLimits<'_>) -> Result<(), Problem> {
-    if !headers.contains_key(CONTENT_LENGTH) && !headers.contains_key(TRANSFER_ENCODING) {
+    if !headers.has(CONTENT_LENGTH) && !headers.has(TRANSFER_ENCODING) {
         let detail = "send Content-Length (0 for an empty value) or Transfer-Encoding: chunked";
         return Err(Problem::new(Code::LengthRequired, detail));
     }
@@ -254,7 +255,7 @@ async fn collect_rest<'a>(
 /// Discards the unread part of a body, so that the response reaches the client. Does nothing for a request with
 /// `Expect`, because that client waits for `100 Continue` before it sends the body.
 pub(crate) async fn drain(headers: &HeaderMap, body: &mut Incoming) {
-    if body.is_end_stream() || headers.contains_key(EXPECT) {
+    if body.is_end_stream() || headers.has(EXPECT) {
         return;
     }
     let _stage = in_stage(Stage::DiscardingBody);

@@ -3,7 +3,7 @@
 //! A request cannot have partial content, so all four cover the same bytes: the body without its transfer coding.
 
 use super::problem::Problem;
-use super::request_headers::{check_trailer, refusal};
+use super::request_headers::{RareHeaders, check_trailer, refusal};
 use super::response::{self, Response};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
@@ -149,7 +149,7 @@ impl Verifier {
 
 /// Returns whether a request asks for a digest of the response.
 pub(crate) fn is_wanted(request: &HeaderMap) -> bool {
-    request.contains_key(WANT_CONTENT_DIGEST) || request.contains_key(WANT_REPR_DIGEST)
+    request.has(WANT_CONTENT_DIGEST) || request.has(WANT_REPR_DIGEST)
 }
 
 /// Adds the digests that `request` asks for to a response whose body is `content`, a part of `representation`.

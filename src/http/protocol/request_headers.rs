@@ -6,8 +6,30 @@ use super::endpoint::Endpoint;
 use super::problem::Problem;
 use dunlin_api::Code;
 use dunlin_api::header::NO_CACHING;
-use hyper::header::{HeaderName, HeaderValue, IF_MATCH};
+use hyper::header::{HeaderMap, HeaderName, HeaderValue, IF_MATCH};
 use hyper::http::request::Parts;
+
+/// Lookups of headers that most requests lack. A request has few headers, so comparing a name with each of them is
+/// several times cheaper than hashing it.
+pub(crate) trait RareHeaders {
+    /// Like [`HeaderMap::contains_key`].
+    fn has(&self, name: HeaderName) -> bool;
+
+    /// Like [`HeaderMap::get`].
+    fn first(&self, name: HeaderName) -> Option<&HeaderValue>;
+}
+
+impl RareHeaders for HeaderMap {
+    #[inline]
+    fn has(&self, name: HeaderName) -> bool {
+        self.keys().any(|present| *present == name)
+    }
+
+    #[inline]
+    fn first(&self, name: HeaderName) -> Option<&HeaderValue> {
+        self.get(self.keys().find(|present| **present == name)?)
+    }
+}
 
 /// The treatment of a header that the endpoint does not declare.
 enum Rule {

@@ -7,6 +7,7 @@ use crate::middleware::{access, cors};
 use crate::peer::Peer;
 use crate::protocol::body;
 use crate::protocol::endpoint::Endpoint;
+use crate::protocol::request_headers::RareHeaders;
 use crate::protocol::response::{self, Response};
 use crate::routing::{Api, Route, SharedBody};
 use crate::state::HttpState;
@@ -66,7 +67,7 @@ async fn respond(api: &Api, state: &Arc<HttpState>, request: Request<Incoming>, 
     response::set(&mut response, NODE, state.name.as_str());
     // A chunked request may also have had a Content-Length, which hyper drops but a proxy may have used. Closing the
     // connection prevents request smuggling (RFC 9112, section 6.1).
-    if head.headers.contains_key(TRANSFER_ENCODING) || state.is_draining() {
+    if head.headers.has(TRANSFER_ENCODING) || state.is_draining() {
         response::set(&mut response, CONNECTION, "close");
     }
     access::set_headers(&head, &mut response);
