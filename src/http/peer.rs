@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use dunlin_host::tls::client_certificate::ClientCertificate;
 use dunlin_runtime::auth::LoginOrigin;
 
-/// The properties of a connection that are known before its first request.
+/// The properties of a connection that all its requests share.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Peer {
     pub(super) address: Option<SocketAddr>,
@@ -15,6 +15,8 @@ pub(super) struct Peer {
     pub(super) certificate: Option<ClientCertificate>,
     /// Set by the request that records the certificate, so that a connection makes only one attempt.
     pub(super) certificate_used: OnceLock<()>,
+    /// The first `Host` header that named an IP address or a configured host. Later requests usually repeat it.
+    pub(super) allowed_host: OnceLock<String>,
     pub(super) origin: Arc<LoginOrigin>,
     pub(super) connected_while_closing: bool,
 }

@@ -37,7 +37,7 @@ pub(crate) async fn check(
 }
 
 async fn decide(state: &HttpState, endpoint: &Endpoint, head: &Parts, peer: &Peer) -> (Caller, Result<(), Problem>) {
-    let allowed = check_site(state, head);
+    let allowed = check_site(state, head, peer);
     if allowed.is_err() || endpoint.role == Role::Public {
         return (Caller::Unauthenticated, allowed);
     }
@@ -73,8 +73,8 @@ pub(crate) fn check_cluster(state: &HttpState, head: &Parts) -> Result<(), Probl
 }
 
 /// Rejects a request that a web page of another site may have caused.
-pub(crate) fn check_site(state: &HttpState, head: &Parts) -> Result<(), Problem> {
-    check_host(state, head).and_then(|()| check_origin(head))
+pub(crate) fn check_site(state: &HttpState, head: &Parts, peer: &Peer) -> Result<(), Problem> {
+    check_host(state, head, peer).and_then(|()| check_origin(head))
 }
 
 /// Rejects a state-changing request that a browser sends on behalf of another site (cross-site request forgery). Such a

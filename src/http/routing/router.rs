@@ -116,14 +116,14 @@ impl Api {
         let Ok(mut response) = self.router.clone().call(request).await;
         match response.extensions_mut().remove::<Endpoint>() {
             Some(endpoint) => (response, Some(endpoint)),
-            None => (self.no_route(state, head), None),
+            None => (self.no_route(state, peer, head), None),
         }
     }
 
     /// Answers a CORS preflight request. Otherwise returns 405 if the path has routes for other methods, or else 404.
-    pub(crate) fn no_route(&self, state: &HttpState, head: &Parts) -> Response {
+    pub(crate) fn no_route(&self, state: &HttpState, peer: &Peer, head: &Parts) -> Response {
         connections::set_caller(&Caller::Unauthenticated);
-        if let Err(problem) = access::check_site(state, head) {
+        if let Err(problem) = access::check_site(state, head, peer) {
             return problem.into_response();
         }
         if let Some(response) = cors::preflight(head) {

@@ -84,6 +84,7 @@ pub(super) async fn serve_socket(
         address,
         certificate: None,
         certificate_used: OnceLock::new(),
+        allowed_host: OnceLock::new(),
         origin,
         connected_while_closing: state.is_closing(),
     };

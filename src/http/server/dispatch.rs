@@ -96,7 +96,7 @@ async fn dispatch_key(
             };
             (result.into_response(), Some(endpoint))
         }
-        None => (api.no_route(state, head), None),
+        None => (api.no_route(state, peer, head), None),
     };
     drain(head, &mut body, response.status()).await;
     (response, endpoint)

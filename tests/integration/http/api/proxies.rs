@@ -70,3 +70,14 @@ fn only_localhost_ip_addresses_and_own_names_are_accepted() {
         assert!(api.raw("GET /kv/k HTTP/1.0\r\n\r\n").await.contains(" 404 "), "a request without Host is accepted");
     });
 }
+
+#[test]
+fn allowed_host_does_not_admit_a_foreign_one_on_the_same_connection() {
+    with_api(async |api| {
+        let allowed = "GET /kv/k HTTP/1.1\r\nHost: localhost\r\n\r\n";
+        let foreign = "GET /kv/k HTTP/1.1\r\nHost: evil.example\r\nConnection: close\r\n\r\n";
+        let responses = api.raw([allowed, allowed, foreign].concat()).await;
+        let statuses: Vec<&str> = responses.split("HTTP/1.1 ").skip(1).map(|response| &response[..3]).collect();
+        assert_eq!(statuses, ["404", "404", "403"]);
+    });
+}
