@@ -125,7 +125,11 @@ impl KeyResponse {
 impl ResponseToken {
     fn etag(&self) -> String {
         let (ResponseToken::Context(token) | ResponseToken::EtagOnly(token)) = self;
-        ["\"", token, "\""].concat()
+        let mut etag = String::with_capacity(token.len() + 2);
+        etag.push('"');
+        etag.push_str(token);
+        etag.push('"');
+        etag
     }
 }
 

@@ -5,15 +5,16 @@ pub use axum::response::Response;
 use dunlin_runtime::service::DEFAULT_CONTENT_TYPE;
 use hyper::StatusCode;
 use hyper::header::{
-    CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderName, HeaderValue, VARY, X_CONTENT_TYPE_OPTIONS,
+    CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, VARY,
+    X_CONTENT_TYPE_OPTIONS,
 };
 use serde::Serialize;
 
 /// The `Retry-After` value in seconds. One second is the shortest delay that the header can express.
 pub const RETRY_AFTER_SECONDS: HeaderValue = HeaderValue::from_static("1");
 
-/// The number of headers in a typical GET response. Reserving them avoids growing the map.
-const TYPICAL_HEADERS: usize = 10;
+/// Room for the headers of a GET of a strong key with a TTL. It avoids growing the map, and most hash collisions.
+const TYPICAL_HEADERS: usize = 16;
 
 /// Returns a response without a body.
 pub fn empty(status: StatusCode) -> Response {
@@ -66,7 +67,11 @@ pub(crate) fn allow_media(response: &mut Response, content_type: &str) {
 }
 
 fn is_media(content_type: &str) -> bool {
-    let starts_with = |start: &&str| content_type.get(..start.len()).is_some_and(|own| own.eq_ignore_ascii_case(start));
+    // Compared from the end, because most other types also start with `application/`.
+    let starts_with = |start: &&str| {
+        let pairs = content_type.bytes().zip(start.bytes());
+        pairs.len() == start.len() && pairs.rev().all(|(own, expected)| own.to_ascii_lowercase() == expected)
+    };
     if !["audio/", "video/", "application/ogg"].iter().any(starts_with) {
         return false;
     }
@@ -85,6 +90,6 @@ pub fn set_revalidate(response: &mut Response) {
 fn new(status: StatusCode, body: Body) -> Response {
     let mut response = Response::new(body);
     *response.status_mut() = status;
-    response.headers_mut().reserve(TYPICAL_HEADERS);
+    *response.headers_mut() = HeaderMap::with_capacity(TYPICAL_HEADERS);
     response
 }

@@ -16,7 +16,7 @@ use axum::response::IntoResponse;
 use dunlin_api::Role;
 use dunlin_api::header::{CLUSTER, NODE};
 use hyper::body::{Body, Incoming};
-use hyper::header::{CONNECTION, TRANSFER_ENCODING};
+use hyper::header::{CONNECTION, HeaderName, HeaderValue, TRANSFER_ENCODING};
 use hyper::http::request::Parts;
 use hyper::{Request, StatusCode};
 use std::sync::Arc;
@@ -35,16 +35,37 @@ pub fn routes() -> Vec<Route> {
     groups.into_iter().flatten().collect()
 }
 
-/// Handles one request. Errors are returned as responses.
-pub(super) async fn handle(api: &Api, state: &Arc<HttpState>, request: Request<Incoming>, peer: &Peer) -> Response {
-    #[cfg(feature = "otlp")]
-    return traces::traced(state.name.as_str(), request, async |request| respond(api, state, request, peer).await)
-        .await;
-    #[cfg(not(feature = "otlp"))]
-    respond(api, state, request, peer).await
+/// Returns the headers that identify the node. Each connection has its own copy, so that threads do not contend for the
+/// reference counts of the values.
+pub(super) fn identity(state: &HttpState) -> Vec<(HeaderName, HeaderValue)> {
+    let headers = [(CLUSTER, &state.cluster), (NODE, &state.name)];
+    headers.into_iter().filter_map(|(name, text)| Some((name, HeaderValue::from_str(text).ok()?))).collect()
 }
 
-async fn respond(api: &Api, state: &Arc<HttpState>, request: Request<Incoming>, peer: &Peer) -> Response {
+/// Handles one request. Errors are returned as responses.
+pub(super) async fn handle(
+    api: &Api,
+    state: &Arc<HttpState>,
+    request: Request<Incoming>,
+    peer: &Peer,
+    identity: &[(HeaderName, HeaderValue)],
+) -> Response {
+    #[cfg(feature = "otlp")]
+    return traces::traced(state.name.as_str(), request, async |request| {
+        respond(api, state, request, peer, identity).await
+    })
+    .await;
+    #[cfg(not(feature = "otlp"))]
+    respond(api, state, request, peer, identity).await
+}
+
+async fn respond(
+    api: &Api,
+    state: &Arc<HttpState>,
+    request: Request<Incoming>,
+    peer: &Peer,
+    identity: &[(HeaderName, HeaderValue)],
+) -> Response {
     let started = Instant::now();
     let (mut head, mut body) = request.into_parts();
     cors::mark_request(&state.allowed_origins, &mut head, peer);
@@ -63,8 +84,9 @@ async fn respond(api: &Api, state: &Arc<HttpState>, request: Request<Incoming>, 
     }
     audit(state, peer, &head, endpoint, &response);
     watch::keep_reconnecting(&head, &mut response);
-    response::set(&mut response, CLUSTER, state.cluster.as_str());
-    response::set(&mut response, NODE, state.name.as_str());
+    for (name, value) in identity {
+        response.headers_mut().insert(name, value.clone());
+    }
     // A chunked request may also have had a Content-Length, which hyper drops but a proxy may have used. Closing the
     // connection prevents request smuggling (RFC 9112, section 6.1).
     if head.headers.has(TRANSFER_ENCODING) || state.is_draining() {
