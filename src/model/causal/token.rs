@@ -60,17 +60,23 @@ impl TokenSecret {
         Self(bytes)
     }
 
-    fn tag(&self, key: &Key, body: &[u8]) -> [u8; TAG_BYTES] {
-        let mut hasher = blake3::Hasher::new_keyed(&self.0);
-        // Dots are valid only in their partition, so a token from before the key had a partition key must not verify.
-        let partition_key = u64::from(key.partition_key().map_or(0, PartitionKey::encode));
-        hasher.update(&(partition_key << 32 | key.as_bytes().len() as u64).to_le_bytes());
-        hasher.update(key.as_bytes());
-        hasher.update(body);
+    /// Returns the MAC of `message`, which is a [`message_prefix`] and the body of a token.
+    fn tag(&self, message: &[u8]) -> [u8; TAG_BYTES] {
         let mut tag = [0; TAG_BYTES];
-        hasher.finalize_xof().fill(&mut tag);
+        tag.copy_from_slice(&blake3::keyed_hash(&self.0, message).as_bytes()[..TAG_BYTES]);
         tag
     }
+}
+
+/// Returns the bytes that bind a MAC to `key`, with room for a typical token after them.
+fn message_prefix(key: &Key) -> Vec<u8> {
+    let name = key.as_bytes();
+    // Dots are valid only in their partition, so a token from before the key had a partition key must not verify.
+    let partition_key = u64::from(key.partition_key().map_or(0, PartitionKey::encode));
+    let mut message = Vec::with_capacity(size_of::<u64>() + name.len() + TYPICAL_BYTES);
+    message.extend_from_slice(&(partition_key << 32 | name.len() as u64).to_le_bytes());
+    message.extend_from_slice(name);
+    message
 }
 
 impl fmt::Debug for TokenSecret {
@@ -128,7 +134,9 @@ impl Token {
             wide.iter_mut().zip(tag).for_each(|(to, from)| *to = *from);
             blake3::Hash::from_bytes(wide)
         };
-        let verified = secrets.iter().any(|secret| padded(&secret.tag(key, body)) == padded(tag));
+        let mut message = message_prefix(key);
+        message.extend_from_slice(body);
+        let verified = secrets.iter().any(|secret| padded(&secret.tag(&message)) == padded(tag));
         if !verified {
             return Err(TokenError::Forged);
         }
@@ -136,24 +144,25 @@ impl Token {
     }
 
     fn encode(&self, secret: &TokenSecret, key: &Key) -> String {
-        let mut body = Vec::with_capacity(TYPICAL_BYTES);
-        body.push(FORMAT);
-        body.extend(self.live_hash.to_le_bytes());
-        put_varint(&mut body, self.context.iter().count() as u64);
+        let mut message = message_prefix(key);
+        let prefix_len = message.len();
+        message.push(FORMAT);
+        message.extend(self.live_hash.to_le_bytes());
+        put_varint(&mut message, self.context.iter().count() as u64);
         for (Actor(actor), counters) in self.context.iter() {
-            body.extend(actor.to_le_bytes());
-            put_varint(&mut body, counters.base());
-            put_varint(&mut body, counters.above().len() as u64);
+            message.extend(actor.to_le_bytes());
+            put_varint(&mut message, counters.base());
+            put_varint(&mut message, counters.above().len() as u64);
             let mut before = counters.base();
             for (start, end) in counters.above() {
-                put_varint(&mut body, start - before);
-                put_varint(&mut body, end - start);
+                put_varint(&mut message, start - before);
+                put_varint(&mut message, end - start);
                 before = *end;
             }
         }
-        let tag = secret.tag(key, &body);
-        body.extend(tag);
-        URL_SAFE_NO_PAD.encode(body)
+        let tag = secret.tag(&message);
+        message.extend(tag);
+        URL_SAFE_NO_PAD.encode(message.split_at(prefix_len).1)
     }
 }
 
@@ -251,5 +260,15 @@ mod tests {
         let token = Token::verify(&[secret], &key("a"), &text).unwrap();
         assert!(text.len() <= MAX_TOKEN_BYTES && token.context.is_subset(&context));
         assert!(shown.is_subset(&token.context) && token.context.contains(dot(7, 8)));
+    }
+
+    #[test]
+    fn mac_covers_the_key_length_the_key_and_the_body() {
+        let text = Token { context: DotSet::EMPTY, live_hash: 7 }.encode(&TokenSecret::new([1; 32]), &key("ab"));
+        let body = [FORMAT, 7, 0, 0, 0, 0, 0, 0, 0, 0];
+        let mut tag = [0; TAG_BYTES];
+        let mut hasher = blake3::Hasher::new_keyed(&[1; 32]);
+        hasher.update(&2u64.to_le_bytes()).update(b"ab").update(&body).finalize_xof().fill(&mut tag);
+        assert_eq!(text, URL_SAFE_NO_PAD.encode([body.as_slice(), tag.as_slice()].concat()));
     }
 }
