@@ -48,7 +48,10 @@ impl KeyView {
         let live_hash = state.live_hash();
         let all = state.versions.len();
         let is_partly_expired = Counter::of(&state.versions).is_some_and(|counter| counter.has_expired_part(now));
-        let mut values = Vec::from_iter(Sibling::of_counter(&state.versions, now));
+        let mut values = Vec::with_capacity(all);
+        if let Some(counter) = Sibling::of_counter(&state.versions, now) {
+            values.push(counter);
+        }
         let conflicts = namespace.conflicts.unwrap_or_default();
         // The loser of a race expires with the winner (race rule).
         let has_lost = |loser: &Version| {
@@ -84,6 +87,11 @@ impl KeyView {
         }
     }
 
+    /// Returns false if the view of `state` is the same at all times.
+    pub fn depends_on_time(state: &Filled) -> bool {
+        state.versions.iter().any(|version| version.content.expires_at.is_some() || version.content.is_counter())
+    }
+
     /// Returns the siblings that a GET shows.
     pub fn shown(&self) -> impl Iterator<Item = &Sibling> {
         self.values.iter().take(if self.newest_wins { 1 } else { self.values.len() })
@@ -111,7 +119,11 @@ impl KeyView {
     /// (write-context rule).
     pub fn token<'a>(&self, secret: &TokenSecret, key: &Key, values: impl Iterator<Item = &'a Sibling>) -> String {
         let returned: DotSet = values.flat_map(|value| value.dots.iter().copied()).collect();
-        let mut context = self.context.without(&self.live.difference(&returned));
+        let mut context = if returned == self.live {
+            self.context.clone()
+        } else {
+            self.context.without(&self.live.difference(&returned))
+        };
         context.union(&returned);
         Token { context, live_hash: self.live_hash }.sign(secret, key, &returned)
     }

@@ -196,11 +196,12 @@ impl KeyValueService {
         self.config.metrics.count_quorum("read", &outcome);
         let result = match outcome {
             Outcome::Read(ReadResult { state, responses, replicas, hinted }) => {
+                let now = if KeyView::depends_on_time(&state) { self.now() } else { WallTime(0) };
                 let mut response = ReadResponse {
                     key,
                     status: ReadStatus::Ok,
                     selection: selection.in_namespace(&namespace),
-                    view: KeyView::new(state, expiry_time(consistency, self.now()), &namespace),
+                    view: KeyView::new(state, expiry_time(consistency, now), &namespace),
                     acks: Acks { count: responses, replicas, hinted },
                     secrets: &self.config.secrets,
                 };
