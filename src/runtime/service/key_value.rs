@@ -327,7 +327,7 @@ impl KeyValueService {
     /// Deletes a key. Deleting a key without a value succeeds. Requires the `write` role.
     pub async fn delete(&self, caller: &Caller, request: WriteRequest) -> Reply<WriteResponse> {
         match self.prepare_write(caller, request, WriteKind::Delete) {
-            Ok(write) => self.write(write, None).await,
+            Ok(mut write) => self.write(&mut write, None).await,
             Err(error) => error.into(),
         }
     }
@@ -425,7 +425,7 @@ impl KeyValueService {
     }
 
     /// Executes a put, or a delete if `content` is `None`.
-    async fn write(&self, mut write: PreparedWrite, content: Option<NewContent>) -> Reply<WriteResponse> {
+    async fn write(&self, write: &mut PreparedWrite, content: Option<NewContent>) -> Reply<WriteResponse> {
         let kind = if content.is_some() { WriteKind::Put } else { WriteKind::Delete };
         let operation = write.take_operation(content);
         let executed = self.execute(&write.mode, &write.key, operation, write.options).await;
@@ -437,7 +437,7 @@ impl KeyValueService {
 
     async fn write_reply(
         &self,
-        write: PreparedWrite,
+        write: &PreparedWrite,
         kind: WriteKind,
         (outcome, explanation): (Outcome, Option<Explanation>),
     ) -> Reply<WriteResponse> {
@@ -450,14 +450,14 @@ impl KeyValueService {
         let result = match outcome {
             Outcome::Written(mut result) => {
                 result.created &= is_put;
-                Ok(WriteResponse::new(result, secret, &key))
+                Ok(WriteResponse::new(result, secret, key))
             }
             Outcome::Failed(failure @ (Failure::TooManySiblings { .. } | Failure::SiblingsTooLarge { .. })) => {
                 // Boxed to keep this rare path out of the future of every write.
-                let context = Box::pin(self.context_without_siblings(&key, options)).await;
+                let context = Box::pin(self.context_without_siblings(key, *options)).await;
                 Err(failed(failure, self.core(), context))
             }
-            outcome => Err(self.write_error(&key, outcome)),
+            outcome => Err(self.write_error(key, outcome)),
         };
         Reply { result, consistency, condition: checked, explanation }
     }
@@ -551,7 +551,7 @@ impl PreparedPut<'_> {
     }
 
     pub(crate) async fn reply(self, outcome: Outcome) -> Reply<WriteResponse> {
-        self.service.write_reply(self.write, WriteKind::Put, outcome.split_explanation()).await
+        self.service.write_reply(&self.write, WriteKind::Put, outcome.split_explanation()).await
     }
 
     /// Returns the size of the largest value that the put supersedes. A context without a condition is not enough, because
@@ -567,12 +567,12 @@ impl PreparedPut<'_> {
     }
 
     /// Stores a value of up to [`MAX_INLINE_VALUE_BYTES`].
-    pub async fn execute(self, attributes: ValueAttributes, value: Bytes) -> Reply<WriteResponse> {
+    pub async fn execute(mut self, attributes: ValueAttributes, value: Bytes) -> Reply<WriteResponse> {
         let limit = self.service.max_inline_value_bytes();
         if value.len() > limit {
             return ServiceError::ValueTooLarge { limit }.into();
         }
-        let content = NewContent { value, ..self.empty_content(attributes) };
+        let content = attributes.into_content(value, self.service.default_ttl_ms(self.key()));
         let charges = match self.service.quotas.charge(&self.caller, &[(self.key(), content.bytes())]).await {
             Ok(charges) => charges,
             Err(QuotaError::Exceeded { .. }) if self.replaced_bytes().await >= Some(content.bytes() as u64) => {
@@ -580,6 +580,9 @@ impl PreparedPut<'_> {
             }
             Err(error) => return ServiceError::from(error).into(),
         };
-        with_charges(charges, self.service.write(self.write, Some(content))).await
+        if charges.is_empty() {
+            return self.service.write(&mut self.write, Some(content)).await;
+        }
+        with_charges(charges, self.service.write(&mut self.write, Some(content))).await
     }
 }

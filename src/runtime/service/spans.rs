@@ -22,11 +22,11 @@ impl CallSpans {
 
     /// Records the spans. Returns the plain outcome, and the explanation if the client has requested it.
     pub(super) fn finish(self, outcome: Outcome, core: &CoreHandle) -> (Outcome, Option<Explanation>) {
-        let (outcome, explanation) = outcome.split_explanation();
-        if let Some((started, explanation)) = self.started.zip(explanation.as_ref()) {
-            exporter::record(explanation, started, core);
+        let Outcome::Explained(outcome, explanation) = outcome else { return (outcome, None) };
+        if let Some(started) = self.started {
+            exporter::record(&explanation, started, core);
         }
-        (outcome, if self.requested == Explain::Yes { explanation } else { None })
+        (*outcome, (self.requested == Explain::Yes).then_some(explanation))
     }
 }
 

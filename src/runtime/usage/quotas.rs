@@ -88,6 +88,9 @@ impl Quotas {
         let mut charges = Vec::new();
         let Some(exchange) = &self.exchange else { return Ok(charges) };
         let totals = self.bytes_by_quota(caller, writes);
+        if totals.is_empty() {
+            return Ok(charges);
+        }
         // All requests take the namespaces in the same order, so they cannot deadlock.
         for ((prefix, limit), bytes) in totals {
             let growing = copying.iter().filter(|key| key.as_bytes().starts_with(prefix.as_bytes())).count();
