@@ -70,6 +70,9 @@ pub(super) fn attributes(headers: &HeaderMap, query_ttl: Option<Ttl>) -> Result<
     let stored = collect(headers, |name| STORED.contains(name).then_some(name.as_str()));
     let attributes = ValueAttributes::new(content_type.as_deref(), metadata, ttl)
         .map_err(|error| invalid_attribute(error, "Content-Type", "Dunlin-Meta"))?;
+    if stored.is_empty() {
+        return Ok(attributes);
+    }
     Ok(attributes.with_headers(StoredHeaders::new(stored)?))
 }
 
@@ -124,14 +127,12 @@ pub(crate) fn invalid_attribute(error: AttributeError, content_type: &str, metad
 /// Collects the headers for which `select` returns a name. The values of a repeated header are joined with commas
 /// (RFC 9110, section 5.3).
 fn collect(headers: &HeaderMap, select: fn(&HeaderName) -> Option<&str>) -> BTreeMap<String, String> {
-    let mut collected: BTreeMap<String, String> = BTreeMap::new();
-    for (name, value) in headers {
-        let Some(name) = select(name) else { continue };
-        let value = text(value);
-        collected
-            .entry(name.to_owned())
-            .and_modify(|joined| joined.extend([", ", &value]))
-            .or_insert_with(|| value.into());
+    let mut collected = BTreeMap::new();
+    for name in headers.keys() {
+        if let Some(selected) = select(name) {
+            let lines: Vec<_> = headers.get_all(name).iter().map(text).collect();
+            collected.insert(selected.to_owned(), lines.join(", "));
+        }
     }
     collected
 }

@@ -93,13 +93,7 @@ impl ValueAttributes {
         metadata: BTreeMap<String, String>,
         ttl: Option<Ttl>,
     ) -> Result<ValueAttributes, AttributeError> {
-        let content_type = content_type.unwrap_or_default();
-        if !is_printable(content_type) || content_type.trim().len() > MAX_CONTENT_TYPE_BYTES {
-            return Err(AttributeError::ContentType);
-        }
-        let content_type = Some(content_type.trim())
-            .filter(|given| !given.is_empty() && !given.eq_ignore_ascii_case(CURL_DEFAULT_TYPE))
-            .unwrap_or(DEFAULT_CONTENT_TYPE);
+        let content_type = content_type.map_or(Ok(DEFAULT_CONTENT_TYPE), normalize_content_type)?;
         Ok(ValueAttributes {
             content_type: content_type.into(),
             metadata: normalize_metadata(metadata)?,
@@ -180,7 +174,9 @@ impl StoredHeaders {
     }
 
     fn add_to(self, metadata: &mut Vec<(String, String)>) {
-        metadata.extend(self.0.into_iter().map(|(name, value)| (format!("{MARK}{name}"), value)));
+        for (name, value) in self.0 {
+            metadata.push((format!("{MARK}{name}"), value));
+        }
         metadata.sort();
     }
 }
@@ -202,7 +198,19 @@ pub fn stored_header<'a>(content: &'a Content, name: &str) -> Option<&'a str> {
     stored_headers(content).find(|(stored, _)| *stored == name).map(|(_, value)| value)
 }
 
+fn normalize_content_type(given: &str) -> Result<&str, AttributeError> {
+    let trimmed = given.trim_ascii();
+    if !is_printable(given) || trimmed.len() > MAX_CONTENT_TYPE_BYTES {
+        return Err(AttributeError::ContentType);
+    }
+    let is_unspecified = trimmed.is_empty() || trimmed.eq_ignore_ascii_case(CURL_DEFAULT_TYPE);
+    Ok(if is_unspecified { DEFAULT_CONTENT_TYPE } else { trimmed })
+}
+
 fn normalize_metadata(metadata: BTreeMap<String, String>) -> Result<Vec<(String, String)>, AttributeError> {
+    if metadata.is_empty() {
+        return Ok(Vec::new());
+    }
     let mut normalized = BTreeMap::new();
     let mut bytes = 0;
     for (mut name, value) in metadata {
