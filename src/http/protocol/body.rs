@@ -10,10 +10,12 @@ use dunlin_api::Code;
 use dunlin_runtime::fairness::Permit;
 use dunlin_runtime::service::{KeyValueService, ServiceError};
 use futures_util::FutureExt;
+use futures_util::future::poll_immediate;
 use http_body_util::BodyExt;
 use hyper::HeaderMap;
 use hyper::body::{Body, Incoming};
 use hyper::header::{CONTENT_LENGTH, EXPECT, TRANSFER_ENCODING};
+use std::pin::{Pin, pin};
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -119,7 +121,8 @@ pub(crate) async fn read(
 ) -> Result<Received, Problem> {
     let mut frames = Frames::new(headers, body, limits)?;
     let progress = Notify::new();
-    within(limits, &progress, collect(&mut frames, budget, &progress)).await
+    let whole = pin!(collect(&mut frames, budget, &progress));
+    within(limits, &progress, whole).await
 }
 
 /// Reads a body of any size in pieces. Each piece has its own share of the budget.
@@ -147,10 +150,12 @@ impl<'a> Pieces<'a> {
         let partial = self.budget.track(0);
         let evicted = partial.evicted();
         let progress = Notify::new();
+        let limits = self.limits;
+        let piece = pin!(self.collect(bytes, partial, &progress));
         tokio::select! {
             biased;
             problem = evicted => Err(problem),
-            piece = within(self.limits, &progress, self.collect(bytes, partial, &progress)) => piece,
+            piece = within(limits, &progress, piece) => piece,
         }
     }
 
@@ -197,8 +202,13 @@ fn check_length(headers: &HeaderMap, body: &Incoming, limits: BodyLimits<'_>) ->
 async fn within<T>(
     limits: BodyLimits<'_>,
     progress: &Notify,
-    receive: impl Future<Output = Result<T, Problem>>,
+    mut receive: Pin<&mut impl Future<Output = Result<T, Problem>>>,
 ) -> Result<T, Problem> {
+    // A small body usually arrives with its headers.
+    if let Some(received) = poll_immediate(receive.as_mut()).await {
+        confirm_caller(limits.service)?;
+        return received;
+    }
     let _stage = in_stage(Stage::ReceivingBody);
     let stalled = async { while tokio::time::timeout(limits.timeout, progress.notified()).await.is_ok() {} };
     let received = tokio::select! {
