@@ -18,7 +18,7 @@ pub(super) struct ThreadFamily<L: Send, M: Send>(Arc<ThreadLocal<ThreadSlot<L, M
 /// One thread's values, aligned to avoid false sharing. Only a scrape contends for the lock.
 #[derive(Debug)]
 #[repr(align(128))]
-struct ThreadSlot<L, M>(Mutex<BTreeMap<L, M>>);
+struct ThreadSlot<L, M>(Mutex<Vec<(L, M)>>);
 
 /// A metric whose per-thread values can be summed.
 pub(super) trait Measure: Default + Send {
@@ -43,7 +43,18 @@ pub(super) struct Latencies {
 
 impl<L: Ord + Send, M: Measure> ThreadFamily<L, M> {
     fn change(&self, labels: L, change: impl FnOnce(&mut M)) {
-        change(self.0.get_or(|| ThreadSlot(Mutex::default())).lock().entry(labels).or_default());
+        let mut entries = self.0.get_or(|| ThreadSlot(Mutex::default())).lock();
+        let position = entries.iter().position(|(known, _)| *known == labels).unwrap_or(entries.len());
+        if position == entries.len() {
+            entries.push((labels, M::default()));
+        }
+        if let Some((_, measure)) = entries.get_mut(position) {
+            change(measure);
+        }
+        // A few label sets get nearly all updates. They move to the front, where the search finds them first.
+        if position > 0 {
+            entries.swap(position, position - 1);
+        }
     }
 
     /// Returns the sum over all threads for each label set.
@@ -103,7 +114,7 @@ impl<L: Ord + Clone + Send + EncodeLabelSet, M: Measure> EncodeMetric for Thread
 }
 
 impl<L, M> ThreadSlot<L, M> {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<L, M>> {
+    fn lock(&self) -> MutexGuard<'_, Vec<(L, M)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
