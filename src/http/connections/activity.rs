@@ -2,10 +2,11 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dunlin_model::base::{Shares, Tenant};
 use dunlin_runtime::auth::Caller;
+use tokio::time::Instant;
 
 /// A connection that has been idle for less than this may be about to send a request.
 const RECENTLY_IDLE: Duration = Duration::from_secs(1);

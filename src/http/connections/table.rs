@@ -8,8 +8,9 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
 
 /// One in this many connections is shed at a time, so that a flood does not cost a scan of the table per connection.
 const SHED_RATIO: usize = 64;
@@ -178,6 +179,25 @@ impl Connection {
         }
     }
 
+    /// Completes once the connection has waited `timeout` for the headers of one request. Time before `start` does not
+    /// count. A busy connection sets one timer per `timeout`, whereas hyper would set one per request.
+    pub(crate) async fn header_timeout(&self, start: Instant, timeout: Duration) {
+        let mut since = start;
+        loop {
+            tokio::time::sleep_until(since + timeout).await;
+            since = match self.awaiting_request_since() {
+                Some(since) if since.elapsed() >= timeout => return,
+                Some(since) => since,
+                None => Instant::now(),
+            };
+        }
+    }
+
+    fn awaiting_request_since(&self) -> Option<Instant> {
+        let activity = self.activity();
+        (activity.stage == Stage::AwaitingRequest).then_some(activity.since)
+    }
+
     pub(crate) fn eviction(&self) -> Option<Eviction> {
         self.activity().eviction
     }
@@ -274,4 +294,23 @@ impl Drop for Connection {
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn header_timeout_starts_after_the_last_response() {
+        let connection = ConnectionTable::new(1, 0).register(None).await.unwrap();
+        let start = Instant::now();
+        let slow_request = async {
+            connection.on_request(&hyper::Request::new(()));
+            tokio::time::sleep(Duration::from_secs(25)).await;
+            connection.set_stage(Stage::Flushing);
+            connection.on_flushed();
+        };
+        tokio::join!(slow_request, connection.header_timeout(start, Duration::from_secs(10)));
+        assert_eq!(start.elapsed().as_secs(), 35);
+    }
 }

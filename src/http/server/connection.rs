@@ -10,9 +10,10 @@ use crate::tls::HttpTls;
 use dunlin_host::tls::client_certificate::ClientCertificate;
 use dunlin_runtime::auth::LoginOrigin;
 use futures_util::FutureExt;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use socket2::SockRef;
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -22,6 +23,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tokio_io_timeout::TimeoutWriter;
 
 /// Size of a connection's read buffer. The headers of a request must fit in it.
@@ -50,6 +52,14 @@ const OVER_SHARE_GRACE: Duration = Duration::from_millis(20);
 enum Ending {
     BetweenResponses,
     WithinResponse,
+}
+
+/// A reason to close a connection.
+#[derive(Debug, Clone, Copy)]
+enum Interruption {
+    HeaderTimeout,
+    Stopping,
+    Shed,
 }
 
 /// Serves plain HTTP on an arbitrary stream until either side closes it. The stream does not count toward
@@ -153,30 +163,31 @@ async fn serve_requests<S: AsyncRead + AsyncWrite + Unpin>(
         Ok::<_, Infallible>(response.map(|body| TrackedBody::new(body, Arc::clone(connection))))
     });
     let until_closed = async {
-        let mut served = pin!(
-            http1::Builder::new()
-                .timer(TokioTimer::new())
-                .header_read_timeout(state.limits.header_timeout)
-                .max_headers(MAX_HEADERS)
-                .max_header_size(MAX_HEADER_BYTES)
-                .max_buf_size(BUFFER_BYTES)
-                .serve_connection(TokioIo::new(TrackedStream::new(&mut stream, connection)), service)
-        );
+        let tracked = TokioIo::new(TrackedStream::new(&mut stream, connection));
+        let mut served = pin!(http_options().serve_connection(tracked, service));
+        let start = Instant::now();
         let mut is_stopping = false;
         let mut is_shed = false;
         let grace = loop {
-            tokio::select! {
+            let stopped = if is_stopping { None } else { Some(&mut stopped) };
+            // The set polls its future only when that has been woken, and not for every request.
+            let mut interrupted = FuturesUnordered::from_iter([next_interruption(connection, start, state, stopped)]);
+            let interruption = tokio::select! {
                 // A request that has just arrived is served before the connection is shed.
                 biased;
                 // On an error, hyper has already sent an error response where that was possible.
                 result = &mut served => return (result.is_ok(), None),
-                _ = stopped.wait_for(|stopped| *stopped), if !is_stopping => {
+                Some(interruption) = interrupted.next() => interruption,
+            };
+            match interruption {
+                Interruption::HeaderTimeout => return (false, None),
+                Interruption::Stopping => {
                     if connection.stage() == Stage::AwaitingRequest && connection.can_refuse() {
                         return (false, Some(STOPPING_RESPONSE));
                     }
                     is_stopping = true;
                 }
-                () = connection.shed() => {
+                Interruption::Shed => {
                     if connection.eviction() == Some(Eviction::Revoked) {
                         break REVOKED_GRACE;
                     }
@@ -205,6 +216,36 @@ async fn serve_requests<S: AsyncRead + AsyncWrite + Unpin>(
         Ending::WithinResponse
     } else {
         Ending::BetweenResponses
+    }
+}
+
+fn http_options() -> http1::Builder {
+    let mut options = http1::Builder::new();
+    // `next_interruption` enforces the header timeout.
+    options.header_read_timeout(None);
+    options.max_headers(MAX_HEADERS).max_header_size(MAX_HEADER_BYTES).max_buf_size(BUFFER_BYTES);
+    options
+}
+
+/// Waits for a reason to close a connection that has been ready for requests since `start`. `stopped` is `None` if the
+/// connection already knows that the server stops.
+async fn next_interruption(
+    connection: &Connection,
+    start: Instant,
+    state: &HttpState,
+    stopped: Option<&mut watch::Receiver<bool>>,
+) -> Interruption {
+    let stopping = async {
+        match stopped {
+            Some(stopped) => drop(stopped.wait_for(|stopped| *stopped).await),
+            None => std::future::pending().await,
+        }
+    };
+    tokio::select! {
+        biased;
+        () = connection.header_timeout(start, state.limits.header_timeout) => Interruption::HeaderTimeout,
+        () = stopping => Interruption::Stopping,
+        () = connection.shed() => Interruption::Shed,
     }
 }
 
