@@ -30,7 +30,7 @@ pub(crate) async fn check(
 ) -> (Caller, Result<(), Problem>) {
     let (caller, allowed) = decide(state, endpoint, head, peer).await;
     connections::set_caller(&caller);
-    if state.service.authenticator().is_open() {
+    if caller.tenant() != Tenant::SYSTEM && state.service.authenticator().is_open() {
         set_tenant(Tenant::SYSTEM);
     }
     (caller, allowed.and_then(|()| request_headers::check(endpoint, head)))

@@ -156,9 +156,8 @@ impl Caller {
     pub fn has_role(&self, role: Role) -> bool {
         match self {
             Caller::Authenticated(principal) => principal.grants.iter().any(|grant| grant.role >= role),
-            Caller::Unrestricted | Caller::Unsynchronized | Caller::Unauthenticated => {
-                self.authorize(role, b"").is_ok()
-            }
+            Caller::Unrestricted => true,
+            Caller::Unsynchronized | Caller::Unauthenticated => self.authorize(role, b"").is_ok(),
         }
     }
 
