@@ -90,6 +90,8 @@ pub struct NodeStatus {
 pub struct PartitionReport {
     /// The partition clock.
     pub clock: DotSet,
+    /// The [`DotSet::hash64`] of the clock.
+    pub clock_hash: u64,
     /// Whether the replica counts toward read quorums.
     pub complete: bool,
     /// Order-independent hash of all keys and their live dots (data-hash rule).
@@ -461,6 +463,7 @@ impl Node {
         let table = replica.table();
         Some(PartitionReport {
             clock: table.clock.clone(),
+            clock_hash: replica.clock_hash(),
             complete: replica.is_healthy(),
             data_hash: table.hash,
             residual_contexts: table.residuals.len(),

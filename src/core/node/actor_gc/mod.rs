@@ -168,7 +168,7 @@ impl ActorGc {
         for partition in partitions {
             // A sole owner gets no responses, but its empty set counts as agreement.
             self.agreeing.entry(partition).or_default();
-            let clock_hash = store.replica(partition).reported_clock().hash64();
+            let clock_hash = store.replica(partition).clock_hash();
             let entry = ClockEntry { partition, clock_hash, data_hash: None, need: ClockNeed::Always };
             for node in cx.other_replicas(partition) {
                 by_peer.entry(node).or_default().push(entry);

@@ -88,7 +88,7 @@ impl Digests {
         for partition in cx.owned_partitions() {
             let replica = store.get(partition).filter(|replica| replica.is_healthy())?;
             // The data hash is included to detect different data under equal clocks (data-hash rule).
-            let words = [u64::from(partition.0), replica.reported_clock().hash64(), replica.table().hash];
+            let words = [u64::from(partition.0), replica.clock_hash(), replica.table().hash];
             let hash = xxh3_64(words.map(u64::to_le_bytes).as_flattened());
             for peer in cx.other_replicas(partition) {
                 *by_peer.entry(peer).or_default() ^= hash;

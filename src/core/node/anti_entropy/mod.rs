@@ -190,7 +190,7 @@ impl AntiEntropy {
         partitions: &[PartitionId],
     ) {
         let mut clocks = Vec::new();
-        let mut compared = BTreeMap::new();
+        let mut compared = Vec::new();
         for &partition in partitions.iter().filter(|partition| cx.view.layouts.is_replica(**partition, peer)) {
             let replica = store.replica(partition);
             let is_synced =
@@ -200,17 +200,19 @@ impl AntiEntropy {
             } else {
                 ClockNeed::Always
             };
-            let clock_hash = replica.reported_clock().hash64();
+            let clock_hash = replica.clock_hash();
             // A bootstrapping replica's data need not match its clock yet.
             let data_hash = replica.is_healthy().then_some(replica.table().hash);
             // Only in this case does a response with an equal clock imply that the data differs.
             if need == ClockNeed::IfDifferent && data_hash.is_some() {
                 compared
-                    .insert(partition, Compared { clock_hash, has_residuals: !replica.table().residuals.is_empty() });
+                    .push((partition, Compared { clock_hash, has_residuals: !replica.table().residuals.is_empty() }));
             }
             clocks.push(ClockEntry { partition, clock_hash, data_hash, need });
         }
         let id = QueryId(cx.next_id());
+        // Building the map at once avoids a search for each partition.
+        let compared = BTreeMap::from_iter(compared);
         self.queries.insert(id, Query { peer, revision: cx.view.layouts.revision, compared });
         if self.queries.len() > MAX_QUERIES {
             self.queries.pop_first();

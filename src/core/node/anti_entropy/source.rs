@@ -79,14 +79,14 @@ impl SyncSource {
             let complete = replica.is_healthy();
             // Reporting an equal clock signals that the data differs (data-hash rule).
             let data_differs = complete && entry.data_hash.is_some_and(|hash| hash != table.hash);
-            if clock.hash64() == entry.clock_hash && !data_differs && entry.need == ClockNeed::IfDifferent {
+            if replica.clock_hash() == entry.clock_hash && !data_differs && entry.need == ClockNeed::IfDifferent {
                 continue;
             }
             let has_residuals = !table.residuals.is_empty();
             let is_busy = is_syncing && table.residuals.len() > MAX_RESIDUALS_DURING_FULL_SYNC;
             // Most keys of a bootstrapping replica have residual contexts, but no healthy replica will pull from it.
             if has_residuals && !is_busy && (complete || entry.data_hash.is_none()) {
-                history.reported_clocks.insert(clock.hash64(), table.residuals.keys(), now);
+                history.reported_clocks.insert(replica.clock_hash(), table.residuals.keys(), now);
             }
             clocks.push(ClockReport {
                 partition,

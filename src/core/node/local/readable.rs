@@ -74,7 +74,7 @@ impl ReadableFlag {
     }
 
     /// Must be called after each change to `table`, before that change is acknowledged.
-    pub(super) fn update_fingerprint(&self, table: &PartitionTable) {
+    pub(super) fn update_fingerprint(&self, table: &PartitionTable, clock_hash: impl FnOnce() -> u64) {
         let Some(slot) = self.partitions.0.get(self.index) else { return };
         let fingerprint = if !table.residuals.is_empty() || table.clock.ranges() > MAX_FINGERPRINT_RANGES {
             NO_FINGERPRINT
@@ -82,7 +82,7 @@ impl ReadableFlag {
             table.hash
         } else {
             // Different partitions can have equal clocks, which must not cancel out.
-            table.hash ^ xxh3_64_with_seed(&table.clock.hash64().to_le_bytes(), self.index as u64)
+            table.hash ^ xxh3_64_with_seed(&clock_hash().to_le_bytes(), self.index as u64)
         };
         slot.fingerprint.store(fingerprint, Ordering::SeqCst);
     }

@@ -10,6 +10,7 @@ use dunlin_model::causal::{Actor, Dot, DotSet, Filled, Intervals, Object, Outlin
 use dunlin_model::register::RegisterVote;
 use dunlin_store::{Body, HintBody, PartitionTable, PreviousEntry, Record, RecordLocation, apply_to_vote};
 use smallvec::SmallVec;
+use std::cell::OnceCell;
 use std::hint::black_box;
 
 /// One partition's durable and pending state (durable-state rule).
@@ -19,6 +20,8 @@ use std::hint::black_box;
 #[derive(Debug, Default)]
 pub(crate) struct Replica {
     table: PartitionTable,
+    /// The hash of the durable clock, if it has been computed since the last commit.
+    clock_hash: OnceCell<u64>,
     pending_clock: DotSet,
     pending_keys: PendingKeys,
     pending_vote: RegisterVote,
@@ -74,6 +77,11 @@ impl Replica {
     /// Returns the clock that anti-entropy reports to peers.
     pub(crate) fn reported_clock(&self) -> &DotSet {
         &self.table.clock
+    }
+
+    /// Returns the hash of [`Self::reported_clock`]. It is computed at most once for each change.
+    pub(crate) fn clock_hash(&self) -> u64 {
+        *self.clock_hash.get_or_init(|| self.table.clock.hash64())
     }
 
     pub(crate) fn pending_clock(&self) -> &DotSet {
@@ -319,10 +327,11 @@ impl Replica {
     /// Applies the oldest record in flight to the durable state.
     pub(super) fn commit(&mut self, cx: &Context, record: &Record, location: RecordLocation) {
         self.appends = self.appends.saturating_sub(1);
+        self.clock_hash.take();
         match &record.body {
             Body::Object { key, object, .. } => {
                 self.pending_keys.commit(key, |previous| self.table.apply(record, location, previous));
-                self.readable.update_fingerprint(&self.table);
+                self.readable.update_fingerprint(&self.table, || self.clock_hash());
                 if let [version] = object.versions.as_slice() {
                     let meta = VersionMeta::of(version);
                     self.versions.insert(key.hash64(), CachedVersion { key: key.clone(), location, meta });
@@ -402,7 +411,7 @@ impl Replica {
 
     /// Must be called after every change that may affect [`Replica::is_readable`].
     fn update_readable(&self) {
-        self.readable.update_fingerprint(&self.table);
+        self.readable.update_fingerprint(&self.table, || self.clock_hash());
         if self.is_readable() { self.readable.set() } else { self.readable.clear() }
     }
 

@@ -292,7 +292,7 @@ fn rows_of(view: &View) -> Arc<Vec<PartitionRow>> {
 pub(in crate::shard) fn partition_status(partition: PartitionId, report: &PartitionReport) -> PartitionStatus {
     PartitionStatus {
         partition: partition.0,
-        clock: report.clock.hash64(),
+        clock: report.clock_hash,
         data: report.data_hash,
         complete: report.complete,
         residual_contexts: report.residual_contexts,
