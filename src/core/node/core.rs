@@ -79,10 +79,8 @@ pub struct NodeStatus {
     pub transfers: BTreeMap<NodeId, Transfer>,
     /// How long bootstrap has been stalled.
     pub transfer_idle: Duration,
-    /// Number of keys whose context has dots that the partition clock lacks.
-    pub residual_contexts: usize,
-    /// Number of keys stored.
-    pub keys: usize,
+    /// Partitions whose ownership or [`PartitionReport`] may have changed since the previous status, in any order.
+    pub changed_partitions: Vec<PartitionId>,
 }
 
 /// Summary of one partition's durable state.
@@ -417,16 +415,18 @@ impl Node {
         self.shards.iter().map(of_shard).sum()
     }
 
-    /// Returns the number of owned partitions in which this node does not vote on strong keys yet.
+    /// Returns the number of owned partitions in which this node does not vote on strong keys yet. Visits all of them.
     pub fn missing_votes(&self) -> usize {
         self.shards.iter().map(Shard::missing_votes).sum()
     }
 
-    /// Returns a summary of the node's state.
+    /// Returns a summary of the node's state. Visits only the partitions that have changed since the last call.
     pub fn status(&mut self) -> NodeStatus {
-        let mut status = NodeStatus { missing_votes: self.missing_votes(), ..NodeStatus::default() };
+        let mut status = NodeStatus::default();
         for shard in &mut self.shards {
-            let bootstrapping = shard.bootstrapping();
+            status.changed_partitions.extend(shard.update_health());
+            status.missing_votes += shard.health().missing_votes();
+            let bootstrapping = shard.health().bootstrapping();
             status.bootstrap.add(&shard.bootstrap_progress(&bootstrapping));
             status.bootstrapping.extend(bootstrapping);
             status.needs_recovery.extend(shard.lost_strong_partitions());
@@ -439,10 +439,6 @@ impl Node {
                 status.transfers.entry(*source).or_default().add(transfer);
             }
             status.transfer_idle = status.transfer_idle.max(shard.transfers().idle());
-            for (_, replica) in shard.store().replicas() {
-                status.residual_contexts += replica.table().residuals.len();
-                status.keys += replica.table().index.len().saturating_sub(replica.table().internal_keys());
-            }
         }
         status.bootstrapping.sort_unstable();
         status

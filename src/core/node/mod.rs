@@ -27,6 +27,7 @@ mod coordinator;
 mod core;
 mod handoff;
 mod local;
+mod partition_health;
 mod prefetch;
 mod rate_control;
 mod rebalance;

@@ -9,6 +9,7 @@ use super::handoff::Handoff;
 use super::local::{
     Change, Commit, Completion, Loaded, LoadedUpdates, LocalRead, LocalStore, MergeOrigin, ReadTag, Update,
 };
+use super::partition_health::PartitionHealth;
 use super::prefetch::prefetch_keys;
 use super::rate_control::RateControl;
 use super::replica::{Cleanup, Expiry, ReplicaService, discard_lost_records, refuse, respond_to_read, serve_read};
@@ -45,6 +46,7 @@ pub(super) struct Shard {
     rate_control: RateControl,
     strong: Strong,
     change_log: ChangeLog,
+    health: PartitionHealth,
 }
 
 impl Shard {
@@ -61,6 +63,7 @@ impl Shard {
             rate_control: RateControl::default(),
             strong: Strong::new(&mut cx, shared),
             change_log,
+            health: PartitionHealth::default(),
             cx,
             store,
         }
@@ -419,20 +422,23 @@ impl Shard {
         self.sync.sessions().transfers()
     }
 
-    /// Estimates the progress of bootstrap, given the result of [`Shard::bootstrapping`].
+    /// Estimates the progress of bootstrap, given the result of [`PartitionHealth::bootstrapping`].
     pub(super) fn bootstrap_progress(&mut self, bootstrapping: &[PartitionId]) -> BootstrapProgress {
         self.sync.sessions_mut().bootstrap_progress(bootstrapping)
     }
 
-    /// Returns the owned partitions that do not count toward read quorums yet.
-    pub(super) fn bootstrapping(&mut self) -> Vec<PartitionId> {
-        let mut partitions = self.cx.owned_partitions();
-        partitions.retain(|partition| !self.store.replica(*partition).is_healthy());
-        partitions
+    /// See [`PartitionHealth::update`].
+    pub(super) fn update_health(&mut self) -> Vec<PartitionId> {
+        self.health.update(&self.cx, &mut self.store)
+    }
+
+    pub(super) fn health(&self) -> &PartitionHealth {
+        &self.health
     }
 
     pub(super) fn missing_votes(&self) -> usize {
-        strong::missing_votes(&self.cx, &self.store)
+        let partitions = self.cx.shard_partitions().into_iter();
+        partitions.filter(|partition| strong::is_vote_missing(&self.cx, &self.store, *partition)).count()
     }
 
     pub(super) fn lost_strong_partitions(&self) -> Vec<PartitionId> {

@@ -59,9 +59,6 @@ pub struct ShardDriver {
     /// Present on the first shard only.
     supervisor: Option<NodeSupervisor>,
     view: Arc<View>,
-    /// Whether any partition may have changed since the last status. Scanning them for every status would take a
-    /// quarter of an idle node's CPU time.
-    partitions_changed: bool,
     /// Whether the last status had bootstrapping partitions, in which case a mere tick can change the status.
     is_bootstrapping: bool,
     /// A buffer that is reused between turns.
@@ -121,7 +118,6 @@ impl ShardDriver {
             background: BackgroundQueue::default(),
             supervisor,
             view,
-            partitions_changed: true,
             is_bootstrapping: false,
             effects: Vec::new(),
             durable: Vec::new(),
@@ -188,6 +184,11 @@ impl ShardDriver {
                 changed = self.context.cluster.changed() => {
                     changed.map_err(|_| DriverExit::Failed("the control thread exited unexpectedly".into()))?;
                     halted = self.on_snapshot(&mut inputs);
+                    self.track_activity(&mut housekeeping, &mut inputs);
+                    if halted.is_none() {
+                        // The status must describe the partitions under the new view.
+                        self.turn(&mut inputs);
+                    }
                     // Publish now, so that a node that has lost its peers stops reporting that it is ready.
                     self.publish_status();
                 }
@@ -278,9 +279,6 @@ impl ShardDriver {
         let mut inputs: VecDeque<Input> = std::mem::take(batch).into();
         let mut effects = std::mem::take(&mut self.effects);
         while let Some(input) = inputs.pop_front() {
-            if input.may_change_data() {
-                self.partitions_changed = true;
-            }
             self.node.handle(now, input, &mut effects);
             for effect in effects.drain(..) {
                 self.execute(effect, now.time, &mut inputs);
@@ -415,7 +413,6 @@ impl ShardDriver {
         if let Some(supervisor) = &mut self.supervisor {
             supervisor.on_snapshot(&self.context, &snapshot);
         }
-        self.partitions_changed |= self.view.layouts.revision != snapshot.view.layouts.revision;
         // Gossip about members, such as the new actor of each peer during actor GC, leaves the view unchanged.
         if !Arc::ptr_eq(&self.view, &snapshot.view) {
             self.view = Arc::clone(&snapshot.view);
@@ -504,10 +501,13 @@ impl ShardDriver {
 
     fn publish_status(&mut self) {
         let view = &self.view;
-        let changed = std::mem::take(&mut self.partitions_changed);
-        let report = |partition| Some(partition_status(partition, &self.node.partition_report(partition)?));
-        let partitions = changed.then(|| view.layout().partitions_of(view.me).filter_map(report).collect());
-        let status = self.node.status();
+        let layout = view.layout();
+        let mut status = self.node.status();
+        let mut partitions = Vec::with_capacity(status.changed_partitions.len());
+        for partition in std::mem::take(&mut status.changed_partitions) {
+            let report = self.node.partition_report(partition).filter(|_| layout.is_primary(partition, view.me));
+            partitions.push((partition, report.map(|report| partition_status(partition, &report))));
+        }
         self.is_bootstrapping = !status.bootstrapping.is_empty();
         self.context.statuses.put(self.shard, status, partitions);
         if let Some(supervisor) = &mut self.supervisor {

@@ -59,6 +59,7 @@ impl Appends {
         let data_hash = replica.table().hash;
         replica.commit(cx, &record, location);
         let changes_data = replica.table().hash != data_hash;
+        replicas.mark_changed(partition);
         let change = match record.body {
             Body::Object { key, object, .. } if object.versions.is_empty() && changes_data => Change::Deleted { key },
             Body::Object { key, object, .. } => Change::Stored { key, object },

@@ -104,6 +104,11 @@ impl LocalStore {
         self.replicas.iter()
     }
 
+    /// Returns the partitions whose durable state or health may have changed since the last call.
+    pub(crate) fn take_changed(&mut self) -> Vec<PartitionId> {
+        self.replicas.take_changed()
+    }
+
     /// Returns whether a partition without state counts as complete.
     pub(crate) fn complete_by_default(&self) -> bool {
         self.replicas.complete_by_default()
@@ -172,6 +177,7 @@ impl LocalStore {
                 if let Some(replica) = self.replicas.get_mut(moved.partition) {
                     replica.relocate(key, moved.from, moved.to);
                 }
+                self.replicas.mark_changed(moved.partition);
             }
             RecordOwner::Hint(sequence) => self.hints.relocate(*sequence, moved.from, moved.to),
         }
@@ -420,6 +426,8 @@ impl LocalStore {
     /// Appends a record that does not belong to a key. It is part of the pending state from now on.
     pub(crate) fn append(&mut self, cx: &mut Context, partition: PartitionId, body: Body, completion: Completion) {
         self.append_over(cx, partition, body, PreviousEntry::default(), completion);
+        // A reset makes the replica unhealthy before it is durable.
+        self.replicas.mark_changed(partition);
     }
 
     /// Appends a record that replaces the index entry `previous`.
@@ -516,6 +524,7 @@ impl LocalStore {
         self.awaits_rotation = true;
         for partition in partitions.iter() {
             self.replicas.get_or_create(*partition).mark_corrupt();
+            self.replicas.mark_changed(*partition);
         }
     }
 

@@ -43,6 +43,8 @@ pub(crate) struct Replica {
     /// A `Complete` record is in flight, with no `Reset` record after it.
     completing: bool,
     resets: u32,
+    /// Whether the durable state or the health has changed since the last status.
+    is_changed: bool,
     readable: ReadableFlag,
 }
 
@@ -146,6 +148,15 @@ impl Replica {
     /// Returns whether the keys may be dropped: the clock is durably empty and no append is in flight.
     pub(crate) fn may_drop(&self) -> bool {
         self.is_settled() && !self.is_corrupt() && self.table.clock.is_empty()
+    }
+
+    /// Returns whether this is the first change since [`Self::clear_changed`].
+    pub(super) fn mark_changed(&mut self) -> bool {
+        !std::mem::replace(&mut self.is_changed, true)
+    }
+
+    pub(super) fn clear_changed(&mut self) {
+        self.is_changed = false;
     }
 
     pub(super) fn is_dropping(&self) -> bool {

@@ -13,6 +13,8 @@ pub(super) struct Replicas {
     by_id: Vec<Option<Box<Replica>>>,
     /// Ids of [`Partitioning::MAX_COUNT`] and above. No cluster has them, but a peer or a log record may name any id.
     out_of_range: BTreeMap<PartitionId, Box<Replica>>,
+    /// The replicas that are marked as changed, each at most once.
+    changed: Vec<PartitionId>,
     readable: ReadablePartitions,
     /// Whether a partition without a table is complete, which holds for a store that was created with its cluster.
     complete_by_default: bool,
@@ -43,6 +45,21 @@ impl Replicas {
             Some(replica) => replica.as_deref_mut(),
             None => self.out_of_range.get_mut(&partition).map(Box::as_mut),
         }
+    }
+
+    /// Must be called after each change to a replica's durable state or health.
+    pub(super) fn mark_changed(&mut self, partition: PartitionId) {
+        if self.get_mut(partition).is_some_and(Replica::mark_changed) {
+            self.changed.push(partition);
+        }
+    }
+
+    pub(super) fn take_changed(&mut self) -> Vec<PartitionId> {
+        let changed = std::mem::take(&mut self.changed);
+        for partition in &changed {
+            self.get_or_create(*partition).clear_changed();
+        }
+        changed
     }
 
     pub(super) fn recover(&mut self, partition: PartitionId, table: PartitionTable) {

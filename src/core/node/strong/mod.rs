@@ -17,7 +17,7 @@ mod listing;
 mod sweep;
 mod transaction;
 
-pub(crate) use consensus::acceptor::{missing_votes, on_key_loaded, on_vote_durable, on_vote_failed};
+pub(crate) use consensus::acceptor::{is_vote_missing, on_key_loaded, on_vote_durable, on_vote_failed};
 pub(crate) use consensus::evaluate::{has_expired, read_result};
 pub use transaction::preview::Preview;
 

@@ -243,3 +243,21 @@ fn write_is_forwarded_if_the_clock_is_reset_before_its_dot_is_allocated() {
     written(scene.outcome(request).unwrap());
     assert_eq!(values(&scene.run(b, get("k"))), ["1"]);
 }
+
+#[test]
+fn status_visits_a_partition_only_after_a_write_or_corruption() {
+    let mut scene = Scene::of(3);
+    let [a, _, _] = scene.primaries();
+    for value in ["1", "2"] {
+        scene.run(a, put("k", value));
+        scene.run(a, put("other", value));
+        scene.settle();
+        assert_eq!(scene.status(a).changed_partitions, [PARTITION]);
+        assert_eq!(scene.report(a).clock_hash, scene.report(a).clock.hash64());
+        scene.run(a, get("k"));
+        assert!(scene.status(a).changed_partitions.is_empty());
+    }
+    corrupted(&mut scene, a);
+    assert_eq!(scene.status(a).changed_partitions, [PARTITION]);
+    assert_eq!(scene.status(a).bootstrapping, [PARTITION]);
+}

@@ -269,12 +269,12 @@ fn clean_restart_keeps_the_ttls_that_the_sweep_has_not_reached() {
         scene.command(node, numbered(number, expiring(put("k", "in flight"), 100)));
     }
     scene.stop_and_restart(node, 2);
-    assert_eq!(scene.status(node).keys, 1_020);
+    assert_eq!(scene.key_count(node), 1_020);
     for _ in 0..2 {
         scene.wait(300);
         scene.settle();
     }
-    assert_eq!(scene.status(node).keys, 1_000);
+    assert_eq!(scene.key_count(node), 1_000);
 }
 
 #[test]

@@ -397,7 +397,7 @@ fn large_value_is_stored_from_the_chosen_register_only() {
     for (packet, keys) in [(other_round, [1, 0]), (store, [1, 1])] {
         scene.deliver_packet(packet);
         scene.flush(c);
-        assert_eq!([b, c].map(|node| scene.status(node).keys), keys);
+        assert_eq!([b, c].map(|node| scene.key_count(node)), keys);
     }
 }
 

@@ -236,17 +236,16 @@ fn report<T: Default>(vote: &RegisterVote, detail: impl FnOnce(&Register) -> T) 
     }
 }
 
-/// Returns the number of partitions that this node owns in all live layouts without being one of their voters.
+/// Returns whether this node owns a partition in all live layouts without being one of its voters.
 /// In in-memory mode, any live layout counts, because a restart loses the votes in arriving and leaving partitions too.
-pub(crate) fn missing_votes(cx: &Context, store: &LocalStore) -> usize {
+pub(crate) fn is_vote_missing(cx: &Context, store: &LocalStore, partition: PartitionId) -> bool {
     let me = cx.me.node;
     let layouts = &cx.view.layouts;
-    if layouts.newest().strong_generation().is_none() {
-        return 0;
+    if layouts.newest().strong_generation().is_none()
+        || store.get(partition).is_some_and(|found| found.table().vote.is_voter(me, layouts.newest()))
+    {
+        return false;
     }
-    let in_memory = cx.config.durability == Durability::Memory;
-    let in_all = |partition| layouts.versions.iter().all(|layout| layout.is_primary(partition, me));
-    let is_owned = |partition| in_all(partition) || (in_memory && layouts.is_replica(partition, me));
-    let votes = |partition| store.get(partition).is_some_and(|found| found.table().vote.is_voter(me, layouts.newest()));
-    cx.shard_partitions().into_iter().filter(|partition| is_owned(*partition) && !votes(*partition)).count()
+    let in_all = layouts.versions.iter().all(|layout| layout.is_primary(partition, me));
+    in_all || (cx.config.durability == Durability::Memory && layouts.is_replica(partition, me))
 }

@@ -44,7 +44,10 @@ fn small_partitions_bootstrap_in_batches_beside_a_single_request() {
     let round_trips = round_trips_until(&mut scene, |scene| scene.is_complete(c));
     assert!(round_trips <= 60, "{round_trips}");
     let status = scene.status(c);
-    assert_eq!((status.keys, status.bootstrap.done.keys, status.bootstrap.done.partitions), (3_000, 3_000, 1024));
+    assert_eq!(
+        (scene.key_count(c), status.bootstrap.done.keys, status.bootstrap.done.partitions),
+        (3_000, 3_000, 1024)
+    );
     let received: u64 = status.transfers.values().map(|transfer| transfer.objects).sum();
     assert_eq!(received, 3_000, "each key is copied from one source only");
 }
@@ -53,7 +56,7 @@ fn small_partitions_bootstrap_in_batches_beside_a_single_request() {
 fn repair_of_all_partitions_does_not_wait_for_further_rounds() {
     let (mut scene, c) = (fill_two_of_three(1024, 3_000), NodeId(3));
     scene.restart(c);
-    let round_trips = round_trips_until(&mut scene, |scene| scene.status(c).keys == 3_000);
+    let round_trips = round_trips_until(&mut scene, |scene| scene.key_count(c) == 3_000);
     assert!(round_trips <= 30, "{round_trips}");
 }
 
@@ -68,7 +71,7 @@ fn no_more_pages_are_pulled_while_the_disk_is_behind() {
     let appended = scene.appended(c).len();
     assert!((1_000..4_500).contains(&appended), "{appended}");
     round_trips_until(&mut scene, |scene| scene.is_complete(c));
-    assert_eq!(scene.status(c).keys, 6_000);
+    assert_eq!(scene.key_count(c), 6_000);
 }
 
 #[test]
@@ -76,7 +79,7 @@ fn repair_keeps_to_the_configured_rate() {
     let (mut scene, c) = (fill_two_of_three(1, 300), NodeId(3));
     scene.config.max_transfer_rate = Some(transfer_cost(300, 0));
     scene.restart(c);
-    let ms = 5 * round_trips_until(&mut scene, |scene| scene.status(c).keys == 300);
+    let ms = 5 * round_trips_until(&mut scene, |scene| scene.key_count(c) == 300);
     assert!((900..1_300).contains(&ms), "{ms} ms");
 }
 

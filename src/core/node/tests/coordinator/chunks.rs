@@ -59,7 +59,7 @@ fn internal_keys_are_counted_apart_from_those_of_clients() {
     let (mut scene, node) = (Scene::of(3), NodeId(1));
     written(scene.run(node, of_open_record(put("k", "open"))));
     written(scene.run(node, put_chunk_list()));
-    let counts = |scene: &mut Scene| (scene.status(node).keys, scene.report(node).internal_keys);
+    let counts = |scene: &mut Scene| (scene.key_count(node), scene.report(node).internal_keys);
     assert_eq!(counts(&mut scene), (1, 1));
     written(scene.run(node, of_open_record(delete("k"))));
     assert_eq!(counts(&mut scene), (1, 0));

@@ -768,6 +768,13 @@ impl Scene {
         self.report_of(at, PARTITION)
     }
 
+    /// Returns the number of clients' keys that a node stores.
+    pub(super) fn key_count(&mut self, at: NodeId) -> usize {
+        let partitions = self.first_layout().partitioning.all();
+        let node = &self.test_node(at).node;
+        partitions.filter_map(|partition| node.partition_report(partition)).map(|report| report.keys).sum()
+    }
+
     pub(super) fn report_of(&mut self, at: NodeId, partition: PartitionId) -> PartitionReport {
         self.test_node(at).node.partition_report(partition).unwrap()
     }
