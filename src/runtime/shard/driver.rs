@@ -274,7 +274,7 @@ impl ShardDriver {
         self.flush();
     }
 
-    /// Like [`Self::turn`], but leaves the appends in their buffer.
+    /// Like [`Self::turn`], but leaves the messages and appends in their buffers.
     fn handle(&mut self, now: Now, batch: &mut Vec<Input>) {
         let mut inputs: VecDeque<Input> = std::mem::take(batch).into();
         let mut effects = std::mem::take(&mut self.effects);
@@ -291,8 +291,9 @@ impl ShardDriver {
         self.effects = effects;
     }
 
-    /// Submits the buffered appends, and reports the durable records and the memory in use.
+    /// Submits the buffered messages and appends, and reports the durable records and the memory in use.
     fn flush(&mut self) {
+        self.sender.flush();
         self.storage.flush();
         if !self.durable.is_empty() {
             self.context.control.appended(self.durable.drain(..));

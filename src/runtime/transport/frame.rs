@@ -131,6 +131,17 @@ impl Encoder {
         version: ClusterVersion,
         max_frame_bytes: usize,
     ) -> Result<Bytes, FrameError> {
+        self.write(message, version, max_frame_bytes)?;
+        Ok(self.take_frame())
+    }
+
+    /// Like [`Self::encode`], but leaves the frame in the encoder's buffer.
+    pub(super) fn write(
+        &mut self,
+        message: &Message,
+        version: ClusterVersion,
+        max_frame_bytes: usize,
+    ) -> Result<(), FrameError> {
         self.buffer.clear();
         self.buffer.extend_from_slice(&[0; FRAME_HEADER_BYTES]);
         message.encode(version, &mut self.buffer).map_err(|error| FrameError::Body(error.to_string()))?;
@@ -143,9 +154,19 @@ impl Encoder {
         for (byte, value) in self.buffer.iter_mut().zip(header.to_le_bytes()) {
             *byte = value;
         }
+        Ok(())
+    }
+
+    /// Returns the frame of the last [`Self::write`].
+    pub(super) fn frame(&self) -> &[u8] {
+        &self.buffer
+    }
+
+    /// Returns a copy of [`Self::frame`], and frees the buffer if it is large.
+    pub(super) fn take_frame(&mut self) -> Bytes {
         let frame = Bytes::copy_from_slice(&self.buffer);
         self.shrink();
-        Ok(frame)
+        frame
     }
 
     fn shrink(&mut self) {

@@ -3,7 +3,7 @@
 use super::frame::{FrameError, PREAMBLE_BYTES, Preamble, StreamKind};
 use super::peer_names::PeerNames;
 use super::priority::Priority;
-use super::queue::Queue;
+use super::queue::{Frames, Queue};
 use super::quic::admission::while_admitted;
 use super::quic::close::Close;
 use super::quic::counters::Counters;
@@ -315,7 +315,7 @@ impl Dialler {
         let mut writes = 0;
         loop {
             let frames = queue.take(WRITE_BYTES).await;
-            self.counters.sent.add(frames.len() as u64);
+            self.counters.sent.add(frames.iter().map(|part| u64::from(part.count)).sum());
             if class == Priority::Large {
                 writes = (writes + 1) % WRITES_PER_SHARED_WRITE;
                 stream.set_priority(if writes == 0 { Priority::Bulk } else { class } as i32)?;
@@ -374,11 +374,11 @@ async fn read_hello(connection: &Connection) -> Result<(Preamble, u8), DialError
 }
 
 /// Concatenates frames, because quinn is slow to send a stream made of many small chunks.
-fn joined(mut frames: Vec<Bytes>) -> Bytes {
+fn joined(mut frames: Vec<Frames>) -> Bytes {
     if frames.len() == 1 {
-        return frames.pop().unwrap_or_default();
+        return frames.pop().map(|part| part.bytes).unwrap_or_default();
     }
-    let mut whole = BytesMut::with_capacity(frames.iter().map(Bytes::len).sum());
-    frames.iter().for_each(|frame| whole.extend_from_slice(frame));
+    let mut whole = BytesMut::with_capacity(frames.iter().map(|part| part.bytes.len()).sum());
+    frames.iter().for_each(|part| whole.extend_from_slice(&part.bytes));
     whole.freeze()
 }

@@ -5,7 +5,7 @@ use super::inboxes::Inboxes;
 use super::peer::{Dialler, Duplicate, Links, Peer};
 use super::peer_names::PeerNames;
 use super::priority::Priority;
-use super::queue::{Pushed, Queue};
+use super::queue::{Frames, Pushed, Queue};
 use super::quic::accept::{Acceptor, JoinHandler};
 use super::quic::close::Close;
 use super::quic::counters::{Counters, TransportCounters};
@@ -16,7 +16,6 @@ use super::reader::StreamReader;
 use super::received::Received;
 use super::shard_endpoints::ShardEndpoints;
 use super::versions::Versions;
-use bytes::Bytes;
 use dunlin_core::node::Sharding;
 use dunlin_core::replication::{Message, ReadReply};
 use dunlin_host::tls::admission::PeerAdmission;
@@ -195,23 +194,21 @@ impl Transport {
     /// Encodes `message` once and queues it on the shared connection to each node in `to`. Messages that cannot be queued
     /// are dropped and counted.
     pub fn send(&self, to: &[NodeId], message: &Message) {
-        let encoded = self.encode(&mut lock(&self.encoder), to, message);
-        if let Some((frame, priority)) = encoded {
-            self.push_shared(to, frame, priority);
-        }
+        let mut encoder = lock(&self.encoder);
+        let Some(priority) = self.encode(&mut encoder, to, message) else { return };
+        let frame = Frames::one(encoder.take_frame());
+        drop(encoder);
+        self.push_shared(to, frame, priority);
     }
 
-    /// Returns the frame of a message and its priority, or counts the message as dropped.
-    pub(super) fn encode(&self, encoder: &mut Encoder, to: &[NodeId], message: &Message) -> Option<(Bytes, Priority)> {
+    /// Writes a message to `encoder` and returns its priority, or counts the message as dropped.
+    pub(super) fn encode(&self, encoder: &mut Encoder, to: &[NodeId], message: &Message) -> Option<Priority> {
         if self.is_excess_read(to, message) {
             self.counters.dropped_full.add(1);
             return None;
         }
-        match encoder.encode(message, self.versions.get().written(), self.max_frame_bytes) {
-            Ok(frame) => {
-                let priority = Priority::of(message, frame.len());
-                Some((frame, priority))
-            }
+        match encoder.write(message, self.versions.get().written(), self.max_frame_bytes) {
+            Ok(()) => Some(Priority::of(message, encoder.frame().len())),
             Err(error) => {
                 tracing::error!(%error, "cannot encode a message; dropping it");
                 self.counters.dropped_too_long.add(to.len() as u64);
@@ -220,22 +217,23 @@ impl Transport {
         }
     }
 
-    /// Queues a frame on the shared connection to each node in `to`.
-    pub(super) fn push_shared(&self, to: &[NodeId], frame: Bytes, priority: Priority) {
+    /// Queues frames on the shared connection to each node in `to`.
+    pub(super) fn push_shared(&self, to: &[NodeId], frames: Frames, priority: Priority) {
         let peers = lock(&self.peers);
-        // `repeat_n` moves the frame into the last item, which avoids an allocation when there is one recipient.
-        for (node, frame) in to.iter().zip(std::iter::repeat_n(frame, to.len())) {
+        // `repeat_n` moves the frames into the last item, which avoids an allocation when there is one recipient.
+        for (node, frames) in to.iter().zip(std::iter::repeat_n(frames, to.len())) {
             match peers.get(node) {
-                Some(known) => self.push(known.peer.queue(priority), frame),
-                None => self.counters.dropped_unknown.add(1),
+                Some(known) => self.push(known.peer.queue(priority), frames),
+                None => self.counters.dropped_unknown.add(u64::from(frames.count)),
             }
         }
     }
 
-    /// Queues a frame, or counts it as dropped.
-    pub(super) fn push(&self, queue: &Queue, frame: Bytes) {
-        if queue.push(frame) == Pushed::Dropped {
-            self.counters.dropped_full.add(1);
+    /// Queues frames, or counts them as dropped.
+    pub(super) fn push(&self, queue: &Queue, frames: Frames) {
+        let count = u64::from(frames.count);
+        if queue.push(frames) == Pushed::Dropped {
+            self.counters.dropped_full.add(count);
         }
     }
 

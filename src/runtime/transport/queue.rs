@@ -7,12 +7,25 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
+/// Consecutive frames that are queued or dropped together.
+#[derive(Debug, Clone)]
+pub(crate) struct Frames {
+    pub(super) bytes: Bytes,
+    pub(super) count: u32,
+}
+
+impl Frames {
+    pub(super) fn one(bytes: Bytes) -> Self {
+        Self { bytes, count: 1 }
+    }
+}
+
 /// A FIFO queue of frames, bounded in bytes. When it is full, new frames are dropped.
 #[derive(Debug)]
 pub(crate) struct Queue {
-    frames: Mutex<VecDeque<Bytes>>,
+    frames: Mutex<VecDeque<Frames>>,
     ready: Notify,
-    /// The bytes in all queues that share the limit. Concurrent pushes can exceed it by one frame for each queue.
+    /// The bytes in all queues that share the limit. Concurrent pushes can exceed it by one push for each queue.
     bytes: Arc<AtomicUsize>,
     limit_bytes: usize,
 }
@@ -36,14 +49,14 @@ impl Queue {
         Self { bytes: Arc::clone(&self.bytes), ..Self::new(self.limit_bytes) }
     }
 
-    /// Queues a frame if it fits, or if all queues that share the limit are empty.
-    pub(crate) fn push(&self, frame: Bytes) -> Pushed {
+    /// Queues frames if they fit, or if all queues that share the limit are empty.
+    pub(crate) fn push(&self, new: Frames) -> Pushed {
         let mut frames = self.lock();
-        if !self.has_space(cost(&frame)) {
+        if !self.has_space(cost(&new)) {
             return Pushed::Dropped;
         }
-        self.bytes.fetch_add(cost(&frame), Ordering::Relaxed);
-        frames.push_back(frame);
+        self.bytes.fetch_add(cost(&new), Ordering::Relaxed);
+        frames.push_back(new);
         drop(frames);
         self.ready.notify_one();
         Pushed::Queued
@@ -62,7 +75,7 @@ impl Queue {
     }
 
     /// Waits for frames and removes up to `max_bytes` of them, but at least one.
-    pub(crate) async fn take(&self, max_bytes: usize) -> Vec<Bytes> {
+    pub(crate) async fn take(&self, max_bytes: usize) -> Vec<Frames> {
         loop {
             let taken = self.take_now(max_bytes);
             if !taken.is_empty() {
@@ -76,35 +89,35 @@ impl Queue {
     pub(crate) fn clear(&self) -> u64 {
         let frames = std::mem::take(&mut *self.lock());
         self.bytes.fetch_sub(frames.iter().map(cost).sum(), Ordering::Relaxed);
-        frames.len() as u64
+        frames.iter().map(|part| u64::from(part.count)).sum()
     }
 
-    fn take_now(&self, max_bytes: usize) -> Vec<Bytes> {
+    fn take_now(&self, max_bytes: usize) -> Vec<Frames> {
         let mut frames = self.lock();
         if frames.is_empty() {
             return Vec::new();
         }
         let mut count = 0;
         let mut total = 0;
-        for frame in frames.iter() {
-            total += frame.len();
+        for part in frames.iter() {
+            total += part.bytes.len();
             if count > 0 && total > max_bytes {
                 break;
             }
             count += 1;
         }
-        let taken: Vec<Bytes> = frames.drain(..count).collect();
+        let taken: Vec<Frames> = frames.drain(..count).collect();
         self.bytes.fetch_sub(taken.iter().map(cost).sum(), Ordering::Relaxed);
         taken
     }
 
-    fn lock(&self) -> MutexGuard<'_, VecDeque<Bytes>> {
+    fn lock(&self) -> MutexGuard<'_, VecDeque<Frames>> {
         self.frames.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn cost(frame: &Bytes) -> usize {
-    frame.len() + QUEUED_FRAME_BYTES
+fn cost(frames: &Frames) -> usize {
+    frames.bytes.len() + frames.count as usize * QUEUED_FRAME_BYTES
 }
 
 #[cfg(test)]
@@ -115,17 +128,25 @@ mod tests {
     async fn take_returns_frames_in_order_and_at_least_one() {
         let queue = Queue::new(1 << 20);
         for byte in 0..5u8 {
-            assert_eq!(queue.push(Bytes::from(vec![byte; 10])), Pushed::Queued);
+            assert_eq!(queue.push(Frames::one(vec![byte; 10].into())), Pushed::Queued);
         }
-        let firsts = |taken: Vec<Bytes>| taken.iter().map(|frame| frame[0]).collect::<Vec<_>>();
+        let firsts = |taken: Vec<Frames>| taken.iter().map(|frame| frame.bytes[0]).collect::<Vec<_>>();
         assert_eq!(firsts(queue.take(25).await), [0, 1]);
         assert_eq!(firsts(queue.take(1).await), [2]);
         assert_eq!(firsts(queue.take(1000).await), [3, 4]);
     }
 
     #[test]
+    fn each_frame_of_a_batch_is_charged_and_counted() {
+        let queue = Queue::new(30 + 3 * QUEUED_FRAME_BYTES);
+        assert_eq!(queue.push(Frames { bytes: vec![0; 30].into(), count: 3 }), Pushed::Queued);
+        assert!(!queue.has_space(1));
+        assert_eq!(queue.clear(), 3);
+    }
+
+    #[test]
     fn queues_of_one_peer_share_a_limit() {
-        let frame = Bytes::from(vec![0; 50]);
+        let frame = Frames::one(vec![0; 50].into());
         let shared = Queue::new(2 * cost(&frame));
         let [first, second] = [(); 2].map(|()| shared.sharing_limit());
         let pushed = [&shared, &first, &second].map(|queue| queue.push(frame.clone()));
@@ -138,11 +159,11 @@ mod tests {
     #[test]
     fn full_queue_drops_new_frames_and_oversized_frame_needs_an_empty_queue() {
         let queue = Queue::new(100 + 2 * QUEUED_FRAME_BYTES);
-        assert_eq!(queue.push(Bytes::from(vec![0; 50])), Pushed::Queued);
-        assert_eq!(queue.push(Bytes::from(vec![0; 50])), Pushed::Queued);
-        assert_eq!(queue.push(Bytes::from(vec![0; 1])), Pushed::Dropped);
+        assert_eq!(queue.push(Frames::one(vec![0; 50].into())), Pushed::Queued);
+        assert_eq!(queue.push(Frames::one(vec![0; 50].into())), Pushed::Queued);
+        assert_eq!(queue.push(Frames::one(vec![0; 1].into())), Pushed::Dropped);
         assert_eq!(queue.clear(), 2);
-        assert_eq!(queue.push(Bytes::from(vec![0; 500])), Pushed::Queued);
-        assert_eq!(queue.push(Bytes::from(vec![0; 1])), Pushed::Dropped);
+        assert_eq!(queue.push(Frames::one(vec![0; 500].into())), Pushed::Queued);
+        assert_eq!(queue.push(Frames::one(vec![0; 1].into())), Pushed::Dropped);
     }
 }

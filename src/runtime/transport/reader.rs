@@ -5,6 +5,7 @@ use super::inboxes::{Closed, Inboxes};
 use super::peer::Peer;
 use super::peer_names::PeerNames;
 use super::priority::Priority;
+use super::queue::Frames;
 use super::quic::close::Close;
 use super::quic::counters::Counters;
 use super::quic::limits::{
@@ -166,7 +167,7 @@ impl StreamReader {
             && let Ok(frame) =
                 Encoder::default().encode(&Message::BulkProgress, self.versions.get().written(), self.max_frame_bytes)
         {
-            peer.queue(Priority::Foreground).push(frame);
+            peer.queue(Priority::Foreground).push(Frames::one(frame));
         }
     }
 

@@ -42,15 +42,15 @@ impl ShardConnection {
         }))
     }
 
-    /// Counts a message and returns its queue, or `None` if it must use the shared connection.
+    /// Counts `messages` and returns their queue, or `None` if they must use the shared connection.
     ///
     /// Priorities and congestion control apply within one connection, so the frames that can saturate a link stay on the
     /// shared one.
-    pub(super) fn queue_for_next(&self, priority: Priority) -> Option<&Queue> {
+    pub(super) fn queue_for_next(&self, messages: u32, priority: Priority) -> Option<&Queue> {
         if !self.accepts_frames.load(Ordering::Relaxed) {
             return None;
         }
-        self.messages.fetch_add(1, Ordering::Relaxed);
+        self.messages.fetch_add(messages, Ordering::Relaxed);
         match priority {
             Priority::Foreground => Some(&self.foreground),
             Priority::Large if self.is_on_local_network => Some(&self.large),

@@ -44,6 +44,7 @@ impl Sharded {
             for _ in 0..count {
                 sender.send(&[B], &message);
             }
+            sender.flush();
             let mut arrived = Vec::new();
             while arrived.len() < count as usize {
                 arrived.extend(within(b.received[shard % b.senders.len()].recv()).await.unwrap().messages);
@@ -81,6 +82,7 @@ impl Sharded {
                     for _ in 0..burst {
                         sender.send(&[B], &Message::BulkProgress);
                     }
+                    sender.flush();
                 }
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }

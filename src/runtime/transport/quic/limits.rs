@@ -35,6 +35,10 @@ pub const BULK_QUEUE_BYTES: usize = 32 << 20;
 /// Overhead charged per queued frame, so that many tiny frames also fill a queue.
 pub const QUEUED_FRAME_BYTES: usize = 64;
 
+/// A shard queues its buffered frames before the end of its turn once those for one peer have this size.
+/// Larger frames are not buffered.
+pub const SEND_BATCH_BYTES: usize = 8 << 10;
+
 /// Maximum bytes per stream write, about one congestion window.
 pub const WRITE_BYTES: usize = 256 << 10;
 
