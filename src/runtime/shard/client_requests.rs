@@ -8,7 +8,8 @@ use crate::usage::SharedCharges;
 use dunlin_core::node::Input;
 use dunlin_core::replication::{Failure, Outcome};
 use dunlin_model::base::{Shares, Tenant, Time};
-use std::collections::{BTreeMap, BTreeSet};
+use rustc_hash::FxHashMap;
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
@@ -24,7 +25,7 @@ pub(super) struct ClientRequests {
     incoming: mpsc::Receiver<CoreRequest>,
     queue: RequestQueue,
     /// The response channels of the started requests, by request number.
-    in_flight: BTreeMap<u64, (oneshot::Sender<Outcome>, Tenant, SharedCharges)>,
+    in_flight: FxHashMap<u64, (oneshot::Sender<Outcome>, Tenant, SharedCharges)>,
     /// The numbers of the started requests of watches.
     watches: BTreeSet<u64>,
     watch_shares: Shares,
@@ -40,7 +41,7 @@ impl ClientRequests {
         Self {
             incoming,
             queue,
-            in_flight: BTreeMap::new(),
+            in_flight: FxHashMap::default(),
             watches: BTreeSet::new(),
             watch_shares: Shares::new(MAX_WATCH_REQUESTS),
             costs: RequestCosts::default(),
@@ -165,6 +166,7 @@ mod tests {
     use super::*;
     use dunlin_core::replication::{ChangesCommand, Command, Operation, Options, Wait, WatchedKeys};
     use dunlin_model::base::Key;
+    use std::collections::BTreeMap;
 
     fn get() -> (CoreRequest, oneshot::Receiver<Outcome>) {
         let command = Command { key: Key::new("k").unwrap(), operation: Operation::Get, options: Options::default() };

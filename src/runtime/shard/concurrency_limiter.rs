@@ -2,6 +2,7 @@
 
 use dunlin_model::base::limits::MAX_OPEN_COMMANDS;
 use dunlin_model::base::{Shares, Tenant, Time};
+use rustc_hash::FxHashMap;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -40,7 +41,9 @@ pub(super) struct Claim {
 pub(super) struct ConcurrencyLimiter {
     limit: usize,
     /// The start time, the claim and the units of each request.
-    taken: BTreeMap<u64, (Time, Claim, usize)>,
+    taken: FxHashMap<u64, (Time, Claim, usize)>,
+    /// The lowest number in `taken`, unless that is empty.
+    oldest: u64,
     /// The units of the first slot of a request. Further slots stand for bytes, which distance does not make cheaper.
     first_slot_units: usize,
     slots: Shares,
@@ -57,7 +60,8 @@ impl ConcurrencyLimiter {
     pub(super) fn new(limit: usize) -> Self {
         Self {
             limit,
-            taken: BTreeMap::new(),
+            taken: FxHashMap::default(),
+            oldest: 0,
             first_slot_units: UNITS_PER_SLOT,
             slots: Shares::new(limit * UNITS_PER_SLOT),
             stalled: BTreeMap::new(),
@@ -101,12 +105,13 @@ impl ConcurrencyLimiter {
         let units = self.first_slot_units + self.capped(claim).saturating_sub(1) * UNITS_PER_SLOT;
         self.slots.add(claim.tenant, units);
         self.unfinished.add(claim.tenant, claim.slots);
+        self.oldest = if self.taken.is_empty() { number } else { self.oldest.min(number) };
         self.taken.insert(number, (now, claim, units));
     }
 
     /// Releases a finished request's slot and records its latency.
     pub(super) fn release(&mut self, number: u64, now: Time) {
-        if let Some((since, claim, units)) = self.taken.remove(&number) {
+        if let Some((since, claim, units)) = self.remove(number) {
             self.unfinished.remove(claim.tenant, claim.slots);
             self.slots.remove(claim.tenant, units);
             self.record_latency(now.since(since));
@@ -117,9 +122,9 @@ impl ConcurrencyLimiter {
 
     /// Releases the slots of stalled requests.
     pub(super) fn release_stalled(&mut self, now: Time) {
-        while self.next_release().is_some_and(|due| due <= now)
-            && let Some((number, (since, claim, units))) = self.taken.pop_first()
-        {
+        while self.next_release().is_some_and(|due| due <= now) {
+            let number = self.oldest;
+            let Some((since, claim, units)) = self.remove(number) else { break };
             self.slots.remove(claim.tenant, units);
             self.stalled.insert(number, claim);
             self.record_latency(now.since(since));
@@ -128,7 +133,16 @@ impl ConcurrencyLimiter {
 
     /// Returns when the oldest request will count as stalled.
     pub(super) fn next_release(&self) -> Option<Time> {
-        self.taken.first_key_value().map(|(_, (since, ..))| *since + self.stall_timeout())
+        self.taken.get(&self.oldest).map(|(since, ..)| *since + self.stall_timeout())
+    }
+
+    fn remove(&mut self, number: u64) -> Option<(Time, Claim, usize)> {
+        let removed = self.taken.remove(&number);
+        // The shard numbers its requests consecutively, so this takes one step per request on average.
+        while !self.taken.is_empty() && !self.taken.contains_key(&self.oldest) {
+            self.oldest += 1;
+        }
+        removed
     }
 
     /// No request takes more than half of the slots, so that the total stays within what [`Shares`] overcommits.

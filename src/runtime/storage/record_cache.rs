@@ -10,8 +10,8 @@ use dunlin_model::causal::bytes_of_all;
 use dunlin_store::{Body, PackedRecord, Record, RecordLocation};
 use quick_cache::Weighter;
 use quick_cache::unsync::{Cache, DefaultLifecycle};
+use rustc_hash::FxBuildHasher;
 use std::sync::Arc;
-use xxhash_rust::xxh3::Xxh3DefaultBuilder;
 
 /// Memory used by a decoded record in addition to its frame size. A generous estimate, measured with 100-byte values.
 const DECODED_OVERHEAD_BYTES: u64 = 450;
@@ -49,7 +49,7 @@ type Address = (u32, u32);
 /// A size-bounded cache that keeps the most frequently read records.
 pub(crate) struct RecordCache {
     /// `None` if caching is disabled.
-    records: Option<Cache<Address, CachedRecord, ByBytes, Xxh3DefaultBuilder>>,
+    records: Option<Cache<Address, CachedRecord, ByBytes, FxBuildHasher>>,
     /// The configured capacity, before any shrinking.
     bytes: u64,
     /// The size last reported to the metrics, which show the sum over all shards.
@@ -114,7 +114,7 @@ impl RecordCache {
     pub(crate) fn new(bytes: u64, metrics: Arc<Metrics>) -> RecordCache {
         let records = (bytes > 0).then(|| {
             let records = usize::try_from(bytes / DECODED_OVERHEAD_BYTES).unwrap_or(usize::MAX);
-            Cache::with(records, bytes, ByBytes, Xxh3DefaultBuilder::new(), DefaultLifecycle::default())
+            Cache::with(records, bytes, ByBytes, FxBuildHasher, DefaultLifecycle::default())
         });
         RecordCache { records, bytes, reported_bytes: 0, metrics }
     }
