@@ -294,7 +294,7 @@ impl Node {
             } if sharding.route_message(&message) == Route::All => {
                 self.broadcast(now, effects, |_| Some(Input::Message { from, message: message.clone() }))
             }
-            input => {
+            _ => {
                 if let Route::One(shard) = sharding.route(&input)
                     && let Some(shard) = shard.checked_sub(self.offset).and_then(|at| self.shards.get_mut(at))
                 {

@@ -242,6 +242,7 @@ impl ReplicaSync {
     }
 
     /// Makes all replicas bootstrap as after a restore (rollback rule).
+    #[cold]
     fn on_rollback(&mut self, cx: &mut Context, store: &mut LocalStore, coordinator: &mut Coordinator) {
         for partition in cx.owned_partitions() {
             self.restart_bootstrap(cx, store, coordinator, partition, RestartCause::Rollback);

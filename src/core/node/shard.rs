@@ -47,6 +47,8 @@ pub(super) struct Shard {
     strong: Strong,
     change_log: ChangeLog,
     health: PartitionHealth,
+    /// Whether the layouts of the initial view have been applied.
+    is_started: bool,
 }
 
 impl Shard {
@@ -64,6 +66,7 @@ impl Shard {
             strong: Strong::new(&mut cx, shared),
             change_log,
             health: PartitionHealth::default(),
+            is_started: false,
             cx,
             store,
         }
@@ -92,7 +95,10 @@ impl Shard {
         if input.may_change_data() {
             self.sync.invalidate_digests();
         }
-        self.apply_layouts();
+        if !self.is_started {
+            self.is_started = true;
+            self.apply_layouts();
+        }
         let Self { cx, store, .. } = self;
         match input {
             Input::Command { request, command } if cx.is_strong(&command.key) => {

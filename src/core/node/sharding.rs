@@ -43,7 +43,7 @@ impl Sharding {
 
     /// Returns the shard that owns a key.
     pub fn of_key(&self, key: &Key) -> usize {
-        self.of(self.partitioning.of(key))
+        if self.shards == 1 { 0 } else { self.of(self.partitioning.of(key)) }
     }
 
     /// Returns the shard on which a client's operation needs the fewest messages between shards, or `None` if all are equal.

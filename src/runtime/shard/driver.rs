@@ -306,9 +306,9 @@ impl ShardDriver {
     fn execute(&mut self, effect: Effect, now: Time, inputs: &mut VecDeque<Input>) {
         let control = &self.context.control;
         match effect {
-            Effect::Send { to, message } => {
-                self.sender.send(&to, &message);
-                self.peer_requests.on_sent(&to, &message);
+            Effect::Send { ref to, ref message } => {
+                self.sender.send(to, message);
+                self.peer_requests.on_sent(to, message);
             }
             Effect::Loopback(message) => self.context.loopback.send(message),
             Effect::Append { shard, id, record } => self.storage.append(shard, id, record),
@@ -318,8 +318,9 @@ impl ShardDriver {
                 self.background.push(Job::Read { shard, id, location });
             }
             Effect::Read { shard, id, location, kind } => {
-                let response = self.storage.read(shard, id, location, kind);
-                inputs.extend(response.map(|response| Input::Store { shard, id, response }));
+                if let Some(response) = self.storage.read(shard, id, location, kind) {
+                    inputs.push_back(Input::Store { shard, id, response });
+                }
             }
             Effect::List { id, query, partitions } => self.storage.list(id, query, partitions),
             Effect::Respond { request, outcome } => self.clients.respond(request, outcome, now),
@@ -396,11 +397,11 @@ impl ShardDriver {
                     control.message(ControlInput::Policies(PolicyInput::Message { from, message }));
                 }
                 Message::Run(report) => control.message(ControlInput::Runs(RunInput::Report { from, report: *report })),
-                message if is_background(&message) => {
+                _ if is_background(&message) => {
                     let input = Box::new(Input::Message { from, message });
                     self.background.push(Job::Message { input, _budget: Arc::clone(&budget) });
                 }
-                message => {
+                _ => {
                     self.peer_requests.on_received(from, &message);
                     inputs.push(Input::Message { from, message });
                 }

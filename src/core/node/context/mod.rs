@@ -141,12 +141,15 @@ impl Context {
     pub(crate) fn send(&mut self, to: &[NodeId], message: impl Into<Message>) {
         let mut peers = Nodes::from_slice(to);
         let message = message.into();
-        peers.retain(|node| *node != self.me.node);
-        if peers.len() < to.len() {
+        if to.contains(&self.me.node) {
+            peers.retain(|node| *node != self.me.node);
+            if peers.is_empty() {
+                return self.loopback.push_back(message);
+            }
             self.loopback.push_back(message.clone());
         }
         if !peers.is_empty() {
-            self.push(Effect::Send { to: peers, message });
+            self.effects.push(Effect::Send { to: peers, message });
         }
     }
 

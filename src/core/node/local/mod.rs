@@ -557,9 +557,12 @@ impl LocalStore {
     pub(crate) fn prefetch<'a>(&self, layout: &Layout, keys: impl Iterator<Item = &'a Key>) {
         let mut wanted: SmallVec<[(&Replica, u64); MAX_PREFETCHED_KEYS]> = SmallVec::new();
         for key in keys.take(MAX_PREFETCHED_KEYS) {
-            let partition = layout.partitioning.of(key);
+            let hash = key.hash64();
+            let partition = layout.partitioning.partition_of_hash(hash);
             black_box(layout.primaries(partition).first().copied());
-            wanted.extend(self.get(partition).map(|replica| (replica, key.hash64())));
+            if let Some(replica) = self.get(partition) {
+                wanted.push((replica, hash));
+            }
         }
         // The second pass follows pointers that the first pass has loaded.
         wanted.iter().for_each(|(replica, _)| replica.prefetch());
