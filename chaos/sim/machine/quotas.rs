@@ -18,7 +18,7 @@ pub(super) struct QuotaDriver {
     namespaces: Arc<Namespaces>,
     inputs: VecDeque<QuotaInput>,
     /// The undecided puts, with their deadlines.
-    waiting: BTreeMap<u64, (Time, Command)>,
+    waiting: BTreeMap<u64, (Time, Box<Command>)>,
     /// The namespaces of the puts without a response.
     charged: BTreeMap<u64, KeyPrefix>,
 }

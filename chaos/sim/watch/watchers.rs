@@ -168,9 +168,9 @@ impl Watchers {
             self.requests.insert(request, (index, number));
             let input = match sent {
                 WatchRequest::Changes(command) => Input::Changes { request, command: command.into() },
-                WatchRequest::List(command) => Input::List { request, command },
+                WatchRequest::List(command) => Input::List { request, command: Box::new(command) },
                 WatchRequest::Strong(command) => Input::Strong { request, command: command.into() },
-                WatchRequest::Read(command) => Input::Command { request, command },
+                WatchRequest::Read(command) => Input::Command { request, command: Box::new(command) },
             };
             nodes[node].after(cx, Duration::ZERO, ProcessEvent::Request(Box::new(input)));
         }

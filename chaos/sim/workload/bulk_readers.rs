@@ -250,9 +250,13 @@ impl BulkRequest {
     fn new(request: u64, node: usize, sent: WatchRequest) -> BulkRequest {
         let (timeout_ms, input) = match sent {
             WatchRequest::Changes(command) => (command.timeout_ms, Input::Changes { request, command: command.into() }),
-            WatchRequest::List(command) => (command.options.timeout_ms, Input::List { request, command }),
+            WatchRequest::List(command) => {
+                (command.options.timeout_ms, Input::List { request, command: Box::new(command) })
+            }
             WatchRequest::Strong(command) => (command.timeout_ms, Input::Strong { request, command: command.into() }),
-            WatchRequest::Read(command) => (command.options.timeout_ms, Input::Command { request, command }),
+            WatchRequest::Read(command) => {
+                (command.options.timeout_ms, Input::Command { request, command: Box::new(command) })
+            }
         };
         BulkRequest { id: request, node, timeout_ms, input }
     }

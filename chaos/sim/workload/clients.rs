@@ -309,8 +309,12 @@ impl Clients {
     fn send_request(&mut self, cx: &mut Context, node: &SimNode, request: u64, next: ClientRequest) {
         let (timeout_ms, input) = match next {
             ClientRequest::Strong(command) => (command.timeout_ms, Input::Strong { request, command: command.into() }),
-            ClientRequest::Command(command) => (command.options.timeout_ms, Input::Command { request, command }),
-            ClientRequest::List(command) => (command.options.timeout_ms, Input::List { request, command }),
+            ClientRequest::Command(command) => {
+                (command.options.timeout_ms, Input::Command { request, command: Box::new(command) })
+            }
+            ClientRequest::List(command) => {
+                (command.options.timeout_ms, Input::List { request, command: Box::new(command) })
+            }
         };
         self.send(cx, node, request, timeout_ms, input);
     }
@@ -324,7 +328,13 @@ impl Clients {
     ) -> u64 {
         let request = self.next_request();
         let command = build(&mut self.workload, request, cx.now());
-        self.send(cx, node, request, command.options.timeout_ms, Input::Command { request, command });
+        self.send(
+            cx,
+            node,
+            request,
+            command.options.timeout_ms,
+            Input::Command { request, command: Box::new(command) },
+        );
         request
     }
 

@@ -213,7 +213,7 @@ impl CounterClients {
                 let remaining = written.expires_at.map(|at| Duration::from_millis(at.0.saturating_sub(wall.0)));
                 oracle.set_expiry(id, remaining.map(|remaining| cx.now() + remaining.saturating_sub(ROUNDING)));
                 self.expiries.insert(id, written.expires_at);
-                self.check_increment(cx, oracle, &pending, id, value);
+                self.check_increment(cx, oracle, &pending, id, *value);
             }
             (Outcome::Written(_), Some(id)) => acknowledge_delete(cx, oracle, id),
             (Outcome::Failed(failure), Some(id)) if !failure.nothing_written() => {

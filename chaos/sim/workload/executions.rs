@@ -37,7 +37,7 @@ impl Executions {
         let (command, writes) = match input {
             Input::Command { command, .. } if is_plain_delete(command) => (command, Vec::from_iter(write)),
             Input::Message { from, message: Message::Forward { request, command, .. } } => {
-                (&**command, self.forwarded.get(&(*from, *request)).cloned().unwrap_or_default())
+                (command, self.forwarded.get(&(*from, *request)).cloned().unwrap_or_default())
             }
             _ => return,
         };

@@ -489,7 +489,7 @@ impl Workload {
     /// Checks a page. Each key that the page omits is checked like a read that returned no value.
     fn check_page(&mut self, pending: &PageRequest, outcome: Outcome, now: Time) -> Vec<Violation> {
         let page = match outcome {
-            Outcome::Listed(page) => page,
+            Outcome::Listed(page) => *page,
             other if self.config.is_fault_free() => return check_available(&other).into_iter().collect(),
             _ => return Vec::new(),
         };

@@ -340,9 +340,7 @@ impl World {
             Effect::Append { shard, id, record } => target.append(cx, shard, id, record),
             Effect::Read { shard, id, location, .. } => inputs.extend(target.begin_read(cx, shard, id, location)),
             Effect::RotateActor { actor } => target.rotate_actor(cx, actor),
-            Effect::List { id, query, partitions } => {
-                target.after_io(cx, ProcessEvent::List { id, query: Box::new(query), partitions })
-            }
+            Effect::List { id, query, partitions } => target.after_io(cx, ProcessEvent::List { id, query, partitions }),
             Effect::Resume { shard } => {
                 if let Some(driver) = target.driver_mut() {
                     driver.log().resume(shard);

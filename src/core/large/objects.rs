@@ -201,7 +201,7 @@ pub(super) async fn list(
 
 pub(super) async fn list_page(store: &impl ObjectStore, query: KeyQuery) -> Result<KeyPage, UploadError> {
     match store.list(ListCommand { query, options: options(Quorum::Majority) }).await {
-        Outcome::Listed(page) => Ok(page),
+        Outcome::Listed(page) => Ok(*page),
         Outcome::Failed(failure) => Err(failure.into()),
         _ => Err(Failure::NotReady.into()),
     }

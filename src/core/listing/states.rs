@@ -85,7 +85,7 @@ pub(super) fn state_of(outcome: Outcome) -> Result<Filled, ListingError> {
 
 pub(super) async fn stored_keys(io: &impl ListingIo, command: ListCommand) -> Result<KeyPage, ListingError> {
     match io.list(command).await {
-        Outcome::Listed(page) => Ok(page),
+        Outcome::Listed(page) => Ok(*page),
         other => Err(ListingError::of(other)),
     }
 }

@@ -104,11 +104,11 @@ impl ListingIo for FakeNode {
         self.requests.lock().unwrap().push("list".into());
         let agreed = self.nearest.clone().into_iter().filter(|(key, state)| quorum.get(key) == Some(state));
         let copies = agreed.map(|(key, state)| KeyCopy { key, state, omitted_bytes: 0 }).collect();
-        Outcome::Listed(KeyPage {
+        Outcome::Listed(Box::new(KeyPage {
             copies,
             revisions: revisions(quorum),
             ..KeyPage::select(&query, candidates, PageEnd::End)
-        })
+        }))
     }
 
     async fn execute(&self, Command { key, options, .. }: Command) -> Outcome {

@@ -344,7 +344,7 @@ impl Node {
         let cx =
             &mut ListingContext { now, view: &self.view, readable: &self.readable, peers: shard.peers_mut(), effects };
         match input {
-            Input::List { request, command } => listings.start(cx, request, command),
+            Input::List { request, command } => listings.start(cx, request, *command),
             Input::Listed { id, page } => listings.on_local_page(cx, id, page),
             Input::Message { from, message: Message::List(message) } => listings.on_message(cx, from, message),
             _ => {}

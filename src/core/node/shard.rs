@@ -103,14 +103,14 @@ impl Shard {
         match input {
             Input::Command { request, command } if cx.is_strong(&command.key) => {
                 cx.client_latency.on_start(request, now.time);
-                self.strong.start_command(cx, Origin::Client { request }, command)
+                self.strong.start_command(cx, Origin::Client { request }, *command)
             }
             Input::Strong { request, command } => {
                 self.strong.start_strong_command(cx, Origin::Client { request }, *command)
             }
             Input::Command { request, command } => {
                 cx.client_latency.on_start(request, now.time);
-                self.coordinator.start(cx, store, Origin::Client { request }, command, Forwarding::default())
+                self.coordinator.start(cx, store, Origin::Client { request }, *command, Forwarding::default())
             }
             Input::Message { from, message } => self.on_message(from, message),
             Input::Store { id, response, .. } => self.on_store_response(id, response),

@@ -361,7 +361,7 @@ pub enum Outcome {
     Written(WriteResult),
     /// A page of keys for which some replica has a version. It includes every existing key in its range, and may
     /// include keys that a read would not find.
-    Listed(KeyPage),
+    Listed(Box<KeyPage>),
     /// The precondition did not hold, and nothing was written.
     PreconditionFailed {
         /// The hash of the current live dots.
@@ -378,7 +378,8 @@ pub enum Outcome {
     /// The increment of a convergent counter is durable on a quorum.
     Incremented {
         /// The sum of this increment and those that its coordinator has read.
-        value: i128,
+        // The alignment of an inline `i128` would enlarge every message and effect.
+        value: Box<i128>,
         /// The result of the write. Its expiry time is that of this increment.
         written: Box<WriteResult>,
     },

@@ -453,7 +453,7 @@ pub enum ListMessage {
         /// The sender's id for the request.
         request: u64,
         /// The key range and page size.
-        query: KeyQuery,
+        query: Box<KeyQuery>,
         /// The partitions to list. A fallback gets none, and responds with an empty page.
         partitions: Vec<PartitionId>,
         /// The layout version that the sender uses for reads.
@@ -466,7 +466,7 @@ pub enum ListMessage {
         /// The id from the request.
         request: u64,
         /// The keys, or `None` if none of the partitions could be listed.
-        page: Option<KeyPage>,
+        page: Option<Box<KeyPage>>,
         /// The requested partitions for which the page must not be counted, because the sender has no complete replica
         /// of them.
         refused: Vec<PartitionId>,

@@ -36,9 +36,9 @@ const COALESCING_DIVISOR: u64 = 10;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ClientRequest {
     /// A read or write of one key.
-    Command(Command),
+    Command(Box<Command>),
     /// A request for one page of keys.
-    List(ListCommand),
+    List(Box<ListCommand>),
     /// A request that involves several strong keys.
     Strong(Box<StrongCommand>),
     /// A watch's request for the keys that have changed.
@@ -122,7 +122,7 @@ impl CoreHandle {
     /// Fetches one page of keys. The outcome is [`Outcome::Listed`] or a failure.
     pub async fn list(&self, mut command: ListCommand) -> Outcome {
         command.query.tenant = current_tenant();
-        self.submit(self.any_shard(), command.options, ClientRequest::List(command), Self::read_lost).await
+        self.submit(self.any_shard(), command.options, ClientRequest::List(command.into()), Self::read_lost).await
     }
 
     /// Fetches the keys that have changed. The outcome is [`Outcome::Changes`] or a failure.
@@ -172,7 +172,8 @@ impl CoreHandle {
             Operation::Get => Self::read_lost,
             Operation::Write { .. } | Operation::Counter(_) | Operation::Patch(..) => Self::write_lost,
         };
-        self.submit(self.sharding.of_key(&command.key), command.options, ClientRequest::Command(command), lost).await
+        self.submit(self.sharding.of_key(&command.key), command.options, ClientRequest::Command(command.into()), lost)
+            .await
     }
 
     /// Returns the strong keys with `prefix` that are pending or locked. This visits every partition, so concurrent
@@ -324,7 +325,7 @@ mod tests {
             let (core, mut requests) = handle();
             core.commands[0]
                 .try_send((
-                    ClientRequest::Command(delete()),
+                    ClientRequest::Command(delete().into()),
                     oneshot::channel().0,
                     Tenant::SYSTEM,
                     SharedCharges::default(),

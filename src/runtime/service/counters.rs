@@ -48,7 +48,7 @@ impl<'a> Counters<'a> {
         let convert = |outcome| match outcome {
             Outcome::Incremented { value, written } => {
                 let written = WriteResponse::new(*written, &self.service.secrets().signing(), &key);
-                Some(IncrementResponse { sum: value, written })
+                Some(IncrementResponse { sum: *value, written })
             }
             _ => None,
         };

@@ -171,7 +171,7 @@ mod tests {
     fn get() -> (CoreRequest, oneshot::Receiver<Outcome>) {
         let command = Command { key: Key::new("k").unwrap(), operation: Operation::Get, options: Options::default() };
         let (client, outcome) = oneshot::channel();
-        ((ClientRequest::Command(command), client, Tenant::SYSTEM, SharedCharges::default()), outcome)
+        ((ClientRequest::Command(command.into()), client, Tenant::SYSTEM, SharedCharges::default()), outcome)
     }
 
     #[test]

@@ -322,7 +322,7 @@ impl ShardDriver {
                     inputs.push_back(Input::Store { shard, id, response });
                 }
             }
-            Effect::List { id, query, partitions } => self.storage.list(id, query, partitions),
+            Effect::List { id, query, partitions } => self.storage.list(id, *query, partitions),
             Effect::Respond { request, outcome } => self.clients.respond(request, outcome, now),
             Effect::Drained { shard, revision } => control.report(ControlInput::Drained { shard, revision }),
             Effect::Bootstrapped { shard, revision, version } => {

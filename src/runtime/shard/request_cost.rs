@@ -2,7 +2,7 @@
 
 use super::concurrency_limiter::Claim;
 use crate::service::ClientRequest;
-use dunlin_core::replication::{Command, InteractiveOperation, Operation, Outcome, StrongOperation, StrongOutcome};
+use dunlin_core::replication::{InteractiveOperation, Operation, Outcome, StrongOperation, StrongOutcome};
 use dunlin_model::base::{Key, Tenant, Time};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -58,13 +58,13 @@ impl RequestCosts {
         let unit = if now < self.shared_until { SHARED_BYTES_PER_SLOT } else { BYTES_PER_SLOT };
         let read_slots = self.read_bytes.get(&tenant.user()).map_or(0, |bytes| bytes / unit);
         let slots = match request {
-            ClientRequest::Command(Command { operation: Operation::Write { content, .. }, .. }) => {
-                1 + content.as_ref().map_or(0, |content| content.value.len() / unit)
-            }
-            ClientRequest::Command(Command { operation: Operation::Patch(change, _), .. }) => {
-                1 + change.patch.bytes() / unit + read_slots
-            }
-            ClientRequest::Command(_) => 1 + read_slots,
+            ClientRequest::Command(command) => match &command.operation {
+                Operation::Write { content, .. } => {
+                    1 + content.as_ref().map_or(0, |content| content.value.len() / unit)
+                }
+                Operation::Patch(change, _) => 1 + change.patch.bytes() / unit + read_slots,
+                Operation::Get | Operation::Counter(_) => 1 + read_slots,
+            },
             ClientRequest::List(_) | ClientRequest::Changes(_) => MULTI_KEY_SLOTS,
             ClientRequest::Strong(command) => match &command.operation {
                 StrongOperation::Execute(transaction) => {
@@ -121,15 +121,15 @@ fn read_bytes(outcome: &Outcome) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunlin_core::replication::Options;
+    use dunlin_core::replication::{Command, Options};
 
     #[test]
     fn read_of_a_large_record_costs_more_while_another_user_is_active() {
-        let get = ClientRequest::Command(Command {
+        let get = ClientRequest::Command(Box::new(Command {
             key: Key::new("k").unwrap(),
             operation: Operation::Get,
             options: Options::default(),
-        });
+        }));
         let mut costs = RequestCosts::default();
         let requests = [("eve", 1), ("bob", 1), ("eve", 1), ("eve", 3)];
         let slots = requests

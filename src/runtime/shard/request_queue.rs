@@ -188,7 +188,7 @@ mod tests {
         let options = Options { timeout_ms, ..Options::default() };
         let command = Command { key: Key::new(key).unwrap(), operation: Operation::Get, options };
         let (client_tx, outcome) = oneshot::channel();
-        ((ClientRequest::Command(command), client_tx, Tenant::SYSTEM, SharedCharges::default()), outcome)
+        ((ClientRequest::Command(command.into()), client_tx, Tenant::SYSTEM, SharedCharges::default()), outcome)
     }
 
     fn started(request: Option<CoreRequest>) -> Option<(String, u64)> {

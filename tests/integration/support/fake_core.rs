@@ -64,8 +64,8 @@ impl FakeCore {
             let mut core = core.lock().unwrap_or_else(PoisonError::into_inner);
             let outcome = match request {
                 ClientRequest::Command(command) => {
-                    core.commands.push(command.clone());
-                    core.forced.pop_front().unwrap_or_else(|| core.execute(command, clock()))
+                    core.commands.push((*command).clone());
+                    core.forced.pop_front().unwrap_or_else(|| core.execute(*command, clock()))
                 }
                 ClientRequest::Strong(_) | ClientRequest::Changes(_) => {
                     Outcome::Failed(dunlin_core::replication::Failure::NotReady)
@@ -76,7 +76,9 @@ impl FakeCore {
                         pending.push(reply);
                         continue;
                     }
-                    core.forced_listings.pop_front().unwrap_or_else(|| Outcome::Listed(core.page(&command.query)))
+                    core.forced_listings
+                        .pop_front()
+                        .unwrap_or_else(|| Outcome::Listed(Box::new(core.page(&command.query))))
                 }
             };
             // The receiver is gone if the client has disconnected.

@@ -164,8 +164,8 @@ impl ChunkedClients {
         self.calls.insert(request, (task, reply, None));
         let input = match call {
             Call::Sleep(duration) => return cx.after(duration, Event::Chunked { node: node.index(), call: request }),
-            Call::Execute(command) => Input::Command { request, command },
-            Call::List(command) => Input::List { request, command },
+            Call::Execute(command) => Input::Command { request, command: Box::new(command) },
+            Call::List(command) => Input::List { request, command: Box::new(command) },
         };
         cx.record(node.index(), "request", request, task);
         node.after(cx, Duration::ZERO, ProcessEvent::Request(Box::new(input)));

@@ -54,7 +54,7 @@ pub enum Effect {
         /// The operation's id, unique within the node. The requesting shard must get the completion.
         id: u64,
         /// The key range and page size.
-        query: KeyQuery,
+        query: Box<KeyQuery>,
         /// Only keys of these partitions are listed.
         partitions: Vec<PartitionId>,
     },

@@ -17,14 +17,14 @@ pub enum Input {
         /// The driver's id, unique among open commands and listings.
         request: u64,
         /// The request.
-        command: Command,
+        command: Box<Command>,
     },
     /// A client's request for a page of keys. The node responds with one `Effect::Respond`.
     List {
         /// The driver's id, unique among open commands and listings.
         request: u64,
         /// The request.
-        command: ListCommand,
+        command: Box<ListCommand>,
     },
     /// A client's request that involves several strong keys. The node responds with one `Effect::Respond`.
     Strong {

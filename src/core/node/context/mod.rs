@@ -296,3 +296,20 @@ impl Context {
             .clamp(self.config.min_hedge_delay, longest)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each request moves these types dozens of times, and on x86-64 `memcpy` costs twice as much above 256 bytes.
+    #[test]
+    fn inputs_effects_and_messages_stay_small() {
+        for (name, size, limit) in [
+            ("Message", size_of::<Message>(), 208),
+            ("Input", size_of::<Input>(), 216),
+            ("Effect", size_of::<Effect>(), 248),
+        ] {
+            assert!(size <= limit, "{name} has {size} bytes; box the variant that has grown");
+        }
+    }
+}

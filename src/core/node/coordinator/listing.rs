@@ -312,11 +312,11 @@ impl Listings {
                 {
                     return cx.send(from, ListMessage::Unchanged { request });
                 }
-                self.list_locally(cx, requester, query, partitions);
+                self.list_locally(cx, requester, *query, partitions);
             }
             ListMessage::Response { request, page, refused } => {
                 if self.requests.get(&request).is_some_and(|sent| sent.node == from) {
-                    self.on_page(cx, request, page, refused);
+                    self.on_page(cx, request, page.map(|page| *page), refused);
                 }
             }
             ListMessage::Unchanged { request } => {
@@ -369,7 +369,7 @@ impl Listings {
             if let Some(Listing { request, query, tally, .. }) = self.close(id) {
                 let mut page = tally.merged(&query);
                 prepare_copies(cx, &mut page.copies);
-                cx.effects.push(Effect::Respond { request, outcome: Outcome::Listed(page) });
+                cx.effects.push(Effect::Respond { request, outcome: Outcome::Listed(Box::new(page)) });
             }
             return;
         }
@@ -403,6 +403,7 @@ impl Listings {
             } else {
                 let is_comparable = own.is_some_and(|own| own.partitions == partitions);
                 let known = if is_comparable { cx.readable.fingerprint(&partitions) } else { None };
+                let query = Box::new(query);
                 cx.send(node, ListMessage::Request { request, query, partitions, layout: listing.layout, known });
             }
         }
@@ -469,7 +470,7 @@ impl Listings {
         query.limit = query.limit.clamp(1, MAX_PAGE_KEYS);
         let id = self.next_id();
         self.local_pages.insert(id, LocalPage { _permit: permit, requester, partitions: partitions.clone(), refused });
-        cx.effects.push(Effect::List { id, query, partitions });
+        cx.effects.push(Effect::List { id, query: Box::new(query), partitions });
     }
 
     fn deliver(
@@ -487,7 +488,7 @@ impl Listings {
                 {
                     page.skipped.clear();
                 }
-                cx.send(node, ListMessage::Response { request, page, refused });
+                cx.send(node, ListMessage::Response { request, page: page.map(Box::new), refused });
             }
         }
     }

@@ -500,7 +500,9 @@ impl Write {
             let replicas = tally.replicas();
             let written = WriteResult { acks, hinted, replicas, ..result };
             match self.sum {
-                Some(value) => cx.respond(origin, Outcome::Incremented { value, written: Box::new(written) }),
+                Some(value) => {
+                    cx.respond(origin, Outcome::Incremented { value: value.into(), written: written.into() })
+                }
                 None if matches!(self.change, Change::Patch(_)) => {
                     let versions =
                         version.state.versions.iter().filter(|own| own.dot == version.dot).cloned().collect();

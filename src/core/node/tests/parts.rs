@@ -47,7 +47,13 @@ fn list_request(partitions: &[u32]) -> Input {
     let partitions = partitions.iter().copied().map(PartitionId).collect();
     Input::Message {
         from: NodeId(2),
-        message: Message::List(ListMessage::Request { request: 5, query, partitions, layout: 1, known: None }),
+        message: Message::List(ListMessage::Request {
+            request: 5,
+            query: Box::new(query),
+            partitions,
+            layout: 1,
+            known: None,
+        }),
     }
 }
 
@@ -92,13 +98,8 @@ fn equal_list_requests_of_a_peer_reach_all_shards() {
     let sharding = Sharding::new(Partitioning::default(), 16);
     let mut counts = [0; 16];
     for request in (0..).step_by(16).take(1_600) {
-        let message = ListMessage::Request {
-            request,
-            query: KeyQuery::default(),
-            partitions: Vec::new(),
-            layout: 1,
-            known: None,
-        };
+        let message =
+            ListMessage::Request { request, query: Box::default(), partitions: Vec::new(), layout: 1, known: None };
         let Route::One(shard) = sharding.route_message(&Message::List(message)) else { panic!() };
         counts[shard] += 1;
     }

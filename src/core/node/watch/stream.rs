@@ -253,7 +253,7 @@ impl Watch {
             batch.keys.extend(unstored.into_iter().map(|key| (key, Reason::Listed)));
         }
         let page = match io.execute(WatchRequest::List(batch.listing_of(prefix.clone(), from))).await {
-            Outcome::Listed(page) => page,
+            Outcome::Listed(page) => *page,
             other => return Err(failure_of(other)),
         };
         batch.cursor.listing = match page.reach.through() {

@@ -154,7 +154,13 @@ fn check_forwardable(Transcript { commands, listings, .. }: &Transcript) {
     let forward =
         |command| Message::Forward { request: 1, command: Box::new(command), forwarding: Forwarding::default() };
     let list = |query| {
-        Message::List(ListMessage::Request { request: 1, query, partitions: Vec::new(), layout: 1, known: None })
+        Message::List(ListMessage::Request {
+            request: 1,
+            query: Box::new(query),
+            partitions: Vec::new(),
+            layout: 1,
+            known: None,
+        })
     };
     for sent in commands.iter().cloned().map(forward).chain(listings.iter().cloned().map(list)) {
         assert_eq!(message(&rmp_serde::to_vec(&sent).unwrap()), Some(sent));

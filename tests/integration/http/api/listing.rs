@@ -145,7 +145,7 @@ fn page_may_be_empty_without_being_the_last() {
         store(core, b"z", &[b"v"]);
         let keys = vec![Key::new("gone").unwrap()];
         let reach = PageEnd::at(b"m");
-        core.forced_listings.push_back(Outcome::Listed(KeyPage { keys, reach, ..KeyPage::default() }));
+        core.forced_listings.push_back(Outcome::Listed(Box::new(KeyPage { keys, reach, ..KeyPage::default() })));
         core.forced_listings.push_back(Outcome::Failed(Failure::Overloaded));
     };
     with_keys(prepare, async |api| {

@@ -24,7 +24,7 @@ fn delete(seen: Option<DotSet>) -> Command {
 
 fn sum(outcome: Outcome) -> i128 {
     match outcome {
-        Outcome::Incremented { value, .. } => value,
+        Outcome::Incremented { value, .. } => *value,
         other => panic!("expected an increment: {other:?}"),
     }
 }

@@ -356,7 +356,7 @@ impl Scene {
     pub(super) fn command(&mut self, at: NodeId, command: Command) -> u64 {
         self.next_request += 1;
         let request = self.next_request;
-        self.feed(at, Input::Command { request, command });
+        self.feed(at, Input::Command { request, command: Box::new(command) });
         request
     }
 
@@ -418,7 +418,7 @@ impl Scene {
             Effect::Durable { .. } => {}
             Effect::ResyncStarted { rollback, .. } => test_node.resyncs.push(rollback),
             Effect::ActorGcNeeded { .. } => test_node.gc_requests += 1,
-            Effect::List { id, query, partitions } => test_node.lists.push_back((id, query, partitions)),
+            Effect::List { id, query, partitions } => test_node.lists.push_back((id, *query, partitions)),
             Effect::Resume { .. } => test_node.resumed += 1,
             Effect::Respond { request, outcome } => self.responses.entry(request).or_default().push(outcome),
             Effect::Drained { revision, .. } => test_node.drained.push(revision),
@@ -618,7 +618,7 @@ impl Scene {
     pub(super) fn list_command(&mut self, at: NodeId, command: ListCommand) -> u64 {
         self.next_request += 1;
         let request = self.next_request;
-        self.feed(at, Input::List { request, command });
+        self.feed(at, Input::List { request, command: Box::new(command) });
         request
     }
 

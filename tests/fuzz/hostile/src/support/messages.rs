@@ -285,12 +285,12 @@ pub fn page_messages() -> Vec<Message> {
     vec![
         Message::List(ListMessage::Request {
             request: 4,
-            query,
+            query: Box::new(query),
             partitions: vec![partition],
             layout: 1,
             known: Some(7),
         }),
-        Message::List(ListMessage::Response { request: 4, page: Some(page), refused: Vec::new() }),
+        Message::List(ListMessage::Response { request: 4, page: Some(Box::new(page)), refused: Vec::new() }),
         Message::List(ListMessage::Unchanged { request: 4 }),
         request(StrongRequest::ReadRegister(partition, prefix.clone())),
         request(StrongRequest::SummarizeUnstored { prefix: prefix.clone(), layout: 1 }),
@@ -444,8 +444,14 @@ fn anti_entropy_messages() -> Vec<Message> {
             failed: false,
             resets: 0,
         })),
-        Message::List(ListMessage::Request { request: 4, query, partitions: vec![partition], layout: 1, known: None }),
-        Message::List(ListMessage::Response { request: 4, page: Some(page), refused: vec![PartitionId(2)] }),
+        Message::List(ListMessage::Request {
+            request: 4,
+            query: Box::new(query),
+            partitions: vec![partition],
+            layout: 1,
+            known: None,
+        }),
+        Message::List(ListMessage::Response { request: 4, page: Some(Box::new(page)), refused: vec![PartitionId(2)] }),
         Message::AntiEntropy(AntiEntropyMessage::ClockDigest { session, digest: 1 }),
         Message::AntiEntropy(AntiEntropyMessage::ClocksDiffer { session }),
         Message::LatencyQuery { request: 5, period_ms: 100 },
@@ -491,7 +497,7 @@ pub fn counter_messages() -> Vec<Message> {
         written_at,
         expires_at: None,
     });
-    let outcome = Outcome::Incremented { value: -3, written };
+    let outcome = Outcome::Incremented { value: Box::new(-3), written };
     let mut messages = vec![Message::Replicate(copy), Message::ForwardResponse { request: 1, outcome }];
     for operation in [
         CounterOperation::Increment { by: -3, ttl_ms: Some(9) },
