@@ -1,7 +1,7 @@
 //! Context tokens, which clients pass from a read to a write. They are opaque, authenticated and bound to one key.
 
-use super::{Actor, Dot, DotSet, Intervals};
-use crate::base::varint::{put_varint, take_u64, take_varint};
+use super::{Dot, DotSet, Intervals};
+use crate::base::varint::take_u64;
 use crate::base::{Key, PartitionKey};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -148,18 +148,7 @@ impl Token {
         let prefix_len = message.len();
         message.push(FORMAT);
         message.extend(self.live_hash.to_le_bytes());
-        put_varint(&mut message, self.context.iter().count() as u64);
-        for (Actor(actor), counters) in self.context.iter() {
-            message.extend(actor.to_le_bytes());
-            put_varint(&mut message, counters.base());
-            put_varint(&mut message, counters.above().len() as u64);
-            let mut before = counters.base();
-            for (start, end) in counters.above() {
-                put_varint(&mut message, start - before);
-                put_varint(&mut message, end - start);
-                before = *end;
-            }
-        }
+        self.context.put_compact(&mut message);
         let tag = secret.tag(&message);
         message.extend(tag);
         URL_SAFE_NO_PAD.encode(message.split_at(prefix_len).1)
@@ -172,24 +161,14 @@ fn decode(body: &[u8]) -> Option<Token> {
         return None;
     }
     let live_hash = take_u64(&mut rest)?;
-    let mut context = DotSet::default();
-    for _ in 0..take_varint(&mut rest)? {
-        let actor = Actor(take_u64(&mut rest)?);
-        let mut counters = Intervals::up_to(take_varint(&mut rest)?);
-        let mut before = counters.base();
-        for _ in 0..take_varint(&mut rest)? {
-            let start = before.checked_add(take_varint(&mut rest)?)?;
-            before = start.checked_add(take_varint(&mut rest)?)?;
-            counters.insert_range(start, before);
-        }
-        context.insert_all(actor, &counters);
-    }
+    let context = DotSet::take_compact(&mut rest)?;
     rest.is_empty().then_some(Token { context, live_hash })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::causal::Actor;
     use crate::base::limits::MAX_SIBLINGS;
     use proptest::prelude::*;
 
