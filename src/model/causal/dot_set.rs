@@ -5,7 +5,6 @@ use super::{Actor, Dot, Intervals};
 use crate::base::varint::{put_varint, take_u64, take_varint};
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use smallvec::SmallVec;
 use std::fmt;
 
 /// A set of dots, stored as counter intervals per actor.
@@ -24,8 +23,8 @@ pub struct DotSet {
     entries: Entries,
 }
 
-/// Inline size of the hash buffer: four actors with two ranges each.
-const INLINE_WORDS: usize = 4 * 6;
+/// A set without gaps and with up to this many actors is hashed without an allocation.
+const MAX_HASHED_ON_STACK: usize = 8;
 
 /// Up to this many actors are inserted one by one. Larger sets are sorted first, because each insertion is linear.
 const FEW_ACTORS: usize = 64;
@@ -267,7 +266,7 @@ impl DotSet {
         self.entries.iter().all(|(actor, counters)| {
             let theirs = large.of(*actor).unwrap_or(&nothing);
             let rest = || small.of(*actor).is_some_and(|small| counters.difference(small).is_subset(theirs));
-            large.is_below_watermark(*actor) || counters.is_subset(theirs) || rest()
+            counters.is_subset(theirs) || large.is_below_watermark(*actor) || rest()
         })
     }
 
@@ -337,14 +336,22 @@ impl DotSet {
 
     /// Returns a platform-independent hash of the set.
     pub fn hash64(&self) -> u64 {
-        // One-shot hashing is faster here, because the streaming state is larger than most sets.
-        let mut words: SmallVec<[[u8; 8]; INLINE_WORDS]> = SmallVec::new();
+        // Every request hashes a clock, which usually has no gaps. Both branches hash the same words.
+        if self.entries.len() <= MAX_HASHED_ON_STACK && self.iter().all(|(_, counters)| counters.is_contiguous()) {
+            let mut rows = [[[0; 8]; 4]; MAX_HASHED_ON_STACK];
+            let (rows, _) = rows.split_at_mut(self.entries.len());
+            for (row, (actor, counters)) in rows.iter_mut().zip(self.iter()) {
+                *row = [actor.0, 1, counters.base(), 0].map(u64::to_le_bytes);
+            }
+            return xxhash_rust::xxh3::xxh3_64(rows.as_flattened().as_flattened());
+        }
+        let mut words = Vec::with_capacity(4 * self.ranges());
         for (actor, counters) in self.iter() {
             words.push(actor.0.to_le_bytes());
-            counters.ranges().for_each(|(start, end)| {
+            for (start, end) in counters.ranges() {
                 words.push(start.to_le_bytes());
                 words.push(end.to_le_bytes());
-            });
+            }
             words.push([0; 8]);
         }
         xxhash_rust::xxh3::xxh3_64(words.as_flattened())
@@ -654,6 +661,15 @@ mod tests {
         };
         assert!(is_valid([(1, 1), (2, 1)]));
         assert_eq!([[(2, 1), (1, 1)], [(1, 1), (1, 2)], [(1, 0), (2, 1)], [(0, 1), (2, 1)]].map(is_valid), [false; 4]);
+    }
+
+    #[test]
+    fn hash_covers_each_actor_and_its_ranges() {
+        for (counter, words) in [(2, &[7u64, 1, 2, 0][..]), (3, &[7, 1, 1, 3, 3, 0])] {
+            let set: DotSet = [1, counter].map(|counter| Dot { actor: Actor(7), counter }).into_iter().collect();
+            let bytes: Vec<u8> = words.iter().flat_map(|word| word.to_le_bytes()).collect();
+            assert_eq!(set.hash64(), xxhash_rust::xxh3::xxh3_64(&bytes));
+        }
     }
 
     /// With one insertion per entry, these inputs would take minutes.
