@@ -16,6 +16,7 @@
 //! | `cipher`, `codec` | Encryption and compression |
 //! | `key_file`, `segment` | The two kinds of data file, and the [`Reader`] |
 //! | `merged` | The key files of many segments in a few [`MergedFiles`] |
+//! | `index_file` | The files of value indexes, and the definitions that they cover |
 //! | `index` | The in-memory [`PartitionTable`] |
 //! | `compaction`, `listing`, `scrub` | Work on sealed segments that can run on other threads |
 //! | `log` | The write path: [`Log`] |
@@ -29,6 +30,7 @@ mod compaction;
 mod disk;
 mod format;
 mod index;
+mod index_file;
 mod inspect;
 mod key_file;
 mod listing;

@@ -8,8 +8,8 @@ pub const MAX_KEY_BYTES: usize = 1024;
 /// Maximum length in bytes of any key, including internal ones.
 pub const MAX_STORED_KEY_BYTES: usize = MAX_KEY_BYTES + 35;
 
-/// Maximum length of the key of an entry in a key file. In an index, a term precedes the key of a client.
-pub const MAX_ENTRY_KEY_BYTES: usize = MAX_KEY_BYTES + 275;
+/// Maximum length of the key of an entry in a key file. In an index, a header and a term precede the key of a client.
+pub const MAX_ENTRY_KEY_BYTES: usize = MAX_KEY_BYTES + 284;
 
 /// Maximum total size of one key's versions, in bytes. An object is stored as one record of at most 256 MiB, which must
 /// also hold the key and the causal context.

@@ -1,7 +1,8 @@
 //! Index definitions, and the keys of index entries.
 //!
 //! An entry is a term followed by the key. A key with a partition key has a second entry that starts with a *scope*, the
-//! hash of the partition key, so that the entries of one partition key are adjacent.
+//! hash of the partition key, so that the entries of one partition key are adjacent. All indexes share their files, so a
+//! stored entry is preceded by a *header* with the id of its definition.
 
 use super::json::{FIRST_TYPE, Json};
 use super::pointer::WHOLE_DOCUMENT;
@@ -23,7 +24,9 @@ pub const OPAQUE_TERM: &[u8] = &[0, u8::MAX, 0, 0];
 const SCOPE_MARK: u8 = FIRST_TYPE - 1;
 const SCOPE_BYTES: usize = 1 + size_of::<u64>();
 
-const _: () = assert!(SCOPE_BYTES + MAX_INDEX_TERM_BYTES + MAX_KEY_BYTES <= MAX_ENTRY_KEY_BYTES);
+const HEADER_BYTES: usize = 1 + size_of::<u64>();
+
+const _: () = assert!(HEADER_BYTES + SCOPE_BYTES + MAX_INDEX_TERM_BYTES + MAX_KEY_BYTES <= MAX_ENTRY_KEY_BYTES);
 
 /// An index on one field of all keys with a prefix.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -119,6 +122,26 @@ fn comparisons(filter: &Filter) -> Vec<(&str, Operator, SortKey)> {
 /// Returns the scope of the partition key with these bytes.
 pub fn scope_of(partition_key: &[u8]) -> Vec<u8> {
     [&[SCOPE_MARK][..], &xxh3_64(partition_key).to_le_bytes()].concat()
+}
+
+/// Returns the header of the entries with `term` in the index `id`. Only [`OPAQUE_TERM`] has a header of its own: it sorts
+/// before the other terms of all indexes, so the first key of a file shows whether the file has it.
+pub fn entry_header(id: u64, term: &[u8]) -> [u8; HEADER_BYTES] {
+    let mut header = [u8::from(term != OPAQUE_TERM); HEADER_BYTES];
+    let [_, id_bytes @ ..] = &mut header;
+    *id_bytes = id.to_be_bytes();
+    header
+}
+
+/// Returns the id in the header of a stored entry, or `None` if the entry is too short.
+pub fn index_id_of(entry: &[u8]) -> Option<u64> {
+    Some(u64::from_be_bytes(*entry.get(1..)?.first_chunk()?))
+}
+
+/// Like [`split_entry`], for a stored entry. The first part includes the header.
+pub fn split_stored_entry(entry: &[u8]) -> (&[u8], &[u8]) {
+    let (_, key) = split_entry(entry.get(HEADER_BYTES..).unwrap_or_default());
+    entry.split_at(entry.len() - key.len())
 }
 
 /// Splits an index entry into the term, which is preceded by the scope if there is one, and the key.

@@ -19,7 +19,9 @@ mod term;
 mod tests;
 
 pub use condition::{Filter, MAX_CONDITIONS, OperandError, Operator, ValueCondition};
-pub use index::{IndexDefinition, Lookup, OPAQUE_TERM, scope_of, split_entry};
+pub use index::{
+    IndexDefinition, Lookup, OPAQUE_TERM, entry_header, index_id_of, scope_of, split_entry, split_stored_entry,
+};
 pub use json::MAX_OPERAND_DEPTH;
 pub use json_text::{JsonText, is_json, without_byte_order_mark};
 pub use matcher::{Matcher, PatternError, PatternErrorKind};

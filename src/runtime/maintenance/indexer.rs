@@ -2,7 +2,6 @@
 //! docs/internals/listing.md.
 
 use dunlin_host::settings::Settings;
-use dunlin_model::policy::Namespaces;
 use dunlin_store::{Durability, MergeOptions, indexes_of};
 
 use super::handle::{MaintenanceHandle, Stopped};
@@ -16,12 +15,6 @@ const UPDATE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Interval between checks for new definitions and segments while there is no index.
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);
-
-/// An update visits every index, so with many indexes the pause between updates grows by this much for each.
-const PAUSE_PER_INDEX: Duration = Duration::from_millis(10);
-
-/// This many new records end such a pause, because lookups index only a limited backlog themselves.
-const MAX_PAUSE_RECORDS: u64 = 4096;
 
 /// Entries merged between pauses: about 4 MB, and some tens of milliseconds of work.
 const MERGE_STEP_ENTRIES: usize = 1 << 17;
@@ -49,9 +42,16 @@ fn run(
     durability: Durability,
     metrics: &Metrics,
 ) -> Result<(), Stopped> {
+    let mut namespaces = finder.namespaces();
+    let mut definitions = indexes_of(namespaces.iter());
     loop {
-        let namespaces = finder.namespaces();
-        let definitions = indexes_of(namespaces.iter());
+        let previous = std::mem::replace(&mut namespaces, finder.namespaces());
+        let mut has_new_definitions = false;
+        if !Arc::ptr_eq(&previous, &namespaces) {
+            let current = indexes_of(namespaces.iter());
+            has_new_definitions = current != definitions;
+            definitions = current;
+        }
         let started = Instant::now();
         let snapshot = handle.with_log(|log| log.key_snapshot())?;
         // An update can take a while, and a new index must not appear complete in the meantime.
@@ -65,7 +65,7 @@ fn run(
             );
         }
         metrics.observe_indexes(&status);
-        let mut is_busy = status.written_files > 0 && status.missing_files > 0;
+        let mut is_busy = status.has_more_work;
         // In in-memory mode, a second copy of the keys would reduce the capacity.
         if durability != Durability::Memory {
             let options = MergeOptions { entries: MERGE_STEP_ENTRIES, reserve_bytes };
@@ -76,35 +76,16 @@ fn run(
             }
         }
         drop(snapshot);
-        if is_busy {
+        if has_new_definitions {
+            // More changes are likely to follow, and one rewrite of a file serves all of them.
+            handle.wait(UPDATE_INTERVAL.max(started.elapsed()))?;
+        } else if is_busy {
             // A backlog is processed with half of one core.
             handle.wait(started.elapsed())?;
         } else if definitions.is_empty() {
             handle.wait(IDLE_INTERVAL)?;
         } else {
-            pause(handle, finder, &namespaces, PAUSE_PER_INDEX * definitions.len() as u32)?;
-        }
-    }
-}
-
-/// Waits for at least [`UPDATE_INTERVAL`], and then until `duration` has passed, `namespaces` is outdated, or
-/// [`MAX_PAUSE_RECORDS`] records have been appended.
-fn pause(
-    handle: &MaintenanceHandle,
-    finder: &NodeFinder,
-    namespaces: &Arc<Namespaces>,
-    duration: Duration,
-) -> Result<(), Stopped> {
-    let started = Instant::now();
-    let last_sequence = || handle.with_log(|log| log.last_sequence().0);
-    let max_sequence = last_sequence()? + MAX_PAUSE_RECORDS;
-    loop {
-        handle.wait(UPDATE_INTERVAL)?;
-        if started.elapsed() >= duration
-            || !Arc::ptr_eq(namespaces, &finder.namespaces())
-            || last_sequence()? >= max_sequence
-        {
-            return Ok(());
+            handle.wait(UPDATE_INTERVAL)?;
         }
     }
 }

@@ -8,7 +8,7 @@ use super::output::output_names;
 use super::relocate::Relocations;
 use super::source::{RecordRef, Source};
 use crate::format::sealed::SealedSegment;
-use crate::merged::{KEYS_FAMILY, MergedFiles};
+use crate::merged::{Family, MergedFiles};
 use crate::{Disk, Relocation};
 use dunlin_model::base::Random;
 use std::collections::BTreeSet;
@@ -100,7 +100,7 @@ impl<D: Disk> Compaction<D> {
 
     /// Checks tombstones against the store's merged files, instead of the key file of every segment.
     pub fn use_merged_files(&mut self, files: &MergedFiles<D>) {
-        self.source.merged = Some(files.sources(KEYS_FAMILY, &self.source.sealed));
+        self.source.merged = Some(files.sources(&Family::Keys, &self.source.sealed));
     }
 
     /// Chooses the inputs among at most `segments` segments, which the first step estimates together. This suits a disk

@@ -76,14 +76,19 @@ pub(crate) fn key_file_name(segment: u32) -> FileName {
     FileName(format!("keys-{segment:08x}.idx"))
 }
 
-/// Returns the name of one of a segment's index files. `stamp` identifies the index and the segment's contents.
+/// Returns the name of a segment's index file. `stamp` identifies its definitions and the segment's contents.
 pub(crate) fn index_file_name(segment: u32, stamp: u64) -> FileName {
     FileName(format!("index-{segment:08x}-{stamp:016x}.terms"))
 }
 
+/// Returns the segment and the stamp if `name` is an index file.
+pub(crate) fn parse_index_file_name(name: &FileName) -> Option<(u32, u64)> {
+    let stamp = u64::from_str_radix(name.0.split(['-', '.']).nth(2)?, 16).ok()?;
+    Some((number_in(name, |segment| index_file_name(segment, stamp))?, stamp))
+}
+
 pub(crate) fn is_index_file(name: &FileName) -> bool {
-    let stamp = name.0.split(['-', '.']).nth(2).and_then(|digits| u64::from_str_radix(digits, 16).ok());
-    stamp.is_some_and(|stamp| number_in(name, |segment| index_file_name(segment, stamp)).is_some())
+    parse_index_file_name(name).is_some()
 }
 
 /// Returns the name of a merged file. `family` identifies the kind of its entries, and `stamp` its segments.

@@ -68,7 +68,7 @@ impl<D: Disk> KeyCursor<D> {
     }
 
     /// Like [`KeyCursor::seek`], but only forward, and without reading the current block again.
-    pub(super) fn skip_to(&mut self, start: &[u8]) {
+    pub(crate) fn skip_to(&mut self, start: &[u8]) {
         if self.blocks.first_for(start) >= self.next_block {
             return self.seek(start);
         }

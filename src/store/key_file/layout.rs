@@ -6,7 +6,7 @@ use crate::format::bytes::{u32_at, u64_at};
 use crate::format::names::{index_file_name, key_file_name, merged_file_name};
 use crate::format::sealed::KeyFileStamp;
 use crate::{FileName, Sequence};
-use dunlin_model::filter::split_entry;
+use dunlin_model::filter::split_stored_entry;
 
 /// Size of the header that precedes the first block.
 pub(super) const HEADER_BYTES: usize = 32;
@@ -27,7 +27,8 @@ const HEADER_CHECKSUM_AT: usize = 28;
 pub(super) enum FileKind {
     /// The key file of a segment.
     Keys,
-    /// An index file. Each key is preceded by a term, and the header has the file's stamp in place of the generation.
+    /// An index file. Each key is preceded by the id of its definition and a term. The header has the file's stamp in
+    /// place of the generation, and a list of the ids precedes the block index.
     Index,
     /// The merged key files or index files of several segments. Each entry names its segment. The header has segment 0
     /// and the file's stamp, a list of the segments precedes the block index, and the Bloom filter is empty.
@@ -47,7 +48,7 @@ impl FileKind {
     pub(super) fn filtered(self, key: &[u8]) -> &[u8] {
         match self {
             FileKind::Keys | FileKind::Merged { .. } => key,
-            FileKind::Index => split_entry(key).0,
+            FileKind::Index => split_stored_entry(key).0,
         }
     }
 }

@@ -36,4 +36,4 @@ pub(crate) use newest::{EntryPlacement, NewestCursor, Traversal};
 pub(crate) use reader::{Descriptor, KeyFile};
 pub(crate) use run::KeyRun;
 
-pub(crate) use writer::{KeyFileWriter, write_key_file};
+pub(crate) use writer::{KeyFileWriter, write_index_file, write_key_file};

@@ -34,7 +34,7 @@ pub(crate) type EntryPlacement = Arc<dyn Fn(&[u8]) -> Option<PartitionKey> + Sen
 /// The entries that a reader needs from each of its sources.
 #[derive(Clone)]
 pub(crate) struct Traversal {
-    /// The start that all entries have, which is removed from their keys. In an index it is a term or a scope.
+    /// The start that all entries have, which is removed from their keys. In an index it ends with a term or a scope.
     prefix: Bytes,
     /// Includes the prefix.
     span: Span,
@@ -73,6 +73,12 @@ impl Traversal {
     pub(crate) fn new(prefix: &[u8], span: &Span, direction: Direction, placement: EntryPlacement) -> Self {
         let span = Span { start: [prefix, &span.start].concat().into(), end: [prefix, &span.end].concat().into() };
         Traversal { prefix: Bytes::copy_from_slice(prefix), span, direction, placement }
+    }
+
+    /// Selects the same entries among those that start with `header`.
+    pub(crate) fn within(&self, header: &[u8]) -> Self {
+        let prefix = [header, &self.prefix].concat().into();
+        Traversal { prefix, ..Traversal::new(header, &self.span, self.direction, Arc::clone(&self.placement)) }
     }
 
     /// Returns the span of the entries, including the prefix.

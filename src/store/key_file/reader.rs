@@ -34,8 +34,8 @@ pub(super) struct Parts<D: Disk> {
     footer: Footer,
     summary: KeyFileSummary,
     blocks: BlockList,
-    /// Empty unless this is a merged file.
-    segment_list: Vec<u8>,
+    /// The segments of a merged file, or the definitions of an index file.
+    list: Vec<u8>,
 }
 
 /// Whether a key file stays open between reads.
@@ -100,15 +100,14 @@ impl<D: Disk> KeyFile<D> {
         Ok(KeyFile { parts: Arc::new(parts) })
     }
 
-    /// Opens one of a segment's index files. It takes no file descriptor between reads.
+    /// Opens a segment's index file, and returns it with its encoded list of ids. It takes no file descriptor between reads.
     pub(crate) fn open_index(
         disk: Arc<D>,
         segment: u32,
         stamp: u64,
         segment_key: SegmentKey,
-    ) -> Result<Self, KeyFileError> {
-        let bytes = Bytes { disk, file: None, kind: FileKind::Index, segment, generation: stamp, segment_key };
-        Ok(KeyFile { parts: Arc::new(Parts::read(bytes)?) })
+    ) -> Result<(Self, Vec<u8>), KeyFileError> {
+        Self::open_with_list(Bytes { disk, file: None, kind: FileKind::Index, segment, generation: stamp, segment_key })
     }
 
     /// Opens a merged file, and returns it with its encoded list of segments. It takes no file descriptor between reads.
@@ -119,9 +118,13 @@ impl<D: Disk> KeyFile<D> {
         segment_key: SegmentKey,
     ) -> Result<(Self, Vec<u8>), KeyFileError> {
         let kind = FileKind::Merged { family };
-        let mut parts = Parts::read(Bytes { disk, file: None, kind, segment: 0, generation: stamp, segment_key })?;
-        let segment_list = std::mem::take(&mut parts.segment_list);
-        Ok((KeyFile { parts: Arc::new(parts) }, segment_list))
+        Self::open_with_list(Bytes { disk, file: None, kind, segment: 0, generation: stamp, segment_key })
+    }
+
+    fn open_with_list(bytes: Bytes<D>) -> Result<(Self, Vec<u8>), KeyFileError> {
+        let mut parts = Parts::read(bytes)?;
+        let list = std::mem::take(&mut parts.list);
+        Ok((KeyFile { parts: Arc::new(parts) }, list))
     }
 
     /// Returns the summary of an encrypted key file whose data key is unavailable. The blocks are not verified, because
@@ -196,11 +199,11 @@ impl<D: Disk> Parts<D> {
         let index = bytes.decrypted(footer.index_at, index)?;
         let mut index = index.as_slice();
         let malformed = || bytes.corrupt("the block index is malformed");
-        let list_bytes = if matches!(bytes.kind, FileKind::Merged { .. }) { take_varint(&mut index) } else { Some(0) };
-        let segment_list = list_bytes.and_then(|length| take_bytes(&mut index, usize::try_from(length).ok()?));
-        let segment_list = segment_list.ok_or_else(malformed)?.to_vec();
+        let list_bytes = if bytes.kind == FileKind::Keys { Some(0) } else { take_varint(&mut index) };
+        let list = list_bytes.and_then(|length| take_bytes(&mut index, usize::try_from(length).ok()?));
+        let list = list.ok_or_else(malformed)?.to_vec();
         let blocks = BlockList::decode(index, footer.index_at).ok_or_else(malformed)?;
-        Ok(Parts { summary, bytes, footer, blocks, segment_list })
+        Ok(Parts { summary, bytes, footer, blocks, list })
     }
 
     pub(super) fn segment(&self) -> u32 {

@@ -59,7 +59,7 @@ impl KeyRun {
         }
     }
 
-    /// Makes [`write_key_file`](super::write_key_file) store the run as the index file with this stamp.
+    /// Makes [`write_index_file`](super::write_index_file) store the run as the index file with this stamp.
     pub(crate) fn into_index(self, stamp: u64) -> KeyRun {
         KeyRun { kind: FileKind::Index, generation: stamp, ..self }
     }

@@ -35,10 +35,27 @@ pub(crate) struct KeyFileWriter<D: Disk> {
 /// Writes and syncs the key file of the run's segment, replacing any existing one. The caller must sync the directory.
 /// On failure, the incomplete file is deleted.
 pub(crate) fn write_key_file<D: Disk>(disk: &D, run: &KeyRun) -> Result<KeyFileSummary, DiskError> {
+    write_run(disk, run, Vec::new())
+}
+
+/// Like [`write_key_file`] for the run of an index, but without a sync. `id_list` is stored without being interpreted.
+pub(crate) fn write_index_file<D: Disk>(disk: &D, run: &KeyRun, id_list: &[u8]) -> Result<KeyFileSummary, DiskError> {
+    write_run(disk, run, with_length(id_list))
+}
+
+fn with_length(list: &[u8]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    put_varint(&mut bytes, list.len() as u64);
+    bytes.extend_from_slice(list);
+    bytes
+}
+
+/// `list` precedes the block index.
+fn write_run<D: Disk>(disk: &D, run: &KeyRun, list: Vec<u8>) -> Result<KeyFileSummary, DiskError> {
     let name = run.kind().name(run.segment(), run.generation());
     remove_if_exists(disk, &name)?;
     let file = disk.create(&name)?;
-    let written = write_parts(disk, file, run);
+    let written = write_parts(disk, file, run, list);
     if written.is_err() {
         // Free the space if possible. Nothing refers to the file, and the first error is the one to report.
         let _ = disk.remove(&name);
@@ -46,9 +63,10 @@ pub(crate) fn write_key_file<D: Disk>(disk: &D, run: &KeyRun) -> Result<KeyFileS
     written
 }
 
-fn write_parts<D: Disk>(disk: &D, file: D::File, run: &KeyRun) -> Result<KeyFileSummary, DiskError> {
+fn write_parts<D: Disk>(disk: &D, file: D::File, run: &KeyRun, list: Vec<u8>) -> Result<KeyFileSummary, DiskError> {
     let (lowest, keys) = statistics(run.entries::<D>());
     let mut writer = KeyFileWriter::new(file, run.segment(), run.generation(), run.segment_key().clone(), lowest);
+    writer.index = list;
     let mut filter = Filter::for_keys(keys);
     let mut before = None;
     for entry in run.entries::<D>() {
@@ -85,9 +103,7 @@ impl<D: Disk> KeyFileWriter<D> {
 
     /// Starts a merged file in the empty `file`. `segment_list` is stored without being interpreted.
     pub(crate) fn merged(file: D::File, stamp: u64, segment_key: SegmentKey, segment_list: &[u8]) -> Self {
-        let mut index = Vec::new();
-        put_varint(&mut index, segment_list.len() as u64);
-        index.extend_from_slice(segment_list);
+        let index = with_length(segment_list);
         KeyFileWriter { index, block_bytes: MERGED_BLOCK_BYTES, ..Self::new(file, 0, stamp, segment_key, Sequence(0)) }
     }
 

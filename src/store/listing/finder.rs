@@ -1,14 +1,14 @@
 //! Builds pages of the keys whose values match a filter.
 
 use super::copies::read_copies;
-use super::indexes::Indexes;
+use super::indexes::{IndexReader, Indexes};
 use super::memory_index::IndexSource;
 use super::ordered::OrderedPage;
 use super::page::Selection;
 use super::search::{SearchError, Searcher};
 use super::{IndexStatus, KeyLister, KeyPage, KeySnapshot, ListError, Search};
 use crate::key_file::NewestEntry;
-use crate::merged::{KEYS_FAMILY, MergeError, MergeInput, MergeOptions, MergedFiles, Merger};
+use crate::merged::{Family, KEYS_FAMILY, MergeError, MergeInput, MergeOptions, MergedFiles, Merger};
 use crate::{Disk, Reader};
 use bytes::Bytes;
 use dunlin_model::base::{Direction, PartitionKey, Span};
@@ -18,6 +18,9 @@ use dunlin_model::policy::{KeyPrefix, Namespace};
 use std::cell::RefCell;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
+
+/// Maximum number of times that a lookup starts over because the index files have changed. It then scans.
+const MAX_LOOKUP_RETRIES: usize = 8;
 
 /// Lists and filters keys from any thread, and maintains the indexes. Use one per store.
 pub struct KeyFinder<D: Disk> {
@@ -84,7 +87,8 @@ impl<D: Disk> KeyFinder<D> {
     }
 
     /// Does one step of merging the key files, and the index files of `definitions`. Returns false if there was nothing to
-    /// merge. `snapshot` must not be older than that of the previous call.
+    /// merge. `snapshot` must not be older than that of the previous call. Calls must not overlap with
+    /// [`KeyFinder::update_indexes`].
     pub fn merge_files(
         &self,
         snapshot: &KeySnapshot,
@@ -92,22 +96,27 @@ impl<D: Disk> KeyFinder<D> {
         options: MergeOptions,
     ) -> Result<bool, MergeError> {
         self.lister.evict_unused(snapshot);
+        let mut families = vec![Family::Keys];
+        if !definitions.is_empty() {
+            self.indexes.load(snapshot)?;
+            families.push(self.indexes.family());
+        }
         let keys = snapshot.codec.keys();
         let input = MergeInput {
             disk: &self.disk,
             files: self.merged_files(),
             sealed: &snapshot.sealed,
-            families: definitions.iter().map(IndexDefinition::id).chain([KEYS_FAMILY]).collect(),
+            families,
             key: keys.segment_key(keys.current()),
             open: &|family, sealed| match family {
                 KEYS_FAMILY => self.lister.key_file(snapshot, sealed).ok(),
-                _ => self.indexes.file((sealed.segment, family)),
+                _ => self.indexes.file(sealed.segment).map(|file| file.entries().clone()),
             },
         };
         let merged = self.merger.lock().unwrap_or_else(PoisonError::into_inner).step(input, options);
         merged.inspect_err(|MergeError { family, error }| match *family {
             Some(KEYS_FAMILY) => drop(self.lister.failed(error.clone())),
-            Some(family) => self.indexes.discard_corrupt(family, error),
+            Some(_) => self.indexes.discard_corrupt(error),
             None => {}
         })
     }
@@ -175,7 +184,7 @@ impl<D: Disk> KeyFinder<D> {
             match (attempt, lookup.take()) {
                 (Ok(page), _) => return Ok(page),
                 // The next attempt is a scan. If the error was in a key file instead, the scan reports it.
-                (Err(SearchError::File(error)), Some((index, _))) => self.indexes.discard_corrupt(index.id(), &error),
+                (Err(SearchError::File(error)), Some(_)) => self.indexes.discard_corrupt(&error),
                 (Err(SearchError::File(error)), None) => return Err(self.lister.failed(error)),
                 (Err(SearchError::Other(error)), _) => return Err(error),
             }
@@ -188,20 +197,40 @@ impl<D: Disk> KeyFinder<D> {
         definition: &IndexDefinition,
         lookup: &Lookup,
     ) -> Result<Selection, SearchError> {
-        self.merged_files().read(definition.id(), &searcher.source.snapshot.sealed, |files| {
-            let index = self.indexes.reader(&searcher.source, files, definition)?;
-            if searcher.search.query.skips_opaque_values() {
-                searcher.look_up_opaque(&index)?;
+        let mut retries = 0;
+        loop {
+            let (family, uncovered) = self.indexes.family_for(definition);
+            let result = self.merged_files().read(&family, &searcher.source.snapshot.sealed, |files| {
+                read_index(searcher, &self.indexes.reader(&searcher.source, files, &uncovered, definition)?, lookup)
+            });
+            match result {
+                // A change to another definition may have replaced a file during the lookup.
+                Err(SearchError::File(_))
+                    if retries < MAX_LOOKUP_RETRIES && !family.is_same(&self.indexes.family()) =>
+                {
+                    retries += 1
+                }
+                result => return result,
             }
-            match (lookup, &searcher.search.query.order) {
-                (Lookup::Term(term), _) => Ok(searcher.look_up_term(&index, term)?),
-                (Lookup::Range(terms), None) => Ok(searcher.look_up_range(&index, terms)?),
-                (Lookup::Range(terms), Some(order)) => OrderedPage::new(searcher, &order.field).look_up(&index, terms),
-            }
-        })
+        }
     }
 
     fn source<'a>(&'a self, snapshot: &'a KeySnapshot) -> IndexSource<'a, D> {
         IndexSource { disk: &*self.disk, reader: &self.reader, lister: &self.lister, snapshot }
+    }
+}
+
+fn read_index<D: Disk>(
+    searcher: &Searcher<'_, D>,
+    index: &IndexReader<'_, D>,
+    lookup: &Lookup,
+) -> Result<Selection, SearchError> {
+    if searcher.search.query.skips_opaque_values() {
+        searcher.look_up_opaque(index)?;
+    }
+    match (lookup, &searcher.search.query.order) {
+        (Lookup::Term(term), _) => Ok(searcher.look_up_term(index, term)?),
+        (Lookup::Range(terms), None) => Ok(searcher.look_up_range(index, terms)?),
+        (Lookup::Range(terms), Some(order)) => OrderedPage::new(searcher, &order.field).look_up(index, terms),
     }
 }

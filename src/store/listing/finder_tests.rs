@@ -1,10 +1,12 @@
 use super::tests::{Fixture, names, object, options, version};
 use super::{IndexStatus, KeyFinder, KeyPage, KeyQuery, PageEnd, Search};
-use crate::format::names::is_index_file;
+use crate::format::names::{index_file_name, is_index_file, segment_name};
+use crate::key_file::{KeyRun, write_key_file};
 use crate::{Disk, Encryption, FaultyDisk, FileName, MAX_COMPACTION_KEY_FILES, MergeError, MergeOptions, SecretKey};
 use dunlin_model::base::limits::MAX_KEY_BYTES;
 use dunlin_model::base::{KeyPrefix, Random};
 use dunlin_model::filter::{Filter, IndexDefinition, Operator, Pointer, ValueCondition};
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -21,11 +23,57 @@ fn field() -> Pointer {
     Pointer::try_from("/n".to_owned()).unwrap()
 }
 
+fn tenant_index(tenant: u64) -> IndexDefinition {
+    IndexDefinition::new(KeyPrefix::new(format!("k{tenant}/")), field())
+}
+
+fn equals(number: u64) -> Option<Arc<Filter>> {
+    let condition = ValueCondition { field: Some(field()), operator: Operator::Eq, operand: number.into() };
+    Some(Arc::new(Filter { value: None, conditions: vec![condition] }))
+}
+
 impl Store {
     fn new(fixture: Fixture) -> Store {
         let finder = KeyFinder::new(fixture.disk.clone(), fixture.store.reader.clone());
         let indexes = vec![IndexDefinition::new(KeyPrefix::new("k"), field())];
         Store { fixture, finder, indexes, model: BTreeMap::new() }
+    }
+
+    /// Writes the numbers below 10 for each of 100 tenants, with one key per number.
+    fn with_tenants(indexes: Vec<IndexDefinition>) -> Store {
+        let mut store = Store { indexes, ..Store::new(Fixture::new(16 << 10)) };
+        for number in 0..10 {
+            (0..100).for_each(|tenant| store.put(&format!("k{tenant}/{number}"), &[number]));
+        }
+        store
+    }
+
+    /// Checks that a tenant's only key with `number` is found. Returns whether no other key was examined.
+    fn finds_without_scan(&self, tenant: u64, number: u64) -> bool {
+        let query = KeyQuery {
+            prefix: format!("k{tenant}/").into(),
+            limit: 100,
+            filter: equals(number),
+            ..KeyQuery::default()
+        };
+        let checks = Cell::new(0);
+        let wanted = |_| {
+            checks.set(checks.get() + 1);
+            true
+        };
+        let search = Search { query: &query, wanted: &wanted, indexes: &self.indexes, is_due: &|| false };
+        let page = self.finder.page(&self.fixture.store.log.key_snapshot(), search).unwrap();
+        assert_eq!(names(&page), [format!("k{tenant}/{number}")]);
+        // The partition of each candidate is checked twice.
+        checks.get() == 2
+    }
+
+    /// Makes every later update fail that reads a record of a sealed segment.
+    fn corrupt_sealed_records(&self) {
+        let disk = &self.fixture.disk;
+        for sealed in self.fixture.store.log.key_snapshot().sealed.iter() {
+            disk.write_at(&disk.open(&segment_name(sealed.segment)).unwrap(), 0, &[0; 16 << 10]).unwrap();
+        }
     }
 
     fn put(&mut self, key: &str, numbers: &[u64]) {
@@ -54,8 +102,7 @@ impl Store {
     }
 
     fn page(&self, number: u64, from: &[u8], limit: usize) -> KeyPage {
-        let condition = ValueCondition { field: Some(field()), operator: Operator::Eq, operand: number.into() };
-        let filter = Some(Arc::new(Filter { value: None, conditions: vec![condition] }));
+        let filter = equals(number);
         let query = KeyQuery { prefix: "k".into(), from: from.to_vec().into(), limit, filter, ..KeyQuery::default() };
         let search = Search { query: &query, wanted: &|_| true, indexes: &self.indexes, is_due: &|| false };
         self.finder.page(&self.fixture.store.log.key_snapshot(), search).unwrap()
@@ -304,4 +351,108 @@ fn encrypted_merged_files_are_reused_and_rebuilt_if_missing_or_corrupt() {
     }
     store.indexes.clear();
     assert_eq!((store.merge_all(), store.merged_files().len()), (0, 1));
+}
+
+#[test]
+fn files_and_reads_do_not_grow_with_the_indexes() {
+    let cost = |indexes| {
+        let mut store = Store::with_tenants(indexes);
+        store.fixture.store.log.run_jobs().unwrap();
+        let before = store.fixture.disk.bytes_read();
+        store.build_all();
+        let bytes_read = store.fixture.disk.bytes_read() - before;
+        store.merge_all();
+        assert!((0..100).all(|tenant| store.finds_without_scan(tenant, tenant % 10)));
+        (store.fixture.disk.list().unwrap().len(), bytes_read)
+    };
+    let shared = IndexDefinition::new(KeyPrefix::new("k"), field());
+    let (files, bytes_read) = cost((0..1_000).map(tenant_index).chain([shared.clone()]).collect());
+    let (files_of_one, bytes_read_by_one) = cost(vec![shared]);
+    assert_eq!(files, files_of_one);
+    assert!(bytes_read < bytes_read_by_one * 5 / 4, "{bytes_read} bytes against {bytes_read_by_one}");
+}
+
+#[test]
+fn index_of_a_new_tenant_changes_no_file_and_reads_no_record() {
+    let mut store = Store::with_tenants((0..100).map(tenant_index).collect());
+    store.fixture.store.log.seal_tail().unwrap();
+    store.merge_all();
+    store.corrupt_sealed_records();
+    store.indexes.push(tenant_index(100));
+    assert_eq!((store.build_all(), store.merge_all()), (0, 0));
+    store.restart_finder();
+    assert_eq!((store.build_all(), store.merge_all()), (0, 0));
+    (0..3).for_each(|number| store.put(&format!("k100/{number}"), &[number]));
+    assert!(store.finds_without_scan(100, 1));
+}
+
+#[test]
+fn other_tenants_never_scan_while_an_index_is_added_and_removed() {
+    let mut store = Store::with_tenants((1..100).map(tenant_index).collect());
+    store.merge_all();
+    let before = (store.index_files(), store.update().file_bytes);
+    store.indexes.push(tenant_index(0));
+    assert!(!store.finds_without_scan(0, 0));
+    while store.update().missing_files > 0 {
+        for number in 0..10 {
+            store.finds_without_scan(0, number);
+            assert!(store.finds_without_scan(7, number));
+        }
+        store.merge_step(usize::MAX, 0).unwrap();
+    }
+    assert!((0..10).all(|number| store.finds_without_scan(0, number)));
+    store.indexes.pop();
+    store.update();
+    assert!((0..10).all(|number| store.finds_without_scan(7, number)));
+    store.corrupt_sealed_records();
+    assert!(store.build_all() > 0, "the remaining entries are copied");
+    assert_eq!((store.index_files(), store.update().file_bytes), before);
+}
+
+#[test]
+fn new_index_gets_the_records_that_a_lookup_has_indexed_ahead_of_the_update() {
+    let mut store = Store { indexes: vec![tenant_index(0)], ..Store::new(Fixture::new(1 << 20)) };
+    store.put("k1/0", &[0]);
+    store.update();
+    let snapshot = store.fixture.store.log.key_snapshot();
+    store.put("k1/1", &[1]);
+    store.put("k0/1", &[1]);
+    assert!(store.finds_without_scan(0, 1));
+    store.indexes.push(tenant_index(1));
+    store.finder.update_indexes(&snapshot, &store.indexes, 0);
+    assert!(store.finds_without_scan(1, 1) && store.finds_without_scan(1, 0) && store.finds_without_scan(0, 1));
+}
+
+#[test]
+fn lookup_does_not_index_a_backlog_that_has_only_other_tenants() {
+    let mut store = Store { indexes: (0..2).map(tenant_index).collect(), ..Store::new(Fixture::new(1 << 20)) };
+    store.put("k0/0", &[0]);
+    store.update();
+    (0..500).for_each(|number| store.put(&format!("k1/{number}"), &[number]));
+    let before = store.fixture.disk.bytes_read();
+    assert!(store.finds_without_scan(0, 0));
+    assert!(store.fixture.disk.bytes_read() - before < 5_000);
+}
+
+#[test]
+fn removed_index_frees_its_space_on_a_full_disk() {
+    let mut store = Store::with_tenants((0..100).map(tenant_index).collect());
+    store.merge_all();
+    store.indexes.truncate(1);
+    store.finder.update_indexes(&store.fixture.store.log.key_snapshot(), &store.indexes, u64::MAX);
+    assert_eq!(store.index_files(), Vec::new());
+    assert!(!store.finds_without_scan(0, 3));
+}
+
+#[test]
+fn index_file_without_a_list_of_definitions_is_replaced() {
+    let mut store = Store::with_tenants(vec![tenant_index(0)]);
+    store.fixture.store.log.run_jobs().unwrap();
+    let snapshot = store.fixture.store.log.key_snapshot();
+    let sealed = &snapshot.sealed[0];
+    let stamp = sealed.stamp(tenant_index(0).id());
+    let run = KeyRun::new(sealed.segment, 0, snapshot.codec.keys().segment_key(sealed.data_key));
+    write_key_file(&*store.fixture.disk, &run.into_index(stamp)).unwrap();
+    store.build_all();
+    assert!(!store.index_files().contains(&index_file_name(sealed.segment, stamp)) && store.finds_without_scan(0, 0));
 }

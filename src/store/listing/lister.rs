@@ -6,10 +6,10 @@ use super::snapshot::Segment;
 use super::{KeyPage, KeyQuery, KeySnapshot};
 use crate::format::sealed::SealedSegment;
 use crate::key_file::{Descriptor, EntryPlacement, KeyFile, KeyFileError, NewestEntry, Traversal};
-use crate::merged::{KEYS_FAMILY, MergedFiles, Sources};
+use crate::merged::{Family, MergedFiles, Sources};
 use crate::{Disk, DiskErrorKind};
 use dunlin_model::base::{Direction, PartitionKey, Span};
-use dunlin_model::filter::{PatternError, split_entry};
+use dunlin_model::filter::{PatternError, split_stored_entry};
 use dunlin_model::ring::PartitionId;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -77,10 +77,11 @@ impl<D: Disk> KeyLister<D> {
         Traversal::new(&[], keys, direction, Arc::clone(&self.placement))
     }
 
-    /// Selects the index entries that consist of `prefix` and a byte string in `span`.
+    /// Selects the index entries that consist of `prefix` and a byte string in `span`. The reader of an index adds the
+    /// header.
     pub(super) fn index_traversal(&self, prefix: &[u8], span: &Span, direction: Direction) -> Traversal {
         let placement = Arc::clone(&self.placement);
-        Traversal::new(prefix, span, direction, Arc::new(move |entry| placement(split_entry(entry).1)))
+        Traversal::new(prefix, span, direction, Arc::new(move |entry| placement(split_stored_entry(entry).1)))
     }
 
     /// Keeps at most `count` key files open, or [`MAX_OPEN_KEY_FILES`] if that is fewer.
@@ -123,7 +124,7 @@ impl<D: Disk> KeyLister<D> {
         read: impl Fn(&Sources<D>) -> Result<T, E>,
     ) -> Result<T, E> {
         self.evict_unused(snapshot);
-        self.merged.read(KEYS_FAMILY, &snapshot.sealed, read)
+        self.merged.read(&Family::Keys, &snapshot.sealed, read)
     }
 
     /// Returns the `keys` of `sources` and of the unsealed segments.
@@ -201,7 +202,7 @@ impl<D: Disk> KeyLister<D> {
     /// Closes the key files of compacted and merged segments. Keeps segments with higher numbers than the snapshot's,
     /// which belong to a newer snapshot.
     pub(super) fn evict_unused(&self, snapshot: &KeySnapshot) {
-        let sources = self.merged.sources(KEYS_FAMILY, &snapshot.sealed);
+        let sources = self.merged.sources(&Family::Keys, &snapshot.sealed);
         let listed = |segment: &u32| sources.unmerged.binary_search_by_key(segment, |sealed| sealed.segment).is_ok();
         let highest = snapshot.sealed.last().map_or(0, |sealed| sealed.segment);
         self.lock().retain(|segment, _| *segment > highest || listed(segment));

@@ -249,6 +249,7 @@ fn cost_follows_the_page_and_not_the_store() {
 fn overwritten_top_entries_are_purged_and_an_older_snapshot_is_refused() {
     let mut store = Store::new(8 << 20);
     (0..20).for_each(|number| store.put(format!("k{number}"), &[100 + number]));
+    store.maintain();
     let snapshot = store.fixture.store.log.key_snapshot();
     (0..2_000).for_each(|number| store.put("k0", &[1_000 + number]));
     let query = top("", 5);

@@ -53,9 +53,12 @@ impl KeySnapshot {
         clock
     }
 
-    /// Returns the sealed and then the unsealed segments.
-    pub(super) fn segments(&self) -> impl Iterator<Item = Segment<'_>> {
-        self.with_unsealed(&self.sealed)
+    pub(super) fn sealed_segment(&self, segment: u32) -> Option<&SealedSegment> {
+        self.sealed.get(self.sealed.binary_search_by_key(&segment, |sealed| sealed.segment).ok()?)
+    }
+
+    pub(super) fn has_segment(&self, segment: u32) -> bool {
+        self.sealed_segment(segment).is_some() || self.runs.iter().any(|run| run.segment() == segment)
     }
 
     /// Returns `sealed` and then the unsealed segments.

@@ -1,5 +1,6 @@
 //! Selects the inputs of a merge.
 
+use super::family::Family;
 use super::files::{MergedSource, SegmentList};
 use crate::format::sealed::SealedSegment;
 use crate::key_file::{KeyCursor, KeyFile};
@@ -28,7 +29,7 @@ pub(super) struct Plan<D: Disk> {
 impl<D: Disk> Plan<D> {
     /// Merges the own files of segments. They never join a long merge, which would fail if compaction deleted one.
     pub(super) fn of_segments(
-        family: u64,
+        family: &Family,
         unmerged: Vec<&SealedSegment>,
         open: impl Fn(&SealedSegment) -> Option<KeyFile<D>>,
     ) -> Option<Self> {
@@ -37,10 +38,15 @@ impl<D: Disk> Plan<D> {
         }
         let input = |sealed: &SealedSegment| {
             let file = open(sealed)?;
-            Some(((sealed.segment, (sealed.stamp(family), file.summary().bytes)), file.iter_from(&[])))
+            Some(((sealed.segment, (family.stamp(sealed)?, file.summary().bytes)), file.iter_from(&[])))
         };
         let (segments, cursors): (SegmentList, _) = unmerged.into_iter().filter_map(input).take(MAX_INPUTS).unzip();
-        (segments.len() >= MIN_SEGMENTS).then_some(Plan { family, segments, cursors, replaced: Vec::new() })
+        (segments.len() >= MIN_SEGMENTS).then_some(Plan {
+            family: family.id(),
+            segments,
+            cursors,
+            replaced: Vec::new(),
+        })
     }
 
     /// Merges the smallest merged files, or else rewrites one without its obsolete entries.

@@ -1,5 +1,6 @@
 //! The open merged files, and the choice of the files that a reader needs.
 
+use super::family::Family;
 use crate::cipher::SegmentKey;
 use crate::format::names::merged_file_name;
 use crate::format::sealed::SealedSegment;
@@ -9,9 +10,6 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-
-/// The family of the key files. The family of an index is the id of its definition.
-pub(crate) const KEYS_FAMILY: u64 = 0;
 
 /// Maximum number of times that a read starts over without a failed file. A family has fewer files than this.
 const MAX_READ_RETRIES: usize = 512;
@@ -41,6 +39,7 @@ pub(super) struct MergedFile<D: Disk> {
 
 /// The files that together have the entries of each sealed segment exactly once.
 pub(crate) struct Sources<D: Disk> {
+    family: Family,
     sealed: Arc<[SealedSegment]>,
     pub(super) merged: Vec<MergedSource<D>>,
     /// The segments whose own files must be read, sorted by number.
@@ -72,12 +71,12 @@ impl<D: Disk> MergedFile<D> {
 
 impl<D: Disk> MergedSource<D> {
     /// Removes the segments of `file` from `unmerged`. Returns `None` if there are none.
-    fn take(file: &Arc<MergedFile<D>>, unmerged: &mut BTreeMap<u32, &SealedSegment>) -> Option<Self> {
+    fn take(file: &Arc<MergedFile<D>>, family: &Family, unmerged: &mut BTreeMap<u32, &SealedSegment>) -> Option<Self> {
         let mut segments = BTreeSet::new();
         let mut valid_bytes = 0;
         let mut obsolete_bytes = 0;
         for (segment, (stamp, bytes)) in &file.segments {
-            if unmerged.get(segment).is_some_and(|sealed| sealed.stamp(file.family) == *stamp) {
+            if unmerged.get(segment).is_some_and(|sealed| family.stamp(sealed) == Some(*stamp)) {
                 unmerged.remove(segment);
                 segments.insert(*segment);
                 valid_bytes += bytes;
@@ -114,9 +113,10 @@ impl<D: Disk> MergedFiles<D> {
     }
 
     /// Returns the files to read for the `sealed` segments. Visits all segments only if they or the files have changed.
-    pub(crate) fn sources(&self, family: u64, sealed: &Arc<[SealedSegment]>) -> Arc<Sources<D>> {
+    pub(crate) fn sources(&self, family: &Family, sealed: &Arc<[SealedSegment]>) -> Arc<Sources<D>> {
         let mut state = self.lock();
-        if let Some(known) = state.sources.get(&family)
+        if let Some(known) = state.sources.get(&family.id())
+            && known.family.is_same(family)
             && Arc::ptr_eq(&known.sealed, sealed)
             && !known.has_failed()
         {
@@ -124,18 +124,18 @@ impl<D: Disk> MergedFiles<D> {
         }
         state.files.retain(|file| !file.has_failed());
         let mut unmerged = sealed.iter().map(|sealed| (sealed.segment, sealed)).collect();
-        let files = state.files.iter().filter(|file| file.family == family);
-        let merged = files.filter_map(|file| MergedSource::take(file, &mut unmerged)).collect();
+        let files = state.files.iter().filter(|file| file.family == family.id());
+        let merged = files.filter_map(|file| MergedSource::take(file, family, &mut unmerged)).collect();
         let unmerged = unmerged.into_values().cloned().collect();
-        let sources = Arc::new(Sources { sealed: Arc::clone(sealed), merged, unmerged });
-        state.sources.insert(family, Arc::clone(&sources));
+        let sources = Arc::new(Sources { family: family.clone(), sealed: Arc::clone(sealed), merged, unmerged });
+        state.sources.insert(family.id(), Arc::clone(&sources));
         sources
     }
 
     /// Calls `read`, and calls it again with other sources if a merged file is corrupt or has just been replaced.
     pub(crate) fn read<T, E>(
         &self,
-        family: u64,
+        family: &Family,
         sealed: &Arc<[SealedSegment]>,
         read: impl Fn(&Sources<D>) -> Result<T, E>,
     ) -> Result<T, E> {

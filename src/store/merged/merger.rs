@@ -1,6 +1,7 @@
 //! Opens, writes and deletes merged files in the background.
 
 use super::choice::Plan;
+use super::family::Family;
 use super::files::{MergedFile, MergedFiles};
 use super::job::MergeJob;
 use crate::cipher::SegmentKey;
@@ -45,7 +46,7 @@ pub(crate) struct MergeInput<'a, D: Disk> {
     pub(crate) disk: &'a Arc<D>,
     pub(crate) files: &'a MergedFiles<D>,
     pub(crate) sealed: &'a Arc<[SealedSegment]>,
-    pub(crate) families: Vec<u64>,
+    pub(crate) families: Vec<Family>,
     /// The current data key. Files with another key are rebuilt.
     pub(crate) key: SegmentKey,
     /// Returns a segment's own file for a family, if it is available.
@@ -119,13 +120,11 @@ impl<D: Disk> Merger<D> {
     }
 
     fn remove_unused(&mut self, input: &MergeInput<'_, D>) -> Result<(), DiskError> {
-        self.jobs.retain(|job| input.families.contains(&job.family));
+        self.jobs.retain(|job| input.families.iter().any(|family| family.id() == job.family));
         let mut used: BTreeSet<FileName> =
             self.jobs.iter().flat_map(|job| job.replaced.iter().cloned().chain([job.name()])).collect();
         for family in &input.families {
-            used.extend(
-                input.files.sources(*family, input.sealed).merged.iter().map(|source| source.file.name.clone()),
-            );
+            used.extend(input.files.sources(family, input.sealed).merged.iter().map(|source| source.file.name.clone()));
         }
         for name in &self.on_disk - &used {
             input.files.remove(&name);
@@ -140,16 +139,16 @@ impl<D: Disk> Merger<D> {
         if self.postponed_steps > 0 || self.jobs.len() >= MAX_JOBS || max_bytes == 0 {
             return None;
         }
-        let plans = input.families.iter().flat_map(|&family| {
+        let plans = input.families.iter().flat_map(|family| {
             let sources = input.files.sources(family, input.sealed);
-            let jobs = || self.jobs.iter().filter(|job| job.family == family);
+            let jobs = || self.jobs.iter().filter(|job| job.family == family.id());
             let unmerged =
                 sources.unmerged.iter().filter(|sealed| !jobs().any(|job| job.segments.contains_key(&sealed.segment)));
             let merged =
                 sources.merged.iter().filter(|source| !jobs().any(|job| job.replaced.contains(&source.file.name)));
             [
-                Plan::of_segments(family, unmerged.collect(), |sealed| (input.open)(family, sealed)),
-                Plan::of_merged(family, merged.collect()),
+                Plan::of_segments(family, unmerged.collect(), |sealed| (input.open)(family.id(), sealed)),
+                Plan::of_merged(family.id(), merged.collect()),
             ]
         });
         let max_bytes = self.jobs.last().map_or(max_bytes, |job| max_bytes.min(job.bytes / PREEMPTION_FACTOR));

@@ -23,7 +23,7 @@ pub(super) struct FindMetrics {
 impl FindMetrics {
     pub(super) fn register(&self, registry: &mut Registry) {
         registry.register("queries", "Requests that find keys by value, by plan", self.queries.clone());
-        let missing = "Index files that are not built yet; lookups scan those segments";
+        let missing = "Index files that are not built or updated yet; lookups may scan those segments";
         registry.register("index_files_missing", missing, self.missing_files.clone());
         registry.register("index_files_written", "Index files built or rebuilt", self.written_files.clone());
         registry.register("index_bytes", "Size of the index files", self.file_bytes.clone());
