@@ -1,5 +1,6 @@
 //! The response for one key, before it is encoded as an HTTP response or as a batch result.
 
+use crate::protocol::last_modified;
 use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
 use crate::protocol::values::{headers_of, inline_value, metadata_of};
@@ -170,8 +171,8 @@ impl IntoResponse for KeyResponse {
         if let Some(acks) = self.acks {
             set_acks(&mut response, acks);
         }
-        if let Some(modified) = self.modified {
-            response::set(&mut response, LAST_MODIFIED, modified.http_date());
+        if let Some(modified) = self.modified.and_then(last_modified::value) {
+            response::set(&mut response, LAST_MODIFIED, modified);
         }
         if let Some(expires_at) = self.expires_at {
             response::set(&mut response, EXPIRES_AT, expires_at.to_string());
