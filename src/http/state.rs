@@ -6,6 +6,7 @@ use super::limits::{HttpLimits, MAX_BATCH_BYTES};
 use super::protocol::body::{self, BodyLimits, Received};
 use super::protocol::body_budget::BodyBudget;
 use super::protocol::problem::Problem;
+use super::protocol::templates::HeaderTemplates;
 use super::tls::HttpTls;
 use dunlin_api::Code;
 use dunlin_host::settings::{AllowedOrigin, Durability, HostPattern};
@@ -19,6 +20,7 @@ use hyper::body::Incoming;
 use hyper::http::Extensions;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use thread_local::ThreadLocal;
 use tokio::sync::Notify;
 
 /// The services and limits behind the HTTP API of one node.
@@ -50,6 +52,8 @@ pub struct HttpState {
     pub(super) audit: AuditLog,
     /// Connects watches to the core.
     pub(super) watches: NodeIo,
+    /// Each thread has its own copy, so that threads do not contend for the reference counts of the values.
+    templates: ThreadLocal<HeaderTemplates>,
     draining: AtomicBool,
     closing: AtomicBool,
     closing_started: Notify,
@@ -73,6 +77,7 @@ impl HttpState {
             tls: None,
             batch_values: FairSemaphore::new(limits.max_buffered_response_bytes),
             audit: AuditLog::default(),
+            templates: ThreadLocal::new(),
             draining: AtomicBool::new(false),
             closing: AtomicBool::new(false),
             closing_started: Notify::new(),
@@ -83,6 +88,10 @@ impl HttpState {
     pub fn admin_service<T: Send + Sync + 'static>(&self) -> Result<&T, Problem> {
         let service = self.admin_services.get::<Arc<T>>().map(Arc::as_ref);
         service.ok_or_else(|| Problem::transient(Code::NotReady, "this server is not part of a cluster"))
+    }
+
+    pub(super) fn templates(&self) -> &HeaderTemplates {
+        self.templates.get_or(|| HeaderTemplates::new(&self.cluster, &self.name))
     }
 
     /// Keeps keys out of the audit log if `durability` keeps them off the disk.

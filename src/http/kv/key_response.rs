@@ -3,7 +3,9 @@
 use crate::protocol::last_modified;
 use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
+use crate::protocol::templates::HeaderTemplates;
 use crate::protocol::values::{headers_of, inline_value, metadata_of};
+use axum::body::Body;
 use axum::response::IntoResponse;
 use dunlin_api::header::{ACKS, CONDITION, CONTEXT, EXPIRES_AT, HINTED, META_PREFIX, REVISION, SIBLINGS};
 use dunlin_api::{BatchResult, Timestamp};
@@ -88,6 +90,54 @@ impl KeyResponse {
         }
     }
 
+    /// Encodes a successful write, or the read of one value, from its template. Returns `None` for other responses.
+    pub(super) fn encode_with(&self, templates: &HeaderTemplates) -> Option<Response> {
+        let Some(token @ ResponseToken::Context(context)) = &self.token else { return None };
+        let acks = acks_value(self.acks?)?;
+        let modified = last_modified::value(self.modified?)?;
+        let etag = HeaderValue::try_from(token.etag()).ok()?;
+        let context = HeaderValue::from_str(context).ok()?;
+        let mut response = match &self.payload {
+            Payload::Empty => {
+                response::with_headers(self.status, templates.write([etag, context, acks, modified]), Body::empty())
+            }
+            Payload::Value(content) => {
+                let content_type = response::content_type_value(content_type_of(content));
+                let headers = templates.read([etag, context, acks, modified, content_type]);
+                let mut response = response::with_headers(self.status, headers, content.value.clone().into());
+                if !content.metadata.is_empty() {
+                    set_metadata(&mut response, content);
+                    // The handler decides whether a stored `Cache-Control` applies.
+                    response::set_revalidate(&mut response);
+                }
+                response
+            }
+            Payload::Encoded { .. } | Payload::Problem(_) => return None,
+        };
+        self.set_optional_headers(&mut response);
+        Some(response)
+    }
+
+    fn set_optional_headers(&self, response: &mut Response) {
+        if let Some(revision) = self.revision {
+            response::set(response, REVISION, revision);
+        }
+        if let Some(acks) = self.acks
+            && acks.hinted > 0
+        {
+            response::set(response, HINTED, acks.hinted);
+        }
+        if let Some(expires_at) = self.expires_at {
+            response::set(response, EXPIRES_AT, expires_at.to_string());
+        }
+        if let Some(count) = self.sibling_count {
+            response::set(response, SIBLINGS, count);
+        }
+        if let Some(mode) = self.condition {
+            response::set(response, CONDITION, HeaderValue::from_static(mode.name()));
+        }
+    }
+
     /// Encodes the response as a batch result without the key.
     pub(super) fn into_batch_result(self) -> BatchResult {
         let mut result = BatchResult {
@@ -152,63 +202,53 @@ impl From<ServiceError> for KeyResponse {
 }
 
 impl IntoResponse for KeyResponse {
-    fn into_response(self) -> Response {
-        let mut response = match self.payload {
+    fn into_response(mut self) -> Response {
+        let mut response = match std::mem::take(&mut self.payload) {
             Payload::Empty => response::empty(self.status),
             Payload::Value(content) => value_response(self.status, &content),
             Payload::Encoded { content_type, body } => response::with_body(self.status, &content_type, body),
             Payload::Problem(problem) => problem.into_response(),
         };
-        if let Some(token) = self.token {
+        if let Some(token) = self.token.take() {
             response::set(&mut response, ETAG, token.etag());
             if let ResponseToken::Context(context) = token {
                 response::set(&mut response, CONTEXT, context);
             }
         }
-        if let Some(revision) = self.revision {
-            response::set(&mut response, REVISION, revision);
-        }
-        if let Some(acks) = self.acks {
-            set_acks(&mut response, acks);
+        if let Some(acks) = self.acks.and_then(acks_value) {
+            response::set(&mut response, ACKS, acks);
         }
         if let Some(modified) = self.modified.and_then(last_modified::value) {
             response::set(&mut response, LAST_MODIFIED, modified);
         }
-        if let Some(expires_at) = self.expires_at {
-            response::set(&mut response, EXPIRES_AT, expires_at.to_string());
-        }
-        if let Some(count) = self.sibling_count {
-            response::set(&mut response, SIBLINGS, count);
-        }
-        if let Some(mode) = self.condition {
-            response::set(&mut response, CONDITION, HeaderValue::from_static(mode.name()));
-        }
+        self.set_optional_headers(&mut response);
         response
     }
 }
 
 fn value_response(status: StatusCode, content: &Content) -> Response {
     let mut response = response::with_body(status, content_type_of(content), content.value.clone());
+    set_metadata(&mut response, content);
+    response
+}
+
+fn set_metadata(response: &mut Response, content: &Content) {
     for (name, value) in stored_headers(content) {
         if let Ok(name) = HeaderName::try_from(name) {
-            response::set(&mut response, name, value);
+            response::set(response, name, value);
         }
     }
     for (name, value) in user_metadata(content) {
         if let Ok(name) = HeaderName::try_from(format!("{META_PREFIX}{name}")) {
-            response::set(&mut response, name, value);
+            response::set(response, name, value);
         }
     }
-    response
 }
 
-fn set_acks(response: &mut Response, acks: Acks) {
+fn acks_value(acks: Acks) -> Option<HeaderValue> {
     match (acks.count, acks.replicas) {
         // The default configuration nearly always yields this value. The constant saves formatting and two allocations.
-        (2, 3) => response::set(response, ACKS, const { HeaderValue::from_static("2/3") }),
-        _ => response::set(response, ACKS, acks.to_string()),
-    }
-    if acks.hinted > 0 {
-        response::set(response, HINTED, acks.hinted);
+        (2, 3) => Some(const { HeaderValue::from_static("2/3") }),
+        _ => HeaderValue::try_from(acks.to_string()).ok(),
     }
 }

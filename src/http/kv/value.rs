@@ -109,8 +109,6 @@ async fn get_value(state: &HttpState, caller: &Caller, head: &Parts, key: Key) -
             }
             let accept = Accept::parse(&head.headers);
             let mut response = read_response(state, head, &read, &accept).await;
-            response::set_untrusted(&mut response);
-            response::set_revalidate(&mut response);
             if state.service.is_counter(&read.key) {
                 response::set(&mut response, TYPE, const { HeaderValue::from_static("counter") });
             }
@@ -137,7 +135,7 @@ async fn read_response(state: &HttpState, head: &Parts, read: &ReadResponse<'_>,
         let encoding =
             read::raw_value(read, accept).and_then(|value| stored_header(&value.content, "content-encoding"));
         if let Err(problem) = accept::check_encoding(&head.headers, encoding) {
-            return problem.into_response();
+            return with_read_headers(problem.into_response());
         }
     }
     let streamed = match &rendered.payload {
@@ -146,10 +144,22 @@ async fn read_response(state: &HttpState, head: &Parts, read: &ReadResponse<'_>,
         {
             content.clone()
         }
-        _ => return rendered.into_response(),
+        Payload::Value(_) => {
+            return rendered
+                .encode_with(state.templates())
+                .unwrap_or_else(|| with_read_headers(rendered.into_response()));
+        }
+        _ => return with_read_headers(rendered.into_response()),
     };
     // Boxed so that it does not enlarge the future of other reads.
-    Box::pin(streaming::send(state, head, read, &streamed, rendered.into_response())).await.into_response()
+    let sent = Box::pin(streaming::send(state, head, read, &streamed, rendered.into_response())).await;
+    with_read_headers(sent.into_response())
+}
+
+fn with_read_headers(mut response: Response) -> Response {
+    response::set_untrusted(&mut response);
+    response::set_revalidate(&mut response);
+    response
 }
 
 /// Write a key
@@ -306,7 +316,8 @@ fn with_generated_key(mut written: KeyResponse, name: &[u8]) -> Response {
 }
 
 pub(crate) fn write_response(reply: Reply<WriteResponse>, state: &HttpState) -> Response {
-    let mut response = KeyResponse::of_write(reply.result, reply.condition).into_response();
+    let written = KeyResponse::of_write(reply.result, reply.condition);
+    let mut response = written.encode_with(state.templates()).unwrap_or_else(|| written.into_response());
     set_consistency(&mut response, reply.consistency);
     explain::set(&mut response, reply.explanation, &state.service);
     response

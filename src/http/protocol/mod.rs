@@ -12,4 +12,5 @@ pub mod path;
 pub mod problem;
 pub(super) mod request_headers;
 pub mod response;
+pub(super) mod templates;
 pub(super) mod values;

@@ -24,10 +24,14 @@ pub fn empty(status: StatusCode) -> Response {
 /// Returns a response with a body. A content type that is not a valid header value is replaced by the default type.
 pub fn with_body(status: StatusCode, content_type: &str, body: impl Into<Body>) -> Response {
     let mut response = new(status, body.into());
-    let custom = if content_type == DEFAULT_CONTENT_TYPE { None } else { HeaderValue::from_str(content_type).ok() };
-    let content_type = custom.unwrap_or(const { HeaderValue::from_static(DEFAULT_CONTENT_TYPE) });
-    response.headers_mut().insert(CONTENT_TYPE, content_type);
+    response.headers_mut().insert(CONTENT_TYPE, content_type_value(content_type));
     response
+}
+
+/// Returns the value of `Content-Type`, which is the default type if `content_type` is not a valid header value.
+pub(crate) fn content_type_value(content_type: &str) -> HeaderValue {
+    let custom = if content_type == DEFAULT_CONTENT_TYPE { None } else { HeaderValue::from_str(content_type).ok() };
+    custom.unwrap_or(const { HeaderValue::from_static(DEFAULT_CONTENT_TYPE) })
 }
 
 /// Returns an `application/json` response.
@@ -88,8 +92,13 @@ pub fn set_revalidate(response: &mut Response) {
 }
 
 fn new(status: StatusCode, body: Body) -> Response {
+    with_headers(status, HeaderMap::with_capacity(TYPICAL_HEADERS), body)
+}
+
+#[inline]
+pub(crate) fn with_headers(status: StatusCode, headers: HeaderMap, body: Body) -> Response {
     let mut response = Response::new(body);
     *response.status_mut() = status;
-    *response.headers_mut() = HeaderMap::with_capacity(TYPICAL_HEADERS);
+    *response.headers_mut() = headers;
     response
 }

@@ -156,10 +156,9 @@ async fn serve_requests<S: AsyncRead + AsyncWrite + Unpin>(
     state: &Arc<HttpState>,
     mut stopped: watch::Receiver<bool>,
 ) -> Ending {
-    let identity = dispatch::identity(state);
     let service = service_fn(|request| async {
         connection.on_request(&request);
-        let response = dispatch::handle(api, state, request, peer, &identity).await;
+        let response = dispatch::handle(api, state, request, peer).await;
         Ok::<_, Infallible>(response.map(|body| TrackedBody::new(body, Arc::clone(connection))))
     });
     let until_closed = async {

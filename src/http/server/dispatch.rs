@@ -14,9 +14,8 @@ use crate::state::HttpState;
 use crate::{compat, connections, kv, scoped_tokens, uploads, watch};
 use axum::response::IntoResponse;
 use dunlin_api::Role;
-use dunlin_api::header::{CLUSTER, NODE};
 use hyper::body::{Body, Incoming};
-use hyper::header::{CONNECTION, HeaderName, HeaderValue, TRANSFER_ENCODING};
+use hyper::header::{CONNECTION, TRANSFER_ENCODING};
 use hyper::http::request::Parts;
 use hyper::{Request, StatusCode};
 use std::sync::Arc;
@@ -35,37 +34,17 @@ pub fn routes() -> Vec<Route> {
     groups.into_iter().flatten().collect()
 }
 
-/// Returns the headers that identify the node. Each connection has its own copy, so that threads do not contend for the
-/// reference counts of the values.
-pub(super) fn identity(state: &HttpState) -> Vec<(HeaderName, HeaderValue)> {
-    let headers = [(CLUSTER, &state.cluster), (NODE, &state.name)];
-    headers.into_iter().filter_map(|(name, text)| Some((name, HeaderValue::from_str(text).ok()?))).collect()
+#[cfg(not(feature = "otlp"))]
+pub(super) use self::respond as handle;
+
+/// Runs [`respond`] in a trace span.
+#[cfg(feature = "otlp")]
+pub(super) async fn handle(api: &Api, state: &Arc<HttpState>, request: Request<Incoming>, peer: &Peer) -> Response {
+    traces::traced(state.name.as_str(), request, async |request| respond(api, state, request, peer).await).await
 }
 
 /// Handles one request. Errors are returned as responses.
-pub(super) async fn handle(
-    api: &Api,
-    state: &Arc<HttpState>,
-    request: Request<Incoming>,
-    peer: &Peer,
-    identity: &[(HeaderName, HeaderValue)],
-) -> Response {
-    #[cfg(feature = "otlp")]
-    return traces::traced(state.name.as_str(), request, async |request| {
-        respond(api, state, request, peer, identity).await
-    })
-    .await;
-    #[cfg(not(feature = "otlp"))]
-    respond(api, state, request, peer, identity).await
-}
-
-async fn respond(
-    api: &Api,
-    state: &Arc<HttpState>,
-    request: Request<Incoming>,
-    peer: &Peer,
-    identity: &[(HeaderName, HeaderValue)],
-) -> Response {
+pub(super) async fn respond(api: &Api, state: &Arc<HttpState>, request: Request<Incoming>, peer: &Peer) -> Response {
     let started = Instant::now();
     let (mut head, mut body) = request.into_parts();
     cors::mark_request(&state.allowed_origins, &mut head, peer);
@@ -84,9 +63,7 @@ async fn respond(
     }
     audit(state, peer, &head, endpoint, &response);
     watch::keep_reconnecting(&head, &mut response);
-    for (name, value) in identity {
-        response.headers_mut().insert(name, value.clone());
-    }
+    state.templates().set_identity(&mut response);
     // A chunked request may also have had a Content-Length, which hyper drops but a proxy may have used. Closing the
     // connection prevents request smuggling (RFC 9112, section 6.1).
     if head.headers.has(TRANSFER_ENCODING) || state.is_draining() {
