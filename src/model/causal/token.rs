@@ -151,7 +151,7 @@ impl Token {
         self.context.put_compact(&mut message);
         let tag = secret.tag(&message);
         message.extend(tag);
-        URL_SAFE_NO_PAD.encode(message.split_at(prefix_len).1)
+        base64_simd::URL_SAFE_NO_PAD.encode_to_string(message.split_at(prefix_len).1)
     }
 }
 
@@ -168,8 +168,8 @@ fn decode(body: &[u8]) -> Option<Token> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::causal::Actor;
     use crate::base::limits::MAX_SIBLINGS;
+    use crate::causal::Actor;
     use proptest::prelude::*;
 
     fn key(text: &str) -> Key {
