@@ -1,7 +1,7 @@
 //! The channel between the request handlers and the shard drivers.
 
 use super::consistency::ConsistencyMap;
-use crate::fairness::{Coalescer, current_tenant};
+use crate::fairness::{Coalescer, TaskTimer, current_tenant};
 use crate::telemetry::request_sampler::RequestSampler;
 use crate::usage::SharedCharges;
 use bytes::Bytes;
@@ -16,10 +16,14 @@ use dunlin_model::base::{Key, Tenant};
 use dunlin_model::causal::Version;
 use futures_util::future::BoxFuture;
 use std::collections::BTreeSet;
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::Instant;
 
 /// Capacity of each shard's request queue, which the driver empties in every iteration. When the queue is full,
 /// requests fail with `Overloaded`.
@@ -210,18 +214,23 @@ impl CoreHandle {
         if RequestSampler::is_due() {
             self.sample(&request);
         }
-        let timeout = Duration::from_millis(options.timeout_ms) + RESPONSE_GRACE;
-        let (sender, receiver) = oneshot::channel();
+        let deadline = Instant::now() + (Duration::from_millis(options.timeout_ms) + RESPONSE_GRACE);
+        let (sender, mut receiver) = oneshot::channel();
         let Some(commands) = self.commands.get(shard) else { return Outcome::Failed(Failure::NotReady) };
         match commands.try_send((request, sender, current_tenant(), SharedCharges::current())) {
             Ok(()) => {}
             Err(TrySendError::Full(_)) => return Outcome::Failed(Failure::Overloaded),
             Err(TrySendError::Closed(_)) => return Outcome::Failed(Failure::NotReady),
         }
-        match tokio::time::timeout(timeout, receiver).await {
-            Ok(Ok(outcome)) => outcome,
-            Ok(Err(_)) | Err(_) => Outcome::Failed(lost(self, &options)),
-        }
+        let mut timer = TaskTimer::acquire(deadline);
+        let outcome = poll_fn(|context| match Pin::new(&mut receiver).poll(context) {
+            Poll::Ready(Ok(outcome)) => Poll::Ready(outcome),
+            Poll::Pending if timer.poll_until(deadline, context).is_pending() => Poll::Pending,
+            _ => Poll::Ready(Outcome::Failed(lost(self, &options))),
+        })
+        .await;
+        timer.release();
+        outcome
     }
 
     /// Counts a request once in each partition of its keys. A listing of all partitions counts in none.
@@ -344,6 +353,23 @@ mod tests {
             let (outcome, ()) = tokio::join!(core.execute(delete()), async { drop(requests.recv().await) });
             assert_eq!(outcome, Outcome::Failed(Failure::OutcomeUnknown { required: 2, acks: 0, coordinator: None }));
         });
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn hung_driver_fails_a_request_at_its_own_deadline() {
+        let (core, mut requests) = handle();
+        let command = |timeout_ms| Command { options: Options { timeout_ms, ..Options::default() }, ..delete() };
+        let client = async {
+            for earlier_timeout_ms in [1_000, 60_000, 5_000] {
+                tokio::join!(biased; core.execute(command(earlier_timeout_ms)), async { drop(requests.recv().await) });
+                let started = Instant::now();
+                let outcome = core.execute(command(5_000)).await;
+                assert!(matches!(outcome, Outcome::Failed(Failure::OutcomeUnknown { .. })));
+                assert_eq!(started.elapsed().as_secs(), 5 + RESPONSE_GRACE.as_secs());
+                drop(requests.recv().await);
+            }
+        };
+        crate::fairness::as_tenant(Tenant::SYSTEM, client).await;
     }
 
     #[test]
