@@ -19,7 +19,7 @@ const MAX_ENVELOPE_BYTES: usize = 16 << 20;
 
 /// Returns the response to a completed read.
 pub(super) fn render(read: &ReadResponse<'_>, accept: &Accept, service: &KeyValueService) -> KeyResponse {
-    let response = match &read.status {
+    let mut response = match &read.status {
         ReadStatus::Ok => representation(read, accept, service),
         ReadStatus::NotModified { context } => KeyResponse {
             status: StatusCode::NOT_MODIFIED,
@@ -33,7 +33,9 @@ pub(super) fn render(read: &ReadResponse<'_>, accept: &Accept, service: &KeyValu
             ..Problem::new(Code::PreconditionFailed, "If-Match does not match the current ETag").into()
         },
     };
-    KeyResponse { acks: read.acks.counted(), revision: read.revision(), ..response }
+    response.acks = read.acks.counted();
+    response.revision = read.revision();
+    response
 }
 
 /// Returns the response to an operation that yields a value, regardless of the `Accept` header.

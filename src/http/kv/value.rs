@@ -94,7 +94,7 @@ async fn get_value(state: &HttpState, caller: &Caller, head: &Parts, key: Key) -
     if request.preconditions.if_none_match.is_some() && head.headers.has(IF_MODIFIED_SINCE) {
         state.service.drop_invalid_tags(&mut request);
     }
-    let reply = match wait {
+    let mut reply = match wait {
         None => state.service.get(caller, request).await,
         Some(_) if options.transaction.is_some() => {
             return Err(Problem::invalid_parameter("wait", "cannot be used in a transaction", &["no transaction"]));
@@ -103,16 +103,16 @@ async fn get_value(state: &HttpState, caller: &Caller, head: &Parts, key: Key) -
         Some(wait) => Box::pin(get_when_changed(&state.service, caller, request, wait, state.interrupted())).await,
     };
     let mut response = match reply.result {
-        Ok(mut read) => {
+        Ok(ref mut read) => {
             if let Some(date) = headers::if_modified_since(&head.headers) {
                 read.apply_modified_since(date);
             }
             let accept = Accept::parse(&head.headers);
-            let mut response = read_response(state, head, &read, &accept).await;
+            let mut response = read_response(state, head, read, &accept).await;
             if state.service.is_counter(&read.key) {
                 response::set(&mut response, TYPE, const { HeaderValue::from_static("counter") });
             }
-            if let Some(value) = read::raw_value(&read, &accept) {
+            if let Some(value) = read::raw_value(read, &accept) {
                 // A 304 needs the same policy, because a browser updates its cached headers from it.
                 response::allow_media(&mut response, &value.content.content_type);
                 // A cache with a fresh response would answer a long poll at once.

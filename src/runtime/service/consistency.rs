@@ -238,14 +238,14 @@ impl Mode {
     }
 
     /// Executes a command for a strong key.
-    pub(super) async fn execute(&self, core: &CoreHandle, mut command: Command) -> Outcome {
+    pub(super) async fn execute(&self, core: &CoreHandle, mut command: Box<Command>) -> Outcome {
         let switched = core.consistency().await_switch(&[command.key.as_bytes()], command.options.timeout_ms).await;
         command.options.timeout_ms = match switched {
             Ok(timeout_ms) => timeout_ms,
             Err(failure) => return Outcome::Failed(failure),
         };
         let Mode::Transaction(session) = self else { return core.execute(command).await };
-        let Command { key, operation, options } = command;
+        let Command { key, operation, options } = *command;
         let operation = session.operation(InteractiveOperation::Key(key, operation));
         core.execute_strong(StrongCommand { operation, timeout_ms: options.timeout_ms, explain: options.explain }).await
     }

@@ -165,19 +165,13 @@ impl CoreHandle {
 
     /// Executes a command. Fails with `Overloaded` if the queue is full and with `NotReady` if it is closed; in both
     /// cases nothing was written. A write that the driver accepts but never completes fails with `OutcomeUnknown`.
-    pub async fn execute(&self, command: Command) -> Outcome {
-        // The core validates only the quorum that the operation uses, so both are checked here. The check is skipped
-        // until the first status is published (0 replicas).
-        let impossible = |quorum| matches!(quorum, Quorum::Count(n) if (1..n.into()).contains(&self.replicas()));
-        if impossible(command.options.r) || impossible(command.options.w) {
-            return Outcome::Failed(Failure::QuorumTooLarge { replicas: self.replicas() });
-        }
+    pub fn execute(&self, command: impl Into<Box<Command>>) -> impl Future<Output = Outcome> {
+        let command: Box<Command> = command.into();
         let lost = match command.operation {
             Operation::Get => Self::read_lost,
             Operation::Write { .. } | Operation::Counter(_) | Operation::Patch(..) => Self::write_lost,
         };
-        self.submit(self.sharding.of_key(&command.key), command.options, ClientRequest::Command(command.into()), lost)
-            .await
+        self.submit(self.sharding.of_key(&command.key), command.options, ClientRequest::Command(command), lost)
     }
 
     /// Returns the strong keys with `prefix` that are pending or locked. This visits every partition, so concurrent
@@ -211,6 +205,12 @@ impl CoreHandle {
         request: ClientRequest,
         lost: fn(&Self, &Options) -> Failure,
     ) -> Outcome {
+        // The core validates only the quorum that the operation uses, so both are checked here. The check is skipped
+        // until the first status is published (0 replicas).
+        let impossible = |quorum| matches!(quorum, Quorum::Count(n) if (1..n.into()).contains(&self.replicas()));
+        if matches!(request, ClientRequest::Command(_)) && (impossible(options.r) || impossible(options.w)) {
+            return Outcome::Failed(Failure::QuorumTooLarge { replicas: self.replicas() });
+        }
         if RequestSampler::is_due() {
             self.sample(&request);
         }

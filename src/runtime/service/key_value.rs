@@ -75,7 +75,7 @@ pub struct KeyValueService {
 pub struct PreparedPut<'a> {
     service: &'a KeyValueService,
     caller: Caller,
-    write: PreparedWrite,
+    write: Box<PreparedWrite>,
 }
 
 #[derive(Debug)]
@@ -248,11 +248,8 @@ impl KeyValueService {
     /// Runs the checks of [`put`](Self::put) that do not need the value, so that a front end can reject a request before it
     /// receives the value.
     pub fn prepare_put(&self, caller: &Caller, request: WriteRequest) -> Result<PreparedPut<'_>, ServiceError> {
-        Ok(PreparedPut {
-            service: self,
-            caller: caller.clone(),
-            write: self.prepare_write(caller, request, WriteKind::Put)?,
-        })
+        let write = self.prepare_write(caller, request, WriteKind::Put)?;
+        Ok(PreparedPut { service: self, caller: caller.clone(), write })
     }
 
     /// Returns `prefix` followed by a UUIDv7. Within a partition key, it sorts after the keys that any node has generated
@@ -293,7 +290,7 @@ impl KeyValueService {
         ttl: Option<Ttl>,
     ) -> Result<Reply<ReadResponse<'_>>, ServiceError> {
         let PreparedWrite { key, mode, options, conditions, .. } =
-            self.prepare_write(caller, request, WriteKind::Patch)?;
+            *self.prepare_write(caller, request, WriteKind::Patch)?;
         let copying = if patch.has_copy() { BTreeSet::from([&key]) } else { BTreeSet::new() };
         let mut max_bytes = self.max_inline_value_bytes();
         let mut refusal = None;
@@ -400,7 +397,7 @@ impl KeyValueService {
         caller: &Caller,
         request: WriteRequest,
         kind: WriteKind,
-    ) -> Result<PreparedWrite, ServiceError> {
+    ) -> Result<Box<PreparedWrite>, ServiceError> {
         let WriteRequest { key, options, preconditions } = request;
         let key = self.place(key);
         caller.authorize_key(Role::Write, &key)?;
@@ -421,7 +418,7 @@ impl KeyValueService {
             Mode::Strong | Mode::Transaction(_) => verified.for_strong_write()?,
         };
         let options = options.for_caller(caller, self.config.defaults).for_write(self.defaults(), &namespace);
-        Ok(PreparedWrite { key, mode, is_counter, options, conditions })
+        Ok(Box::new(PreparedWrite { key, mode, is_counter, options, conditions }))
     }
 
     /// Executes a put, or a delete if `content` is `None`.
@@ -432,16 +429,18 @@ impl KeyValueService {
         if kind == WriteKind::Delete {
             self.quotas.on_delete(&write.key);
         }
-        self.write_reply(write, kind, executed).await
+        let mut reply = self.write_reply(write, kind, executed);
+        self.add_context(write, &mut reply).await;
+        reply
     }
 
-    async fn write_reply(
+    fn write_reply(
         &self,
         write: &PreparedWrite,
         kind: WriteKind,
         (outcome, explanation): (Outcome, Option<Explanation>),
     ) -> Reply<WriteResponse> {
-        let PreparedWrite { key, mode, options, conditions, .. } = write;
+        let PreparedWrite { key, mode, conditions, .. } = write;
         let is_put = kind == WriteKind::Put;
         let secret = &self.config.secrets.signing();
         let consistency = mode.consistency();
@@ -451,11 +450,6 @@ impl KeyValueService {
             Outcome::Written(mut result) => {
                 result.created &= is_put;
                 Ok(WriteResponse::new(result, secret, key))
-            }
-            Outcome::Failed(failure @ (Failure::TooManySiblings { .. } | Failure::SiblingsTooLarge { .. })) => {
-                // Boxed to keep this rare path out of the future of every write.
-                let context = Box::pin(self.context_without_siblings(key, *options)).await;
-                Err(failed(failure, self.core(), context))
             }
             outcome => Err(self.write_error(key, outcome)),
         };
@@ -474,31 +468,36 @@ impl KeyValueService {
         }
     }
 
-    /// Reads the key and returns a token that covers none of its siblings, or `None` if the read fails.
-    async fn context_without_siblings(&self, key: &Key, options: Options) -> Option<String> {
-        let (Outcome::Read(result), _) = self.execute(&Mode::Eventual, key, replication::Operation::Get, options).await
-        else {
-            return None;
-        };
-        let view = KeyView::new(result.state, self.now(), &self.namespace(key));
-        Some(view.token(&self.config.secrets.signing(), key, std::iter::empty()))
+    /// If the write has exceeded a sibling limit, reads the key and adds a token that covers none of its siblings.
+    async fn add_context(&self, write: &PreparedWrite, reply: &mut Reply<WriteResponse>) {
+        let Err(ServiceError::Failed { failure, context, .. }) = &mut reply.result else { return };
+        let key = &write.key;
+        if matches!(failure, Failure::TooManySiblings { .. } | Failure::SiblingsTooLarge { .. })
+            && let (Outcome::Read(read), _) =
+                self.execute(&Mode::Eventual, key, replication::Operation::Get, write.options).await
+        {
+            let view = KeyView::new(read.state, self.now(), &self.namespace(key));
+            *context = Some(view.token(&self.config.secrets.signing(), key, std::iter::empty()));
+        }
     }
 
-    pub(super) async fn execute(
-        &self,
-        mode: &Mode,
+    pub(super) fn execute<'a>(
+        &'a self,
+        mode: &'a Mode,
         key: &Key,
         operation: replication::Operation,
         options: Options,
-    ) -> (Outcome, Option<Explanation>) {
-        let mut command = Command { key: key.clone(), operation, options };
+    ) -> impl Future<Output = (Outcome, Option<Explanation>)> + use<'a> {
+        let mut command = Box::new(Command { key: key.clone(), operation, options });
         let spans = CallSpans::start(&mut command.options.explain);
-        let outcome = match mode {
-            Mode::Eventual => self.core().execute(command).await,
-            // Boxed so that it does not enlarge the future of an eventual request.
-            _ => Box::pin(mode.execute(self.core(), command)).await,
-        };
-        spans.finish(outcome, self.core())
+        async move {
+            let outcome = match mode {
+                Mode::Eventual => self.core().execute(command).await,
+                // Boxed so that it does not enlarge the future of an eventual request.
+                _ => Box::pin(mode.execute(self.core(), command)).await,
+            };
+            spans.finish(outcome, self.core())
+        }
     }
 }
 
@@ -551,13 +550,15 @@ impl PreparedPut<'_> {
     }
 
     pub(crate) async fn reply(self, outcome: Outcome) -> Reply<WriteResponse> {
-        self.service.write_reply(&self.write, WriteKind::Put, outcome.split_explanation()).await
+        let mut reply = self.service.write_reply(&self.write, WriteKind::Put, outcome.split_explanation());
+        self.service.add_context(&self.write, &mut reply).await;
+        reply
     }
 
     /// Returns the size of the largest value that the put supersedes. A context without a condition is not enough, because
     /// any number of concurrent writes could supersede the same value, and would all remain as siblings.
     pub(crate) async fn replaced_bytes(&self) -> Option<u64> {
-        let PreparedWrite { key, options, conditions: WriteConditions { seen, condition }, .. } = &self.write;
+        let PreparedWrite { key, options, conditions: WriteConditions { seen, condition }, .. } = &*self.write;
         if seen.is_some() && !matches!(condition, Condition::LiveHashIn(_)) {
             return None;
         }

@@ -21,6 +21,7 @@ impl CallSpans {
     }
 
     /// Records the spans. Returns the plain outcome, and the explanation if the client has requested it.
+    #[inline]
     pub(super) fn finish(self, outcome: Outcome, core: &CoreHandle) -> (Outcome, Option<Explanation>) {
         let Outcome::Explained(outcome, explanation) = outcome else { return (outcome, None) };
         if let Some(started) = self.started {
