@@ -44,6 +44,13 @@ struct Prefixes {
     replicas: Option<usize>,
 }
 
+/// The properties that a key has from the schemas of its prefixes.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct KeySchema {
+    consistency: Consistency,
+    pub(super) is_counter: bool,
+}
+
 fn covers(prefixes: &[KeyPrefix], key: &[u8]) -> bool {
     prefixes.iter().any(|prefix| key.starts_with(prefix.as_bytes()))
 }
@@ -94,6 +101,18 @@ impl ConsistencyMap {
     pub fn place(&self, key: Key) -> Key {
         let prefixes = self.prefixes.load();
         prefixes.partition_keys.place(key, prefixes.partitioning)
+    }
+
+    /// Like [`Self::place`], and also returns the schema of the key.
+    pub(super) fn resolve(&self, key: Key) -> (Key, KeySchema) {
+        let prefixes = self.prefixes.load();
+        let schema = self.schema(&prefixes, key.as_bytes());
+        (prefixes.partition_keys.place(key, prefixes.partitioning), schema)
+    }
+
+    fn schema(&self, prefixes: &Prefixes, key: &[u8]) -> KeySchema {
+        let consistency = if covers(&prefixes.strong, key) { Consistency::Strong } else { self.configured };
+        KeySchema { consistency, is_counter: prefixes.counters.covers(key) }
     }
 
     /// Returns whether `key` differs from the result of [`Self::place`].
@@ -218,10 +237,19 @@ impl Mode {
         key: &Key,
         options: &RequestOptions,
     ) -> Result<Mode, ServiceError> {
-        let mode = match (options.transaction, core.consistency().of(key.as_bytes())) {
-            (Some(_), _) if core.consistency().is_counter(key.as_bytes()) => {
-                return Err(ServiceError::CounterInTransaction);
-            }
+        let map = core.consistency();
+        Mode::with_schema(map.schema(&map.prefixes.load(), key.as_bytes()), caller, options)
+    }
+
+    /// Like [`Self::of`], for a key whose schema is known.
+    #[inline]
+    pub(super) fn with_schema(
+        schema: KeySchema,
+        caller: &Caller,
+        options: &RequestOptions,
+    ) -> Result<Mode, ServiceError> {
+        let mode = match (options.transaction, schema.consistency) {
+            (Some(_), _) if schema.is_counter => return Err(ServiceError::CounterInTransaction),
             (Some(id), _) => Mode::Transaction(Session::new(id, caller)),
             (None, Consistency::Strong) => Mode::Strong,
             (None, Consistency::Eventual) => return Ok(Mode::Eventual),

@@ -180,17 +180,20 @@ impl KeyValueService {
 
     /// Reads a key from a quorum. A key without a value is a success with no siblings. Requires the `read` role.
     pub async fn get(&self, caller: &Caller, request: GetRequest) -> Reply<ReadResponse<'_>> {
-        let GetRequest { key, options, preconditions, selection } = request;
-        let key = self.place(key);
-        let verified = (caller.authorize_key(Role::Read, &key).map_err(ServiceError::from))
-            .and_then(|()| Ok(preconditions.verify(&self.config.secrets.accepted(), &key)?))
-            .and_then(|conditions| Ok((conditions, Mode::of(self.core(), caller, &key, &options)?)));
-        let (conditions, mode) = match verified {
-            Ok(verified) => verified,
+        let (key, schema) = self.core().consistency().resolve(request.key);
+        if let Err(error) = caller.authorize_key(Role::Read, &key) {
+            return ServiceError::from(error).into();
+        }
+        let conditions = match request.preconditions.verify_with(self.secrets(), &key) {
+            Ok(conditions) => conditions,
+            Err(error) => return ServiceError::from(error).into(),
+        };
+        let mode = match Mode::with_schema(schema, caller, &request.options) {
+            Ok(mode) => mode,
             Err(error) => return error.into(),
         };
         let namespace = self.namespace(&key);
-        let options = options.or(self.defaults().with_namespace(&namespace));
+        let options = request.options.or(self.defaults().with_namespace(&namespace));
         let (outcome, explanation) = self.execute(&mode, &key, replication::Operation::Get, options).await;
         let consistency = mode.consistency();
         self.config.metrics.count_quorum("read", &outcome);
@@ -200,7 +203,7 @@ impl KeyValueService {
                 let mut response = ReadResponse {
                     key,
                     status: ReadStatus::Ok,
-                    selection: selection.in_namespace(&namespace),
+                    selection: request.selection.in_namespace(&namespace),
                     view: KeyView::new(state, expiry_time(consistency, now), &namespace),
                     acks: Acks { count: responses, replicas, hinted },
                     secrets: &self.config.secrets,
@@ -222,7 +225,7 @@ impl KeyValueService {
     /// Returns whether `read` shows the state that the `if_none_match` condition names. Unlike the status of the read,
     /// this also holds for the tag of a key without a value.
     pub fn is_unchanged(&self, read: &ReadResponse<'_>, preconditions: &Preconditions) -> bool {
-        let verified = preconditions.verify(&self.config.secrets.accepted(), &read.key);
+        let verified = preconditions.verify_with(self.secrets(), &read.key);
         let matches = match verified.ok().and_then(|verified| verified.if_none_match) {
             Some(EntityTags::Any) => !read.view.values.is_empty(),
             Some(EntityTags::Listed(tokens)) => tokens.iter().any(|token| read.view.is_described_by(token)),
@@ -399,15 +402,15 @@ impl KeyValueService {
         kind: WriteKind,
     ) -> Result<Box<PreparedWrite>, ServiceError> {
         let WriteRequest { key, options, preconditions } = request;
-        let key = self.place(key);
+        let (key, schema) = self.core().consistency().resolve(key);
         caller.authorize_key(Role::Write, &key)?;
-        let is_counter = self.is_counter(&key);
+        let is_counter = schema.is_counter;
         if is_counter && kind != WriteKind::Delete {
             return Err(ServiceError::WriteOfCounter);
         }
         let namespace = self.namespace(&key);
-        let verified = preconditions.verify(&self.config.secrets.accepted(), &key)?;
-        let mode = Mode::of(self.core(), caller, &key, &options)?;
+        let verified = preconditions.verify_with(self.secrets(), &key)?;
+        let mode = Mode::with_schema(schema, caller, &options)?;
         let conditions = match mode {
             Mode::Eventual if is_counter => verified.for_write()?,
             Mode::Eventual => verified.for_write()?.in_namespace(&namespace, kind)?,

@@ -1,6 +1,7 @@
 //! Causal contexts and conditions: their verification, and the namespace policies that apply to them.
 
 use super::error::ServiceError;
+use crate::auth::TokenSecrets;
 use dunlin_core::replication::Condition;
 use dunlin_model::base::Key;
 use dunlin_model::causal::{Dot, DotSet, Token, TokenError, TokenSecret};
@@ -30,7 +31,7 @@ pub enum EntityTags<T = String> {
 }
 
 /// Preconditions whose tokens have been verified for one key.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct VerifiedPreconditions {
     context: Option<Token>,
     pub(super) if_match: Option<EntityTags<Token>>,
@@ -63,8 +64,17 @@ impl Preconditions {
         }
     }
 
+    /// Like [`Self::verify`], but loads the secrets only if the request has preconditions.
+    #[inline]
+    pub(super) fn verify_with(&self, secrets: &TokenSecrets, key: &Key) -> Result<VerifiedPreconditions, TokenError> {
+        if let Preconditions { context: None, if_match: None, if_none_match: None } = self {
+            return Ok(VerifiedPreconditions::default());
+        }
+        self.verify(&secrets.accepted(), key)
+    }
+
     /// Verifies every token, including those that have no effect on the request.
-    pub(super) fn verify(&self, secrets: &[TokenSecret], key: &Key) -> Result<VerifiedPreconditions, TokenError> {
+    fn verify(&self, secrets: &[TokenSecret], key: &Key) -> Result<VerifiedPreconditions, TokenError> {
         let verify_tags = |tags: &EntityTags| match tags {
             EntityTags::Any => Ok(EntityTags::Any),
             EntityTags::Listed(tags) => {

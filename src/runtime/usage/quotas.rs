@@ -74,7 +74,11 @@ impl Quotas {
 
     /// Charges writes of the given sizes in bytes to every namespace that contains their keys and has a quota.
     pub(crate) async fn charge(&self, caller: &Caller, writes: &[(&Key, usize)]) -> Result<Vec<Charge>, QuotaError> {
-        self.charge_copying(caller, writes, &BTreeSet::new()).await
+        if !self.authenticator.rules().has_quotas {
+            return Ok(Vec::new());
+        }
+        // Boxed so that it does not enlarge the future of every write.
+        Box::pin(self.charge_copying(caller, writes, &BTreeSet::new())).await
     }
 
     /// Like [`Self::charge`], but the values of the keys in `copying` can grow to the maximum size. That growth delays
