@@ -66,8 +66,15 @@ pub(super) fn entity_tags(name: &str, list: &str) -> Result<EntityTags, Problem>
 pub(super) fn attributes(headers: &HeaderMap, query_ttl: Option<Ttl>) -> Result<ValueAttributes, Problem> {
     let ttl = ttl(headers, query_ttl)?;
     let content_type = headers.first(CONTENT_TYPE).map(text);
-    let metadata = collect(headers, |name| name.as_str().strip_prefix(META_PREFIX));
-    let stored = collect(headers, |name| STORED.contains(name).then_some(name.as_str()));
+    let mut metadata = BTreeMap::new();
+    let mut stored = BTreeMap::new();
+    for name in headers.keys() {
+        if let Some(suffix) = name.as_str().strip_prefix(META_PREFIX) {
+            metadata.insert(suffix.to_owned(), joined(headers, name));
+        } else if STORED.contains(name) {
+            stored.insert(name.as_str().to_owned(), joined(headers, name));
+        }
+    }
     let attributes = ValueAttributes::new(content_type.as_deref(), metadata, ttl)
         .map_err(|error| invalid_attribute(error, "Content-Type", "Dunlin-Meta"))?;
     if stored.is_empty() {
@@ -124,17 +131,9 @@ pub(crate) fn invalid_attribute(error: AttributeError, content_type: &str, metad
     }
 }
 
-/// Collects the headers for which `select` returns a name. The values of a repeated header are joined with commas
-/// (RFC 9110, section 5.3).
-fn collect(headers: &HeaderMap, select: fn(&HeaderName) -> Option<&str>) -> BTreeMap<String, String> {
-    let mut collected = BTreeMap::new();
-    for name in headers.keys() {
-        if let Some(selected) = select(name) {
-            let lines: Vec<_> = headers.get_all(name).iter().map(text).collect();
-            collected.insert(selected.to_owned(), lines.join(", "));
-        }
-    }
-    collected
+/// Joins the values of a repeated header with commas (RFC 9110, section 5.3).
+fn joined(headers: &HeaderMap, name: &HeaderName) -> String {
+    headers.get_all(name).iter().map(text).collect::<Vec<_>>().join(", ")
 }
 
 /// Invalid UTF-8 becomes U+FFFD, which the later validation rejects.

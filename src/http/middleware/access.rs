@@ -110,6 +110,9 @@ pub(crate) fn set_headers(head: &Parts, response: &mut Response) {
 /// Returns the scoped token in the query or in the [`authorization`] `header`. Fails if the query has any other kind of
 /// credential.
 fn scoped_token<'a>(head: &'a Parts, header: Option<(&str, &'a str)>) -> Result<Option<&'a str>, Problem> {
+    if header.is_none() && head.uri.query().is_none() {
+        return Ok(None);
+    }
     let mut in_query = query_values(head, ACCESS_TOKEN);
     let Some(token) = in_query.next() else {
         return Ok(match header {

@@ -17,6 +17,11 @@ const PROBES: [&str; 2] = ["/livez", "/readyz"];
 /// Rejects a request for an unknown host name while the node serves clients without credentials. A request without
 /// `Host` passes, because browsers always send one.
 pub(crate) fn check_host(state: &HttpState, head: &Parts, peer: &Peer) -> Result<(), Problem> {
+    if let Some(allowed) = peer.allowed_host.get()
+        && head.headers.iter().all(|(name, value)| name != HOST || value.as_bytes() == allowed.as_bytes())
+    {
+        return Ok(());
+    }
     if !state.service.authenticator().allows_anonymous_clients() || PROBES.contains(&head.uri.path()) {
         return Ok(());
     }
@@ -37,9 +42,6 @@ fn without_port(authority: &str) -> &str {
 }
 
 fn is_allowed(state: &HttpState, header: &HeaderValue, peer: &Peer) -> bool {
-    if peer.allowed_host.get().is_some_and(|allowed| allowed.as_bytes() == header.as_bytes()) {
-        return true;
-    }
     let Ok(authority) = header.to_str() else { return false };
     let host = without_port(authority);
     if is_address_or_configured(state, host) {

@@ -98,6 +98,9 @@ impl Verifier {
                     elements(headers, name).any(|name| is_digest_field(&name.to_ascii_lowercase()));
             }
         }
+        if verifier.expected.is_empty() && !verifier.awaits_trailer {
+            return Ok(verifier);
+        }
         for algorithm in Algorithm::ALL {
             // The algorithm of a trailer field is known only after the body.
             if verifier.awaits_trailer || verifier.expected.iter().any(|expected| expected.algorithm == algorithm) {

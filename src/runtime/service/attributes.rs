@@ -174,6 +174,9 @@ impl StoredHeaders {
     }
 
     fn add_to(self, metadata: &mut Vec<(String, String)>) {
+        if self.0.is_empty() {
+            return;
+        }
         for (name, value) in self.0 {
             metadata.push((format!("{MARK}{name}"), value));
         }
