@@ -47,10 +47,13 @@ impl KeyView {
         let live = state.live_dots();
         let live_hash = state.live_hash();
         let all = state.versions.len();
-        let is_partly_expired = Counter::of(&state.versions).is_some_and(|counter| counter.has_expired_part(now));
+        let mut is_partly_expired = false;
         let mut values = Vec::with_capacity(all);
-        if let Some(counter) = Sibling::of_counter(&state.versions, now) {
-            values.push(counter);
+        if let Some(counter) = Counter::of(&state.versions) {
+            is_partly_expired = counter.has_expired_part(now);
+            if let Some(sibling) = Sibling::of_counter(&state.versions, now) {
+                values.push(sibling);
+            }
         }
         let conflicts = namespace.conflicts.unwrap_or_default();
         // The loser of a race expires with the winner (race rule).
@@ -63,17 +66,21 @@ impl KeyView {
             }
         }
         let visible: usize = values.iter().map(|sibling| sibling.dots.len()).sum();
-        values.sort_by(|one, other| one.content.merge_key().cmp(&other.content.merge_key()));
-        values.dedup_by(|next, kept| {
-            let same = next.content.merges_with(&kept.content);
-            if same {
-                *kept = kept.clone().merge(next.clone());
-            }
-            same
-        });
-        values.sort_by_key(|sibling| std::cmp::Reverse(sibling.recency()));
+        if values.len() > 1 {
+            values.sort_by(|one, other| one.content.merge_key().cmp(&other.content.merge_key()));
+            values.dedup_by(|next, kept| {
+                let same = next.content.merges_with(&kept.content);
+                if same {
+                    *kept = kept.clone().merge(next.clone());
+                }
+                same
+            });
+            values.sort_by_key(|sibling| std::cmp::Reverse(sibling.recency()));
+        }
         let winner = conflicts.winner(values.iter().map(|sibling| &*sibling.content));
-        if let Some(through_winner) = winner.and_then(|position| values.get_mut(..=position)) {
+        if let Some(position @ 1..) = winner
+            && let Some(through_winner) = values.get_mut(..=position)
+        {
             through_winner.rotate_right(1);
         }
         KeyView {
