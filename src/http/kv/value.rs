@@ -109,7 +109,7 @@ async fn get_value(state: &HttpState, caller: &Caller, head: &Parts, key: Key) -
             }
             let accept = Accept::parse(&head.headers);
             let mut response = read_response(state, head, read, &accept).await;
-            if state.service.is_counter(&read.key) {
+            if read.is_counter {
                 response::set(&mut response, TYPE, const { HeaderValue::from_static("counter") });
             }
             if let Some(value) = read::raw_value(read, &accept) {

@@ -206,6 +206,7 @@ impl KeyValueService {
                     selection: request.selection.in_namespace(&namespace),
                     view: KeyView::new(state, expiry_time(consistency, now), &namespace),
                     acks: Acks { count: responses, replicas, hinted },
+                    is_counter: schema.is_counter,
                     secrets: &self.config.secrets,
                 };
                 response.status = response.evaluate(&conditions);

@@ -94,6 +94,8 @@ pub struct ReadResponse<'a> {
     pub view: KeyView,
     /// The replicas that responded.
     pub acks: Acks,
+    /// Whether the response is to a get in a counter namespace.
+    pub is_counter: bool,
     pub(super) secrets: &'a TokenSecrets,
 }
 
@@ -169,7 +171,7 @@ impl<'a> ReadResponse<'a> {
     pub(super) fn of_operation(key: Key, read: ReadResult, secrets: &'a TokenSecrets) -> Self {
         let view = KeyView::new(read.state, WallTime(0), &Namespace::default());
         let acks = Acks { count: read.responses, replicas: read.replicas, hinted: read.hinted };
-        ReadResponse { key, status: ReadStatus::Ok, selection: Selection::All, view, acks, secrets }
+        ReadResponse { key, status: ReadStatus::Ok, selection: Selection::All, view, acks, is_counter: false, secrets }
     }
 
     /// Returns the revision of a strong key's value, unless the value is absent or not committed.
