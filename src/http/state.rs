@@ -133,19 +133,18 @@ impl HttpState {
     }
 
     /// Reads a request body of at most `max_bytes`, within the node's body timeout and memory budget.
-    pub(super) async fn read_body(
-        &self,
-        headers: &HeaderMap,
-        body: &mut Incoming,
+    pub(super) fn read_body<'a>(
+        &'a self,
+        headers: &'a HeaderMap,
+        body: &'a mut Incoming,
         max_bytes: usize,
-    ) -> Result<Received, Problem> {
+    ) -> impl Future<Output = Result<Received, Problem>> {
         body::read(
             headers,
             body,
             BodyLimits { service: &self.service, max_bytes, timeout: self.limits.body_timeout },
             &self.bodies,
         )
-        .await
     }
 
     /// See [`body::expect_none`].

@@ -211,8 +211,8 @@ async fn store_body(
         return Box::pin(streaming::receive_value(state, &head.headers, body, put, attributes)).await;
     }
     // `received` holds its share of the body budget until the write completes.
-    let received = state.read_body(&head.headers, body, inline_bytes).await?;
-    Ok(put.execute(attributes, received.value.clone()).await)
+    let mut received = state.read_body(&head.headers, body, inline_bytes).await?;
+    Ok(put.execute(attributes, std::mem::take(&mut received.value)).await)
 }
 
 /// Change a part of a JSON value

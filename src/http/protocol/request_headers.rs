@@ -78,6 +78,7 @@ pub(super) fn check_trailer(name: &HeaderName) -> Result<(), Problem> {
 fn rule(name: &str, value: &HeaderValue, head: &Parts) -> Rule {
     let is_read = head.method.is_safe();
     match name {
+        "host" | "content-length" | "content-type" => Rule::Allow,
         "expect" => Rule::Only(&["100-continue"], Code::ExpectationFailed),
         // hyper removes a final `chunked`, and would leave other codings in the body.
         "transfer-encoding" if is_only_chunked(head) => Rule::Allow,
