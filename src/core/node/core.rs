@@ -230,20 +230,42 @@ impl Node {
             return effects.push(Effect::Respond { request, outcome: Outcome::Failed(Failure::NotReady) });
         }
         self.activity.record(now.time, &input);
-        self.dispatch(now, input, effects);
+        if let Some(shard) = self.sole_recipient(&input) {
+            if let Some(shard) = shard.checked_sub(self.offset).and_then(|at| self.shards.get_mut(at)) {
+                shard.handle(now, input, effects);
+            }
+        } else {
+            self.dispatch(now, input, effects);
+        }
         self.rotate_actor_if_outdated(effects);
         self.with_listings(now, effects, Listings::fire_timers);
         self.with_follower(now, effects, Follower::fire_timers);
     }
 
+    /// Returns the index of the shard that handles `input`, unless the node must refuse, split or handle it itself.
+    fn sole_recipient(&self, input: &Input) -> Option<usize> {
+        match input {
+            Input::Command { command, .. } => Some(self.sharding.of_key(&command.key)),
+            Input::Store { shard, .. } => Some(*shard),
+            Input::Message { message: Message::Watch(_) | Message::List(_), .. } => None,
+            Input::Message { from, message } if !self.refuses(*from) => match self.sharding.route_message(message) {
+                Route::One(shard) => Some(shard),
+                Route::All => None,
+            },
+            _ => None,
+        }
+    }
+
+    fn refuses(&self, from: NodeId) -> bool {
+        from != self.view.me && (!self.view.admits(from) || self.view.layouts.is_fenced(from))
+    }
+
+    /// Handles an input that has no [`Self::sole_recipient`].
+    #[inline(never)]
     fn dispatch(&mut self, now: Now, input: Input, effects: &mut Vec<Effect>) {
         let sharding = self.sharding;
         match input {
-            Input::Message { from, message }
-                if from != self.view.me && (!self.view.admits(from) || self.view.layouts.is_fenced(from)) =>
-            {
-                effects.extend(refusal(from, &message))
-            }
+            Input::Message { from, message } if self.refuses(from) => effects.extend(refusal(from, &message)),
             Input::View(view) => self.on_view(now, effects, &view),
             Input::Changes { request, command } => {
                 self.with_follower(now, effects, |follower, cx| follower.start(cx, request, *command))
@@ -291,16 +313,8 @@ impl Node {
             Input::Message {
                 from,
                 message: message @ (Message::BulkProgress | Message::Strong(_) | Message::HintCheck(_)),
-            } if sharding.route_message(&message) == Route::All => {
-                self.broadcast(now, effects, |_| Some(Input::Message { from, message: message.clone() }))
-            }
-            _ => {
-                if let Route::One(shard) = sharding.route(&input)
-                    && let Some(shard) = shard.checked_sub(self.offset).and_then(|at| self.shards.get_mut(at))
-                {
-                    shard.handle(now, input, effects);
-                }
-            }
+            } => self.broadcast(now, effects, |_| Some(Input::Message { from, message: message.clone() })),
+            Input::Command { .. } | Input::Store { .. } | Input::Message { .. } => {}
         }
     }
 

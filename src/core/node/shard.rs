@@ -127,18 +127,26 @@ impl Shard {
             // `Node` handles listings and watches.
             Input::List { .. } | Input::Listed { .. } | Input::Changes { .. } | Input::Tick => {}
         }
+        if self.cx.has_loopback() || self.cx.timers.next() <= now.time {
+            self.run_due_work(now.time);
+        }
+        self.sync.check_rollback(&mut self.cx, &mut self.store, &mut self.coordinator);
+        self.cx.observe_disk(self.store.oldest_append(), self.store.loads().oldest());
+        self.cx.exit(effects);
+    }
+
+    /// Handles loopback messages and due timers. If it were inlined, every input would pay for the setup of the loop.
+    #[inline(never)]
+    fn run_due_work(&mut self, now: Time) {
         loop {
             if let Some(message) = self.cx.next_loopback() {
                 self.on_loopback(message);
-            } else if let Some(timer) = self.cx.timers.due(now.time) {
+            } else if let Some(timer) = self.cx.timers.due(now) {
                 self.on_timer(timer);
             } else {
                 break;
             }
         }
-        self.sync.check_rollback(&mut self.cx, &mut self.store, &mut self.coordinator);
-        self.cx.observe_disk(self.store.oldest_append(), self.store.loads().oldest());
-        self.cx.exit(effects);
     }
 
     /// Handles a message that this node has sent to itself, or leaves it to the driver if another shard needs it.
@@ -285,6 +293,7 @@ impl Shard {
     }
 
     /// Fails the append `id` and all later ones (failed-append rule).
+    #[inline(never)]
     fn on_append_failed(&mut self, id: u64) {
         let Self { cx, store, .. } = self;
         let Some(failed) = store.on_append_failed(cx, id) else { return };
@@ -324,6 +333,7 @@ impl Shard {
     }
 
     /// Runs the updates that waited for a key to be read. Each one sees the result of the previous one.
+    #[inline(never)]
     fn on_updates_loaded(&mut self, loaded: LoadedUpdates) {
         let Self { cx, store, .. } = self;
         let LoadedUpdates { partition, key, base, updates } = loaded;
@@ -347,6 +357,7 @@ impl Shard {
         }
     }
 
+    #[inline(never)]
     fn on_view(&mut self, view: Arc<View>) {
         let Self { cx, store, .. } = self;
         let previous = std::mem::replace(&mut cx.view, view);
@@ -394,6 +405,7 @@ impl Shard {
 
     /// Returns the current actor and its successor, if the actor is in the wrong GC epoch. A node that may have missed
     /// an epoch needs a provisional actor. That one is never collected, so it is replaced as soon as possible.
+    #[inline]
     pub(super) fn actor_replacement(&self) -> Option<(Actor, Actor)> {
         let actor = self.cx.me.actor;
         let view = &self.cx.view;

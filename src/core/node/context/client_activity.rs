@@ -29,6 +29,7 @@ pub struct ClientActivity {
 
 impl ClientActivity {
     /// Records `input` if a client is waiting for its result.
+    #[inline]
     pub(crate) fn record(&self, now: Time, input: &Input) {
         if is_key_request(input) {
             self.key_requests.fetch_add(1, Ordering::Relaxed);

@@ -119,7 +119,9 @@ impl Context {
     /// Finishes handling an input and returns the effect buffer to the driver.
     pub(crate) fn exit(&mut self, effects: &mut Vec<Effect>) {
         std::mem::swap(&mut self.effects, effects);
-        self.traces.on_effects(effects.get_mut(self.first_effect..).unwrap_or_default(), self.now.time);
+        if !self.traces.is_empty() {
+            self.traces.on_effects(effects.get_mut(self.first_effect..).unwrap_or_default(), self.now.time);
+        }
     }
 
     /// Returns a new id for a request, session or storage operation. Ids increase, and `id % shards` is this shard,
@@ -151,6 +153,10 @@ impl Context {
         if !peers.is_empty() {
             self.effects.push(Effect::Send { to: peers, message });
         }
+    }
+
+    pub(crate) fn has_loopback(&self) -> bool {
+        !self.loopback.is_empty()
     }
 
     /// Removes and returns the oldest message that this node has sent to itself.

@@ -38,7 +38,6 @@ impl RequestTraces {
         self.0.remove(&id.0);
     }
 
-    #[cfg(test)]
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -82,9 +81,6 @@ impl RequestTraces {
 
     /// Records the requests among `effects`, and attaches the traces to the outcomes among them.
     pub(super) fn on_effects(&mut self, effects: &mut [Effect], now: Time) {
-        if self.0.is_empty() {
-            return;
-        }
         for effect in effects {
             match effect {
                 Effect::Respond { request, outcome } => self.finish(Origin::Client { request: *request }, outcome, now),

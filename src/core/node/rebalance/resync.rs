@@ -20,6 +20,7 @@ impl Resync {
 
     /// Reports the rollback as handled once a restart would find the same state as after a restore: bootstrapping
     /// replicas and a provisional actor. A replica whose mark failed to append counts as corrupt until it is reset.
+    #[inline]
     pub(crate) fn report(&mut self, cx: &mut Context, store: &LocalStore) {
         if self.reported != self.started
             && cx.me.actor.is_provisional()

@@ -115,6 +115,7 @@ impl Follower {
         }
     }
 
+    #[inline]
     pub(crate) fn fire_timers(&mut self, cx: &mut FollowerContext<'_>) {
         if self.next_tick <= cx.now {
             self.on_tick(cx);
@@ -130,6 +131,7 @@ impl Follower {
         }
     }
 
+    #[inline(never)]
     fn on_tick(&mut self, cx: &mut FollowerContext<'_>) {
         for (to, message) in self.log.on_tick(cx.view) {
             cx.send(to, Some(message));
