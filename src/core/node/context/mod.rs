@@ -37,6 +37,7 @@ use dunlin_model::causal::Actor;
 use dunlin_model::ring::PartitionId;
 use rate_limiter::RateLimiter;
 use request_trace::RequestTraces;
+use smallvec::smallvec;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -131,6 +132,7 @@ impl Context {
         self.last_id * self.me.shards as u64 + self.me.shard as u64
     }
 
+    #[inline]
     pub(crate) fn push(&mut self, effect: Effect) {
         self.effects.push(effect);
     }
@@ -140,9 +142,17 @@ impl Context {
     }
 
     /// Sends a message to each node in `to`, which may be empty and may include this node.
+    #[inline]
     pub(crate) fn send(&mut self, to: &[NodeId], message: impl Into<Message>) {
+        match *to {
+            // The message is built in its effect, which saves two copies.
+            [peer] if peer != self.me.node => self.push(Effect::Send { to: smallvec![peer], message: message.into() }),
+            _ => self.send_to_each(to, message.into()),
+        }
+    }
+
+    fn send_to_each(&mut self, to: &[NodeId], message: Message) {
         let mut peers = Nodes::from_slice(to);
-        let message = message.into();
         if to.contains(&self.me.node) {
             peers.retain(|node| *node != self.me.node);
             if peers.is_empty() {

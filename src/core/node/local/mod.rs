@@ -247,6 +247,7 @@ impl LocalStore {
     }
 
     /// Returns `merge` with the state that it builds on, or `None` if it has to wait for a disk read.
+    #[inline]
     pub(crate) fn prepare_merge(
         &mut self,
         cx: &mut Context,
