@@ -32,13 +32,21 @@ impl Time {
     pub const NEVER: Time = Time(u64::MAX);
 
     /// Returns the time elapsed since `earlier`, saturating at zero.
+    #[inline]
     pub fn since(self, earlier: Time) -> Duration {
         Duration::from_micros(self.0.saturating_sub(earlier.0))
+    }
+
+    /// Like [`Self::since`], in nanoseconds. Arithmetic on integers is several times cheaper than on a [`Duration`].
+    #[inline]
+    pub fn nanos_since(self, earlier: Time) -> u64 {
+        self.0.saturating_sub(earlier.0).saturating_mul(1_000)
     }
 }
 
 impl Add<Duration> for Time {
     type Output = Time;
+    #[inline]
     fn add(self, duration: Duration) -> Time {
         Time(self.0.saturating_add(u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)))
     }

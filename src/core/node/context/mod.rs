@@ -295,21 +295,17 @@ impl Context {
         up
     }
 
-    /// Returns how long to wait for `peer` before sending a hedged read to `next`: its usual latency, but at least the
+    /// Returns until when to wait for `peer` before sending a hedged read to `next`: its usual latency, but at least the
     /// configured minimum and the round-trip time to `next`, and at most a tenth of the timeout beyond that to `peer`.
-    pub(crate) fn hedge_delay(
-        &self,
-        peer: Option<&NodeId>,
-        next: Option<&NodeId>,
-        want: Want,
-        timeout_ms: u64,
-    ) -> Duration {
-        let network = peer.map_or(Duration::ZERO, |peer| self.view.round_trip(*peer));
-        let longest = network + Duration::from_millis(timeout_ms / 10).max(self.config.min_hedge_delay);
-        let usual = peer.and_then(|node| self.peers.hedge_delay(*node, want)).unwrap_or(longest);
-        usual
-            .max(next.map_or(Duration::ZERO, |next| self.view.round_trip(*next)))
-            .clamp(self.config.min_hedge_delay, longest)
+    #[inline]
+    pub(crate) fn hedge_time(&self, peer: Option<&NodeId>, next: Option<&NodeId>, want: Want, timeout_ms: u64) -> Time {
+        let micros = |duration: Duration| duration.as_micros() as u64;
+        let round_trip = |node: Option<&NodeId>| node.map_or(0, |node| micros(self.view.round_trip(*node)));
+        let shortest = micros(self.config.min_hedge_delay);
+        let longest = round_trip(peer).saturating_add((timeout_ms / 10).saturating_mul(1_000).max(shortest));
+        let usual = peer.and_then(|node| self.peers.hedge_delay(*node, want));
+        let delay = usual.map_or(longest, |usual| micros(usual).max(round_trip(next)).clamp(shortest, longest));
+        Time(self.now.time.0.saturating_add(delay))
     }
 }
 

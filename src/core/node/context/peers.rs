@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// A peer is slow if its average latency exceeds that of the fastest alternative by this factor. A smaller difference
 /// can be due to load alone.
-const SLOW_FACTOR: u32 = 4;
+const SLOW_FACTOR: u64 = 4;
 
 /// Latencies up to this never count as slow, because they occur on any busy machine.
 const MIN_SLOW_LATENCY: Duration = Duration::from_millis(10);
@@ -25,10 +25,10 @@ const STRONG_BACKOFF: Duration = Duration::from_secs(5);
 const PAGE_BACKOFF: Duration = Duration::from_secs(30);
 
 /// The number of round trips in a forwarded write: the forward, the context read and the replication.
-const FORWARD_ROUND_TRIPS: u32 = 3;
+const FORWARD_ROUND_TRIPS: u64 = 3;
 
 /// Each new latency contributes `1 / WEIGHT` to the moving average.
-const WEIGHT: u32 = 8;
+const WEIGHT: u64 = 8;
 
 /// Maximum number of timed requests in flight per peer. The oldest are dropped, since a sample is sufficient.
 const MAX_TIMED: usize = 32;
@@ -100,10 +100,10 @@ struct Latency {
     timed: VecDeque<(u64, Time)>,
     sent_at: Time,
     responded_at: Time,
-    /// Exponentially weighted moving average.
-    average: Option<Duration>,
-    /// How long the peer is avoided while it is slow.
-    backoff: Duration,
+    /// Exponentially weighted moving average, in nanoseconds.
+    average: Option<u64>,
+    /// How long the peer is avoided while it is slow, in nanoseconds.
+    backoff: u64,
 }
 
 /// A peer's rank, best first.
@@ -129,7 +129,7 @@ impl Peers {
 
     /// Returns how long a wait has lasted, or `None` if it has ended or expired.
     pub(crate) fn waited(&self, node: NodeId, awaited: Awaited, now: Time) -> Option<Duration> {
-        self.peers.get(&node)?.waited(awaited, now)
+        self.peers.get(&node)?.waited_ns(awaited, now).map(Duration::from_nanos)
     }
 
     /// Ends all waits for a peer that has restarted or reconnected, because the requests are lost.
@@ -161,7 +161,7 @@ impl Peers {
 
     /// Returns whether a peer has sent nothing for longer than `timeout` after a request.
     pub(crate) fn is_silent(&self, node: NodeId, now: Time, timeout: Duration) -> bool {
-        self.peers.get(&node).is_some_and(|peer| peer.is_silent(now, timeout))
+        self.peers.get(&node).is_some_and(|peer| peer.is_silent(now, nanos(timeout)))
     }
 
     /// Records any message from a peer.
@@ -186,25 +186,32 @@ impl Peers {
     /// Sorts `nodes` stably: responsive peers, then slow ones, then those silent for longer than `timeout` after a
     /// request. `farthest` is their longest round-trip time. A delay that it explains does not count against any peer.
     pub(crate) fn rank(&self, nodes: &mut [NodeId], work: Work, now: Time, timeout: Duration, farthest: Duration) {
-        // The limits below are at least these, so a healthy cluster needs no comparison between peers.
-        let may_be_late =
-            |peer: &Peer| peer.is_silent(now, timeout) || peer.latency(work).is_slower(MIN_SLOW_LATENCY, now);
-        if !nodes.iter().filter_map(|node| self.peers.get(node)).any(may_be_late) {
-            return;
-        }
+        let farthest = nanos(farthest);
         // A near peer is also silent while it coordinates a write with distant replicas.
-        let timeout = timeout + farthest * FORWARD_ROUND_TRIPS;
+        let timeout = nanos(timeout).saturating_add(farthest * FORWARD_ROUND_TRIPS);
         let network = match work {
             Work::Read => farthest,
             Work::Forward => farthest * FORWARD_ROUND_TRIPS,
         };
-        let responsive =
-            nodes.iter().filter_map(|node| self.peers.get(node)).filter(|peer| !peer.is_silent(now, timeout));
-        let fastest = responsive.filter_map(|peer| peer.latency(work).average).min().unwrap_or_default();
-        let slow = (fastest * SLOW_FACTOR).max(MIN_SLOW_LATENCY + network);
+        let mut has_silent = false;
+        let mut fastest: Option<u64> = None;
+        let mut slowest = 0;
+        for peer in nodes.iter().filter_map(|node| self.peers.get(node)) {
+            let latency = peer.latency(work);
+            slowest = latency.current_ns(now).max(slowest);
+            if peer.is_silent(now, timeout) {
+                has_silent = true;
+            } else if let Some(average) = latency.average {
+                fastest = Some(fastest.unwrap_or(average).min(average));
+            }
+        }
+        let slow = (fastest.unwrap_or(0) * SLOW_FACTOR).max(nanos(MIN_SLOW_LATENCY) + network);
+        if !has_silent && slowest <= slow {
+            return;
+        }
         nodes.sort_by_key(|node| match self.peers.get(node) {
             Some(peer) if peer.is_silent(now, timeout) => Rank::Silent,
-            Some(peer) if peer.latency(work).is_slower(slow, now) => Rank::Slow,
+            Some(peer) if peer.latency(work).current_ns(now) > slow => Rank::Slow,
             _ => Rank::Responsive,
         });
     }
@@ -227,18 +234,18 @@ impl Peers {
 
 impl Peer {
     fn start_wait(&mut self, awaited: Awaited, now: Time) {
-        if self.waited(awaited, now).is_none() {
+        if self.waited_ns(awaited, now).is_none() {
             self.waits.set(awaited, Some(now));
         }
     }
 
-    fn waited(&self, awaited: Awaited, now: Time) -> Option<Duration> {
-        let waited = now.since(self.waits.get(awaited)?);
-        if waited < awaited.expiry() { Some(waited) } else { None }
+    fn waited_ns(&self, awaited: Awaited, now: Time) -> Option<u64> {
+        let waited = now.nanos_since(self.waits.get(awaited)?);
+        if waited < nanos(awaited.expiry()) { Some(waited) } else { None }
     }
 
-    fn is_silent(&self, now: Time, timeout: Duration) -> bool {
-        self.waited(Awaited::Message, now).is_some_and(|waited| waited > timeout)
+    fn is_silent(&self, now: Time, timeout_ns: u64) -> bool {
+        self.waited_ns(Awaited::Message, now).is_some_and(|waited| waited > timeout_ns)
     }
 
     fn latency(&self, work: Work) -> &Latency {
@@ -278,7 +285,7 @@ impl Default for Latency {
     fn default() -> Self {
         let timed = VecDeque::new();
         let never = Time::default();
-        Latency { timed, sent_at: never, responded_at: never, average: None, backoff: MIN_BACKOFF }
+        Latency { timed, sent_at: never, responded_at: never, average: None, backoff: nanos(MIN_BACKOFF) }
     }
 }
 
@@ -292,27 +299,37 @@ impl Latency {
     }
 
     fn on_response(&mut self, request: u64, now: Time) {
+        let Some(at) = self.timed.iter().position(|(timed, _)| *timed == request) else { return };
         // Older requests that are still open may never get a response, so drop them.
-        let at = self.timed.iter().position(|(timed, _)| *timed == request);
-        let Some((_, sent_at)) = at.and_then(|at| self.timed.drain(..=at).next_back()) else { return };
-        let after = now.since(sent_at);
+        for _ in 0..at {
+            self.timed.pop_front();
+        }
+        let Some((_, sent_at)) = self.timed.pop_front() else { return };
+        let after = now.nanos_since(sent_at);
         // Discard an outdated average.
-        let average = self.average.filter(|_| now.since(self.responded_at) < MIN_BACKOFF);
-        if after <= MIN_SLOW_LATENCY {
-            self.backoff = MIN_BACKOFF;
+        let average = self.average.filter(|_| now.nanos_since(self.responded_at) < nanos(MIN_BACKOFF));
+        if after <= nanos(MIN_SLOW_LATENCY) {
+            self.backoff = nanos(MIN_BACKOFF);
         } else if average != self.average {
-            self.backoff = (2 * self.backoff).min(MAX_BACKOFF);
+            self.backoff = (2 * self.backoff).min(nanos(MAX_BACKOFF));
         }
         self.average = Some(average.map_or(after, |average| (average * (WEIGHT - 1) + after) / WEIGHT));
         self.responded_at = now;
     }
 
-    /// Returns whether the average latency, or the age of the oldest open request, exceeds `than`. Checking open
-    /// requests avoids sending more requests to the peer until its late response arrives.
-    fn is_slower(&self, than: Duration, now: Time) -> bool {
-        let awaited = self.timed.front().map(|(_, sent_at)| now.since(*sent_at));
-        self.average.max(awaited).is_some_and(|time| time > than) && now.since(self.sent_at) < self.backoff
+    /// Returns the greater of the average latency and the age of the oldest open request, or 0 after the backoff.
+    /// Checking open requests avoids sending more requests to the peer until its late response arrives.
+    fn current_ns(&self, now: Time) -> u64 {
+        if now.nanos_since(self.sent_at) >= self.backoff {
+            return 0;
+        }
+        let awaited = self.timed.front().map_or(0, |(_, sent_at)| now.nanos_since(*sent_at));
+        self.average.unwrap_or(0).max(awaited)
     }
+}
+
+fn nanos(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

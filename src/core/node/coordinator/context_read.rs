@@ -157,7 +157,7 @@ impl ContextRead {
         let request = RequestId::Write(self.write);
         let layout = self.layout;
         cx.send(&to, Message::Read(ReadRequest { request, key: key.clone(), known: None, want: self.want, layout }));
-        let hedge_at = cx.now.time + cx.hedge_delay(to.first(), self.candidates.last(), self.want, self.timeout_ms);
+        let hedge_at = cx.hedge_time(to.first(), self.candidates.last(), self.want, self.timeout_ms);
         cx.timers.set(hedge_at.min(self.give_up_at), CoordinatorTimer::WriteContexts(self.write));
         ContextProgress::Waiting
     }

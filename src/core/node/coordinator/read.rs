@@ -97,7 +97,7 @@ impl Read {
             read.candidates.pop();
             read.query_local(cx, store);
             if read.local_in_flight {
-                let hedge_at = cx.now.time + cx.hedge_delay(None, None, Want::Values, read.timeout_ms);
+                let hedge_at = cx.hedge_time(None, None, Want::Values, read.timeout_ms);
                 read.set_timer(cx, hedge_at);
             } else if read.timer.is_none() && !read.is_finished() {
                 read.set_timer(cx, Time::NEVER);
@@ -149,12 +149,11 @@ impl Read {
         let known = self.tally.known();
         let layout = self.layout.version;
         cx.send(&to, Message::Read(ReadRequest { request, key: self.key.clone(), known, want: Want::Values, layout }));
-        let hedge_delay = match self.blocking_repair {
-            Some(_) => ALL_REPLICAS_TIMEOUT,
-            None if is_chunk => CHUNK_HEDGE_DELAY,
-            None => cx.hedge_delay(to.first(), self.candidates.last(), Want::Values, self.timeout_ms),
+        let hedge_at = match self.blocking_repair {
+            Some(_) => cx.now.time + ALL_REPLICAS_TIMEOUT,
+            None if is_chunk => cx.now.time + CHUNK_HEDGE_DELAY,
+            None => cx.hedge_time(to.first(), self.candidates.last(), Want::Values, self.timeout_ms),
         };
-        let hedge_at = cx.now.time + hedge_delay;
         self.set_timer(cx, hedge_at);
         if local.is_some() {
             self.query_local(cx, store);
