@@ -18,6 +18,8 @@ pub struct OwnerTable {
     unknown: Owners,
     /// The zone of this node in the read layout, or else in the newest one.
     zone: Option<String>,
+    /// The nodes that the read layout places in `zone`.
+    zone_members: Vec<NodeId>,
     /// Computed for the first listing.
     replica_sets: OnceLock<Vec<Arc<[PartitionId]>>>,
 }
@@ -78,11 +80,15 @@ impl OwnerTable {
             }
         };
         let partitioning = layouts.read_layout().partitioning;
+        let zone = layouts.read_layout().node(me).or_else(|| layouts.newest().node(me)).map(|me| me.zone.clone());
+        let in_zone = layouts.read_layout().nodes.iter().filter(|node| zone.as_ref() == Some(&node.zone));
+        let zone_members = in_zone.map(|node| node.id).collect();
         Self {
             layouts: Arc::clone(layouts),
             partitions: partitioning.all().map(owners_of).collect(),
             unknown: owners_of(PartitionId(partitioning.count())),
-            zone: layouts.read_layout().node(me).or_else(|| layouts.newest().node(me)).map(|me| me.zone.clone()),
+            zone,
+            zone_members,
             replica_sets: OnceLock::new(),
         }
     }
@@ -93,6 +99,11 @@ impl OwnerTable {
 
     pub(super) fn zone(&self) -> Option<&str> {
         self.zone.as_deref()
+    }
+
+    /// Returns whether the read layout places `node` in [`Self::zone`], or `None` if there is no such zone.
+    pub(super) fn is_in_own_zone(&self, node: NodeId) -> Option<bool> {
+        self.zone.as_ref().map(|_| self.zone_members.contains(&node))
     }
 
     pub(super) fn replica_sets(&self) -> &[Arc<[PartitionId]>] {
@@ -207,6 +218,9 @@ impl Owners {
     }
 
     fn count_unfenced(&self, members: &[NodeId]) -> usize {
+        if self.fenced.is_empty() {
+            return members.len();
+        }
         members.iter().filter(|member| !self.fenced.contains(member)).count()
     }
 }

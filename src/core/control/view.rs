@@ -143,7 +143,8 @@ impl View {
 
     /// Returns a number that orders nodes by round-trip time, and then puts this node and its zone first.
     pub(crate) fn distance(&self, node: NodeId) -> u64 {
-        let is_in_other_zone = !self.layout().is_in_zone(node, self.zone());
+        let is_in_configured_zone = || self.layout().is_in_zone(node, &self.configured_zone);
+        let is_in_other_zone = !self.owner_table.is_in_own_zone(node).unwrap_or_else(is_in_configured_zone);
         if node == self.me { 0 } else { 1 + self.round_trip(node).as_micros() as u64 + u64::from(is_in_other_zone) }
     }
 

@@ -40,6 +40,7 @@ impl Partitioning {
     }
 
     /// Returns the partition selected by the top bits of a key's hash.
+    #[inline]
     pub fn partition_of_hash(self, hash: u64) -> PartitionId {
         // With a single partition the shift is 64, which would overflow.
         let top = hash.checked_shr(u64::BITS - self.0.trailing_zeros()).unwrap_or(0);
@@ -47,6 +48,7 @@ impl Partitioning {
     }
 
     /// Returns the partition of a key.
+    #[inline]
     pub fn of(self, key: &Key) -> PartitionId {
         self.partition_of_hash(key.hash64())
     }

@@ -22,11 +22,13 @@ pub struct Placement {
 
 impl Placement {
     /// Returns the partition's primaries, leader first. Empty if the partition does not exist.
+    #[inline]
     pub fn primaries(&self, partition: PartitionId) -> &[NodeId] {
         self.row(partition).get(..self.primaries).unwrap_or_default()
     }
 
     /// Returns the partition's fallbacks in order of preference. Empty if the partition does not exist.
+    #[inline]
     pub fn fallbacks(&self, partition: PartitionId) -> &[NodeId] {
         self.row(partition).get(self.primaries..).unwrap_or_default()
     }

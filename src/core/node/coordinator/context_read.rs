@@ -4,6 +4,7 @@
 //! contexts of a majority achieves that, because write quorums intersect it. A client can give that up, with
 //! `r=1` or a local quorum.
 
+use super::quorum::take_last;
 use crate::node::context::{Context, CoordinatorTimer, NodeEvent, Work};
 use crate::node::local::LocalStore;
 use crate::replication::{
@@ -124,7 +125,9 @@ impl ContextRead {
             }
         }
         let mut candidates = if tally.is_enough() { Nodes::new() } else { cx.nearest_peers(&members, Work::Read) };
-        candidates.retain(|node| !tally.has(*node));
+        if tally.responses() > 0 {
+            candidates.retain(|node| !tally.has(*node));
+        }
         candidates.reverse();
         let timeout_ms = options.timeout_ms;
         Self {
@@ -146,7 +149,7 @@ impl ContextRead {
 
     /// Queries up to `count` more primaries.
     fn query(&mut self, cx: &mut Context, key: &Key, count: usize) -> ContextProgress {
-        let to: Nodes = self.candidates.drain(self.candidates.len().saturating_sub(count)..).collect();
+        let to = take_last(&mut self.candidates, count);
         if to.is_empty() {
             return if self.in_flight.is_empty() { ContextProgress::Done } else { ContextProgress::Waiting };
         }

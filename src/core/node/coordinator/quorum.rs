@@ -2,7 +2,7 @@
 
 use crate::node::context::Context;
 use crate::replication::{Failure, Options, Sloppiness, TallyRow};
-use dunlin_model::base::NodeId;
+use dunlin_model::base::{NodeId, Nodes};
 use dunlin_model::ring::PartitionId;
 
 /// Returns the owners and the required number of copies for each live layout version.
@@ -34,4 +34,12 @@ pub(super) fn write_quorums(
         rows.push(row);
     }
     Ok(rows)
+}
+
+/// Removes up to `count` nodes from the end of `candidates`, and returns them in the same order.
+pub(super) fn take_last(candidates: &mut Nodes, count: usize) -> Nodes {
+    let kept = candidates.len().saturating_sub(count);
+    let taken = Nodes::from_slice(candidates.get(kept..).unwrap_or_default());
+    candidates.truncate(kept);
+    taken
 }

@@ -1,6 +1,7 @@
 //! One coordinated read: query R replicas, hedge against slow ones, merge the responses and start read repair.
 
 use super::blocking_repair::{ALL_REPLICAS_TIMEOUT, BlockingRepair};
+use super::quorum::take_last;
 use super::read_repair::repair_stale_replicas;
 use crate::large::Entry;
 use crate::node::context::{Context, CoordinatorTimer, NodeEvent, Origin, Work};
@@ -138,7 +139,7 @@ impl Read {
     /// Queries up to `count` more nodes, which may include this one.
     fn query(&mut self, cx: &mut Context, store: &mut LocalStore, count: usize) {
         let count = if self.blocking_repair.is_some() { self.candidates.len() } else { count };
-        let mut to: Nodes = self.candidates.drain(self.candidates.len().saturating_sub(count)..).collect();
+        let mut to = take_last(&mut self.candidates, count);
         let local = to.iter().position(|node| *node == cx.me.node).map(|at| to.remove(at));
         for node in &to {
             self.queried.insert(*node, cx.now.time);
@@ -334,8 +335,8 @@ fn read_candidates(
     if primaries.contains(&cx.me.node) && store.replica(partition).is_readable() {
         nodes.insert(0, cx.me.node);
     }
-    if sloppiness == Sloppiness::Sloppy {
-        let fallbacks = cx.view.owners(partition).layout().fallbacks(partition);
+    let fallbacks = cx.view.owners(partition).layout().fallbacks(partition);
+    if sloppiness == Sloppiness::Sloppy && !fallbacks.is_empty() {
         if fallbacks.contains(&cx.me.node) {
             nodes.push(cx.me.node);
         }
