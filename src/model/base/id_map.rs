@@ -58,7 +58,8 @@ impl<K: Ord + Copy, V> IdMap<K, V> {
 
     /// Removes and returns the value for `id`.
     pub fn remove(&mut self, id: &K) -> Option<V> {
-        let value = self.slot_mut(id)?.take()?;
+        let value =
+            if self.first_id() == Some(*id) { self.slots.pop_front()?.1? } else { self.slot_mut(id)?.take()? };
         self.len -= 1;
         while let Some((_, None)) = self.slots.front() {
             self.slots.pop_front();

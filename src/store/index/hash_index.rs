@@ -99,6 +99,7 @@ impl Index {
 
     /// Returns the locations that may hold a key with this hash, in ascending order and with rounded-up lengths. If
     /// there are none, the key is absent.
+    #[inline]
     pub fn candidates(&self, hash: u64) -> impl Iterator<Item = RecordLocation> + '_ {
         let kept = if self.len > 0 { self.prefix.kept(hash) } else { None };
         let start = kept.map_or(self.slots.len(), |kept| self.search(Slot::before_all_of(kept)));
@@ -113,6 +114,7 @@ impl Index {
     }
 
     /// Returns whether `location` is still the newest record of its key. `hash` is the key's full or truncated hash.
+    #[inline]
     pub fn holds(&self, hash: u64, location: RecordLocation) -> bool {
         self.find(hash, location).is_some()
     }

@@ -43,11 +43,13 @@ impl Slot {
         Slot([kept << (u32::BITS - KEPT_BITS), 0, 0])
     }
 
+    #[inline]
     pub(super) fn is_empty(self) -> bool {
         self == Slot::EMPTY
     }
 
     /// Returns the stored hash bits.
+    #[inline]
     pub(super) fn kept(self) -> u32 {
         let Slot([high, ..]) = self;
         high >> (u32::BITS - KEPT_BITS)
@@ -61,6 +63,7 @@ impl Slot {
     }
 
     /// Returns the record's location. The length is rounded up by at most a quarter.
+    #[inline]
     pub(super) fn location(self) -> RecordLocation {
         let Slot([high, middle, low]) = self;
         let bits = u128::from(high) << 64 | u128::from(middle) << 32 | u128::from(low);

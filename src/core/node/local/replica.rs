@@ -186,7 +186,11 @@ impl Replica {
     }
 
     pub(super) fn candidates(&self, key: &Key) -> Candidates {
-        self.table.index.candidates(key.hash64()).collect()
+        let mut candidates = Candidates::new();
+        for location in self.table.index.candidates(key.hash64()) {
+            candidates.push(location);
+        }
+        candidates
     }
 
     /// Returns whether a key's candidate records differ from `candidates`.

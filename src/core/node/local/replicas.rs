@@ -66,7 +66,16 @@ impl Replicas {
         self.get_or_insert_with(partition, || table);
     }
 
+    #[inline]
     pub(super) fn get_or_create(&mut self, partition: PartitionId) -> &mut Replica {
+        if self.get(partition).is_none() {
+            return self.create(partition);
+        }
+        self.get_mut(partition).expect("the replica was just found")
+    }
+
+    #[cold]
+    fn create(&mut self, partition: PartitionId) -> &mut Replica {
         let complete = self.complete_by_default;
         self.get_or_insert_with(partition, || {
             let mut table = PartitionTable::default();
