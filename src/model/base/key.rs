@@ -30,6 +30,7 @@ const MAX_INLINE_BYTES: usize = 22;
 /// Short keys are stored inline because they are common and each request clones its key many times.
 #[derive(Clone)]
 enum Repr {
+    /// The length, and the bytes padded with zeros.
     Short(u8, [u8; MAX_INLINE_BYTES]),
     Long(Arc<[u8]>),
     Partitioned(PartitionKey, Arc<[u8]>),
@@ -182,6 +183,7 @@ impl Key {
     }
 
     /// Returns the partition key, or `None` if the key is placed by its whole name.
+    #[inline]
     pub fn partition_key(&self) -> Option<PartitionKey> {
         match self.0 {
             Repr::Partitioned(partition_key, _) => Some(partition_key),
@@ -205,7 +207,15 @@ impl Key {
     }
 
     /// Returns the key's XXH3 hash. Its top bits select the partition, and the whole hash selects the index slot.
+    #[inline]
     pub fn hash64(&self) -> u64 {
+        match self.0 {
+            Repr::Short(..) => xxh3_64(self.as_bytes()),
+            Repr::Long(_) | Repr::Partitioned(..) => self.hash_with_placement(),
+        }
+    }
+
+    fn hash_with_placement(&self) -> u64 {
         if let Some(partition_key) = self.partition_key() {
             return partition_key.hash64(self.as_bytes());
         }
@@ -220,7 +230,12 @@ impl Key {
 impl PartialEq for Key {
     #[inline]
     fn eq(&self, other: &Key) -> bool {
-        self.as_bytes() == other.as_bytes() && self.partition_key() == other.partition_key()
+        match (&self.0, &other.0) {
+            (Repr::Short(length, bytes), Repr::Short(other_length, other_bytes)) => {
+                length == other_length && bytes == other_bytes
+            }
+            _ => self.as_bytes() == other.as_bytes() && self.partition_key() == other.partition_key(),
+        }
     }
 }
 
