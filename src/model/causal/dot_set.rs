@@ -336,7 +336,12 @@ impl DotSet {
 
     /// Returns a platform-independent hash of the set.
     pub fn hash64(&self) -> u64 {
-        // Every request hashes a clock, which usually has no gaps. Both branches hash the same words.
+        self.entries.cached_hash(|| self.compute_hash())
+    }
+
+    #[inline(never)]
+    fn compute_hash(&self) -> u64 {
+        // Every write hashes a clock, which usually has no gaps. Both branches hash the same words.
         if self.entries.len() <= MAX_HASHED_ON_STACK && self.iter().all(|(_, counters)| counters.is_contiguous()) {
             let mut rows = [[[0; 8]; 4]; MAX_HASHED_ON_STACK];
             let (rows, _) = rows.split_at_mut(self.entries.len());

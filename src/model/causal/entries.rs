@@ -7,6 +7,8 @@ use std::hash::{Hash, Hasher};
 use std::hint::black_box;
 use std::ops::Deref;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// An actor with its counters.
 pub(super) type Entry = (Actor, Intervals);
@@ -20,7 +22,35 @@ const INLINE_ENTRIES: usize = 4;
 #[derive(Debug, Clone)]
 pub(super) enum Entries {
     One(Option<Entry>),
-    Several(Arc<EntryList>),
+    Several(Arc<SharedEntries>),
+}
+
+/// The entries that clones share.
+#[derive(Debug)]
+pub(super) struct SharedEntries {
+    list: EntryList,
+    /// The hash of `list`, or 0 if it has not been computed since the last change.
+    hash: AtomicU64,
+}
+
+impl SharedEntries {
+    fn new(list: EntryList) -> Self {
+        Self { list, hash: AtomicU64::new(0) }
+    }
+
+    /// Returns the list for modification, copying it if it is shared.
+    #[inline]
+    fn make_mut(shared: &mut Arc<Self>) -> &mut EntryList {
+        let own = Arc::make_mut(shared);
+        *own.hash.get_mut() = 0;
+        &mut own.list
+    }
+}
+
+impl Clone for SharedEntries {
+    fn clone(&self) -> Self {
+        Self::new(self.list.clone())
+    }
 }
 
 /// Entries that are not shared.
@@ -32,12 +62,23 @@ impl Entries {
         matches!((self, other), (Entries::Several(own), Entries::Several(theirs)) if Arc::ptr_eq(own, theirs))
     }
 
+    /// Returns the result of `compute`, which must depend only on the entries. Clones share it until they change.
+    pub(super) fn cached_hash(&self, compute: impl FnOnce() -> u64) -> u64 {
+        let Entries::Several(several) = self else { return compute() };
+        let mut hash = several.hash.load(Relaxed);
+        if hash == 0 {
+            hash = compute();
+            several.hash.store(hash, Relaxed);
+        }
+        hash
+    }
+
     /// Touches each cache line of a typical clock. The loads are independent, so the CPU can overlap them.
     pub(super) fn prefetch(&self) {
         if let Entries::Several(several) = self {
             black_box(Arc::strong_count(several));
-            if !several.spilled() {
-                black_box(several.iter().fold(0, |all, (actor, _)| all | actor.0));
+            if !several.list.spilled() {
+                black_box(several.list.iter().fold(0, |all, (actor, _)| all | actor.0));
             }
         }
     }
@@ -46,7 +87,7 @@ impl Entries {
     pub(super) fn make_mut(&mut self) -> &mut [Entry] {
         match self {
             Entries::One(one) => one.as_mut_slice(),
-            Entries::Several(several) => Arc::make_mut(several).as_mut_slice(),
+            Entries::Several(several) => SharedEntries::make_mut(several).as_mut_slice(),
         }
     }
 
@@ -57,23 +98,23 @@ impl Entries {
             Entries::One(one) => {
                 let mut several: SmallVec<_> = one.take().into_iter().collect();
                 several.insert(at, entry);
-                *self = Entries::Several(Arc::new(several));
+                *self = Entries::Several(Arc::new(SharedEntries::new(several)));
             }
-            Entries::Several(several) => Arc::make_mut(several).insert(at, entry),
+            Entries::Several(several) => SharedEntries::make_mut(several).insert(at, entry),
         }
     }
 
     pub(super) fn retain(&mut self, wanted: impl Fn(&Entry) -> bool) {
         match self {
             Entries::One(one) => *one = one.take().filter(wanted),
-            Entries::Several(several) => Arc::make_mut(several).retain(|entry| wanted(entry)),
+            Entries::Several(several) => SharedEntries::make_mut(several).retain(|entry| wanted(entry)),
         }
     }
 }
 
 impl From<EntryList> for Entries {
     fn from(mut list: EntryList) -> Self {
-        if list.len() > 1 { Entries::Several(Arc::new(list)) } else { Entries::One(list.pop()) }
+        if list.len() > 1 { Entries::Several(Arc::new(SharedEntries::new(list))) } else { Entries::One(list.pop()) }
     }
 }
 
@@ -90,7 +131,7 @@ impl Deref for Entries {
     fn deref(&self) -> &[Entry] {
         match self {
             Entries::One(one) => one.as_slice(),
-            Entries::Several(several) => several,
+            Entries::Several(several) => &several.list,
         }
     }
 }
@@ -101,7 +142,7 @@ impl FromIterator<Entry> for Entries {
         let first = entries.next();
         match entries.next() {
             None => Entries::One(first),
-            second => Entries::Several(Arc::new(first.into_iter().chain(second).chain(entries).collect())),
+            second => first.into_iter().chain(second).chain(entries).collect::<EntryList>().into(),
         }
     }
 }
@@ -168,5 +209,18 @@ mod tests {
         assert_eq!((grown.len(), &grown), (1, &of(&[2])));
         grown.retain(|_| false);
         assert_eq!(grown, Entries::default());
+    }
+
+    #[test]
+    fn hash_is_cached_until_the_entries_change() {
+        let mut entries = of(&[1, 2]);
+        assert_eq!(entries.clone().cached_hash(|| 1), 1);
+        assert_eq!(entries.cached_hash(|| 2), 1);
+        entries.make_mut()[0].1.insert(2);
+        assert_eq!(entries.cached_hash(|| 3), 3);
+        entries.insert(2, entry(3));
+        assert_eq!(entries.cached_hash(|| 4), 4);
+        entries.retain(|(actor, _)| actor.0 > 1);
+        assert_eq!(entries.cached_hash(|| 5), 5);
     }
 }
