@@ -47,6 +47,7 @@ impl DotSet {
     }
 
     /// Loads the first entries into the CPU cache.
+    #[inline]
     pub fn prefetch(&self) {
         self.entries.prefetch();
     }
@@ -119,11 +120,12 @@ impl DotSet {
 
     /// Returns the explicitly stored counters of `actor`. An actor below the GC watermark has none.
     pub fn of(&self, actor: Actor) -> Option<&Intervals> {
-        let at = self.entries.binary_search_by_key(&actor, |(a, _)| *a).ok()?;
+        let at = self.entries.search(actor).ok()?;
         self.entries.get(at).map(|(_, counters)| counters)
     }
 
     /// Adds a dot.
+    #[inline]
     pub fn insert(&mut self, dot: Dot) {
         if dot.counter > 0 {
             self.add(dot.actor, |own| own.contains(dot.counter), |own| own.insert(dot.counter));
@@ -131,6 +133,7 @@ impl DotSet {
     }
 
     /// Adds several dots. Many dots are collected into a set first, which avoids moving this set's ranges for each one.
+    #[inline]
     pub fn insert_each(&mut self, dots: impl ExactSizeIterator<Item = Dot>) {
         if dots.len() > FEW_DOTS {
             self.union(&dots.collect());
@@ -148,7 +151,7 @@ impl DotSet {
 
     /// Adds at least one counter of `actor` with `insert`. If `is_contained` holds, shared entries are not copied.
     fn add(&mut self, actor: Actor, is_contained: impl Fn(&Intervals) -> bool, insert: impl Fn(&mut Intervals)) {
-        match self.entries.binary_search_by_key(&actor, |(other, _)| *other) {
+        match self.entries.search(actor) {
             Ok(at) if self.entries.get(at).is_some_and(|(_, own)| is_contained(own)) => return,
             Ok(at) => {
                 if let Some((_, own)) = self.entries.make_mut().get_mut(at) {
@@ -169,11 +172,27 @@ impl DotSet {
     }
 
     /// Adds every dot of `other`.
+    #[inline]
     pub fn union(&mut self, other: &DotSet) {
+        if let Some(dot) = other.single() {
+            self.insert(dot);
+        } else if !other.is_empty() {
+            self.union_with_several(other);
+        }
+    }
+
+    /// Returns the dot of a set that stores exactly one, as the record of a write does.
+    #[inline]
+    pub fn single(&self) -> Option<Dot> {
+        let [(actor, counters)] = &*self.entries else { return None };
+        Some(Dot { actor: *actor, counter: counters.single()? })
+    }
+
+    fn union_with_several(&mut self, other: &DotSet) {
         if self.is_empty() {
             return self.clone_from(other);
         }
-        if other.is_empty() || self.entries.are_shared_with(&other.entries) {
+        if self.entries.are_shared_with(&other.entries) {
             return;
         }
         // A peer's clock is usually equal or ahead. Sharing it saves a copy.
@@ -215,6 +234,9 @@ impl DotSet {
     /// Returns the dots of `self` that are not in `other`. If `self` has the higher GC watermark, the result contains
     /// the missing watermark counters, so a union with `other` restores it.
     pub fn difference(&self, other: &DotSet) -> DotSet {
+        if let Some(dot) = self.single() {
+            return if other.contains(dot) { DotSet::EMPTY } else { self.clone() };
+        }
         if self.entries.are_shared_with(&other.entries) {
             return DotSet::EMPTY;
         }
@@ -265,7 +287,7 @@ impl DotSet {
         let nothing = Intervals::default();
         self.entries.iter().all(|(actor, counters)| {
             let theirs = large.of(*actor).unwrap_or(&nothing);
-            let rest = || small.of(*actor).is_some_and(|small| counters.difference(small).is_subset(theirs));
+            let rest = || small.of(*actor).is_some_and(|small| counters.is_subset_of_union(theirs, small));
             counters.is_subset(theirs) || large.is_below_watermark(*actor) || rest()
         })
     }
@@ -528,6 +550,19 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn operations_with_one_dot_match_a_plain_set(a in sets(), b in sets(), c in sets()) {
+            for dot in c {
+                let one = Naive::from([dot]);
+                let mut union = built(&a);
+                union.union(&built(&one));
+                prop_assert_eq!(naive(&union), &a | &one);
+                prop_assert_eq!(naive(&built(&one).difference(&built(&a))), &one - &a);
+                prop_assert!(union.is_subset_of_union(&built(&a), &built(&one)));
+                prop_assert_eq!(built(&b).is_subset_of_union(&built(&a), &built(&one)), b.is_subset(&(&a | &one)));
+            }
+        }
+
         #[test]
         fn operations_match_a_plain_set(a in sets(), b in sets(), c in sets()) {
             let (x, y) = (built(&a), built(&b));

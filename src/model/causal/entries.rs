@@ -73,6 +73,21 @@ impl Entries {
         hash
     }
 
+    /// Returns the index of the entry of `actor`, or else the index at which it belongs.
+    #[inline]
+    pub(super) fn search(&self, actor: Actor) -> Result<usize, usize> {
+        let entries: &[Entry] = self;
+        if entries.len() > INLINE_ENTRIES {
+            return entries.binary_search_by_key(&actor, |(other, _)| *other);
+        }
+        for (at, (other, _)) in entries.iter().enumerate() {
+            if *other >= actor {
+                return if *other == actor { Ok(at) } else { Err(at) };
+            }
+        }
+        Err(entries.len())
+    }
+
     /// Touches each cache line of a typical clock. The loads are independent, so the CPU can overlap them.
     pub(super) fn prefetch(&self) {
         if let Entries::Several(several) = self {
@@ -84,6 +99,7 @@ impl Entries {
     }
 
     /// Returns the entries for modification, copying them if they are shared.
+    #[inline]
     pub(super) fn make_mut(&mut self) -> &mut [Entry] {
         match self {
             Entries::One(one) => one.as_mut_slice(),
@@ -113,6 +129,7 @@ impl Entries {
 }
 
 impl From<EntryList> for Entries {
+    #[inline]
     fn from(mut list: EntryList) -> Self {
         if list.len() > 1 { Entries::Several(Arc::new(SharedEntries::new(list))) } else { Entries::One(list.pop()) }
     }

@@ -78,6 +78,7 @@ impl Intervals {
     }
 
     /// Returns whether the set contains `counter`.
+    #[inline]
     pub fn contains(&self, counter: u64) -> bool {
         if counter <= self.base {
             return counter != 0;
@@ -153,6 +154,22 @@ impl Intervals {
     #[inline]
     pub fn is_subset(&self, other: &Intervals) -> bool {
         self.base <= other.base && self.above.iter().all(|(start, end)| other.contains_range(*start, *end))
+    }
+
+    /// Returns whether every counter of `self` is in `large` or in `small`.
+    pub(super) fn is_subset_of_union(&self, large: &Intervals, small: &Intervals) -> bool {
+        // Usually `small` continues the base of `large`.
+        small.contains_range(large.base.saturating_add(1), self.highest()) || self.difference(small).is_subset(large)
+    }
+
+    /// Returns the counter of a set that has exactly one.
+    #[inline]
+    pub(super) fn single(&self) -> Option<u64> {
+        match (self.base, self.above()) {
+            (1, []) => Some(1),
+            (0, [(start, end)]) if start == end => Some(*start),
+            _ => None,
+        }
     }
 
     /// Returns the counters of `self` that are not in `other`.

@@ -270,6 +270,7 @@ impl Object {
 
     /// Restores the complete context from the clock, the residual context and the live dots. `clock` must be the
     /// partition clock from the same instant as the object (durable-state rule).
+    #[inline]
     pub fn fill(self, clock: &DotSet) -> Filled {
         let mut context = clock.clone();
         context.union(&self.residual);

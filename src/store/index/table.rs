@@ -222,6 +222,9 @@ impl PartitionTable {
 
     /// Adds `dots` to the recent dots, evicting the oldest.
     pub fn remember(&mut self, key: &Key, dots: &DotSet) {
+        if let Some(dot) = dots.single() {
+            return self.recent.push(dot, key);
+        }
         let mut remaining = MAX_REMEMBERED_DOTS;
         for (actor, counters) in dots.iter() {
             for (first, last) in counters.ranges() {
