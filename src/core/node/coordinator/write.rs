@@ -292,6 +292,7 @@ impl Write {
 
         let dot = store.allocate_dot(cx, self.partition);
         let has_content = content.is_some();
+        let has_seen_all = own.context == seen;
         // A bootstrapping replica may hold versions without their full contexts, so it replicates only the new one.
         let alone = if is_complete { None } else { Some(Filled::default().update(&seen, dot, content.clone())) };
         let state = own.update(&seen, dot, content);
@@ -300,7 +301,7 @@ impl Write {
             cx.emit(NodeEvent::SiblingsCreated);
         }
         // The client's new context covers what this write superseded, but no surviving sibling (write-context rule).
-        let mut context = seen;
+        let mut context = if has_seen_all { state.context.clone() } else { seen };
         context.insert(dot);
         let result = WriteResult { created, context, live, acks: 0, replicas: 0, hinted: 0, written_at, expires_at };
         let version = NewVersion { key: self.key.clone(), dot, state: alone.unwrap_or_else(|| state.clone()) };
