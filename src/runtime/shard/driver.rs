@@ -373,6 +373,10 @@ impl ShardDriver {
     /// Routes a peer's messages to the core, the background queue or the control thread.
     fn on_messages(&mut self, batch: Received, inputs: &mut Vec<Input>) {
         let Received { from, messages, budget } = batch;
+        if messages.iter().all(is_quorum_traffic) {
+            // Moving a whole batch copies each message once instead of three times.
+            return inputs.extend(messages.into_iter().map(|message| Input::Message { from, message }));
+        }
         let ShardContext { lifecycle, transport, control, .. } = &self.context;
         let is_leaving = *lifecycle.borrow() != Lifecycle::Running;
         for message in messages {
@@ -525,6 +529,13 @@ impl ShardDriver {
             Err(_) => DriverExit::Failed("timed out closing the log".into()),
         }
     }
+}
+
+/// Returns whether `message` belongs to a quorum read or write in the foreground, which only the core handles.
+fn is_quorum_traffic(message: &Message) -> bool {
+    let is_read = matches!(message, Message::Read(_) | Message::ReadResponse { .. });
+    let is_write = matches!(message, Message::Replicate(_) | Message::ReplicateResponse { .. });
+    (is_read || is_write) && !is_background(message)
 }
 
 #[cfg(test)]

@@ -209,6 +209,13 @@ impl Decoder {
 
     /// Returns the next message and its frame size, or `None` if no complete frame is buffered.
     pub fn next_message(&mut self) -> Result<Option<(Message, usize)>, FrameError> {
+        let mut messages = Vec::new();
+        let bytes = self.decode_into(&mut messages)?;
+        Ok(messages.pop().zip(bytes))
+    }
+
+    /// Like [`Self::next_message`], but appends the message to `messages`, which saves two copies of it.
+    pub(super) fn decode_into(&mut self, messages: &mut Vec<Message>) -> Result<Option<usize>, FrameError> {
         let Some(header) = self.buffer.first_chunk::<FRAME_HEADER_BYTES>() else { return Ok(None) };
         let length = u32::from_le_bytes(*header) as usize;
         if length == 0 || length > self.max_frame_bytes {
@@ -216,9 +223,12 @@ impl Decoder {
         }
         let end = FRAME_HEADER_BYTES + length;
         let Some(body) = self.buffer.get(FRAME_HEADER_BYTES..end) else { return Ok(None) };
-        let message = Message::decode(body).map_err(|error| FrameError::Body(error.to_string()))?;
+        match Message::decode(body) {
+            Ok(message) => messages.push(message),
+            Err(error) => return Err(FrameError::Body(error.to_string())),
+        }
         self.buffer.advance(end);
-        Ok(Some((message, end)))
+        Ok(Some(end))
     }
 }
 

@@ -199,11 +199,8 @@ fn drain(decoder: &mut Decoder) -> (Vec<Message>, usize, Option<FrameError>) {
     let mut messages = Vec::with_capacity(decoder.whole_frames(MAX_RESERVED_MESSAGES));
     let mut total = 0;
     loop {
-        match decoder.next_message() {
-            Ok(Some((message, bytes))) => {
-                messages.push(message);
-                total += bytes;
-            }
+        match decoder.decode_into(&mut messages) {
+            Ok(Some(bytes)) => total += bytes,
             Ok(None) => return (messages, total, None),
             Err(error) => return (messages, total, Some(error)),
         }
