@@ -21,9 +21,8 @@ impl DeadlineTimer {
 
     /// Waits until `due` or until an earlier deadline from a previous call. Cancel-safe.
     pub(super) async fn wait_until(&mut self, due: Instant) {
-        let due = due.min(Instant::now() + MAX_SLEEP);
         if due < self.0.deadline() || self.0.is_elapsed() {
-            self.0.as_mut().reset(due);
+            self.0.as_mut().reset(due.min(Instant::now() + MAX_SLEEP));
         }
         self.0.as_mut().await;
     }
