@@ -142,7 +142,7 @@ async fn authenticate(state: &HttpState, head: &Parts, peer: &Peer) -> Result<Ca
     }
     let authenticator = state.service.authenticator();
     if authenticator.is_open() {
-        let restore = header.and_then(|(_, token)| authenticator.authenticate_restore(token));
+        let restore = header.and_then(|(_, token)| authenticator.authenticate_restore(token, state.service.now()));
         return Ok(restore.unwrap_or(Caller::Unrestricted));
     }
     let decoded;

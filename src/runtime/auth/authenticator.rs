@@ -277,7 +277,11 @@ impl Authenticator {
                 let is_current = |user: &&User| stored.is_none_or(|stored| user.accepts(stored, now));
                 rules.users.get(user).filter(is_current).map(|user| user.grants.clone())
             }
-            Credential::Token(_) if rules.restores.has_token(credential) => Some(admin_grants()),
+            Credential::Token(_) if rules.restores.has_token(credential) => {
+                let is_admin =
+                    |creator| !rules.restores.has_token(&creator) && self.resolve(&creator, now).has_role(Role::Admin);
+                rules.restores.creator_of(credential).is_none_or(is_admin).then(admin_grants)
+            }
             Credential::Token(id) => {
                 let token = rules.tokens.get(id.as_str()).filter(|token| token.expires_at.is_none_or(|at| now < at));
                 token.map(|token| token.grants.clone())
@@ -315,11 +319,13 @@ impl Authenticator {
     }
 
     /// Identifies a restore by its token, which is valid even while authentication is off.
-    pub fn authenticate_restore(&self, text: &str) -> Option<Caller> {
-        let freshness = self.freshness();
+    pub fn authenticate_restore(&self, text: &str, now: WallTime) -> Option<Caller> {
         let given = BearerToken::parse(text)?;
-        let matches = self.rules.load().restores.token_hash(given.id())? == given.hash();
-        matches.then(|| Caller::authenticated(Credential::Token(given.id().into()), admin_grants(), freshness))
+        let credential = Credential::Token(given.id().into());
+        if self.rules.load().restores.token_hash(&credential)? != given.hash() {
+            return None;
+        }
+        Some(self.resolve(&credential, now)).filter(|caller| caller.has_role(Role::Admin))
     }
 
     fn authenticate_token(&self, text: &str, now: WallTime, freshness: RulesFreshness) -> Option<Caller> {
@@ -328,7 +334,7 @@ impl Authenticator {
             return (own.hash() == given.hash()).then(admin);
         }
         let rules = self.rules.load();
-        let Some(token) = rules.tokens.get(given.id()) else { return self.authenticate_restore(text) };
+        let Some(token) = rules.tokens.get(given.id()) else { return self.authenticate_restore(text, now) };
         let matches = blake3::Hash::from_hex(&token.hash).is_ok_and(|hash| hash == given.hash());
         let is_unexpired = token.expires_at.is_none_or(|expires_at| now < expires_at);
         let caller = || Caller::authenticated(Credential::Token(given.id().into()), token.grants.clone(), freshness);
@@ -385,9 +391,9 @@ mod tests {
             policies.write(now, NodeId(1), "restore/id", marker).unwrap();
             Authenticator::new(&policies, AnonymousAccess::Denied, None)
         });
-        assert!(running.authenticate_restore(&wrong.reveal()).is_none());
-        assert!(ended.authenticate_restore(&token.reveal()).is_none());
-        let owner = running.upload_owner(&running.authenticate_restore(&token.reveal()).unwrap());
+        assert!(running.authenticate_restore(&wrong.reveal(), now).is_none());
+        assert!(ended.authenticate_restore(&token.reveal(), now).is_none());
+        let owner = running.upload_owner(&running.authenticate_restore(&token.reveal(), now).unwrap());
         assert_eq!([unaware, running, ended].map(|node| node.is_revoked(&owner, &key, now)), [false, false, true]);
     }
 

@@ -4,7 +4,6 @@
 //! without losing access, and quotas can tell its writes from all others.
 
 use super::credential::Credential;
-use super::rules::{policy_of_token, policy_of_user};
 use dunlin_api::{RestoreMarker, UnfinishedRestore};
 use dunlin_model::base::{Grantee, KeyPrefix};
 use dunlin_model::policy::Policies;
@@ -21,12 +20,13 @@ const MARKER: &str = "restore/";
 pub(super) const RESTORE_TOKEN: &str = "restore-";
 
 /// The value of a marker.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct StoredMarker {
     prefix: KeyPrefix,
     forced: bool,
     token_hash: String,
-    /// The policy of the user or token that has started the restore. Its removal revokes the restore's token.
+    /// The credential that has started the restore, unless the restore itself ends it. The restore's token is valid
+    /// only while that credential is an admin's.
     creator: Option<String>,
 }
 
@@ -42,11 +42,8 @@ impl Restores {
         let mut markers = BTreeMap::new();
         for (name, text) in policies.with_prefix(MARKER) {
             if let Some(id) = name.strip_prefix(MARKER)
-                && let Ok(mut marker) = serde_json::from_str::<StoredMarker>(text)
+                && let Ok(marker) = serde_json::from_str::<StoredMarker>(text)
             {
-                if marker.creator.as_ref().is_some_and(|creator| policies.get(creator).is_none()) {
-                    marker.token_hash.clear();
-                }
                 markers.insert(id.to_owned(), marker);
             }
         }
@@ -55,15 +52,24 @@ impl Restores {
 
     /// Returns the value to store for a request of `caller`. A restore that continues with its own token keeps its creator.
     pub(crate) fn new_marker(&self, request: RestoreMarker, caller: &Credential) -> StoredMarker {
-        let creator = match caller.grantee() {
-            Some(Grantee::User(name)) => Some(policy_of_user(&name)),
-            Some(Grantee::Token(id)) => match self.marker_of_token(&id) {
-                Some(marker) => marker.creator.clone(),
-                None => Some(policy_of_token(&id)),
-            },
-            Some(Grantee::Anonymous | Grantee::NodeAdmin) | None => None,
+        let creator = match self.marker_of(caller) {
+            Some((_, marker)) => marker.creator.clone(),
+            None if *caller == Credential::Anonymous => None,
+            None => Some(caller.to_string()),
         };
         StoredMarker { prefix: request.prefix, forced: request.forced, token_hash: request.token_hash, creator }
+    }
+
+    /// Returns the credential on which the restore token `credential` depends.
+    pub(super) fn creator_of(&self, credential: &Credential) -> Option<Credential> {
+        self.marker_of(credential)?.1.creator.as_deref().map(Credential::from_recorded)
+    }
+
+    /// If `caller` is a restore that `user` has started, returns its policy name and a marker without that dependency.
+    pub(crate) fn without_creator(&self, caller: &Credential, user: &str) -> Option<(String, StoredMarker)> {
+        let (id, marker) = self.marker_of(caller)?;
+        let is_creator = self.creator_of(caller)?.grantee() == Some(Grantee::User(user.into()));
+        is_creator.then(|| (policy_of_restore(id), StoredMarker { creator: None, ..marker.clone() }))
     }
 
     /// Describes all restores. One with the shared marker comes first, and may write any key.
@@ -89,15 +95,16 @@ impl Restores {
 
     /// Returns whether `credential` is the token of one of these restores.
     pub(crate) fn has_token(&self, credential: &Credential) -> bool {
-        matches!(credential, Credential::Token(id) if self.token_hash(id).is_some())
+        self.marker_of(credential).is_some()
     }
 
-    pub(super) fn token_hash(&self, token_id: &str) -> Option<blake3::Hash> {
-        blake3::Hash::from_hex(&self.marker_of_token(token_id)?.token_hash).ok()
+    pub(super) fn token_hash(&self, credential: &Credential) -> Option<blake3::Hash> {
+        blake3::Hash::from_hex(&self.marker_of(credential)?.1.token_hash).ok()
     }
 
-    fn marker_of_token(&self, token_id: &str) -> Option<&StoredMarker> {
-        self.markers.get(token_id.strip_prefix(RESTORE_TOKEN)?)
+    fn marker_of(&self, credential: &Credential) -> Option<(&String, &StoredMarker)> {
+        let Credential::Token(id) = credential else { return None };
+        self.markers.get_key_value(id.strip_prefix(RESTORE_TOKEN)?)
     }
 }
 

@@ -358,10 +358,18 @@ impl AccessAdmin {
         self.write_credentials(credentials, vec![(RESTORE_POLICY.to_owned(), PolicyEdit::Remove)]).await
     }
 
-    /// Adds or replaces `credentials` in one atomic change. Other users and tokens are kept. Tokens that have expired, or
+    /// Adds or replaces credentials in one atomic change. Other users and tokens are kept. Tokens that have expired, or
     /// that this cluster has revoked, are left out.
-    pub async fn import_credentials(&self, credentials: StoredCredentials) -> Result<(), AccessError> {
-        self.write_credentials(credentials, Edits::new()).await
+    pub async fn import_credentials(&self, new: StoredCredentials, caller: &Credential) -> Result<(), AccessError> {
+        let rules = Arc::clone(&self.authenticator.rules());
+        let mut edits = Edits::new();
+        // A restore must be able to continue after it has replaced its own creator.
+        for (name, _) in new.users.iter().filter(|(name, user)| rules.users.get(*name) != Some(user)) {
+            if let Some((policy, marker)) = rules.restores.without_creator(caller, name) {
+                edits.push((policy, PolicyEdit::Set(to_text(&marker)?)));
+            }
+        }
+        self.write_credentials(new, edits).await
     }
 
     async fn write_credentials(&self, credentials: StoredCredentials, mut edits: Edits) -> Result<(), AccessError> {

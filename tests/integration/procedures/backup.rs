@@ -160,6 +160,27 @@ fn unfinished_restores_are_independent_and_visible_and_protect_their_keys() {
 }
 
 #[test]
+fn restore_ends_with_the_password_of_its_creator_unless_it_replaces_that_password() {
+    let (source, from) = single_node(&[]);
+    let (_target, node) = single_node(&["--limits-max-value-bytes", "1KiB"]);
+    let set_password = |password: &str| {
+        let user = serde_json::json!({"password": password, "grants": [{"role": "admin"}]});
+        Request::raw(Method::PUT, "/admin/users/ada").json(&user)
+    };
+    send(&from, Request::put(b"large", vec![0; 2000]));
+    send(&from, set_password("in the backup"));
+    send(&node, set_password("in the target"));
+    let (file, url) = (path(&source, "backup"), node.url());
+    succeeds(&["backup", "--to", &file, "--user", "ada:in the backup", "--url", &from.url()]);
+    let restore = |user| ["restore", &file, "--force", "--user", user, "--url", &url];
+    for user in ["ada:in the target", "ada:in the target", "ada:in the backup"] {
+        fails(&restore(user), "1 failed");
+    }
+    send(&node, with_header(set_password("changed later"), "authorization", "Basic YWRhOmluIHRoZSBiYWNrdXA="));
+    fails(&restore("ada:in the backup"), "401");
+}
+
+#[test]
 fn backup_is_not_replaced_by_one_that_lacks_most_of_its_keys() {
     let (cluster, node) = single_node(&[]);
     let url = node.url();

@@ -45,7 +45,7 @@ pub(super) async fn import_credentials(request: ApiRequest) -> Result<Response, 
     let body = request.read_trusted_body(MAX_CREDENTIALS_BYTES).await?;
     let credentials: StoredCredentials = parse_json(&body.value)?;
     let change = describe(&credentials);
-    admin.import_credentials(credentials).await?;
+    admin.import_credentials(credentials, request.caller.credential()).await?;
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), change))
 }
 
