@@ -58,10 +58,18 @@ pub fn is_opaque(content: &Content) -> bool {
     }
     let media_type = content.content_type.split(';').next().unwrap_or_default().trim_end();
     let syntax = media_type.rsplit(['/', '+']).next().unwrap_or_default();
-    // Many clients store JSON without its content type.
-    let mut start = content.value.iter().filter(|byte| !byte.is_ascii_whitespace());
-    let looks_like_json = matches!((start.next(), start.next()), (Some(b'{'), Some(b'"')) | (Some(b'['), Some(b'{')));
-    (looks_like_json || syntax.eq_ignore_ascii_case("json")) && !content.value.is_empty() && !is_json(&content.value)
+    let is_declared = syntax.eq_ignore_ascii_case("json") && !content.value.is_empty();
+    (is_declared || looks_like_json(&content.value)) && !is_json(&content.value)
+}
+
+/// Recognizes an object or an array, also in UTF-16. Many clients store JSON without its content type.
+fn looks_like_json(value: &[u8]) -> bool {
+    match value.trim_ascii() {
+        [b'{', rest @ ..] => rest.trim_ascii_start().starts_with(b"\""),
+        [b'[', .., b']'] | [b'[', b'{', ..] => true,
+        [0xff, 0xfe, b'{' | b'[', 0, ..] | [0xfe, 0xff, 0, b'{' | b'[', ..] => true,
+        _ => false,
+    }
 }
 
 impl KeyQuery {

@@ -72,6 +72,8 @@ fn check_siblings_and_expiry(cluster: &Cluster) {
     cluster.put(b"s/binary", b"\xff");
     cluster.put(b"s/chunked", &vec![b'2'; (1 << 20) + 1]);
     ok(&cluster.send(Request::put(b"s/invalid", "NaN").header(CONTENT_TYPE, "application/json")));
+    cluster.put(b"s/array", b"[1,NaN]");
+    cluster.put(b"s/utf-16", b"\xff\xfe{\0}\0");
     cluster.put(b"s/untyped", br#"{"a":1,"b":NaN}"#);
     ok(&cluster.send(put("s/expired", &json!({"a": 1, "b": 1})).query("ttl", "1ms")));
     wait_for("the value to expire", || (cluster.send(Request::get(b"s/expired")).status == 404).then_some(()));
@@ -81,7 +83,7 @@ fn check_siblings_and_expiry(cluster: &Cluster) {
             let query = json!({"prefix": "s/", "where": [{"field": "/b", "eq": b}, {"field": "/a", "eq": a}]});
             let page = ok(&cluster.send(post("/query", &query)));
             assert_eq!(page["plan"], plan);
-            assert_eq!(page["skipped"], 3, "the chunked value and the invalid JSON");
+            assert_eq!(page["skipped"], 5, "the chunked value and the invalid JSON");
             keys(&page)
         };
         assert_eq!(find(1, 1), ["s/all/k"], "a read shows the older sibling only under `siblings`");
@@ -97,7 +99,7 @@ fn check_siblings_and_expiry(cluster: &Cluster) {
     }
     let lines =
         cluster.send(post("/query", &json!({"where": [{"contains": "2"}]})).header(ACCEPT, "application/x-ndjson"));
-    assert_eq!(String::from_utf8_lossy(&lines.body).lines().skip(2).collect::<String>(), r#"{"skipped":3}"#);
+    assert_eq!(String::from_utf8_lossy(&lines.body).lines().skip(2).collect::<String>(), r#"{"skipped":5}"#);
 }
 
 async fn check_client(url: &str) {
