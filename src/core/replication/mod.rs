@@ -7,6 +7,7 @@
 
 mod anti_entropy_message;
 mod command;
+mod compact;
 mod explanation;
 mod key_view;
 mod layout_message;
@@ -17,7 +18,6 @@ mod quota;
 mod read_tally;
 mod run_message;
 mod strong_message;
-mod time_message;
 mod transaction;
 mod watch;
 mod write_tally;
@@ -36,7 +36,8 @@ pub use layout_message::{Ballot, LayoutDigest, LayoutMessage, LayoutTracker, Lay
 pub use listing_tally::{Assignment, ListingTally, MAX_PAGE_KEYS, Uncovered};
 pub use message::{
     ClientLoad, Eligibility, Forwarding, HandoffId, HintCheckMessage, KnownState, ListMessage, Message, ReadId,
-    ReadReply, ReadRequest, Refusal, ReplicateRequest, ReportMessage, RequestId, StoreReply, Want, WriteId,
+    ReadReply, ReadRequest, Refusal, ReplicateRequest, ReportMessage, RequestId, StoreReply, TimeMessage, Want,
+    WriteId,
 };
 pub use policy_message::PolicyMessage;
 pub use quota::{AllowanceRequest, AllowanceResponse, MeasurePurpose, QuotaMessage};
@@ -46,7 +47,6 @@ pub use strong_message::{
     KeyGroup, KeyReport, Opening, RecordStep, Step, StepResult, StrongMessage, StrongRequest, StrongResponse,
     UnstoredSummary, VoteReport,
 };
-pub use time_message::TimeMessage;
 pub use transaction::{
     Comparison, Hold, InteractiveOperation, InteractiveRequest, KeyOperation, OpenTransaction, OtherWriters,
     SnapshotOperation, StrongCommand, StrongOperation, StrongOutcome, Transaction, TransactionError, TransactionId,

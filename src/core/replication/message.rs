@@ -1,12 +1,10 @@
 //! The messages that nodes exchange about data. See docs/internals/replication.md.
 
-mod compact;
-
 use super::{
     AntiEntropyMessage, Command, LayoutMessage, Outcome, PolicyMessage, QuotaMessage, RunReport, StrongMessage,
-    TimeMessage, WatchMessage,
+    WatchMessage, compact,
 };
-use dunlin_model::base::{ClusterVersion, Key, NodeId};
+use dunlin_model::base::{ClusterVersion, Key, NodeId, WallTime};
 use dunlin_model::causal::{Actor, DotSet, Filled, Outline};
 use dunlin_model::register::Stamp;
 use dunlin_model::ring::PartitionId;
@@ -170,7 +168,7 @@ impl Message {
     }
 }
 
-fn decode_fields<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, rmp_serde::decode::Error> {
+pub(super) fn decode_fields<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, rmp_serde::decode::Error> {
     let mut deserializer = rmp_serde::Deserializer::from_read_ref(bytes);
     deserializer.set_max_depth(Message::MAX_DEPTH);
     T::deserialize(&mut deserializer)
@@ -198,6 +196,26 @@ pub enum ReportMessage {
     },
     /// A message about quotas and the sizes of namespaces.
     Quota(QuotaMessage),
+}
+
+/// A clock measurement between nodes. The protocol tolerates loss, delay, duplication and reordering.
+/// See docs/internals/cluster-time.md.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TimeMessage {
+    /// Requests the receiver's clock readings.
+    Request {
+        /// The sender's monotonic time in microseconds.
+        sent_at: u64,
+    },
+    /// The response to [`TimeMessage::Request`].
+    Response {
+        /// The time from the request.
+        sent_at: u64,
+        /// The reading of the sender's own wall clock.
+        wall: WallTime,
+        /// The sender's estimate of the cluster time, if it has one.
+        cluster: Option<WallTime>,
+    },
 }
 
 /// A message of a hint check, which finds the partitions for which any node holds a hint (purge rule).

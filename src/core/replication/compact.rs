@@ -7,7 +7,7 @@
 //! These messages consist mostly of numbers, for which nested MessagePack arrays and variant names take several times as
 //! many instructions. Messages with siblings, hints or refusals have no compact form.
 
-use super::{
+use super::message::{
     KnownState, Message, ReadId, ReadReply, ReadRequest, ReplicateRequest, RequestId, StoreReply, Want, WriteId,
     decode_fields,
 };
