@@ -11,7 +11,7 @@ use std::sync::Arc;
 /// Upper bound on valid transfer stamps. Accepting a larger one could override all future changes.
 pub(super) const MAX_TRANSFER_STAMP: u64 = 4 * MAX_CHANGE_TIME_MS;
 
-/// What an update implies about this node's membership.
+/// The effect of an update on this node's membership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Membership {
     /// The node was not declared dead.
