@@ -3,7 +3,7 @@
 use crate::config::Encoding;
 use dunlin_core::replication::{
     AntiEntropyMessage, ListMessage, Message, PolicyMessage, PullRequest, PullResponse, ReadRequest, ReplicateRequest,
-    RequestId, StrongMessage, WatchMessage,
+    RequestId, StrongMessage, StrongRequest, WatchMessage,
 };
 use dunlin_model::base::ClusterVersion;
 use std::rc::Rc;
@@ -25,6 +25,9 @@ impl Packet {
                 version.max(ClusterVersion::V4)
             }
             Message::List(ListMessage::Response { page: Some(ref page), .. }) if !page.skipped.is_empty() => {
+                version.max(ClusterVersion::V4)
+            }
+            Message::Strong(StrongMessage::Request(_, StrongRequest::ProposeOnce { .. })) => {
                 version.max(ClusterVersion::V4)
             }
             _ => version,

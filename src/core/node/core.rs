@@ -499,7 +499,9 @@ fn refusal(from: NodeId, message: &Message) -> Option<Effect> {
         Message::Read(read) => Message::ReadResponse { request: read.request, reply: ReadReply::NotReady },
         Message::Strong(StrongMessage::Request(id, request)) => {
             let response = match request {
-                StrongRequest::Propose { .. } => StrongResponse::Proposed(Err(Failure::NotReady)),
+                StrongRequest::Propose { .. } | StrongRequest::ProposeOnce { .. } => {
+                    StrongResponse::Proposed(Err(Failure::NotReady))
+                }
                 StrongRequest::Enqueue { .. } => StrongResponse::Outcome(Outcome::Failed(Failure::NotReady)),
                 _ => StrongResponse::Unavailable,
             };

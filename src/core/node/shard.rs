@@ -162,7 +162,7 @@ impl Shard {
 
     fn on_message(&mut self, from: NodeId, message: Message) {
         let Self { cx, store, coordinator, .. } = self;
-        cx.peers.on_message(from);
+        cx.peers.on_message(from, cx.now.time);
         cx.traces.on_message(from, &message, cx.now.time);
         match message {
             // The sender does not have the layout yet that makes the key strong (switch rule).

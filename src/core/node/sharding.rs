@@ -111,7 +111,8 @@ impl Sharding {
                 StrongRequest::Prepare(partition, _)
                 | StrongRequest::Accept(partition, _)
                 | StrongRequest::ReadRegister(partition, _)
-                | StrongRequest::Propose { partition, .. } => self.of(*partition),
+                | StrongRequest::Propose { partition, .. }
+                | StrongRequest::ProposeOnce { partition, .. } => self.of(*partition),
                 StrongRequest::Read(key) => self.of_key(key),
                 StrongRequest::ListUnstored(_) | StrongRequest::SummarizeUnstored { .. } => return Route::All,
                 StrongRequest::Continue { request, .. } => self.of_id(request.id.number),

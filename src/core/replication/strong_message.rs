@@ -6,7 +6,7 @@ use bytes::Bytes;
 use dunlin_model::base::{Key, KeyPrefix, WallTime};
 use dunlin_model::causal::{DotSet, Filled, Version};
 use dunlin_model::register::{
-    Attempt, Decision, KeyChange, KeyLock, PrefixLock, Register, RegisterBallot, RegisterHead, RegisterVote,
+    Attempt, Decision, KeyChange, KeyLock, PrefixLock, Register, RegisterBallot, RegisterHead, RegisterVote, StepId,
     TransactionRecord, VoterId, decision_bytes,
 };
 use dunlin_model::ring::PartitionId;
@@ -83,6 +83,19 @@ pub enum StrongRequest {
     },
     /// Moves the key with this hash to a group, unless it is in an older one.
     JoinGroup(u64, KeyGroup),
+    /// Like `Propose`, but the register applies only one of the copies with this id. Needs cluster version 4.
+    ProposeOnce {
+        /// The id of the step.
+        id: StepId,
+        /// The partition of the register.
+        partition: PartitionId,
+        /// The step.
+        step: Box<Step>,
+        /// The time in milliseconds for which the sender waits.
+        timeout_ms: u64,
+        /// Whether the response should be [`StrongResponse::Explained`].
+        explain: Explain,
+    },
 }
 
 /// A key's membership in a group of contended keys, whose transactions share a queue (group rule).
@@ -283,12 +296,22 @@ pub enum StepResult {
     PrefixLocked(Attempt, KeyPrefix),
     /// A local prefix lock was granted. These attempts already hold write locks under it (local-prefix rule).
     Writers(BTreeSet<Attempt>),
+    /// Another copy of the step was applied, and its result was too large for its receipt.
+    AlreadyApplied,
+    /// This copy had no effect, because the step is older than the receipts. A new step must exceed this number.
+    Expired(u64),
 }
 
 impl StrongRequest {
-    /// Returns whether a duplicate of the request could be executed twice.
+    /// Returns whether a duplicate of the request could be executed although its sender has received a refusal.
     pub fn is_at_most_once(&self) -> bool {
-        matches!(self, StrongRequest::Propose { .. } | StrongRequest::Continue { .. } | StrongRequest::Enqueue { .. })
+        matches!(
+            self,
+            StrongRequest::Propose { .. }
+                | StrongRequest::ProposeOnce { .. }
+                | StrongRequest::Continue { .. }
+                | StrongRequest::Enqueue { .. }
+        )
     }
 }
 
@@ -302,7 +325,7 @@ impl Step {
         }
     }
 
-    /// Returns whether the step may be sent again after an unknown outcome (at-most-once rule).
+    /// Returns whether the step may be applied twice, and so needs no [`StepId`] (at-most-once rule).
     pub fn is_repeatable(&self) -> bool {
         match self {
             Step::Execute(transaction) => {

@@ -6,10 +6,12 @@
 //!
 //! This module contains only data. The protocol is in `dunlin_core::node`. See docs/internals/strong-consistency.md.
 
+mod receipts;
 mod state;
 mod transaction;
 mod vote;
 
+pub use receipts::{MAX_RESULT_BYTES, Receipt, Receipts, StepId};
 pub use state::{KeyChange, PendingWrite, Register, revision_at, revision_dot, revisions_up_to};
 pub use transaction::{Attempt, Decision, KeyLock, PrefixLock, TransactionRecord, decision_bytes};
 pub use vote::{RegisterBallot, RegisterHead, RegisterVote, Stamp, VoterId};

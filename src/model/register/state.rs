@@ -4,6 +4,7 @@ use super::transaction::{Attempt, KeyLock, PrefixLock, TransactionRecord, decisi
 use super::vote::{RegisterHead, Stamp};
 use crate::base::{Key, WallTime};
 use crate::causal::{Actor, Content, Dot, DotSet, Filled, Intervals, Version};
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,6 +31,9 @@ pub struct Register {
     pub prefix_locks: BTreeMap<Attempt, PrefixLock>,
     /// The records of the transactions that are decided in this partition.
     pub records: BTreeMap<Attempt, TransactionRecord>,
+    /// The encoded [`super::Receipts`] of recent steps, which only proposers decode. Empty before cluster version 4.
+    #[serde(default, skip_serializing_if = "Bytes::is_empty")]
+    pub receipts: Bytes,
 }
 
 /// The revisions of one key that must still be stored.

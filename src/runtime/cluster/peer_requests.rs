@@ -45,6 +45,7 @@ impl PeerRequests {
             Message::Strong(StrongMessage::Request(
                 id,
                 StrongRequest::Propose { timeout_ms, .. }
+                | StrongRequest::ProposeOnce { timeout_ms, .. }
                 | StrongRequest::Continue { timeout_ms, .. }
                 | StrongRequest::Enqueue { timeout_ms, .. },
             )) => (RequestId::Strong(from, *id), *timeout_ms),

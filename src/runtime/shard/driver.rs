@@ -386,7 +386,10 @@ impl ShardDriver {
                     let outcome = Outcome::Failed(Failure::NotReady);
                     transport.send(&[from], &Message::ForwardResponse { request, outcome });
                 }
-                Message::Strong(StrongMessage::Request(id, StrongRequest::Propose { .. })) if is_leaving => {
+                Message::Strong(StrongMessage::Request(
+                    id,
+                    StrongRequest::Propose { .. } | StrongRequest::ProposeOnce { .. },
+                )) if is_leaving => {
                     let refusal = StrongResponse::Proposed(Err(Failure::NotReady));
                     transport.send(&[from], &Message::Strong(StrongMessage::Response(id, refusal)));
                 }

@@ -26,7 +26,7 @@ pub struct NodeConfig {
     /// A hint is sent again after this long without an acknowledgement or other progress.
     pub hint_timeout: Duration,
     /// A peer that has sent nothing for this long after a request is tried last. This only affects ordering, so it can
-    /// be short. That matters because a write that was forwarded to a dead node cannot be retried.
+    /// be short.
     pub unresponsive_after: Duration,
     /// Minimum delay before a read is also sent to another replica.
     pub min_hedge_delay: Duration,

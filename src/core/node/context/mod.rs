@@ -265,6 +265,11 @@ impl Context {
         partitions
     }
 
+    /// See [`Peers::timeout`].
+    pub(crate) fn peer_timeout(&self, node: NodeId) -> Duration {
+        self.peers.timeout(node, self.now.time, self.view.round_trip(node))
+    }
+
     /// Returns the peers in `nodes` that are up. Slow and unresponsive peers come last; the order is otherwise kept.
     pub(crate) fn rank_peers(&self, nodes: &[NodeId], work: Work) -> Nodes {
         self.rank_peers_by(nodes, work, |_| 0)

@@ -36,6 +36,13 @@ const MAX_TIMED: usize = 32;
 /// How long the progress of bulk data can postpone a timeout. The request may have been lost while other data advances.
 const MAX_BULK_WAIT: Duration = Duration::from_secs(120);
 
+/// The bounds of [`Peers::timeout`]. The minimum allows for the scheduling delays of a busy machine.
+const MIN_TIMEOUT: Duration = Duration::from_millis(40);
+const MAX_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A response time extends the timeout for between one and two periods of this length.
+const ESTIMATE_PERIOD: Duration = Duration::from_secs(2);
+
 /// The kind of a timed request. Each kind has its own latency statistics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Work {
@@ -53,6 +60,8 @@ pub(crate) enum Awaited {
     Message,
     /// The response to any request about strong keys.
     StrongResponse,
+    /// Any message, after a request about strong keys that needs neither a disk nor other nodes.
+    Probe,
     /// A page of a listing, after one has been late.
     Page,
 }
@@ -62,7 +71,7 @@ impl Awaited {
     fn expiry(self) -> Duration {
         match self {
             Awaited::Message => MAX_BACKOFF,
-            Awaited::StrongResponse => STRONG_BACKOFF,
+            Awaited::StrongResponse | Awaited::Probe => STRONG_BACKOFF,
             Awaited::Page => PAGE_BACKOFF,
         }
     }
@@ -77,6 +86,8 @@ pub(crate) struct Peers {
 #[derive(Debug, Default)]
 struct Peer {
     waits: Waits,
+    longest_wait: LongestWait,
+    last_message_at: Time,
     bulk_progress_at: Time,
     reads: Latency,
     forwards: Latency,
@@ -90,7 +101,17 @@ struct Peer {
 struct Waits {
     message: Option<Time>,
     strong_response: Option<Time>,
+    probe: Option<Time>,
     page: Option<Time>,
+}
+
+/// The longest recent wait for a response, in nanoseconds. An average would hide the pauses of a busy peer among its
+/// many fast responses.
+#[derive(Debug, Default)]
+struct LongestWait {
+    period_start: Time,
+    current: u64,
+    previous: u64,
 }
 
 /// One peer's latency for one kind of request.
@@ -165,8 +186,36 @@ impl Peers {
     }
 
     /// Records any message from a peer.
-    pub(crate) fn on_message(&mut self, node: NodeId) {
-        self.end_wait(node, Awaited::Message);
+    pub(crate) fn on_message(&mut self, node: NodeId, now: Time) {
+        if let Some(peer) = self.peers.get_mut(&node) {
+            peer.last_message_at = now;
+            peer.waits.probe = None;
+            if let Some(since) = peer.waits.message.take() {
+                peer.longest_wait.record(since, now);
+            }
+        }
+    }
+
+    /// Returns whether a peer has sent nothing after `since`, and has no open probe.
+    pub(crate) fn needs_probe(&self, node: NodeId, since: Time, now: Time) -> bool {
+        self.peers
+            .get(&node)
+            .is_none_or(|peer| peer.last_message_at <= since && peer.waited_ns(Awaited::Probe, now).is_none())
+    }
+
+    /// Records any response about strong keys.
+    pub(crate) fn on_strong_response(&mut self, node: NodeId, now: Time) {
+        if let Some(peer) = self.peers.get_mut(&node)
+            && let Some(since) = peer.waits.strong_response.take()
+        {
+            peer.longest_wait.record(since, now);
+        }
+    }
+
+    /// Returns how long a peer at a distance of `round_trip` may be silent after a request, before another node takes over.
+    pub(crate) fn timeout(&self, node: NodeId, now: Time, round_trip: Duration) -> Duration {
+        let longest = self.peers.get(&node).map_or(0, |peer| peer.longest_wait.get(now));
+        (MIN_TIMEOUT + Duration::from_nanos(longest)).min(MAX_TIMEOUT) + 2 * round_trip
     }
 
     /// Records the response to a timed request, even if it is no longer needed.
@@ -263,11 +312,37 @@ impl Peer {
     }
 }
 
+impl LongestWait {
+    fn record(&mut self, since: Time, now: Time) {
+        let periods = self.periods_until(now);
+        if periods > 0 {
+            *self =
+                LongestWait { period_start: now, current: 0, previous: if periods == 1 { self.current } else { 0 } };
+        }
+        // A single pause or lost request must not delay the reaction to the next failure by much.
+        let limit = nanos(MIN_TIMEOUT) + 2 * self.current.max(self.previous);
+        self.current = self.current.max(now.nanos_since(since).min(limit));
+    }
+
+    fn get(&self, now: Time) -> u64 {
+        match self.periods_until(now) {
+            0 => self.current.max(self.previous),
+            1 => self.current,
+            _ => 0,
+        }
+    }
+
+    fn periods_until(&self, now: Time) -> u64 {
+        now.nanos_since(self.period_start) / nanos(ESTIMATE_PERIOD)
+    }
+}
+
 impl Waits {
     fn get(&self, awaited: Awaited) -> Option<Time> {
         match awaited {
             Awaited::Message => self.message,
             Awaited::StrongResponse => self.strong_response,
+            Awaited::Probe => self.probe,
             Awaited::Page => self.page,
         }
     }
@@ -276,6 +351,7 @@ impl Waits {
         match awaited {
             Awaited::Message => self.message = since,
             Awaited::StrongResponse => self.strong_response = since,
+            Awaited::Probe => self.probe = since,
             Awaited::Page => self.page = since,
         }
     }
@@ -352,8 +428,20 @@ mod tests {
     /// Records a request sent at `from_ms` whose response takes `for_ms`.
     fn round_trip(peers: &mut Peers, node: u64, work: Work, from_ms: u64, for_ms: u64) {
         peers.on_timed_request(NodeId(node), work, from_ms, at(from_ms));
-        peers.on_message(NodeId(node));
+        peers.on_message(NodeId(node), at(from_ms + for_ms));
         peers.on_response(NodeId(node), work, from_ms, at(from_ms + for_ms));
+    }
+
+    #[test]
+    fn timeout_follows_repeated_slow_responses_and_recovers() {
+        let mut peers = Peers::default();
+        let timeout = |peers: &Peers, ms| peers.timeout(NodeId(1), at(ms), Duration::ZERO).as_millis();
+        for (from_ms, expected) in [(0, 80), (200, 160), (400, 240), (600, 240)] {
+            round_trip(&mut peers, 1, Work::Read, from_ms, 200);
+            assert_eq!(timeout(&peers, from_ms + 200), expected);
+        }
+        round_trip(&mut peers, 1, Work::Read, 2_000, 1);
+        assert_eq!([3_000, 5_000, 7_000].map(|ms| timeout(&peers, ms)), [240, 41, 40]);
     }
 
     #[test]
@@ -364,7 +452,7 @@ mod tests {
         assert_eq!(first(&peers, Work::Read, at(200)), NodeId(1));
         assert_eq!(first(&peers, Work::Read, at(201)), NodeId(2));
         assert_eq!(first(&peers, Work::Read, at(0) + MAX_BACKOFF), NodeId(1), "the request may be lost");
-        peers.on_message(NodeId(1));
+        peers.on_message(NodeId(1), at(9_000));
         assert_eq!(first(&peers, Work::Read, at(9_000)), NodeId(1));
     }
 
@@ -377,7 +465,7 @@ mod tests {
         for awaited in kinds {
             peers.start_wait(node, awaited, at(0));
         }
-        peers.on_message(node);
+        peers.on_message(node, at(1));
         assert_eq!(waiting(&peers, at(1)), [false, true, true]);
         assert_eq!(waiting(&peers, at(0) + STRONG_BACKOFF), [false, false, true]);
         peers.on_peer_up(node);
@@ -395,7 +483,7 @@ mod tests {
         assert_eq!(first(&peers, Work::Forward, at(300)), NodeId(1), "forwards are tracked separately");
         assert_eq!(first(&peers, Work::Read, at(1_040)), NodeId(1), "retried after the backoff");
         peers.on_timed_request(NodeId(1), Work::Read, 7, at(1_040));
-        peers.on_message(NodeId(1));
+        peers.on_message(NodeId(1), at(9_000));
         assert_eq!(first(&peers, Work::Read, at(1_041)), NodeId(2), "only one request probes the peer");
         peers.on_response(NodeId(1), Work::Read, 7, at(1_300));
         assert_eq!(first(&peers, Work::Read, at(2_100)), NodeId(2), "still slow, so the backoff doubles");

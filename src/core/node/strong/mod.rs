@@ -34,6 +34,7 @@ use consensus::request::Request;
 use consensus::{acceptor, executor, proposer, read};
 use dunlin_model::base::limits::MAX_OPEN_COMMANDS;
 use dunlin_model::base::{Key, NodeId};
+use dunlin_model::register::StepId;
 use dunlin_model::ring::PartitionId;
 use freeze::Freeze;
 use futures_util::FutureExt;
@@ -206,21 +207,10 @@ impl Strong {
             }
             StrongRequest::ListUnstored(prefix) => acceptor::list_unstored(cx, store, caller, &prefix),
             StrongRequest::Propose { partition, step, timeout_ms, explain } => {
-                let checked = check_step(cx, store, partition, &step);
-                let admission = match checked.and_then(|()| self.freeze.admit(&cx.view.layouts, caller.node, &step)) {
-                    Ok(admission) => admission,
-                    Err(failure) => return acceptor::respond(cx, caller, StrongResponse::Proposed(Err(failure))),
-                };
-                let promised = store.replica(partition).pending_vote().promised;
-                let proposal = Proposal::new(caller, step, cx.now.time, Duration::from_millis(timeout_ms), admission);
-                let config = cx.config;
-                self.executor.enter(cx, |io| {
-                    let spawn = || proposer::spawn(io, partition, config);
-                    let proposer = self.proposers.entry(partition).or_insert_with(spawn);
-                    // The proposer finds the trace by its caller.
-                    io.for_request(caller.into(), explain);
-                    proposer.submit(proposal, promised);
-                });
+                self.propose(cx, store, caller, partition, (step, None), (timeout_ms, explain))
+            }
+            StrongRequest::ProposeOnce { id, partition, step, timeout_ms, explain } => {
+                self.propose(cx, store, caller, partition, (*step, Some(id)), (timeout_ms, explain))
             }
             StrongRequest::Continue { request, timeout_ms, explain } => self.executor.enter(cx, |io| {
                 let io = &io.for_request(caller.into(), explain);
@@ -246,6 +236,32 @@ impl Strong {
                 acceptor::respond(cx, caller, StrongResponse::Outcome(open));
             }
         }
+    }
+
+    fn propose(
+        &mut self,
+        cx: &mut Context,
+        store: &mut LocalStore,
+        caller: StrongCaller,
+        partition: PartitionId,
+        (step, id): (Step, Option<StepId>),
+        (timeout_ms, explain): (u64, Explain),
+    ) {
+        let checked = check_step(cx, store, partition, &step);
+        let admission = match checked.and_then(|()| self.freeze.admit(&cx.view.layouts, caller.node, &step)) {
+            Ok(admission) => admission,
+            Err(failure) => return acceptor::respond(cx, caller, StrongResponse::Proposed(Err(failure))),
+        };
+        let promised = store.replica(partition).pending_vote().promised;
+        let proposal = Proposal::new(caller, step, id, cx.now.time, Duration::from_millis(timeout_ms), admission);
+        let config = cx.config;
+        self.executor.enter(cx, |io| {
+            let spawn = || proposer::spawn(io, partition, config);
+            let proposer = self.proposers.entry(partition).or_insert_with(spawn);
+            // The proposer finds the trace by its caller.
+            io.for_request(caller.into(), explain);
+            proposer.submit(proposal, promised);
+        });
     }
 
     /// Returns the partitions whose strong keys this node has found to need a forced recovery.

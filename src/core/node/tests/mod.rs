@@ -10,6 +10,7 @@ mod coordinator;
 mod corruption;
 mod disk_loss;
 mod expiry;
+mod failover;
 mod forced_recovery;
 mod handoff;
 mod layout_changes;

@@ -84,7 +84,7 @@ pub(super) fn strong_scene_with_shards(partitions: u32, shards: [usize; 3]) -> (
     (scene, nodes)
 }
 
-fn run_for(scene: &mut Scene, ms: u64, cut_off: &[NodeId]) {
+pub(super) fn run_for(scene: &mut Scene, ms: u64, cut_off: &[NodeId]) {
     for _ in 0..ms / 20 {
         scene.wait(20);
         scene.settle_without(cut_off);

@@ -7,12 +7,16 @@ use crate::replication::{
 use dunlin_model::base::{Key, KeyPrefix, Shares, WallTime};
 use dunlin_model::causal::{DotSet, Version};
 use dunlin_model::register::{
-    Attempt, Decision, KeyChange, KeyLock, PrefixLock, Register, TransactionRecord, revision_dot, revisions_up_to,
+    Attempt, Decision, KeyChange, KeyLock, MAX_RESULT_BYTES, PrefixLock, Receipt, Receipts, Register, StepId,
+    TransactionRecord, revision_at, revision_dot, revisions_up_to,
 };
 use std::collections::BTreeMap;
 
 /// Maximum number of exclusive transactions of each kind in a register. Each adds to every round.
 const MAX_PREFIX_LOCKS: usize = 64;
+
+/// A sender's receipts are kept for this many milliseconds after its last step.
+const RECEIPT_RETENTION_MS: u64 = 5_000;
 
 /// The next register while a round applies its steps.
 #[derive(Debug)]
@@ -23,6 +27,8 @@ pub(super) struct Edit {
     wall: WallTime,
     /// The revision floor of the newest layout.
     revision_floor: u64,
+    /// Decoded for the first step that has an id.
+    receipts: Option<Receipts>,
 }
 
 impl Edit {
@@ -35,20 +41,51 @@ impl Edit {
             write.dots = write.dots.difference(stored);
             !write.dots.is_empty()
         });
-        Edit { register, loaded: BTreeMap::new(), wall, revision_floor }
+        Edit { register, loaded: BTreeMap::new(), wall, revision_floor, receipts: None }
     }
 
     pub(super) fn register(&self) -> &Register {
         &self.register
     }
 
-    pub(super) fn finish(self) -> Register {
+    pub(super) fn finish(mut self) -> Register {
+        if let Some(receipts) = self.receipts {
+            self.register.receipts = receipts.encode();
+        }
         self.register
     }
 
     /// Provides the value of a key. Must be called for [`Step::keys_to_load`] before the step is applied.
     pub(super) fn load(&mut self, key: Key, version: Option<Version>) {
         self.loaded.insert(key, version);
+    }
+
+    /// Applies a step, unless the register has applied a step with the same id (at-most-once rule).
+    pub(super) fn apply_once(&mut self, step: Step, id: Option<StepId>) -> StepResult {
+        let Some(id) = id else { return self.apply(step) };
+        match self.receipts().get(id) {
+            Receipt::Applied(result) => rmp_serde::from_slice(result).unwrap_or(StepResult::AlreadyApplied),
+            Receipt::Expired => StepResult::Expired(self.receipts().horizon().max(revision_at(self.wall))),
+            Receipt::Absent => {
+                let result = self.apply(step);
+                let mut buffer = [0; MAX_RESULT_BYTES];
+                let mut unused = buffer.as_mut_slice();
+                let fits = rmp_serde::encode::write(&mut unused, &result).is_ok();
+                let length = if fits { MAX_RESULT_BYTES - unused.len() } else { 0 };
+                self.receipts().insert(id, buffer.split_at(length).0);
+                result
+            }
+        }
+    }
+
+    fn receipts(&mut self) -> &mut Receipts {
+        self.receipts.get_or_insert_with(|| {
+            // A recovery loses the receipts, and raises the revision to the step number of its time.
+            let none = Receipts::starting_after(self.register.head.revision);
+            let mut receipts = Receipts::decode(self.register.receipts.clone()).unwrap_or(none);
+            receipts.forget_up_to(revision_at(WallTime(self.wall.0.saturating_sub(RECEIPT_RETENTION_MS))));
+            receipts
+        })
     }
 
     pub(super) fn apply(&mut self, step: Step) -> StepResult {

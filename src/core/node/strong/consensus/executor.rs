@@ -10,21 +10,22 @@ use crate::control::View;
 use crate::node::context::{Awaited, Context, NodeEvent, Origin, Peers, Timer};
 use crate::node::local::StrongCaller;
 use crate::replication::{Explain, Message, Outcome, StrongMessage, StrongRequest, StrongResponse};
-use dunlin_model::base::{Key, NodeId, NodeMap, Nodes, Now, Random, Time};
+use bytes::Bytes;
+use dunlin_model::base::{ClusterVersion, Key, NodeId, NodeMap, Nodes, Now, Random, Time};
+use dunlin_model::register::{StepId, revision_at};
 use dunlin_model::ring::PartitionId;
 use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
 use futures_util::StreamExt;
-use futures_util::future::{BoxFuture, Either, select};
+use futures_util::future::{BoxFuture, Either, pending, select};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Wake, Waker};
+use std::task::{Poll, Wake, Waker};
 use std::time::Duration;
 
-/// A peer counts as unresponsive once its oldest unanswered request has this age. That is far above a round trip with
-/// an fsync, because competing proposers are costly.
-const UNRESPONSIVE_AFTER: Duration = Duration::from_millis(500);
+/// A prefix that keys rarely have, which keeps the response to a probe small.
+const PROBE_PREFIX: &[u8] = b"\0\0";
 
 type Task = BoxFuture<'static, ()>;
 
@@ -56,6 +57,10 @@ struct Environment {
     /// Call ids advance by the number of shards, so that responses are routed to this shard.
     last_call: u64,
     shards: u64,
+    /// See [`StepId`].
+    sender: u64,
+    last_step: u64,
+    open_steps: BTreeSet<(PartitionId, u64)>,
     calls: BTreeMap<u64, OpenCall>,
     deadlines: BTreeSet<(Time, u64)>,
     /// The shard's record of its peers, which is moved here for the duration of [`Executor::enter`].
@@ -86,6 +91,13 @@ pub(crate) struct Call {
     responses: UnboundedReceiver<(NodeId, StrongResponse)>,
 }
 
+/// A step whose receipt the register must keep until this value is dropped.
+pub(crate) struct OpenStep<'a> {
+    io: &'a Io,
+    partition: PartitionId,
+    id: StepId,
+}
+
 /// Locks a mutex. It cannot be poisoned in production, where a panic ends the process.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
@@ -107,6 +119,9 @@ impl Executor {
             // Start at a random id, so that a late response to a previous process matches no call of this one.
             last_call: (random.u64() >> 16) * shards + cx.me.shard as u64,
             shards,
+            sender: random.u64(),
+            last_step: 0,
+            open_steps: BTreeSet::new(),
             random,
             calls: BTreeMap::new(),
             deadlines: BTreeSet::new(),
@@ -289,25 +304,51 @@ impl Io {
         call
     }
 
-    /// Sends a request that may wait for locks, and returns its response. If that is late, the node gets a request that it
-    /// can answer at once. It would otherwise count as unresponsive, and a second proposer would compete with it.
-    pub(crate) async fn call_with_probe(
-        &self,
-        node: NodeId,
-        request: StrongRequest,
-        deadline: Time,
-    ) -> Option<(NodeId, StrongResponse)> {
-        let mut call = self.call(&[node], request, deadline);
-        let probe_at = self.after(UNRESPONSIVE_AFTER / 2);
-        if let Either::Left((response, _)) = select(pin!(call.next()), pin!(self.sleep_until(probe_at))).await {
-            return response;
+    /// Sends a request that a node can answer at once. Until it sends any message, it may become unresponsive.
+    pub(crate) fn probe(&self, node: NodeId, deadline: Time) -> Call {
+        let now = self.now().time;
+        self.lock().peers.start_wait(node, Awaited::Probe, now);
+        let probe = StrongRequest::ReadRegister(PartitionId(0), Bytes::from_static(PROBE_PREFIX));
+        self.call_with(&[node], |id| Message::Strong(StrongMessage::Request(id, probe)), deadline)
+    }
+
+    /// Probes `nodes` until all of them are unresponsive. A node that only waits for its disk or a lock stays responsive,
+    /// so that no second proposer competes with it.
+    pub(crate) async fn await_unresponsive(&self, nodes: &[NodeId]) {
+        if nodes.contains(&self.view().me) {
+            return pending().await;
         }
-        let is_awaited = self.lock().peers.waited(node, Awaited::StrongResponse, probe_at).is_some();
-        if is_awaited {
-            let probe = StrongRequest::ReadRegister(PartitionId(0), Default::default());
-            self.call_with(&[node], |id| Message::Strong(StrongMessage::Request(id, probe)), deadline);
+        while let Some(node) = nodes.iter().find(|node| !self.is_unresponsive(**node)) {
+            let since = self.now().time;
+            self.sleep_until(since + self.peer_timeout(*node) / 2).await;
+            let now = self.now().time;
+            for node in nodes {
+                // All tasks that wait for a node share its probes.
+                let needs_probe = self.lock().peers.needs_probe(*node, since, now);
+                if needs_probe {
+                    self.probe(*node, now);
+                }
+            }
         }
-        call.next().await
+    }
+
+    /// Returns the id for a new step, or `None` if the cluster version has no receipts.
+    pub(crate) fn open_step(&self, partition: PartitionId) -> Option<OpenStep<'_>> {
+        let environment = &mut *self.lock();
+        if environment.view.layouts.newest().cluster_version < ClusterVersion::V4 {
+            return None;
+        }
+        let number = environment.last_step.saturating_add(1).max(revision_at(environment.now.wall));
+        environment.last_step = number;
+        environment.open_steps.insert((partition, number));
+        let (_, first_open) = *environment.open_steps.range((partition, 0)..).next()?;
+        Some(OpenStep { io: self, partition, id: StepId { sender: environment.sender, number, first_open } })
+    }
+
+    /// Makes the numbers of all further steps exceed `number`.
+    pub(crate) fn skip_steps(&self, number: u64) {
+        let mut environment = self.lock();
+        environment.last_step = environment.last_step.max(number);
     }
 
     /// Like [`Self::call`], for any message that `message` builds from the call's id. It is not traced.
@@ -349,17 +390,29 @@ impl Io {
         self.after(Duration::from_micros(micros))
     }
 
-    /// Returns whether a peer has stopped responding, although the failure detector still considers it up.
-    pub(crate) fn is_unresponsive(&self, node: NodeId) -> bool {
+    /// See [`Peers::timeout`].
+    pub(crate) fn peer_timeout(&self, node: NodeId) -> Duration {
+        self.lock().peer_timeout(node)
+    }
+
+    fn is_unresponsive(&self, node: NodeId) -> bool {
+        self.lock().is_unresponsive(node)
+    }
+
+    /// Returns the owners of a partition that are up, in the order in which they should propose its steps.
+    pub(crate) fn proposers(&self, partition: PartitionId) -> Nodes {
         let environment = self.lock();
-        let waited = environment.peers.waited(node, Awaited::StrongResponse, environment.now.time);
-        waited.is_some_and(|waited| waited >= UNRESPONSIVE_AFTER)
+        let view = &environment.view;
+        let mut owners = Nodes::from_slice(view.owners(partition).all());
+        owners.retain(|owner| view.is_up(*owner));
+        owners.sort_by_key(|owner| environment.is_unresponsive(*owner));
+        owners
     }
 
     /// Passes a response to its call. Duplicates and responses to closed calls are ignored.
     pub(crate) fn deliver(&self, from: NodeId, id: u64, response: StrongResponse) {
         let environment = &mut *self.lock();
-        environment.peers.end_wait(from, Awaited::StrongResponse);
+        environment.peers.on_strong_response(from, environment.now.time);
         let Some(call) = environment.calls.get_mut(&id).filter(|call| call.waiting.contains_key(&from)) else { return };
         for origin in &call.traces {
             environment.traces.on_response(*origin, id, from, &response, environment.now.time);
@@ -398,6 +451,15 @@ impl Io {
 }
 
 impl Environment {
+    fn peer_timeout(&self, node: NodeId) -> Duration {
+        self.peers.timeout(node, self.now.time, self.view.round_trip(node))
+    }
+
+    /// Returns whether a peer has been silent for its timeout after a probe.
+    fn is_unresponsive(&self, node: NodeId) -> bool {
+        self.peers.waited(node, Awaited::Probe, self.now.time).is_some_and(|waited| waited >= self.peer_timeout(node))
+    }
+
     /// Ends a call. Dropping its sender wakes the task that waits for it.
     fn close(&mut self, id: u64) {
         if let Some(call) = self.calls.remove(&id) {
@@ -410,6 +472,34 @@ impl Call {
     /// Returns the next response, or `None` once the deadline has passed or all nodes have responded or gone down.
     pub(crate) async fn next(&mut self) -> Option<(NodeId, StrongResponse)> {
         self.responses.next().await
+    }
+
+    /// Like [`Self::next`], but also returns `None` while all nodes that have not responded are unresponsive.
+    pub(crate) async fn next_responsive(&mut self) -> Option<(NodeId, StrongResponse)> {
+        let mut waiting = Nodes::new();
+        if let Some(call) = self.io.lock().calls.get(&self.id) {
+            waiting.extend(call.waiting.iter().map(|(node, ())| *node));
+        }
+        match select(self.responses.next(), pin!(self.io.await_unresponsive(&waiting))).await {
+            Either::Left((response, _)) => response,
+            Either::Right(_) => None,
+        }
+    }
+
+    pub(crate) fn poll_next(&mut self, cx: &mut std::task::Context<'_>) -> Poll<Option<(NodeId, StrongResponse)>> {
+        self.responses.poll_next_unpin(cx)
+    }
+}
+
+impl OpenStep<'_> {
+    pub(crate) fn id(&self) -> StepId {
+        self.id
+    }
+}
+
+impl Drop for OpenStep<'_> {
+    fn drop(&mut self) {
+        self.io.lock().open_steps.remove(&(self.partition, self.id.number));
     }
 }
 

@@ -10,7 +10,7 @@ use super::proposer::Proposal;
 use crate::replication::{Hold, Outcome, Step, StepResult};
 use bytes::Bytes;
 use dunlin_model::base::{Key, Time, WallTime};
-use dunlin_model::register::Register;
+use dunlin_model::register::{Register, StepId};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -126,7 +126,7 @@ impl Holds {
     }
 
     /// Applies any step. New holds must be the last steps of their round.
-    pub(super) fn apply(&mut self, io: &Io, edit: &mut Edit, step: Step) -> StepResult {
+    pub(super) fn apply(&mut self, io: &Io, edit: &mut Edit, step: Step, id: Option<StepId>) -> StepResult {
         match step {
             Step::Hold { prefix, lease_ms } => {
                 let id = io.random();
@@ -141,7 +141,7 @@ impl Holds {
                 Some(_) => StepResult::Done,
                 None => StepResult::HoldLost,
             },
-            step => edit.apply(step),
+            step => edit.apply_once(step, id),
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::node::local::StrongCaller;
 use crate::replication::{Failure, Opening, RecordStep, Step, StepResult, StrongRequest, StrongResponse};
 use dunlin_model::base::{Time, majority};
 use dunlin_model::causal::DotSet;
-use dunlin_model::register::{Register, RegisterBallot, RegisterVote, Stamp, revision_at};
+use dunlin_model::register::{Register, RegisterBallot, RegisterVote, Stamp, StepId, revision_at};
 use dunlin_model::ring::PartitionId;
 use dunlin_store::Durability;
 use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
@@ -49,6 +49,7 @@ const FULL_REGISTER_PAUSE: Duration = Duration::from_millis(10);
 pub(crate) struct Proposal {
     caller: StrongCaller,
     step: Step,
+    id: Option<StepId>,
     /// From then on, the step does not wait for a hold.
     urgent_at: Time,
     /// If no round has included the step by then, it is refused, so that the caller learns that nothing was written.
@@ -140,10 +141,18 @@ pub(crate) fn spawn(io: &Io, partition: PartitionId, config: NodeConfig) -> Prop
 }
 
 impl Proposal {
-    pub(crate) fn new(caller: StrongCaller, step: Step, now: Time, timeout: Duration, admission: Arc<()>) -> Proposal {
+    pub(crate) fn new(
+        caller: StrongCaller,
+        step: Step,
+        id: Option<StepId>,
+        now: Time,
+        timeout: Duration,
+        admission: Arc<()>,
+    ) -> Proposal {
         Proposal {
             caller,
             step,
+            id,
             urgent_at: now + timeout / 3,
             refuse_at: now + timeout / 4 * 3,
             deadline: now + timeout,
@@ -414,7 +423,7 @@ impl Proposer {
         let mut edit = self.edit(&current, &DotSet::EMPTY);
         let batch = take_batch(&mut self.queue, 0);
         for proposal in self.load_values(&current, &mut edit, batch).await {
-            self.reply(&proposal, Ok(edit.apply(proposal.step.clone())));
+            self.reply(&proposal, Ok(edit.apply_once(proposal.step.clone(), proposal.id)));
         }
         self.register = Some(Arc::new(edit.finish()));
         // If a coordinator fails, the sweep must see its record.
@@ -448,7 +457,7 @@ impl Proposer {
             if proposal.step == Step::Enroll {
                 maintenance = Maintenance::ChangeVoters;
             }
-            let result = self.holds.apply(&self.io, &mut edit, proposal.step.clone());
+            let result = self.holds.apply(&self.io, &mut edit, proposal.step.clone(), proposal.id);
             self.in_doubt.push((stamp, proposal, result));
         }
         let mut next = edit.finish();
@@ -515,7 +524,7 @@ impl Proposer {
         self.resolve_doubts(&next);
         self.store_pending(&next);
         if maintenance == Maintenance::ChangeVoters {
-            while let Some((node, response)) = call.next().await {
+            while let Some((node, response)) = call.next_responsive().await {
                 match response {
                     StrongResponse::Accepted(voter) => _ = self.responders.insert(node, voter),
                     // The round is chosen, but this owner can become a voter only under a higher ballot.

@@ -9,6 +9,7 @@ use dunlin_model::base::{Key, NodeId, NodeMap, Time, majority};
 use dunlin_model::causal::{Actor, DotSet, Filled, Version};
 use dunlin_model::register::{KeyLock, Register, RegisterHead, Stamp, VoterId, revision_dot, revisions_up_to};
 use dunlin_model::ring::PartitionId;
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,14 +31,16 @@ pub(crate) async fn read_key(io: &Io, key: &Key, deadline: Time) -> Option<KeySt
     let owners = view.owners(view.layout().partitioning.of(key)).all();
     let mut call = io.call(owners, StrongRequest::Read(key.clone()), deadline);
     let mut reports = NodeMap::default();
-    while let Some((node, response)) = call.next().await {
+    loop {
+        // A majority can differ during a write. The proposer then resolves the read sooner than a failed owner.
+        let has_majority = reports.len() >= majority(owners.len());
+        let (node, response) = if has_majority { call.next_responsive().boxed().await } else { call.next().await }?;
         let StrongResponse::Read(report) = response else { continue };
         reports.insert(node, *report);
         if let Some(state) = proven_state(&reports) {
             return Some(state);
         }
     }
-    None
 }
 
 fn proven_state(reports: &NodeMap<VoteReport<KeyReport>>) -> Option<KeyState> {

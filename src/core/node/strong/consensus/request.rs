@@ -1,18 +1,21 @@
 //! A client request in progress: sends steps to proposers, and resolves the locks that block them.
 
 use super::evaluate::has_expired;
-use super::executor::Io;
+use super::executor::{Call, Io, OpenStep};
 use super::read::{self, KeyState};
 use crate::replication::{
-    Failure, Outcome, RecordStep, Step, StepResult, StrongRequest, StrongResponse, TransactionError,
+    Failure, Opening, Outcome, RecordStep, Step, StepResult, StrongRequest, StrongResponse, TransactionError,
 };
 use dunlin_model::base::limits::TRANSACTION_LEASE;
-use dunlin_model::base::{Key, KeyPrefix, Nodes, Time, majority};
-use dunlin_model::register::{Attempt, TransactionRecord};
+use dunlin_model::base::{Key, KeyPrefix, NodeId, Time, majority};
+use dunlin_model::register::{Attempt, StepId, TransactionRecord};
 use dunlin_model::ring::PartitionId;
 use futures_util::FutureExt;
 use futures_util::future::{Either, join, pending, select};
+use smallvec::SmallVec;
+use std::future::poll_fn;
 use std::pin::pin;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 /// Longest random pause before a blocked step is sent again. It starts at the minimum and doubles with each attempt.
@@ -30,6 +33,12 @@ const STEPS_AFTER_PAUSE: u32 = 8;
 
 /// A paused writer stops waiting this many steps early, because the transactions queued behind it need a batch of their own.
 const STEPS_OF_NEXT_BATCH: u32 = 4;
+
+/// How often a step gets a new id because the register has refused it as expired. The cause is a slow clock.
+const MAX_STEP_IDS: usize = 4;
+
+/// The bits of an attempt's id that equal those of its coordinator's node id. Only speed depends on them.
+const COORDINATOR_BITS: u64 = 0xffff;
 
 /// The deadline and the lock priority of one request.
 #[derive(Debug, Clone)]
@@ -98,7 +107,7 @@ impl Request {
 
     /// Returns a new attempt whose record is in `partition`, or in any partition.
     pub(crate) fn new_attempt(&self, partition: Option<PartitionId>) -> Attempt {
-        let mut id = self.io.random();
+        let mut id = (self.io.random() & !COORDINATOR_BITS) | (self.io.view().me.0 & COORDINATOR_BITS);
         if let Some(partition) = partition {
             let bits = self.io.view().layout().partitioning.count().ilog2();
             id = self.first_hash_of(partition) | (id & (u64::MAX >> bits));
@@ -152,38 +161,58 @@ impl Request {
 
     /// Has a step chosen by the first owner that is up and responsive. All nodes then use the same proposer.
     ///
-    /// The step goes to another owner only if it is certain to have had no effect, or if it is repeatable.
+    /// If that owner fails or becomes unresponsive, the next one gets a copy of the step (at-most-once rule).
     pub(crate) async fn step(&self, partition: PartitionId, step: Step) -> Result<StepResult, Failure> {
-        let mut owners = Nodes::from_slice(self.io.view().owners(partition).all());
-        owners.sort_by_key(|owner| self.io.is_unresponsive(*owner));
-        let required = majority(self.io.view().layout().copies());
-        let mut failure = Failure::TooFewReplicas { required, reachable: 0 };
-        for owner in owners {
+        for _ in 0..MAX_STEP_IDS {
+            let open = if step.is_repeatable() { None } else { self.io.open_step(partition) };
+            match self.send_copies(partition, &step, open.as_ref().map(OpenStep::id)).await {
+                Ok(StepResult::Expired(horizon)) => self.io.skip_steps(horizon),
+                Err(Failure::OutcomeUnknown { required, .. }) if step.is_repeatable() => {
+                    return Err(Failure::ReadTimeout { required, responses: 0 });
+                }
+                result => return result,
+            }
+        }
+        Err(Failure::NotReady)
+    }
+
+    async fn send_copies(
+        &self,
+        partition: PartitionId,
+        step: &Step,
+        id: Option<StepId>,
+    ) -> Result<StepResult, Failure> {
+        // A speculative result need not be that of the copy which is chosen.
+        let is_speculative = matches!(step, Step::Lock { opens_record: Some(Opening::Speculative), .. });
+        let may_repeat = step.is_repeatable() || (id.is_some() && !is_speculative);
+        let mut copies = Copies::new(&self.io);
+        for owner in self.io.proposers(partition) {
             if !self.io.view().is_up(owner) || self.remaining() < MIN_STEP_TIME {
                 continue;
             }
             let timeout = if step.is_repeatable() { self.half_the_time() } else { self.remaining() };
             let timeout_ms = timeout.as_millis() as u64;
             let explain = self.io.explain();
-            let request = StrongRequest::Propose { partition, step: step.clone(), timeout_ms, explain };
-            let response = self.io.call(&[owner], request, self.io.after(timeout)).next().await;
-            failure = match response {
-                Some((_, StrongResponse::Proposed(Ok(result)))) => return Ok(result),
-                Some((_, StrongResponse::Proposed(Err(failure)))) => failure,
-                _ => {
-                    let coordinator = Some(owner).filter(|owner| *owner != self.io.view().me);
-                    Failure::OutcomeUnknown { required, acks: 0, coordinator }
+            let request = match id {
+                Some(id) => {
+                    StrongRequest::ProposeOnce { id, partition, step: step.clone().into(), timeout_ms, explain }
                 }
+                None => StrongRequest::Propose { partition, step: step.clone(), timeout_ms, explain },
             };
-            // An overloaded proposer is working, and a second one would only compete with it.
-            if failure == Failure::Overloaded || !(failure.nothing_written() || step.is_repeatable()) {
+            copies.calls.push((owner, self.io.call(&[owner], request, self.io.after(timeout))));
+            if may_repeat || is_speculative {
+                select(poll_fn(|cx| copies.poll(cx, Some(owner))), pin!(self.io.await_unresponsive(&[owner]))).await;
+            } else {
+                poll_fn(|cx| copies.poll(cx, None)).await;
+            }
+            if copies.is_final() || (!may_repeat && copies.may_take_effect()) {
                 break;
             }
         }
-        Err(match failure {
-            Failure::OutcomeUnknown { .. } if step.is_repeatable() => Failure::ReadTimeout { required, responses: 0 },
-            failure => failure,
-        })
+        if !is_speculative {
+            poll_fn(|cx| copies.poll(cx, None)).await;
+        }
+        copies.finish()
     }
 
     /// Applies a step to the record of an attempt, and returns the previous record.
@@ -293,15 +322,18 @@ impl Request {
         pending().await
     }
 
-    /// Waits until an attempt has ended, or aborts it at `abort_at`. Returns its last record.
+    /// Waits until an attempt has ended, or aborts it at `abort_at` or when its coordinator fails. Returns its last record.
     pub(crate) async fn await_end(
         &self,
         holder: Attempt,
         abort_at: Time,
     ) -> Result<Option<TransactionRecord>, Failure> {
         if self.io.now().time < abort_at
-            && let Either::Left((record, _)) =
-                select(pin!(self.poll_record(holder)), pin!(self.io.sleep_until(abort_at))).await
+            && let Either::Left((record, _)) = select(
+                pin!(self.poll_record(holder)),
+                select(pin!(self.io.sleep_until(abort_at)), pin!(self.await_failed_coordinator(holder))),
+            )
+            .await
         {
             match record? {
                 Some(TransactionRecord::Open { .. }) if abort_at == Time::NEVER => {
@@ -312,6 +344,16 @@ impl Request {
             }
         }
         self.record(holder, RecordStep::Abort).await
+    }
+
+    /// Completes if the node that coordinates a commit is unresponsive. An exclusive transaction keeps its lease.
+    async fn await_failed_coordinator(&self, attempt: Attempt) {
+        let view = self.io.view();
+        let is_exclusive = [Attempt::EXCLUSIVE, Attempt::PAUSING].contains(&attempt.started);
+        match view.peers.keys().find(|node| (node.0 ^ attempt.id) & COORDINATOR_BITS == 0) {
+            Some(node) if !is_exclusive => self.io.await_unresponsive(&[*node]).await,
+            _ => pending().await,
+        }
     }
 
     /// Reads the record of an attempt until it is no longer open, or too little time remains.
@@ -357,6 +399,78 @@ impl Request {
             StepResult::Key { version, lock, .. } => Ok(KeyState { version, lock, stamp: None }),
             _ => Err(Failure::NotReady),
         }
+    }
+}
+
+/// The copies of one step that were sent to proposers, and their combined result.
+struct Copies {
+    me: NodeId,
+    required: usize,
+    /// The copies without a response.
+    calls: SmallVec<[(NodeId, Call); 1]>,
+    /// A proposer whose copy has ended without a result, and may have taken effect.
+    in_doubt: Option<NodeId>,
+    /// The result, or else the last refusal.
+    response: Result<StepResult, Failure>,
+}
+
+impl Copies {
+    fn new(io: &Io) -> Copies {
+        let view = io.view();
+        let required = majority(view.layout().copies());
+        let response = Err(Failure::TooFewReplicas { required, reachable: 0 });
+        Copies { me: view.me, required, calls: SmallVec::new(), in_doubt: None, response }
+    }
+
+    /// Completes once any copy has a result, or the copy at `awaited` has ended. `None` awaits all copies.
+    fn poll(&mut self, cx: &mut Context<'_>, awaited: Option<NodeId>) -> Poll<()> {
+        let mut index = 0;
+        while let Some((_, call)) = self.calls.get_mut(index) {
+            match call.poll_next(cx) {
+                Poll::Pending => index += 1,
+                Poll::Ready(response) => {
+                    let (proposer, _) = self.calls.remove(index);
+                    self.on_response(proposer, response);
+                }
+            }
+        }
+        let is_waiting = self.calls.iter().any(|(proposer, _)| awaited.is_none_or(|node| node == *proposer));
+        if is_waiting { Poll::Pending } else { Poll::Ready(()) }
+    }
+
+    fn on_response(&mut self, proposer: NodeId, response: Option<(NodeId, StrongResponse)>) {
+        let Some((_, StrongResponse::Proposed(response))) = response else {
+            self.in_doubt = Some(proposer);
+            return;
+        };
+        match &response {
+            Ok(StepResult::Expired(_)) => {}
+            Err(failure) if failure.nothing_written() => {}
+            Ok(StepResult::AlreadyApplied) | Err(_) => self.in_doubt = Some(proposer),
+            Ok(_) => {
+                self.calls.clear();
+                self.in_doubt = None;
+            }
+        }
+        self.response = response;
+    }
+
+    /// Returns whether a further copy is useless. An overloaded proposer is working, and another would compete with it.
+    fn is_final(&self) -> bool {
+        matches!(self.response, Ok(_) | Err(Failure::Overloaded))
+    }
+
+    fn may_take_effect(&self) -> bool {
+        self.in_doubt.is_some() || !self.calls.is_empty()
+    }
+
+    /// A refusal counts only if all copies were refused.
+    fn finish(self) -> Result<StepResult, Failure> {
+        let Some(proposer) = self.in_doubt.or(self.calls.first().map(|(proposer, _)| *proposer)) else {
+            return self.response;
+        };
+        let coordinator = Some(proposer).filter(|proposer| *proposer != self.me);
+        Err(Failure::OutcomeUnknown { required: self.required, acks: 0, coordinator })
     }
 }
 

@@ -51,6 +51,7 @@ impl TraceScope {
         match request {
             StrongRequest::Read(key) | StrongRequest::Propose { step: Step::Release(key, ..), .. } => is_own(key),
             StrongRequest::Propose { step, .. } => step.keys_to_load().into_iter().all(is_own),
+            StrongRequest::ProposeOnce { step, .. } => step.keys_to_load().into_iter().all(is_own),
             _ => true,
         }
     }
@@ -78,6 +79,7 @@ impl Traces {
             StrongRequest::Accept(..) => CallKind::Accept,
             StrongRequest::Read(_) => CallKind::State,
             StrongRequest::Propose { step, .. } => step.into(),
+            StrongRequest::ProposeOnce { step, .. } => step.as_ref().into(),
             StrongRequest::Continue { .. } | StrongRequest::Enqueue { .. } => CallKind::Forward,
             StrongRequest::ListUnstored(_) | StrongRequest::ListOpen | StrongRequest::JoinGroup(..) => return None,
             StrongRequest::ReadRegister(..) | StrongRequest::SummarizeUnstored { .. } => return None,

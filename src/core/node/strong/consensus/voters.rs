@@ -4,7 +4,7 @@ use crate::control::{LiveLayouts, View};
 use crate::replication::Failure;
 use dunlin_model::base::{Key, NodeId, majority};
 use dunlin_model::causal::{Actor, DotSet};
-use dunlin_model::register::{PendingWrite, Register, VoterId, revision_dot, revisions_up_to};
+use dunlin_model::register::{PendingWrite, Receipts, Register, VoterId, revision_dot, revisions_up_to};
 use dunlin_model::ring::{PartitionId, Partitioning};
 use std::collections::BTreeMap;
 
@@ -103,6 +103,10 @@ pub(super) fn first_register(
             }
         });
         register.locks.retain(|_, lock| !lock.reserved().any(is_obsolete));
+        if let Some(mut receipts) = Receipts::decode(register.receipts.clone()) {
+            receipts.forget_up_to(u64::MAX);
+            register.receipts = Receipts::starting_after(receipts.horizon().max(base_revision)).encode();
+        }
     }
     register.head.revision = register.head.revision.max(last_stored).max(base_revision);
     register.head.voters = voters.clone();

@@ -219,7 +219,7 @@ fn hashes_of(transaction: &Transaction) -> BTreeSet<u64> {
 /// Calls [`Contention::join`] at the owner of a key. Also returns `None` if that node does not respond.
 async fn join_at_owner(io: &Io, key: u64, group: KeyGroup, deadline: Time) -> Option<KeyGroup> {
     let owner = queue_node(io, key)?;
-    match io.call(&[owner], StrongRequest::JoinGroup(key, group), deadline).next().await? {
+    match io.call(&[owner], StrongRequest::JoinGroup(key, group), deadline).next_responsive().await? {
         (_, StrongResponse::Group(previous)) => previous,
         _ => None,
     }
@@ -227,7 +227,5 @@ async fn join_at_owner(io: &Io, key: u64, group: KeyGroup, deadline: Time) -> Op
 
 /// Returns the node that has the queue and the entry of the key with this hash: its first owner that responds.
 pub(super) fn queue_node(io: &Io, key: u64) -> Option<NodeId> {
-    let view = io.view();
-    let responds = |node: &NodeId| view.is_up(*node) && !io.is_unresponsive(*node);
-    view.owners(view.layout().partitioning.partition_of_hash(key)).all().iter().copied().find(responds)
+    io.proposers(io.view().layout().partitioning.partition_of_hash(key)).first().copied()
 }

@@ -5,6 +5,7 @@
 
 use super::commit::{self, OnConflict};
 use super::contention::{Contention, queue_node};
+use super::probes::Probes;
 use super::queue::{Executed, Member, Queue};
 use super::snapshot;
 use crate::node::context::NodeEvent;
@@ -50,6 +51,7 @@ pub(crate) struct Coordinator {
     snapshots: Queue,
     commits: Queue,
     contention: Contention,
+    probes: Probes,
 }
 
 impl Coordinator {
@@ -58,6 +60,7 @@ impl Coordinator {
             snapshots: Queue::new(|batch| snapshot::run_batch(batch).boxed()),
             commits: Queue::new(|batch| commit::run_batch(batch).boxed()),
             contention,
+            probes: Probes::default(),
         }
     }
 
@@ -250,6 +253,12 @@ impl Coordinator {
         for moves in 0..=MAX_MOVES {
             let root = self.root_of(request, transaction).await;
             let Some(node) = queue_node(io, root) else { break };
+            if node != io.view().me {
+                self.probes.await_response(request, node).await;
+                if queue_node(io, root) != Some(node) {
+                    continue;
+                }
+            }
             match self.enqueue_at(request, node, QueueChoice { root, may_move: moves < MAX_MOVES }, transaction).await {
                 None => {}
                 Some(result) if node == io.view().me => return result,
@@ -292,7 +301,7 @@ impl Coordinator {
         let timeout_ms = (request.remaining() / 16 * 15).as_millis() as u64;
         let explain = io.explain();
         let message = StrongRequest::Enqueue { root, may_move, transaction: transaction.clone(), timeout_ms, explain };
-        let response = io.call_with_probe(node, message, request.deadline()).await;
+        let response = io.call(&[node], message, request.deadline()).next().await;
         if let Some((_, StrongResponse::Moved(group))) = response {
             for key in transaction.keys() {
                 self.contention.join(key.hash64(), group, io.now());

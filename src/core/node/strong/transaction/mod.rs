@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `coordinator` | Chooses how a request is executed |
 //! | `contention` | Tracks contended keys, and groups those that need the same queue |
+//! | `probes` | Checks that the node of a queue responds |
 //! | `queue` | Combines transactions that share keys into batches |
 //! | `commit`, `snapshot` | Execute a batch with two-phase commit, or without locks if it only reads |
 //! | `interactive`, `open_transactions`, `outcomes` | Interactive transactions |
@@ -18,6 +19,7 @@ pub(super) mod interactive;
 pub(super) mod open_transactions;
 mod outcomes;
 pub(super) mod preview;
+mod probes;
 mod queue;
 mod snapshot;
 mod write_buffer;

@@ -78,7 +78,7 @@ pub(crate) async fn forward(request: &Request, interactive: InteractiveRequest) 
     // The holder gets less time, so that its failure arrives before the timeout.
     let timeout_ms = (request.remaining() / 8 * 7).as_millis() as u64;
     let message = StrongRequest::Continue { request: interactive.into(), timeout_ms, explain: io.explain() };
-    match io.call_with_probe(node, message, request.deadline()).await {
+    match io.call(&[node], message, request.deadline()).next().await {
         Some((_, StrongResponse::Outcome(outcome))) => Ok(outcome),
         _ => Err(unknown(node)),
     }

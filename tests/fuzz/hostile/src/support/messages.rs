@@ -188,6 +188,7 @@ pub(crate) fn vote() -> RegisterVote {
         locks: [(key, KeyLock { attempt: ATTEMPT, first_revision: 4, writes: 1 })].into(),
         prefix_locks: [(open, PrefixLock::hashed(open, b"s/locked/"))].into(),
         records: [(ATTEMPT, decided), (open, TransactionRecord::Open { renewals: 1 })].into(),
+        receipts: Bytes::new(),
     };
     RegisterVote { voter: Some(VoterId(2)), promised: BALLOT, accepted: Some(register.into()) }
 }

@@ -1,21 +1,41 @@
-//! The messages that confirm policy changes and change schemas. They require cluster version 4.
+//! The messages that confirm policy changes, change schemas and repeat steps. They require cluster version 4.
 
-use super::messages::{documents, layout_update, layouts};
-use dunlin_core::replication::{LayoutMessage, Message, PolicyMessage};
+use super::messages::{documents, layout_update, layouts, strong_key, vote};
+use dunlin_core::replication::{
+    Explain, LayoutMessage, Message, PolicyMessage, Step, StepResult, StrongMessage, StrongRequest, StrongResponse,
+};
 use dunlin_model::base::{ClusterVersion, KeyPrefix};
+use dunlin_model::register::{Receipts, Register, StepId};
 use dunlin_model::ring::{KeySchema, Layout, SchemaChange};
 use std::sync::Arc;
 
-/// Returns a policy change, its acknowledgement, and the two layouts of a schema change.
+/// Returns a policy change, its acknowledgement, the two layouts of a schema change, and the messages of a repeated step.
 pub fn metadata_messages() -> Vec<Message> {
     let [first, second] = documents();
     let layout = Layout { cluster_version: ClusterVersion::V4, ..Layout::clone(&layouts()[0]) };
     let schema = KeySchema { partition_segments: Some(1), ..KeySchema::default() };
     let frozen = SchemaChange::begin(&layout, KeyPrefix::new("chat/"), schema, "{}".into()).unwrap();
     let applied = SchemaChange::apply(&frozen, 1 << 50).unwrap();
+    let partition = strong_key().1;
+    let id = StepId { sender: 7, number: 9, first_open: 8 };
+    let mut receipts = Receipts::starting_after(5);
+    receipts.insert(id, b"result");
+    let register = Register { receipts: receipts.encode(), ..Register::clone(&vote().accepted.unwrap()) };
+    let request = |request| Message::Strong(StrongMessage::Request(1, request));
+    let response = |result| Message::Strong(StrongMessage::Response(1, StrongResponse::Proposed(Ok(result))));
     vec![
         Message::Policy(PolicyMessage::Replicate { id: 1, entries: second.changes_since(&first) }),
         Message::Policy(PolicyMessage::Acknowledge { id: 1, is_saved: true }),
         Message::Layout(LayoutMessage::Update(layout_update(&[frozen, applied].map(Arc::new), 3))),
+        request(StrongRequest::ProposeOnce {
+            id,
+            partition,
+            step: Step::Flush.into(),
+            timeout_ms: 500,
+            explain: Explain::No,
+        }),
+        request(StrongRequest::Accept(partition, register.into())),
+        response(StepResult::AlreadyApplied),
+        response(StepResult::Expired(5)),
     ]
 }
