@@ -1,15 +1,15 @@
 //! Forwards client writes to a primary when this node cannot coordinate them.
 //!
 //! A write goes to a second primary only after the first has responded that it wrote nothing. Without a response the
-//! outcome is unknown (forward-once rule).
+//! outcome is unknown, so the primary must first respond to a probe (forward-once rule). A failed primary then only delays
+//! the write, and has no copy that it could apply later.
 //!
-//! A conditional write or a plain delete tries the primaries strictly in preference order, so that all nodes choose the same one
-//! (first-primary rule). It cannot avoid a primary that is merely late, as other writes do. Instead it first probes the
-//! primary with a read, so that a dead primary delays the write but does not leave its outcome unknown. The
-//! probe also reads the contexts of the primaries that are nearer, which usually saves the coordinator that round trip.
+//! A conditional write or a plain delete tries the primaries in preference order, so that all nodes choose the same one
+//! (first-primary rule). Its probe also reads the contexts of the primaries that are nearer, which usually saves the
+//! coordinator that round trip. Other writes share one probe per primary and instant.
 
 use crate::control::View;
-use crate::node::context::{Context, CoordinatorTimer, ForwardId, NodeEvent, Origin, Work};
+use crate::node::context::{Awaited, Context, CoordinatorTimer, ForwardId, NodeEvent, Origin, Work};
 use crate::replication::{
     Command, Eligibility, Failure, Forwarding, Message, Options, Outcome, Quorum, ReadReply, ReadRequest, RequestId,
     Want,
@@ -22,12 +22,16 @@ use std::time::Duration;
 /// because a probe waits for no `fsync`, and half of the default timeout remains for the write.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A plain delete waits for a probe for a round trip plus its timeout divided by this. It promises no single winner, so it
-/// gives up sooner than a conditional write.
-const DELETE_PROBE_DIVISOR: u32 = 8;
+/// Other writes promise no single winner, and skip a primary that is silent for its peer timeout. They wait for one that
+/// still sends messages for a round trip plus their timeout divided by this.
+const PROBE_DIVISOR: u32 = 8;
 
 #[derive(Debug, Default)]
-pub(super) struct Forwards(BTreeMap<ForwardId, Forward>);
+pub(super) struct Forwards {
+    open: BTreeMap<ForwardId, Forward>,
+    /// The latest unanswered probe of each primary that further writes may share, with its time.
+    shared_probes: BTreeMap<NodeId, (Time, ForwardId)>,
+}
 
 #[derive(Debug)]
 struct Forward {
@@ -47,8 +51,11 @@ struct Forward {
 /// The request that a forward is waiting for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
-    /// Only a probe was sent, so nothing can have been written.
-    Probing,
+    /// Only a probe was sent, so nothing can have been written. The probe has the id of its first write.
+    Probing {
+        probe: ForwardId,
+        until: Time,
+    },
     Forwarded,
 }
 
@@ -65,7 +72,7 @@ pub(super) enum LocalAttempt {
 
 impl Forwards {
     pub(super) fn len(&self) -> usize {
-        self.0.len()
+        self.open.len()
     }
 
     /// Forwards a write to the best primary. Returns the command if that is this node, or if no other primary is up.
@@ -84,7 +91,7 @@ impl Forwards {
                 |node: &NodeId| if *node == cx.me.node { local == LocalAttempt::InOrder } else { cx.view.is_up(*node) };
             let mut usable: Vec<NodeId> = primaries.iter().copied().filter(is_usable).collect();
             if !command.operation.is_conditional() {
-                usable.sort_by_key(|node| cx.peers.is_silent(*node, cx.now.time, probe_timeout(cx, &command, *node)));
+                usable.sort_by_key(|node| is_silent(cx, *node));
             }
             usable
         } else {
@@ -97,7 +104,7 @@ impl Forwards {
         let deadline = cx.now.time + Duration::from_millis(command.options.timeout_ms);
         cx.emit(NodeEvent::CommandForwarded);
         let zone = [r, w].contains(&Quorum::LocalMajority).then(|| cx.view.zone().to_owned());
-        let stage = Stage::Probing;
+        let stage = Stage::Forwarded;
         let forwarding = Forwarding { zone, ..Forwarding::default() };
         let forward =
             Forward { origin, command, deadline, to, stage, untried, not_ready: Vec::new(), forwarding, local };
@@ -109,40 +116,65 @@ impl Forwards {
         if forward.to == cx.me.node {
             return Some((forward.origin, forward.remaining_command(cx.now.time)));
         }
-        if forward.command.is_ordered() && !forward.untried.is_empty() {
-            self.probe(cx, forward);
-        } else {
+        if forward.untried.is_empty() {
             self.send(cx, forward);
+        } else {
+            self.probe(cx, forward);
         }
         None
     }
 
     fn probe(&mut self, cx: &mut Context, mut forward: Forward) {
         let id = ForwardId(cx.next_id());
-        let timeout = probe_timeout(cx, &forward.command, forward.to);
-        cx.timers.set(forward.deadline.min(cx.now.time + timeout), CoordinatorTimer::ForwardDeadline(id));
-        cx.peers.on_request(forward.to, cx.now.time);
-        let request = RequestId::Probe(id.0);
-        let key = forward.command.key.clone();
-        let layout = cx.view.layout().version;
-        forward.forwarding.layout = layout;
+        let now = cx.now.time;
+        let mut probe = id;
         forward.forwarding.contexts = Vec::new();
-        let is_nearer = |node: &NodeId| cx.view.is_up(*node) && cx.view.distance(*node) < cx.view.distance(forward.to);
-        let to: Nodes =
-            cx.primaries(cx.partition_of(&key)).iter().copied().filter(is_nearer).chain([forward.to]).collect();
-        cx.send(&to, Message::Read(ReadRequest { request, key, known: None, want: Want::Outline, layout }));
-        self.0.insert(id, Forward { stage: Stage::Probing, ..forward });
+        if forward.command.is_ordered() {
+            forward.forwarding.layout = cx.view.layout().version;
+            let is_nearer =
+                |node: &NodeId| cx.view.is_up(*node) && cx.view.distance(*node) < cx.view.distance(forward.to);
+            let primaries = cx.primaries(cx.partition_of(&forward.command.key));
+            let to: Nodes = primaries.iter().copied().filter(is_nearer).chain([forward.to]).collect();
+            forward.send_probe(cx, &to, id);
+        } else if let Some((_, shared)) = self.shared_probes.get(&forward.to).filter(|(sent_at, _)| *sent_at == now) {
+            probe = *shared;
+        } else {
+            self.shared_probes.insert(forward.to, (now, id));
+            forward.send_probe(cx, &[forward.to], id);
+        }
+        let until = forward.deadline.min(now + probe_timeout(cx, &forward.command, forward.to));
+        self.await_probe(cx, id, Forward { stage: Stage::Probing { probe, until }, ..forward }, until);
     }
 
-    /// Forwards the write if the response is from the chosen primary, and otherwise keeps the context in it.
+    fn await_probe(&mut self, cx: &mut Context, id: ForwardId, forward: Forward, until: Time) {
+        let is_conditional = forward.command.operation.is_conditional();
+        let check_at = if is_conditional { until } else { until.min(cx.now.time + cx.peer_timeout(forward.to)) };
+        cx.timers.set(check_at, CoordinatorTimer::ForwardDeadline(id));
+        self.open.insert(id, forward);
+    }
+
+    /// Forwards the writes of a probe if the response is from their primary, and otherwise keeps the context in it.
     pub(super) fn on_probe_response(&mut self, cx: &mut Context, from: NodeId, id: ForwardId, reply: ReadReply) {
-        let Some(forward) = self.0.get_mut(&id).filter(|forward| forward.stage == Stage::Probing) else { return };
-        if forward.to != from {
+        if let Some(forward) = self.open.get_mut(&id).filter(|forward| forward.to != from) {
             if let ReadReply::Outline(outline) = reply {
                 forward.forwarding.contexts.push((from, outline));
             }
-        } else if let Some(forward) = self.remove(cx, id) {
-            self.send(cx, forward);
+            return;
+        }
+        self.shared_probes.remove(&from);
+        let mut ready = Vec::new();
+        for (other, forward) in self.open.range(id..) {
+            if forward.to == from && matches!(forward.stage, Stage::Probing { probe, .. } if probe == id) {
+                ready.push(*other);
+                if forward.command.is_ordered() {
+                    break;
+                }
+            }
+        }
+        for id in ready {
+            if let Some(forward) = self.remove(cx, id) {
+                self.send(cx, forward);
+            }
         }
     }
 
@@ -159,7 +191,7 @@ impl Forwards {
                 forwarding: forward.forwarding.clone(),
             },
         );
-        self.0.insert(id, Forward { stage: Stage::Forwarded, ..forward });
+        self.open.insert(id, Forward { stage: Stage::Forwarded, ..forward });
     }
 
     /// Relays the outcome or tries the next primary. Returns the command if this node should now coordinate it.
@@ -171,7 +203,7 @@ impl Forwards {
         outcome: Outcome,
     ) -> Option<(Origin, Command)> {
         cx.peers.on_response(from, Work::Forward, id.0, cx.now.time);
-        if self.0.get(&id)?.to != from {
+        if self.open.get(&id)?.to != from {
             return None;
         }
         let mut forward = self.remove(cx, id)?;
@@ -211,7 +243,7 @@ impl Forwards {
 
     /// Makes the requests to a peer that has gone down time out now.
     pub(super) fn on_peer_down(&self, cx: &mut Context, peer: NodeId) {
-        for (id, _) in self.0.iter().filter(|(_, forward)| forward.to == peer) {
+        for (id, _) in self.open.iter().filter(|(_, forward)| forward.to == peer) {
             cx.timers.set(cx.now.time, CoordinatorTimer::ForwardDeadline(*id));
         }
     }
@@ -221,7 +253,15 @@ impl Forwards {
     pub(super) fn on_timeout(&mut self, cx: &mut Context, id: ForwardId) -> Option<(Origin, Command)> {
         let mut forward = self.remove(cx, id)?;
         let failure = match forward.stage {
-            Stage::Probing => match forward.next_target(&cx.view) {
+            Stage::Probing { probe, until } if cx.now.time < until && !forward.should_skip_primary(cx) => {
+                // The primary's last message may have been sent before the probe arrived.
+                if cx.peers.waited(forward.to, Awaited::Message, cx.now.time).is_none() {
+                    forward.send_probe(cx, &[forward.to], probe);
+                }
+                self.await_probe(cx, id, forward, until);
+                return None;
+            }
+            Stage::Probing { .. } => match forward.next_target(&cx.view) {
                 Some(to) if cx.now.time < forward.deadline => return self.attempt(cx, Forward { to, ..forward }),
                 _ => Failure::NotReady,
             },
@@ -238,7 +278,7 @@ impl Forwards {
 
     fn remove(&mut self, cx: &mut Context, id: ForwardId) -> Option<Forward> {
         cx.timers.cancel(CoordinatorTimer::ForwardDeadline(id));
-        self.0.remove(&id)
+        self.open.remove(&id)
     }
 }
 
@@ -246,11 +286,29 @@ fn probe_timeout(cx: &Context, command: &Command, primary: NodeId) -> Duration {
     if command.operation.is_conditional() {
         return PROBE_TIMEOUT;
     }
-    let share = Duration::from_millis(command.options.timeout_ms) / DELETE_PROBE_DIVISOR;
+    let share = Duration::from_millis(command.options.timeout_ms) / PROBE_DIVISOR;
     PROBE_TIMEOUT.min(share + cx.view.round_trip(primary))
 }
 
+fn is_silent(cx: &Context, node: NodeId) -> bool {
+    cx.peers.waited(node, Awaited::Message, cx.now.time).is_some_and(|waited| waited >= cx.peer_timeout(node))
+}
+
 impl Forward {
+    fn send_probe(&self, cx: &mut Context, to: &[NodeId], probe: ForwardId) {
+        cx.peers.on_request(self.to, cx.now.time);
+        let request = RequestId::Probe(probe.0);
+        let key = self.command.key.clone();
+        let layout = cx.view.layout().version;
+        cx.send(to, Message::Read(ReadRequest { request, key, known: None, want: Want::Outline, layout }));
+    }
+
+    /// Returns whether the probed primary is down, or is silent while another one is not.
+    fn should_skip_primary(&self, cx: &Context) -> bool {
+        let has_alternative = self.untried.iter().any(|node| cx.view.is_up(*node) && !is_silent(cx, *node));
+        !cx.view.is_up(self.to) || (is_silent(cx, self.to) && has_alternative)
+    }
+
     /// Returns the next primary to try. Those that have gone down are skipped, as they would leave the outcome unknown.
     fn next_target(&mut self, view: &View) -> Option<NodeId> {
         self.untried.retain(|node| view.is_up(*node));
