@@ -6,6 +6,7 @@ mod actor_churn;
 mod counters;
 mod crash;
 mod detector;
+mod failover;
 mod golden;
 mod memory;
 mod patches;

@@ -27,6 +27,8 @@ pub(crate) struct Network {
     /// A separate stream for the choices that use [`EXTRA_FRACTION`].
     extra_random: Random,
     faults: NetworkFaults,
+    /// The fixed delay of every link.
+    latency: Duration,
     /// Links that drop all messages, as (from, to).
     cuts: BTreeSet<(usize, usize)>,
     /// The kinds of messages that nodes do not receive, as (node, kind).
@@ -59,12 +61,18 @@ impl Network {
             random,
             extra_random: fork,
             faults,
+            latency: Duration::ZERO,
             cuts: BTreeSet::new(),
             withheld: BTreeSet::new(),
             slow_links: BTreeMap::new(),
             busy_until: BTreeMap::new(),
             dropped_kind: None,
         }
+    }
+
+    /// Delays every message by `latency`, as between distant sites.
+    pub(crate) fn set_latency(&mut self, latency: Duration) {
+        self.latency = latency;
     }
 
     /// Queues a message that occupies `link` for `duration`. Returns when it has been sent, unless the queue is full.
@@ -109,7 +117,7 @@ impl Network {
         let usual = Duration::from_micros(20) + self.up_to(self.faults.delay);
         let tail = if self.random.chance(self.faults.tail) { self.up_to(MAX_DELAY) } else { Duration::ZERO };
         let link_delay = self.slow_links.get(&link).map_or(Duration::ZERO, |until| until.since(now));
-        usual + tail + link_delay
+        self.latency + usual + tail + link_delay
     }
 
     fn up_to(&mut self, longest: Duration) -> Duration {
