@@ -38,7 +38,11 @@ impl Connection {
             let key = self.choose(state, operation, ticket);
             let outcome = self.perform(state, operation, key).await.map(|response| response.outcome);
             let failed = outcome.is_err();
-            state.stats.borrow_mut().record(operation, ticket.due.elapsed(), outcome);
+            let latency = ticket.due.elapsed();
+            if let Some(due) = scheduler.unix_time_of(ticket) {
+                state.stats.borrow_mut().record_in_timeline(due, latency, &outcome);
+            }
+            state.stats.borrow_mut().record(operation, latency, outcome);
             if failed && self.sockets.iter().all(Option::is_none) {
                 tokio::time::sleep(RECONNECT_PAUSE).await;
             }
@@ -49,7 +53,7 @@ impl Connection {
     fn choose(&mut self, state: &StageState, operation: Operation, ticket: Ticket) -> u64 {
         match (state.stage.role, operation) {
             (StageRole::Prepare, _) => ticket.number,
-            (_, Operation::Insert) => state.keys.borrow_mut().insert(),
+            (_, Operation::Insert | Operation::Create) => state.keys.borrow_mut().insert(),
             _ => state.keys.borrow().draw(&mut self.random),
         }
     }
@@ -66,6 +70,7 @@ impl Connection {
         let request = match operation {
             Operation::Read => Request::Get { key },
             Operation::Update | Operation::Insert => Request::Put { key, value, version: None },
+            Operation::Create => Request::Create { key, value },
             Operation::Delete => Request::Delete { key },
             Operation::ReadModifyWrite => {
                 read = self.send(state, Request::Get { key }).await?;

@@ -4,7 +4,7 @@ use super::platform::FineTimer;
 use super::workload::{Length, Pace};
 use std::cell::Cell;
 use std::io;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 use tokio::sync::Semaphore;
 
 /// Minimum sleep in an open loop. The scheduler itself can delay a request by this much.
@@ -16,6 +16,8 @@ pub(super) struct Scheduler {
     pace: Pace,
     length: Length,
     began: Instant,
+    /// The time from the Unix epoch to `began`.
+    began_unix: Duration,
     taken: Cell<u64>,
     due: Semaphore,
 }
@@ -41,11 +43,17 @@ pub(super) enum Waited {
 
 impl Scheduler {
     pub(super) fn new(pace: Pace, length: Length) -> Scheduler {
-        Scheduler { pace, length, began: Instant::now(), taken: Cell::new(0), due: Semaphore::new(0) }
+        let began_unix = UNIX_EPOCH.elapsed().unwrap_or_default();
+        Scheduler { pace, length, began: Instant::now(), began_unix, taken: Cell::new(0), due: Semaphore::new(0) }
     }
 
     pub(super) fn began(&self) -> Instant {
         self.began
+    }
+
+    /// Returns the scheduled time since the Unix epoch, or `None` in a closed loop.
+    pub(super) fn unix_time_of(&self, ticket: Ticket) -> Option<Duration> {
+        if self.pace == Pace::Closed { None } else { Some(self.began_unix + (ticket.due - self.began)) }
     }
 
     /// Waits until the next request is due. Returns `None` when the stage is over.

@@ -62,11 +62,15 @@ impl Target {
                 target.discover(&Client::for_cluster(urls, security.clone(), cluster)?, plan).await?;
                 &[]
             }
-            Protocol::Etcd => &[Operation::Increment],
-            Protocol::EtcdJson => {
-                &[Operation::ReadModifyWrite, Operation::Scan, Operation::Delete, Operation::Increment]
-            }
-            Protocol::Redis => &[Operation::Scan, Operation::Transaction, Operation::Increment],
+            Protocol::Etcd => &[Operation::Increment, Operation::Create],
+            Protocol::EtcdJson => &[
+                Operation::ReadModifyWrite,
+                Operation::Scan,
+                Operation::Delete,
+                Operation::Increment,
+                Operation::Create,
+            ],
+            Protocol::Redis => &[Operation::Scan, Operation::Transaction, Operation::Increment, Operation::Create],
         };
         match unsupported.iter().find(|operation| plan.stages.iter().any(|stage| stage.mix.has(**operation))) {
             Some(operation) => Err(BenchError::Unsupported(operation.name())),
@@ -104,7 +108,11 @@ impl Target {
         let placed = match (&self.placement, request) {
             (
                 Some(placement),
-                Request::Get { key } | Request::Put { key, .. } | Request::Delete { key } | Request::Increment { key },
+                Request::Get { key }
+                | Request::Put { key, .. }
+                | Request::Create { key, .. }
+                | Request::Delete { key }
+                | Request::Increment { key },
             ) => placement.primaries(key.as_bytes()).next(),
             _ => None,
         };

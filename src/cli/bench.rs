@@ -154,6 +154,11 @@ impl Bench {
     }
 
     async fn measure(&self, plan: &Plan) -> Result<Report> {
+        if self.local.is_none() && self.url.iter().any(|url| url.starts_with("etcd://")) {
+            // This client only supplies the credentials for --peer.
+            let client = self.login.client(DEFAULT_URLS)?;
+            return Ok(dunlin_bench::measure(plan, &self.url, &self.peer, &client, redacted(std::env::args())).await?);
+        }
         let Some(nodes) = self.local else { return self.measure_at(&self.login.client(&self.url)?, plan).await };
         let cluster = LocalCluster::start(nodes as usize).await?;
         let mut signals =

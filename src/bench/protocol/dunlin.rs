@@ -46,7 +46,7 @@ pub(super) async fn send(
 fn encode(out: &mut Vec<u8>, Endpoint { headers, query, .. }: &Endpoint, request: Request<'_>) -> io::Result<()> {
     match request {
         Request::Get { key } => write!(out, "GET /kv/{key}{query}")?,
-        Request::Put { key, .. } => write!(out, "PUT /kv/{key}{query}")?,
+        Request::Put { key, .. } | Request::Create { key, .. } => write!(out, "PUT /kv/{key}{query}")?,
         Request::Delete { key } => write!(out, "DELETE /kv/{key}{query}")?,
         Request::Scan { prefix, start, limit, .. } => {
             write!(out, "GET /kv?prefix={prefix}&start={start}&limit={limit}")?
@@ -59,8 +59,11 @@ fn encode(out: &mut Vec<u8>, Endpoint { headers, query, .. }: &Endpoint, request
     if let Request::Put { version: Some(Version(context)), .. } = request {
         write!(out, "Dunlin-Context: {}\r\n", String::from_utf8_lossy(context))?;
     }
+    if let Request::Create { .. } = request {
+        out.extend(b"If-None-Match: *\r\n");
+    }
     let body = match request {
-        Request::Put { value, .. } => value,
+        Request::Put { value, .. } | Request::Create { value, .. } => value,
         Request::Transaction { compares, reads, writes } => &transaction(compares, reads, writes),
         Request::Increment { key } => &format!(r#"{{"then":[{{"op":"increment","key":"{key}"}}]}}"#).into_bytes(),
         _ => return out.write_all(b"\r\n"),

@@ -35,6 +35,11 @@ pub(super) enum Request<'a> {
         value: &'a [u8],
         version: Option<&'a Version>,
     },
+    /// Writes a key only if it is absent.
+    Create {
+        key: &'a str,
+        value: &'a [u8],
+    },
     Delete {
         key: &'a str,
     },

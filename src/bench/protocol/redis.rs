@@ -10,7 +10,7 @@ pub(super) async fn send(socket: &mut Socket, request: Request<'_>) -> Result<Re
         Request::Get { key } => &[b"GET", key.as_bytes()],
         Request::Put { key, value, .. } => &[b"SET", key.as_bytes(), value],
         Request::Delete { key } => &[b"DEL", key.as_bytes()],
-        Request::Scan { .. } | Request::Increment { .. } | Request::Transaction { .. } => {
+        Request::Scan { .. } | Request::Increment { .. } | Request::Create { .. } | Request::Transaction { .. } => {
             return Err(RequestError::Unsupported);
         }
     };

@@ -56,6 +56,14 @@ async fn response_of_another_server_is_a_failure() {
 }
 
 #[tokio::test]
+async fn create_is_conditional() {
+    let refusal = b"HTTP/1.1 412 Precondition Failed\r\nDunlin-Node: a\r\nContent-Length: 0\r\n\r\n";
+    let (outcomes, sent) = exchange(Protocol::Dunlin, &[Request::Create { key: "k", value: b"v" }], &[refusal]).await;
+    assert_eq!(outcomes, [RequestError::Status(412).to_string()]);
+    assert_eq!(sent, b"PUT /kv/k HTTP/1.1\r\nIf-None-Match: *\r\nContent-Length: 1\r\n\r\nv");
+}
+
+#[tokio::test]
 async fn redis_values_misses_and_errors_are_distinguished() {
     let (outcomes, sent) = exchange(Protocol::Redis, &[GET; 3], &[b"$2\r\n\r\n\r\n", b"$-1\r\n", b"-ERR\r\n"]).await;
     assert_eq!(outcomes, ["Done", "Miss", "error response"]);

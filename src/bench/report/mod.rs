@@ -8,7 +8,7 @@ pub(super) mod usage;
 use super::platform::processor;
 use super::workload::{Pace, Stage};
 use serde::{Deserialize, Serialize};
-use stats::{Latencies, Second, StageStats};
+use stats::{Interval, Latencies, Second, StageStats};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::Duration;
@@ -87,6 +87,9 @@ pub(crate) struct StageReport {
     /// CPU time of the load generator per successful request.
     pub(crate) own_cpu_us_per_request: f64,
     pub(crate) each_second: Vec<Second>,
+    /// The intervals of an open loop, by their start in milliseconds since the Unix epoch.
+    #[serde(default)]
+    pub(crate) timeline: BTreeMap<u64, Interval>,
     /// The latency distribution as (percentile, microseconds) pairs.
     pub(crate) curve: Vec<(f64, f64)>,
 }
@@ -156,6 +159,7 @@ impl StageReport {
             busiest_thread_share: usage.busiest_thread_share,
             own_cpu_us_per_request: each(usage.own_cpu_seconds),
             each_second: stats.seconds.clone(),
+            timeline: stats.timeline.clone(),
             curve: curve(&all),
         }
     }
@@ -277,6 +281,7 @@ mod tests {
             busiest_thread_share: None,
             own_cpu_us_per_request: 5.0,
             each_second: vec![Second { done: 10, failed: 1, p50_us: 100, p99_us: 300 }],
+            timeline: BTreeMap::new(),
             curve: vec![(50.0, 100.0), (100.0, 300.0)],
         };
         Report {

@@ -15,6 +15,9 @@ const SIGNIFICANT_DIGITS_OF_A_SECOND: u8 = 2;
 /// Latencies are capped at one hour.
 const LONGEST_NANOSECONDS: u64 = 3_600_000_000_000;
 
+/// The length of an [`Interval`] in milliseconds.
+const INTERVAL_MS: u64 = 100;
+
 /// A histogram of latencies in nanoseconds.
 pub(crate) type Latencies = Histogram<u64>;
 
@@ -32,6 +35,7 @@ pub(crate) struct StageStats {
     /// own contribution to open-loop latencies.
     pub(crate) lateness: Option<Latencies>,
     pub(crate) seconds: Vec<Second>,
+    pub(crate) timeline: BTreeMap<u64, Interval>,
     running: Option<Latencies>,
     running_failures: u64,
 }
@@ -43,6 +47,14 @@ pub(crate) struct Second {
     pub(crate) failed: u64,
     pub(crate) p50_us: u64,
     pub(crate) p99_us: u64,
+}
+
+/// The requests of an open loop that were due within the same [`INTERVAL_MS`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
+pub(crate) struct Interval {
+    failed: u64,
+    /// The highest latency, including that of failed requests.
+    max_us: u64,
 }
 
 impl StageStats {
@@ -61,6 +73,18 @@ impl StageStats {
         latencies.saturating_record(nanoseconds(latency));
         let running = self.running.get_or_insert_with(latencies_of_a_second);
         running.saturating_record(nanoseconds(latency));
+    }
+
+    /// Records a request that was scheduled for the time `due` since the Unix epoch.
+    pub(crate) fn record_in_timeline(
+        &mut self,
+        due: Duration,
+        latency: Duration,
+        outcome: &Result<Outcome, RequestError>,
+    ) {
+        let interval = self.timeline.entry(due.as_millis() as u64 / INTERVAL_MS * INTERVAL_MS).or_default();
+        interval.failed += u64::from(outcome.is_err());
+        interval.max_us = interval.max_us.max(nanoseconds(latency) / 1000);
     }
 
     pub(crate) fn late(&mut self, by: Duration) {
@@ -119,6 +143,17 @@ fn nanoseconds(duration: Duration) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn timeline_groups_requests_by_scheduled_time_and_includes_failures() {
+        let mut stats = StageStats::default();
+        let ms = Duration::from_millis;
+        stats.record_in_timeline(ms(100), ms(900), &Err(RequestError::Status(504)));
+        stats.record_in_timeline(ms(199), ms(2), &Ok(Outcome::Done));
+        stats.record_in_timeline(ms(200), ms(3), &Ok(Outcome::Done));
+        let expected = [(100, Interval { failed: 1, max_us: 900_000 }), (200, Interval { failed: 0, max_us: 3_000 })];
+        assert_eq!(stats.timeline, BTreeMap::from(expected));
+    }
 
     #[test]
     fn failures_are_counted_by_cause_and_excluded_from_latency() {

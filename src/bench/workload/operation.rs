@@ -23,6 +23,8 @@ pub enum Operation {
     Transaction,
     /// Increment of a convergent counter, or of one strong key that all connections share.
     Increment,
+    /// PUT to a new key with `If-None-Match: *`.
+    Create,
 }
 
 /// Operations with their relative weights.
@@ -30,7 +32,7 @@ pub enum Operation {
 pub struct Mix(Vec<(Operation, u32)>);
 
 /// All operations, in report order.
-pub(crate) const OPERATIONS: [Operation; 8] = [
+pub(crate) const OPERATIONS: [Operation; 9] = [
     Operation::Read,
     Operation::Update,
     Operation::Insert,
@@ -39,6 +41,7 @@ pub(crate) const OPERATIONS: [Operation; 8] = [
     Operation::Delete,
     Operation::Transaction,
     Operation::Increment,
+    Operation::Create,
 ];
 
 impl Operation {
@@ -53,6 +56,7 @@ impl Operation {
             Operation::Delete => "delete",
             Operation::Transaction => "transaction",
             Operation::Increment => "increment",
+            Operation::Create => "create",
         }
     }
 }

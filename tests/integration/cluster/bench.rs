@@ -33,6 +33,7 @@ fn mixed_workload_is_measured_and_reported() {
         assert!(stage["operations"][operation]["count"].as_u64().unwrap() > 0, "{operation}: {stderr}");
     }
     assert_eq!(stage["failed"], 0, "{stage}");
+    assert!(!stage["timeline"].as_object().unwrap().is_empty(), "{stage}");
     // The portable fallbacks cannot find the process of a node.
     let finds_nodes = cfg!(target_os = "linux");
     assert_eq!(result["load"]["watched_nodes"], u64::from(finds_nodes));
