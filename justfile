@@ -10,6 +10,11 @@ dev *args:
 bench *args:
     cargo run --release -- bench --local --json target/bench.json --html target/bench.html {{args}}
 
+# Measure requests while a node of Dunlin or the leader of etcd fails, and draw target/failover.svg (needs etcd)
+[group("run")]
+failover *args:
+    cargo build --release -p dunlin -p chaos && DUNLIN_BINARY="${DUNLIN_BINARY:-target/release/dunlin}" tests/bench/failover.py {{args}}
+
 # Count instructions, allocations and system calls per request, and compare them with the baseline (needs Valgrind)
 [group("run")]
 costs *args:

@@ -1,4 +1,4 @@
-//! Draws a Markdown table of costs by cluster size as an SVG chart with one panel per row.
+//! Draws a Markdown table whose column headings are numbers, such as cluster sizes, as an SVG chart with one panel per row.
 
 use plotters::prelude::*;
 use std::error::Error;

@@ -19,14 +19,13 @@ from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
 
-# Dynomite identifies its peers by IP address.
-HOSTS = ["127.0.0.1", "127.0.0.2", "127.0.0.3"]
+NODES = 3
 STARTUP_TIMEOUT_S = 60
 
 
-def etcd(start, directory, scheme="etcd"):
+def etcd(start, directory, scheme="etcd", nodes=NODES):
     """Start members with the default settings. Return their URLs and a readiness check."""
-    clients, peers = free_addresses(2)
+    clients, peers = free_addresses(2, nodes)
     members = ",".join(f"e{node}=http://{peer}" for node, peer in enumerate(peers))
     for node, (client, peer) in enumerate(zip(clients, peers)):
         options = [f"--name=e{node}", f"--data-dir={directory}/e{node}", f"--initial-cluster={members}"]
@@ -46,7 +45,7 @@ def etcd(start, directory, scheme="etcd"):
 
 def dynomite(start, directory):
     """Start single-node racks with quorum reads and writes, each on a Redis that syncs every write."""
-    clients, peers, stores, statistics = free_addresses(4)
+    clients, peers, stores, statistics = free_addresses(4, NODES)
     for node, store in enumerate(stores):
         (rack := directory / f"rack{node}").mkdir()
         host, port = store.split(":")
@@ -72,10 +71,12 @@ def dynomite(start, directory):
     return [f"redis://{client}" for client in clients], lambda: all(map(replicates, clients))
 
 
-def free_addresses(count):
+def free_addresses(count, nodes):
     """Return `count` lists with one free address for each node."""
+    # Dynomite identifies its peers by IP address.
+    hosts = [f"127.0.0.{node + 1}" for node in range(nodes)]
     with ExitStack() as stack:
-        rows = [[stack.enter_context(socket.create_server((host, 0))) for host in HOSTS] for _ in range(count)]
+        rows = [[stack.enter_context(socket.create_server((host, 0))) for host in hosts] for _ in range(count)]
         return [["%s:%d" % listener.getsockname() for listener in row] for row in rows]
 
 
