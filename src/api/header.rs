@@ -19,6 +19,8 @@ pub const EXPIRES_AT: HeaderName = HeaderName::from_static("dunlin-expires-at");
 pub const EXPLAIN: HeaderName = HeaderName::from_static("dunlin-explain");
 /// The number of fallback nodes that responded.
 pub const HINTED: HeaderName = HeaderName::from_static("dunlin-hinted");
+/// Identifies a write, so that a repeat applies nothing and returns the first outcome.
+pub const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 /// The cursor for the next page of an NDJSON listing.
 pub const NEXT: HeaderName = HeaderName::from_static("dunlin-next");
 /// The name of the node that sent the response.

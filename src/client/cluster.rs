@@ -7,12 +7,12 @@ use super::query::{Found, Query, QueryPage};
 use super::read_result::ReadResult;
 use super::request::{InvalidResponse, Request, Response};
 use super::request_error::{Problem, RequestError};
-use super::retry::{InDoubt, RetryState, Step};
+use super::retry::{AutomaticKeys, InDoubt, RetryState, Step};
 use super::security::Security;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use dunlin_api::{
-    BatchOperation, BatchResult, BatchResults, Item, MAX_BATCH_OPERATIONS, Page, Role, SIBLINGS_JSON, ScopedToken,
+    BatchOperation, BatchResults, Item, MAX_BATCH_OPERATIONS, Page, Role, SIBLINGS_JSON, ScopedToken,
     ScopedTokenRequest, Siblings, TimeToLive, Txn, TxnResults,
 };
 use dunlin_model::base::ClusterId;
@@ -82,6 +82,7 @@ struct Shared {
     map: ArcSwap<ClusterMap>,
     /// True while a background task is refreshing `map`.
     is_refreshing: AtomicBool,
+    automatic_keys: AutomaticKeys,
 }
 
 impl Default for RetryPolicy {
@@ -112,7 +113,12 @@ impl Cluster {
     /// create that client with [`Client::for_cluster`].
     pub async fn connect_through(seeds: Client) -> Result<Cluster, ClientError> {
         let map = ArcSwap::from_pointee(ClusterMap::discover(&seeds, None).await?);
-        let shared = Arc::new(Shared { seeds, map, is_refreshing: AtomicBool::new(false) });
+        let shared = Arc::new(Shared {
+            seeds,
+            map,
+            is_refreshing: AtomicBool::new(false),
+            automatic_keys: AutomaticKeys::default(),
+        });
         Ok(Cluster { shared, retry: RetryPolicy::default(), preferred: None })
     }
 
@@ -253,7 +259,8 @@ impl Cluster {
     /// convergent counter may lack concurrent increments. An absent key counts as 0, and is created with `ttl`. An
     /// existing key keeps its expiry.
     ///
-    /// An increment with an unknown outcome is never repeated, even under [`InDoubt::Retry`]. Fails with the code
+    /// The increment of a strong key has an [idempotency key](Request::idempotency_key). That of a convergent counter
+    /// is never repeated after an unknown outcome, even under [`InDoubt::Retry`]. Fails with the code
     /// `not_incrementable` if the value or the sum is not a signed 64-bit integer. If concurrent increments have left
     /// that range, one that does not bring the sum back into it can be applied but reported as an unknown outcome.
     pub async fn increment(&self, key: &[u8], by: i64, ttl: Option<Duration>) -> Result<i64, RequestError> {
@@ -269,19 +276,41 @@ impl Cluster {
         ttl: Option<TimeToLive>,
         parameters: &[(&str, &str)],
     ) -> Result<i64, RequestError> {
-        let txn = Txn { then: vec![increment(key, by, ttl)], ..Txn::default() };
-        let mut request = Request { key: Some(Bytes::copy_from_slice(key)), ..Request::raw(Method::POST, "/txn") };
+        self.increment_once(key, by, ttl, parameters, None).await
+    }
+
+    /// Like [`Cluster::increment_with`], with the caller's [idempotency key](Request::idempotency_key) if one is given.
+    pub async fn increment_once(
+        &self,
+        key: &[u8],
+        by: i64,
+        ttl: Option<TimeToLive>,
+        parameters: &[(&str, &str)],
+        idempotency_key: Option<&str>,
+    ) -> Result<i64, RequestError> {
+        let mut request = self.request_for(key, increment(key, by, ttl), idempotency_key);
         for (name, value) in parameters {
             request = request.query(name, value);
         }
         let once = self.with_retry_policy(RetryPolicy { in_doubt: InDoubt::Report, ..self.retry });
-        sum(only_result(once.send_txn(request.json(&txn)).await?.results)?)
+        sum(only_result(once.send_txn(request).await?.results)?)
     }
 
     /// Makes a strong key expire `ttl` from now, and keeps its value and revision. Fails with the code `not_found` if the
     /// key has no value. `ttl` is a [`Duration`], or a `String` such as `10m` or `none`.
     pub async fn touch(&self, key: &[u8], ttl: impl Into<TimeToLive>) -> Result<(), RequestError> {
-        self.apply(touch(key, ttl)).await.map(drop)
+        self.touch_once(key, ttl, None).await
+    }
+
+    /// Like [`Cluster::touch`], with the caller's [idempotency key](Request::idempotency_key) if one is given.
+    pub async fn touch_once(
+        &self,
+        key: &[u8],
+        ttl: impl Into<TimeToLive>,
+        idempotency_key: Option<&str>,
+    ) -> Result<(), RequestError> {
+        let request = self.request_for(key, touch(key, ttl), idempotency_key);
+        only_result(self.send_txn(request).await?.results).map(drop)
     }
 
     /// Returns a scoped token, which has `role` (read or write) for 1 to 64 `prefixes`. It ends after `ttl` (at most 30
@@ -311,16 +340,23 @@ impl Cluster {
         Ok(cluster.send(Request::raw(Method::POST, "/auth/scoped-tokens").json(body)).await?.parse()?)
     }
 
-    pub(super) async fn apply(&self, operation: BatchOperation) -> Result<BatchResult, RequestError> {
-        only_result(self.execute(&Txn { then: vec![operation], ..Txn::default() }).await?.results)
+    /// Returns a one-shot transaction with one write of `key`.
+    fn request_for(&self, key: &[u8], operation: BatchOperation, idempotency_key: Option<&str>) -> Request {
+        let request = Request::raw(Method::POST, "/txn").json(&Txn { then: vec![operation], ..Txn::default() });
+        let request = Request { key: Some(Bytes::copy_from_slice(key)), ..request };
+        match idempotency_key {
+            Some(idempotency_key) => request.idempotency_key(idempotency_key),
+            None => self.shared.automatic_keys.add_to(request),
+        }
     }
 
+    /// Runs a transaction of a lock, which is safe to repeat without an idempotency key.
     pub(super) async fn execute(&self, txn: &Txn) -> Result<TxnResults, RequestError> {
         self.send_txn(Request::raw(Method::POST, "/txn").json(txn)).await
     }
 
     async fn send_txn(&self, request: Request) -> Result<TxnResults, RequestError> {
-        match self.send(request).await {
+        match self.send_unchanged(request).await {
             // The endpoint is missing. Callers would read its error code as the absence of a key.
             Err(RequestError::Refused(problem)) if problem.status == StatusCode::NOT_FOUND => {
                 Err(RequestError::Unavailable(problem.to_string()))
@@ -410,8 +446,13 @@ impl Cluster {
     /// preference order, and a read in random order.
     ///
     /// For reads, 304, 404 (no value) and 409 (siblings) are returned as responses, not as errors. A write whose
-    /// outcome is unknown is retried only under [`InDoubt::Retry`].
+    /// outcome is unknown is retried only under [`InDoubt::Retry`], or if it has an
+    /// [idempotency key](Request::idempotency_key). A `POST /txn` that writes gets one where the cluster accepts it.
     pub async fn send(&self, request: Request) -> Result<Response, RequestError> {
+        self.send_unchanged(self.shared.automatic_keys.add_to(request)).await
+    }
+
+    async fn send_unchanged(&self, request: Request) -> Result<Response, RequestError> {
         let attempt = |client: Arc<Client>, request, timeout| async move {
             client.send_within(request, timeout).await.map(|response| (response, ()))
         };
@@ -437,16 +478,17 @@ impl Cluster {
     /// Calls `attempt` for one node after another. It returns a response, and a body of type `B` that is still unread.
     async fn fail_over<B, F: Future<Output = Result<(Response, B), ClientError>>>(
         &self,
-        request: Request,
+        mut request: Request,
         attempt: impl Fn(Arc<Client>, Request, Duration) -> F,
     ) -> Result<(Response, B), RequestError> {
         let started = Instant::now();
         let mut state = RetryState::new(&request, self.retry.in_doubt);
         let mut backoff = INITIAL_BACKOFF;
-        loop {
+        'rounds: loop {
             let map = self.shared.map();
             let mut last = None;
-            let preferred = self.preferred.as_deref().and_then(|url| map.index_of(url));
+            let preferred =
+                self.preferred.as_deref().filter(|_| !state.may_have_applied()).and_then(|url| map.index_of(url));
             let others = map.attempt_order(&request).into_iter().filter(|node| Some(*node) != preferred);
             for node in preferred.into_iter().chain(others) {
                 let failed = match attempt(map.client(), request.clone().at(node), self.retry.attempt_timeout).await {
@@ -456,6 +498,12 @@ impl Cluster {
                     }
                     failed => failed.map(|(response, _)| response),
                 };
+                if let Ok(response) = &failed
+                    && state.remove_refused_key(&mut request, response)
+                {
+                    self.shared.automatic_keys.record_refusal(&request);
+                    continue 'rounds;
+                }
                 // A healthy node responds with an error if the node of the transaction has failed.
                 let is_forwarded = failed.is_ok() && request.is_in_transaction() && Some(node) != preferred;
                 let failure = if failed.is_ok() { Failure::ErrorResponse } else { Failure::NoResponse };

@@ -5,7 +5,7 @@
 //! [`Upload`] and [`Download`] transfer values of any size with bounded memory.
 //!
 //! Both distinguish a request that was never sent from one whose outcome is unknown. A write with an unknown outcome is
-//! retried only if the caller allows it.
+//! retried only if the caller allows it, or if it has an [idempotency key](Request::idempotency_key).
 //!
 //! A client belongs to one cluster for its whole life, and returns only responses from the nodes of that cluster. See
 //! [`Client::for_cluster`].

@@ -1,7 +1,7 @@
 //! Request and response types.
 
 use bytes::Bytes;
-use dunlin_api::{GeneratedKey, ProblemDetails, bytes_of, header};
+use dunlin_api::{BatchOperation, GeneratedKey, ProblemDetails, Txn, bytes_of, header};
 use dunlin_model::filter::PatchFormat;
 use hyper::header::{
     AsHeaderName, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, TRANSFER_ENCODING,
@@ -31,6 +31,10 @@ pub struct Request {
     pub(super) key: Option<Bytes>,
     /// The prefix to route by, for listings and generated keys.
     pub(super) prefix: Bytes,
+    /// Whether the client has generated the idempotency key, and omits it if the cluster refuses the header.
+    pub(super) has_automatic_key: bool,
+    /// Whether the first failure is final if nothing was written, because the caller has a faster alternative.
+    pub(super) fails_fast: bool,
 }
 
 /// An HTTP response with its whole body.
@@ -77,6 +81,8 @@ impl Request {
             node: None,
             key: None,
             prefix: Bytes::new(),
+            has_automatic_key: false,
+            fails_fast: false,
         }
     }
 
@@ -172,6 +178,32 @@ impl Request {
         self.header(header::CONTEXT, token)
     }
 
+    /// Identifies a write of strong keys with 1 to 255 visible ASCII characters. For ten minutes, the same request writes
+    /// nothing and has the first outcome, so [`Cluster`](super::Cluster) repeats it after an unknown outcome.
+    ///
+    /// The request fails with the code `idempotency_key_reused` if it differs from the first one, and with
+    /// `parameter_invalid` where the cluster cannot recognize a repeat.
+    pub fn idempotency_key(self, key: &str) -> Request {
+        self.header(header::IDEMPOTENCY_KEY, key)
+    }
+
+    pub(super) fn has_idempotency_key(&self) -> bool {
+        self.headers.contains_key(header::IDEMPOTENCY_KEY)
+    }
+
+    pub(super) fn with_automatic_key(self) -> Request {
+        Request { has_automatic_key: true, ..self }.idempotency_key(&format!("{:032x}", rand::random::<u128>()))
+    }
+
+    /// Returns whether the request is a one-shot transaction with a write in either branch.
+    pub(super) fn is_writing_txn(&self) -> bool {
+        if self.method != Method::POST || self.path.split('?').next() != Some("/txn") {
+            return false;
+        }
+        let Ok(txn) = serde_json::from_slice::<Txn>(&self.body) else { return false };
+        txn.then.iter().chain(&txn.otherwise).any(|operation| !matches!(operation, BatchOperation::Get { .. }))
+    }
+
     /// Makes a write keep the expiry of the value that it replaces.
     pub fn keep_ttl(self) -> Request {
         self.query("ttl", "keep")
@@ -265,6 +297,11 @@ impl Response {
     pub(super) fn is_connection_refusal(&self) -> bool {
         self.status == StatusCode::SERVICE_UNAVAILABLE
             && self.problem().is_some_and(|problem| problem.type_uri.starts_with("urn:dunlin:problem:"))
+    }
+
+    pub(super) fn refuses_idempotency_key(&self) -> bool {
+        self.status == StatusCode::BAD_REQUEST
+            && self.problem().is_some_and(|problem| problem.parameter.as_deref() == Some("Idempotency-Key"))
     }
 
     /// Returns the `code` field of an error response.

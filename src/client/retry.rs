@@ -3,13 +3,27 @@
 use super::connection::ClientError;
 use super::request::{Request, Response};
 use super::request_error::{Problem, RequestError};
+use bytes::Bytes;
+use dunlin_api::header;
 use hyper::StatusCode;
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant, SystemTime};
 
 /// Upper bound on the `Retry-After` value that the client honors.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(3600);
 
-/// How to handle a write whose outcome is unknown, for example after a timeout.
+/// How long the client relies on an idempotency key. The cluster remembers it for at least twice as long.
+const MAX_REPEAT_TIME: Duration = Duration::from_secs(300);
+
+/// How long the refusal of an idempotency key is remembered. An upgrade or a change of the namespace can end it.
+const REFUSAL_TIME: Duration = Duration::from_secs(10);
+
+/// The number of keys whose refusal is remembered.
+const MAX_REFUSALS: usize = 1024;
+
+/// How to handle a write whose outcome is unknown, for example after a timeout. A write with an
+/// [idempotency key](Request::idempotency_key) is always repeated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum InDoubt {
     /// Return [`RequestError::OutcomeUnknown`] to the caller.
@@ -25,6 +39,10 @@ pub enum InDoubt {
 #[derive(Debug)]
 pub(super) struct RetryState {
     is_write: bool,
+    is_in_transaction: bool,
+    fails_fast: bool,
+    /// When the idempotency key was first sent. Unlike `Instant`, this clock advances while the machine is suspended.
+    key_sent_at: Option<SystemTime>,
     in_doubt: InDoubt,
     /// True if an earlier attempt of this write may have been applied.
     may_have_applied: bool,
@@ -44,13 +62,37 @@ pub(super) enum Step {
 impl RetryState {
     pub(super) fn new(request: &Request, in_doubt: InDoubt) -> RetryState {
         let in_doubt = if request.generates_key() || request.patches_key() { InDoubt::Report } else { in_doubt };
-        RetryState { is_write: !request.is_read(), in_doubt, may_have_applied: false, retry_after: Duration::ZERO }
+        RetryState {
+            is_write: !request.is_read(),
+            is_in_transaction: request.is_in_transaction(),
+            fails_fast: request.fails_fast,
+            key_sent_at: request.has_idempotency_key().then(SystemTime::now),
+            in_doubt,
+            may_have_applied: false,
+            retry_after: Duration::ZERO,
+        }
     }
 
     /// Returns whether the response is a result for the caller. For reads this includes 304, 404 and 409.
     pub(super) fn is_result(&self, response: &Response) -> bool {
         let read_results = [StatusCode::NOT_MODIFIED, StatusCode::NOT_FOUND, StatusCode::CONFLICT];
         response.status.is_success() || (!self.is_write && read_results.contains(&response.status))
+    }
+
+    pub(super) fn may_have_applied(&self) -> bool {
+        self.may_have_applied
+    }
+
+    /// Removes an automatic idempotency key that `response` refuses. Returns whether to send the request again.
+    pub(super) fn remove_refused_key(&mut self, request: &mut Request, response: &Response) -> bool {
+        if !request.has_automatic_key || !response.refuses_idempotency_key() {
+            return false;
+        }
+        request.headers.remove(header::IDEMPOTENCY_KEY);
+        request.has_automatic_key = false;
+        self.key_sent_at = None;
+        // During an upgrade, another node may have accepted the key.
+        !self.may_have_applied || self.in_doubt == InDoubt::Retry
     }
 
     /// Classifies an attempt that has no result.
@@ -63,14 +105,25 @@ impl RetryState {
             Err(error) => transport_error(&error),
         };
         let is_unknown = matches!(error, RequestError::OutcomeUnknown(_));
-        let can_retry = match &error {
-            RequestError::Unavailable(_) => true,
-            RequestError::OutcomeUnknown(_) => !self.is_write || self.in_doubt == InDoubt::Retry,
-            RequestError::Refused(_) => false,
-        };
         self.may_have_applied |= self.is_write && is_unknown;
+        let can_retry = match &error {
+            RequestError::Refused(problem) if self.is_outcome_of_all_attempts(problem) => return Step::Fail(error),
+            RequestError::Refused(_) => false,
+            _ if self.may_have_applied => self.in_doubt == InDoubt::Retry || self.applies_once(),
+            _ => !self.fails_fast,
+        };
         let error = self.account_for_earlier_attempts(error);
         if can_retry { Step::TryNextNode(error) } else { Step::Fail(error) }
+    }
+
+    /// Returns whether a repeat writes nothing and returns the first outcome.
+    fn applies_once(&self) -> bool {
+        self.key_sent_at.is_some_and(|time| time.elapsed().unwrap_or_else(|error| error.duration()) < MAX_REPEAT_TIME)
+    }
+
+    fn is_outcome_of_all_attempts(&self, problem: &Problem) -> bool {
+        (self.is_in_transaction && problem.code == "transaction_conflict")
+            || (self.applies_once() && matches!(problem.status.as_u16(), 404 | 409 | 412 | 422))
     }
 
     /// Reports `error` as an unknown outcome if an earlier attempt may have been applied. That attempt could itself be
@@ -82,6 +135,40 @@ impl RetryState {
         RequestError::OutcomeUnknown(format!(
             "an earlier attempt may have been applied; the last attempt failed: {error}"
         ))
+    }
+}
+
+/// Adds idempotency keys to requests. It remembers refusals, so that a busy convergent counter needs only one request.
+#[derive(Debug, Default)]
+pub(super) struct AutomaticKeys {
+    refused_at: Mutex<BTreeMap<Bytes, Instant>>,
+}
+
+impl AutomaticKeys {
+    /// Adds an idempotency key to a one-shot transaction that writes and has none.
+    pub(super) fn add_to(&self, request: Request) -> Request {
+        if !request.is_writing_txn() || request.has_idempotency_key() {
+            return request;
+        }
+        let refused_at = request.key.as_ref().and_then(|key| self.lock().get(key).copied());
+        if refused_at.is_some_and(|time| time.elapsed() < REFUSAL_TIME) {
+            return request;
+        }
+        request.with_automatic_key()
+    }
+
+    /// Records that the cluster has refused the header in `request`.
+    pub(super) fn record_refusal(&self, request: &Request) {
+        let Some(key) = request.key.clone() else { return };
+        let mut refused_at = self.lock();
+        if refused_at.len() >= MAX_REFUSALS {
+            refused_at.clear();
+        }
+        refused_at.insert(key, Instant::now());
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Bytes, Instant>> {
+        self.refused_at.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -137,8 +224,7 @@ fn retry_after(response: &Response) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use bytes::Bytes;
-    use hyper::HeaderMap;
+    use hyper::{HeaderMap, Method};
 
     fn response(status: u16) -> Result<Response, ClientError> {
         let status = StatusCode::from_u16(status).unwrap();
@@ -196,11 +282,49 @@ mod tests {
     }
 
     #[test]
+    fn write_with_an_idempotency_key_is_repeated_until_it_has_an_outcome() {
+        let patch = Request::patch(b"k", "{}").idempotency_key("a");
+        let report = |outcomes| steps(&patch, InDoubt::Report, outcomes);
+        assert_eq!(report(vec![broken(), response(504), response(503), response(200)]), "retry? retry? retry? done");
+        assert_eq!(report(vec![broken(), response(412)]), "retry? refused");
+        assert_eq!(report(vec![broken(), response(403)]), "retry? unknown");
+
+        let mut state = RetryState::new(&patch, InDoubt::Report);
+        state.key_sent_at = Some(SystemTime::now() - 2 * MAX_REPEAT_TIME);
+        assert!(matches!(state.on_failure(broken()), Step::Fail(RequestError::OutcomeUnknown(_))));
+    }
+
+    #[test]
+    fn refused_key_is_omitted_only_if_it_is_automatic_and_nothing_was_written() {
+        let body = Bytes::from_static(br#"{"code": "parameter_invalid", "parameter": "Idempotency-Key"}"#);
+        let refusal = Response { body, ..response(400).unwrap() };
+        let falls_back = |mut request: Request, first_status| {
+            let mut state = RetryState::new(&request, InDoubt::Report);
+            state.on_failure(response(first_status));
+            state.remove_refused_key(&mut request, &refusal) && !request.has_idempotency_key() && !state.applies_once()
+        };
+        assert!(falls_back(Request::delete(b"k").with_automatic_key(), 503));
+        assert!(!falls_back(Request::delete(b"k").with_automatic_key(), 504));
+        assert!(!falls_back(Request::delete(b"k").idempotency_key("a"), 503));
+    }
+
+    #[test]
     fn read_is_retried_until_a_node_returns_a_result() {
         let get = Request::get(b"k");
         let report = |outcomes| steps(&get, InDoubt::Report, outcomes);
         assert_eq!(report(vec![broken(), response(504), response(503), response(404)]), "retry? retry? retry done");
         assert_eq!(report(vec![response(409)]), "done", "siblings");
         assert_eq!(report(vec![response(401)]), "refused");
+    }
+
+    #[test]
+    fn only_a_transaction_that_writes_gets_an_automatic_key() {
+        let keys = AutomaticKeys::default();
+        let txn = |body: &'static str| Request::raw(Method::POST, "/txn?timeout=1s").body(body);
+        let write = txn(r#"{"else": [{"op": "delete", "key": "k"}]}"#);
+        assert!(keys.add_to(write.clone()).has_automatic_key);
+        assert!(!keys.add_to(write.idempotency_key("own")).has_automatic_key);
+        assert!(!keys.add_to(txn(r#"{"then": [{"op": "get", "key": "k"}]}"#)).has_idempotency_key());
+        assert!(!keys.add_to(Request::put(b"k", "v")).has_idempotency_key());
     }
 }

@@ -5,6 +5,7 @@ use super::prefix;
 use super::session::Session;
 use crate::process::{escape, terminal};
 use crate::remote::connection::{ConnectionArgs, Nodes};
+use crate::remote::idempotency::IdempotencyArgs;
 use crate::remote::quorum::QuorumArgs;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -91,6 +92,8 @@ pub struct PutArgs {
     pub ttl: Option<String>,
     #[command(flatten)]
     condition: ConditionArgs,
+    #[command(flatten)]
+    idempotency: IdempotencyArgs,
 }
 
 /// Write a value under a new key that sorts by time, and print the key
@@ -132,6 +135,8 @@ pub(crate) struct PatchArgs {
     /// Fail if the key has changed since the response with this context, which --json prints
     #[arg(long, value_name = "CONTEXT", allow_hyphen_values = true)]
     if_match: Option<String>,
+    #[command(flatten)]
+    idempotency: IdempotencyArgs,
 }
 
 /// Print the value of a key
@@ -173,13 +178,15 @@ pub struct DeleteArgs {
     #[arg(required_unless_present = "prefix")]
     key: Option<OsString>,
     /// Delete all keys with this prefix, taken literally. Shows their number and asks first
-    #[arg(long, conflicts_with_all = ["key", "context", "ConditionArgs"])]
+    #[arg(long, conflicts_with_all = ["key", "context", "ConditionArgs", "idempotency_key"])]
     prefix: Option<OsString>,
     /// With --prefix, do not ask
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
     condition: ConditionArgs,
+    #[command(flatten)]
+    idempotency: IdempotencyArgs,
     /// The connection and the request options.
     #[command(flatten)]
     pub target: Target,
@@ -234,6 +241,9 @@ pub async fn put(args: &PutArgs, input: &mut (dyn Read + Send), output: Output<'
     if (first.len() as u64) < Upload::part_size(0) {
         return put_whole(args, first, output).await;
     }
+    if args.idempotency.key().is_some() {
+        return Err(io::Error::other("a value of this size is sent in parts, and takes no --idempotency-key"));
+    }
     let target = &args.target;
     let cluster = files::connect(&target.connection).await?;
     let sender = Sender {
@@ -266,7 +276,7 @@ async fn put_whole(args: &PutArgs, value: Vec<u8>, output: Output<'_>) -> io::Re
         Some(content_type) => request.header(CONTENT_TYPE, content_type),
         None => request,
     };
-    args.target.finish(request, output).await
+    args.target.finish(request, &args.idempotency, output).await
 }
 
 /// Writes a value under a generated key, and prints the key. Returns `Err` if local I/O fails.
@@ -291,7 +301,7 @@ pub(super) async fn patch(args: &PatchArgs, input: &mut dyn Read, output: Output
     let request = Request::patch(args.key.as_bytes(), argument_or_input(args.patch.as_ref(), input)?);
     let condition = ConditionArgs { if_absent: false, if_present: false, if_match: args.if_match.clone() };
     let request = with(condition.add_to(request), "ttl", args.ttl.as_deref());
-    args.target.finish(args.target.with_options(request), output).await
+    args.target.finish(args.target.with_options(request), &args.idempotency, output).await
 }
 
 fn argument_or_input(argument: Option<&OsString>, input: &mut dyn Read) -> io::Result<Vec<u8>> {
@@ -411,7 +421,9 @@ pub async fn delete(args: &DeleteArgs, output: Output<'_>) -> io::Result<Exit> {
         return ignore_broken_pipe(writeln!(output.stdout, "{line}")).map(|()| Exit::Done);
     }
     let request = target.with_options(Request::delete(args.key.as_deref().unwrap_or_default().as_bytes()));
-    target.finish(with_context(args.condition.add_to(request), args.context.as_deref()), output).await
+    target
+        .finish(with_context(args.condition.add_to(request), args.context.as_deref()), &args.idempotency, output)
+        .await
 }
 
 async fn delete_prefix(DeleteArgs { target, yes, .. }: &DeleteArgs, prefix: &[u8]) -> anyhow::Result<u64> {
@@ -449,9 +461,17 @@ impl Target {
         self.connection.client().map(Nodes::new)
     }
 
-    async fn finish(&self, request: Request, output: Output<'_>) -> io::Result<Exit> {
-        let response = async { self.nodes()?.send(request).await }.await;
-        self.report(response, output)
+    async fn finish(&self, request: Request, idempotency: &IdempotencyArgs, output: Output<'_>) -> io::Result<Exit> {
+        let Some(key) = idempotency.key() else {
+            return self.report(async { self.nodes()?.send(request).await }.await, output);
+        };
+        let cluster = self.connection.connect_for(&self.quorum).await.map_err(io::Error::other)?;
+        let sent = cluster.send(request.idempotency_key(key)).await;
+        let is_absent = matches!(&sent, Err(RequestError::Refused(problem)) if problem.code == "not_found");
+        match sent {
+            Ok(response) => self.report(Ok(response), output),
+            Err(error) => self.report_failure(error, output).map(|exit| if is_absent { Exit::NotFound } else { exit }),
+        }
     }
 
     /// Prints the failure of a transfer like that of a single request.

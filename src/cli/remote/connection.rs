@@ -1,8 +1,11 @@
 //! The `--url` option, and failover between the nodes that it lists.
 
 use super::login::LoginArgs;
+use super::quorum::QuorumArgs;
 use crate::process::exit::usage;
 use dunlin_client::{Client, ClientError, Cluster, Method, Request, Response, ResponseBody, Security, StatusCode};
+use dunlin_host::settings::parse_duration;
+use dunlin_model::base::limits::MAX_TIMEOUT_MS;
 use futures_util::stream::{FuturesOrdered, StreamExt};
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -85,6 +88,20 @@ impl ConnectionArgs {
     /// Returns a client that also discovers the other nodes.
     pub(crate) async fn connect(&self) -> anyhow::Result<Cluster> {
         Cluster::connect_through(self.client().map_err(usage)?).await.map_err(usage)
+    }
+
+    /// Like [`ConnectionArgs::connect`], for requests with the options `quorum`.
+    pub(crate) async fn connect_for(&self, quorum: &QuorumArgs) -> anyhow::Result<Cluster> {
+        let cluster = self.connect().await?;
+        let mut policy = cluster.retry_policy();
+        if let Some(text) = &quorum.timeout {
+            // The client must not give up before the node does, and needs time for another node after that.
+            let limit = Duration::from_millis(MAX_TIMEOUT_MS);
+            let extra = parse_duration(text).unwrap_or(limit).min(limit);
+            policy.attempt_timeout += extra;
+            policy.retry_for += extra;
+        }
+        Ok(cluster.with_retry_policy(policy))
     }
 
     fn urls(&self) -> impl Iterator<Item = &str> {

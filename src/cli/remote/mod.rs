@@ -2,6 +2,7 @@
 
 pub(super) mod admin;
 pub(super) mod connection;
+pub(super) mod idempotency;
 pub mod login;
 pub(super) mod quorum;
 pub(crate) mod trust;

@@ -240,7 +240,6 @@ impl Session {
                 let options = TransactionOptions {
                     ttl: Some(if exclusive.is_some() { EXCLUSIVE_TTL } else { TRANSACTION_TTL }),
                     exclusive: exclusive.map(Vec::from),
-                    marker_prefix: None,
                 };
                 self.open = Some((Transaction::begin(&self.cluster, &options).await?, 1));
                 self.exclusive = exclusive.map(str::to_owned);

@@ -4,19 +4,18 @@ use crate::process::block_on::{block_on, cannot_start};
 use crate::process::exit::ExitStatus;
 use crate::process::stdout::print;
 use crate::remote::connection::ConnectionArgs;
+use crate::remote::idempotency::IdempotencyArgs;
 use crate::remote::quorum::QuorumArgs;
 use anyhow::Result;
 use dunlin_client::{RequestError, TimeToLive};
-use dunlin_model::base::limits::MAX_TIMEOUT_MS;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 use std::process::ExitCode;
-use std::time::Duration;
 
 /// Add to the decimal value of a strong key or a counter, and print the sum
 ///
 /// An absent key counts as 0. The exit status is 3 after a failure, for example if the value or the sum is not a signed
-/// 64-bit integer. An increment with an unknown outcome is not repeated.
+/// 64-bit integer. After an unknown outcome, only the increment of a strong key is repeated. It counts once.
 #[derive(clap::Args)]
 pub(crate) struct Increment {
     /// The key
@@ -31,6 +30,8 @@ pub(crate) struct Increment {
     quorum: QuorumArgs,
     #[command(flatten)]
     connection: ConnectionArgs,
+    #[command(flatten)]
+    idempotency: IdempotencyArgs,
 }
 
 /// Change only the expiry of a strong key
@@ -45,21 +46,18 @@ pub(crate) struct Touch {
     ttl: String,
     #[command(flatten)]
     connection: ConnectionArgs,
+    #[command(flatten)]
+    idempotency: IdempotencyArgs,
 }
 
 impl Increment {
     pub(crate) fn run(self) -> ExitCode {
         run(async {
-            let mut cluster = self.connection.connect().await?;
-            if self.quorum.timeout.is_some() {
-                // The client must not give up before the node does.
-                let mut policy = cluster.retry_policy();
-                policy.attempt_timeout += Duration::from_millis(MAX_TIMEOUT_MS);
-                cluster = cluster.with_retry_policy(policy);
-            }
+            let cluster = self.connection.connect_for(&self.quorum).await?;
             let parameters = Vec::from_iter(self.quorum.parameters());
             let ttl = self.ttl.map(TimeToLive::from);
-            let sum = cluster.increment_with(self.key.as_bytes(), self.by, ttl, &parameters).await?;
+            let sum =
+                cluster.increment_once(self.key.as_bytes(), self.by, ttl, &parameters, self.idempotency.key()).await?;
             print(&format!("{sum}\n"))
         })
     }
@@ -67,7 +65,10 @@ impl Increment {
 
 impl Touch {
     pub(crate) fn run(self) -> ExitCode {
-        run(async { Ok(self.connection.connect().await?.touch(self.key.as_bytes(), self.ttl).await?) })
+        run(async {
+            let cluster = self.connection.connect().await?;
+            Ok(cluster.touch_once(self.key.as_bytes(), self.ttl, self.idempotency.key()).await?)
+        })
     }
 }
 

@@ -2,7 +2,6 @@
 
 mod lease;
 mod lock;
-mod marker;
 mod queue;
 mod transaction;
 mod waiter;

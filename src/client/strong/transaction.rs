@@ -1,6 +1,5 @@
 //! Interactive transactions on strong keys.
 
-use super::marker::CommitMarker;
 use crate::operation::{self, base64, only_result};
 use crate::{Cluster, Found, InDoubt, Problem, Query, ReadResult, Request, RequestError, Response, RetryPolicy};
 use bytes::Bytes;
@@ -11,16 +10,13 @@ use dunlin_model::base::limits::MAX_TRANSACTION_KEYS;
 use hyper::{Method, StatusCode};
 use serde_json::json;
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 /// The longest pause before a transaction runs again. It starts at the minimum and doubles with each run.
 const MIN_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
-
-/// Pause before a commit with an unknown outcome is repeated.
-const COMMIT_RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// The minimum timeout for beginning an exclusive transaction. It exceeds the server's default of 10 s.
 const EXCLUSIVE_TIMEOUT: Duration = Duration::from_secs(11);
@@ -36,10 +32,6 @@ pub struct TransactionOptions {
     pub ttl: Option<Duration>,
     /// A key prefix that is read-only for all other clients until the transaction ends.
     pub exclusive: Option<Vec<u8>>,
-    /// A prefix in a strong namespace, outside of `exclusive`. If it is set, the outcome of the commit is known even if a
-    /// node fails during the commit. The transaction then also writes one key with this prefix, which expires after 10
-    /// minutes. Leave it unset for a transaction that only reads.
-    pub marker_prefix: Option<Vec<u8>>,
 }
 
 /// An open transaction. If it is dropped without [`commit`](Self::commit) or [`abort`](Self::abort), it expires.
@@ -64,7 +56,7 @@ pub struct Transaction {
     coordinator: Cluster,
     id: String,
     reads: ReadKeys,
-    marker_prefix: Option<Vec<u8>>,
+    has_writes: AtomicBool,
     /// The first failure after which the transaction is lost, or its writes or depth are unknown. It cannot commit then.
     failure: OnceLock<RequestError>,
     /// The number of writes and steps without a result. At the commit, their futures have been dropped.
@@ -124,13 +116,12 @@ impl Transaction {
         let Begun { id, .. } = begun.parse()?;
         let cluster = cluster.with_retry_policy(policy);
         let coordinator = coordinator.with_retry_policy(policy);
-        let marker_prefix = options.marker_prefix.clone();
         Ok(Transaction {
             cluster,
             coordinator,
             id,
             reads,
-            marker_prefix,
+            has_writes: AtomicBool::new(false),
             failure: OnceLock::new(),
             unfinished: AtomicUsize::new(0),
         })
@@ -143,7 +134,7 @@ impl Transaction {
     /// the keys of the earlier runs at one instant, so a `body` that only reads the same keys does not conflict again.
     ///
     /// The transaction takes effect at most once. Fails with [`RequestError::OutcomeUnknown`] if it may have committed.
-    /// With [`TransactionOptions::marker_prefix`], the failure of a minority of the nodes does not cause that error.
+    /// From cluster version 4 on, the failure of a minority of the nodes does not cause that error.
     pub async fn run<T, E: From<RequestError>>(
         cluster: &Cluster,
         options: &TransactionOptions,
@@ -233,6 +224,9 @@ impl Transaction {
         let read_key = if request.method.is_safe() { request.key.clone() } else { None };
         let is_batch = request.path.starts_with("/batch");
         let writes = usize::from(!request.is_read());
+        if !request.is_read() && !request.path.starts_with("/transactions/") {
+            self.has_writes.store(true, Ordering::Relaxed);
+        }
         self.unfinished.fetch_add(writes, Ordering::Relaxed);
         let sent = self.coordinator.send(request.header(header::TRANSACTION, &self.id)).await;
         self.unfinished.fetch_sub(writes, Ordering::Relaxed);
@@ -263,56 +257,26 @@ impl Transaction {
         if self.unfinished.load(Ordering::Relaxed) > 0 {
             self.failure.get_or_init(|| RequestError::OutcomeUnknown("a write was canceled".into()));
         }
-        let marker = self.marker_prefix.as_deref().map(CommitMarker::new);
-        if let Some(marker) = marker.as_ref()
-            && self.failure.get().is_none()
-            && let Err(error) = self.send(marker.write()).await
-        {
-            self.failure.get_or_init(|| error);
-        }
         if self.failure.get().is_some() {
             return Err(self.give_up().await);
         }
-        let started = Instant::now();
-        let mut unknown = None;
-        loop {
-            let nodes = if unknown.is_none() { &self.coordinator } else { &self.cluster };
-            let result = nodes.send(self.step("commit")).await;
-            if let (Err(RequestError::OutcomeUnknown(reason)), Some(marker)) = (&result, &marker) {
-                match marker.resolve(&self.cluster).await {
-                    Some(true) => return Ok(()),
-                    Some(false) => {
-                        // An exclusive transaction would otherwise keep its prefix from the next run.
-                        self.try_abort().await;
-                        return Err(RequestError::Unavailable(format!(
-                            "the transaction was aborted after its commit had failed: {reason}"
-                        )));
-                    }
-                    None => {}
-                }
-            }
-            match result {
-                Ok(_) => return Ok(()),
-                // A repeated commit returns the first outcome, and never writes twice.
-                Err(error @ RequestError::OutcomeUnknown(_))
-                    if started.elapsed() < self.cluster.retry_policy().retry_for =>
-                {
-                    unknown = Some(error);
-                }
-                // A node that no longer knows the transaction cannot tell whether an earlier attempt has committed it.
-                Err(RequestError::Refused(problem)) if problem.code == NOT_FOUND => {
-                    return Err(unknown.unwrap_or(RequestError::Refused(problem)));
-                }
-                Err(RequestError::Refused(problem)) if problem.status == StatusCode::CONFLICT => {
-                    return Err(RequestError::Refused(problem));
-                }
-                Err(error) => {
-                    self.try_abort().await;
-                    return Err(unknown.unwrap_or(error));
-                }
-            }
-            tokio::time::sleep(COMMIT_RETRY_DELAY).await;
+        let mut commit = Request { fails_fast: self.has_reruns(), ..self.step("commit") };
+        if self.has_writes.load(Ordering::Relaxed) {
+            commit = commit.with_automatic_key();
+        } else if self.has_reruns() {
+            // Without writes, a rerun is safe after any failure.
+            let Err(error) = self.coordinator.send(commit).await else { return Ok(()) };
+            self.failure.get_or_init(|| error);
+            return Err(self.give_up().await);
         }
+        // A repeated commit never writes twice. With an idempotency key, its outcome also survives its node.
+        let policy = RetryPolicy { in_doubt: InDoubt::Retry, ..self.cluster.retry_policy() };
+        let Err(error) = self.coordinator.with_retry_policy(policy).send(commit).await else { return Ok(()) };
+        if !matches!(&error, RequestError::Refused(problem) if problem.code == CONFLICT) {
+            // An exclusive transaction would otherwise keep its prefix from the next run.
+            self.try_abort().await;
+        }
+        Err(error)
     }
 
     /// Makes one attempt to restart the transaction's TTL. A failure does not prevent the commit.
@@ -330,13 +294,17 @@ impl Transaction {
         only_result(response.parse::<BatchResults>()?.results).inspect_err(|error| self.record_failure(error))
     }
 
+    /// Returns whether a rerun of the transaction replaces the retries of its requests.
+    fn has_reruns(&self) -> bool {
+        self.coordinator.retry_policy() != self.cluster.retry_policy()
+    }
+
     /// Prevents the commit if the transaction cannot continue after `error`.
     fn record_failure(&self, error: &RequestError) {
         let is_fatal = match error {
             RequestError::Refused(problem) => matches!(problem.code.as_str(), CONFLICT | NOT_FOUND),
             RequestError::OutcomeUnknown(_) => true,
-            // A rerun replaces the retries of the request.
-            RequestError::Unavailable(_) => self.coordinator.retry_policy() != self.cluster.retry_policy(),
+            RequestError::Unavailable(_) => self.has_reruns(),
         };
         if is_fatal {
             self.failure.get_or_init(|| error.clone());

@@ -109,7 +109,7 @@ async fn check_client(url: &str) {
     }
     let names = |found: Vec<client::Found>| found.into_iter().map(|found| found.key).collect::<Vec<_>>();
     let query = Query::default().prefix(b"strong/").condition(Condition::on_field("/n", Operator::Eq, 1)).page_size(1);
-    let options = TransactionOptions { ttl: None, exclusive: Some(b"strong/".into()), marker_prefix: None };
+    let options = TransactionOptions { ttl: None, exclusive: Some(b"strong/".into()) };
     let transaction = Transaction::begin(&cluster, &options).await.unwrap();
     transaction.put(b"strong/added", r#"{"n":1.0}"#).await.unwrap();
     transaction.put(b"strong/changed", r#"{"n":2}"#).await.unwrap();

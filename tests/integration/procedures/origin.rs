@@ -180,10 +180,12 @@ fn change_with_an_unknown_outcome_is_not_applied_again() {
             response(502, "", "")
         } else if !line.contains("/commit") {
             response(200, KEY, r#"{"id": "t", "depth": 1}"#)
-        } else if COMMITS.fetch_add(1, Ordering::Relaxed) == 0 {
-            response(504, NODE, r#"{"code": "outcome_unknown"}"#)
         } else {
-            response(404, NODE, r#"{"code": "transaction_not_found"}"#)
+            match COMMITS.fetch_add(1, Ordering::Relaxed) {
+                0 => response(400, NODE, r#"{"code": "parameter_invalid", "parameter": "Idempotency-Key"}"#),
+                1 => response(504, NODE, r#"{"code": "outcome_unknown"}"#),
+                _ => response(404, NODE, r#"{"code": "transaction_not_found"}"#),
+            }
         }
     });
     let runtime = runtime();
@@ -193,12 +195,12 @@ fn change_with_an_unknown_outcome_is_not_applied_again() {
         assert_eq!(WRITES.load(Ordering::Relaxed), 1);
 
         let options = TransactionOptions::default();
-        let result = Transaction::run(&cluster, &options, async |_| Ok(())).await;
+        let result = Transaction::run(&cluster, &options, async |transaction| transaction.delete(b"k").await).await;
         assert!(matches!(result, Err(RequestError::OutcomeUnknown(_))), "{result:?}");
 
         let transaction = Transaction::begin(&cluster, &options).await.unwrap();
         assert!(transaction.put(b"k", "canceled").now_or_never().is_none());
         assert!(matches!(transaction.commit().await, Err(RequestError::Unavailable(_))));
-        assert_eq!(COMMITS.load(Ordering::Relaxed), 2);
+        assert_eq!(COMMITS.load(Ordering::Relaxed), 3);
     });
 }

@@ -61,8 +61,7 @@ fn lock_and_transactions_survive_a_frozen_node() {
         let policy = RetryPolicy { retry_for: Duration::from_secs(60), ..RetryPolicy::default() };
         let cluster = Cluster::connect([nodes[0].url()]).await.unwrap().with_retry_policy(policy);
         let lock = Lock::acquire(&cluster, b"lock", Duration::from_secs(1)).await.unwrap();
-        // A commit can time out before the frozen node is detected.
-        let options = TransactionOptions { marker_prefix: Some("markers/".into()), ..TransactionOptions::default() };
+        let options = TransactionOptions::default();
         // Consecutive transactions begin on different nodes.
         let (begun, runs) = (Barrier::new(nodes.len()), Cell::new(0));
         let count = async |transaction: &Transaction| {
@@ -90,6 +89,13 @@ fn check_updates(node: &Node) {
     assert_eq!(run("touch count --ttl 1h").0, 0);
     assert!(node.send(get("count")).header("dunlin-expires-at").is_some());
     assert_eq!(run("increment key").0, 3);
+    for _ in 0..2 {
+        assert_eq!(run("put once 1 --if-absent --idempotency-key a").0, 0);
+        assert_eq!(run("increment once --idempotency-key b"), (0, "2\n".into()));
+        assert_eq!(run("delete once --if-present --idempotency-key c").0, 0);
+    }
+    assert_eq!(run("increment once --by 2 --idempotency-key b").0, 3);
+    assert_eq!(run("patch once {} --idempotency-key d").0, 1);
 }
 
 fn lock(node: &Node, ttl: &str, script: &str) -> Command {

@@ -7,7 +7,7 @@ mod dead_ends;
 mod faults;
 mod fixture;
 mod keys;
-mod markers;
+mod lost_commits;
 mod pages;
 mod partition_keys;
 mod schemas;

@@ -58,7 +58,7 @@ impl Application {
     }
 
     /// Runs the clients until `work` has ended and their last operations have finished. With
-    /// [`InDoubt::Retry`], transactions have commit markers.
+    /// [`InDoubt::Retry`], each transfer creates a unique marker key, because cluster version 3 has no idempotency keys.
     pub(super) async fn run_during<T>(
         &self,
         in_doubt: InDoubt,
@@ -119,7 +119,7 @@ impl Application {
 
     async fn perform(&self, role: Role, in_doubt: InDoubt, random: &mut Random) -> Result<(), RequestError> {
         let [from, to] = role.accounts();
-        let markers = (in_doubt == InDoubt::Retry).then(marker_prefix);
+        let marker = (in_doubt == InDoubt::Retry).then(|| format!("{}{}", marker_prefix(), random.u64()));
         let request = match role {
             Role::Read => Request::get(&random_key(random)),
             Role::Write => random_write(random),
@@ -128,7 +128,7 @@ impl Application {
                 let then = [(from, -1), (to, 1)].map(|(key, by)| json!({"op": "increment", "key": key, "by": by}));
                 let mut conditions = Vec::new();
                 let mut then = Vec::from(then);
-                if let Some(key) = markers.map(|prefix| format!("{prefix}{}", random.u64())) {
+                if let Some(key) = marker {
                     conditions.push(json!({"key": key, "exists": false}));
                     then.push(json!({"op": "put", "key": key, "value": "committed"}));
                 }
@@ -136,12 +136,20 @@ impl Application {
             }
             Role::InteractiveTransfer => {
                 let transfer = async |transaction: &Transaction| {
+                    if let Some(key) = &marker
+                        && transaction.increment(key.as_bytes(), 1, None).await? > 1
+                    {
+                        return Ok(());
+                    }
                     transaction.increment(from.as_bytes(), -1, None).await?;
                     transaction.increment(to.as_bytes(), 1, None).await.map(drop)
                 };
-                let options =
-                    TransactionOptions { marker_prefix: markers.map(Vec::from), ..TransactionOptions::default() };
-                return Transaction::run(&self.cluster, &options, transfer).await;
+                let options = TransactionOptions::default();
+                let result = Transaction::run(&self.cluster, &options, &transfer).await;
+                if marker.is_some() && matches!(result, Err(RequestError::OutcomeUnknown(_))) {
+                    return Transaction::run(&self.cluster, &options, &transfer).await;
+                }
+                return result;
             }
         };
         self.cluster.with_retry_policy(RetryPolicy { in_doubt, ..RetryPolicy::default() }).send(request).await.map(drop)
