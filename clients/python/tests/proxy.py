@@ -37,6 +37,17 @@ class Proxy:
     url: str = ""
 
 
+def refuse_idempotency_keys(url: str, respond: Callable[[Call], Reply]) -> Callable[[Call], Reply]:
+    """Makes the node at `url` refuse the header, as with cluster version 3. Other requests go to `respond`."""
+
+    def refuse(call: Call) -> Reply:
+        if "idempotency-key" in call.headers:
+            return Call("DELETE", "/kv/eventual", {"idempotency-key": "a"}, b"").forward(url)
+        return respond(call)
+
+    return refuse
+
+
 @contextmanager
 def proxy(respond: Callable[[Call], Reply]) -> Iterator[Proxy]:
     """Serves HTTP/1.0 during a block."""

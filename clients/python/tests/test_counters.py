@@ -35,7 +35,7 @@ def test_increment_uses_the_quorums_of_the_client(db: Any, counter: str) -> None
 def test_increment_with_an_unknown_outcome_is_not_repeated(cluster: Cluster, counter: str) -> None:
     def lose_response(call: Call) -> Reply:
         reply = call.forward(cluster.urls[0])
-        return Reply(502) if call.method == "POST" else reply
+        return Reply(502) if call.method == "POST" and reply.status == 200 else reply
 
     with proxy(lose_response) as node, Client(node.url, options=Options(repeat_writes=True)) as db:
         with pytest.raises(errors.OutcomeUnknown):

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import json
+from typing import Any
 
 import pytest
 
 from dunlin import errors
 from dunlin._delivery import ConnectionFailure, Nodes, Options, Outcome, Request, Response, deliver
+from dunlin._idempotency import IdempotencyKey
 
 DONE = Response(200, {}, b"")
 NODES = ["http://a", "http://b", "http://c"]
@@ -21,9 +23,11 @@ BUSY = problem(503, "overloaded", "1")
 UNKNOWN = problem(504, "outcome_unknown")
 
 
-def attempts(method: str, outcomes: list[Outcome], options: Options | None = None) -> tuple[list[str], list[float]]:
+def attempts(
+    method: str, outcomes: list[Outcome], options: Options | None = None, **fields: Any
+) -> tuple[list[str], list[float]]:
     """Simulates attempts with the given outcomes and returns their URLs and delays."""
-    steps = deliver(Request(method, "/kv/k", 1.0, writes=method != "GET"), Nodes(NODES), options or Options())
+    steps = deliver(Request(method, "/kv/k", 1.0, writes=method != "GET", **fields), Nodes(NODES), options or Options())
     attempt = next(steps)
     asked, pauses = [attempt.url], [attempt.after]
     for outcome in outcomes:
@@ -63,6 +67,29 @@ def test_outcome_stays_unknown_after_a_later_failure() -> None:
     for last in [problem(412, "precondition_failed"), problem(403, "forbidden")]:
         with pytest.raises(errors.OutcomeUnknown, match="an earlier attempt"):
             attempts("PUT", [ConnectionFailure(sent=True), last], Options(repeat_writes=True))
+
+
+def test_write_with_an_idempotency_key_is_repeated_until_it_has_an_outcome() -> None:
+    key = IdempotencyKey("a")
+    assert len(attempts("PUT", [UNKNOWN, BUSY, DONE], idempotency_key=key, fails_fast=True)[0]) == 3
+    with pytest.raises(errors.PreconditionFailed):
+        attempts("PUT", [UNKNOWN, problem(412, "precondition_failed")], idempotency_key=key)
+    for refusal in [problem(403, "forbidden"), problem(423, "locked"), problem(507, "disk_full")]:
+        with pytest.raises(errors.OutcomeUnknown):
+            attempts("PUT", [UNKNOWN, BUSY, refusal], idempotency_key=key)
+    with pytest.raises(errors.OutcomeUnknown):
+        attempts("PUT", [UNKNOWN], idempotency_key=IdempotencyKey("expired", created=0.0))
+
+
+def test_refused_key_is_omitted_only_if_it_is_automatic_and_nothing_was_written() -> None:
+    refusal = Response(400, {}, b'{"code": "parameter_invalid", "parameter": "Idempotency-Key"}')
+    automatic = IdempotencyKey("a", is_automatic=True)
+    assert len(attempts("PUT", [refusal, DONE], idempotency_key=automatic)[0]) == 2
+    for first, second in [(refusal, UNKNOWN), (UNKNOWN, refusal)]:
+        with pytest.raises(errors.OutcomeUnknown):
+            attempts("PUT", [first, second], idempotency_key=automatic)
+    with pytest.raises(errors.ParameterInvalid):
+        attempts("PUT", [refusal], idempotency_key=IdempotencyKey("a"))
 
 
 def test_invalid_request_is_not_retried() -> None:

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 from dev_cluster import Cluster
-from proxy import Call, Reply, proxy
+from proxy import Call, Reply, proxy, refuse_idempotency_keys
 
 from dunlin import Options, Patch, errors
 
@@ -34,7 +34,7 @@ def test_patch_with_an_unknown_outcome_is_not_repeated(connect: Any, cluster: Cl
         return Reply(502) if call.method in ("PATCH", "POST") else reply
 
     key = "strong/" + key
-    with proxy(lose_response) as front:
+    with proxy(refuse_idempotency_keys(cluster.urls[0], lose_response)) as front:
         db = connect(front.url, options=Options(repeat_writes=True))
         db.put(key, "[]")
         with pytest.raises(errors.OutcomeUnknown):

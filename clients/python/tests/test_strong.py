@@ -15,10 +15,9 @@ from contextvars import copy_context
 from typing import Any
 
 import anyio
-import httpx
 import pytest
 from dev_cluster import Cluster, wait_until
-from proxy import Call, Reply, proxy
+from proxy import Call, Reply, proxy, refuse_idempotency_keys
 
 from dunlin import AsyncClient, Client, Compare, Condition, Get, Increment, Options, Put, Touch, errors
 from dunlin._waiter import queue_key
@@ -217,29 +216,6 @@ def test_lock_and_transaction_survive_a_frozen_node(own_cluster: Cluster, key: s
         own_cluster.kill(frozen[0], signal.SIGCONT)
 
 
-@pytest.mark.parametrize("is_exclusive", [False, True])
-def test_marker_stops_a_delayed_commit_and_confirms_one_without_a_response(
-    cluster: Cluster, key: str, monkeypatch: pytest.MonkeyPatch, is_exclusive: bool
-) -> None:
-    send, commits, statuses = httpx.Client.send, list[httpx.Request](), list[int]()
-
-    def lose_commit_responses(pool: httpx.Client, request: httpx.Request, **options: Any) -> httpx.Response:
-        if request.method == "DELETE" and not is_exclusive:
-            raise httpx.ReadError("without the abort, only the marker stops the commit")
-        if not request.url.path.endswith("/commit"):
-            return send(pool, request, **options)
-        commits.append(request)
-        if len(commits) == 2:
-            statuses.extend(send(pool, commit).status_code for commit in commits)
-        raise httpx.ReadError("the connection was reset")
-
-    monkeypatch.setattr(httpx.Client, "send", lose_commit_responses)
-    with Client(cluster.urls) as db:
-        exclusive = key if is_exclusive else None
-        assert db.transact(lambda: db.increment(key), ttl=600, exclusive=exclusive, marker_prefix="strong/marks/") == 1
-        assert (statuses, db.get(key).text) == ([404 if is_exclusive else 409, 200], "1")
-
-
 def test_commit_stays_unknown_if_its_repeat_is_not_found(cluster: Cluster, other: Client, key: str) -> None:
     commits: list[Reply] = []
 
@@ -253,7 +229,8 @@ def test_commit_stays_unknown_if_its_repeat_is_not_found(cluster: Cluster, other
             return Reply(404, headers, b'{"code": "transaction_not_found"}')
         return Reply(502) if len(commits) == 1 else reply
 
-    with proxy(forget_commit) as front, Client(front.url) as db, pytest.raises(errors.OutcomeUnknown):
+    old_node = refuse_idempotency_keys(cluster.urls[0], forget_commit)
+    with proxy(old_node) as front, Client(front.url) as db, pytest.raises(errors.OutcomeUnknown):
         db.transact(lambda: db.increment(key))
     assert other.get(key).text == "1"
 
@@ -290,7 +267,8 @@ def test_txn_is_repeated_only_if_it_cannot_write_twice(cluster: Cluster, other: 
 
     other.put(key, "0")
     options = Options(repeat_writes=True)
-    with proxy(lose_first_response) as front, Client(front.url, options=options) as db:
+    old_node = refuse_idempotency_keys(cluster.urls[0], lose_first_response)
+    with proxy(old_node) as front, Client(front.url, options=options) as db:
         with pytest.raises(errors.OutcomeUnknown):
             db.txn([Compare(key, exists=True)], [Increment(key)])
         with pytest.raises(errors.OutcomeUnknown):

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 from dev_cluster import Cluster
-from proxy import Call, Reply, proxy
+from proxy import Call, Reply, proxy, refuse_idempotency_keys
 
 from dunlin import Client, Compare, Condition, Get, Options, Put, Sibling, errors
 
@@ -64,7 +64,7 @@ def test_applied_write_without_a_response_has_an_unknown_outcome(connect: Any, c
         applied.add(call.body)
         return Reply(502)
 
-    with proxy(lose_first_response) as front:
+    with proxy(refuse_idempotency_keys(cluster.urls[0], lose_first_response)) as front:
         db = connect(front.url, options=Options(repeat_writes=True))
         with pytest.raises(errors.OutcomeUnknown):
             db.update(key, add_one)

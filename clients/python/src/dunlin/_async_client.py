@@ -80,6 +80,7 @@ class AsyncClient(Connection):
         ttl: PutTtl | None = None,
         context: Seen | str | None = None,
         only_if: Condition | Seen | None = None,
+        idempotency_key: str | None = None,
     ) -> Written:
         """Writes a value.
 
@@ -91,9 +92,12 @@ class AsyncClient(Connection):
         "none" overrides the default of the namespace.
         headers: `Content-Encoding`, `Content-Disposition`, `Content-Language` or `Cache-Control`, to store with the
         value.
+        idempotency_key: 1 to 255 visible ASCII characters that identify this write of a strong key. The client then
+        repeats it after an unknown outcome. For ten minutes, the same call writes nothing and has the first result, and
+        a different one raises `IdempotencyKeyReused`. Raises `ParameterInvalid` where the cluster cannot ensure that.
         """
         put = Put(key, value, content_type, metadata, ttl, context, only_if, headers)
-        return await self._run(Uploads(self._operations).put(put))
+        return await self._run(Uploads(self._operations.with_idempotency_key(idempotency_key)).put(put))
 
     async def post(
         self,
@@ -114,10 +118,16 @@ class AsyncClient(Connection):
         return await self._run(self._operations.post(prefix, put))
 
     async def delete(
-        self, key: str | bytes, *, context: Seen | str | None = None, only_if: Condition | Seen | None = None
+        self,
+        key: str | bytes,
+        *,
+        context: Seen | str | None = None,
+        only_if: Condition | Seen | None = None,
+        idempotency_key: str | None = None,
     ) -> Written:
-        """Deletes a key if it exists. `context` and `only_if` are the same as for `put`."""
-        return await self._run(self._operations.delete(Delete(key, context, only_if)))
+        """Deletes a key if it exists. The options are the same as for `put`."""
+        operations = self._operations.with_idempotency_key(idempotency_key)
+        return await self._run(operations.delete(Delete(key, context, only_if)))
 
     async def delete_prefix(self, prefix: str | bytes, *, progress: Callable[[int], object] | None = None) -> int:
         """Deletes all keys with a prefix, and returns the number found. An empty prefix raises `ValueError`.
@@ -129,17 +139,21 @@ class AsyncClient(Connection):
         """
         return await self._run(self._operations.delete_prefix(prefix, progress))
 
-    async def increment(self, key: str | bytes, by: int = 1, *, ttl: PutTtl | None = None) -> int:
+    async def increment(
+        self, key: str | bytes, by: int = 1, *, ttl: PutTtl | None = None, idempotency_key: str | None = None
+    ) -> int:
         """Adds to the decimal value of a strong key or a counter, and returns the sum. An absent key counts as 0.
 
-        The sum of a convergent counter may lack concurrent increments. The increment is never repeated after
-        `OutcomeUnknown`, even with `repeat_writes`.
+        The sum of a convergent counter may lack concurrent increments. Its increment is never repeated after an
+        unknown outcome, even with `repeat_writes`.
 
         Raises `NotIncrementable` if the value or the sum is not a signed 64-bit integer.
 
         ttl: the time to live if the key is created. An existing key keeps its expiry.
+        idempotency_key: as for `put`. By default, the client generates one for a strong key.
         """
-        return cast(int, await self._run(self._operations.apply(Increment(key, by, ttl))))
+        operations = self._operations.with_idempotency_key(idempotency_key)
+        return cast(int, await self._run(operations.apply(Increment(key, by, ttl))))
 
     async def patch(
         self,
@@ -148,21 +162,26 @@ class AsyncClient(Connection):
         *,
         ttl: PutTtl | None = None,
         only_if: Condition | Seen | None = None,
+        idempotency_key: str | None = None,
     ) -> Entry:
         """Changes a part of a JSON value of up to 1 MiB, and returns the new value.
 
         Raises `NotFound`, `SiblingsFound` or `PatchFailed` if the patch does not apply. A patch with an unknown outcome
-        is never repeated.
+        is repeated only with an `idempotency_key`.
 
         patch: a dict with the members to set, and `None` for those to remove; or a list of JSON Patch operations.
         ttl: the new time to live. By default, the value keeps its expiry.
-        only_if: as for `put`.
+        only_if, idempotency_key: as for `put`.
         """
-        return await self._run(self._operations.patch(Patch(key, patch, ttl, only_if)))
+        operations = self._operations.with_idempotency_key(idempotency_key)
+        return await self._run(operations.patch(Patch(key, patch, ttl, only_if)))
 
-    async def touch(self, key: str | bytes, ttl: Ttl | Literal["none"]) -> Written:
+    async def touch(
+        self, key: str | bytes, ttl: Ttl | Literal["none"], *, idempotency_key: str | None = None
+    ) -> Written:
         """Makes a strong key expire `ttl` from now, and keeps its value and revision. Raises `NotFound` if absent."""
-        return cast(Written, await self._run(self._operations.apply(Touch(key, ttl))))
+        operations = self._operations.with_idempotency_key(idempotency_key)
+        return cast(Written, await self._run(operations.apply(Touch(key, ttl))))
 
     async def put_file(
         self,
@@ -261,14 +280,22 @@ class AsyncClient(Connection):
         return await self._run(self._operations.batch([*operations]))
 
     async def txn(
-        self, compare: Iterable[Compare] = (), then: Iterable[Operation] = (), otherwise: Iterable[Operation] = ()
+        self,
+        compare: Iterable[Compare] = (),
+        then: Iterable[Operation] = (),
+        otherwise: Iterable[Operation] = (),
+        *,
+        idempotency_key: str | None = None,
     ) -> TxnResult:
         """Runs `then` if all comparisons are true, and else `otherwise`, atomically and in one request.
 
         All keys must be strong. The operations and results are those of `batch`, without `context` and `only_if`.
         The limits are 128 keys and 4 MiB of values.
+
+        idempotency_key: as for `put`. By default, the client generates one.
         """
-        return await self._run(self._operations.txn(compare, [*then], [*otherwise]))
+        operations = self._operations.with_idempotency_key(idempotency_key)
+        return await self._run(operations.txn(compare, [*then], [*otherwise]))
 
     @overload
     def list(
@@ -475,11 +502,9 @@ class AsyncClient(Connection):
 
         ttl: how long the transaction survives without a request. The default is 30 seconds.
         exclusive: a key prefix that is read-only for all other clients until the block ends.
-        marker_prefix: a prefix in a strong namespace, outside of `exclusive`. With it, the outcome of the commit is
-        known even if a node fails during the commit. The transaction then also writes one key with this prefix, which
-        expires after 10 minutes. Omit it for a transaction that only reads.
+        marker_prefix: deprecated and ignored, because the commit has an idempotency key.
         """
-        level = Transaction(self._operations, marker_prefix)
+        level = Transaction(self._operations)
         try:
             async with self._level(level, ttl, exclusive):
                 yield self._with_operations(level.bind(self._operations))
@@ -496,7 +521,7 @@ class AsyncClient(Connection):
     ) -> T:
         """Calls `body` in a transaction and returns its result. After a conflict, calls it again in a new transaction.
 
-        It also runs again if the transaction's node fails before the commit. An exception of `body` reaches the caller
+        It also runs again if the transaction's node fails without committing. An exception of `body` reaches the caller
         only if the values that it has read are consistent. A rerun reads the keys of the earlier runs at one instant,
         so a `body` that only reads the same keys does not conflict again.
 
@@ -505,7 +530,7 @@ class AsyncClient(Connection):
         """
         reruns = Reruns(0.0 if self._operations.active_transaction() else self._operations.options.retry_for)
         while True:
-            level = Transaction(self._operations, marker_prefix, reruns.reads)
+            level = Transaction(self._operations, reruns.reads)
             try:
                 async with self._level(level, ttl, exclusive):
                     return check_finished(await body())
@@ -578,7 +603,6 @@ class AsyncClient(Connection):
             level.activate()
             yield
             level.warn_if_bypassed()
-            await self._run(level.write_marker())
             level.deactivate()
         except BaseException as error:
             level.deactivate()

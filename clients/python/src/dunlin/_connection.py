@@ -127,7 +127,7 @@ class Connection:
         reading = waiting + len(request.body or b"") // MIN_BYTES_PER_SECOND
         timeout = httpx.Timeout(waiting, connect=CONNECT_SECONDS, read=reading)
         # Without Accept-Encoding, proxies do not compress, so a response has the stored bytes.
-        headers = {"user-agent": "dunlin-python", **self._credentials, **request.headers}
+        headers = {"user-agent": "dunlin-python", **self._credentials, **request.all_headers}
         if self.cluster_id is not None:
             headers["dunlin-cluster"] = self.cluster_id
         if request.method in ("GET", "HEAD"):

@@ -15,6 +15,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, TypeAlias, TypeVar
 
 from . import errors
+from ._idempotency import OUTCOME_STATUSES, AutomaticKeys, IdempotencyKey
 from ._placement import Placement
 from ._process import RANDOM
 from ._proximity import TOLERANCE_SECONDS, Proximity
@@ -108,6 +109,21 @@ class Request:
     """The path without `r`, `w` and `sloppy`, which is used if the node refuses them for a strong key."""
     is_checked: bool = True
     """Whether the client checks the origin of the response. Otherwise the sender does."""
+    idempotency_key: IdempotencyKey | None = None
+    fails_fast: bool = False
+    """Whether the first failure is final if nothing was written, because the caller has a faster alternative."""
+
+    @property
+    def all_headers(self) -> Mapping[str, str]:
+        """The headers, including the idempotency key."""
+        if self.idempotency_key is None:
+            return self.headers
+        return {**self.headers, "idempotency-key": self.idempotency_key.text}
+
+    @property
+    def applies_once(self) -> bool:
+        """Whether a repeat writes nothing and returns the first outcome."""
+        return self.idempotency_key is not None and self.idempotency_key.is_recent()
 
     @property
     def is_in_transaction(self) -> bool:
@@ -194,6 +210,7 @@ class Nodes:
         self._measure_at = dict.fromkeys(self._urls if len(self._urls) > 1 else (), -math.inf)
         self._unmeasured = set(self._measure_at)
         self._wait_until = math.inf
+        self.automatic_keys = AutomaticKeys()
 
     def ordered(self, request: Request | None = None) -> list[str]:
         """Returns all node URLs in the order in which to try them."""
@@ -316,10 +333,10 @@ class Nodes:
 def deliver(request: Request, nodes: Nodes, options: Options, after: float = 0.0) -> Steps[Response]:
     """Tries the nodes in order until one succeeds, and raises the last error otherwise.
 
-    A write is retried only if it certainly had no effect, or if `repeat_writes` is set. The first attempt starts
-    after `after` seconds.
+    A write is retried only if it certainly had no effect, if it has an idempotency key, or if `repeat_writes` is set.
+    The first attempt starts after `after` seconds.
     """
-    _check_headers(request.headers)
+    _check_headers(request.all_headers)
     if request.key is not None or request.prefix:
         yield from nodes.refresh_placement()
     last_start = time.monotonic() + options.retry_for
@@ -331,23 +348,35 @@ def deliver(request: Request, nodes: Nodes, options: Options, after: float = 0.0
         for url in nodes.ordered(request):
             outcome = yield from nodes.send(Attempt(url, request, after))
             after = 0.0
-            if request.strong_path is not None and (yield from _refuses_quorum(url, request, outcome)):
-                request = replace(request, path=request.strong_path, strong_path=None)
+            while reduced := (yield from _without_refused_option(url, request, outcome, nodes)):
+                # During an upgrade, another node may have accepted the idempotency key.
+                if in_doubt and not _is_repeatable(reduced, options):
+                    break
+                request = reduced
                 outcome = yield Attempt(url, request, 0.0)
             if isinstance(outcome, Response) and outcome.status in request.results:
                 nodes.responded(url, outcome)
-                return replace(outcome, is_repeat=True) if in_doubt else outcome
+                return replace(outcome, is_repeat=True) if in_doubt and not request.applies_once else outcome
             failure = _failure(outcome, url)
+            if isinstance(outcome, Response) and _is_outcome_of_all_attempts(failure, request):
+                raise failure
             if not isinstance(failure, errors.Misdirected):
                 misdirected_rounds = 0
             in_doubt |= request.writes and isinstance(failure, errors.OutcomeUnknown)
             # A healthy node responds with an error if the node of the transaction has failed.
             is_forwarded = isinstance(outcome, Response) and request.is_in_transaction and url != request.preferred
+            is_transient = isinstance(failure, errors.Unavailable | errors.OutcomeUnknown | errors.DiskFull)
             # A final failure counts too. Otherwise the caller's next write of the key would go to the same node.
-            if not is_forwarded and isinstance(failure, errors.Unavailable | errors.OutcomeUnknown | errors.DiskFull):
+            if not is_forwarded and is_transient:
                 nodes.failed(url, outcome)
-            if not _is_retryable(failure, request, options) or time.monotonic() >= last_start:
+            if in_doubt and not _is_repeatable(request, options):
                 raise final_error(failure, in_doubt)
+            if not is_transient or time.monotonic() >= last_start:
+                raise final_error(failure, in_doubt)
+            if in_doubt:
+                request = replace(request, preferred=None)
+            elif request.fails_fast:
+                raise failure
             retry_after = max(retry_after, _retry_after(outcome))
         if isinstance(failure, errors.DiskFull) or misdirected_rounds >= MAX_MISDIRECTED_ROUNDS:
             raise final_error(failure, in_doubt)
@@ -370,6 +399,18 @@ def is_quorum_of_strong_key(problem: Mapping[str, Any]) -> bool:
     return problem.get("parameter") in ("r", "w", "sloppy") and "strong key" in problem.get("detail", "")
 
 
+def _without_refused_option(url: str, request: Request, outcome: Outcome, nodes: Nodes) -> Steps[Request | None]:
+    """Returns the request to send instead if the node has refused a default quorum or an automatic idempotency key."""
+    if request.strong_path is not None and (yield from _refuses_quorum(url, request, outcome)):
+        return replace(request, path=request.strong_path, strong_path=None)
+    key = request.idempotency_key
+    problem = outcome.json() if isinstance(outcome, Response) and outcome.status == 400 else {}
+    if key is not None and key.is_automatic and problem.get("parameter") == "Idempotency-Key":
+        nodes.automatic_keys.refused(key)
+        return replace(request, idempotency_key=None)
+    return None
+
+
 def _refuses_quorum(url: str, request: Request, outcome: Outcome) -> Steps[bool]:
     if not isinstance(outcome, Response) or outcome.status != 400:
         return False
@@ -389,10 +430,14 @@ def _failure(outcome: Outcome, url: str) -> errors.DunlinError:
     return errors.Unreachable(f"{url} is unreachable: {outcome.reason}")
 
 
-def _is_retryable(failure: errors.DunlinError, request: Request, options: Options) -> bool:
-    if isinstance(failure, errors.OutcomeUnknown):
-        return options.repeat_writes or not request.writes
-    return isinstance(failure, errors.Unavailable | errors.DiskFull)
+def _is_repeatable(request: Request, options: Options) -> bool:
+    return options.repeat_writes or request.applies_once
+
+
+def _is_outcome_of_all_attempts(failure: errors.DunlinError, request: Request) -> bool:
+    if request.is_in_transaction and isinstance(failure, errors.TransactionConflict):
+        return True
+    return request.applies_once and failure.status in OUTCOME_STATUSES
 
 
 def final_error(failure: errors.DunlinError, in_doubt: bool) -> errors.DunlinError:

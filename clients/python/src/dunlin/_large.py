@@ -76,6 +76,8 @@ class Uploads:
         body = body_of(put.value)
         if len(body) <= MAX_PUT_BYTES or self._operations.active_transaction():
             return (yield from self._operations.put(put))
+        if self._operations.idempotency_key is not None:
+            raise ValueError(f"a value above {MAX_PUT_BYTES} bytes is sent in parts, and takes no idempotency_key")
         return (yield from self.put_file(io.BytesIO(body), put))
 
     def put_file(self, file: BinaryIO, put: Put) -> Steps[Written]:

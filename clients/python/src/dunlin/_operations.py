@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
-from typing import Any
+from typing import Any, Literal
 from urllib.parse import quote, unquote_to_bytes, urlencode
 
 from . import errors
@@ -24,6 +24,7 @@ from ._delivery import (
     final_error,
     is_quorum_of_strong_key,
 )
+from ._idempotency import IdempotencyKey
 from ._listing import Listing
 from ._process import current_process, current_signal_handler
 from ._translation import (
@@ -132,6 +133,8 @@ class OpenTransaction:
     """The nested levels and the writes whose effect is unknown. Each prevents the commit."""
     discarded: set[object] = field(default_factory=set)
     """The nested levels whose rollback has started."""
+    access: set[Literal["read", "write"]] = field(default_factory=set)
+    """The kinds of requests that have started."""
     overlaps: Overlaps = field(default_factory=Overlaps)
     enclosing: frozenset[object] = frozenset()
     """The nested levels that contain the caller. Only this field differs between the levels."""
@@ -141,6 +144,7 @@ class OpenTransaction:
         if self.enclosing & self.discarded:
             raise errors.TransactionNotFound("the nested block of this request has been discarded")
         self.overlaps.start(request, self.enclosing)
+        self.access.add("write" if writes else "read")
         if writes:
             self.unfinished.add(request)
         try:
@@ -178,10 +182,26 @@ class Operations:
     """The URL of a node that is tried first."""
     delay: float = 0.0
     """Seconds to wait before each request."""
+    fails_fast: bool = False
+    """See `Request.fails_fast`."""
+    idempotency_key: IdempotencyKey | None = None
+    """The idempotency key of the one write that these operations are for."""
 
     def with_options(self, **changes: Any) -> Operations:
         """Returns the operations with different options."""
         return replace(self, options=replace(self.options, **changes))
+
+    def with_idempotency_key(self, text: str | None) -> Operations:
+        """Returns the operations for one write with the caller's idempotency key, if there is one."""
+        if text is None:
+            return self
+        if self.active_transaction() is not None:
+            raise ValueError("a write in a transaction takes no idempotency_key, because the commit has its own")
+        return replace(self, idempotency_key=IdempotencyKey(text))
+
+    def with_automatic_key(self, scope: bytes | None = None) -> Operations:
+        """Returns the operations for one write, with a generated idempotency key unless the caller has given one."""
+        return replace(self, idempotency_key=self.idempotency_key or self.nodes.automatic_keys.generate(scope))
 
     def active_transaction(self) -> OpenTransaction | None:
         """Returns the caller's transaction. A signal handler is not part of the transaction that it interrupts."""
@@ -359,7 +379,7 @@ class Operations:
         """Runs an operation that has no route of its own, and raises its error."""
         if self.active_transaction() is None:
             # Unlike a batch, this request fails as a whole, so that it is retried on another node.
-            _, members = yield from self.execute(operation)
+            _, members = yield from self.with_automatic_key(key_bytes(operation.key)).execute(operation)
             result = result_of(operation, members)
         else:
             [result] = yield from self.batch([operation])
@@ -382,7 +402,7 @@ class Operations:
         """Runs a one-shot transaction."""
         if self.active_transaction() is not None:
             raise ValueError("txn() commits at once, so it cannot be part of another transaction")
-        response = yield from self.send_txn([*compare], then, otherwise)
+        response = yield from self.with_automatic_key().send_txn([*compare], then, otherwise)
         outcome = response.json()
         succeeded = outcome["succeeded"]
         if response.is_repeat and not succeeded:
@@ -408,6 +428,8 @@ class Operations:
         if len(then) == 1 and isinstance(then[0], Increment) and not txn["if"] and not otherwise:
             # The key may be a convergent counter, to which the quorums apply.
             return (yield from sender.send("POST", "/txn", body=body, key=key_bytes(then[0].key)))
+        if not writes:
+            sender = replace(sender, idempotency_key=None)
         sender = sender.with_options(r=None, w=None, sloppy=None)
         return (yield from sender.send("POST", "/txn", body=body, writes=writes))
 
@@ -474,6 +496,8 @@ class Operations:
             key=unquote_to_bytes(path.removeprefix("/kv/")) if path.startswith("/kv/") else key,
             prefix=key_bytes(prefix),
             preferred=operations.preferred,
+            idempotency_key=self.idempotency_key,
+            fails_fast=self.fails_fast,
         )
         steps = deliver(request, self.nodes, operations.options, self.delay)
         response = yield from (steps if transaction is None else transaction.track(steps, writes=request.writes))
@@ -499,7 +523,7 @@ class Operations:
 
 
 def _succeeds_only_once(compare: Sequence[Compare], then: Sequence[Operation]) -> bool:
-    """Returns whether the writes make one of the comparisons false, as with a commit marker."""
+    """Returns whether the writes make one of the comparisons false."""
     stored = {key_bytes(each.key) for each in then if isinstance(each, Put | Patch | Increment)}
     stored -= {key_bytes(each.key) for each in then if isinstance(each, Delete)}
     return any(key_bytes(each.key) in stored for each in compare if each.exists is False or each.revision is not None)

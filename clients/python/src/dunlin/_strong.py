@@ -5,7 +5,6 @@ from __future__ import annotations
 import dataclasses
 import json
 import time
-import uuid
 import warnings
 from contextlib import suppress
 from typing import Any
@@ -15,7 +14,7 @@ from ._delivery import INITIAL_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS, Steps
 from ._operations import OpenTransaction, Operations
 from ._process import RANDOM, current_process
 from ._translation import bytes_field, milliseconds
-from .values import Condition, Get, Put, Ttl, key_bytes
+from .values import Ttl
 
 EXCLUSIVE_TIMEOUT_SECONDS = 10.0
 """The minimum timeout for beginning an exclusive transaction, which involves every partition."""
@@ -23,62 +22,25 @@ EXCLUSIVE_TIMEOUT_SECONDS = 10.0
 MAX_PREFETCH_KEYS = 128
 """The server's limit for the keys that a transaction reads when it begins."""
 
-COMMITTED_TTL_SECONDS = 600.0
-"""The lifetime of a marker that a transaction has created."""
-
-ABORTED_TTL_SECONDS = 30 * 24 * 3600.0
-"""The lifetime of a marker that prevents a commit. It is rare, and must outlast the pause of any node."""
-
-
-class CommitMarker:
-    """A unique strong key that only one of two writers can create: the commit, or the client that gives up on it."""
-
-    def __init__(self, operations: Operations, prefix: str | bytes) -> None:
-        self._operations, self._key = operations, key_bytes(prefix) + uuid.uuid4().hex.encode()
-        # Unlike the monotonic clock, this one also advances while the machine is suspended.
-        self._created = time.time()
-
-    def write(self, transaction: Operations) -> Steps[None]:
-        """Adds the marker to a transaction."""
-        put = Put(self._key, "committed", ttl=COMMITTED_TTL_SECONDS, only_if=Condition.ABSENT)
-        yield from transaction.put(put)
-
-    def resolve(self) -> Steps[bool | None]:
-        """Returns whether the transaction has committed, or `None` if unknown. After `False` it never commits."""
-        abort = Put(self._key, "aborted", ttl=ABORTED_TTL_SECONDS)
-        operations = self._operations.with_options(repeat_writes=True)
-        try:
-            _, result = yield from operations.execute(abort, if_revision=0, otherwise=Get(self._key))
-        except errors.DunlinError:
-            return None
-        if result.get("value") == "committed":
-            return True
-        # Later, the marker of a commit may have expired.
-        return False if 0 <= time.time() - self._created < COMMITTED_TTL_SECONDS / 2 else None
-
 
 class Transaction:
     """One level of an interactive transaction: the outermost one, or a nested one if a transaction is active."""
 
     _open: OpenTransaction
 
-    def __init__(
-        self, operations: Operations, marker_prefix: str | bytes | None, reads: list[bytes] | None = None
-    ) -> None:
+    def __init__(self, operations: Operations, reads: list[bytes] | None = None) -> None:
         """`reads` has the keys that earlier runs have read, if a failed transaction is run again."""
         self._operations = operations.with_options(r=None, w=None, sloppy=None, repeat_writes=False)
         self._reads, self._depth = reads, 0
         self._previous = operations.transaction.get()
-        self._marker_prefix = marker_prefix
-        self._marker: CommitMarker | None = None
         self.may_have_committed = False
 
     def begin(self, ttl: Ttl | None, exclusive: str | bytes | None) -> Steps[None]:
         """Opens the level."""
         if outer := self._operations.active_transaction():
             self._open = dataclasses.replace(outer, enclosing=outer.enclosing | {self})
-            if (ttl, exclusive, self._marker_prefix) != (None, None, None):
-                raise ValueError("only the outermost transaction can have ttl, exclusive or marker_prefix")
+            if (ttl, exclusive) != (None, None):
+                raise ValueError("only the outermost transaction can have ttl or exclusive")
             outer.overlaps.start(self, outer.enclosing)
             try:
                 self._depth = yield from self._change_depth("begin")
@@ -127,12 +89,6 @@ class Transaction:
                 stacklevel=1,
             )
 
-    def write_marker(self) -> Steps[None]:
-        """Adds the commit marker, if the transaction has a prefix for it."""
-        if self._marker_prefix is not None:
-            self._marker = CommitMarker(self._operations, self._marker_prefix)
-            yield from self._marker.write(self.bind(self._operations))
-
     def keep(self) -> Steps[None]:
         """Commits the outermost level. A nested level stays open, and is committed or discarded with its parent."""
         self._open.check_process()
@@ -146,37 +102,22 @@ class Transaction:
                 "the transaction was aborted, because a write or a nested block has not finished, or a nested block "
                 "has failed while another task used the transaction: await each write, and run blocks one at a time"
             )
-        last_start, unknown = time.monotonic() + self._operations.options.retry_for, None
-        operations = self._operations.at_node_of(self._open)
-        self.may_have_committed = True
-        while True:
-            try:
-                yield from operations.send("POST", f"/transactions/{self._open.id}/commit")
-                return
-            except errors.OutcomeUnknown as error:
-                has_committed = (yield from self._marker.resolve()) if self._marker else None
-                if has_committed:
-                    return
-                if has_committed is not None:
-                    # An exclusive transaction would otherwise keep its prefix from the next run.
-                    yield from self._abort()
-                    self.may_have_committed = False
-                    raise errors.Unavailable("the transaction was aborted after its commit had failed") from error
-                # A repeated commit returns the first outcome, and never writes twice.
-                unknown = error
-                if time.monotonic() >= last_start:
-                    raise
-            except errors.TransactionConflict:
-                self.may_have_committed = False
-                raise
-            except errors.DunlinError as error:
-                yield from self._abort()
-                if unknown is None:
-                    self.may_have_committed = False
-                    raise
-                # Even a 404 says nothing about the earlier attempt: the node may have forgotten the transaction.
-                raise unknown from error
-            operations = dataclasses.replace(self._operations, delay=MAX_BACKOFF_SECONDS / 4)
+        writes = "write" in self._open.access
+        # A repeated commit never writes twice. With an idempotency key, its outcome also survives its node.
+        operations = self._operations.with_options(repeat_writes=True)
+        if writes:
+            operations = operations.with_automatic_key()
+        # A rerun on another node is faster than waiting for this one.
+        operations = dataclasses.replace(operations, preferred=self._open.url, fails_fast=self._reads is not None)
+        try:
+            yield from operations.send("POST", f"/transactions/{self._open.id}/commit", writes=writes)
+        except errors.TransactionConflict:
+            raise
+        except errors.DunlinError as error:
+            self.may_have_committed = writes and isinstance(error, errors.OutcomeUnknown)
+            # An exclusive transaction would otherwise keep its prefix from the next run.
+            yield from self._abort()
+            raise
 
     def validate(self, cause: BaseException) -> Steps[None]:
         """Raises an error instead of `cause` unless the reads of the outermost level are known to be consistent."""

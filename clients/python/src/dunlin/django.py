@@ -139,8 +139,9 @@ class DunlinCache(BaseCache):
             return not self.has_key(key, version)
         stored_key = self._stored_key(key, version)
         self._refused_add = None
+        body = _encode(value)
         try:
-            self._db.put(stored_key, _encode(value), ttl=seconds or "none", only_if=Condition.ABSENT)
+            self._writer(body).put(stored_key, body, ttl=seconds or "none", only_if=Condition.ABSENT)
         except errors.PreconditionFailed:
             return False
         except _NO_ROOM as error:
@@ -278,6 +279,13 @@ class DunlinCache(BaseCache):
             name = "sha256=" + hashlib.sha256(name.encode()).hexdigest()
         return self._prefix + name
 
+    def _writer(self, body: bytes = b"", *, fails_fast: bool = False) -> Client:
+        """Returns a client for one write. In a strong namespace, it repeats the write and applies it only once."""
+        operations = replace(self._db._operations, fails_fast=fails_fast)
+        if len(body) <= _MAX_BATCH_VALUE_BYTES:
+            operations = operations.with_automatic_key(self._prefix.encode())
+        return self._db._with_operations(operations)
+
     def _check_unread(self, key: Any) -> None:
         # Django's `save` and `cycle_key` read a session, and then write it without an access to the data.
         if self._unread is not None:
@@ -303,14 +311,14 @@ class DunlinCache(BaseCache):
             self._existing_session = None
             try:
                 ttl: PutTtl = seconds or "none"
-                self._db.put(stored_key, body, metadata=_WRITTEN_BY_SET, ttl=ttl, only_if=Condition.PRESENT)
+                self._writer(body).put(stored_key, body, metadata=_WRITTEN_BY_SET, ttl=ttl, only_if=Condition.PRESENT)
             except errors.PreconditionFailed as error:
                 raise UpdateError from error
             return
         # Only a conditional write is ordered with `add`, `incr` and `touch`. A plain one could leave their value as a
         # sibling, which would reappear when the new value expires.
-        once = self._db.with_options(retry_for=0)
         for condition in _SET_CONDITIONS:
+            once = self._writer(body, fails_fast=True).with_options(repeat_writes=False)
             try:
                 once.put(stored_key, body, metadata=_WRITTEN_BY_SET, ttl=seconds or "none", only_if=condition)
                 return
@@ -323,11 +331,11 @@ class DunlinCache(BaseCache):
                     raise
                 break
         # A plain write needs no majority.
-        self._db.put(stored_key, body, metadata=_WRITTEN_BY_SET, ttl=seconds or "none")
+        self._writer(body).put(stored_key, body, metadata=_WRITTEN_BY_SET, ttl=seconds or "none")
 
     def _delete(self, stored_key: str) -> bool:
         try:
-            self._db.delete(stored_key, only_if=Condition.PRESENT)
+            self._writer().delete(stored_key, only_if=Condition.PRESENT)
         except errors.PreconditionFailed:
             return False
         return True

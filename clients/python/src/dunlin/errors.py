@@ -105,6 +105,10 @@ class ExpectationFailed(InvalidRequest, code="expectation_failed"):
     """The request has an `Expect` header other than `100-continue`."""
 
 
+class IdempotencyKeyReused(InvalidRequest, code="idempotency_key_reused"):
+    """A different request has used the same idempotency key. Nothing was written."""
+
+
 class PartMissing(InvalidRequest, code="part_missing"):
     """The part numbers of an upload have a gap. The upload stays open."""
 
@@ -236,7 +240,8 @@ class WrongCluster(Misdirected, code="wrong_cluster"):
 class OutcomeUnknown(DunlinError, code="outcome_unknown"):
     """The request timed out or the connection broke. A write may or may not have been applied.
 
-    Read the key before writing again, or set `repeat_writes` if applying the write twice is harmless.
+    Read the key before writing again, or set `repeat_writes` if applying the write twice is harmless. A call with an
+    `idempotency_key` is safe to repeat for ten minutes.
     """
 
 

@@ -1,0 +1,114 @@
+"""Writes with an idempotency key, when responses are lost and nodes are killed."""
+
+from __future__ import annotations
+
+import os
+import random
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+import pytest
+from dev_cluster import Cluster
+from proxy import Call, Reply, proxy
+
+from dunlin import Client, Compare, Condition, Increment, Put, errors
+from dunlin.django import DunlinCache
+
+INCREMENTS = int(os.environ.get("DUNLIN_TEST_INCREMENTS", "200"))
+INCREMENTS_PER_KILL = 100
+WRITERS = 4
+
+
+@pytest.fixture
+def lossy(cluster: Cluster) -> Iterator[str]:
+    """The URL of a proxy that loses the first response to each write, and sends its repeat to another node."""
+    seen = set()
+
+    def respond(call: Call) -> Reply:
+        name = call.headers.get("idempotency-key")
+        if call.method == "GET" or (name is not None and name in seen):
+            return call.forward(cluster.urls[1])
+        seen.add(name)
+        call.forward(cluster.urls[0])
+        return Reply(502)
+
+    with proxy(respond) as front:
+        yield front.url
+
+
+def test_repeated_call_has_the_first_result(connect: Any, lossy: str, key: str) -> None:
+    db, strong = connect(lossy), "strong/" + key
+    for _ in range(2):
+        db.put(strong, "[]", only_if=Condition.ABSENT, idempotency_key=key + "a")
+        assert db.patch(strong, [{"op": "add", "path": "/-", "value": 1}], idempotency_key=key + "b").json() == [1]
+        db.delete(strong, only_if=Condition.PRESENT, idempotency_key=key + "c")
+        assert db.increment(strong, idempotency_key=key + "d") == 1
+    with pytest.raises(errors.IdempotencyKeyReused):
+        db.increment(strong, 2, idempotency_key=key + "d")
+    assert db.increment(strong) == 2
+    assert db.txn([Compare(strong, value="0")], [Put(strong, "")], [Increment(strong)]).results == [3]
+
+
+def test_explicit_key_is_never_dropped(cluster: Cluster, key: str) -> None:
+    with Client(cluster.urls) as db:
+        with pytest.raises(errors.ParameterInvalid):
+            db.put(key, "eventual", idempotency_key="a")
+        with pytest.raises(ValueError, match="in parts"):
+            db.put("strong/" + key, bytes(5 << 20), idempotency_key="a")
+        with pytest.raises(ValueError, match="in a transaction"), db.transaction():
+            db.increment("strong/" + key, idempotency_key="a")
+
+
+def test_strong_django_cache_repeats_its_writes(lossy: str, key: str) -> None:
+    cache = DunlinCache(lossy, {"OPTIONS": {"prefix": f"strong/{key}/"}})
+    assert cache.add("k", 1)
+    cache.set("k", 5)
+    assert cache.incr("k") == 6
+    assert cache.touch("k")
+    assert cache.delete("k")
+
+
+def test_transaction_that_only_reads_runs_again_after_a_lost_commit(cluster: Cluster, key: str) -> None:
+    commits: list[Call] = []
+
+    def lose_first_transaction(call: Call) -> Reply:
+        if "/commit" in call.path:
+            commits.append(call)
+        return Reply(502) if call in commits[:1] else call.forward(cluster.urls[0])
+
+    with proxy(lose_first_transaction) as front, Client(front.url) as db:
+        assert not db.transact(lambda: db.get("strong/" + key))
+    assert ["idempotency-key" in call.headers for call in commits] == [False, False]
+
+
+@pytest.mark.parametrize("has_committed", [False, True])
+def test_transaction_applies_once_if_its_node_is_killed(own_cluster: Cluster, has_committed: bool) -> None:
+    alive = [*own_cluster.urls]
+
+    def kill_at_first_commit(call: Call) -> Reply:
+        if "/commit" not in call.path or alive != own_cluster.urls:
+            return call.forward(alive[0])
+        if has_committed:
+            call.forward(alive[0])
+        own_cluster.kill("node1")
+        del alive[0]
+        return Reply(502)
+
+    with proxy(kill_at_first_commit) as front, Client(front.url) as db:
+        assert db.transact(lambda: db.increment("strong/count")) == 1
+        assert db.get("strong/count").text == "1"
+
+
+def test_increments_count_exactly_once_through_kills(own_cluster: Cluster) -> None:
+    sums: list[int] = []
+    with Client(own_cluster.urls) as db, ThreadPoolExecutor(WRITERS) as pool:
+        while count := min(INCREMENTS_PER_KILL, INCREMENTS - len(sums)):
+            calls = [pool.submit(db.increment, "strong/count") for _ in range(count)]
+            random.choice(calls[: count // 2 + 1]).result()
+            node = random.choice([*own_cluster.nodes])
+            own_cluster.kill(node)
+            sums += [call.result() for call in calls]
+            own_cluster.start(node)
+        assert sorted(sums) == [*range(1, INCREMENTS + 1)]
+        assert db.get("strong/count").text == str(INCREMENTS)
