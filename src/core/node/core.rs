@@ -355,8 +355,13 @@ impl Node {
     fn on_listing_input(&mut self, now: Now, input: Input, effects: &mut Vec<Effect>) {
         let at = self.position_for(&input);
         let Some((listings, shard)) = self.listings.get_mut(at).zip(self.shards.get_mut(at)) else { return };
-        let cx =
-            &mut ListingContext { now, view: &self.view, readable: &self.readable, peers: shard.peers_mut(), effects };
+        let cx = &mut ListingContext {
+            now,
+            view: &self.view,
+            readable: &self.readable,
+            shard: shard.context_mut(),
+            effects,
+        };
         match input {
             Input::List { request, command } => listings.start(cx, request, *command),
             Input::Listed { id, page } => listings.on_local_page(cx, id, page),
@@ -373,8 +378,8 @@ impl Node {
         run: impl Fn(&mut Listings, &mut ListingContext<'_>),
     ) {
         for (listings, shard) in self.listings.iter_mut().zip(&mut self.shards) {
-            let peers = shard.peers_mut();
-            run(listings, &mut ListingContext { now, view: &self.view, readable: &self.readable, peers, effects });
+            let shard = shard.context_mut();
+            run(listings, &mut ListingContext { now, view: &self.view, readable: &self.readable, shard, effects });
         }
     }
 

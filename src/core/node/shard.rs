@@ -1,9 +1,7 @@
 //! The [`Shard`]: routes inputs, timers and storage completions to the components that handle them.
 
 use super::anti_entropy::{BootstrapProgress, TransferProgress};
-use super::context::{
-    AntiEntropyTimer, Context, Effect, ForwardId, Input, NodeEvent, Origin, Peers, StoreResponse, Timer,
-};
+use super::context::{AntiEntropyTimer, Context, Effect, ForwardId, Input, NodeEvent, Origin, StoreResponse, Timer};
 use super::coordinator::Coordinator;
 use super::handoff::Handoff;
 use super::local::{
@@ -72,8 +70,8 @@ impl Shard {
         }
     }
 
-    pub(super) fn peers_mut(&mut self) -> &mut Peers {
-        &mut self.cx.peers
+    pub(super) fn context_mut(&mut self) -> &mut Context {
+        &mut self.cx
     }
 
     pub(super) fn expiry_mut(&mut self) -> &mut Expiry {

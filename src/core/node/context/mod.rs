@@ -38,10 +38,13 @@ use dunlin_model::ring::PartitionId;
 use rate_limiter::RateLimiter;
 use request_trace::RequestTraces;
 use smallvec::smallvec;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use timers::Timers;
+
+/// A probe without a response is repeated after this long, because it may have been lost. It exceeds every peer timeout.
+const PROBE_EXPIRY: Duration = Duration::from_secs(2);
 
 /// Identifies a shard within the cluster.
 #[derive(Debug, Clone, Copy)]
@@ -76,6 +79,8 @@ pub(crate) struct Context {
     /// Index in `effects` of the first effect of the current input.
     first_effect: usize,
     last_id: u64,
+    /// The time of the last probe of each peer.
+    probed_at: BTreeMap<NodeId, Time>,
     /// Messages that this node has sent to itself, which the shard has not routed yet.
     loopback: VecDeque<Message>,
 }
@@ -99,6 +104,7 @@ impl Context {
             effects: Vec::new(),
             first_effect: 0,
             last_id,
+            probed_at: BTreeMap::new(),
             loopback: VecDeque::new(),
         }
     }
@@ -300,6 +306,34 @@ impl Context {
         up
     }
 
+    /// Returns when to call [`Self::probe`] first for a request that is sent to `peers` now.
+    pub(crate) fn first_probe_at(&self, peers: &[NodeId]) -> Time {
+        peers.iter().map(|peer| self.now.time + self.peer_timeout(*peer) / 2).min().unwrap_or(Time::NEVER)
+    }
+
+    /// Distinguishes a failed peer from one that needs long for a request. Returns `None` if the peer has been silent for
+    /// its timeout after a probe, and otherwise the time for the next call. All callers share one probe per timeout.
+    pub(crate) fn probe(&mut self, peer: NodeId) -> Option<Time> {
+        let now = self.now.time;
+        let timeout = self.peer_timeout(peer);
+        if let Some(&sent_at) = self.probed_at.get(&peer) {
+            let age = now.since(sent_at);
+            if now < sent_at + timeout {
+                return Some(sent_at + timeout);
+            }
+            if age < PROBE_EXPIRY && self.peers.waited(peer, Awaited::Message, now).is_some_and(|waited| waited >= age)
+            {
+                return None;
+            }
+        }
+        self.probed_at.insert(peer, now);
+        self.peers.on_request(peer, now);
+        // Every version responds to this query from memory.
+        let request = self.next_id();
+        self.send(&[peer], Message::LatencyQuery { request, period_ms: 0 });
+        Some(now + timeout)
+    }
+
     /// Returns until when to wait for `peer` before sending a hedged read to `next`: its usual latency, but at least the
     /// configured minimum and the round-trip time to `next`, and at most a tenth of the timeout beyond that to `peer`.
     #[inline]
@@ -308,7 +342,7 @@ impl Context {
         let round_trip = |node: Option<&NodeId>| node.map_or(0, |node| micros(self.view.round_trip(*node)));
         let shortest = micros(self.config.min_hedge_delay);
         let longest = round_trip(peer).saturating_add((timeout_ms / 10).saturating_mul(1_000).max(shortest));
-        let usual = peer.and_then(|node| self.peers.hedge_delay(*node, want));
+        let usual = peer.map(|node| self.peers.hedge_delay(*node, want).unwrap_or_else(|| self.peer_timeout(*node)));
         let delay = usual.map_or(longest, |usual| micros(usual).max(round_trip(next)).clamp(shortest, longest));
         Time(self.now.time.0.saturating_add(delay))
     }

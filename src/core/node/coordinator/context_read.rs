@@ -18,6 +18,7 @@ use std::time::Duration;
 #[derive(Debug)]
 pub(super) struct ContextRead {
     write: WriteId,
+    dependency: Dependency,
     want: Want,
     tally: ReadTally,
     /// The number of responses that make a majority together with this node's own context.
@@ -132,6 +133,7 @@ impl ContextRead {
         let timeout_ms = options.timeout_ms;
         Self {
             write,
+            dependency,
             want,
             tally,
             majority: from_peers(Quorum::Majority),
@@ -182,13 +184,23 @@ impl ContextRead {
         if !counted || self.in_flight.is_empty() { self.query(cx, key, 1) } else { ContextProgress::Waiting }
     }
 
-    /// Sends a hedged request, or gives up if half of the timeout has passed.
+    /// Sends a hedged request, or gives up if half of the timeout has passed. Beyond a majority, a write that can do
+    /// without contexts does not wait for failed peers.
     pub(super) fn on_timer(&mut self, cx: &mut Context, key: &Key) -> ContextProgress {
         if cx.now.time >= self.give_up_at {
             return ContextProgress::Done;
         }
         if self.candidates.is_empty() {
-            cx.timers.set(self.give_up_at, CoordinatorTimer::WriteContexts(self.write));
+            let mut check_at = Time::NEVER;
+            if self.tally.required() > self.majority && !self.dependency.needs_majority() {
+                let awaited: Nodes = self.in_flight.keys().copied().collect();
+                let next_probe = awaited.iter().filter_map(|node| cx.probe(*node)).min();
+                if next_probe.is_none() && self.missing_for_majority() == 0 {
+                    return ContextProgress::Done;
+                }
+                check_at = next_probe.unwrap_or_else(|| cx.first_probe_at(&awaited));
+            }
+            cx.timers.set(check_at.min(self.give_up_at), CoordinatorTimer::WriteContexts(self.write));
             return ContextProgress::Waiting;
         }
         cx.emit(NodeEvent::ReadHedged);

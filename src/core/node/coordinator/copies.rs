@@ -33,6 +33,8 @@ pub(super) struct Copies {
     write: WriteId,
     partition: PartitionId,
     started: Time,
+    /// The end of the first hint delay. Until then, hints replace only primaries that have failed.
+    late_at: Time,
     /// From this time, hints replace even the primaries that are only behind a slow link.
     last_quarter: Time,
     sloppiness: Sloppiness,
@@ -101,6 +103,7 @@ impl Copies {
             write,
             partition,
             started: cx.now.time,
+            late_at: Time::NEVER,
             last_quarter: cx.now.time + Duration::from_millis(options.timeout_ms / 4 * 3),
             sloppiness: options.sloppiness,
             role: if replicas.contains(&cx.me.node) { CopyKind::Primary } else { CopyKind::Hint },
@@ -171,6 +174,8 @@ impl Copies {
         if std::mem::replace(&mut self.is_sent, true) {
             return;
         }
+        self.late_at = self.next_hints_at(cx, version);
+        let mut check_at = self.late_at;
         if self.role == CopyKind::Primary {
             let mut awaited = Nodes::new();
             let mut down = Nodes::new();
@@ -194,10 +199,31 @@ impl Copies {
             for primary in down {
                 self.hint_for(cx, store, version, primary);
             }
+            // With one failed peer, the local copy and the other peers would be too few.
+            if !self.fallbacks.is_empty()
+                && self.sloppiness == Sloppiness::Sloppy
+                && awaited.len() + self.background.len() < self.tally.required()
+            {
+                check_at = check_at.min(cx.first_probe_at(&awaited));
+            }
         } else {
             self.spread_hints(cx, version);
         }
-        cx.timers.set(self.next_hints_at(cx, version), CoordinatorTimer::WriteHint(self.write));
+        cx.timers.set(check_at, CoordinatorTimer::WriteHint(self.write));
+    }
+
+    /// Sends hints for the primaries in this site that do not respond to a probe.
+    fn hint_for_failed(&mut self, cx: &mut Context, store: &mut LocalStore, version: &NewVersion) {
+        let mut check_at = self.late_at;
+        for primary in self.missing() {
+            if self.missing.get(&primary) == Some(&HintState::None) && !cx.view.is_remote(primary) {
+                match cx.probe(primary) {
+                    Some(at) => check_at = check_at.min(at),
+                    None => self.hint_for(cx, store, version, primary),
+                }
+            }
+        }
+        cx.timers.set(check_at, CoordinatorTimer::WriteHint(self.write));
     }
 
     /// Returns until when to wait for the primaries. A hint for a value that is still in transit would slow the link further.
@@ -240,8 +266,11 @@ impl Copies {
         }
     }
 
-    /// Sends hints for the primaries that have not acknowledged within the hint delay.
+    /// Sends hints for the primaries that have failed, or have not acknowledged within the hint delay.
     pub(super) fn on_acks_late(&mut self, cx: &mut Context, store: &mut LocalStore, version: &NewVersion) {
+        if cx.now.time < self.late_at {
+            return self.hint_for_failed(cx, store, version);
+        }
         self.is_late = true;
         if !self.tally.is_enough() {
             // A local replica has failed, so the quorum may need copies that are queued behind other bulk data.

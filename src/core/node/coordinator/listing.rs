@@ -2,7 +2,7 @@
 //! pages. See docs/internals/listing.md.
 
 use crate::control::View;
-use crate::node::context::{Awaited, Effect, NodeLimit, Peers, Permit};
+use crate::node::context::{Awaited, Context, Effect, NodeLimit, Permit};
 use crate::node::local::ReadablePartitions;
 use crate::node::strong::{has_expired, read_result};
 use crate::replication::{
@@ -80,6 +80,8 @@ struct PageRequest {
     node: NodeId,
     partitions: Vec<PartitionId>,
     hedge_at: Time,
+    /// The time of its timer. Until `hedge_at`, only a peer that has failed is replaced.
+    check_at: Time,
 }
 
 /// A page that the local store is building.
@@ -102,7 +104,7 @@ enum Requester {
 enum ListingTimer {
     /// The listing with this id has timed out.
     Deadline(u64),
-    /// The page request with this id is late.
+    /// The page request with this id may be late.
     Hedge(u64),
 }
 
@@ -111,7 +113,7 @@ pub(crate) struct ListingContext<'a> {
     pub(crate) now: Now,
     pub(crate) view: &'a View,
     pub(crate) readable: &'a ReadablePartitions,
-    pub(crate) peers: &'a mut Peers,
+    pub(crate) shard: &'a mut Context,
     pub(crate) effects: &'a mut Vec<Effect>,
 }
 
@@ -125,8 +127,16 @@ impl ListingContext<'_> {
         if !self.view.is_up(node) {
             return None;
         }
-        let is_late = node != self.view.me && self.peers.waited(node, Awaited::Page, self.now.time).is_some();
+        let is_late = node != self.view.me && self.shard.peers.waited(node, Awaited::Page, self.now.time).is_some();
         Some(if is_late { u64::MAX } else { self.view.distance(node) })
+    }
+
+    /// Runs `action` with the shard's context at the current time.
+    fn with_shard<T>(&mut self, action: impl FnOnce(&mut Context) -> T) -> T {
+        self.shard.enter(self.now, self.effects);
+        let result = action(self.shard);
+        self.shard.exit(self.effects);
+        result
     }
 
     fn send(&mut self, to: NodeId, message: ListMessage) {
@@ -299,6 +309,7 @@ impl Listings {
     }
 
     pub(crate) fn on_message(&mut self, cx: &mut ListingContext<'_>, from: NodeId, message: ListMessage) {
+        cx.shard.peers.on_message(from);
         match message {
             ListMessage::Request { request, query, partitions, layout, known } => {
                 let requester = Requester::Peer { node: from, request };
@@ -394,8 +405,12 @@ impl Listings {
             let request = self.last_id;
             let partitions = assignment.partitions.clone();
             listing.tally.mark_requested(node, &partitions);
-            self.requests.insert(request, PageRequest { listing: id, node, partitions, hedge_at });
-            self.timers.insert((hedge_at, ListingTimer::Hedge(request)));
+            let mut check_at = hedge_at;
+            if node != cx.view.me {
+                check_at = hedge_at.min(cx.with_shard(|shard| shard.first_probe_at(&[node])));
+            }
+            self.requests.insert(request, PageRequest { listing: id, node, partitions, hedge_at, check_at });
+            self.timers.insert((check_at, ListingTimer::Hedge(request)));
             let query = listing.query_for(assignment);
             let partitions = if assignment.is_fallback { Vec::new() } else { assignment.partitions.clone() };
             if node == cx.view.me {
@@ -417,13 +432,21 @@ impl Listings {
     }
 
     fn hedge(&mut self, cx: &mut ListingContext<'_>, request: u64) {
-        let Some(PageRequest { listing: id, node, partitions, .. }) = self.requests.get(&request) else { return };
-        cx.peers.start_wait(*node, Awaited::Page, cx.now.time);
-        if let Some(listing) = self.open.get_mut(id) {
-            listing.tally.mark_late(*node, partitions);
+        let Some(sent) = self.requests.get_mut(&request) else { return };
+        if cx.now.time < sent.hedge_at
+            && let Some(check_at) = cx.with_shard(|shard| shard.probe(sent.node))
+        {
+            sent.check_at = check_at.min(sent.hedge_at);
+            self.timers.insert((sent.check_at, ListingTimer::Hedge(request)));
+            return;
+        }
+        let id = sent.listing;
+        cx.shard.peers.start_wait(sent.node, Awaited::Page, cx.now.time);
+        if let Some(listing) = self.open.get_mut(&id) {
+            listing.tally.mark_late(sent.node, &sent.partitions);
             listing.resolve_own_page(request, None);
         }
-        self.advance(cx, *id);
+        self.advance(cx, id);
     }
 
     fn on_page(
@@ -438,7 +461,7 @@ impl Listings {
         listing.resolve_own_page(request, page.as_ref().filter(|_| refused.is_empty()));
         match page {
             Some(mut page) => {
-                cx.peers.end_wait(node, Awaited::Page);
+                cx.shard.peers.end_wait(node, Awaited::Page);
                 // The page may have keys of the refused partitions, which must not count toward a quorum.
                 if !refused.is_empty() {
                     page.entry_hashes.clear();
@@ -507,7 +530,7 @@ impl Listings {
 
     fn remove_request(&mut self, request: u64) -> Option<PageRequest> {
         let sent = self.requests.remove(&request)?;
-        self.timers.remove(&(sent.hedge_at, ListingTimer::Hedge(request)));
+        self.timers.remove(&(sent.check_at, ListingTimer::Hedge(request)));
         Some(sent)
     }
 

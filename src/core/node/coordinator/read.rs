@@ -152,7 +152,7 @@ impl Read {
         cx.send(&to, Message::Read(ReadRequest { request, key: self.key.clone(), known, want: Want::Values, layout }));
         let hedge_at = match self.blocking_repair {
             Some(_) => cx.now.time + ALL_REPLICAS_TIMEOUT,
-            None if is_chunk => cx.now.time + CHUNK_HEDGE_DELAY,
+            None if is_chunk => cx.first_probe_at(&to).min(cx.now.time + CHUNK_HEDGE_DELAY),
             None => cx.hedge_time(to.first(), self.candidates.last(), Want::Values, self.timeout_ms),
         };
         self.set_timer(cx, hedge_at);
@@ -291,10 +291,20 @@ impl Read {
     }
 
     /// Returns until when to wait for large responses that are in transit, before another node is queried.
-    fn transfer_deadline(&self, cx: &Context) -> Option<Time> {
+    fn transfer_deadline(&self, cx: &mut Context) -> Option<Time> {
         let awaited = self.queried.iter().filter(|(node, _)| !self.tally.has(**node));
         if Entry::is_chunk(&self.key) {
-            return awaited.map(|(node, sent_at)| cx.peers.bulk_progress_at(*node, *sent_at) + CHUNK_HEDGE_DELAY).max();
+            let mut expected = self.tally.responses() + usize::from(self.local_in_flight);
+            let mut stalled_at = cx.now.time;
+            let mut check_at = Time::NEVER;
+            for (node, sent_at) in awaited {
+                if let Some(at) = cx.probe(*node) {
+                    expected += 1;
+                    stalled_at = stalled_at.max(cx.peers.bulk_progress_at(*node, *sent_at) + CHUNK_HEDGE_DELAY);
+                    check_at = check_at.min(at);
+                }
+            }
+            return if expected >= self.tally.required() { Some(stalled_at.min(check_at)) } else { None };
         }
         let suffices = self.tally.responses() + self.announced.len() >= self.tally.required();
         if !suffices {

@@ -1,6 +1,7 @@
 //! The replica's part in large values.
 
 use crate::large::{CollectionDuty, Entry, ObjectStore, Upload, UploadError, UploadSettings};
+use crate::node::NodeEvent;
 use crate::node::tests::scene::{CommandExt, Packet, Scene, delete, failure, get, put, written};
 use crate::replication::{Command, ListCommand, Message, Operation, Options, Outcome, Quorum, Sloppiness};
 use dunlin_model::base::{Key, NodeId, Now, Time, WallTime};
@@ -72,13 +73,20 @@ fn chunk_read_is_hedged_only_without_progress() {
     let read = Command { key: Entry::Chunk { part: 1, index: 0 }.key(upload()), ..get("k") };
     scene.command(to, read.with(|options| (options.r, options.timeout_ms) = (Quorum::Count(1), 10_000)));
     let from = scene.recipients(to)[0];
+    scene.lose(to, from);
+    let respond_to_probes = |scene: &mut Scene, ms| {
+        for _ in 0..ms / 10 {
+            scene.wait(10);
+            scene.settle();
+        }
+    };
     for _ in 0..5 {
-        scene.wait(500);
+        respond_to_probes(&mut scene, 500);
         scene.deliver_packet(Packet { from, to, message: Message::BulkProgress });
     }
-    assert_eq!(scene.recipients(to), [from]);
-    scene.wait(1_500);
-    assert_eq!(scene.recipients(to).len(), 2);
+    assert_eq!(scene.event_count(to, NodeEvent::ReadHedged), 0);
+    respond_to_probes(&mut scene, 1_500);
+    assert_eq!(scene.event_count(to, NodeEvent::ReadHedged), 1);
 }
 
 /// The first primary of a scene. Its futures are always ready.

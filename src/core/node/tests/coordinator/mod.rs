@@ -6,6 +6,7 @@ mod confirmation;
 mod costs;
 mod counters;
 mod explain;
+mod failed_peers;
 mod forwards;
 mod listings;
 mod partition_pages;
