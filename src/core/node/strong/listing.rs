@@ -99,18 +99,18 @@ pub(super) async fn summarize_unstored(request: &Request, prefix: Bytes) -> Resu
     let mut call = io.call(&up, StrongRequest::SummarizeUnstored { prefix, layout: layout.version }, deadline);
     let mut nodes = BTreeMap::<NodeId, NodeSummary>::new();
     let mut all_keys = BTreeSet::new();
-    while let Some((node, StrongResponse::Summary(summary))) = call.next().await {
+    while let Some((node, StrongResponse::Summary(summary))) = call.next_responsive().await {
         let UnstoredSummary { shard, shards, excluded, keys } = summary;
         all_keys.extend(keys);
         let summary = nodes.entry(node).or_default();
         summary.shards.insert(shard);
         summary.excluded.extend(excluded);
         summary.is_complete = summary.shards.len() == shards;
-        if summary.is_complete && has_all_majorities(&view, &nodes) {
-            return Ok(all_keys.into_iter().collect());
-        }
-        if nodes.values().filter(|summary| summary.is_complete).count() == up.len() {
-            break;
+        if summary.is_complete {
+            if has_all_majorities(&view, &nodes) {
+                return Ok(all_keys.into_iter().collect());
+            }
+            call.stop_waiting_for(node);
         }
     }
     Err(Failure::NotReady)

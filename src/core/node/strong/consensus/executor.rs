@@ -469,6 +469,16 @@ impl Environment {
 }
 
 impl Call {
+    /// Stops waiting for a node that has sent the last of several responses.
+    pub(crate) fn stop_waiting_for(&self, node: NodeId) {
+        let mut environment = self.io.lock();
+        let Some(call) = environment.calls.get_mut(&self.id) else { return };
+        call.waiting.remove(&node);
+        if call.waiting.is_empty() {
+            environment.close(self.id);
+        }
+    }
+
     /// Returns the next response, or `None` once the deadline has passed or all nodes have responded or gone down.
     pub(crate) async fn next(&mut self) -> Option<(NodeId, StrongResponse)> {
         self.responses.next().await
