@@ -14,6 +14,9 @@ const LEASE_TIME: Duration = Duration::from_secs(1);
 /// time for which a ledger waits for a slow measurement.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(600);
 
+/// After this time plus the round trip, the coordinator is probed. If it is silent, the request times out early.
+const PROBE_DELAY: Duration = Duration::from_millis(25);
+
 /// A node wants an allowance of this many times the bytes that it has accepted since its previous request.
 const DEMAND_FACTOR: u64 = 4;
 
@@ -42,6 +45,9 @@ struct PendingRequest {
     request: AllowanceRequest,
     /// A refusal applies to the charges up to this one. Later ones may follow a delete.
     last_charge: Option<u64>,
+    coordinator: NodeId,
+    /// The time of the next probe, or else `retry_at`.
+    check_at: Time,
     retry_at: Time,
 }
 
@@ -106,8 +112,12 @@ impl Account {
     }
 
     pub(super) fn on_timer(&mut self, cx: &mut Context) {
-        let Some(pending) = self.pending.take_if(|pending| pending.retry_at <= cx.now) else { return };
-        self.unresponsive = Some(cx.coordinator(&self.prefix));
+        let Some(pending) = self.pending.take_if(|pending| pending.check_at <= cx.now) else { return };
+        if cx.now < pending.retry_at && !cx.is_silent(pending.coordinator) {
+            let check_at = cx.probe(pending.coordinator).min(pending.retry_at);
+            return self.wait_for(cx, PendingRequest { check_at, ..pending });
+        }
+        self.unresponsive = Some(pending.coordinator);
         if !self.waiting.is_empty() {
             self.send(cx, pending.request, pending.last_charge);
         }
@@ -163,9 +173,15 @@ impl Account {
         if self.unresponsive == Some(coordinator) {
             to.push(cx.view.me);
         }
+        let delay = if to.contains(&cx.view.me) { REQUEST_TIMEOUT } else { PROBE_DELAY };
         cx.send(to, QuotaMessage::AllowanceRequest(self.prefix.clone(), request));
         let retry_at = cx.now + REQUEST_TIMEOUT + cx.view.round_trip(coordinator);
-        cx.timers.insert((retry_at, Timer::Account(self.prefix.clone())));
-        self.pending = Some(PendingRequest { request, last_charge, retry_at });
+        let check_at = cx.now + delay + cx.view.round_trip(coordinator);
+        self.wait_for(cx, PendingRequest { request, last_charge, coordinator, check_at, retry_at });
+    }
+
+    fn wait_for(&mut self, cx: &mut Context, pending: PendingRequest) {
+        cx.timers.insert((pending.check_at, Timer::Account(self.prefix.clone())));
+        self.pending = Some(pending);
     }
 }

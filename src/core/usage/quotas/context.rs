@@ -2,15 +2,19 @@
 
 use super::io::QuotaEffect;
 use crate::control::View;
-use crate::replication::QuotaMessage;
+use crate::replication::{MeasurePurpose, QuotaMessage};
 use dunlin_model::base::{KeyPrefix, NodeId, Random, Time};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// All nodes together hold one part in this many of a quota, and a coordinator grants the same part of the remaining
 /// quota between two measurements. The two parts add up to the documented overshoot.
 pub(super) const QUOTA_DIVISOR: u64 = 8;
+
+/// A peer is silent if it sends nothing for this time plus the round trip after a probe. A mistake costs a measurement.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(75);
 
 /// Timers are never cancelled, so their handlers check whether work is due.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,6 +36,8 @@ pub(super) struct Context {
     pub(super) effects: Vec<QuotaEffect>,
     /// The messages of this node to itself.
     pub(super) loopback: VecDeque<QuotaMessage>,
+    /// The deadline of each peer that has sent nothing since a probe.
+    probes: BTreeMap<NodeId, Time>,
 }
 
 impl Context {
@@ -44,6 +50,7 @@ impl Context {
             timers: BTreeSet::new(),
             effects: Vec::new(),
             loopback: VecDeque::new(),
+            probes: BTreeMap::new(),
         }
     }
 
@@ -61,6 +68,29 @@ impl Context {
         if !to.is_empty() {
             self.effects.push(QuotaEffect::Send(to, message));
         }
+    }
+
+    /// Sends a measurement of no prefixes as a probe, unless one is in flight. Returns its deadline.
+    pub(super) fn probe(&mut self, peer: NodeId) -> Time {
+        if let Some(deadline) = self.probes.get(&peer) {
+            return *deadline;
+        }
+        let request = self.random.u64();
+        self.send(
+            vec![peer],
+            QuotaMessage::Measure { request, prefixes: Vec::new(), purpose: MeasurePurpose::Display },
+        );
+        let deadline = self.now + PROBE_TIMEOUT + self.view.round_trip(peer);
+        self.probes.insert(peer, deadline);
+        deadline
+    }
+
+    pub(super) fn on_message(&mut self, from: NodeId) {
+        self.probes.remove(&from);
+    }
+
+    pub(super) fn is_silent(&self, peer: NodeId) -> bool {
+        self.probes.get(&peer).is_some_and(|deadline| *deadline <= self.now)
     }
 
     /// Returns the number of nodes that may accept writes, including those that this node cannot reach.

@@ -87,6 +87,7 @@ impl QuotaNode {
     }
 
     fn on_message(&mut self, from: NodeId, message: QuotaMessage) {
+        self.cx.on_message(from);
         match message {
             QuotaMessage::AllowanceRequest(prefix, request) => {
                 ledger(&mut self.ledgers, prefix).on_request(&mut self.cx, &mut self.rounds, from, request);
@@ -95,6 +96,11 @@ impl QuotaNode {
                 if let Some(account) = self.accounts.get_mut(&prefix) {
                     account.on_response(&mut self.cx, from, response);
                 }
+            }
+            // A probe must not wait for other scans.
+            QuotaMessage::Measure { request, prefixes, .. } if prefixes.is_empty() => {
+                self.cx
+                    .send(vec![from], QuotaMessage::Measured { request, bytes: Vec::new(), hint_targets: Vec::new() });
             }
             QuotaMessage::Measure { request, prefixes, purpose } => {
                 if purpose == MeasurePurpose::Allowances && from != self.cx.view.me {

@@ -103,14 +103,14 @@ impl Rounds {
                 keep_largest(largest, partition, bytes);
             }
         }
-        if cx.up.iter().all(|node| round.responders.contains(node)) { self.finish(cx, id) } else { None }
+        let is_last = cx.up.iter().all(|node| round.responders.contains(node) || cx.is_silent(*node));
+        if is_last && round.has_majorities(cx) { self.finish(cx, id) } else { None }
     }
 
     /// Returns the result if the round ends without some responses.
     pub(super) fn on_timer(&mut self, cx: &mut Context, id: u64) -> Option<RoundResult> {
         let round = self.0.get_mut(&id)?;
-        let mut partitions = cx.view.layout().partitioning.all();
-        if round.polls >= MAX_POLLS || partitions.all(|partition| round.has_majority(cx, partition)) {
+        if round.polls >= MAX_POLLS || round.has_majorities(cx) {
             return self.finish(cx, id);
         }
         round.poll(cx, id);
@@ -137,6 +137,10 @@ impl Round {
         }
         self.polls += 1;
         cx.timers.insert((cx.now + POLL_INTERVAL, Timer::Round(request)));
+    }
+
+    fn has_majorities(&self, cx: &Context) -> bool {
+        cx.view.replica_sets().iter().filter_map(|set| set.first()).all(|partition| self.has_majority(cx, *partition))
     }
 
     /// Returns whether most of the primaries that are up have responded, or none is up.

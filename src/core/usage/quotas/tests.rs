@@ -266,3 +266,20 @@ fn listing_sends_one_request_to_each_node() {
     cluster.handle(0, QuotaInput::List(cluster.stored.keys().cloned().collect()));
     assert_eq!((cluster.messages, cluster.listed), (22, cluster.stored));
 }
+
+#[test]
+fn request_times_out_early_only_if_the_coordinator_is_silent() {
+    for has_failed in [true, false] {
+        let mut cluster = Cluster::new(5, 1);
+        let coordinator = cluster.coordinator();
+        cluster.isolated = Some(coordinator);
+        let charge = cluster.charge((coordinator + 1) % 5, 0, 1);
+        if !has_failed {
+            cluster.isolated = None;
+        }
+        cluster.wait(110);
+        assert_eq!(cluster.decisions.contains_key(&charge), has_failed);
+        cluster.wait(500);
+        assert_eq!(cluster.decisions[&charge], Accepted);
+    }
+}
