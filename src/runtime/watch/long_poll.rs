@@ -32,7 +32,8 @@ pub async fn get_when_changed<'a>(
     interrupted: impl Future<Output = ()>,
 ) -> Reply<ReadResponse<'a>> {
     let _counted = service.metrics().watches().start();
-    let mut deadline = Instant::now() + wait;
+    let started = Instant::now();
+    let mut deadline = started + wait;
     let mut positions = None;
     tokio::pin!(interrupted);
     loop {
@@ -53,7 +54,7 @@ pub async fn get_when_changed<'a>(
         drop(reply);
         let watched = WatchedKeys::Key(service.place(request.key.clone()));
         tokio::select! {
-            next = await_change(service, watched, positions.take(), deadline, expiry) => positions = next,
+            next = await_change(service, watched, positions.take(), started, deadline, expiry) => positions = next,
             () = &mut interrupted => deadline = Instant::now(),
         }
     }
@@ -65,6 +66,7 @@ async fn await_change(
     service: &KeyValueService,
     keys: WatchedKeys,
     mut after: Option<Positions>,
+    started: Instant,
     deadline: Instant,
     expiry: Option<WallTime>,
 ) -> Option<Positions> {
@@ -88,7 +90,8 @@ async fn await_change(
             return None;
         };
         if changes.extent == ChangesExtent::Unknown && is_established {
-            sleep_until(until.min(spread_read())).await;
+            // New long polls are already spread by their arrival, and may have begun without a node that was only late.
+            sleep_until(until.min(spread_read()).min(Instant::now() + started.elapsed())).await;
         }
         after = Some(changes.positions);
         if changes.extent != ChangesExtent::All || !changes.keys.is_empty() || Instant::now() >= until {

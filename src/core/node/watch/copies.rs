@@ -11,12 +11,16 @@ use dunlin_model::base::{NodeId, Time};
 use dunlin_model::ring::{Layout, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Maximum size of the entries of all copies together, in bytes.
 const MAX_COPIES_BYTES: usize = 64 << 20;
 
 /// The number of entries after which a response ends. Each log contributes an equal share.
 const MAX_RESPONSE_KEYS: usize = 512;
+
+/// See [`FollowerContext::confirmation_timeout`].
+const MIN_CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The node state that the follower borrows while it handles an input.
 pub(crate) struct FollowerContext<'a> {
@@ -26,6 +30,11 @@ pub(crate) struct FollowerContext<'a> {
 }
 
 impl FollowerContext<'_> {
+    /// Returns how long a long poll waits for a silent node beyond its majority. A later confirmation costs one read.
+    pub(super) fn confirmation_timeout(&self) -> Duration {
+        MIN_CONFIRMATION_TIMEOUT + self.view.farthest_site() * 2
+    }
+
     /// Sends `message` if there is one.
     pub(super) fn send(&mut self, to: NodeId, message: Option<WatchMessage>) {
         if let Some(message) = message {
@@ -185,6 +194,7 @@ impl Copies {
         let offsets = request.command().after.as_ref().map(|after| owners.offsets_in(after)).unwrap_or_default();
         let mut unusable = Unusable::default();
         let mut is_starting = false;
+        let mut has_silent = false;
         for node in owners.nodes() {
             let source = self.sources.entry(*node).or_insert_with(|| {
                 let max_bytes = self.log.max_bytes().min(MAX_COPIES_BYTES / cx.view.layout().nodes.len().max(1));
@@ -203,13 +213,20 @@ impl Copies {
             }
             if !is_confirmed {
                 cx.send(*node, source.take_due());
-                is_starting |= source.health() == Health::Responsive;
+                if source.health() == Health::Responsive {
+                    if request.is_long_poll() && source.is_silent_for(cx.now, cx.confirmation_timeout()) {
+                        has_silent = true;
+                    } else {
+                        is_starting = true;
+                    }
+                }
                 unusable.unconfirmed.insert(*node);
             }
             if !is_confirmed || source.health() >= Health::Unreachable {
                 unusable.unreachable.insert(*node);
             }
         }
+        is_starting |= has_silent && owners.check_quorums(&unusable.unreachable, &mut self.tallies).is_err();
         if is_starting && !request.is_due(cx.now) { Err(Failure::NotReady) } else { Ok(unusable) }
     }
 

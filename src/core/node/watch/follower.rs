@@ -127,6 +127,7 @@ impl Follower {
             self.next_check = if self.unchecked.is_empty() { Time::NEVER } else { cx.now + CHECK_PAUSE };
         }
         while let Some((_, request)) = self.waiting.first_deadline().filter(|(at, _)| *at <= cx.now) {
+            self.waiting.schedule_check(request, Time::NEVER);
             self.check(cx, request);
         }
     }
@@ -216,6 +217,9 @@ impl Follower {
             }
             Err(failure @ Failure::TooFewReplicas { .. }) if request.is_long_poll() => Outcome::Failed(failure),
             Err(failure) if is_due => Outcome::Failed(failure),
+            Err(_) if request.is_long_poll() => {
+                return self.waiting.schedule_check(id, cx.now + cx.confirmation_timeout());
+            }
             Err(_) => return,
         };
         self.waiting.remove(id);

@@ -21,6 +21,8 @@ pub(super) struct Request {
     command: ChangesCommand,
     patterns: Vec<KeyPattern>,
     deadline: Time,
+    /// The request is checked at this time even if nothing happens. It is not after the deadline.
+    check_at: Time,
     /// For a barrier, the positions at which the logs ended after the request had arrived.
     ends: BTreeMap<NodeId, LogPosition>,
 }
@@ -31,7 +33,7 @@ impl Request {
         if command.timeout_ms >= ROUNDED_FROM_MS {
             deadline = Time(deadline.0.next_multiple_of(ROUNDING_US));
         }
-        Request { patterns: command.keys.patterns(), command, deadline, ends: BTreeMap::new() }
+        Request { patterns: command.keys.patterns(), command, deadline, check_at: deadline, ends: BTreeMap::new() }
     }
 
     pub(super) fn command(&self) -> &ChangesCommand {
@@ -81,13 +83,13 @@ impl Requests {
         for pattern in &request.patterns {
             self.by_pattern.get_or_insert_with(pattern, BTreeSet::new).insert(id);
         }
-        self.by_deadline.insert((request.deadline, id));
+        self.by_deadline.insert((request.check_at, id));
         self.all.insert(id, request);
     }
 
     pub(super) fn remove(&mut self, id: u64) {
         let Some(request) = self.all.remove(&id) else { return };
-        self.by_deadline.remove(&(request.deadline, id));
+        self.by_deadline.remove(&(request.check_at, id));
         for pattern in &request.patterns {
             let Some(ids) = self.by_pattern.get_mut(pattern) else { continue };
             ids.remove(&id);
@@ -101,7 +103,15 @@ impl Requests {
         self.all.get_mut(&id)
     }
 
-    /// Returns the earliest deadline and its request.
+    /// Moves the next check of a request to `at`, or to its deadline if that is earlier.
+    pub(super) fn schedule_check(&mut self, id: u64, at: Time) {
+        let Some(request) = self.all.get_mut(&id) else { return };
+        self.by_deadline.remove(&(request.check_at, id));
+        request.check_at = at.min(request.deadline);
+        self.by_deadline.insert((request.check_at, id));
+    }
+
+    /// Returns the time of the earliest check, and its request.
     pub(super) fn first_deadline(&self) -> Option<(Time, u64)> {
         self.by_deadline.first().copied()
     }

@@ -108,6 +108,11 @@ impl Source {
         self.end
     }
 
+    /// Returns whether the node has owed a response, and has sent nothing, for `time`.
+    pub(super) fn is_silent_for(&self, now: Time, time: Duration) -> bool {
+        self.awaited > 0 && now >= self.last_responsive + time
+    }
+
     pub(super) fn is_needed(&self, now: Time) -> bool {
         now.since(self.last_needed) < IDLE_TIMEOUT
     }

@@ -26,6 +26,8 @@ struct Harness {
     messages: usize,
     /// Whether the batches for the follower are lost.
     drops_updates: bool,
+    /// The indexes of the nodes whose messages are all lost.
+    silent: Vec<usize>,
     prefix: &'static str,
     other_prefixes: Vec<&'static str>,
     get_quorum: Option<GetQuorum>,
@@ -85,6 +87,7 @@ impl Harness {
             responses: Vec::new(),
             messages: 0,
             drops_updates: false,
+            silent: Vec::new(),
             prefix: "a",
             other_prefixes: Vec::new(),
             get_quorum: None,
@@ -131,6 +134,9 @@ impl Harness {
 
     fn deliver(&mut self, node: usize, message: WatchMessage) {
         self.messages += 1;
+        if self.silent.contains(&node) {
+            return;
+        }
         if !(self.drops_updates && node > 0 && matches!(message, WatchMessage::Updates(..))) {
             self.run(|follower, cx| follower.on_message(cx, NodeId(node as u64 + 1), message));
         }
@@ -676,4 +682,22 @@ fn new_watch_waits_for_a_slow_node_instead_of_taking_a_gap() {
     harness.drops_updates = false;
     harness.advance(Duration::from_secs(1));
     assert!(harness.response().positions.nodes.iter().all(|position| position.next.log != 0));
+}
+
+#[test]
+fn long_poll_starts_without_a_silent_node_only_if_a_majority_has_confirmed() {
+    let started_without = |silent| {
+        let mut harness = Harness { silent, ..Harness::new() };
+        harness.long_poll("a", None);
+        assert!(harness.responses.is_empty());
+        harness.now = harness.now + Duration::from_millis(100);
+        harness.run(|_, _| {});
+        harness
+    };
+    assert!(started_without(vec![1, 2]).responses.is_empty());
+    let mut harness = started_without(vec![2]);
+    let start = harness.response();
+    harness.long_poll("a", Some(&start));
+    harness.write(1, "a");
+    assert_eq!(harness.response().keys, [key("a")]);
 }
