@@ -57,6 +57,9 @@ pub struct ClusterStatus {
     /// The names of the nodes that refuse puts for lack of disk space or memory.
     #[serde(default)]
     pub full_nodes: Vec<String>,
+    /// The names of the nodes that lack CPU time, so that others coordinate in their place.
+    #[serde(default)]
+    pub slow_nodes: Vec<String>,
     /// The keys that this node knows to be unavailable.
     #[serde(default)]
     pub unavailable: Vec<Unavailable>,

@@ -72,6 +72,7 @@ pub(crate) fn view_of(layout: &Arc<Layout>, me: usize, up: &[Option<u64>]) -> Ar
     Arc::new(View {
         configured_zone: Default::default(),
         round_trips: Default::default(),
+        slow: Default::default(),
         full: Default::default(),
         me: layout.nodes[me].id,
         namespaces: Arc::default(),

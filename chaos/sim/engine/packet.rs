@@ -3,7 +3,7 @@
 use crate::config::Encoding;
 use dunlin_core::replication::{
     AntiEntropyMessage, ListMessage, Message, PolicyMessage, PullRequest, PullResponse, ReadRequest, ReplicateRequest,
-    RequestId, StrongMessage, StrongRequest, WatchMessage,
+    RequestId, StrongMessage, StrongRequest, TimeMessage, WatchMessage,
 };
 use dunlin_model::base::ClusterVersion;
 use std::rc::Rc;
@@ -30,6 +30,7 @@ impl Packet {
             Message::Strong(StrongMessage::Request(_, StrongRequest::ProposeOnce { .. })) => {
                 version.max(ClusterVersion::V4)
             }
+            Message::Time(TimeMessage::Lag { .. }) => version.max(ClusterVersion::V4),
             _ => version,
         };
         if encoding == Encoding::Direct {

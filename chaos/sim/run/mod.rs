@@ -34,4 +34,4 @@ pub use shrink::{Shrunk, shrink};
 pub(crate) use simulation::{CHECK_INTERVAL, STARTUP_TIME, Simulation};
 pub use simulation::{run, run_reduced};
 pub use takeover::takeover;
-pub use watched_restarts::{racing_restarts, watched_restarts};
+pub use watched_restarts::{racing_restarts, racing_slow_nodes, watched_restarts};

@@ -1,6 +1,6 @@
-//! Watches and conditional writes during rolling restarts.
+//! Watches and conditional writes during rolling restarts, and with slow nodes.
 
-use dunlin_sim::{racing_restarts, watched_restarts};
+use dunlin_sim::{racing_restarts, racing_slow_nodes, watched_restarts};
 
 #[test]
 #[ignore = "slow tier"]
@@ -15,4 +15,10 @@ fn rolling_restarts_reset_no_watch() {
 #[ignore = "slow tier"]
 fn rolling_restarts_leave_one_winner() {
     racing_restarts(1, 4).unwrap();
+}
+
+#[test]
+#[ignore = "slow tier"]
+fn slow_nodes_lose_and_regain_their_roles_with_one_winner() {
+    racing_slow_nodes(1).unwrap();
 }

@@ -90,6 +90,10 @@ fn status_table(status: &ClusterStatus) -> String {
         writeln!(out, "\nreported by {node} ({ready}): layout {layout}, {partitions} partitions, {replicas} replicas");
     let _ = writeln!(out, "cluster id: {}", status.cluster_id);
     out.push_str(&versions(status));
+    for name in &status.slow_nodes {
+        let _ =
+            writeln!(out, "WARNING: {name} is slow, so other nodes coordinate in its place. Check its CPU and memory");
+    }
     for warning in &status.limited_quorums {
         let _ = writeln!(out, "WARNING: {warning}");
     }
@@ -266,7 +270,7 @@ mod tests {
                       {"target": id, "name": "c", "count": 1, "bytes": 9, "drained_per_second": 0, "seconds_left": null}],
             "bootstrap": {"percent": 10, "keys_done": 90, "keys_total": 900, "keys_per_second": 3, "seconds_left": 270,
                           "partitions_done": 0, "partitions_total": 2, "bytes_done": 0, "bytes_total": 0, "bytes_per_second": 0},
-            "transfer_idle_seconds": 75, "missing_votes": 0, "field_of_a_newer_server": 1,
+            "transfer_idle_seconds": 75, "slow_nodes": ["c"], "missing_votes": 0, "field_of_a_newer_server": 1,
             "transfers": [{"owner": "b", "copies": 3, "objects": 5, "bytes": 70, "retries": 2, "last_error": "it is down"}],
             "members": [{"name": "a", "id": id, "state": "alive", "incarnation": 7, "zone": "", "version": "0.1.0",
                          "clock_skew_ms": -3_600_000, "capacity": 1,
@@ -304,6 +308,7 @@ mod tests {
             "alive",
             "h:1",
             "-3600.000s",
+            "WARNING: c is slow",
             "not ready: 1 of 3",
             "hints held for b: 4 (99 bytes), 2 fewer per second, about 2 s left",
             "hints held for c: 1 (9 bytes), not shrinking",

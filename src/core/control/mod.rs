@@ -24,6 +24,7 @@ mod policies;
 mod progress;
 mod round_trips;
 mod runs;
+mod slow_nodes;
 mod time_rounds;
 mod time_sync;
 mod trust;

@@ -6,6 +6,7 @@ use super::policies::PolicyReplicas;
 use super::progress::NodeProgress;
 use super::round_trips::RoundTrips;
 use super::runs::{ModeConflict, Removal, RunEffect, RunTracker};
+use super::slow_nodes::SlowNodes;
 use super::time_sync::{TimeSync, round_trip};
 use super::{
     ApplyError, LayoutEffect, LayoutEvent, LayoutInput, LayoutReplicator, LayoutState, PeerState, PolicyEffect,
@@ -35,6 +36,7 @@ pub struct Control {
     policies: PolicyReplicator,
     time_sync: TimeSync,
     round_trips: RoundTrips,
+    slow_nodes: SlowNodes,
     progress: NodeProgress,
     runs: RunTracker,
     view: Arc<View>,
@@ -248,6 +250,7 @@ impl Control {
             policies,
             time_sync: TimeSync::new(runs.clock_lag_ms()),
             round_trips: RoundTrips::default(),
+            slow_nodes: SlowNodes::default(),
             progress: NodeProgress::new(shards),
             runs: RunTracker::new(me, runs, shards),
             view,
@@ -274,6 +277,7 @@ impl Control {
     /// Handles one input and all expired timers, and appends the resulting effects.
     pub fn handle(&mut self, uncorrected: Now, input: ControlInput, effects: &mut Vec<ControlEffect>) {
         let now = self.view.time.correct(uncorrected);
+        self.measure_lag(now.time, effects);
         let mut to_detector = DetectorInput::Tick;
         let mut to_layouts = LayoutInput::Tick;
         let mut to_policies = PolicyInput::Tick;
@@ -341,7 +345,15 @@ impl Control {
         }
     }
 
+    fn measure_lag(&mut self, now: Time, effects: &mut Vec<ControlEffect>) {
+        let due = self.deadline();
+        if let Some((to, message)) = self.slow_nodes.on_input(now, due, &self.view) {
+            effects.push(ControlEffect::SendTime { to, message });
+        }
+    }
+
     fn on_time_message(&mut self, now: Now, from: NodeId, message: TimeMessage, effects: &mut Vec<ControlEffect>) {
+        self.slow_nodes.on_message(now.time, &self.view, from, message);
         if let TimeMessage::Response { sent_at, .. } = message
             && let Some(sample) = round_trip(Time(sent_at), now.time)
             && let Some(estimate) = self.round_trips.record(from, sample, self.view.round_trip(from))
@@ -388,8 +400,9 @@ impl Control {
     /// Publishes a view if the state of a peer or of the rollback check has changed.
     fn publish_peers(&mut self, now: Now, effects: &mut Vec<ControlEffect>) {
         let full = self.runs.full_nodes(now.time);
-        if full != self.view.full {
-            self.publish_view(View { full, ..(*self.view).clone() }, effects);
+        let slow = self.slow_nodes.current(now.time, &self.view);
+        if full != self.view.full || slow != self.view.slow {
+            self.publish_view(View { full, slow, ..(*self.view).clone() }, effects);
         }
         let store_check = self.runs.check();
         let checked_by = self.runs.checked_by();
@@ -490,6 +503,7 @@ impl Control {
             .min(self.layouts.deadline())
             .min(self.policies.deadline())
             .min(self.time_sync.deadline())
+            .min(self.slow_nodes.deadline())
             .min(self.runs.deadline())
     }
 

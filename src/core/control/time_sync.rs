@@ -102,6 +102,7 @@ impl TimeSync {
                 return Some(TimeMessage::Response { sent_at, wall: now.wall, cluster });
             }
             TimeMessage::Response { sent_at, wall, cluster } => (Time(sent_at), wall, cluster),
+            TimeMessage::Lag { .. } => return None,
         };
         if round_trip(sent_at, now.time).is_some() {
             // The peer read its clock at some point of the round trip. Assuming the point that implies the least skew

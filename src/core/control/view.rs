@@ -25,6 +25,8 @@ pub struct View {
     pub peers: BTreeMap<NodeId, PeerState>,
     /// The nodes that refuse puts for lack of space.
     pub full: BTreeSet<NodeId>,
+    /// The nodes that lack CPU time (slow-node rule).
+    pub slow: BTreeSet<NodeId>,
     /// Whether this node has verified that it was not declared dead while it was down.
     pub confirmation: Confirmation,
     /// Whether peers have confirmed that this node's disk was not rolled back.
@@ -67,6 +69,7 @@ impl View {
             owner_table: Arc::new(OwnerTable::new(me, layouts.live())),
             peers: BTreeMap::new(),
             full: BTreeSet::new(),
+            slow: BTreeSet::new(),
             confirmation: layouts.confirmation(),
             store_check: StoreCheck::initial(me, layouts.live()),
             checked_by: BTreeSet::new(),
@@ -108,6 +111,11 @@ impl View {
     pub fn is_up(&self, node: NodeId) -> bool {
         let is_up = || matches!(self.peers.get(&node), Some(PeerState::Up { .. }));
         node == self.me || (self.layouts.freshness == LayoutFreshness::Current && is_up())
+    }
+
+    /// Returns whether `node`, which may be this one, should coordinate only if no other owner can (slow-node rule).
+    pub fn is_slow(&self, node: NodeId) -> bool {
+        self.slow.contains(&node)
     }
 
     /// Returns the nodes that a layout change waits for and that are not up, once for each live version that has them.

@@ -216,6 +216,13 @@ pub enum TimeMessage {
         /// The sender's estimate of the cluster time, if it has one.
         cluster: Option<WallTime>,
     },
+    /// Reports that the sender's timers are late (slow-node rule). Requires cluster version 4.
+    Lag {
+        /// The share of the last measurement by which they were late.
+        percent: u8,
+        /// For how many more milliseconds the sender is slow, or 0 if it is not.
+        slow_for_ms: u64,
+    },
 }
 
 /// A message of a hint check, which finds the partitions for which any node holds a hint (purge rule).

@@ -441,6 +441,7 @@ mod tests {
         let view = Arc::new(View {
             configured_zone: String::new(),
             round_trips: Default::default(),
+            slow: Default::default(),
             full: Default::default(),
             me: ISSUER,
             namespaces: Arc::default(),

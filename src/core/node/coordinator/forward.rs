@@ -90,6 +90,7 @@ impl Forwards {
             let is_usable =
                 |node: &NodeId| if *node == cx.me.node { local == LocalAttempt::InOrder } else { cx.view.is_up(*node) };
             let mut usable: Vec<NodeId> = primaries.iter().copied().filter(is_usable).collect();
+            usable.sort_by_key(|node| cx.view.is_slow(*node));
             if !command.operation.is_conditional() {
                 usable.sort_by_key(|node| is_silent(cx, *node));
             }

@@ -123,8 +123,9 @@ impl Coordinator {
         let has_space = store.space() == DiskSpace::Available || !is_put;
         let is_able = eligible && has_space && store.may_allocate(cx, partition);
         // A peer needs this node's consent before it can race with a plain delete, and a grant waits for open deletes.
+        let has_other_coordinators = || self.consents.get(&partition).is_some_and(Consents::has_other_coordinators);
         let may_race = command.operation.is_conditional()
-            || (command.is_ordered() && self.consents.get(&partition).is_some_and(Consents::has_other_coordinators));
+            || (command.is_ordered() && (has_other_coordinators() || cx.view.is_slow(cx.me.node)));
         let needs_first_primary = may_race && matches!(origin, Origin::Client { .. });
         if is_able && !needs_first_primary {
             return self.coordinate(cx, store, origin, command, quorums, forwarding);

@@ -18,6 +18,7 @@ fn parts() -> Vec<Node> {
     let view = Arc::new(View {
         configured_zone: Default::default(),
         round_trips: Default::default(),
+        slow: Default::default(),
         full: Default::default(),
         me: NodeId(1),
         namespaces: Arc::default(),

@@ -150,6 +150,7 @@ impl StatusBuilder {
             memory: None,
             unavailable: unavailable(view, node),
             full_nodes: view.full.iter().map(|node| name_of(&self.members, *node)).collect(),
+            slow_nodes: view.slow.iter().map(|node| name_of(&self.members, *node)).collect(),
             disk_stalled: node.is_disk_stalled,
             local_quorum_default: false,
             setting_differences: self.setting_differences.clone(),

@@ -102,6 +102,7 @@ impl TestNode {
             Arc::new(View {
                 configured_zone: String::new(),
                 round_trips: Default::default(),
+                slow: Default::default(),
                 full: Default::default(),
                 me: ME,
                 namespaces: Arc::default(),

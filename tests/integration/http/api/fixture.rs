@@ -105,6 +105,7 @@ pub(crate) fn status() -> ClusterStatus {
         setting_differences: Vec::new(),
         limited_quorums: Vec::new(),
         full_nodes: Default::default(),
+        slow_nodes: Vec::new(),
         cluster_id: String::new(),
         node: NodeStatus { id: NodeId(1), name: "n1".into() },
         members: vec![

@@ -246,3 +246,26 @@ fn missing_consent_delays_a_write_by_a_quarter_of_its_timeout() {
     scene.settle_without(&[c]);
     written(scene.outcome(request).unwrap());
 }
+
+fn set_slow(scene: &mut Scene, observers: &[NodeId], slow: NodeId) {
+    for observer in observers {
+        let view = View { slow: [slow].into(), ..View::clone(&scene.view(*observer, &[])) };
+        scene.feed(*observer, Input::View(view.into()));
+    }
+}
+
+#[test]
+fn conditional_writes_have_one_winner_while_nodes_disagree_on_the_slow_node() {
+    for seed in 0..80 {
+        let mut scene = Scene::of(3);
+        let [a, b, c] = scene.primaries();
+        if seed % 2 == 0 {
+            scene.acquire_consents();
+        }
+        set_slow(&mut scene, &[b], a);
+        if seed % 4 >= 2 {
+            set_slow(&mut scene, &[a], b);
+        }
+        assert_eq!(winners_in_random_order(&mut scene, [a, b, c], seed / 4), 1, "seed {seed}");
+    }
+}

@@ -278,6 +278,7 @@ impl Scene {
             configured_zone: String::new(),
             round_trips: distant.map(|node| (node.id, Duration::from_millis(60))).collect(),
             full: Default::default(),
+            slow: Default::default(),
             me,
             namespaces: Arc::default(),
             owner_table: Arc::new(OwnerTable::new(me, &layouts)),

@@ -1,15 +1,16 @@
-//! The messages that confirm policy changes, change schemas and repeat steps. They require cluster version 4.
+//! The messages that require cluster version 4.
 
 use super::messages::{documents, layout_update, layouts, strong_key, vote};
 use dunlin_core::replication::{
     Explain, LayoutMessage, Message, PolicyMessage, Step, StepResult, StrongMessage, StrongRequest, StrongResponse,
+    TimeMessage,
 };
 use dunlin_model::base::{ClusterVersion, KeyPrefix};
 use dunlin_model::register::{Receipts, Register, StepId};
 use dunlin_model::ring::{KeySchema, Layout, SchemaChange};
 use std::sync::Arc;
 
-/// Returns a policy change, its acknowledgement, the two layouts of a schema change, and the messages of a repeated step.
+/// Returns the messages of a policy change, a schema change, a repeated step and a slow node.
 pub fn metadata_messages() -> Vec<Message> {
     let [first, second] = documents();
     let layout = Layout { cluster_version: ClusterVersion::V4, ..Layout::clone(&layouts()[0]) };
@@ -37,5 +38,6 @@ pub fn metadata_messages() -> Vec<Message> {
         request(StrongRequest::Accept(partition, register.into())),
         response(StepResult::AlreadyApplied),
         response(StepResult::Expired(5)),
+        Message::Time(TimeMessage::Lag { percent: 90, slow_for_ms: 100 }),
     ]
 }

@@ -22,6 +22,9 @@ export function assess({ cluster, nodes, ring, hasReports }) {
   const unavailable = unavailableKeys(nodes);
   const differences = (cluster?.setting_differences ?? []).map(noteOnSetting);
   const notes = [...unavailable, ...differences, ...(hasReports ? nodes.filter(isUp).flatMap(notesOn) : [])];
+  for (const name of cluster?.slow_nodes ?? []) {
+    notes.push(`${name} is slow, so other nodes coordinate in its place. Check its CPU and memory.`);
+  }
   for (const warning of cluster?.limited_quorums ?? []) notes.push(`The ${warning}.`);
   for (const id of cluster?.unfinished_restores ?? []) {
     const remedy = `If it has stopped, repeat it, or run dunlin restore --abandon ${id}`;
