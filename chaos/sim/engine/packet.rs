@@ -27,10 +27,9 @@ impl Packet {
             Message::List(ListMessage::Response { page: Some(ref page), .. }) if !page.skipped.is_empty() => {
                 version.max(ClusterVersion::V4)
             }
-            Message::Strong(StrongMessage::Request(_, StrongRequest::ProposeOnce { .. })) => {
-                version.max(ClusterVersion::V4)
-            }
-            Message::Time(TimeMessage::Lag { .. }) => version.max(ClusterVersion::V4),
+            Message::Strong(StrongMessage::Request(_, StrongRequest::ProposeOnce { .. }))
+            | Message::Time(TimeMessage::Lag { .. })
+            | Message::ConsentPrefetch { .. } => version.max(ClusterVersion::V4),
             _ => version,
         };
         if encoding == Encoding::Direct {
@@ -113,6 +112,7 @@ pub(crate) fn fingerprint(message: &Message) -> u64 {
         Message::ReadAnnouncement(read) => [read.0, 0, 0, 0],
         Message::ReplicateChosen(stamp, write) => [stamp.round, write.key.hash64(), 0, 0],
         Message::ConsentRequest { request, .. } | Message::ConsentGrant { request, .. } => [*request, 0, 0, 0],
+        Message::ConsentPrefetch { partition } => [partition.0.into(), 0, 0, 0],
         Message::BulkProgress => [0; 4],
         Message::LatencyQuery { request, period_ms } => [*request, *period_ms, 0, 0],
         Message::LatencyResponse { request, load } => [*request, load.per_second, load.tail_us, 0],

@@ -204,7 +204,7 @@ impl Shard {
             Message::ReadAnnouncement(read) => coordinator.on_read_announcement(from, read),
             Message::ReplicateChosen(stamp, write) => self.replica.serve_chosen(cx, store, from, stamp, *write),
             Message::HintCheck(message) => self.expiry.on_message(cx, store, from, message),
-            Message::ConsentRequest { .. } | Message::ConsentGrant { .. } => {
+            Message::ConsentRequest { .. } | Message::ConsentGrant { .. } | Message::ConsentPrefetch { .. } => {
                 coordinator.on_consent(cx, store, from, message)
             }
             Message::BulkProgress => cx.peers.on_bulk_progress(from, cx.now.time),
@@ -386,6 +386,7 @@ impl Shard {
             self.sync.complete_bootstraps(cx, store);
         }
         self.sync.actor_gc_mut().check_epoch(cx, store);
+        self.coordinator.on_view_change(cx, store, &previous);
         cx.timers.set(cx.now.time, Timer::Handoff);
     }
 

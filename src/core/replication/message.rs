@@ -116,8 +116,14 @@ pub enum Message {
         partition: PartitionId,
         /// The id from the request.
         request: u64,
-        /// The nodes that are connected to the sender and have requested its consent for the partition.
+        /// The nodes that are connected to the sender and have requested its consent for the partition, and the
+        /// sender if it has just coordinated a conditional write or a plain delete there.
         coordinators: BTreeSet<NodeId>,
+    },
+    /// Precedes a forwarded conditional write, so that the receiver requests its consents. Requires cluster version 4.
+    ConsentPrefetch {
+        /// The partition of the write.
+        partition: PartitionId,
     },
 }
 

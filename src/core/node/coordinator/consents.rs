@@ -5,7 +5,7 @@
 
 use crate::node::context::{Awaited, Context, CoordinatorTimer, Origin};
 use crate::replication::{Command, Forwarding, Message};
-use dunlin_model::base::{NodeId, Time};
+use dunlin_model::base::{ClusterVersion, NodeId, Time, majority};
 use dunlin_model::ring::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,10 +16,13 @@ const CONSENT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A write waits for at most its timeout divided by this.
 const TIMEOUT_DIVISOR: u64 = 4;
 
+/// The same while a slow node's consent is missing. That node has not failed, and needs longer to end its writes.
+const SLOW_TIMEOUT_DIVISOR: u64 = 2;
+
 /// Minimum time between two requests for a consent.
 const RESEND_INTERVAL: Duration = Duration::from_millis(50);
 
-/// For this long after a grant, forwarded contexts may predate the last writes of the previous coordinator.
+/// For this long after another coordinator's last write, forwarded contexts may predate that write.
 const STALE_CONTEXTS_PERIOD: Duration = Duration::from_secs(2);
 
 /// This node's consents for one partition.
@@ -31,11 +34,15 @@ pub(super) struct Consents {
     requests: BTreeMap<NodeId, u64>,
     /// The peers that have requested a consent, and so may be coordinating.
     coordinators: BTreeSet<NodeId>,
+    /// The other owners that a grant has named as coordinators, until their own grants arrive.
+    named: BTreeSet<NodeId>,
     /// These writes count toward the limit on open commands.
     waiting: Vec<WaitingWrite>,
     /// Whether the consents for `waiting` have been requested.
     is_acquiring: bool,
     contexts_stale_until: Time,
+    /// Until then, forwarded contexts may predate an ordered write of this node.
+    own_writes_recent_until: Time,
 }
 
 #[derive(Debug)]
@@ -43,7 +50,8 @@ struct Consent {
     /// The peer's process at the time of the request, if it was connected.
     boot_id: Option<u64>,
     request: u64,
-    requested_at: Time,
+    /// The start of the timeout. A prefetch does not start it, because its request is not repeated if it is lost.
+    awaited_since: Option<Time>,
     resend_at: Time,
     is_granted: bool,
 }
@@ -70,6 +78,19 @@ impl Consents {
         !self.coordinators.is_empty()
     }
 
+    /// Returns whether this node knows that the partition has had conditional writes.
+    pub(super) fn is_in_use(&self) -> bool {
+        self.has_other_coordinators() || !self.own.is_empty()
+    }
+
+    /// Records the end of an ordered write, for which a peer's request may be waiting.
+    pub(super) fn on_write_end(&mut self, cx: &mut Context, partition: PartitionId) {
+        self.own_writes_recent_until = cx.now.time + STALE_CONTEXTS_PERIOD;
+        if self.has_requests() {
+            cx.timers.set(cx.now.time, CoordinatorTimer::Consents(partition));
+        }
+    }
+
     /// Ignores a peer that is not connected in the view, because this node would not request the consent back.
     pub(super) fn on_request(&mut self, cx: &Context, from: NodeId, request: u64) {
         if cx.view.boot_id_of(from).is_some() {
@@ -81,11 +102,20 @@ impl Consents {
     pub(super) fn on_grant(&mut self, cx: &mut Context, from: NodeId, request: u64, coordinators: &BTreeSet<NodeId>) {
         let Some(consent) = self.own.get_mut(&from).filter(|consent| consent.request == request) else { return };
         consent.is_granted = true;
-        self.contexts_stale_until = cx.now.time + STALE_CONTEXTS_PERIOD;
-        // A node that has just started may not be connected to the previous coordinator yet.
-        for peer in coordinators {
-            self.own.entry(*peer).or_insert_with(|| Consent::new(cx, *peer));
+        let me = cx.me.node;
+        let others = || coordinators.iter().copied().filter(move |peer| *peer != me);
+        // The grants of release 0.2.0 never name their sender.
+        if others().next().is_some() || self.has_other_coordinators() || !has_version_4(cx) {
+            self.contexts_stale_until = cx.now.time + STALE_CONTEXTS_PERIOD;
         }
+        // A node that has just started may not be connected to the previous coordinator yet.
+        for peer in others() {
+            self.named.insert(peer);
+            self.own
+                .entry(peer)
+                .or_insert_with(|| Consent { awaited_since: Some(cx.now.time), ..Consent::new(cx, peer) });
+        }
+        self.named.remove(&from);
     }
 
     /// Grants the peers' requests. No ordered write of the partition may be open. Of two nodes that are both
@@ -97,7 +127,11 @@ impl Consents {
                 self.requests.insert(peer, request);
             } else {
                 self.own.remove(&peer);
-                cx.send(&[peer], Message::ConsentGrant { partition, request, coordinators: self.coordinators.clone() });
+                let mut coordinators = self.coordinators.clone();
+                if cx.now.time < self.own_writes_recent_until {
+                    coordinators.insert(cx.me.node);
+                }
+                cx.send(&[peer], Message::ConsentGrant { partition, request, coordinators });
             }
         }
     }
@@ -108,7 +142,9 @@ impl Consents {
         // New writes wait behind the peers' requests, which a steady load would otherwise starve.
         self.is_acquiring |= !self.waiting.is_empty() && self.requests.is_empty();
         let is_acquired = self.is_acquiring && self.acquire(cx, partition);
-        let is_ready = |write: &mut WaitingWrite| is_acquired || write.latest_start() <= now;
+        let awaits_slow_node = self.own.iter().any(|(peer, consent)| !consent.is_granted && cx.view.is_slow(*peer));
+        let divisor = if awaits_slow_node { SLOW_TIMEOUT_DIVISOR } else { TIMEOUT_DIVISOR };
+        let is_ready = |write: &mut WaitingWrite| is_acquired || write.latest_start(divisor) <= now;
         let mut ready: Vec<_> = self.waiting.extract_if(.., is_ready).collect();
         for WaitingWrite { command, forwarding, since, .. } in &mut ready {
             let waited_ms = now.since(*since).as_millis() as u64;
@@ -117,49 +153,111 @@ impl Consents {
                 forwarding.contexts.clear();
             }
         }
-        match self.waiting.iter().map(WaitingWrite::latest_start).min() {
+        match self.waiting.iter().map(|write| write.latest_start(divisor)).min() {
             Some(start) => cx.timers.set(start.min(now + RESEND_INTERVAL), CoordinatorTimer::Consents(partition)),
             None => self.is_acquiring = false,
         }
         ready
     }
 
-    /// Requests the missing consents. Returns whether all are granted or have timed out.
-    fn acquire(&mut self, cx: &mut Context, partition: PartitionId) -> bool {
-        let now = cx.now.time;
+    /// Requests the missing consents before a write needs them. It does nothing while an owner is disconnected,
+    /// because a grant could name that owner, and writes would then wait for it.
+    pub(super) fn prefetch(&mut self, cx: &mut Context, partition: PartitionId) {
+        if cx.other_replicas(partition).iter().any(|peer| cx.view.boot_id_of(*peer).is_none()) {
+            return;
+        }
+        self.update_owners(cx, partition);
+        for (peer, consent) in &mut self.own {
+            if !consent.is_granted && consent.resend_at <= cx.now.time {
+                consent.send_request(cx, *peer, partition);
+            }
+        }
+    }
+
+    /// Drops the consents of former owners and processes, and adds an entry for each connected owner.
+    fn update_owners(&mut self, cx: &mut Context, partition: PartitionId) {
         let owners = cx.other_replicas(partition);
+        self.named.retain(|peer| owners.contains(peer));
         self.own.retain(|peer, consent| owners.contains(peer) && consent.boot_id == cx.view.boot_id_of(*peer));
         for peer in owners {
             if cx.view.boot_id_of(peer).is_some() {
                 self.own.entry(peer).or_insert_with(|| Consent::new(cx, peer));
             }
         }
+    }
+
+    /// Requests the missing consents. Returns whether each is granted, is not needed or has timed out.
+    fn acquire(&mut self, cx: &mut Context, partition: PartitionId) -> bool {
+        self.update_owners(cx, partition);
+        if self.own.values().all(|consent| consent.is_granted) {
+            return true;
+        }
+        let now = cx.now.time;
+        let has_majority = self.has_majority(cx, partition);
         let mut is_acquired = true;
         for (peer, consent) in self.own.iter_mut().filter(|(_, consent)| !consent.is_granted) {
             if consent.resend_at <= now {
-                consent.resend_at = now + RESEND_INTERVAL;
                 cx.peers.on_request(*peer, now);
-                cx.send(&[*peer], Message::ConsentRequest { partition, request: consent.request });
+                consent.send_request(cx, *peer, partition);
             }
             let silence = cx.peers.waited(*peer, Awaited::Message, now).unwrap_or_default();
-            if silence.max(now.since(consent.requested_at)) < CONSENT_TIMEOUT {
+            // Majorities intersect, so one of two coordinators always learns of the other.
+            let may_coordinate = !has_majority || self.coordinators.contains(peer) || self.named.contains(peer);
+            // Any other peer can only have plain deletes, which a slow node forwards.
+            let is_needed = may_coordinate || (!cx.view.is_slow(*peer) && silence < cx.peer_timeout(*peer));
+            if is_needed && silence.max(now.since(*consent.awaited_since.get_or_insert(now))) < CONSENT_TIMEOUT {
                 is_acquired = false;
             }
         }
         is_acquired
     }
+
+    /// Returns whether this node and the peers whose consents it holds are a majority in every live layout.
+    fn has_majority(&self, cx: &Context, partition: PartitionId) -> bool {
+        let consents = |node: NodeId| node == cx.me.node || self.own.get(&node).is_some_and(|own| own.is_granted);
+        let mut owners = cx.view.layouts.versions.iter().map(|layout| layout.primaries(partition));
+        owners.all(|owners| owners.iter().filter(|node| consents(**node)).count() >= majority(owners.len()))
+    }
+}
+
+/// Returns the node that the view prefers for the partition's conditional writes (first-primary rule).
+pub(super) fn first_primary(cx: &Context, partition: PartitionId) -> Option<NodeId> {
+    cx.primaries(partition)
+        .iter()
+        .copied()
+        .filter(|node| cx.view.is_up(*node))
+        .min_by_key(|node| cx.view.is_slow(*node))
+}
+
+/// Lets a first primary in another site acquire its consents while this node probes it.
+pub(super) fn request_prefetch(cx: &mut Context, partition: PartitionId) {
+    if !cx.view.round_trips.is_empty()
+        && let Some(first) = first_primary(cx, partition)
+        && cx.view.is_remote(first)
+        && has_version_4(cx)
+    {
+        cx.send(&[first], Message::ConsentPrefetch { partition });
+    }
+}
+
+fn has_version_4(cx: &Context) -> bool {
+    cx.view.layouts.newest().cluster_version >= ClusterVersion::V4
 }
 
 impl Consent {
     fn new(cx: &mut Context, peer: NodeId) -> Self {
-        let now = cx.now.time;
         let boot_id = cx.view.boot_id_of(peer);
-        Self { boot_id, request: cx.next_id(), requested_at: now, resend_at: now, is_granted: false }
+        Self { boot_id, request: cx.next_id(), awaited_since: None, resend_at: cx.now.time, is_granted: false }
+    }
+
+    fn send_request(&mut self, cx: &mut Context, peer: NodeId, partition: PartitionId) {
+        self.resend_at = cx.now.time + RESEND_INTERVAL;
+        cx.send(&[peer], Message::ConsentRequest { partition, request: self.request });
     }
 }
 
 impl WaitingWrite {
-    fn latest_start(&self) -> Time {
-        self.since + Duration::from_millis(self.command.options.timeout_ms / TIMEOUT_DIVISOR)
+    fn latest_start(&self, divisor: u64) -> Time {
+        self.since + Duration::from_millis(self.command.options.timeout_ms / divisor)
     }
 }

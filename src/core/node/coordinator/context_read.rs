@@ -129,6 +129,9 @@ impl ContextRead {
         if tally.responses() > 0 {
             candidates.retain(|node| !tally.has(*node));
         }
+        if !cx.view.slow.is_empty() {
+            candidates.sort_by_key(|node| cx.view.is_slow(*node));
+        }
         candidates.reverse();
         let timeout_ms = options.timeout_ms;
         Self {

@@ -16,14 +16,14 @@ mod write;
 
 pub(crate) use listing::{ListingContext, Listings};
 
-use crate::control::ActorGcMode;
+use crate::control::{ActorGcMode, View};
 use crate::node::context::{Context, CoordinatorTimer, ForwardId, NodeEvent, Origin, Work};
 use crate::node::local::{Base, Found, LocalStore, UpdateError};
 use crate::replication::{
     Command, Eligibility, Failure, Forwarding, Message, Operation, Outcome, ReadId, ReadReply, RequestId, Sloppiness,
     StoreReply, TallyRow, WriteId,
 };
-use consents::{Consents, WaitingWrite};
+use consents::{Consents, WaitingWrite, first_primary, request_prefetch};
 use copies::{Copies, NewVersion};
 use dunlin_model::base::limits::MAX_OPEN_COMMANDS;
 use dunlin_model::base::{IdMap, Key, NodeId};
@@ -134,6 +134,9 @@ impl Coordinator {
             Origin::Peer { .. } if !has_space => cx.fail(origin, Failure::DiskFull),
             Origin::Peer { .. } | Origin::Internal => cx.fail(origin, Failure::NotReady),
             Origin::Client { .. } => {
+                if command.operation.is_conditional() {
+                    request_prefetch(cx, partition);
+                }
                 let local = if is_able { LocalAttempt::InOrder } else { LocalAttempt::LastResort };
                 if let Some(command) = self.forwards.start(cx, origin, command, local) {
                     self.coordinate_unforwarded(cx, store, origin, command);
@@ -183,7 +186,7 @@ impl Coordinator {
         self.advance_consents(cx, store, partition);
     }
 
-    /// Handles a request for a consent, or a grant.
+    /// Handles a message about consents.
     pub(crate) fn on_consent(&mut self, cx: &mut Context, store: &mut LocalStore, from: NodeId, message: Message) {
         match message {
             Message::ConsentRequest { partition, request } if partition.0 < cx.view.layout().partitioning.count() => {
@@ -196,7 +199,29 @@ impl Coordinator {
                 }
                 self.advance_consents(cx, store, partition);
             }
+            Message::ConsentPrefetch { partition } => self.prefetch_consents(cx, store, partition),
             _ => {}
+        }
+    }
+
+    /// Prefetches the consents of the partitions with conditional writes, if their first primaries may have changed.
+    pub(crate) fn on_view_change(&mut self, cx: &mut Context, store: &mut LocalStore, previous: &View) {
+        let view = &cx.view;
+        if previous.slow == view.slow
+            && previous.peers == view.peers
+            && previous.layouts.revision == view.layouts.revision
+        {
+            return;
+        }
+        let in_use = self.consents.iter().filter(|(_, consents)| consents.is_in_use());
+        for partition in in_use.map(|(partition, _)| *partition).collect::<Vec<_>>() {
+            self.prefetch_consents(cx, store, partition);
+        }
+    }
+
+    fn prefetch_consents(&mut self, cx: &mut Context, store: &mut LocalStore, partition: PartitionId) {
+        if first_primary(cx, partition) == Some(cx.me.node) && store.replica(partition).is_readable() {
+            self.consents.entry(partition).or_default().prefetch(cx, partition);
         }
     }
 
@@ -258,8 +283,8 @@ impl Coordinator {
             cx.timers.cancel(timer(id));
         }
         let write = self.writes.remove(&id)?;
-        if write.is_ordered() && self.consents.get(&write.partition()).is_some_and(Consents::has_requests) {
-            cx.timers.set(cx.now.time, CoordinatorTimer::Consents(write.partition()));
+        if write.is_ordered() {
+            self.consents.entry(write.partition()).or_default().on_write_end(cx, write.partition());
         }
         Some(write)
     }

@@ -24,7 +24,7 @@ const REQUESTS: [(&str, u32, Build); 8] = [
     ("PUT with a context", 1, |key, read| Request::put(key, "c").context(read.context().unwrap_or_default())),
     ("default PUT", 2, |key, _| Request::put(key, "d")),
     // The coordinator of each partition first needs the consents of the other owners (consent rule).
-    ("first If-Match PUT", 5, |key, read| put_if_match(key, "e", read)),
+    ("first If-Match PUT", 3, |key, read| put_if_match(key, "e", read)),
     ("If-Match PUT", 3, |key, read| put_if_match(key, "f", read)),
 ];
 

@@ -2,7 +2,9 @@
 
 use crate::control::{PeerState, View};
 use crate::node::Input;
-use crate::node::tests::scene::{CommandExt, Scene, delete, failure, get, put, put_sibling, values, written};
+use crate::node::tests::scene::{
+    CommandExt, PARTITION, Scene, delete, failure, get, put, put_sibling, values, written,
+};
 use crate::replication::{Command, Condition, Failure, Message, Outcome, Quorum, RequestId};
 use dunlin_model::base::limits::MAX_SIBLINGS;
 use dunlin_model::base::{NodeId, Random};
@@ -237,13 +239,30 @@ fn returning_primary_waits_for_a_coordinator_that_it_is_not_connected_to() {
 }
 
 #[test]
-fn missing_consent_delays_a_write_by_a_quarter_of_its_timeout() {
+fn missing_consent_of_a_coordinator_delays_a_write_by_a_quarter_of_its_timeout() {
     let mut scene = Scene::of(3);
     let [a, _, c] = scene.primaries();
+    scene.feed(a, Input::Message { from: c, message: Message::ConsentRequest { partition: PARTITION, request: 1 } });
     let request = scene.command(a, put("k", "1").only_if(Condition::Absent).with(|o| o.timeout_ms = 400));
+    for _ in 0..2 {
+        scene.settle_without(&[c]);
+        assert_eq!(scene.outcome(request), None);
+        scene.wait(50);
+    }
     scene.settle_without(&[c]);
-    scene.wait(100);
-    scene.settle_without(&[c]);
+    written(scene.outcome(request).unwrap());
+}
+
+#[test]
+fn failed_owner_that_is_no_coordinator_delays_the_first_write_briefly() {
+    let mut scene = Scene::of(3);
+    let [a, _, c] = scene.primaries();
+    scene.run(a, put("other", "1").with(|o| o.r = Quorum::All));
+    let request = scene.command(a, put("k", "1").only_if(Condition::Absent));
+    for wait_ms in [50, 50, 0] {
+        scene.settle_without(&[c]);
+        scene.wait(wait_ms);
+    }
     written(scene.outcome(request).unwrap());
 }
 
@@ -268,4 +287,60 @@ fn conditional_writes_have_one_winner_while_nodes_disagree_on_the_slow_node() {
         }
         assert_eq!(winners_in_random_order(&mut scene, [a, b, c], seed / 4), 1, "seed {seed}");
     }
+}
+
+#[test]
+fn conditional_writes_and_deletes_do_not_wait_for_a_slow_first_primary() {
+    for has_coordinated in [false, true] {
+        let mut scene = Scene::of(3);
+        let [a, b, c] = scene.primaries();
+        if has_coordinated {
+            scene.acquire_consents();
+        }
+        set_slow(&mut scene, &[a, b, c], a);
+        assert_eq!(scene.recipients(b).contains(&a), has_coordinated, "only a partition in use is prefetched");
+        scene.settle();
+        for node in [b, c] {
+            for command in [put("k", "1").only_if(Condition::Absent), delete("k")] {
+                let request = scene.command(node, command);
+                scene.settle_without(&[a]);
+                written(scene.outcome(request).unwrap());
+            }
+        }
+    }
+}
+
+#[test]
+fn lost_prefetch_does_not_shorten_the_wait_for_a_slow_coordinator() {
+    let mut scene = Scene::of(3);
+    let [a, b, _] = scene.primaries();
+    scene.acquire_consents();
+    set_slow(&mut scene, &[b], a);
+    scene.lose(b, a);
+    scene.settle();
+    scene.wait(1_500);
+    let request = scene.command(b, put("k", "1").only_if(Condition::Absent));
+    for _ in 0..2 {
+        scene.wait(450);
+        scene.settle_without(&[a]);
+        assert_eq!(scene.outcome(request), None);
+    }
+    scene.wait(50);
+    scene.settle();
+    written(scene.outcome(request).unwrap());
+}
+
+#[test]
+fn slow_node_is_awaited_if_only_a_third_owner_knows_that_it_coordinates() {
+    let mut scene = Scene::of(3);
+    let [a, b, _] = scene.primaries();
+    set_slow(&mut scene, &[a], b);
+    set_slow(&mut scene, &[b], a);
+    let first = scene.command(a, put("other", "1").only_if(Condition::Absent));
+    scene.settle_without(&[b]);
+    scene.lose(a, b);
+    written(scene.outcome(first).unwrap());
+    let second = scene.command(b, put("k", "1").only_if(Condition::Absent));
+    scene.settle_without(&[a]);
+    assert_eq!(scene.outcome(second), None);
 }

@@ -1,6 +1,6 @@
 //! Requests use the nearest replicas, and local quorums need no other zone.
 
-use crate::node::tests::scene::{CommandExt, Packet, Scene, failure, get, put, values, written};
+use crate::node::tests::scene::{CommandExt, Packet, Scene, delete, failure, get, put, values, written};
 use crate::replication::{
     Command, Condition, Failure, ListCommand, Message, Outcome, Quorum, ReadId, RequestId, Sloppiness,
 };
@@ -67,6 +67,32 @@ fn requests_take_the_documented_number_of_round_trips_through_every_node() {
         assert_eq!(commands.map(|command| round_trips(&mut scene, node, command)), [2, 1, 1, 1, 0, 0]);
         assert!(round_trips(&mut scene, node, put("k", "5").only_if(Condition::Exists)) <= 3);
     }
+}
+
+#[test]
+fn first_conditional_write_takes_three_round_trips_through_every_node() {
+    for node in (1..=6).map(NodeId) {
+        let mut scene = Scene::in_zones("aabbcc", 3);
+        assert_eq!(round_trips(&mut scene, node, put("k", "1").only_if(Condition::Absent)), 3, "{node}");
+    }
+}
+
+#[test]
+fn forwarded_context_is_ignored_if_a_delete_has_ended_before_the_grant() {
+    let mut scene = Scene::in_zones("abc", 3);
+    let [a, b, c] = scene.primaries();
+    written(scene.run(a, put("k", "1")));
+    let request = scene.command(c, put("k", "2").only_if(Condition::Exists));
+    let delayed = scene.lose(c, a);
+    scene.down(b, a);
+    written(run_without(&mut scene, &[a], b, delete("k")));
+    scene.up(b, a);
+    // The hint does not reach the first primary.
+    scene.lose(b, a);
+    delayed.into_iter().for_each(|packet| scene.deliver_packet(packet));
+    scene.settle();
+    let outcome = scene.outcome(request);
+    assert!(matches!(outcome, Some(Outcome::PreconditionFailed { .. })), "{outcome:?}");
 }
 
 #[test]

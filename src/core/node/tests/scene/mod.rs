@@ -368,11 +368,9 @@ impl Scene {
         self.outcome(request).expect("the command must have an outcome once the scene is idle")
     }
 
-    /// Lets the first primary acquire the consents for conditional writes, and waits until it uses forwarded contexts.
+    /// Lets the first primary acquire the consents for conditional writes.
     pub(super) fn acquire_consents(&mut self) {
         self.run(self.primaries()[0], delete("absent").only_if(Condition::Exists));
-        self.wait(2_000);
-        self.settle();
     }
 
     /// Returns a command's outcome if it has one. Panics if it has several.

@@ -7,7 +7,7 @@ use dunlin_core::replication::{
 };
 use dunlin_model::base::{ClusterVersion, KeyPrefix};
 use dunlin_model::register::{Receipts, Register, StepId};
-use dunlin_model::ring::{KeySchema, Layout, SchemaChange};
+use dunlin_model::ring::{KeySchema, Layout, PartitionId, SchemaChange};
 use std::sync::Arc;
 
 /// Returns the messages of a policy change, a schema change, a repeated step and a slow node.
@@ -39,5 +39,6 @@ pub fn metadata_messages() -> Vec<Message> {
         response(StepResult::AlreadyApplied),
         response(StepResult::Expired(5)),
         Message::Time(TimeMessage::Lag { percent: 90, slow_for_ms: 100 }),
+        Message::ConsentPrefetch { partition: PartitionId(1) },
     ]
 }
