@@ -85,6 +85,8 @@ pub enum Code {
     WrongType,
     /// Value cannot be incremented.
     NotIncrementable,
+    /// Idempotency key was used for another request.
+    IdempotencyKeyReused,
     /// Patch does not apply to the value.
     PatchFailed,
     /// Test of a patch has failed.
@@ -237,6 +239,9 @@ impl Code {
             Code::Locked => ("locked", Status::LOCKED, "Key is locked by an exclusive transaction"),
             Code::WrongType => ("wrong_type", Status::CONFLICT, "Operation does not apply to the type of the key"),
             Code::NotIncrementable => ("not_incrementable", Status::CONFLICT, "Value cannot be incremented"),
+            Code::IdempotencyKeyReused => {
+                ("idempotency_key_reused", Status::UNPROCESSABLE_ENTITY, "Idempotency key is reused")
+            }
             Code::TransactionConflict => ("transaction_conflict", Status::CONFLICT, "Transaction conflict"),
             Code::PatchFailed => ("patch_failed", Status::CONFLICT, "Patch does not apply to the value"),
             Code::TestFailed => ("test_failed", Status::CONFLICT, "Test of a patch has failed"),

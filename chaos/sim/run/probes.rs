@@ -72,7 +72,12 @@ fn round(config: &RunConfig, prefix: &str) -> Vec<ClientRequest> {
     }
     if prefix.starts_with(STRONG_PREFIX) {
         let then = keys.map(|key| (key, KeyOperation::Put(content.clone()))).collect();
-        let operation = StrongOperation::Execute(Transaction { comparisons: Vec::new(), then, otherwise: Vec::new() });
+        let operation = StrongOperation::Execute(Transaction {
+            comparisons: Vec::new(),
+            then,
+            otherwise: Vec::new(),
+            idempotency: None,
+        });
         probes.push(ClientRequest::Strong(StrongCommand::new(operation, Options::default().timeout_ms)));
     }
     probes

@@ -3,13 +3,14 @@
 use super::generator::ClientRequest;
 use super::strong_keys::{STRONG_PREFIX, StrongKeys, hash_of};
 use crate::checkers::{MajorityLoss, ObservedTransaction, ValueId, Violation};
-use crate::config::{RunConfig, STRONG_GROUP, StrongWorkload, pick};
+use crate::config::{Fault, RunConfig, STRONG_GROUP, StrongWorkload, pick};
 use dunlin_core::replication::{
-    Command, Comparison, Condition, Explain, Failure, InteractiveOperation, InteractiveRequest, KeyOperation,
-    ListCommand, Operation, Options, OtherWriters, Outcome, StrongCommand, StrongOperation, StrongOutcome, Transaction,
-    TransactionError, TransactionId,
+    Command, Comparison, Condition, Explain, Failure, IdempotencyKey, InteractiveOperation, InteractiveRequest,
+    KeyOperation, ListCommand, Operation, Options, OtherWriters, Outcome, StrongCommand, StrongOperation,
+    StrongOutcome, Transaction, TransactionError, TransactionId,
 };
-use dunlin_model::base::{Key, KeyPrefix, Random, Time};
+use dunlin_model::base::{ClusterVersion, Key, KeyPrefix, Random, Time};
+use dunlin_model::ring::Partitioning;
 use dunlin_store::{KeyQuery, PageEnd};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,12 +21,18 @@ const TRANSACTION_TTL_MS: u64 = 4_000;
 /// The maximum padding of a value. Registers of this size are flushed immediately.
 const MAX_PADDING: usize = 40_000;
 
+/// How often a client repeats a transaction that has an idempotency key.
+const MAX_REPEATS: u32 = 4;
+
 /// The clients of strong keys. Each has one job at a time, which may take several requests.
 pub(super) struct StrongClients {
     settings: StrongWorkload,
     random: Random,
     keys: StrongKeys,
     remaining: usize,
+    partitioning: Partitioning,
+    /// False if clock jumps can expire idempotency records, or a lost majority can lose them.
+    keeps_records: bool,
     /// The job of each client that is between two of its requests.
     continuing: BTreeMap<usize, Job>,
     /// The client, job and start of each request in flight.
@@ -37,6 +44,7 @@ enum Job {
     /// A write with the value that its condition expects, if it has one.
     Write(usize, ValueId, Option<ValueId>),
     OneShot(OneShot),
+    Idempotent(Box<Idempotent>),
     /// A listing with its start and the keys found so far. It first requests the unstored keys.
     List(Option<(Time, Vec<Key>)>),
     Interactive(Box<Interactive>),
@@ -48,6 +56,14 @@ struct OneShot {
     comparisons: Vec<(usize, ValueId)>,
     then: Vec<(usize, ValueId)>,
     otherwise: Vec<(usize, ValueId)>,
+}
+
+/// A one-shot transaction with an idempotency key. All its requests together are one operation of the history.
+struct Idempotent {
+    job: OneShot,
+    command: StrongCommand,
+    start: Time,
+    repeats: u32,
 }
 
 /// A client's own model of its interactive transaction.
@@ -65,6 +81,8 @@ struct Interactive {
     last: Sent,
     /// When the first commit request was sent.
     committing: Option<Time>,
+    /// Whether the commit writes an idempotency record.
+    is_recorded: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -92,7 +110,18 @@ impl StrongClients {
         let settings = config.strong?;
         let keys = StrongKeys::new(config, settings.keys, config.expiring / 2.0, config.padding.min(MAX_PADDING));
         let (continuing, in_flight) = Default::default();
-        Some(Self { settings, random, keys, remaining: settings.operations, continuing, in_flight })
+        let partitioning = Partitioning::new(config.partitions).expect("the number of partitions is valid");
+        let keeps_records = !config.faults.contains(&Fault::ClockJump);
+        Some(Self {
+            settings,
+            random,
+            keys,
+            remaining: settings.operations,
+            partitioning,
+            keeps_records,
+            continuing,
+            in_flight,
+        })
     }
 
     pub(super) fn is_exhausted(&self) -> bool {
@@ -119,15 +148,24 @@ impl StrongClients {
 
     pub(super) fn on_majority_lost(&mut self, loss: MajorityLoss) {
         self.keys.on_majority_lost(loss);
+        self.keeps_records = false;
     }
 
-    /// Returns the next request of `client`.
-    pub(super) fn next(&mut self, client: usize, request: u64, now: Time) -> ClientRequest {
+    /// Returns the next request of `client`, which goes to a node at cluster version `version`.
+    pub(super) fn next(&mut self, client: usize, request: u64, version: ClusterVersion, now: Time) -> ClientRequest {
         self.remaining = self.remaining.saturating_sub(1);
         let (job, mut next) = match self.continuing.remove(&client) {
             Some(Job::Interactive(mut transaction)) => {
                 let next = self.continue_interactive(&mut transaction, now);
                 (Job::Interactive(transaction), next)
+            }
+            Some(Job::Idempotent(repeated)) if self.keeps_records => {
+                let next = ClientRequest::Strong(repeated.command.clone());
+                (Job::Idempotent(repeated), next)
+            }
+            Some(job @ Job::Idempotent(_)) => {
+                self.give_up(job, now);
+                self.start_job()
             }
             Some(job) => {
                 let query = KeyQuery {
@@ -137,6 +175,9 @@ impl StrongClients {
                     ..KeyQuery::default()
                 };
                 (job, ClientRequest::List(ListCommand { query, options: Options::default() }))
+            }
+            None if self.keeps_records && version >= ClusterVersion::V4 && request.is_multiple_of(3) => {
+                self.start_idempotent_job(request, now)
             }
             None => self.start_job(),
         };
@@ -204,6 +245,26 @@ impl StrongClients {
         (Job::Interactive(Box::new(transaction)), strong(begin))
     }
 
+    /// Like [`Self::start_job`], but a transaction gets an idempotency key.
+    fn start_idempotent_job(&mut self, request: u64, start: Time) -> (Job, ClientRequest) {
+        match self.start_job() {
+            (Job::OneShot(job), ClientRequest::Strong(mut command)) => {
+                if let StrongOperation::Execute(transaction) = &mut command.operation {
+                    let mut id = [0; 32];
+                    id[..8].copy_from_slice(&request.to_le_bytes());
+                    transaction.make_idempotent(IdempotencyKey { id, fingerprint: id }, self.partitioning);
+                }
+                let next = ClientRequest::Strong(command.clone());
+                (Job::Idempotent(Box::new(Idempotent { job, command, start, repeats: 0 })), next)
+            }
+            (Job::Interactive(mut transaction), next) => {
+                transaction.is_recorded = true;
+                (Job::Interactive(transaction), next)
+            }
+            other => other,
+        }
+    }
+
     fn write(&mut self, key: usize, is_conditional: bool) -> (Job, ClientRequest) {
         let (value, content) = self.keys.new_value(&mut self.random);
         let latest = self.keys.latest(key);
@@ -218,7 +279,8 @@ impl StrongClients {
 
     fn one_shot(&mut self, keys: Vec<usize>) -> (Job, ClientRequest) {
         let reads: Vec<_> = keys.iter().map(|key| (self.keys.key(*key), KeyOperation::Get)).collect();
-        let mut transaction = Transaction { comparisons: Vec::new(), then: reads.clone(), otherwise: reads };
+        let mut transaction =
+            Transaction { comparisons: Vec::new(), then: reads.clone(), otherwise: reads, idempotency: None };
         let mut job = OneShot { keys: keys.clone(), comparisons: Vec::new(), then: Vec::new(), otherwise: Vec::new() };
         let may_write = self.random.chance(0.8);
         for key in keys {
@@ -254,7 +316,13 @@ impl StrongClients {
         let (sent, operation) = match self.random.below(5) {
             _ if transaction.steps_left == 0 => {
                 transaction.committing.get_or_insert(now);
-                (Sent::Commit, InteractiveOperation::Commit { writable: vec![KeyPrefix::default()] })
+                (
+                    Sent::Commit,
+                    InteractiveOperation::Commit {
+                        writable: vec![KeyPrefix::default()],
+                        is_recorded: transaction.is_recorded,
+                    },
+                )
             }
             0 if transaction.levels.len() > 1 => (Sent::Rollback, InteractiveOperation::Rollback),
             0 => (Sent::Begin, InteractiveOperation::Begin),
@@ -277,6 +345,12 @@ impl StrongClients {
     pub(super) fn on_outcome(&mut self, request: u64, outcome: Option<&Outcome>, now: Time) -> Option<usize> {
         let (client, job, start) = self.in_flight.remove(&request)?;
         let next = match (outcome, job) {
+            (_, Job::Idempotent(repeated)) => self.on_idempotent_outcome(repeated, outcome, now),
+            (None, Job::Interactive(transaction))
+                if transaction.is_recorded && transaction.committing == Some(start) =>
+            {
+                Some(Job::Interactive(transaction))
+            }
             (Some(Outcome::Failed(failure)), Job::Interactive(transaction)) => {
                 self.on_interactive_failure(transaction, failure, start)
             }
@@ -293,10 +367,41 @@ impl StrongClients {
         Some(client)
     }
 
+    /// Repeats the transaction after a failure. Some successes are repeated too, as if their responses were lost.
+    fn on_idempotent_outcome(
+        &mut self,
+        mut repeated: Box<Idempotent>,
+        outcome: Option<&Outcome>,
+        now: Time,
+    ) -> Option<Job> {
+        match outcome {
+            Some(Outcome::Failed(failure)) if failure.nothing_written() && repeated.repeats == 0 => return None,
+            Some(outcome @ Outcome::Strong(_)) if self.random.chance(0.7) => {
+                let observed = ObservedTransaction { start: repeated.start, end: Some(now), ..Default::default() };
+                return self.on_success(Job::OneShot(repeated.job), outcome, observed);
+            }
+            _ => {}
+        }
+        if repeated.repeats == MAX_REPEATS {
+            self.give_up(Job::Idempotent(repeated), now);
+            return None;
+        }
+        repeated.repeats += 1;
+        Some(Job::Idempotent(repeated))
+    }
+
     /// Repeats a commit with an unknown outcome once. The second response must be as accurate as the first.
     fn on_interactive_failure(&mut self, transaction: Box<Interactive>, failure: &Failure, start: Time) -> Option<Job> {
-        let is_final = matches!(failure, Failure::Transaction(TransactionError::Conflict));
+        let is_final = match failure {
+            Failure::Transaction(TransactionError::Conflict) => true,
+            Failure::Transaction(TransactionError::NotFound) => transaction.is_recorded,
+            _ => false,
+        };
         match transaction.committing {
+            // A fence proves nothing if the record of the commit may be lost.
+            Some(_) if transaction.is_recorded && !self.keeps_records => {
+                self.give_up(Job::Interactive(transaction), start)
+            }
             Some(first) if first == start && !failure.nothing_written() => return Some(Job::Interactive(transaction)),
             Some(first) if first != start && !is_final => self.give_up(Job::Interactive(transaction), start),
             _ => {}
@@ -312,6 +417,7 @@ impl StrongClients {
         };
         match job {
             Job::Get(_) | Job::List(_) => {}
+            Job::Idempotent(repeated) => self.give_up(Job::OneShot(repeated.job), repeated.start),
             Job::Write(key, value, expected) => {
                 let reads = expected.map(|expected| (key, expected)).into_iter().collect();
                 self.keys.record(unknown(start, reads, vec![(key, value)]));

@@ -482,7 +482,7 @@ impl Node {
             complete: replica.is_healthy(),
             data_hash: table.hash,
             residual_contexts: table.residuals.len(),
-            keys: table.index.len().saturating_sub(table.internal_keys()),
+            keys: table.client_keys(),
             internal_keys: table.internal_keys(),
             register_entries: table.vote.accepted.as_ref().map_or(0, |register| register.entries()),
             bytes: table.index.record_bytes(),

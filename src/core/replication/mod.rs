@@ -47,9 +47,11 @@ pub use strong_message::{
     KeyGroup, KeyReport, Opening, RecordStep, Step, StepResult, StrongMessage, StrongRequest, StrongResponse,
     UnstoredSummary, VoteReport,
 };
+pub(crate) use transaction::MAX_STORED_BYTES;
 pub use transaction::{
-    Comparison, Hold, InteractiveOperation, InteractiveRequest, KeyOperation, OpenTransaction, OtherWriters,
-    SnapshotOperation, StrongCommand, StrongOperation, StrongOutcome, Transaction, TransactionError, TransactionId,
+    Comparison, FirstUse, Hold, Idempotency, IdempotencyKey, InteractiveOperation, InteractiveRequest, KeyOperation,
+    OpenTransaction, OtherWriters, SnapshotOperation, StrongCommand, StrongOperation, StrongOutcome, Transaction,
+    TransactionError, TransactionId,
 };
 pub use watch::{
     Changes, ChangesCommand, ChangesExtent, GetQuorum, KeyPattern, LogPosition, LogRequest, LogUpdate,

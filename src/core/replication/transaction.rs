@@ -4,9 +4,10 @@ use super::command::Condition;
 use super::{ContentPatch, Explain, NewContent, Operation, Outcome};
 use bytes::Bytes;
 use dunlin_model::base::limits::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_KEYS, MAX_TRANSACTION_VALUE_BYTES};
-use dunlin_model::base::{Key, KeyPrefix, NodeId, WallTime};
+use dunlin_model::base::{Key, KeyPrefix, Keyspace, NodeId, WallTime};
 use dunlin_model::causal::DotSet;
 use dunlin_model::filter::PatchError;
+use dunlin_model::ring::{PartitionId, Partitioning};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -17,7 +18,7 @@ use std::time::Duration;
 const MAX_ATTRIBUTE_BYTES: usize = 8 << 10;
 
 /// An upper bound on the size of all changes of one transaction, in bytes.
-const MAX_STORED_BYTES: usize = MAX_TRANSACTION_BYTES + MAX_TRANSACTION_KEYS * MAX_ATTRIBUTE_BYTES;
+pub(crate) const MAX_STORED_BYTES: usize = MAX_TRANSACTION_BYTES + MAX_TRANSACTION_KEYS * MAX_ATTRIBUTE_BYTES;
 
 /// A client request that involves several strong keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -121,6 +122,40 @@ pub struct Transaction {
     pub then: Vec<(Key, KeyOperation)>,
     /// Executed in order if any comparison is false.
     pub otherwise: Vec<(Key, KeyOperation)>,
+    /// Makes the transaction safe to repeat. Requires cluster version 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub idempotency: Option<Box<Idempotency>>,
+}
+
+/// Identifies a request that its client may repeat.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct IdempotencyKey {
+    /// A cryptographic hash of the caller and of the key that it has chosen.
+    pub id: [u8; 32],
+    /// A cryptographic hash of the request. It must depend on neither the node nor any setting.
+    pub fingerprint: [u8; 32],
+}
+
+/// The record that a transaction writes together with its changes. If the record exists, the transaction changes nothing
+/// and returns the recorded outcome (idempotency rule).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Idempotency {
+    /// The key of the record, in [`Keyspace::Idempotency`].
+    pub record: Key,
+    /// See [`IdempotencyKey::fingerprint`].
+    pub fingerprint: [u8; 32],
+    /// The effect of the transaction if the record does not exist.
+    pub first_use: FirstUse,
+}
+
+/// The effect of a transaction that finds no idempotency record.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FirstUse {
+    /// It executes if these comparisons of its keys are true. Otherwise it fails with [`TransactionError::Conflict`], which
+    /// is not recorded.
+    ExecuteIf(Vec<(Key, Comparison)>),
+    /// It records [`TransactionError::NotFound`], so that a delayed commit cannot take effect.
+    Fence,
 }
 
 /// A condition on one key.
@@ -204,6 +239,10 @@ pub enum InteractiveOperation {
         /// The prefixes that the user may write now. A buffered write of any other key ends the transaction with
         /// [`TransactionError::Forbidden`].
         writable: Vec<KeyPrefix>,
+        /// Whether the commit writes an idempotency record, so that any node can determine its outcome. Requires cluster
+        /// version 4.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_recorded: bool,
     },
     /// Discards all levels. The outcome is [`StrongOutcome::Depth`] 0.
     Abort,
@@ -308,6 +347,12 @@ pub enum TransactionError {
     /// A patch does not apply to the value of this strong or eventual key.
     #[error("cannot patch \"{0}\", so nothing was written: {1}")]
     Patch(KeyPrefix, Box<PatchError>),
+    /// The idempotency record belongs to another request.
+    #[error("the idempotency key was used for a different request on the same keys; nothing was written")]
+    IdempotencyKeyReused,
+    /// The changes and the idempotency record do not fit into a register together.
+    #[error("the values that the transaction writes and returns exceed {MAX_STORED_BYTES} bytes together")]
+    OutcomeTooLarge,
 }
 
 impl TransactionError {
@@ -316,20 +361,76 @@ impl TransactionError {
     }
 }
 
+impl IdempotencyKey {
+    /// Returns the key for the next write of the same key in a batch.
+    #[must_use]
+    pub fn for_next_write(self) -> IdempotencyKey {
+        IdempotencyKey { id: blake3::hash(&self.id).into(), ..self }
+    }
+}
+
+impl Idempotency {
+    /// Places the record of `key` in `partition`.
+    pub(crate) fn new(key: IdempotencyKey, partitioning: Partitioning, partition: PartitionId) -> Idempotency {
+        // The bits below the partition come from the id, so that the records spread evenly over the hash index.
+        let [high, low, ..] = key.id;
+        let bits = (u64::from(partition.0) << 16) | u64::from(u16::from_be_bytes([high, low]));
+        let placement = (bits >> partitioning.count().ilog2()) as u16;
+        let record = Keyspace::Idempotency.key(&[placement.to_be_bytes().as_slice(), key.id.as_slice()].concat());
+        Idempotency { record, fingerprint: key.fingerprint, first_use: FirstUse::ExecuteIf(Vec::new()) }
+    }
+
+    /// Returns a transaction that returns the recorded outcome, or else fails with [`TransactionError::Conflict`].
+    pub fn lookup(&self) -> Transaction {
+        self.attach(Transaction::default(), FirstUse::ExecuteIf(vec![(self.record.clone(), Comparison::Exists)]))
+    }
+
+    /// Returns `transaction` with this record.
+    pub(crate) fn attach(&self, transaction: Transaction, first_use: FirstUse) -> Transaction {
+        Transaction { idempotency: Some(Box::new(Idempotency { first_use, ..self.clone() })), ..transaction }
+    }
+}
+
 impl Transaction {
+    /// Adds an idempotency record in the partition of the first key, unless the transaction only reads.
+    pub fn make_idempotent(&mut self, key: IdempotencyKey, partitioning: Partitioning) {
+        let keys = self.client_keys();
+        let Some(first) = keys.first().filter(|_| !self.written_keys().is_empty()) else { return };
+        let partition = partitioning.of(first);
+        let mut hasher = blake3::Hasher::new_keyed(&key.id);
+        for name in keys.into_iter().map(Key::as_bytes) {
+            hasher.update(&(name.len() as u64).to_le_bytes()).update(name);
+        }
+        let key = IdempotencyKey { id: hasher.finalize().into(), ..key };
+        self.idempotency = Some(Box::new(Idempotency::new(key, partitioning, partition)));
+    }
+
     /// Returns the operations of both branches.
     pub fn operations(&self) -> impl Iterator<Item = &(Key, KeyOperation)> + Clone {
         self.then.iter().chain(&self.otherwise)
     }
 
-    /// Returns all keys that are compared, read or written.
+    /// Returns [`Self::client_keys`] and the key of the idempotency record.
     pub fn keys(&self) -> BTreeSet<&Key> {
+        self.with_record(self.client_keys())
+    }
+
+    fn with_record<'a>(&'a self, mut keys: BTreeSet<&'a Key>) -> BTreeSet<&'a Key> {
+        if let Some(idempotency) = &self.idempotency {
+            keys.insert(&idempotency.record);
+        }
+        keys
+    }
+
+    /// Returns all keys that are compared, read or written.
+    pub fn client_keys(&self) -> BTreeSet<&Key> {
         self.comparisons.iter().map(|(key, _)| key).chain(self.operations().map(|(key, _)| key)).collect()
     }
 
-    /// Returns the keys that either branch may write.
+    /// Returns the keys that either branch may write, and the key of the idempotency record.
     pub fn written_keys(&self) -> BTreeSet<&Key> {
-        self.operations().filter(|(_, operation)| *operation != KeyOperation::Get).map(|(key, _)| key).collect()
+        let writes = self.operations().filter(|(_, operation)| *operation != KeyOperation::Get);
+        self.with_record(writes.map(|(key, _)| key).collect())
     }
 
     /// Returns the keys that either branch may touch or patch. Both store the key's whole value again.

@@ -5,13 +5,14 @@ use super::parameters::BATCH;
 use super::query::{self, KeyQuery};
 use super::{headers, read};
 use crate::limits::MAX_BATCH_BYTES;
-use crate::protocol::path;
 use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
+use crate::protocol::{idempotency, path};
 use crate::routing::ApiRequest;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use dunlin_api::{Batch, BatchOperation, BatchResult, BatchResults, Code, MAX_BATCH_OPERATIONS, TimeToLive};
+use dunlin_core::replication::TransactionError;
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin_model::filter::{Patch, PatchFormat, quote_patches};
 use dunlin_runtime::fairness::{FairSemaphore, Permit};
@@ -96,9 +97,17 @@ pub(super) async fn run_batch(request: ApiRequest) -> Result<Response, Problem> 
         slots.push((key, parsed.map(|operation| operations.push(operation)).err()));
     }
     let budget = ValueBudget { shared: &request.state.batch_values, used: Mutex::default() };
-    let executed = BatchExecutor::new(service, &request.caller)
-        .execute(operations, |reply| result_of(reply, service, &budget))
-        .await;
+    let mut executor = BatchExecutor::new(service, &request.caller);
+    if let Some(key) = idempotency::key_of(&request.caller, &request.head, &received.value)? {
+        if options.transaction.is_some() {
+            return Err(Problem::not_idempotent(idempotency::IN_TRANSACTION));
+        }
+        executor = executor.with_idempotency_key(key, options, &operations)?;
+    }
+    let executed = executor.execute(operations, |reply| result_of(reply, service, &budget)).await;
+    if !executed.is_empty() && executed.iter().all(|result| result.status == StatusCode::UNPROCESSABLE_ENTITY) {
+        return Err(TransactionError::IdempotencyKeyReused.into());
+    }
     let mut executed = executed.into_iter();
     let results = slots.into_iter().filter_map(|((key, key_b64), invalid)| {
         let result =

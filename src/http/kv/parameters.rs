@@ -56,17 +56,18 @@ pub(super) const PUT: Endpoint = per_key(
         CONTENT_ENCODING,
         CONTENT_LANGUAGE,
         TRANSACTION,
+        IDEMPOTENCY_KEY,
     ],
 );
 pub(super) const PATCH: Endpoint = per_key(
     "patch",
     Role::Write,
-    &[KEY, R, W, SLOPPY, TIMEOUT, EXPLAIN, TTL, IF_MATCH, IF_NONE_MATCH, TTL_HEADER, TRANSACTION],
+    &[KEY, R, W, SLOPPY, TIMEOUT, EXPLAIN, TTL, IF_MATCH, IF_NONE_MATCH, TTL_HEADER, TRANSACTION, IDEMPOTENCY_KEY],
 );
 pub(super) const DELETE: Endpoint = per_key(
     "delete",
     Role::Write,
-    &[KEY, R, W, SLOPPY, TIMEOUT, EXPLAIN, CONTEXT, IF_MATCH, IF_NONE_MATCH, TRANSACTION],
+    &[KEY, R, W, SLOPPY, TIMEOUT, EXPLAIN, CONTEXT, IF_MATCH, IF_NONE_MATCH, TRANSACTION, IDEMPOTENCY_KEY],
 );
 pub(super) const POST: Endpoint = per_key(
     "post",
@@ -96,9 +97,10 @@ pub(super) const LIST: Endpoint = per_key(
     &[PREFIX, START, END, REVERSE, DELIMITER, COUNT, LIMIT, CURSOR, VALUES, VALUE, R, SLOPPY, TIMEOUT, TRANSACTION],
 );
 pub(super) const QUERY: Endpoint = per_key("query", Role::Read, &[R, SLOPPY, TIMEOUT, TRANSACTION]);
-pub(super) const BATCH: Endpoint = per_key("batch", Role::Read, &[R, W, SLOPPY, TIMEOUT, TRANSACTION]);
-pub(super) const TXN: Endpoint = per_key("txn", Role::Read, &[R, W, SLOPPY, TIMEOUT, EXPLAIN]);
+pub(super) const BATCH: Endpoint = per_key("batch", Role::Read, &[R, W, SLOPPY, TIMEOUT, TRANSACTION, IDEMPOTENCY_KEY]);
+pub(super) const TXN: Endpoint = per_key("txn", Role::Read, &[R, W, SLOPPY, TIMEOUT, EXPLAIN, IDEMPOTENCY_KEY]);
 pub(super) const TRANSACTION_STEP: Endpoint = per_key("transaction", Role::Read, &[TIMEOUT, EXPLAIN]);
+pub(super) const COMMIT: Endpoint = per_key("transaction", Role::Read, &[TIMEOUT, EXPLAIN, IDEMPOTENCY_KEY]);
 pub(super) const TRANSACTIONS: Endpoint = per_key("transaction", Role::Read, &[TIMEOUT]);
 pub(crate) const UPLOADS: Endpoint = per_key("upload", Role::Write, &[TIMEOUT]);
 pub(crate) const COMPLETE_UPLOAD: Endpoint =
@@ -197,6 +199,13 @@ const TRANSACTION: Parameter = header(
     Kind::Text,
     FromResponse { operation_id: "begin_transaction", status: 201, expression: "$response.body#/id" },
     "Makes the request part of an interactive transaction. The keys must be strong. A listing must be within the exclusive prefix.",
+);
+const IDEMPOTENCY_KEY: Parameter = header(
+    "Idempotency-Key",
+    Kind::Text,
+    Value("8e03978e-40d5-43e8-bc93-6894a57f9324"),
+    "A unique value of 1 to 255 visible ASCII characters. For ten minutes, a repeat of the request through any node \
+     writes nothing and returns the first outcome. The keys must be strong.",
 );
 const IF_MATCH: Parameter = header(
     "If-Match",

@@ -1,6 +1,8 @@
 //! The key-value routes, with their error codes and response headers.
 
-use super::parameters::{BATCH, DELETE, GET, LIST, PATCH, POST, PUT, QUERY, TRANSACTION_STEP, TRANSACTIONS, TXN};
+use super::parameters::{
+    BATCH, COMMIT, DELETE, GET, LIST, PATCH, POST, PUT, QUERY, TRANSACTION_STEP, TRANSACTIONS, TXN,
+};
 use super::{batch, list, transactions, txn, value};
 use crate::protocol::accept::NDJSON;
 use crate::routing::{BODY_ERRORS, KEY_ERRORS, ResponseHeader, Route};
@@ -77,12 +79,13 @@ pub(crate) fn routes() -> Vec<Route> {
                 QUORUM_ERRORS,
                 WRITE_ERRORS,
                 TRANSACTION_ERRORS,
-                &[Code::Siblings],
+                &[Code::Siblings, Code::IdempotencyKeyReused],
             ])
             .headers(WRITE_HEADERS),
         patch_route(),
         Route::unrouted::<value::DeleteValue>(DELETE)
             .errors(&[KEY_ERRORS, CONDITION_ERRORS, QUORUM_ERRORS, WRITE_ERRORS, TRANSACTION_ERRORS])
+            .errors(&[&[Code::IdempotencyKeyReused]])
             .headers(&[CONTEXT, ETAG, CONSISTENCY, REVISION, COPIES, HINTED_COPIES, WRITTEN_AT, CONDITION, EXPLAIN]),
         Route::new(LIST, routes!(list::list_keys))
             .errors(&[QUORUM_ERRORS, &[Code::ParameterInvalid, Code::NotAcceptable, Code::TransactionNotFound]])
@@ -107,14 +110,14 @@ pub(crate) fn routes() -> Vec<Route> {
             ])
             .headers(POST_HEADERS),
         Route::new(BATCH, routes!(batch::run_batch))
-            .errors(&[BODY_ERRORS, &[Code::ParameterInvalid, Code::TransactionNotFound]]),
+            .errors(&[BODY_ERRORS, &[Code::ParameterInvalid, Code::TransactionNotFound, Code::IdempotencyKeyReused]]),
     ]
 }
 
 fn patch_route() -> Route {
     Route::unrouted::<value::PatchValue>(PATCH)
         .errors(&[KEY_ERRORS, CONDITION_ERRORS, BODY_ERRORS, QUORUM_ERRORS, WRITE_ERRORS, TRANSACTION_ERRORS])
-        .errors(&[PATCH_ERRORS, &[Code::Siblings]])
+        .errors(&[PATCH_ERRORS, &[Code::Siblings, Code::IdempotencyKeyReused]])
         .headers(&[
             CONTEXT,
             ETAG,
@@ -144,7 +147,7 @@ pub(crate) fn transaction_routes() -> Vec<Route> {
                 QUORUM_ERRORS,
                 refusals,
                 PATCH_ERRORS,
-                &[Code::TransactionTooLarge, Code::NotIncrementable, Code::WrongType],
+                &[Code::TransactionTooLarge, Code::NotIncrementable, Code::WrongType, Code::IdempotencyKeyReused],
             ])
             .headers(&[EXPLAIN]),
         Route::new(TRANSACTIONS, routes!(transactions::begin_transaction))
@@ -168,7 +171,7 @@ pub(crate) fn transaction_routes() -> Vec<Route> {
         Route::new(TRANSACTION_STEP, routes!(transactions::validate))
             .errors(&[STEP_ERRORS, QUORUM_ERRORS])
             .headers(&[EXPLAIN]),
-        Route::new(TRANSACTION_STEP, routes!(transactions::commit))
+        Route::new(COMMIT, routes!(transactions::commit))
             .errors(&[STEP_ERRORS, QUORUM_ERRORS, refusals])
             .headers(&[EXPLAIN]),
         Route::new(TRANSACTIONS, routes!(transactions::abort_transaction)).errors(&[STEP_ERRORS]),
@@ -231,12 +234,12 @@ const CONTENT_RANGE: ResponseHeader =
     header("Content-Range", &[206, 416], "The bytes in the response, and the size of the value");
 const CONDITION: ResponseHeader = header(
     "Dunlin-Condition",
-    &[200, 201, 204, 400, 404, 409, 412, 413, 423, 429, 503, 504, 507],
+    &[200, 201, 204, 400, 404, 409, 412, 413, 422, 423, 429, 503, 504, 507],
     "How the condition was checked. With `best-effort`, racing writes have one winner while the cluster is healthy. During a fault several can succeed, and become siblings.",
 );
 const EXPLAIN: ResponseHeader = header(
     "Dunlin-Explain",
-    &[200, 201, 204, 206, 304, 400, 404, 406, 409, 412, 416, 500, 503, 504, 507],
+    &[200, 201, 204, 206, 304, 400, 404, 406, 409, 412, 416, 422, 500, 503, 504, 507],
     "With `explain=1`: the calls to replicas with their timings and results, as JSON",
 );
 const LOCATION: ResponseHeader = header(

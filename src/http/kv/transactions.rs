@@ -4,9 +4,9 @@ use super::batch::decode;
 use super::explain;
 use super::parameters::{TRANSACTION_STEP, TRANSACTIONS};
 use super::query::{KeyQuery, lifetime_ms};
-use crate::protocol::path;
 use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
+use crate::protocol::{idempotency, path};
 use crate::routing::ApiRequest;
 use axum::response::IntoResponse;
 use dunlin_api::{
@@ -126,7 +126,8 @@ pub(super) async fn validate(request: ApiRequest) -> Result<Response, Problem> {
 /// Commit all levels of a transaction
 ///
 /// After a 409, run the transaction again. After a 504, repeat this request: it returns the first outcome, and never
-/// writes twice.
+/// writes twice. With `Idempotency-Key`, that also works if the node of the transaction has failed, and a 404 means that the
+/// transaction has not taken effect and never will.
 #[utoipa::path(
     post, path = "/transactions/{id}/commit", tag = "transactions",
     params(("id" = String, Path, description = "The id of the transaction")),
@@ -155,7 +156,8 @@ async fn step(request: &ApiRequest, step: TransactionStep) -> Result<Response, P
         service,
         &request.caller,
         &KeyQuery::parse(&TRANSACTION_STEP, request.head.uri.query())?.options,
-    );
+    )
+    .with_idempotency_key(idempotency::key_of(&request.caller, &request.head, &[])?);
     let mut response = match transactions.step(id(request)?, step).await {
         Ok(depth) => response::json(StatusCode::OK, &Depth { depth }),
         Err(error) => Problem::from(error).into_response(),

@@ -7,9 +7,9 @@ use super::parameters::TXN;
 use super::query::KeyQuery;
 use super::read;
 use crate::limits::MAX_BATCH_BYTES;
-use crate::protocol::path;
 use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
+use crate::protocol::{idempotency, path};
 use crate::routing::ApiRequest;
 use axum::response::IntoResponse;
 use dunlin_api::{BatchOperation, BatchResult, Code, MAX_BATCH_OPERATIONS, Txn, TxnComparison, TxnResults};
@@ -42,6 +42,7 @@ pub(super) async fn run_txn(request: ApiRequest) -> Result<Response, Problem> {
     let service = &request.state.service;
     let options = KeyQuery::parse(&TXN, request.head.uri.query())?.options;
     let received = request.read_body(MAX_BATCH_BYTES).await?;
+    let idempotency_key = idempotency::key_of(&request.caller, &request.head, &received.value)?;
     let txn: Txn = batch::parse_body(&received.value).map_err(|error| malformed(&error.to_string()))?;
     let max = MAX_BATCH_OPERATIONS;
     if txn.comparisons.len().max(txn.then.len()).max(txn.otherwise.len()) > max {
@@ -56,12 +57,15 @@ pub(super) async fn run_txn(request: ApiRequest) -> Result<Response, Problem> {
         && otherwise.is_empty()
         && service.is_eventual(key)
     {
+        if idempotency_key.is_some() {
+            return Err(Problem::not_idempotent("it needs strong keys, and cannot protect a convergent counter"));
+        }
         let mut reply = Counters::new(service, &request.caller).increment(key.clone(), options, *by, *ttl).await;
         let explanation = reply.explanation.take();
         (as_transaction(reply), explanation)
     } else {
         options.check_strong()?;
-        let transactions = Transactions::new(service, &request.caller, &options);
+        let transactions = Transactions::new(service, &request.caller, &options).with_idempotency_key(idempotency_key);
         (
             transactions.execute(TransactionRequest { comparisons, then, otherwise }).await,
             transactions.into_explanation(),

@@ -9,20 +9,21 @@ use crate::protocol::endpoint::Endpoint;
 use crate::protocol::problem::Problem;
 use crate::protocol::request_headers::RareHeaders;
 use crate::protocol::response::{self, Response};
-use crate::protocol::{caching, digest, path};
+use crate::protocol::{caching, digest, idempotency, path};
 use crate::routing::ApiRequest;
 use crate::state::HttpState;
 use crate::streaming;
 use axum::response::IntoResponse;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use dunlin_api::header::{CONSISTENCY, TYPE};
-use dunlin_api::{Consistency, GeneratedKey, Role, Siblings, text_or_base64};
+use dunlin_api::header::{CONSISTENCY, IDEMPOTENCY_KEY, TYPE};
+use dunlin_api::{Code, Consistency, GeneratedKey, Role, Siblings, text_or_base64};
 use dunlin_model::base::Key;
-use dunlin_model::filter::Patch;
+use dunlin_model::filter::{Patch, PatchFormat};
 use dunlin_runtime::auth::Caller;
 use dunlin_runtime::service::{
-    Counters, GetRequest, PreparedPut, ReadResponse, Reply, Ttl, WriteRequest, WriteResponse, stored_header,
+    Counters, GetRequest, Operation, OperationReply, PreparedPut, ReadResponse, Reply, ServiceError, Transactions, Ttl,
+    WriteRequest, WriteResponse, stored_header,
 };
 use dunlin_runtime::watch::get_when_changed;
 use hyper::body::{Body, Incoming};
@@ -63,6 +64,9 @@ pub(crate) async fn handle_key(
 ) -> Result<Response, Problem> {
     let key = path::decode_key(raw_key)?;
     match head.method {
+        Method::PUT | Method::PATCH | Method::DELETE if head.headers.has(IDEMPOTENCY_KEY) => {
+            Box::pin(write_once(state, caller, head, key, body)).await
+        }
         Method::PUT => put_value(state, caller, head, key, body).await,
         // Boxed so that it does not enlarge the future of other requests.
         Method::PATCH => Box::pin(patch_value(state, caller, head, key, body)).await,
@@ -71,6 +75,57 @@ pub(crate) async fn handle_key(
             delete_value(state, caller, head, key).await
         }
         _ => get_value(state, caller, head, key).await,
+    }
+}
+
+/// Handles a PUT, PATCH or DELETE that has an `Idempotency-Key`.
+async fn write_once(
+    state: &HttpState,
+    caller: &Caller,
+    head: &Parts,
+    key: Key,
+    body: &mut Incoming,
+) -> Result<Response, Problem> {
+    let endpoint = key_endpoint(head).unwrap_or(PUT);
+    let KeyQuery { options, ttl, resets_counter, .. } = KeyQuery::parse(&endpoint, head.uri.query())?;
+    // A caller without access must not use the body budget.
+    caller.authorize_key(Role::Write, &key)?;
+    state.service.core().consistency().check_idempotent([&key])?;
+    if headers::in_transaction(options, &head.headers)?.transaction.is_some() {
+        return Err(Problem::not_idempotent(idempotency::IN_TRANSACTION));
+    }
+    if resets_counter {
+        return Err(ServiceError::InvalidReset("applies only to counters").into());
+    }
+    let request = WriteRequest { key, options, preconditions: headers::preconditions(&head.headers)? };
+    let inline_bytes = state.limits.max_inline_value_bytes();
+    let allows_chunks = head.method == Method::PUT && state.limits.max_value_bytes > inline_bytes;
+    let received = if head.method == Method::DELETE {
+        state.expect_no_body(&head.headers, body).await?;
+        None
+    } else {
+        match state.read_body(&head.headers, body, inline_bytes).await {
+            Err(problem) if problem.code == Code::ValueTooLarge && allows_chunks => {
+                return Err(Problem::not_idempotent(
+                    "send a value above 1 MiB to /uploads, which writes it at most once",
+                ));
+            }
+            received => Some(received?),
+        }
+    };
+    let value = received.as_ref().map(|received| received.value.clone()).unwrap_or_default();
+    let idempotency_key = idempotency::required_key_of(caller, head, &value)?;
+    let operation = match head.method {
+        Method::PUT => Operation::Put(request, headers::attributes(&head.headers, ttl)?, value),
+        Method::PATCH => {
+            Operation::Patch(request, Patch::new(patch_format(head)?, value)?, headers::ttl(&head.headers, ttl)?)
+        }
+        _ => Operation::Delete(request),
+    };
+    match Transactions::new(&state.service, caller, &options).execute_one(idempotency_key, operation).await? {
+        OperationReply::Write(reply) => Ok(write_response(reply, state)),
+        OperationReply::Read(reply) => Ok(patch_response(reply, state)),
+        OperationReply::Increment(_) => Err(ServiceError::UnexpectedOutcome { in_doubt: true }.into()),
     }
 }
 
@@ -218,7 +273,8 @@ async fn store_body(
 /// Change a part of a JSON value
 ///
 /// Applies a JSON Merge Patch (RFC 7396) or a JSON Patch (RFC 6902) to a value of up to 1 MiB. The value keeps its content
-/// type and metadata, and its expiry unless `ttl` is given. Repeating the request after a 504 can apply the patch twice.
+/// type and metadata, and its expiry unless `ttl` is given. Repeating the request after a 504 can apply the patch twice,
+/// unless it has an `Idempotency-Key`.
 #[utoipa::path(
     patch, path = "/kv/{key}", impl_for = PatchValue,
     request_body(content(
@@ -237,21 +293,29 @@ async fn patch_value(
     let KeyQuery { options, ttl, .. } = KeyQuery::parse(&PATCH, head.uri.query())?;
     // A caller without access must not use the body budget.
     caller.authorize_key(Role::Write, &key)?;
-    let content_type = head.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
-    let format = headers::patch_format(content_type.unwrap_or_default())?;
+    let format = patch_format(head)?;
     let ttl = headers::ttl(&head.headers, ttl)?;
     let preconditions = headers::preconditions(&head.headers)?;
     let options = headers::in_transaction(options, &head.headers)?;
     let received = state.read_body(&head.headers, body, state.limits.max_inline_value_bytes()).await?;
     let patch = Patch::new(format, received.value.clone())?;
-    let mut reply = state.service.patch(caller, WriteRequest { key, options, preconditions }, patch, ttl).await?;
+    let reply = state.service.patch(caller, WriteRequest { key, options, preconditions }, patch, ttl).await?;
+    Ok(patch_response(reply, state))
+}
+
+fn patch_format(head: &Parts) -> Result<PatchFormat, Problem> {
+    let content_type = head.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    headers::patch_format(content_type.unwrap_or_default())
+}
+
+fn patch_response(mut reply: Reply<ReadResponse<'_>>, state: &HttpState) -> Response {
     let consistency = reply.consistency;
     let explanation = reply.explanation.take();
     let mut response = read::render_reply(reply, &state.service).into_response();
     response::set_untrusted(&mut response);
     set_consistency(&mut response, consistency);
     explain::set(&mut response, explanation, &state.service);
-    Ok(response)
+    response
 }
 
 /// Delete a key

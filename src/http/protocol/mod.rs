@@ -7,6 +7,7 @@ pub(super) mod caching;
 pub(super) mod conditions;
 pub(super) mod digest;
 pub mod endpoint;
+pub(super) mod idempotency;
 pub(super) mod last_modified;
 pub mod path;
 pub mod problem;

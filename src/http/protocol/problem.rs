@@ -50,6 +50,12 @@ impl Problem {
             .allowed(allowed)
     }
 
+    /// Refuses the `Idempotency-Key` of a request.
+    pub(crate) fn not_idempotent(reason: &str) -> Problem {
+        Problem::new(Code::ParameterInvalid, format!("Idempotency-Key is not supported in this request; {reason}"))
+            .with(|details| details.parameter = Some("Idempotency-Key".into()))
+    }
+
     pub(crate) fn unauthenticated(detail: impl Into<String>) -> Problem {
         Problem::new(Code::Unauthenticated, detail).not_retryable()
     }
@@ -199,6 +205,7 @@ impl From<ServiceError> for Problem {
             ServiceError::InvalidReset(_) => {
                 Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some("reset".into()))
             }
+            ServiceError::IdempotencyUnsupported(reason) => Problem::not_idempotent(reason),
             ServiceError::ConditionInBranch => Problem::new(Code::RequestMalformed, detail),
             ServiceError::Quota(QuotaError::Exceeded { .. }) => Problem::new(Code::QuotaExceeded, detail),
             ServiceError::Quota(QuotaError::Unmeasured(_)) => Problem::transient(Code::NotReady, detail),
@@ -315,6 +322,8 @@ impl From<TransactionError> for Problem {
             TransactionError::Unreachable => return Problem::transient(Code::TooFewReplicas, detail),
             TransactionError::NotIncrementable(_) => Problem::new(Code::NotIncrementable, detail),
             TransactionError::Patch(_, error) => Problem::from(*error).with(|details| details.detail = detail),
+            TransactionError::IdempotencyKeyReused => Problem::new(Code::IdempotencyKeyReused, detail),
+            TransactionError::OutcomeTooLarge => Problem::not_idempotent(&detail),
             TransactionError::Conflict => Problem::new(Code::TransactionConflict, detail),
             TransactionError::NotFound => Problem::new(Code::TransactionNotFound, detail),
             TransactionError::Forbidden => {

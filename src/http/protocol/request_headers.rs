@@ -68,7 +68,7 @@ pub(crate) fn check(endpoint: &Endpoint, head: &Parts) -> Result<(), Problem> {
 
 /// Fails if a trailer field would have an effect as a header. It arrives after the request has been interpreted.
 pub(super) fn check_trailer(name: &HeaderName) -> Result<(), Problem> {
-    let prefixes = ["authorization", "cache-control", "content-", "dunlin-", "if-", "range"];
+    let prefixes = ["authorization", "cache-control", "content-", "dunlin-", "idempotency-key", "if-", "range"];
     if prefixes.iter().any(|prefix| name.as_str().starts_with(prefix)) {
         return Err(refusal(Code::ParameterInvalid, name, "cannot be a trailer field; send it as a header"));
     }
@@ -117,7 +117,7 @@ fn rule(name: &str, value: &HeaderValue, head: &Parts) -> Rule {
             Rule::Refuse("use ttl for the value, and Cache-Control for caches")
         }
         "idempotency-key" | "x-idempotency-key" => {
-            Rule::Refuse("to apply a write at most once, use If-Match, If-None-Match or a transaction")
+            Rule::Refuse("Idempotency-Key applies to strong keys in /kv/<key>, /batch and /txn, and to commits")
         }
         _ => Rule::Allow,
     }
@@ -131,6 +131,7 @@ fn is_singleton(name: &HeaderName) -> bool {
             | "content-disposition"
             | "content-type"
             | "host"
+            | "idempotency-key"
             | "if-modified-since"
             | "if-range"
             | "last-event-id"

@@ -92,6 +92,8 @@ pub enum Keyspace {
     Uploads = 1,
     /// The ids of the uploads that clients address by name.
     UploadNames = 2,
+    /// The outcomes of requests that have an idempotency key. Unlike the others, these keys are strong.
+    Idempotency = 3,
 }
 
 impl Keyspace {
@@ -195,6 +197,18 @@ impl Key {
     #[inline]
     pub fn is_internal(&self) -> bool {
         self.as_bytes().len() > MAX_KEY_BYTES
+    }
+
+    /// Returns whether the key is in [`Keyspace::Idempotency`].
+    #[inline]
+    pub fn is_idempotency_record(&self) -> bool {
+        Keyspace::Idempotency.name_of(self).is_some()
+    }
+
+    /// Returns whether the key names a chunk or a record of an upload.
+    #[inline]
+    pub fn is_of_upload(&self) -> bool {
+        self.is_internal() && !self.is_idempotency_record()
     }
 
     /// Returns the key's bytes.

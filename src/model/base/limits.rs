@@ -81,3 +81,7 @@ pub const MAX_OPEN_TRANSACTION_BYTES: usize = 256 << 20;
 
 /// How long the locks of a transaction outlive its coordinator.
 pub const TRANSACTION_LEASE: Duration = Duration::from_secs(3);
+
+/// How long an idempotency record is kept, in milliseconds. Clients are promised ten minutes, and the rest allows for
+/// timeouts and clock skew.
+pub const IDEMPOTENCY_RECORD_TTL_MS: u64 = 15 * 60_000;

@@ -1,6 +1,7 @@
 //! The locks and records of two-phase commit.
 
 use super::{KeyChange, revision_dot};
+use crate::base::limits::MAX_KEY_BYTES;
 use crate::base::{Key, KeyPrefix, Tenant};
 use crate::causal::Dot;
 use serde::{Deserialize, Serialize};
@@ -98,9 +99,10 @@ impl PrefixLock {
         matches!(self, PrefixLock::Local(..))
     }
 
-    /// Returns the locked prefix, if `key` starts with it.
+    /// Returns the locked prefix, if `key` starts with it. No lock covers an internal key.
     pub fn matching(&self, holder: Attempt, key: &[u8]) -> Option<KeyPrefix> {
         match self {
+            _ if key.len() > MAX_KEY_BYTES => None,
             PrefixLock::Full(prefix, _) | PrefixLock::Local(prefix, _) => {
                 key.starts_with(prefix.as_bytes()).then(|| prefix.clone())
             }

@@ -1,13 +1,13 @@
 //! Batches of independent operations.
 
 use super::counters::Counters;
-use super::error::failed;
+use super::error::{ServiceError, failed};
 use super::key_value::KeyValueService;
-use super::request::{Operation, Update};
+use super::request::{Operation, RequestOptions, Update};
 use super::response::{OperationReply, Reply};
 use super::transactions::Transactions;
 use crate::auth::Caller;
-use dunlin_core::replication::Failure;
+use dunlin_core::replication::{Failure, IdempotencyKey};
 use dunlin_model::base::Key;
 use futures_util::stream::{self, StreamExt};
 use std::collections::BTreeMap;
@@ -25,12 +25,25 @@ const BATCH_QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct BatchExecutor<'a> {
     service: &'a KeyValueService,
     caller: &'a Caller,
+    idempotency: Option<(IdempotencyKey, RequestOptions)>,
 }
 
 impl<'a> BatchExecutor<'a> {
     /// Creates the executor. Each operation is authorized separately.
     pub fn new(service: &'a KeyValueService, caller: &'a Caller) -> Self {
-        BatchExecutor { service, caller }
+        BatchExecutor { service, caller, idempotency: None }
+    }
+
+    /// Makes each write safe to repeat. Fails unless all writes among `operations` support that.
+    pub fn with_idempotency_key(
+        self,
+        key: IdempotencyKey,
+        options: RequestOptions,
+        operations: &[Operation],
+    ) -> Result<Self, ServiceError> {
+        let writes = operations.iter().filter(|operation| !matches!(operation, Operation::Get(_)));
+        self.service.core().consistency().check_idempotent(writes.map(Operation::key))?;
+        Ok(BatchExecutor { idempotency: Some((key, options)), ..self })
     }
 
     /// Executes independent operations; the batch is not atomic. Operations on the same key run in order, and different keys
@@ -55,11 +68,22 @@ impl<'a> BatchExecutor<'a> {
         operations: Vec<(usize, Operation)>,
         convert: &impl Fn(OperationReply<'_>) -> T,
     ) -> Vec<(usize, T)> {
-        let BatchExecutor { service, caller } = *self;
+        let BatchExecutor { service, caller, mut idempotency } = *self;
         let mut results = Vec::with_capacity(operations.len());
         for (index, operation) in operations {
             let permit = tokio::time::timeout(BATCH_QUEUE_TIMEOUT, service.batch_permits().acquire(1)).await;
             let overloaded = || failed(Failure::Overloaded, service.core(), None);
+            if let Some((next_key, options)) = &mut idempotency
+                && !matches!(operation, Operation::Get(_))
+            {
+                let key = *next_key;
+                *next_key = key.for_next_write();
+                if permit.is_ok() {
+                    let reply = Box::pin(Transactions::new(service, caller, options).execute_one(key, operation)).await;
+                    results.push((index, convert(reply.unwrap_or_else(|error| OperationReply::Write(error.into())))));
+                    continue;
+                }
+            }
             let reply = match operation {
                 Operation::Get(_) if permit.is_err() => OperationReply::Read(overloaded().into()),
                 _ if permit.is_err() => OperationReply::Write(overloaded().into()),

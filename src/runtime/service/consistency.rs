@@ -10,7 +10,7 @@ use dunlin_core::control::LiveLayouts;
 use dunlin_core::replication::{
     Command, Failure, InteractiveOperation, InteractiveRequest, Outcome, StrongCommand, StrongOperation, TransactionId,
 };
-use dunlin_model::base::{Key, KeyPrefix, PartitionKey, WallTime};
+use dunlin_model::base::{ClusterVersion, Key, KeyPrefix, PartitionKey, WallTime};
 use dunlin_model::policy::{Namespace, Quorum};
 use dunlin_model::ring::{CounterKeys, PartitionId, PartitionKeys, PartitionRule, Partitioning};
 use std::sync::Arc;
@@ -40,6 +40,7 @@ struct Prefixes {
     partition_keys: PartitionKeys,
     partitioning: Partitioning,
     counters: CounterKeys,
+    cluster_version: ClusterVersion,
     /// The lowest number of replicas in any live layout.
     replicas: Option<usize>,
 }
@@ -76,8 +77,27 @@ impl ConsistencyMap {
             partition_keys: newest.partition_keys.clone(),
             partitioning: newest.partitioning,
             counters: newest.counters.clone(),
+            cluster_version: newest.cluster_version,
             replicas: layouts.versions.iter().map(|layout| layout.copies()).min(),
         }));
+    }
+
+    /// Fails unless a request for `keys` can have an idempotency key.
+    pub fn check_idempotent<'k>(&self, keys: impl IntoIterator<Item = &'k Key>) -> Result<(), ServiceError> {
+        if keys.into_iter().any(|key| self.of(key.as_bytes()) == Consistency::Eventual) {
+            let reason = "it needs strong keys; to apply another write at most once, use If-Match or If-None-Match";
+            return Err(ServiceError::IdempotencyUnsupported(reason));
+        }
+        if self.prefixes.load().cluster_version < ClusterVersion::V4 {
+            return Err(ServiceError::IdempotencyUnsupported(
+                "it needs cluster version 4; run `dunlin cluster upgrade`",
+            ));
+        }
+        Ok(())
+    }
+
+    pub(super) fn partitioning(&self) -> Partitioning {
+        self.prefixes.load().partitioning
     }
 
     /// Limits a configured quorum to the number of replicas, which a forced change can lower.

@@ -47,6 +47,9 @@ pub enum ServiceError {
     /// An increment names this eventual key, which is not a counter.
     #[error("increment needs a counter or a strong key, but {0:?} is neither")]
     NotCounter(KeyPrefix),
+    /// The request has an idempotency key, which cannot be honored for this reason.
+    #[error("{0}")]
+    IdempotencyUnsupported(&'static str),
     /// The reset of a counter is invalid for this reason.
     #[error("reset {0}")]
     InvalidReset(&'static str),

@@ -79,12 +79,12 @@ pub struct PreparedPut<'a> {
 }
 
 #[derive(Debug)]
-struct PreparedWrite {
+pub(super) struct PreparedWrite {
     key: Key,
     mode: Mode,
     is_counter: bool,
     options: Options,
-    conditions: WriteConditions,
+    pub(super) conditions: WriteConditions,
 }
 
 impl KeyValueService {
@@ -396,7 +396,7 @@ impl KeyValueService {
         self.defaults().with_namespace(&self.settings_of(prefix))
     }
 
-    fn prepare_write(
+    pub(super) fn prepare_write(
         &self,
         caller: &Caller,
         request: WriteRequest,
@@ -460,7 +460,7 @@ impl KeyValueService {
         Reply { result, consistency, condition: checked, explanation }
     }
 
-    fn write_error(&self, key: &Key, outcome: Outcome) -> ServiceError {
+    pub(super) fn write_error(&self, key: &Key, outcome: Outcome) -> ServiceError {
         let secret = &self.config.secrets.signing();
         let token = |live_hash| Token { context: DotSet::EMPTY, live_hash }.sign(secret, key, &DotSet::EMPTY);
         match outcome {

@@ -6,20 +6,21 @@ use super::consistency::{Mode, Session, unexpected};
 use super::counters::{Counters, MAX_COUNTER_BYTES};
 use super::error::{ServiceError, failed};
 use super::key_value::KeyValueService;
-use super::preconditions::Preconditions;
+use super::preconditions::{Preconditions, WriteKind};
 use super::request::{Operation, RequestOptions, Update};
-use super::response::{OperationReply, ReadResponse, Reply, WriteResponse};
+use super::response::{ConditionMode, OperationReply, ReadResponse, Reply, WriteResponse};
 use super::spans::CallSpans;
 use crate::auth::{ACCESS_CHECK_INTERVAL, Caller, Credential};
 use crate::usage::{Charge, QuotaError, with_charges};
 use dunlin_api::{Consistency, Role};
 use dunlin_core::node::Preview;
 use dunlin_core::replication::{
-    Comparison, Explain, Explanation, Failure, InteractiveOperation, InteractiveRequest, KeyOperation, OpenTransaction,
-    OtherWriters, Outcome, StrongCommand, StrongOperation, StrongOutcome, Transaction, TransactionError, TransactionId,
+    Comparison, Condition, Explain, Explanation, Failure, IdempotencyKey, InteractiveOperation, InteractiveRequest,
+    KeyOperation, OpenTransaction, OtherWriters, Outcome, ReadResult, StrongCommand, StrongOperation, StrongOutcome,
+    Transaction, TransactionError, TransactionId, WriteResult,
 };
 use dunlin_model::base::limits::MAX_TIMEOUT_MS;
-use dunlin_model::base::{Key, KeyPrefix};
+use dunlin_model::base::{Key, KeyPrefix, majority};
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
@@ -36,6 +37,7 @@ pub struct Transactions<'a> {
     timeout_ms: Option<u64>,
     explain: Explain,
     explanation: OnceLock<Explanation>,
+    idempotency_key: Option<IdempotencyKey>,
 }
 
 /// Comparisons, and the operations to execute atomically with them. The operations must have no preconditions.
@@ -77,7 +79,13 @@ impl<'a> Transactions<'a> {
         let options = options.for_caller(caller, service.config().defaults);
         let timeout_ms = options.timeout_ms;
         let explain = options.explain.unwrap_or_default();
-        Transactions { service, caller, timeout_ms, explain, explanation: OnceLock::new() }
+        Transactions { service, caller, timeout_ms, explain, explanation: OnceLock::new(), idempotency_key: None }
+    }
+
+    /// Makes a one-shot transaction, a single write or a commit safe to repeat, if there is a `key`.
+    #[must_use]
+    pub fn with_idempotency_key(self, key: Option<IdempotencyKey>) -> Self {
+        Transactions { idempotency_key: key, ..self }
     }
 
     /// Returns the calls that the request has made, even if it has failed. Requires the option `explain`.
@@ -92,23 +100,10 @@ impl<'a> Transactions<'a> {
         let comparisons = comparisons.into_iter().map(|(key, check)| (self.service.place(key), check)).collect();
         let then = self.branch(then)?;
         let otherwise = self.branch(otherwise)?;
-        let transaction = Transaction { comparisons, then, otherwise };
-        let keys: Vec<&[u8]> = transaction.keys().into_iter().map(Key::as_bytes).collect();
-        if keys.iter().any(|key| self.service.core().consistency().is_counter(key)) {
-            return Err(ServiceError::CounterInTransaction);
-        }
-        let timeout_ms = self.await_switch(&keys, self.timeout_ms()).await?;
+        let transaction = Transaction { comparisons, then, otherwise, idempotency: None };
         let branches = [&transaction.then, &transaction.otherwise];
-        let writes: Vec<_> = branches.into_iter().flatten().filter_map(stored_bytes).collect();
-        let charged = self.service.quotas().charge_copying(self.caller, &writes, &transaction.copying_keys()).await;
         let [then, otherwise] = branches.map(|branch| branch.iter().map(|(key, _)| key.clone()).collect::<Vec<_>>());
-        let outcome = match charged {
-            Ok(charges) => with_charges(charges, self.run(StrongOperation::Execute(transaction), timeout_ms)).await,
-            Err(refusal @ QuotaError::Exceeded { .. }) => {
-                Box::pin(self.run_unless_growing(&transaction, timeout_ms, refusal)).await?
-            }
-            Err(error) => return Err(error.into()),
-        };
+        let outcome = self.run_once(transaction).await?;
         self.service.metrics().count_quorum("transaction", &outcome);
         match outcome {
             Outcome::Strong(StrongOutcome::Executed { succeeded, results }) => {
@@ -117,6 +112,91 @@ impl<'a> Transactions<'a> {
                 Ok(TransactionResponse { succeeded, replies })
             }
             other => Err(unexpected(other, self.service.core())),
+        }
+    }
+
+    /// Executes a write of a strong key as a transaction with an idempotency key. The reply is the same as without one. A
+    /// read ignores the idempotency key.
+    pub async fn execute_one(
+        mut self,
+        idempotency_key: IdempotencyKey,
+        mut operation: Operation,
+    ) -> Result<OperationReply<'a>, ServiceError> {
+        self.idempotency_key = Some(idempotency_key);
+        let (request, kind) = match &mut operation {
+            Operation::Put(request, ..) => (request, WriteKind::Put),
+            Operation::Patch(request, ..) => (request, WriteKind::Patch),
+            Operation::Delete(request) => (request, WriteKind::Delete),
+            Operation::Update(key, options, update) => return self.update(key.clone(), *options, *update).await,
+            Operation::Get(get) => return Ok(OperationReply::Read(self.service.get(self.caller, get.clone()).await)),
+        };
+        let condition = self.service.prepare_write(self.caller, request.clone(), kind)?.conditions.condition;
+        request.preconditions = Preconditions::default();
+        let is_conditional = condition != Condition::Always || kind == WriteKind::Patch;
+        let (key, operation) = self.authorize(operation)?;
+        let comparisons = vec![(key.clone(), Comparison::Condition(condition))];
+        let transaction = Transaction { comparisons, then: vec![(key.clone(), operation)], ..Transaction::default() };
+        let outcome = match self.run_once(transaction).await? {
+            Outcome::Strong(executed) => {
+                executed.into_results().pop().ok_or(ServiceError::UnexpectedOutcome { in_doubt: true })?
+            }
+            failure => failure,
+        };
+        self.service.metrics().count_quorum("write", &outcome);
+        if kind == WriteKind::Delete {
+            self.service.quotas().on_delete(&key);
+        }
+        let replicas = self.service.core().status().replicas;
+        let acks = majority(replicas);
+        let outcome = match outcome {
+            Outcome::Read(read) => Outcome::Read(ReadResult { responses: acks, replicas, ..read }),
+            Outcome::Written(written) => Outcome::Written(WriteResult { acks, replicas, ..written }),
+            failure => failure,
+        };
+        let condition = is_conditional.then_some(ConditionMode::of(Consistency::Strong));
+        let explanation = self.explanation.take();
+        Ok(match self.reply(key, outcome) {
+            OperationReply::Read(reply) => OperationReply::Read(Reply { condition, explanation, ..reply }),
+            OperationReply::Write(reply) => OperationReply::Write(Reply { condition, explanation, ..reply }),
+            increment @ OperationReply::Increment(_) => increment,
+        })
+    }
+
+    /// Executes an authorized transaction, with the idempotency key if there is one.
+    async fn run_once(&self, mut transaction: Transaction) -> Result<Outcome, ServiceError> {
+        if let Some(key) = self.idempotency_key {
+            let schemas = self.service.core().consistency();
+            schemas.check_idempotent(transaction.client_keys())?;
+            transaction.make_idempotent(key, schemas.partitioning());
+        }
+        let idempotency = transaction.idempotency.clone();
+        let result = self.run_within_quotas(transaction).await;
+        // A repeat needs no space, and the first request may have used the rest.
+        if let Some(idempotency) = idempotency
+            && matches!(result, Err(ServiceError::Quota(_)) | Ok(Outcome::Failed(Failure::DiskFull)))
+        {
+            let recorded = self.run(StrongOperation::Execute(idempotency.lookup()), self.timeout_ms()).await;
+            if recorded != Outcome::Failed(TransactionError::Conflict.into()) {
+                return Ok(recorded);
+            }
+        }
+        result
+    }
+
+    async fn run_within_quotas(&self, transaction: Transaction) -> Result<Outcome, ServiceError> {
+        let keys: Vec<&[u8]> = transaction.client_keys().into_iter().map(Key::as_bytes).collect();
+        if keys.iter().any(|key| self.service.core().consistency().is_counter(key)) {
+            return Err(ServiceError::CounterInTransaction);
+        }
+        let timeout_ms = self.await_switch(&keys, self.timeout_ms()).await?;
+        let writes: Vec<_> = transaction.operations().filter_map(stored_bytes).collect();
+        let charged = self.service.quotas().charge_copying(self.caller, &writes, &transaction.copying_keys()).await;
+        match charged {
+            Ok(charges) => Ok(with_charges(charges, self.run(StrongOperation::Execute(transaction), timeout_ms)).await),
+            Err(refusal @ QuotaError::Exceeded { .. }) => {
+                Ok(Box::pin(self.run_unless_growing(&transaction, timeout_ms, refusal)).await?)
+            }
+            Err(error) => Err(error.into()),
         }
     }
 
@@ -129,7 +209,7 @@ impl<'a> Transactions<'a> {
     ) -> Result<Outcome, QuotaError> {
         let started = Instant::now();
         let remaining_ms = || timeout_ms.saturating_sub(started.elapsed().as_millis() as u64);
-        let then = transaction.keys().into_iter().map(|key| (key.clone(), KeyOperation::Get)).collect();
+        let then = transaction.client_keys().into_iter().map(|key| (key.clone(), KeyOperation::Get)).collect();
         let read = StrongOperation::Execute(Transaction { then, ..Transaction::default() });
         // A step with less time would risk an unknown outcome.
         let has_time = || remaining_ms() > timeout_ms / 4;
@@ -150,6 +230,8 @@ impl<'a> Transactions<'a> {
                 break;
             }
             match with_charges(charges, self.run(StrongOperation::Execute(guarded), remaining_ms())).await {
+                Outcome::Failed(Failure::Transaction(TransactionError::Conflict)) => {}
+                outcome if transaction.idempotency.is_some() => return Ok(outcome),
                 Outcome::Strong(StrongOutcome::Executed { succeeded: false, .. }) => {}
                 Outcome::Strong(StrongOutcome::Executed { results, .. }) => {
                     return Ok(Outcome::Strong(StrongOutcome::Executed { succeeded, results }));
@@ -221,6 +303,9 @@ impl<'a> Transactions<'a> {
 
     /// Continues one of the caller's transactions, and returns its new depth. At depth 0 it has ended.
     pub async fn step(&self, id: TransactionId, step: TransactionStep) -> Result<usize, ServiceError> {
+        if self.idempotency_key.is_some() {
+            self.service.core().consistency().check_idempotent([])?;
+        }
         let charges = if step == TransactionStep::Commit { self.charge_commit(id).await? } else { Vec::new() };
         let operation = match step {
             TransactionStep::Validate => InteractiveOperation::Validate,
@@ -229,7 +314,10 @@ impl<'a> Transactions<'a> {
             TransactionStep::Commit => {
                 // Each write was authorized for its key, so this only detects grants that were lost since then.
                 let grants = self.caller.grants()?.into_iter().filter(|grant| grant.role >= Role::Write);
-                InteractiveOperation::Commit { writable: grants.map(|grant| grant.prefix).collect() }
+                let writable: Vec<KeyPrefix> = grants.map(|grant| grant.prefix).collect();
+                // A caller that can only read must not store records.
+                let is_recorded = self.idempotency_key.is_some() && !writable.is_empty();
+                InteractiveOperation::Commit { writable, is_recorded }
             }
         };
         let operation = Session::new(id, self.caller).operation(operation);
@@ -387,7 +475,7 @@ impl<'a> Transactions<'a> {
                 }
                 Ok(WriteResponse::new(written, &secrets.signing(), &key))
             }
-            _ => Err(ServiceError::UnexpectedOutcome { in_doubt: true }),
+            outcome => Err(service.write_error(&key, outcome)),
         };
         OperationReply::Write(Reply { result, consistency, condition: None, explanation: None })
     }

@@ -25,8 +25,10 @@ pub struct PartitionTable {
     pub hash: u64,
     /// The location of each key's newest record.
     pub index: Index,
-    /// The full hashes of the internal keys in the index.
+    /// The full hashes of the internal keys of uploads in the index.
     internal: BTreeSet<u64>,
+    /// The same for idempotency records, which must not start the collection of chunks.
+    idempotency_records: BTreeSet<u64>,
     /// The keys whose context holds dots that the clock lacks (log-ordering rule).
     pub residuals: BTreeMap<Key, ResidualContext>,
     /// Keys with a residual context, each filed under one dot that the clock lacks. A key is rechecked when that dot
@@ -96,7 +98,12 @@ impl PartitionTable {
         }
     }
 
-    /// Returns how many of the keys in the index are internal.
+    /// Returns how many of the keys in the index belong to clients.
+    pub fn client_keys(&self) -> usize {
+        self.index.len().saturating_sub(self.internal.len() + self.idempotency_records.len())
+    }
+
+    /// Returns how many of the keys in the index belong to uploads.
     pub fn internal_keys(&self) -> usize {
         self.internal.len()
     }
@@ -110,7 +117,8 @@ impl PartitionTable {
     /// Records that `key` enters the index, if it is internal.
     pub(crate) fn add_if_internal(&mut self, key: &Key) {
         if key.is_internal() {
-            self.internal.insert(key.hash64());
+            let hashes = if key.is_of_upload() { &mut self.internal } else { &mut self.idempotency_records };
+            hashes.insert(key.hash64());
         }
     }
 
@@ -119,6 +127,7 @@ impl PartitionTable {
         self.hash = 0;
         self.index = Index::default();
         self.internal = BTreeSet::new();
+        self.idempotency_records = BTreeSet::new();
         self.recent = RecentDots::default();
         self.residuals = BTreeMap::new();
         self.waiting = BTreeMap::new();
@@ -189,6 +198,7 @@ impl PartitionTable {
                 if residual.remains == Remains::Nothing {
                     self.index.remove(key.hash64(), residual.location);
                     self.internal.remove(&key.hash64());
+                    self.idempotency_records.remove(&key.hash64());
                 }
                 self.residuals.remove(&key);
             }
@@ -280,6 +290,7 @@ impl PartitionTable {
                 self.index.remove(hash, old);
             }
             self.internal.remove(&hash);
+            self.idempotency_records.remove(&hash);
             return PreviousEntry::default();
         }
         match before.location {

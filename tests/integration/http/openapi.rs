@@ -178,6 +178,23 @@ impl Explorer {
         response
     }
 
+    /// Moves an example request to a key that supports the parameter `name`.
+    fn adapt(&self, operation: &Operation<'_>, name: &str, mut request: Request) -> Request {
+        match (operation.path, name) {
+            ("/txn", "r" | "w" | "sloppy") => {
+                request.json(&json!({"then": [{"op": "increment", "key": "views/home"}]}))
+            }
+            ("/batch", "Idempotency-Key") => request.json(&json!({"ops": [{"op": "increment", "key": "strong/sum"}]})),
+            ("/kv/{key}", "Idempotency-Key") => {
+                let key = format!("strong/{}", operation.method);
+                expect(201, self.send(Request::put(key.as_bytes(), "{}")));
+                request.path = format!("/kv/{key}");
+                request
+            }
+            _ => request,
+        }
+    }
+
     /// Writes `values` siblings to the key that the examples use.
     fn write(&self, values: usize) {
         let seen = self.send(Request::get(b"greeting")).context().unwrap().to_owned();
@@ -326,10 +343,7 @@ fn every_example_succeeds_and_every_response_matches_the_document() {
                 assert!(linked.contains(&link), "{link} has neither an example nor a link that supplies it");
                 continue;
             };
-            let mut request = request_for(&token);
-            if operation.path == "/txn" && ["r", "w", "sloppy"].contains(&name) {
-                request = request.json(&json!({"then": [{"op": "increment", "key": "views/home"}]}));
-            }
+            let request = explorer.adapt(&operation, name, request_for(&token));
             explorer.send_checked(&operation, with(request, parameter["in"].as_str().unwrap(), name, &text(example)));
         }
     }

@@ -3,7 +3,7 @@
 use super::fixture::*;
 use crate::support::manual_cluster::{Node, make_strong};
 use crate::support::process::wait_for;
-use crate::support::requests::{expect, expect_problem, revision, with_header};
+use crate::support::requests::{expect, expect_problem, revision, set_namespace, with_header};
 use dunlin_client::{Method, Request, Response};
 use serde_json::{Value, json};
 
@@ -19,6 +19,7 @@ fn transactions_are_atomic_isolated_and_usable_through_every_node() {
     check_expiry_of_listed_key(&nodes);
     check_increment_and_touch(&nodes);
     check_prefetch_and_validation(&nodes);
+    check_idempotency_keys(&nodes);
     let admin = check_access(&nodes[0]);
     check_commit_after_lost_access(&nodes[0], &admin);
     check_exclusive_after_revocation(&nodes[0], &admin);
@@ -43,6 +44,54 @@ fn step(id: &str, name: &str) -> Request {
 #[track_caller]
 fn depth(response: Response) -> u64 {
     expect(200, response).json().unwrap()["depth"].as_u64().unwrap()
+}
+
+fn once(key: &str, request: Request) -> Request {
+    with_header(request, "idempotency-key", key)
+}
+
+fn check_idempotency_keys([a, b, c]: &[Node; 3]) {
+    const KEY: &str = "bank/once/key";
+    let increment = json!({"op": "increment", "key": "bank/once/sum"});
+    let id = begin(a, &Value::Null);
+    expect(201, a.send(within(&id, put("bank/once/committed", "x"))));
+    let large = "x".repeat(1 << 20);
+    let requests = [
+        (404, Request::patch(KEY.as_bytes(), "{}")),
+        (412, with_header(put(KEY, "lost"), "if-match", "*")),
+        (201, put(KEY, "{}")),
+        (200, Request::patch(KEY.as_bytes(), r#"{"a":1}"#)),
+        (200, post("/txn", &json!({"then": [write(KEY, &large), {"op": "get", "key": KEY}]}))),
+        (204, delete(KEY)),
+        (200, post("/txn", &json!({"then": [increment, write(KEY, "last")]}))),
+        (200, post("/batch", &json!({"ops": [increment, increment]}))),
+        (200, step(&id, "commit")),
+    ];
+    let mut responses = Vec::new();
+    for (number, (status, request)) in requests.iter().enumerate() {
+        responses.push(expect(*status, a.send(once(&number.to_string(), request.clone()))));
+    }
+    // Neither a full quota nor another default changes the outcome of a repeat.
+    expect(200, a.send(set_namespace("bank/once/", &json!({"max_bytes": 1, "ttl_ms": 3_600_000}))));
+    for (number, ((status, request), first)) in requests.into_iter().zip(responses).enumerate() {
+        let repeat = expect(status, b.send(once(&format!("\"{number}\""), request.query("timeout", "10s"))));
+        assert!(repeat.body == first.body, "request {number}");
+        for name in ["etag", "dunlin-revision", "dunlin-expires-at"] {
+            assert_eq!(repeat.header(name), first.header(name), "request {number}");
+        }
+    }
+    expect_problem(422, "idempotency_key_reused", c.send(once("2", put(KEY, "other"))));
+    expect_problem(422, "idempotency_key_reused", c.send(once("7", post("/batch", &json!({"ops": [increment]})))));
+    assert_eq!([KEY, "bank/once/sum"].map(|key| value(c.send(get(key)))), ["last", "3"]);
+    assert_eq!(listed_keys(c.send(list(""))), listed_keys(c.send(list("bank/"))));
+    let eventual = json!([write("eventual", "x")]);
+    let lists = [post("/txn", &json!({"then": eventual})), post("/batch", &json!({"ops": eventual}))];
+    for refused in lists.into_iter().chain([put("eventual", "x"), within(&id, delete(KEY))]) {
+        assert_eq!(
+            expect_problem(400, "parameter_invalid", c.send(once("a", refused)))["parameter"],
+            "Idempotency-Key"
+        );
+    }
 }
 
 fn check_one_shot([a, b, c]: &[Node; 3]) {
@@ -167,6 +216,8 @@ fn check_access(node: &Node) -> String {
     for forbidden in [json!({"if": [{"key": "bank/b", "exists": true}]}), json!({"else": [write("bank/b", "lost")]})] {
         expect(403, by(owner, post("/txn", &forbidden)));
     }
+    expect(201, by(owner, once("same", put("bank/own/once", "1"))));
+    expect(204, by(other, once("same", delete("bank/own/once"))));
     expect(403, by(owner, post("/transactions", &json!({"exclusive": "bank/"}))));
     let begun = expect(201, by(owner, post("/transactions", &Value::Null))).json().unwrap();
     let id = begun["id"].as_str().unwrap();

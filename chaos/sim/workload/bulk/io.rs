@@ -266,7 +266,7 @@ impl NodeIo {
 
     /// Commits a transaction without writes.
     pub(crate) async fn commit(&self, id: TransactionId) -> Result<(), ListingError> {
-        self.apply(id, InteractiveOperation::Commit { writable: Vec::new() }).await
+        self.apply(id, InteractiveOperation::Commit { writable: Vec::new(), is_recorded: false }).await
     }
 }
 

@@ -112,7 +112,13 @@ async fn commit_transaction(cluster: &ClusterIo, table: &Table, group: &'static 
     let commit = async |node: NodeIo| {
         let comparisons = vec![(node.key(&guard), comparison.clone())];
         let then = changes.iter().map(|(key, siblings)| (node.key(key), operation_for(siblings))).collect();
-        node.call_strong(StrongOperation::Execute(Transaction { comparisons, then, otherwise: Vec::new() })).await
+        node.call_strong(StrongOperation::Execute(Transaction {
+            comparisons,
+            then,
+            otherwise: Vec::new(),
+            idempotency: None,
+        }))
+        .await
     };
     cluster.until_success(commit).await;
     table.acknowledge_change();

@@ -356,7 +356,8 @@ impl LocalStore {
         if is_unchanged && replica.is_settled() && !origin.completion().is_strong_delete() {
             return Ok(Merged::AlreadyDurable);
         }
-        if self.space == DiskSpace::ReserveOnly && adds_value(&before, &merged) {
+        // The idempotency record of a delete would otherwise stay in the register, which every round logs again.
+        if self.space == DiskSpace::ReserveOnly && adds_value(&before, &merged) && !key.is_idempotency_record() {
             return Err(UpdateError::NoSpace);
         }
         if bytes_of_all(&merged.versions) > MAX_OBJECT_BYTES {
@@ -397,7 +398,7 @@ impl LocalStore {
 
     /// Returns the number of internal objects, such as chunks, that are held in memory until they are durable.
     pub(crate) fn unsynced_internal(&self) -> usize {
-        self.appended_keys().flatten().filter(|key| key.is_internal()).count()
+        self.appended_keys().flatten().filter(|key| key.is_of_upload()).count()
     }
 
     /// Returns whether this node may create a version with `content`. A chunk list needs a complete primary on which

@@ -131,7 +131,7 @@ fn check_request(
     if cx.view.layouts.refuses_writes_from(from, *layout) {
         return Err(Refusal::NotOwner);
     }
-    if cx.disk.is_stalled() || (key.is_internal() && store.unsynced_internal() >= MAX_UNSYNCED_INTERNAL) {
+    if cx.disk.is_stalled() || (key.is_of_upload() && store.unsynced_internal() >= MAX_UNSYNCED_INTERNAL) {
         return Err(Refusal::Overloaded);
     }
     if request.is_some() {

@@ -55,5 +55,5 @@ pub(super) fn may_read(layouts: &LiveLayouts, caller: NodeId, key: &Key) -> bool
 
 /// Returns whether `key` is still strong, and still in its partition.
 fn is_current(layouts: &LiveLayouts, key: &Key) -> bool {
-    layouts.newest().is_strong(key.as_bytes()) && !layouts.newest().is_misplaced(key)
+    (layouts.newest().is_strong(key.as_bytes()) && !layouts.newest().is_misplaced(key)) || key.is_idempotency_record()
 }

@@ -25,8 +25,8 @@ use crate::control::View;
 use crate::node::context::{Context, NodeEvent, Origin};
 use crate::node::local::{LocalStore, StrongCaller};
 use crate::replication::{
-    Command, Explain, Failure, Outcome, Step, StrongCommand, StrongMessage, StrongOperation, StrongOutcome,
-    StrongRequest, StrongResponse,
+    Command, Explain, Failure, InteractiveOperation, Outcome, Step, StrongCommand, StrongMessage, StrongOperation,
+    StrongOutcome, StrongRequest, StrongResponse,
 };
 use consensus::executor::Executor;
 use consensus::proposer::{Proposal, ProposerHandle};
@@ -46,6 +46,7 @@ use transaction::contention::Contention;
 use transaction::coordinator::{Coordinator, QueueChoice};
 use transaction::interactive::{self, Services};
 use transaction::open_transactions::{self, OpenTransactions};
+use transaction::recorded_commit;
 
 /// One shard's work on strong keys.
 #[derive(Debug)]
@@ -116,6 +117,11 @@ impl Strong {
                         prefetch,
                     )
                     .await
+                }
+                StrongOperation::Continue(commit)
+                    if matches!(commit.operation, InteractiveOperation::Commit { is_recorded: true, .. }) =>
+                {
+                    Ok(recorded_commit::commit(&request, &transactions.coordinator, commit).boxed().await)
                 }
                 StrongOperation::Continue(interactive) => open_transactions::forward(&request, interactive).await,
                 StrongOperation::ListOpen => {

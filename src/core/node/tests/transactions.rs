@@ -5,13 +5,13 @@ use super::scene::{CommandExt, Packet, Scene, delete, get, put, values};
 use crate::control::LiveLayouts;
 use crate::node::{Input, NodeEvent};
 use crate::replication::{
-    CallKind, CallResult, Command, Condition, Explain, Explanation, Failure, InteractiveOperation, InteractiveRequest,
-    KeyOperation, KeyPattern, LogRequest, LogUpdate, Message, NewContent, Operation, OtherWriters, Outcome, RecordStep,
-    SessionBatch, Step, StrongCommand, StrongOperation, StrongOutcome, Transaction, TransactionError, TransactionId,
-    WatchMessage,
+    CallKind, CallResult, Command, Condition, Explain, Explanation, Failure, IdempotencyKey, InteractiveOperation,
+    InteractiveRequest, KeyOperation, KeyPattern, LogRequest, LogUpdate, Message, NewContent, Operation, OtherWriters,
+    Outcome, RecordStep, SessionBatch, Step, StrongCommand, StrongOperation, StrongOutcome, Transaction,
+    TransactionError, TransactionId, WatchMessage,
 };
-use dunlin_model::base::limits::MAX_OPEN_TRANSACTIONS;
-use dunlin_model::base::{Key, KeyPrefix, NodeId};
+use dunlin_model::base::limits::{IDEMPOTENCY_RECORD_TTL_MS, MAX_OPEN_TRANSACTIONS};
+use dunlin_model::base::{Key, KeyPrefix, NodeId, WallTime};
 use dunlin_model::register::{Attempt, KeyChange};
 use dunlin_model::ring::{Layout, PartitionId, PartitionKeys, PartitionRule};
 use std::collections::BTreeSet;
@@ -101,7 +101,7 @@ fn open_transactions_are_listed_without_a_failed_node() {
 
 fn on_four_keys(operation: &KeyOperation) -> StrongOperation {
     let then = ["s/a", "s/b", "s/c", "s/d"].map(|key| (Key::new(key).unwrap(), operation.clone())).into();
-    StrongOperation::Execute(Transaction { comparisons: Vec::new(), then, otherwise: Vec::new() })
+    StrongOperation::Execute(Transaction { comparisons: Vec::new(), then, otherwise: Vec::new(), idempotency: None })
 }
 
 fn run(scene: &mut Scene, at: NodeId, operation: StrongOperation) -> Outcome {
@@ -187,7 +187,10 @@ fn queued_transaction_does_not_commit_after_it_was_refused() {
 #[test]
 fn repeated_commit_is_in_doubt_if_its_outcome_is_unavailable() {
     let (mut scene, [a, b, _]) = strong_scene(1);
-    let commit = begin(&mut scene, a, OtherWriters::Fail)(InteractiveOperation::Commit { writable: Vec::new() });
+    let commit = begin(&mut scene, a, OtherWriters::Fail)(InteractiveOperation::Commit {
+        writable: Vec::new(),
+        is_recorded: false,
+    });
     assert_eq!(run(&mut scene, b, commit.clone()), Outcome::Strong(StrongOutcome::Depth(0)));
     let StrongOperation::Continue(commit) = commit else { unreachable!() };
     let of_unknown_node = InteractiveRequest { id: TransactionId { node: NodeId(99), ..commit.id }, ..commit.clone() };
@@ -344,7 +347,8 @@ fn paused_writer_waits_and_aborts_the_pause_before_its_timeout() {
         let write = scene.command(b, put("s/key", "1"));
         run_for(&mut scene, pause_ms, &[]);
         assert_eq!(scene.outcome(write).is_none(), is_committed);
-        let commit = run(&mut scene, a, within(InteractiveOperation::Commit { writable: Vec::new() }));
+        let commit =
+            run(&mut scene, a, within(InteractiveOperation::Commit { writable: Vec::new(), is_recorded: false }));
         assert_eq!(matches!(commit, Outcome::Strong(_)), is_committed);
         run_for(&mut scene, 200, &[]);
         assert!(matches!(scene.outcome(write), Some(Outcome::Written(_))));
@@ -453,7 +457,12 @@ fn trace_omits_the_other_keys_of_a_batch() {
         start_traced(
             &mut scene,
             a,
-            StrongOperation::Execute(Transaction { comparisons: Vec::new(), then, otherwise: Vec::new() }),
+            StrongOperation::Execute(Transaction {
+                comparisons: Vec::new(),
+                then,
+                otherwise: Vec::new(),
+                idempotency: None,
+            }),
         )
     });
     assert_eq!(reads.map(|request| count(&trace_of(&mut scene, request), &CallKind::State)), [6, 6]);
@@ -466,7 +475,12 @@ fn trace_of_a_large_transaction_is_bounded_and_keeps_its_steps() {
     let request = start_traced(
         &mut scene,
         b,
-        StrongOperation::Execute(Transaction { comparisons: Vec::new(), then, otherwise: Vec::new() }),
+        StrongOperation::Execute(Transaction {
+            comparisons: Vec::new(),
+            then,
+            otherwise: Vec::new(),
+            idempotency: None,
+        }),
     );
     let trace = trace_of(&mut scene, request);
     assert_eq!(["lock", "commit"].map(|step| count(&trace, &CallKind::Propose(step.into()))), [10, 1]);
@@ -554,13 +568,13 @@ fn locked(prefix: &str) -> Outcome {
 fn transactions_within_a_partition_key_need_only_its_owners() {
     let mut rooms = Rooms::new();
     let (others, proposer) = (rooms.others.clone(), rooms.owners[0]);
-    for exclusive in [None, Some("s/a/")] {
+    for (exclusive, is_recorded) in [(None, false), (None, true), (Some("s/a/"), false), (Some("s/a/"), true)] {
         let begun = rooms.run(begin_of(exclusive), &others);
         for key in ["s/a/1", "s/a/2"] {
             rooms.run(within(&begun, InteractiveOperation::Apply(rooms.key(key), put_of(1))), &others);
         }
         let before = rooms.scene.event_count(proposer, NodeEvent::StrongRoundChosen);
-        let commit = within(&begun, InteractiveOperation::Commit { writable: vec![KeyPrefix::default()] });
+        let commit = within(&begun, InteractiveOperation::Commit { writable: vec![KeyPrefix::default()], is_recorded });
         assert_eq!(rooms.run(commit, &others), Outcome::Strong(StrongOutcome::Depth(0)));
         if exclusive.is_none() {
             assert_eq!(rooms.scene.event_count(proposer, NodeEvent::StrongRoundChosen), before + 1);
@@ -624,4 +638,60 @@ fn transaction_with_its_record_elsewhere_does_not_write_an_exclusive_partition_k
         // The keys count as contended for a while.
         run_for(&mut rooms.scene, 1_600, &[]);
     }
+}
+
+#[test]
+fn idempotent_transaction_applies_once_until_its_record_expires() {
+    for partitions in [1, 4] {
+        let (mut scene, nodes) = strong_scene(partitions);
+        let partitioning = scene.first_layout().partitioning;
+        let increment = |fingerprint: u8| {
+            let operation = on_four_keys(&KeyOperation::Increment { by: 1, ttl_ms: None });
+            let StrongOperation::Execute(mut transaction) = operation else { unreachable!() };
+            transaction.make_idempotent(IdempotencyKey { id: [0; 32], fingerprint: [fingerprint; 32] }, partitioning);
+            StrongOperation::Execute(transaction)
+        };
+        let requests = nodes.map(|node| scene.strong_command(node, increment(1)));
+        run_for(&mut scene, 1_000, &[]);
+        let first = scene.outcome(requests[0]).unwrap();
+        assert!(requests.iter().all(|request| scene.outcome(*request).unwrap() == first));
+        let reused = scene.strong_command(nodes[1], increment(2));
+        run_for(&mut scene, 200, &[]);
+        assert_eq!(scene.outcome(reused), Some(Outcome::Failed(TransactionError::IdempotencyKeyReused.into())));
+        assert_eq!(values(&scene.run(nodes[2], get("s/a"))), ["1"]);
+        let keys: usize = partitioning.all().map(|partition| scene.report_of(nodes[0], partition).keys).sum();
+        assert_eq!(keys, 4);
+
+        scene.set_wall_clock(WallTime(scene.wall_clock().0 + IDEMPOTENCY_RECORD_TTL_MS));
+        run_for(&mut scene, 5_000, &[]);
+        let expired: usize = nodes.iter().map(|node| scene.event_count(*node, NodeEvent::VersionExpired)).sum();
+        assert!(expired > 0);
+        scene.strong_command(nodes[1], increment(2));
+        run_for(&mut scene, 200, &[]);
+        assert_eq!(values(&scene.run(nodes[2], get("s/a"))), ["2"]);
+    }
+}
+
+#[test]
+fn recorded_commit_is_found_or_fenced_without_the_node_of_its_transaction() {
+    let (mut scene, [a, b, c]) = strong_scene(4);
+    let [committed, fenced] = ["s/committed", "s/fenced"].map(|key| {
+        let begun = run(&mut scene, c, begin_of(None));
+        run(&mut scene, c, within(&begun, InteractiveOperation::Apply(Key::new(key).unwrap(), put_of(1))));
+        within(&begun, InteractiveOperation::Commit { writable: vec![KeyPrefix::default()], is_recorded: true })
+    });
+    let success = Outcome::Strong(StrongOutcome::Depth(0));
+    assert_eq!(run(&mut scene, c, committed.clone()), success);
+
+    [a, b].into_iter().for_each(|node| scene.down(node, c));
+    let repeats = [committed, fenced.clone()].map(|commit| scene.strong_command(a, commit));
+    run_for(&mut scene, 1_000, &[c]);
+    let not_found = Outcome::Failed(TransactionError::NotFound.into());
+    assert_eq!(repeats.map(|request| scene.outcome(request).unwrap()), [success, not_found.clone()]);
+
+    [a, b].into_iter().for_each(|node| scene.up(node, c));
+    let delayed = scene.strong_command(c, fenced);
+    run_for(&mut scene, 2_000, &[]);
+    assert_eq!(scene.outcome(delayed), Some(not_found));
+    assert!(values(&scene.run(a, get("s/fenced"))).is_empty());
 }

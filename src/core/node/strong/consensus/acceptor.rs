@@ -223,7 +223,7 @@ fn summarized_register<'a>(cx: &Context, store: &'a LocalStore, partition: Parti
 
 fn unstored_keys(register: &Register, prefix: &[u8]) -> Vec<Key> {
     let keys = register.pending.keys().chain(register.locks.keys());
-    keys.filter(|key| key.as_bytes().starts_with(prefix)).cloned().collect()
+    keys.filter(|key| !key.is_internal() && key.as_bytes().starts_with(prefix)).cloned().collect()
 }
 
 fn report<T: Default>(vote: &RegisterVote, detail: impl FnOnce(&Register) -> T) -> VoteReport<T> {

@@ -21,6 +21,8 @@ pub(super) fn take_batch(queue: &mut VecDeque<Proposal>, mut bytes: usize) -> Ve
     for proposal in std::mem::take(queue) {
         let (added, newly_touched) = match proposal.step() {
             Step::Execute(transaction) => transaction.max_stored_bytes(&touched),
+            // Only an idempotency record can be larger, and decided records must not block its release either.
+            step @ Step::Release(..) => (step.new_bytes().map(|bytes| bytes.min(RELEASE_BYTES)), Vec::new()),
             step => (step.new_bytes(), Vec::new()),
         };
         let is_release = matches!(proposal.step(), Step::Release(..));

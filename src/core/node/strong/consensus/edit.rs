@@ -1,6 +1,6 @@
 //! Applies steps to a register. This is the state machine that CASPaxos replicates.
 
-use super::evaluate::{check_condition, evaluate, has_expired, stamp, write_result};
+use super::evaluate::{check_condition, evaluate_once, has_expired, record_bytes, stamp, write_result};
 use crate::replication::{
     Condition, NewContent, Outcome, RecordStep, Step, StepResult, Transaction, TransactionError, WriteResult,
 };
@@ -18,6 +18,10 @@ const MAX_PREFIX_LOCKS: usize = 64;
 /// A sender's receipts are kept for this many milliseconds after its last step.
 const RECEIPT_RETENTION_MS: u64 = 5_000;
 
+/// Maximum size in bytes of the idempotency records that one round adds outside decisions. Their sizes are unknown when
+/// the steps are selected, so further transactions are repeated or queued as if they had met a lock.
+const MAX_RECORDED_BYTES: usize = 1 << 20;
+
 /// The next register while a round applies its steps.
 #[derive(Debug)]
 pub(super) struct Edit {
@@ -29,6 +33,8 @@ pub(super) struct Edit {
     revision_floor: u64,
     /// Decoded for the first step that has an id.
     receipts: Option<Receipts>,
+    /// Counts toward [`MAX_RECORDED_BYTES`].
+    recorded_bytes: usize,
 }
 
 impl Edit {
@@ -41,7 +47,7 @@ impl Edit {
             write.dots = write.dots.difference(stored);
             !write.dots.is_empty()
         });
-        Edit { register, loaded: BTreeMap::new(), wall, revision_floor, receipts: None }
+        Edit { register, loaded: BTreeMap::new(), wall, revision_floor, receipts: None, recorded_bytes: 0 }
     }
 
     pub(super) fn register(&self) -> &Register {
@@ -250,18 +256,21 @@ impl Edit {
             revision = revision.saturating_add(1);
             revision
         };
-        let (outcome, changes) = match evaluate(transaction, &values, next_revision, self.wall) {
-            Ok(evaluated) => evaluated,
-            Err(error) => return StepResult::Written(Outcome::Failed(error.into())),
-        };
+        let (result, changes) = evaluate_once(transaction, &values, next_revision, self.wall);
         if let Some(conflict) = changes.keys().find_map(|key| self.prefix_conflict(None, key)) {
             return conflict;
         }
-        self.register.head.revision = revision;
+        if let Some(bytes) = record_bytes(transaction, &changes) {
+            if self.recorded_bytes + bytes > MAX_RECORDED_BYTES {
+                return StepResult::Done;
+            }
+            self.recorded_bytes += bytes;
+        }
         for (key, change) in changes {
+            self.register.head.revision = self.register.head.revision.max(change.revision);
             self.add_pending(key, change.revision, Some(change));
         }
-        StepResult::Written(Outcome::Strong(outcome))
+        StepResult::Written(result.map_or_else(|error| Outcome::Failed(error.into()), Outcome::Strong))
     }
 
     fn lock(&mut self, key: &Key, attempt: Attempt, writes: u16) -> StepResult {

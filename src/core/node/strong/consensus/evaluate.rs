@@ -1,10 +1,10 @@
 //! The effects and results of operations on strong keys, given their current values.
 
 use crate::replication::{
-    Comparison, Condition, KeyOperation, NewContent, NewExpiry, Outcome, ReadResult, StrongOutcome, Transaction,
-    TransactionError, WriteResult,
+    Comparison, Condition, FirstUse, Idempotency, KeyOperation, MAX_STORED_BYTES, NewContent, NewExpiry, Outcome,
+    ReadResult, StrongOutcome, Transaction, TransactionError, WriteResult,
 };
-use dunlin_model::base::limits::MAX_TRANSACTION_BYTES;
+use dunlin_model::base::limits::{IDEMPOTENCY_RECORD_TTL_MS, MAX_TRANSACTION_BYTES};
 use dunlin_model::base::{HybridTime, Key, KeyPrefix, WallTime};
 use dunlin_model::causal::{COUNTER_CONTENT_TYPE, Content, DotSet, Filled, Version, WriteMode};
 use dunlin_model::register::{KeyChange, revision_dot};
@@ -13,6 +13,81 @@ use std::sync::Arc;
 
 /// The values of those keys that have one.
 pub(crate) type Values = BTreeMap<Key, Version>;
+
+/// The outcome of a transaction, as its idempotency record stores it.
+type Evaluated = Result<StrongOutcome, TransactionError>;
+
+/// Like [`evaluate`], but also reads or writes the idempotency record (idempotency rule). An error can therefore have a
+/// change too. The changes have the first results of `next_revision`, and any later results are unused.
+pub(crate) fn evaluate_once(
+    transaction: &Transaction,
+    values: &Values,
+    mut next_revision: impl FnMut(&Key) -> u64,
+    wall: WallTime,
+) -> (Evaluated, BTreeMap<Key, KeyChange>) {
+    let Some(idempotency) = transaction.idempotency.as_deref() else {
+        return split(evaluate(transaction, values, next_revision, wall));
+    };
+    if let Some(record) = values.get(&idempotency.record) {
+        return (recorded_outcome(idempotency, record), BTreeMap::new());
+    }
+    if let FirstUse::ExecuteIf(guards) = &idempotency.first_use
+        && !guards.iter().all(|(key, guard)| holds(guard, values.get(key)))
+    {
+        return (Err(TransactionError::Conflict), BTreeMap::new());
+    }
+    // The record takes the first revision, so that discarding the other changes leaves no gap.
+    let revision = next_revision(&idempotency.record);
+    let (mut result, mut changes) = if idempotency.first_use == FirstUse::Fence {
+        (Err(TransactionError::NotFound), BTreeMap::new())
+    } else if let [(key, Comparison::Condition(condition))] = transaction.comparisons.as_slice()
+        && let Some(failed) = check_condition(condition, values.get(key).cloned())
+    {
+        // A single write needs only the hash of the current value, so the record omits that value.
+        (Ok(StrongOutcome::Executed { succeeded: false, results: vec![failed] }), BTreeMap::new())
+    } else {
+        split(evaluate(transaction, values, next_revision, wall))
+    };
+    let room = MAX_STORED_BYTES.saturating_sub(changes.values().map(KeyChange::bytes).sum());
+    let mut content = record_content(idempotency, &result, wall);
+    if content.as_ref().is_none_or(|content| content.value.len() > room) {
+        result = Err(TransactionError::OutcomeTooLarge);
+        changes.clear();
+        content = record_content(idempotency, &result, wall);
+    }
+    changes.insert(idempotency.record.clone(), KeyChange { revision, content });
+    (result, changes)
+}
+
+fn split(
+    evaluated: Result<(StrongOutcome, BTreeMap<Key, KeyChange>), TransactionError>,
+) -> (Evaluated, BTreeMap<Key, KeyChange>) {
+    match evaluated {
+        Ok((outcome, changes)) => (Ok(outcome), changes),
+        Err(error) => (Err(error), BTreeMap::new()),
+    }
+}
+
+/// Returns `None` if a length exceeds the limits of the encoding.
+fn record_content(idempotency: &Idempotency, result: &Evaluated, wall: WallTime) -> Option<Arc<Content>> {
+    let value = rmp_serde::to_vec(&(idempotency.fingerprint, result)).ok()?.into_boxed_slice().into();
+    let expiry = NewExpiry::Ttl(Some(IDEMPOTENCY_RECORD_TTL_MS));
+    Some(stamp(NewContent { value, expiry, ..NewContent::default() }, None, wall))
+}
+
+fn recorded_outcome(idempotency: &Idempotency, record: &Version) -> Evaluated {
+    match rmp_serde::from_slice::<([u8; 32], Evaluated)>(&record.content.value) {
+        Ok((fingerprint, result)) if fingerprint == idempotency.fingerprint => result,
+        // A fence applies to every user.
+        Ok((_, Err(TransactionError::NotFound))) => Err(TransactionError::NotFound),
+        _ => Err(TransactionError::IdempotencyKeyReused),
+    }
+}
+
+/// Returns the size in bytes of the idempotency record among the `changes` of `transaction`, if there is one.
+pub(crate) fn record_bytes(transaction: &Transaction, changes: &BTreeMap<Key, KeyChange>) -> Option<usize> {
+    changes.get(&transaction.idempotency.as_ref()?.record).map(KeyChange::bytes)
+}
 
 /// Returns the outcome and the changes of a transaction. `next_revision` is called once for each changed key.
 pub(crate) fn evaluate(

@@ -9,7 +9,7 @@
 
 use super::queue::{Executed, MAX_BATCH_BYTES, Member, NextBatch};
 use crate::node::context::NodeEvent;
-use crate::node::strong::consensus::evaluate::{Values, evaluate};
+use crate::node::strong::consensus::evaluate::{Values, evaluate_once, record_bytes};
 use crate::node::strong::consensus::executor::Io;
 use crate::node::strong::consensus::request::{Request, as_unwritten};
 use crate::replication::{Failure, Opening, RecordStep, Step, StepResult, Transaction, TransactionError};
@@ -304,16 +304,20 @@ impl Locked {
         let mut values = self.values.clone();
         let mut decision = self.unchanged();
         let mut results = Vec::new();
+        let mut recorded_bytes = 0;
         for member in members {
             let next_revision = |key: &Key| match (decision.get(key), self.revisions.get(key)) {
                 (Some(Some(earlier)), _) => earlier.revision.saturating_add(1),
                 (_, first) => first.and_then(|first| first.clone().ok()).unwrap_or_default(),
             };
-            let (result, changes) = match evaluate(member.transaction(), &values, next_revision, io.now().wall) {
-                Ok((outcome, changes)) => (Ok(outcome), changes),
-                Err(error) => (Err(error.into()), BTreeMap::new()),
-            };
-            results.push((result, changes.keys().cloned().collect()));
+            let (result, changes) = evaluate_once(member.transaction(), &values, next_revision, io.now().wall);
+            // The sizes of idempotency records are known only now. The queue repeats the members that do not fit.
+            recorded_bytes += record_bytes(member.transaction(), &changes).unwrap_or_default();
+            if recorded_bytes > MAX_BATCH_BYTES && !results.is_empty() {
+                results.push((Err(Failure::from(TransactionError::Contended)), Vec::new()));
+                continue;
+            }
+            results.push((result.map_err(Failure::from), changes.keys().cloned().collect()));
             for (key, change) in changes {
                 values.remove(&key);
                 values.extend(change.version().map(|version| (key.clone(), version)));

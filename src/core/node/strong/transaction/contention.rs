@@ -213,7 +213,7 @@ fn wall_after(now: Now, duration: Duration) -> WallTime {
 }
 
 fn hashes_of(transaction: &Transaction) -> BTreeSet<u64> {
-    transaction.keys().into_iter().map(|key| key.hash64()).collect()
+    transaction.client_keys().into_iter().map(|key| key.hash64()).collect()
 }
 
 /// Calls [`Contention::join`] at the owner of a key. Also returns `None` if that node does not respond.

@@ -377,6 +377,7 @@ fn conditional_write(key: Key, operation: KeyOperation, condition: Condition) ->
         comparisons: vec![(key.clone(), Comparison::Condition(condition))],
         then: vec![(key.clone(), operation)],
         otherwise: vec![(key, KeyOperation::Get)],
+        idempotency: None,
     }
 }
 
@@ -405,7 +406,7 @@ fn only_partition(request: &Request, transaction: &Transaction) -> Option<Partit
 
 /// Like [`only_partition`], but requires a partition key. Keys that share a partition by chance are likely to be contended
 /// by transactions on several partitions, and are best batched with those.
-fn keyed_partition(request: &Request, transaction: &Transaction) -> Option<PartitionId> {
+pub(super) fn keyed_partition(request: &Request, transaction: &Transaction) -> Option<PartitionId> {
     if transaction.keys().iter().all(|key| key.partition_key().is_none()) {
         return None;
     }
@@ -414,7 +415,7 @@ fn keyed_partition(request: &Request, transaction: &Transaction) -> Option<Parti
 
 /// Checks the size limits, that all keys are strong, and that there is space for the values.
 fn check(request: &Request, transaction: &Transaction) -> Result<(), Failure> {
-    let keys = transaction.keys();
+    let keys = transaction.client_keys();
     let view = request.io().view();
     if keys.len() > MAX_TRANSACTION_KEYS {
         return Err(TransactionError::TooManyKeys.into());

@@ -6,6 +6,7 @@
 use super::coordinator::Coordinator;
 use super::exclusive::{Exclusive, PrefixReleaser};
 use super::open_transactions::{OpenTransactions, Waiting};
+use super::recorded_commit::CommitRecord;
 use super::write_buffer::WriteBuffer;
 use crate::node::strong::consensus::evaluate::{
     check_condition, content_after, read_result, revision_of, write_result,
@@ -57,6 +58,7 @@ struct Interactive {
     summary: OpenTransaction,
     ttl: Duration,
     exclusive: Option<Exclusive>,
+    record: CommitRecord,
     /// All reads, including those of levels that were rolled back, because the client has seen them (validation rule).
     reads: BTreeMap<Key, Read>,
     buffer: WriteBuffer,
@@ -109,6 +111,7 @@ pub(crate) async fn begin(
     })?;
     let id = summary.id;
     let writes = xxh3_64_with_seed(&id.number.to_le_bytes(), id.process) >> 16;
+    let record = CommitRecord::new(id, io.view().layouts.oldest());
     let mut transaction = Interactive {
         io,
         coordinator,
@@ -116,6 +119,7 @@ pub(crate) async fn begin(
         summary,
         ttl,
         exclusive,
+        record,
         reads: BTreeMap::new(),
         buffer: WriteBuffer::new(),
         prefetch,
@@ -150,7 +154,7 @@ async fn read_snapshot(
 ) -> Result<BTreeMap<Key, Option<Version>>, Failure> {
     let then = keys.iter().map(|key| (key.clone(), KeyOperation::Get)).collect();
     let results = match coordinator
-        .execute(request, Transaction { comparisons: Vec::new(), then, otherwise: Vec::new() })
+        .execute(request, Transaction { comparisons: Vec::new(), then, otherwise: Vec::new(), idempotency: None })
         .await
     {
         Err(Failure::Transaction(TransactionError::TooManyBytes)) => Vec::new(),
@@ -269,7 +273,7 @@ impl Interactive {
             InteractiveOperation::Apply(key, operation) => {
                 return self.apply(request, key, operation, Condition::Always).await;
             }
-            InteractiveOperation::Validate => self.run_commit(request, Vec::new(), None).await?,
+            InteractiveOperation::Validate => self.run_commit(request, Vec::new(), None, None).await?,
             InteractiveOperation::Key(key, Operation::Get) => {
                 return self.apply(request, key, KeyOperation::Get, Condition::Always).await;
             }
@@ -289,7 +293,10 @@ impl Interactive {
             InteractiveOperation::Begin => self.buffer.begin_level()?,
             InteractiveOperation::Rollback => self.buffer.roll_back_level(),
             InteractiveOperation::Abort => self.buffer.end(),
-            InteractiveOperation::Commit { writable } => self.commit(request, &writable).await?,
+            InteractiveOperation::Commit { writable, is_recorded } => {
+                let record = is_recorded.then_some(self.record);
+                self.commit(request, &writable, record).await?
+            }
         }
         Ok(Outcome::Strong(StrongOutcome::Depth(self.buffer.depth())))
     }
@@ -412,7 +419,12 @@ impl Interactive {
     }
 
     /// Commits all levels. The transaction stays open only after a failure that the client may simply retry.
-    async fn commit(&mut self, request: &Request, writable: &[KeyPrefix]) -> Result<(), Failure> {
+    async fn commit(
+        &mut self,
+        request: &Request,
+        writable: &[KeyPrefix],
+        record: Option<CommitRecord>,
+    ) -> Result<(), Failure> {
         let is_writable = |key: &Key| writable.iter().any(|prefix| key.as_bytes().starts_with(prefix.as_bytes()));
         let is_allowed = self.buffer.latest().into_keys().all(is_writable);
         if !is_allowed || self.buffer.has_outdated_sizes() {
@@ -423,11 +435,13 @@ impl Interactive {
         }
         let writes = self.buffer.operations();
         let bytes = self.buffer.latest().into_values().flatten().map(|version| version.content.bytes()).sum();
-        let commit = self.run_commit(request, writes, self.exclusive.as_ref());
+        let commit = self.run_commit(request, writes, self.exclusive.as_ref(), record);
         let result = match self.table.throttle_commit(request, &self.summary.user, bytes, commit).await {
             Err(Failure::Transaction(TransactionError::Contended | TransactionError::Conflict)) => {
                 Err(TransactionError::Conflict.into())
             }
+            // Another node has fenced the commit.
+            Err(fenced @ Failure::Transaction(TransactionError::NotFound)) => Err(fenced),
             Err(failure) if failure.nothing_written() && (self.exclusive.is_none() || failure == Failure::DiskFull) => {
                 return Err(failure);
             }
@@ -447,6 +461,7 @@ impl Interactive {
         request: &Request,
         writes: Vec<(Key, KeyOperation)>,
         exclusive: Option<&Exclusive>,
+        record: Option<CommitRecord>,
     ) -> Result<(), Failure> {
         if writes.is_empty() && exclusive.is_none() && self.is_within_snapshot() {
             return Ok(());
@@ -456,7 +471,10 @@ impl Interactive {
             return Err(TransactionError::Conflict.into());
         }
         let comparisons = self.reads.iter().map(|(key, read)| (key.clone(), Comparison::Revision(read.revision)));
-        let transaction = Transaction { comparisons: comparisons.collect(), then: writes, otherwise: Vec::new() };
+        let mut transaction = Transaction { comparisons: comparisons.collect(), then: writes, ..Default::default() };
+        if let Some(record) = record {
+            record.add_to(&mut transaction, request, &self.summary.user);
+        }
         let outcome = match exclusive {
             Some(exclusive) => Coordinator::execute_as(request, exclusive.attempt(), transaction).await?,
             None => self.coordinator.execute_here(request, transaction).await?,

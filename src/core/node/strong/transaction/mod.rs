@@ -8,6 +8,7 @@
 //! | `queue` | Combines transactions that share keys into batches |
 //! | `commit`, `snapshot` | Execute a batch with two-phase commit, or without locks if it only reads |
 //! | `interactive`, `open_transactions`, `outcomes` | Interactive transactions |
+//! | `recorded_commit` | Determines the outcome of a commit without the node of its transaction |
 //! | `exclusive` | The prefix locks of exclusive transactions |
 //! | `preview` | Predicts the sizes that a transaction stores |
 
@@ -21,5 +22,6 @@ mod outcomes;
 pub(super) mod preview;
 mod probes;
 mod queue;
+pub(super) mod recorded_commit;
 mod snapshot;
 mod write_buffer;

@@ -1,7 +1,7 @@
 //! Predicts how a transaction changes the size of the data, so that a full namespace can accept it.
 
 use crate::node::strong::consensus::evaluate::{Values, evaluate, revision_of};
-use crate::replication::{Comparison, KeyOperation, Outcome, StrongOutcome, Transaction, TransactionError};
+use crate::replication::{Comparison, FirstUse, KeyOperation, Outcome, StrongOutcome, Transaction, TransactionError};
 use dunlin_model::base::{Key, WallTime};
 
 /// The effect that a transaction would have had on a snapshot of its keys.
@@ -12,27 +12,35 @@ pub struct Preview {
     /// The sizes in bytes of the values that are new or larger than before, unless they are only incremented. Space that
     /// another key frees does not count, because a concurrent write of that key may have been accepted for the same space.
     pub growing: Vec<(Key, usize)>,
-    /// Executes the selected branch if the prediction still holds, and otherwise does nothing.
+    /// Executes the selected branch if the prediction still holds, and otherwise does nothing. With an idempotency
+    /// record, it has the outcome of the transaction, or else fails with [`TransactionError::Conflict`].
     pub guarded: Transaction,
 }
 
 impl Preview {
-    /// Evaluates `transaction`. `reads` has the outcomes of reading [`Transaction::keys`] at one instant, in that order.
-    /// Fails as the transaction would have failed at that instant.
+    /// Evaluates `transaction`. `reads` has the outcomes of reading [`Transaction::client_keys`] at one instant, in that
+    /// order. Fails as the transaction would have failed at that instant, unless that failure must be recorded.
     pub fn new(transaction: &Transaction, reads: Vec<Outcome>) -> Result<Preview, TransactionError> {
         let mut values = Values::new();
-        for (key, read) in transaction.keys().into_iter().zip(reads) {
+        for (key, read) in transaction.client_keys().into_iter().zip(reads) {
             if let Outcome::Read(mut read) = read
                 && let Some(version) = read.state.versions.pop()
             {
                 values.insert(key.clone(), version);
             }
         }
+        let unchanged = |key: &Key| (key.clone(), Comparison::Revision(revision_of(values.get(key))));
         // Sizes depend on neither revisions nor the time.
-        let (outcome, changes) = evaluate(transaction, &values, |_| 1, WallTime(0))?;
+        let (outcome, changes) = match (evaluate(transaction, &values, |_| 1, WallTime(0)), &transaction.idempotency) {
+            (Err(_), Some(idempotency)) => {
+                let guards = transaction.client_keys().into_iter().map(unchanged).collect();
+                let guarded = idempotency.attach(transaction.clone(), FirstUse::ExecuteIf(guards));
+                return Ok(Preview { succeeded: false, growing: Vec::new(), guarded });
+            }
+            (evaluated, _) => evaluated?,
+        };
         let succeeded = matches!(outcome, StrongOutcome::Executed { succeeded: true, .. });
         let branch = if succeeded { &transaction.then } else { &transaction.otherwise };
-        let unchanged = |key: &Key| (key.clone(), Comparison::Revision(revision_of(values.get(key))));
         let mut comparisons = transaction.comparisons.clone();
         if !succeeded {
             comparisons = comparisons.iter().map(|(key, _)| unchanged(key)).collect();
@@ -54,7 +62,10 @@ impl Preview {
                 growing.push((key, new.bytes()));
             }
         }
-        let guarded = Transaction { comparisons, then: branch.clone(), otherwise: Vec::new() };
+        let guarded = match &transaction.idempotency {
+            Some(idempotency) => idempotency.attach(transaction.clone(), FirstUse::ExecuteIf(comparisons)),
+            None => Transaction { comparisons, then: branch.clone(), otherwise: Vec::new(), idempotency: None },
+        };
         Ok(Preview { succeeded, growing, guarded })
     }
 }

@@ -677,6 +677,10 @@ impl Scene {
         self.feed(packet.to, Input::Message { from: packet.from, message: packet.message });
     }
 
+    pub(super) fn wall_clock(&self) -> WallTime {
+        self.now.wall
+    }
+
     /// Sets the wall clock of all nodes.
     pub(super) fn set_wall_clock(&mut self, wall: WallTime) {
         self.now.wall = wall;

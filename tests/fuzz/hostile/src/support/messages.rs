@@ -225,8 +225,12 @@ fn strong_requests() -> Vec<StrongRequest> {
     let then = [KeyOperation::Increment { by: -1, ttl_ms: None }, KeyOperation::Touch(Some(5))]
         .map(|op| (key.clone(), op))
         .into();
-    let transaction =
-        Transaction { comparisons: vec![(key.clone(), Comparison::Revision(0))], then, otherwise: Vec::new() };
+    let transaction = Transaction {
+        comparisons: vec![(key.clone(), Comparison::Revision(0))],
+        then,
+        otherwise: Vec::new(),
+        idempotency: None,
+    };
     let steps = [
         Step::Get(key.clone()),
         Step::Write { key: key.clone(), content: Some(content), condition: Condition::Exists },

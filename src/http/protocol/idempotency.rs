@@ -1,0 +1,88 @@
+//! The `Idempotency-Key` header (draft-ietf-httpapi-idempotency-key-header).
+
+use super::endpoint::query_values;
+use super::problem::Problem;
+use super::request_headers::RareHeaders;
+use dunlin_api::header::{CONTEXT, IDEMPOTENCY_KEY, META_PREFIX, STORED, TTL};
+use dunlin_core::replication::IdempotencyKey;
+use dunlin_runtime::auth::Caller;
+use hyper::Method;
+use hyper::header::{CONTENT_TYPE, HeaderName, IF_MATCH, IF_NONE_MATCH};
+use hyper::http::request::Parts;
+
+/// Maximum length of an idempotency key in bytes, without quotes and escapes.
+const MAX_KEY_BYTES: usize = 255;
+
+/// The reason that a request within an interactive transaction cannot have the header.
+pub(crate) const IN_TRANSACTION: &str = "send it with the commit of the transaction";
+
+/// Returns the idempotency key of a request, if it has the header.
+pub(crate) fn key_of(caller: &Caller, head: &Parts, body: &[u8]) -> Result<Option<IdempotencyKey>, Problem> {
+    if head.headers.has(IDEMPOTENCY_KEY) { required_key_of(caller, head, body).map(Some) } else { Ok(None) }
+}
+
+/// Like [`key_of`], for a request that has the header.
+pub(crate) fn required_key_of(caller: &Caller, head: &Parts, body: &[u8]) -> Result<IdempotencyKey, Problem> {
+    let Some(key) = head.headers.first(IDEMPOTENCY_KEY).and_then(|value| parse(value.as_bytes())) else {
+        let allowed = ["1 to 255 visible ASCII characters, bare or as a quoted string"];
+        return Err(Problem::invalid_parameter("Idempotency-Key", "is malformed", &allowed));
+    };
+    let mut headers: Vec<_> = head.headers.iter().filter(|(name, _)| affects_write(&head.method, name)).collect();
+    headers.sort_by(|(one, _), (other, _)| one.as_str().cmp(other.as_str()));
+    // The path is not needed, because the name of the record includes the keys.
+    let ttl = query_values(head, "ttl").next().unwrap_or_default();
+    let mut fields = vec![head.method.as_str().as_bytes(), ttl.as_bytes(), body];
+    for (name, value) in headers {
+        fields.extend([name.as_str().as_bytes(), value.as_bytes()]);
+    }
+    Ok(IdempotencyKey { id: hash(&[caller.name().as_bytes(), key.as_slice()]), fingerprint: hash(&fields) })
+}
+
+fn affects_write(method: &Method, name: &HeaderName) -> bool {
+    if *name == CONTENT_TYPE {
+        return *method == Method::PUT || *method == Method::PATCH;
+    }
+    [CONTEXT, IF_MATCH, IF_NONE_MATCH, TTL].contains(name)
+        || name.as_str().starts_with(META_PREFIX)
+        || (*method == Method::PUT && STORED.contains(name))
+}
+
+fn hash(fields: &[&[u8]]) -> [u8; 32] {
+    let mut hasher = blake3::Hasher::new();
+    for field in fields {
+        hasher.update(&(field.len() as u64).to_le_bytes()).update(field);
+    }
+    hasher.finalize().into()
+}
+
+/// Parses a bare key, or a string as in RFC 8941, section 3.3.3. Only the latter can contain spaces.
+fn parse(value: &[u8]) -> Option<Vec<u8>> {
+    let mut key = Vec::new();
+    if let Some(quoted) = value.strip_prefix(b"\"") {
+        let mut bytes = quoted.strip_suffix(b"\"")?.iter().copied();
+        while let Some(byte) = bytes.next() {
+            match byte {
+                b'\\' => key.push(bytes.next().filter(|escaped| matches!(escaped, b'"' | b'\\'))?),
+                b' '..=b'~' if byte != b'"' => key.push(byte),
+                _ => return None,
+            }
+        }
+    } else if value.iter().all(u8::is_ascii_graphic) {
+        key.extend_from_slice(value);
+    }
+    (1..=MAX_KEY_BYTES).contains(&key.len()).then_some(key)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quoted_key_equals_the_bare_key_and_malformed_keys_are_refused() {
+        assert_eq!(parse(br#""a\"b""#).unwrap(), parse(br#"a"b"#).unwrap());
+        assert!(parse(&[b'a'; MAX_KEY_BYTES]).is_some());
+        for malformed in ["", "\"", "\"\"", "\"a", "a b", "\"a\", \"b\"", "\u{e9}", &"a".repeat(MAX_KEY_BYTES + 1)] {
+            assert_eq!(parse(malformed.as_bytes()), None, "{malformed}");
+        }
+    }
+}
