@@ -22,7 +22,7 @@ pub use effect::{Effect, NodeEvent, ReadKind};
 pub(crate) use ids::{ForwardId, Origin, PageId, PullId, QueryId, SessionId};
 pub use input::{Input, StoreResponse};
 pub(crate) use node_limit::{NodeLimit, Permit};
-pub(crate) use peers::{Awaited, Peers, Work};
+pub(crate) use peers::{Awaited, Liveness, Peers, Work};
 pub use rate_limiter::transfer_cost;
 pub(crate) use rate_limiter::{IDLE_AFTER, MAX_PAGE_COST, MIN_RATE, UNLIMITED_RATE};
 pub(crate) use timers::{AntiEntropyTimer, CoordinatorTimer, Timer};
@@ -38,13 +38,10 @@ use dunlin_model::ring::PartitionId;
 use rate_limiter::RateLimiter;
 use request_trace::RequestTraces;
 use smallvec::smallvec;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 use timers::Timers;
-
-/// A probe without a response is repeated after this long, because it may have been lost. It exceeds every peer timeout.
-const PROBE_EXPIRY: Duration = Duration::from_secs(2);
 
 /// Identifies a shard within the cluster.
 #[derive(Debug, Clone, Copy)]
@@ -79,8 +76,6 @@ pub(crate) struct Context {
     /// Index in `effects` of the first effect of the current input.
     first_effect: usize,
     last_id: u64,
-    /// The time of the last probe of each peer.
-    probed_at: BTreeMap<NodeId, Time>,
     /// Messages that this node has sent to itself, which the shard has not routed yet.
     loopback: VecDeque<Message>,
 }
@@ -104,7 +99,6 @@ impl Context {
             effects: Vec::new(),
             first_effect: 0,
             last_id,
-            probed_at: BTreeMap::new(),
             loopback: VecDeque::new(),
         }
     }
@@ -311,27 +305,18 @@ impl Context {
         peers.iter().map(|peer| self.now.time + self.peer_timeout(*peer) / 2).min().unwrap_or(Time::NEVER)
     }
 
-    /// Distinguishes a failed peer from one that needs long for a request. Returns `None` if the peer has been silent for
-    /// its timeout after a probe, and otherwise the time for the next call. All callers share one probe per timeout.
+    /// Runs [`Peers::check`]. Returns `None` if the peer is unresponsive, and otherwise the time for the next call.
     pub(crate) fn probe(&mut self, peer: NodeId) -> Option<Time> {
-        let now = self.now.time;
-        let timeout = self.peer_timeout(peer);
-        if let Some(&sent_at) = self.probed_at.get(&peer) {
-            let age = now.since(sent_at);
-            if now < sent_at + timeout {
-                return Some(sent_at + timeout);
-            }
-            if age < PROBE_EXPIRY && self.peers.waited(peer, Awaited::Message, now).is_some_and(|waited| waited >= age)
-            {
-                return None;
+        match self.peers.check(peer, self.now.time, self.view.round_trip(peer)) {
+            Liveness::Unresponsive => None,
+            Liveness::Wait(at) => Some(at),
+            Liveness::Probe(at) => {
+                // Every version responds to this query from memory.
+                let request = self.next_id();
+                self.send(&[peer], Message::LatencyQuery { request, period_ms: 0 });
+                Some(at)
             }
         }
-        self.probed_at.insert(peer, now);
-        self.peers.on_request(peer, now);
-        // Every version responds to this query from memory.
-        let request = self.next_id();
-        self.send(&[peer], Message::LatencyQuery { request, period_ms: 0 });
-        Some(now + timeout)
     }
 
     /// Returns until when to wait for `peer` before sending a hedged read to `next`: its usual latency, but at least the

@@ -60,7 +60,7 @@ pub(crate) enum Awaited {
     Message,
     /// The response to any request about strong keys.
     StrongResponse,
-    /// Any message, after a request about strong keys that needs neither a disk nor other nodes.
+    /// Any message, after a request that needs neither a disk nor other nodes.
     Probe,
     /// A page of a listing, after one has been late.
     Page,
@@ -75,6 +75,16 @@ impl Awaited {
             Awaited::Page => PAGE_BACKOFF,
         }
     }
+}
+
+/// The result of [`Peers::check`], with the time for the next check.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Liveness {
+    Wait(Time),
+    /// The caller must send a probe.
+    Probe(Time),
+    /// The peer has been silent for its timeout after a probe.
+    Unresponsive,
 }
 
 /// One shard's statistics about its peers. They only affect routing; the failure detector decides which peers are down.
@@ -196,11 +206,20 @@ impl Peers {
         }
     }
 
-    /// Returns whether a peer has sent nothing after `since`, and has no open probe.
-    pub(crate) fn needs_probe(&self, node: NodeId, since: Time, now: Time) -> bool {
-        self.peers
-            .get(&node)
-            .is_none_or(|peer| peer.last_message_at <= since && peer.waited_ns(Awaited::Probe, now).is_none())
+    /// Distinguishes a failed peer from one that needs long for a request. All requests share its probes.
+    pub(crate) fn check(&mut self, node: NodeId, now: Time, round_trip: Duration) -> Liveness {
+        let timeout = self.timeout(node, now, round_trip);
+        let peer = self.peers.entry(node).or_default();
+        match peer.waited_ns(Awaited::Probe, now).map(Duration::from_nanos) {
+            Some(waited) if waited >= timeout => Liveness::Unresponsive,
+            Some(waited) => Liveness::Wait(now + (timeout - waited)),
+            None if now < peer.last_message_at + timeout / 2 => Liveness::Wait(peer.last_message_at + timeout / 2),
+            None => {
+                peer.start_wait(Awaited::Probe, now);
+                peer.start_wait(Awaited::Message, now);
+                Liveness::Probe(now + timeout)
+            }
+        }
     }
 
     /// Records any response about strong keys.

@@ -309,7 +309,7 @@ impl Listings {
     }
 
     pub(crate) fn on_message(&mut self, cx: &mut ListingContext<'_>, from: NodeId, message: ListMessage) {
-        cx.shard.peers.on_message(from);
+        cx.shard.peers.on_message(from, cx.now.time);
         match message {
             ListMessage::Request { request, query, partitions, layout, known } => {
                 let requester = Requester::Peer { node: from, request };

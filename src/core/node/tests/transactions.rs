@@ -91,14 +91,6 @@ pub(super) fn run_for(scene: &mut Scene, ms: u64, cut_off: &[NodeId]) {
     }
 }
 
-#[test]
-fn open_transactions_are_listed_without_a_failed_node() {
-    let (mut scene, [a, b, _]) = strong_scene(1);
-    let request = scene.strong_command(a, StrongOperation::ListOpen);
-    run_for(&mut scene, 280, &[b]);
-    assert_eq!(scene.outcome(request), Some(Outcome::Strong(StrongOutcome::Open(Vec::new()))));
-}
-
 fn on_four_keys(operation: &KeyOperation) -> StrongOperation {
     let then = ["s/a", "s/b", "s/c", "s/d"].map(|key| (Key::new(key).unwrap(), operation.clone())).into();
     StrongOperation::Execute(Transaction { comparisons: Vec::new(), then, otherwise: Vec::new(), idempotency: None })

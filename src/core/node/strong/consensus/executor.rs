@@ -7,7 +7,7 @@
 use super::losses::{Loss, Losses};
 use super::trace::{TraceScope, Traces};
 use crate::control::View;
-use crate::node::context::{Awaited, Context, NodeEvent, Origin, Peers, Timer};
+use crate::node::context::{Awaited, Context, Liveness, NodeEvent, Origin, Peers, Timer};
 use crate::node::local::StrongCaller;
 use crate::replication::{Explain, Message, Outcome, StrongMessage, StrongRequest, StrongResponse};
 use bytes::Bytes;
@@ -318,16 +318,25 @@ impl Io {
         if nodes.contains(&self.view().me) {
             return pending().await;
         }
-        while let Some(node) = nodes.iter().find(|node| !self.is_unresponsive(**node)) {
-            let since = self.now().time;
-            self.sleep_until(since + self.peer_timeout(*node) / 2).await;
-            let now = self.now().time;
-            for node in nodes {
-                // All tasks that wait for a node share its probes.
-                let needs_probe = self.lock().peers.needs_probe(*node, since, now);
-                if needs_probe {
-                    self.probe(*node, now);
-                }
+        let responsive = nodes.iter().filter(|node| !self.is_unresponsive(**node));
+        let mut check_at = responsive.map(|node| self.after(self.peer_timeout(*node) / 2)).min();
+        while let Some(at) = check_at {
+            self.sleep_until(at).await;
+            check_at = nodes.iter().filter_map(|node| self.check(*node)).min();
+        }
+    }
+
+    /// Like [`Context::probe`].
+    fn check(&self, node: NodeId) -> Option<Time> {
+        let now = self.now().time;
+        let round_trip = self.view().round_trip(node);
+        let liveness = self.lock().peers.check(node, now, round_trip);
+        match liveness {
+            Liveness::Unresponsive => None,
+            Liveness::Wait(at) => Some(at),
+            Liveness::Probe(at) => {
+                self.probe(node, now);
+                Some(at)
             }
         }
     }
@@ -391,7 +400,7 @@ impl Io {
     }
 
     /// See [`Peers::timeout`].
-    pub(crate) fn peer_timeout(&self, node: NodeId) -> Duration {
+    fn peer_timeout(&self, node: NodeId) -> Duration {
         self.lock().peer_timeout(node)
     }
 
@@ -405,7 +414,7 @@ impl Io {
         let view = &environment.view;
         let mut owners = Nodes::from_slice(view.owners(partition).all());
         owners.retain(|owner| view.is_up(*owner));
-        owners.sort_by_key(|owner| environment.is_unresponsive(*owner));
+        owners.sort_by_key(|owner| (environment.is_unresponsive(*owner), view.is_slow(*owner)));
         owners
     }
 

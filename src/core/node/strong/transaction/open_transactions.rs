@@ -90,7 +90,7 @@ pub(crate) async fn list_all(request: &Request) -> Outcome {
     let nodes: Vec<NodeId> = view.peers.keys().copied().chain([view.me]).collect();
     let mut call = request.io().call(&nodes, StrongRequest::ListOpen, request.deadline());
     let mut all = Vec::new();
-    while let Some((_, response)) = call.next_responsive().await {
+    while let Some((_, response)) = call.next().await {
         if let StrongResponse::Outcome(Outcome::Strong(StrongOutcome::Open(open))) = response {
             all.extend(open);
         }
