@@ -560,13 +560,14 @@ fn locked(prefix: &str) -> Outcome {
 fn transactions_within_a_partition_key_need_only_its_owners() {
     let mut rooms = Rooms::new();
     let (others, proposer) = (rooms.others.clone(), rooms.owners[0]);
-    for (exclusive, is_recorded) in [(None, false), (None, true), (Some("s/a/"), false), (Some("s/a/"), true)] {
+    for exclusive in [None, Some("s/a/")] {
         let begun = rooms.run(begin_of(exclusive), &others);
         for key in ["s/a/1", "s/a/2"] {
             rooms.run(within(&begun, InteractiveOperation::Apply(rooms.key(key), put_of(1))), &others);
         }
         let before = rooms.scene.event_count(proposer, NodeEvent::StrongRoundChosen);
-        let commit = within(&begun, InteractiveOperation::Commit { writable: vec![KeyPrefix::default()], is_recorded });
+        let commit =
+            within(&begun, InteractiveOperation::Commit { writable: vec![KeyPrefix::default()], is_recorded: false });
         assert_eq!(rooms.run(commit, &others), Outcome::Strong(StrongOutcome::Depth(0)));
         if exclusive.is_none() {
             assert_eq!(rooms.scene.event_count(proposer, NodeEvent::StrongRoundChosen), before + 1);

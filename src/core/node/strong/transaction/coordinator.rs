@@ -406,7 +406,7 @@ fn only_partition(request: &Request, transaction: &Transaction) -> Option<Partit
 
 /// Like [`only_partition`], but requires a partition key. Keys that share a partition by chance are likely to be contended
 /// by transactions on several partitions, and are best batched with those.
-pub(super) fn keyed_partition(request: &Request, transaction: &Transaction) -> Option<PartitionId> {
+fn keyed_partition(request: &Request, transaction: &Transaction) -> Option<PartitionId> {
     if transaction.keys().iter().all(|key| key.partition_key().is_none()) {
         return None;
     }

@@ -6,7 +6,7 @@
 use super::coordinator::Coordinator;
 use super::exclusive::{Exclusive, PrefixReleaser};
 use super::open_transactions::{OpenTransactions, Waiting};
-use super::recorded_commit::CommitRecord;
+use super::recorded_commit::record_of;
 use super::write_buffer::WriteBuffer;
 use crate::node::strong::consensus::evaluate::{
     check_condition, content_after, read_result, revision_of, write_result,
@@ -14,8 +14,9 @@ use crate::node::strong::consensus::evaluate::{
 use crate::node::strong::consensus::executor::Io;
 use crate::node::strong::consensus::request::{Request, as_unwritten};
 use crate::replication::{
-    Comparison, Condition, Failure, InteractiveOperation, InteractiveRequest, KeyOperation, OpenTransaction, Operation,
-    OtherWriters, Outcome, RecordStep, StrongOutcome, StrongResponse, Transaction, TransactionError, WriteResult,
+    Comparison, Condition, Failure, Idempotency, InteractiveOperation, InteractiveRequest, KeyOperation,
+    OpenTransaction, Operation, OtherWriters, Outcome, RecordStep, StrongOutcome, StrongResponse, Transaction,
+    TransactionError, WriteResult,
 };
 use dunlin_model::base::limits::MAX_TRANSACTION_KEYS;
 use dunlin_model::base::{Key, KeyPrefix, Tenant, WallTime, majority};
@@ -58,7 +59,6 @@ struct Interactive {
     summary: OpenTransaction,
     ttl: Duration,
     exclusive: Option<Exclusive>,
-    record: CommitRecord,
     /// All reads, including those of levels that were rolled back, because the client has seen them (validation rule).
     reads: BTreeMap<Key, Read>,
     buffer: WriteBuffer,
@@ -111,7 +111,6 @@ pub(crate) async fn begin(
     })?;
     let id = summary.id;
     let writes = xxh3_64_with_seed(&id.number.to_le_bytes(), id.process) >> 16;
-    let record = CommitRecord::new(id, io.view().layouts.oldest());
     let mut transaction = Interactive {
         io,
         coordinator,
@@ -119,7 +118,6 @@ pub(crate) async fn begin(
         summary,
         ttl,
         exclusive,
-        record,
         reads: BTreeMap::new(),
         buffer: WriteBuffer::new(),
         prefetch,
@@ -294,7 +292,7 @@ impl Interactive {
             InteractiveOperation::Rollback => self.buffer.roll_back_level(),
             InteractiveOperation::Abort => self.buffer.end(),
             InteractiveOperation::Commit { writable, is_recorded } => {
-                let record = is_recorded.then_some(self.record);
+                let record = is_recorded.then(|| record_of(request, self.summary.id, &self.summary.user));
                 self.commit(request, &writable, record).await?
             }
         }
@@ -423,7 +421,7 @@ impl Interactive {
         &mut self,
         request: &Request,
         writable: &[KeyPrefix],
-        record: Option<CommitRecord>,
+        record: Option<Idempotency>,
     ) -> Result<(), Failure> {
         let is_writable = |key: &Key| writable.iter().any(|prefix| key.as_bytes().starts_with(prefix.as_bytes()));
         let is_allowed = self.buffer.latest().into_keys().all(is_writable);
@@ -461,7 +459,7 @@ impl Interactive {
         request: &Request,
         writes: Vec<(Key, KeyOperation)>,
         exclusive: Option<&Exclusive>,
-        record: Option<CommitRecord>,
+        record: Option<Idempotency>,
     ) -> Result<(), Failure> {
         if writes.is_empty() && exclusive.is_none() && self.is_within_snapshot() {
             return Ok(());
@@ -473,7 +471,7 @@ impl Interactive {
         let comparisons = self.reads.iter().map(|(key, read)| (key.clone(), Comparison::Revision(read.revision)));
         let mut transaction = Transaction { comparisons: comparisons.collect(), then: writes, ..Default::default() };
         if let Some(record) = record {
-            record.add_to(&mut transaction, request, &self.summary.user);
+            transaction.idempotency = (!transaction.then.is_empty()).then(|| record.into());
         }
         let outcome = match exclusive {
             Some(exclusive) => Coordinator::execute_as(request, exclusive.attempt(), transaction).await?,
