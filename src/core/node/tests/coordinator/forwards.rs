@@ -1,6 +1,41 @@
 use crate::node::Input;
 use crate::node::tests::scene::{CommandExt, Scene, failure, get, put, values, written};
 use crate::replication::{Condition, Failure, Message, Outcome, Quorum, Sloppiness};
+use dunlin_model::base::NodeId;
+
+fn answer_probe(scene: &mut Scene, forwarder: NodeId, primary: NodeId) {
+    scene.deliver(forwarder, primary);
+    scene.deliver(primary, forwarder);
+}
+
+#[test]
+fn failed_primary_gets_one_probe_and_none_of_the_writes() {
+    let mut scene = Scene::of(4);
+    let [a, ..] = scene.primaries();
+    let [f] = scene.fallbacks();
+    let requests = ["k", "l"].map(|key| scene.command(f, put(key, "1")));
+    for _ in 0..5 {
+        scene.wait(20);
+        scene.settle_without(&[a]);
+    }
+    requests.into_iter().for_each(|request| drop(written(scene.outcome(request).unwrap())));
+    assert!(matches!(&scene.packets(f, a)[..], [probe] if matches!(probe.message, Message::Read(_))));
+}
+
+#[test]
+fn writes_that_share_a_probe_are_all_forwarded() {
+    let mut scene = Scene::of(4);
+    let [a, ..] = scene.primaries();
+    let [f] = scene.fallbacks();
+    scene.command(f, put("k", "1"));
+    scene.command(f, put("l", "1"));
+    scene.wait(1);
+    scene.command(f, put("later", "1"));
+    let probes = scene.lose(f, a);
+    scene.deliver_packet(probes[0].clone());
+    scene.deliver(a, f);
+    assert_eq!((probes.len(), scene.packets(f, a).len()), (2, 2));
+}
 
 #[test]
 fn non_primary_forwards_a_write_and_responds_once() {
@@ -21,6 +56,7 @@ fn forward_timeout_is_an_unknown_outcome_and_is_not_retried() {
     let [a, ..] = scene.primaries();
     let [f] = scene.fallbacks();
     let request = scene.command(f, put("k", "1"));
+    answer_probe(&mut scene, f, a);
     scene.isolate(a);
     scene.wait(1_999);
     assert!(scene.recipients(f).is_empty());
@@ -36,6 +72,7 @@ fn forward_to_a_primary_that_goes_down_is_an_unknown_outcome() {
     let [a, ..] = scene.primaries();
     let [f] = scene.fallbacks();
     let request = scene.command(f, put("k", "1"));
+    answer_probe(&mut scene, f, a);
     scene.down(f, a);
     let unknown = Failure::OutcomeUnknown { required: 2, acks: 0, coordinator: Some(a) };
     assert_eq!(failure(scene.outcome(request)), unknown, "the failure names the node that went down");
@@ -47,6 +84,7 @@ fn unknown_outcome_from_the_coordinator_is_relayed_unchanged() {
     let [a, b, c] = scene.primaries();
     let [f] = scene.fallbacks();
     let request = scene.command(f, put("k", "1").with(|o| o.w = Quorum::All));
+    answer_probe(&mut scene, f, a);
     [b, c].into_iter().for_each(|primary| scene.isolate(primary));
     let Message::Forward { request: number, .. } = scene.packets(f, a)[0].message.clone() else { panic!() };
     let unknown = Failure::OutcomeUnknown { required: 3, acks: 1, coordinator: None };
@@ -63,6 +101,7 @@ fn next_primary_is_tried_after_a_refusal() {
     scene.wipe(a);
     scene.isolate(a);
     let request = scene.command(f, put("k", "1"));
+    answer_probe(&mut scene, f, a);
     scene.deliver(f, a);
     scene.deliver(a, f);
     assert_eq!(scene.recipients(f), [b]);
@@ -145,6 +184,7 @@ fn response_from_another_node_is_ignored() {
     let [a, b, _] = scene.primaries();
     let [f] = scene.fallbacks();
     let request = scene.command(f, put("k", "1"));
+    answer_probe(&mut scene, f, a);
     let Message::Forward { request: number, .. } = scene.packets(f, a)[0].message.clone() else { panic!() };
     let outcome = Outcome::Failed(Failure::NotReady);
     scene.feed(f, Input::Message { from: b, message: Message::ForwardResponse { request: number, outcome } });
@@ -173,6 +213,9 @@ fn duplicate_refusal_is_not_taken_for_the_response_to_a_retry() {
     let request = scene.command(f, put("k", "1"));
     let mut refusals = Vec::new();
     for primary in [a, b, c] {
+        if primary != c {
+            answer_probe(&mut scene, f, primary);
+        }
         scene.deliver(f, primary);
         refusals.extend(scene.lose(primary, f));
         scene.deliver_packet(refusals.last().unwrap().clone());
