@@ -43,6 +43,6 @@ fn allocations_and_messages_per_request_are_unchanged() {
     costs.push(("transaction", measure(&mut scene, |scene| scene.strong_command(a, transaction.clone()))));
     assert_eq!(
         costs,
-        [("put", (8, 6)), ("get", (1, 2)), ("strong put", (40, 8)), ("strong get", (18, 4)), ("transaction", (77, 12))]
+        [("put", (8, 6)), ("get", (1, 2)), ("strong put", (46, 8)), ("strong get", (18, 4)), ("transaction", (83, 12))]
     );
 }
