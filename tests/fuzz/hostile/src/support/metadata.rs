@@ -2,8 +2,8 @@
 
 use super::messages::{documents, layout_update, layouts, strong_key, vote};
 use dunlin_core::replication::{
-    Explain, LayoutMessage, Message, PolicyMessage, Step, StepResult, StrongMessage, StrongRequest, StrongResponse,
-    TimeMessage,
+    Explain, IdempotencyKey, KeyOperation, LayoutMessage, Message, PolicyMessage, Step, StepResult, StrongMessage,
+    StrongRequest, StrongResponse, TimeMessage, Transaction,
 };
 use dunlin_model::base::{ClusterVersion, KeyPrefix};
 use dunlin_model::register::{Receipts, Register, StepId};
@@ -24,6 +24,8 @@ pub fn metadata_messages() -> Vec<Message> {
     let register = Register { receipts: receipts.encode(), ..Register::clone(&vote().accepted.unwrap()) };
     let request = |request| Message::Strong(StrongMessage::Request(1, request));
     let response = |result| Message::Strong(StrongMessage::Response(1, StrongResponse::Proposed(Ok(result))));
+    let mut transaction = Transaction { then: vec![(strong_key().0, KeyOperation::Delete)], ..Transaction::default() };
+    transaction.make_idempotent(IdempotencyKey { id: [1; 32], fingerprint: [2; 32] }, layout.partitioning);
     vec![
         Message::Policy(PolicyMessage::Replicate { id: 1, entries: second.changes_since(&first) }),
         Message::Policy(PolicyMessage::Acknowledge { id: 1, is_saved: true }),
@@ -31,7 +33,7 @@ pub fn metadata_messages() -> Vec<Message> {
         request(StrongRequest::ProposeOnce {
             id,
             partition,
-            step: Step::Flush.into(),
+            step: Step::Execute(transaction.into()).into(),
             timeout_ms: 500,
             explain: Explain::No,
         }),
