@@ -229,22 +229,50 @@ impl Request {
 
     /// Like [`Self::step`], but resolves or waits for prefix locks. Fails if an exclusive transaction refuses the step.
     pub(crate) async fn step_past_prefixes(&self, partition: PartitionId, step: Step) -> Result<StepResult, Failure> {
-        loop {
-            let sent_at = self.io.now().time;
-            match self.step(partition, step.clone()).await? {
-                StepResult::PrefixLocked(holder, prefix) => {
-                    self.resolve_prefix(partition, holder, prefix, sent_at).await?
-                }
-                StepResult::Written(Outcome::Failed(failure)) => return Err(failure),
-                result => return Ok(result),
-            }
+        let mut sent_at = self.io.now().time;
+        let mut result = self.step(partition, step.clone()).await?;
+        while let StepResult::PrefixLocked(holder, prefix) = result {
+            self.end_prefix_holder(holder, prefix, sent_at).await?;
+            sent_at = self.io.now().time;
+            result = self.step_after_release(partition, holder, step.clone()).boxed().await?;
         }
+        match result {
+            StepResult::Written(Outcome::Failed(failure)) => Err(failure),
+            result => Ok(result),
+        }
+    }
+
+    /// Sends the release of an ended holder's prefix lock together with a step. If the step waited for the release, the
+    /// next exclusive transaction would often lock the prefix in between.
+    pub(crate) async fn step_after_release(
+        &self,
+        partition: PartitionId,
+        holder: Attempt,
+        step: Step,
+    ) -> Result<StepResult, Failure> {
+        let release = Step::ReleasePrefixes([holder].into());
+        let (released, result) = join(self.step(partition, release), self.step(partition, step)).await;
+        if matches!(result, Ok(StepResult::PrefixLocked(other, _)) if other == holder) {
+            released?;
+        }
+        result
     }
 
     /// Removes the prefix lock that has refused a step which was sent at `sent_at`, once its holder has ended.
     pub(crate) async fn resolve_prefix(
         &self,
         partition: PartitionId,
+        holder: Attempt,
+        prefix: KeyPrefix,
+        sent_at: Time,
+    ) -> Result<(), Failure> {
+        self.end_prefix_holder(holder, prefix, sent_at).await?;
+        self.step(partition, Step::ReleasePrefixes([holder].into())).await.map(drop)
+    }
+
+    /// Waits for or aborts a holder that pauses writers. Fails if any other holder is still open.
+    pub(crate) async fn end_prefix_holder(
+        &self,
         holder: Attempt,
         prefix: KeyPrefix,
         sent_at: Time,
@@ -258,7 +286,7 @@ impl Request {
         } else if let Some(TransactionRecord::Open { .. }) = self.record(holder, RecordStep::Get).await? {
             return Err(TransactionError::Locked(prefix).into());
         }
-        self.step(partition, Step::ReleasePrefixes([holder].into())).await.map(drop)
+        Ok(())
     }
 
     /// Like [`Self::step_past_prefixes`], but also resolves or waits for the lock on `key` (wound-wait rule).

@@ -17,6 +17,7 @@ use dunlin_model::base::limits::MAX_TRANSACTION_VALUE_BYTES;
 use dunlin_model::base::{Key, KeyPrefix, Time};
 use dunlin_model::register::{Attempt, Decision, TransactionRecord, decision_bytes};
 use dunlin_model::ring::PartitionId;
+use futures_util::FutureExt;
 use futures_util::future::{Either, join_all};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -332,11 +333,18 @@ impl Locked {
 async fn decide(request: &Request, attempt: Attempt, decision: Decision) -> Result<(), Failure> {
     let partition = request.record_partition(attempt);
     let step = Step::Record(attempt, RecordStep::Decide(decision));
+    let mut ended_holder = None;
     let unknown = loop {
         let sent_at = request.io().now().time;
-        match request.with_half_the_time().step(partition, step.clone()).await {
+        let half = request.with_half_the_time();
+        let result = match ended_holder {
+            Some(holder) => half.step_after_release(partition, holder, step.clone()).boxed().await,
+            None => half.step(partition, step.clone()).await,
+        };
+        match result {
             Ok(StepResult::PrefixLocked(holder, prefix)) => {
-                request.resolve_prefix(partition, holder, prefix, sent_at).await.map_err(as_unwritten)?
+                request.end_prefix_holder(holder, prefix, sent_at).await.map_err(as_unwritten)?;
+                ended_holder = Some(holder);
             }
             Ok(StepResult::Record(Some(TransactionRecord::Open { .. }))) => return Ok(()),
             Ok(_) => return Err(TransactionError::Contended.into()),
