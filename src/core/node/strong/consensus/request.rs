@@ -25,8 +25,9 @@ const MAX_RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// No step is sent if less than this remains of the timeout. It would turn a clear failure into an unknown outcome.
 const MIN_STEP_TIME: Duration = Duration::from_millis(2);
 
-/// The remaining time is not halved below this. A healthy proposer with a slow disk would miss both halves.
-const MIN_HALF_TIME: Duration = Duration::from_millis(250);
+/// The remaining time is not halved below this. A healthy proposer with a slow disk would miss both halves, and get a
+/// competitor. A failed proposer is unresponsive much sooner.
+const MIN_HALF_TIME: Duration = Duration::from_secs(1);
 
 /// A paused writer keeps the time for this many steps. It needs four to abort the pause and write, and their duration varies.
 const STEPS_AFTER_PAUSE: u32 = 8;
