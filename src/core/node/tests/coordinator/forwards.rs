@@ -14,12 +14,14 @@ fn failed_primary_gets_one_probe_and_none_of_the_writes() {
     let [a, ..] = scene.primaries();
     let [f] = scene.fallbacks();
     let requests = ["k", "l"].map(|key| scene.command(f, put(key, "1")));
+    let mut lost = Vec::new();
     for _ in 0..5 {
         scene.wait(20);
+        lost.extend(scene.lose(f, a));
         scene.settle_without(&[a]);
     }
     requests.into_iter().for_each(|request| drop(written(scene.outcome(request).unwrap())));
-    assert!(matches!(&scene.packets(f, a)[..], [probe] if matches!(probe.message, Message::Read(_))));
+    assert!(matches!(&lost[..], [probe] if matches!(probe.message, Message::Read(_))));
 }
 
 #[test]
