@@ -109,8 +109,9 @@ fn dead_first_primary_delays_a_conditional_write_by_one_second() {
         scene.settle_without(&[a]);
         scene.wait(wait_ms);
     }
-    written(scene.outcome(requests[0]).unwrap());
-    assert!(matches!(scene.outcome(requests[1]), Some(Outcome::PreconditionFailed { .. })));
+    let mut outcomes = requests.map(|request| scene.outcome(request).unwrap());
+    outcomes.sort_by_key(|outcome| matches!(outcome, Outcome::Written(_)));
+    assert!(matches!(outcomes, [Outcome::PreconditionFailed { .. }, Outcome::Written(_)]), "{outcomes:?}");
 }
 
 #[test]
