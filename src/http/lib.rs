@@ -19,6 +19,7 @@
 pub mod audit;
 mod compat;
 mod connections;
+mod idempotency;
 mod kv;
 mod limits;
 mod middleware;

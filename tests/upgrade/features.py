@@ -97,6 +97,11 @@ def token_for_one_key(cluster: Cluster) -> None:
     assert cluster.request("GET", "/kv/invoice/10", headers=headers).status_code == 403
 
 
+def idempotency_key(cluster: Cluster) -> None:
+    for _ in range(2):
+        assert send(cluster, "PUT", "/kv/strong/once", content="1", headers={"Idempotency-Key": "a"}).status_code == 201
+
+
 def disable_authentication(cluster: Cluster) -> None:
     cluster.run(NEW, "auth disable")
     for url in cluster.urls:
@@ -104,7 +109,7 @@ def disable_authentication(cluster: Cluster) -> None:
 
 
 # These are refused until the cluster has the newest version.
-NEW_FEATURES = [partition_keys, counters, removed_schema, token_for_one_key]
+NEW_FEATURES = [partition_keys, counters, removed_schema, token_for_one_key, idempotency_key]
 
 # These work between nodes of both binaries.
 SHARED_FEATURES = [

@@ -4,9 +4,10 @@ use super::batch::decode;
 use super::explain;
 use super::parameters::{TRANSACTION_STEP, TRANSACTIONS};
 use super::query::{KeyQuery, lifetime_ms};
+use crate::idempotency;
+use crate::protocol::path;
 use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
-use crate::protocol::{idempotency, path};
 use crate::routing::ApiRequest;
 use axum::response::IntoResponse;
 use dunlin_api::{

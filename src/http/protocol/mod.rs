@@ -7,7 +7,6 @@ pub(super) mod caching;
 pub(super) mod conditions;
 pub(super) mod digest;
 pub mod endpoint;
-pub(super) mod idempotency;
 pub(super) mod last_modified;
 pub mod path;
 pub mod problem;

@@ -1,8 +1,8 @@
 //! The `Idempotency-Key` header (draft-ietf-httpapi-idempotency-key-header).
 
-use super::endpoint::query_values;
-use super::problem::Problem;
-use super::request_headers::RareHeaders;
+use crate::protocol::endpoint::query_values;
+use crate::protocol::problem::Problem;
+use crate::protocol::request_headers::RareHeaders;
 use dunlin_api::header::{CONTEXT, IDEMPOTENCY_KEY, META_PREFIX, STORED, TTL};
 use dunlin_core::replication::IdempotencyKey;
 use dunlin_runtime::auth::Caller;
