@@ -142,8 +142,8 @@ pub struct IdempotencyKey {
 pub struct Idempotency {
     /// The key of the record, in [`Keyspace::Idempotency`].
     pub record: Key,
-    /// See [`IdempotencyKey::fingerprint`].
-    pub fingerprint: [u8; 32],
+    /// The first half of [`IdempotencyKey::fingerprint`]. MessagePack encodes it as 16 bytes of binary.
+    pub fingerprint: u128,
     /// The effect of the transaction if the record does not exist.
     pub first_use: FirstUse,
 }
@@ -377,7 +377,8 @@ impl Idempotency {
         let bits = (u64::from(partition.0) << 16) | u64::from(u16::from_be_bytes([high, low]));
         let placement = (bits >> partitioning.count().ilog2()) as u16;
         let record = Keyspace::Idempotency.key(&[placement.to_be_bytes().as_slice(), key.id.as_slice()].concat());
-        Idempotency { record, fingerprint: key.fingerprint, first_use: FirstUse::ExecuteIf(Vec::new()) }
+        let fingerprint = u128::from_be_bytes(key.fingerprint.first_chunk().copied().unwrap_or_default());
+        Idempotency { record, fingerprint, first_use: FirstUse::ExecuteIf(Vec::new()) }
     }
 
     /// Returns a transaction that returns the recorded outcome, or else fails with [`TransactionError::Conflict`].

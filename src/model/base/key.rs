@@ -7,7 +7,8 @@
 //! | 1024 times 0xff | keyspace: 1 byte | placement: 2 bytes | name: up to 32 bytes |
 //! ```
 //!
-//! Internal keys therefore sort after all keys of clients, and key files store their common start only once.
+//! Internal keys therefore sort after all keys of clients, and key files store their common start once per block.
+//! Messages and log records omit it from the keys of idempotency records, which are numerous and small.
 //!
 //! A client's key may carry a [`PartitionKey`], which is part of its identity and of all its encodings.
 
@@ -26,6 +27,12 @@ pub struct Key(Repr);
 
 /// Longest key stored inline. Chosen so that a `Key` is three machine words.
 const MAX_INLINE_BYTES: usize = 22;
+
+/// The start of every internal key.
+const PADDING: &[u8] = &[u8::MAX; MAX_KEY_BYTES];
+
+/// The tag that follows the name of an idempotency record. No partition key has this encoding.
+const IDEMPOTENCY_TAG: u16 = 0;
 
 /// Short keys are stored inline because they are common and each request clones its key many times.
 #[derive(Clone)]
@@ -99,7 +106,7 @@ pub enum Keyspace {
 impl Keyspace {
     /// Returns the bytes of the internal key with this `name`, which are also the prefix of those with longer names.
     pub fn prefix(self, name: &[u8]) -> Vec<u8> {
-        [&[u8::MAX; MAX_KEY_BYTES][..], &[self as u8], name].concat()
+        [PADDING, &[self as u8], name].concat()
     }
 
     /// Returns an internal key. The first two bytes of `name` become the top bits of its hash, so that it can share the
@@ -166,6 +173,30 @@ impl Key {
         match partition_key {
             Some(partition_key) => Ok(Self(Repr::Partitioned(partition_key, bytes.into()))),
             None => Ok(Self(Repr::Long(bytes.into()))),
+        }
+    }
+
+    /// Returns the bytes and the tag that represent the key in messages and log records. A tag is a partition key, or
+    /// marks the bytes as a name in [`Keyspace::Idempotency`].
+    #[inline]
+    pub fn encode(&self) -> (&[u8], Option<u16>) {
+        match &self.0 {
+            Repr::Short(..) => (self.as_bytes(), None),
+            Repr::Partitioned(partition_key, bytes) => (&**bytes, Some(partition_key.encode())),
+            Repr::Long(bytes) => match Keyspace::Idempotency.name_of(self) {
+                Some(name) if bytes.starts_with(PADDING) => (name, Some(IDEMPOTENCY_TAG)),
+                _ => (&**bytes, None),
+            },
+        }
+    }
+
+    /// Reverses [`Self::encode`]. Returns `None` if the length or the tag is invalid.
+    #[inline]
+    pub fn decode(bytes: &[u8], tag: Option<u16>) -> Option<Self> {
+        match tag {
+            None => Key::from_stored(bytes).ok(),
+            Some(IDEMPOTENCY_TAG) => Key::from_stored(&Keyspace::Idempotency.prefix(bytes)).ok(),
+            Some(tag) => Some(Key::new(bytes).ok()?.with_partition_key(PartitionKey::decode(tag)?)),
         }
     }
 
@@ -276,12 +307,13 @@ impl Hash for Key {
     }
 }
 
-/// A key is a byte string, or a pair of a byte string and its partition key.
+/// A key is a byte string, or a pair of a byte string and a tag. See [`Key::encode`].
 impl Serialize for Key {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let bytes = serde_bytes::Bytes::new(self.as_bytes());
-        match self.partition_key() {
-            Some(partition_key) => (bytes, partition_key.encode()).serialize(serializer),
+        let (bytes, tag) = self.encode();
+        let bytes = serde_bytes::Bytes::new(bytes);
+        match tag {
+            Some(tag) => (bytes, tag).serialize(serializer),
             None => bytes.serialize(serializer),
         }
     }
@@ -299,7 +331,7 @@ impl<'de> de::Visitor<'de> for KeyVisitor {
     type Value = Key;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a byte string, or a byte string and a partition key")
+        f.write_str("a byte string, or a byte string and a tag")
     }
 
     fn visit_bytes<E: de::Error>(self, bytes: &[u8]) -> Result<Key, E> {
@@ -308,11 +340,9 @@ impl<'de> de::Visitor<'de> for KeyVisitor {
 
     fn visit_seq<A: de::SeqAccess<'de>>(self, mut pair: A) -> Result<Key, A::Error> {
         let bytes: Option<serde_bytes::ByteBuf> = pair.next_element()?;
-        let key = Key::new(bytes.unwrap_or_default()).map_err(de::Error::custom)?;
-        match pair.next_element()?.and_then(PartitionKey::decode) {
-            Some(partition_key) => Ok(key.with_partition_key(partition_key)),
-            None => Err(de::Error::custom("the partition key is invalid")),
-        }
+        let tag: Option<u16> = pair.next_element()?;
+        let key = bytes.zip(tag).and_then(|(bytes, tag)| Key::decode(&bytes, Some(tag)));
+        key.ok_or_else(|| de::Error::custom("the key or its tag is invalid"))
     }
 }
 
@@ -366,6 +396,20 @@ mod tests {
         assert_eq!(rmp_serde::to_vec(&placed).unwrap(), encoded);
         assert_eq!(rmp_serde::from_slice::<Key>(encoded).unwrap(), placed);
         assert!(rmp_serde::from_slice::<Key>(b"\x92\xc4\x03a/b\xcd\xff\x01").is_err());
+    }
+
+    #[test]
+    fn only_idempotency_records_are_encoded_without_padding() {
+        let record = Keyspace::Idempotency.key(b"name");
+        let encoded = b"\x92\xc4\x04name\x00";
+        assert_eq!(rmp_serde::to_vec(&record).unwrap(), encoded);
+        assert_eq!(rmp_serde::from_slice::<Key>(encoded).unwrap(), record);
+        assert_eq!(Key::decode(&[7; 34], Some(IDEMPOTENCY_TAG)), Some(Keyspace::Idempotency.key(&[7; 34])));
+        assert_eq!(Key::decode(&[7; 35], Some(IDEMPOTENCY_TAG)), None);
+        let wrong_padding = Key::from_stored(&[Keyspace::Idempotency as u8; MAX_STORED_KEY_BYTES]).unwrap();
+        for other in [Key::new(PADDING).unwrap(), Keyspace::Uploads.key(b"name"), wrong_padding] {
+            assert_eq!(other.encode(), (other.as_bytes(), None));
+        }
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use crate::{Body, Record};
 use bytes::Bytes;
 use dunlin_model::base::varint::{put_varint, take_bytes, take_u64, take_varint};
-use dunlin_model::base::{HybridTime, Key, PartitionKey, WallTime};
+use dunlin_model::base::{HybridTime, Key, WallTime};
 use dunlin_model::causal::{Actor, Content, Dot, DotSet, Object, Version, WriteMode};
 use dunlin_model::ring::PartitionId;
 use std::sync::Arc;
@@ -21,8 +21,8 @@ const EXPIRES: u8 = 4;
 const PLAIN: u8 = 8;
 /// Flag: the version comes from a conditional write. Without this flag or [`PLAIN`], the write had only a context.
 const CONDITIONAL: u8 = 16;
-/// Flag: a partition key follows the key.
-const PARTITIONED: u8 = 32;
+/// Flag: a tag follows the key. See [`Key::encode`].
+const TAGGED: u8 = 32;
 /// Flag: the value is the state of a counter. It excludes [`PLAIN`] and [`CONDITIONAL`].
 const COUNTER: u8 = 64;
 
@@ -65,9 +65,10 @@ pub(super) fn pack(record: &Record) -> Option<Vec<u8>> {
         return None;
     }
     let content_type = Some(content_type).filter(|content_type| *content_type != DEFAULT_TYPE);
+    let (key, tag) = key.encode();
     let flags = content_type.map_or(0, |_| TYPED)
         | expires_at.map_or(0, |_| EXPIRES)
-        | key.partition_key().map_or(0, |_| PARTITIONED)
+        | tag.map_or(0, |_| TAGGED)
         | match mode {
             WriteMode::Plain => PLAIN,
             WriteMode::WithContext => 0,
@@ -75,12 +76,12 @@ pub(super) fn pack(record: &Record) -> Option<Vec<u8>> {
             WriteMode::Counter => COUNTER,
             WriteMode::Touch(_) => return None,
         };
-    let mut out = Vec::with_capacity(MAX_OTHER_BYTES + key.as_bytes().len() + content.bytes());
+    let mut out = Vec::with_capacity(MAX_OTHER_BYTES + key.len() + content.bytes());
     out.extend_from_slice(&[MARK, flags]);
     put_varint(&mut out, record.partition.0.into());
-    put_counted(&mut out, key.as_bytes());
-    if let Some(partition_key) = key.partition_key() {
-        put_varint(&mut out, partition_key.encode().into());
+    put_counted(&mut out, key);
+    if let Some(tag) = tag {
+        put_varint(&mut out, tag.into());
     }
     out.extend_from_slice(&dot.actor.0.to_le_bytes());
     put_varint(&mut out, dot.counter);
@@ -104,7 +105,7 @@ pub(super) fn is_packed(bytes: &[u8]) -> bool {
 pub(super) fn unpack(mut bytes: &[u8]) -> Option<Record> {
     let rest = &mut bytes;
     let &[MARK, flags] = take_bytes(rest, 2)? else { return None };
-    let mode = match flags & !(ALLOCATED | TYPED | EXPIRES | PARTITIONED) {
+    let mode = match flags & !(ALLOCATED | TYPED | EXPIRES | TAGGED) {
         PLAIN => WriteMode::Plain,
         0 => WriteMode::WithContext,
         CONDITIONAL => WriteMode::Conditional,
@@ -113,11 +114,11 @@ pub(super) fn unpack(mut bytes: &[u8]) -> Option<Record> {
     };
     let partition = PartitionId(take_varint(rest)?.try_into().ok()?);
     let key = take_counted(rest)?;
-    let partition_key = match flags & PARTITIONED {
+    let tag = match flags & TAGGED {
         0 => None,
-        _ => Some(PartitionKey::decode(take_varint(rest)?.try_into().ok()?)?),
+        _ => Some(take_varint(rest)?.try_into().ok()?),
     };
-    let key = Key::from_parts(key, partition_key).ok()?;
+    let key = Key::decode(key, tag)?;
     let dot = Dot { actor: Actor(take_u64(rest)?), counter: take_varint(rest)? };
     let written_at = HybridTime(take_u64(rest)?);
     let content_type = if flags & TYPED == 0 { DEFAULT_TYPE } else { str::from_utf8(take_counted(rest)?).ok()? };
@@ -144,6 +145,7 @@ fn take_counted<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use dunlin_model::base::Keyspace;
     use proptest::collection::vec;
     use proptest::prelude::*;
 
@@ -187,6 +189,16 @@ mod tests {
         let bytes = [b"\xc1\x40", &USUAL[2..]].concat();
         assert_eq!(pack(&counter).as_ref(), Some(&bytes));
         assert_eq!(unpack(&bytes), Some(counter));
+    }
+
+    #[test]
+    fn idempotency_record_is_packed_without_padding() {
+        let mut record = record(|_, _| {});
+        let Body::Object { key, .. } = &mut record.body else { unreachable!() };
+        *key = Keyspace::Idempotency.key(b"k");
+        let bytes = [b"\xc1\x20\x03\x01k\x00", &USUAL[5..]].concat();
+        assert_eq!(pack(&record).as_ref(), Some(&bytes));
+        assert_eq!(unpack(&bytes), Some(record));
     }
 
     #[test]

@@ -8,6 +8,9 @@ use dunlin_model::base::{Direction, Span};
 /// Target block size. Kept small because a key listing scans half a block of every chunk on average.
 const BLOCK_BYTES: usize = 1 << 10;
 
+/// The block size for idempotency records. The padding of the first key alone would fill [`BLOCK_BYTES`].
+const PADDED_BLOCK_BYTES: usize = 4 << 10;
+
 /// An immutable, shareable batch of entries in key file encoding. An entry takes about 20 bytes plus the suffix that
 /// its key does not share with the previous one.
 #[derive(Debug)]
@@ -40,7 +43,9 @@ impl Chunk {
         let mut block = BlockBuilder::default();
         for (entry, count) in sorted.iter().zip(1..) {
             block.put(lowest, entry, None);
-            if block.bytes.len() >= BLOCK_BYTES || count == sorted.len() {
+            let is_full = block.bytes.len() >= BLOCK_BYTES
+                && (!entry.key.is_idempotency_record() || block.bytes.len() >= PADDED_BLOCK_BYTES);
+            if is_full || count == sorted.len() {
                 blocks.push(block.bytes.as_slice().into());
                 block.clear();
             }
@@ -93,7 +98,7 @@ impl Chunk {
 mod tests {
     use super::*;
     use crate::key_file::EntryKind;
-    use dunlin_model::base::Key;
+    use dunlin_model::base::{Key, Keyspace};
     use dunlin_model::ring::PartitionId;
 
     /// The memory use of a node under write load depends on this.
@@ -113,5 +118,22 @@ mod tests {
         let chunk = Chunk::of(1, &entries);
         let bytes = size_of_val(&*chunk.blocks) + chunk.blocks.iter().map(|bytes| bytes.len()).sum::<usize>();
         assert!(2 * bytes < size_of_val(entries.as_slice()), "{bytes} bytes");
+    }
+
+    #[test]
+    fn idempotency_records_share_their_padding() {
+        let entry = |number: u8| KeyEntry {
+            partition: PartitionId(0),
+            key: Keyspace::Idempotency.key(&[number; 34]),
+            sequence: Sequence(number.into()),
+            offset: 0,
+            length: 168,
+            content_bytes: 80,
+            entry_hash: 1,
+            kind: EntryKind::Live,
+        };
+        let entries: Vec<KeyEntry> = (0..=u8::MAX).map(entry).collect();
+        let bytes: usize = Chunk::of(1, &entries).blocks.iter().map(|bytes| bytes.len()).sum();
+        assert!(bytes < 100 * entries.len(), "{bytes} bytes");
     }
 }

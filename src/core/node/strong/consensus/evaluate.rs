@@ -76,7 +76,7 @@ fn record_content(idempotency: &Idempotency, result: &Evaluated, wall: WallTime)
 }
 
 fn recorded_outcome(idempotency: &Idempotency, record: &Version) -> Evaluated {
-    match rmp_serde::from_slice::<([u8; 32], Evaluated)>(&record.content.value) {
+    match rmp_serde::from_slice::<(u128, Evaluated)>(&record.content.value) {
         Ok((fingerprint, result)) if fingerprint == idempotency.fingerprint => result,
         // A fence applies to every user.
         Ok((_, Err(TransactionError::NotFound))) => Err(TransactionError::NotFound),
