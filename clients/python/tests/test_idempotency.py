@@ -61,12 +61,29 @@ def test_explicit_key_is_never_dropped(cluster: Cluster, key: str) -> None:
 
 
 def test_strong_django_cache_repeats_its_writes(lossy: str, key: str) -> None:
-    cache = DunlinCache(lossy, {"OPTIONS": {"prefix": f"strong/{key}/"}})
+    cache = DunlinCache(lossy, {"OPTIONS": {"prefix": f"strong/{key}/", "repeat_writes": True}})
     assert cache.add("k", 1)
     cache.set("k", 5)
     assert cache.incr("k") == 6
     assert cache.touch("k")
     assert cache.delete("k")
+
+
+@pytest.mark.parametrize("namespace", ["strong", "eventual"])
+def test_django_cache_writes_without_idempotency_keys_by_default(cluster: Cluster, key: str, namespace: str) -> None:
+    writes: list[Call] = []
+
+    def record(call: Call) -> Reply:
+        if call.method != "GET":
+            writes.append(call)
+        return call.forward(cluster.urls[0])
+
+    with proxy(record) as front:
+        cache = DunlinCache(front.url, {"OPTIONS": {"prefix": f"{namespace}/{key}/"}})
+        assert cache.add("k", 1)
+        cache.set("k", 5)
+        assert cache.delete("k")
+    assert {call.headers.get("idempotency-key") for call in writes} == {None}
 
 
 def test_transaction_that_only_reads_runs_again_after_a_lost_commit(cluster: Cluster, key: str) -> None:

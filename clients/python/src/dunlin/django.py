@@ -280,9 +280,10 @@ class DunlinCache(BaseCache):
         return self._prefix + name
 
     def _writer(self, body: bytes = b"", *, fails_fast: bool = False) -> Client:
-        """Returns a client for one write. In a strong namespace, it repeats the write and applies it only once."""
+        """Returns a client for one write. With `repeat_writes`, a strong namespace applies its repeats only once."""
         operations = replace(self._db._operations, fails_fast=fails_fast)
-        if len(body) <= _MAX_BATCH_VALUE_BYTES:
+        # An idempotency key costs the cluster a second record.
+        if self._repeats_writes and len(body) <= _MAX_BATCH_VALUE_BYTES:
             operations = operations.with_automatic_key(self._prefix.encode())
         return self._db._with_operations(operations)
 
