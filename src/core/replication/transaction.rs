@@ -202,7 +202,8 @@ pub struct TransactionId {
     pub node: NodeId,
     /// A random id of that node's process.
     pub process: u64,
-    /// Increases with each transaction of the process, and identifies its shard. Never 0.
+    /// Increases with each transaction of the process, and identifies its shard. Never 0. It follows
+    /// [`dunlin_model::register::revision_at`] the start of the transaction.
     pub number: u64,
 }
 
@@ -248,6 +249,9 @@ pub enum InteractiveOperation {
     Abort,
     /// Returns the size of each new value that a commit would store, as [`StrongOutcome::Sizes`].
     ListSizes,
+    /// Like `ListSizes`, before a recorded commit. If the node of the transaction has failed, the outcome is that of the
+    /// commit. Requires cluster version 4.
+    ListSizesOrFence,
 }
 
 /// The result of a successful [`StrongCommand`].

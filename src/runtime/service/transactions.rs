@@ -315,8 +315,7 @@ impl<'a> Transactions<'a> {
                 // Each write was authorized for its key, so this only detects grants that were lost since then.
                 let grants = self.caller.grants()?.into_iter().filter(|grant| grant.role >= Role::Write);
                 let writable: Vec<KeyPrefix> = grants.map(|grant| grant.prefix).collect();
-                // A caller that can only read must not store records.
-                let is_recorded = self.idempotency_key.is_some() && !writable.is_empty();
+                let is_recorded = self.records_commit()?;
                 InteractiveOperation::Commit { writable, is_recorded }
             }
         };
@@ -353,7 +352,12 @@ impl<'a> Transactions<'a> {
         }
         let core = self.service.core();
         let session = Session::new(id, self.caller);
-        match session.run(core, InteractiveOperation::ListSizes, self.timeout_ms()).await {
+        let list = if self.records_commit()? {
+            InteractiveOperation::ListSizesOrFence
+        } else {
+            InteractiveOperation::ListSizes
+        };
+        match session.run(core, list, self.timeout_ms()).await {
             Outcome::Strong(StrongOutcome::Sizes(sizes)) => {
                 let writes: Vec<_> = sizes.iter().map(|(key, bytes)| (key, *bytes)).collect();
                 let mut charged = self.service.quotas().charge(self.caller, &writes).await;
@@ -364,7 +368,7 @@ impl<'a> Transactions<'a> {
                 Ok(charged?)
             }
             // The transaction has ended. A repeated commit returns the first outcome.
-            Outcome::Failed(Failure::Transaction(_)) => Ok(Vec::new()),
+            Outcome::Strong(StrongOutcome::Depth(0)) | Outcome::Failed(Failure::Transaction(_)) => Ok(Vec::new()),
             other => Err(unexpected(other, core)),
         }
     }
@@ -388,6 +392,11 @@ impl<'a> Transactions<'a> {
     /// Returns the only user whose transactions the caller may see, or `None` for an admin.
     fn restricted_to(&self) -> Option<String> {
         self.caller.authorize(Role::Admin, b"").is_err().then(|| self.caller.name().to_owned())
+    }
+
+    /// Returns whether a commit has an idempotency record. A caller that can only read must not store records.
+    fn records_commit(&self) -> Result<bool, ServiceError> {
+        Ok(self.idempotency_key.is_some() && self.caller.grants()?.iter().any(|grant| grant.role >= Role::Write))
     }
 
     fn timeout_ms(&self) -> u64 {

@@ -119,7 +119,10 @@ impl Strong {
                     .await
                 }
                 StrongOperation::Continue(commit)
-                    if matches!(commit.operation, InteractiveOperation::Commit { is_recorded: true, .. }) =>
+                    if matches!(
+                        commit.operation,
+                        InteractiveOperation::Commit { is_recorded: true, .. } | InteractiveOperation::ListSizesOrFence
+                    ) =>
                 {
                     Ok(recorded_commit::commit(&request, &transactions.coordinator, commit).boxed().await)
                 }

@@ -677,7 +677,7 @@ fn recorded_commit_is_found_or_fenced_without_the_node_of_its_transaction() {
     assert_eq!(run(&mut scene, c, committed.clone()), success);
 
     [a, b].into_iter().for_each(|node| scene.down(node, c));
-    let repeats = [committed, fenced.clone()].map(|commit| scene.strong_command(a, commit));
+    let repeats = [committed.clone(), fenced.clone()].map(|commit| scene.strong_command(a, commit));
     run_for(&mut scene, 1_000, &[c]);
     let not_found = Outcome::Failed(TransactionError::NotFound.into());
     assert_eq!(repeats.map(|request| scene.outcome(request).unwrap()), [success, not_found.clone()]);
@@ -687,4 +687,16 @@ fn recorded_commit_is_found_or_fenced_without_the_node_of_its_transaction() {
     run_for(&mut scene, 2_000, &[]);
     assert_eq!(scene.outcome(delayed), Some(not_found));
     assert!(values(&scene.run(a, get("s/fenced"))).is_empty());
+
+    // The sizes for quotas are requested first, and must not wait for a frozen node either.
+    let StrongOperation::Continue(commit) = committed.clone() else { unreachable!() };
+    let sizes = InteractiveRequest { operation: InteractiveOperation::ListSizesOrFence, ..commit };
+    let request = scene.strong_command(a, StrongOperation::Continue(sizes));
+    run_for(&mut scene, 400, &[c]);
+    assert_eq!(scene.outcome(request), Some(Outcome::Strong(StrongOutcome::Depth(0))));
+
+    scene.set_wall_clock(WallTime(scene.wall_clock().0 + IDEMPOTENCY_RECORD_TTL_MS));
+    let after_expiry = scene.strong_command(a, committed);
+    run_for(&mut scene, 1_000, &[c]);
+    assert!(matches!(scene.outcome(after_expiry), Some(Outcome::Failed(Failure::OutcomeUnknown { .. }))));
 }

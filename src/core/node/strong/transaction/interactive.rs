@@ -260,7 +260,10 @@ impl Interactive {
     async fn execute(&mut self, request: &Request, operation: InteractiveOperation) -> Result<Outcome, Failure> {
         let is_ending = matches!(
             operation,
-            InteractiveOperation::Abort | InteractiveOperation::ListSizes | InteractiveOperation::Commit { .. }
+            InteractiveOperation::Abort
+                | InteractiveOperation::ListSizes
+                | InteractiveOperation::ListSizesOrFence
+                | InteractiveOperation::Commit { .. }
         );
         if let Some(exclusive) = &self.exclusive
             && !is_ending
@@ -285,7 +288,7 @@ impl Interactive {
                 return self.apply(request, key, KeyOperation::Patch(patch), condition).await;
             }
             InteractiveOperation::ListWrites(prefix) => return self.list_writes(&prefix),
-            InteractiveOperation::ListSizes => {
+            InteractiveOperation::ListSizes | InteractiveOperation::ListSizesOrFence => {
                 return Ok(Outcome::Strong(StrongOutcome::Sizes(self.buffer.list_sizes())));
             }
             InteractiveOperation::Begin => self.buffer.begin_level()?,

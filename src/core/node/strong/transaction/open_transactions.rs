@@ -11,6 +11,7 @@ use crate::replication::{
 };
 use dunlin_model::base::limits::{MAX_OPEN_TRANSACTION_BYTES, MAX_OPEN_TRANSACTIONS, MAX_TRANSACTION_BYTES};
 use dunlin_model::base::{NodeId, Shares, Tenant};
+use dunlin_model::register::revision_at;
 use futures_channel::mpsc::{Receiver, Sender, channel};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -119,7 +120,8 @@ impl OpenTransactions {
         summary: impl FnOnce(TransactionId) -> OpenTransaction,
     ) -> Result<(OpenTransaction, Receiver<Waiting>), TransactionError> {
         let mut table = lock(&self.0);
-        let summary = summary(TransactionId { number: io.own_id_after(table.last.number), ..table.last });
+        let number = io.own_id_after(table.last.number.max(revision_at(io.now().wall)));
+        let summary = summary(TransactionId { number, ..table.last });
         let tenant = Tenant::named(&summary.user);
         if table.count.shortfall(tenant, 1) > 0 || table.memory.shortfall(tenant, 1) > 0 {
             return Err(TransactionError::TooManyOpen);

@@ -7,6 +7,9 @@ use crate::replication::{
     Failure, FirstUse, Idempotency, IdempotencyKey, InteractiveRequest, Outcome, StrongOutcome, Transaction,
     TransactionError, TransactionId,
 };
+use dunlin_model::base::WallTime;
+use dunlin_model::base::limits::IDEMPOTENCY_RECORD_TTL_MS;
+use dunlin_model::register::revision_at;
 use futures_util::future::{Either, select};
 use std::pin::pin;
 use std::time::Duration;
@@ -14,6 +17,9 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// A commit waits this much longer for its node than a step for its proposer, because a fence ends the transaction.
 const FENCE_DELAY: Duration = Duration::from_millis(100);
+
+/// The record of an older transaction may have expired, so its absence proves nothing. A minute allows for clock skew.
+const MAX_FENCED_AGE_MS: u64 = IDEMPOTENCY_RECORD_TTL_MS - 60_000;
 
 /// Returns the idempotency record of a commit. Its name omits the user, or a client with a new credential would be told
 /// that its commit has failed.
@@ -42,10 +48,12 @@ pub(crate) async fn commit(request: &Request, coordinator: &Coordinator, commit:
         }
     }
     let fence = record_of(request, id, &user).attach(Transaction::default(), FirstUse::Fence);
-    match coordinator.execute(request, fence).await {
+    let result = coordinator.execute(request, fence).await;
+    let is_recent = id.number > revision_at(WallTime(io.now().wall.0.saturating_sub(MAX_FENCED_AGE_MS)));
+    match result {
         Ok(StrongOutcome::Executed { succeeded: true, .. }) => Outcome::Strong(StrongOutcome::Depth(0)),
         Ok(_) => Outcome::Failed(TransactionError::Conflict.into()),
-        Err(fenced @ Failure::Transaction(TransactionError::NotFound)) => Outcome::Failed(fenced),
+        Err(fenced @ Failure::Transaction(TransactionError::NotFound)) if is_recent => Outcome::Failed(fenced),
         Err(_) => Outcome::Failed(Failure::OutcomeUnknown { required: 1, acks: 0, coordinator: Some(id.node) }),
     }
 }
