@@ -20,6 +20,9 @@ const MAX_ATTRIBUTE_BYTES: usize = 8 << 10;
 /// An upper bound on the size of all changes of one transaction, in bytes.
 pub(crate) const MAX_STORED_BYTES: usize = MAX_TRANSACTION_BYTES + MAX_TRANSACTION_KEYS * MAX_ATTRIBUTE_BYTES;
 
+/// The size in bytes of a small idempotency record. The results of the most writes that a transaction can have fit.
+const SMALL_RECORD_BYTES: usize = 32 << 10;
+
 /// A client request that involves several strong keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StrongCommand {
@@ -146,6 +149,8 @@ pub struct Idempotency {
     pub fingerprint: u128,
     /// The effect of the transaction if the record does not exist.
     pub first_use: FirstUse,
+    /// A larger outcome fails with [`TransactionError::OutcomeTooLarge`].
+    pub max_bytes: usize,
 }
 
 /// The effect of a transaction that finds no idempotency record.
@@ -354,8 +359,8 @@ pub enum TransactionError {
     /// The idempotency record belongs to another request.
     #[error("the idempotency key was used for a different request on the same keys; nothing was written")]
     IdempotencyKeyReused,
-    /// The changes and the idempotency record do not fit into a register together.
-    #[error("the values that the transaction writes and returns exceed {MAX_STORED_BYTES} bytes together")]
+    /// The idempotency record exceeds its limit, or does not fit into a register together with the changes.
+    #[error("the values that the request returns are too large to record; read them in a separate request")]
     OutcomeTooLarge,
 }
 
@@ -382,7 +387,7 @@ impl Idempotency {
         let placement = (bits >> partitioning.count().ilog2()) as u16;
         let record = Keyspace::Idempotency.key(&[placement.to_be_bytes().as_slice(), key.id.as_slice()].concat());
         let fingerprint = u128::from_be_bytes(key.fingerprint.first_chunk().copied().unwrap_or_default());
-        Idempotency { record, fingerprint, first_use: FirstUse::ExecuteIf(Vec::new()) }
+        Idempotency { record, fingerprint, first_use: FirstUse::ExecuteIf(Vec::new()), max_bytes: MAX_STORED_BYTES }
     }
 
     /// Returns a transaction that returns the recorded outcome, or else fails with [`TransactionError::Conflict`].
@@ -408,6 +413,13 @@ impl Transaction {
         }
         let key = IdempotencyKey { id: hasher.finalize().into(), ..key };
         self.idempotency = Some(Box::new(Idempotency::new(key, partitioning, partition)));
+    }
+
+    /// Refuses large values in the recorded outcome. Reads could otherwise fill memory, or store data outside a quota.
+    pub fn limit_record(&mut self) {
+        if let Some(idempotency) = &mut self.idempotency {
+            idempotency.max_bytes = SMALL_RECORD_BYTES;
+        }
     }
 
     /// Returns the operations of both branches.

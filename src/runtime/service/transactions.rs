@@ -168,6 +168,9 @@ impl<'a> Transactions<'a> {
             let schemas = self.service.core().consistency();
             schemas.check_idempotent(transaction.client_keys())?;
             transaction.make_idempotent(key, schemas.partitioning());
+            if transaction.client_keys().into_iter().any(|key| self.service.quotas().applies(self.caller, key)) {
+                transaction.limit_record();
+            }
         }
         let idempotency = transaction.idempotency.clone();
         let result = self.run_within_quotas(transaction).await;

@@ -84,6 +84,10 @@ fn check_idempotency_keys([a, b, c]: &[Node; 3]) {
     expect_problem(422, "idempotency_key_reused", c.send(once("7", post("/batch", &json!({"ops": [increment]})))));
     assert_eq!([KEY, "bank/once/sum"].map(|key| value(c.send(get(key)))), ["last", "3"]);
     assert_eq!(listed_keys(c.send(list(""))), listed_keys(c.send(list("bank/"))));
+    expect(201, a.send(put("bank/document", &large)));
+    let read = json!({"then": [{"op": "get", "key": "bank/document"}, {"op": "delete", "key": KEY}]});
+    expect_problem(400, "parameter_invalid", a.send(once("read", post("/txn", &read))));
+    assert_eq!(value(c.send(get(KEY))), "last");
     let eventual = json!([write("eventual", "x")]);
     let lists = [post("/txn", &json!({"then": eventual})), post("/batch", &json!({"ops": eventual}))];
     for refused in lists.into_iter().chain([put("eventual", "x"), within(&id, delete(KEY))]) {

@@ -79,7 +79,11 @@ impl Strong {
     pub(crate) fn new(cx: &mut Context, SharedTransactions { table, contention }: SharedTransactions) -> Self {
         let executor = Executor::new(cx);
         Sweep::schedule(cx);
-        let transactions = Services { coordinator: Coordinator::new(contention), table, releaser: Default::default() };
+        let transactions = Services {
+            coordinator: Coordinator::new(contention, cx.config.durability),
+            table,
+            releaser: Default::default(),
+        };
         Self {
             executor,
             proposers: BTreeMap::new(),

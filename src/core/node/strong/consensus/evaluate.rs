@@ -48,7 +48,7 @@ pub(crate) fn evaluate_once(
     } else {
         split(evaluate(transaction, values, next_revision, wall))
     };
-    let room = MAX_STORED_BYTES.saturating_sub(changes.values().map(KeyChange::bytes).sum());
+    let room = MAX_STORED_BYTES.saturating_sub(changes.values().map(KeyChange::bytes).sum()).min(idempotency.max_bytes);
     let mut content = record_content(idempotency, &result, wall);
     if content.as_ref().is_none_or(|content| content.value.len() > room) {
         result = Err(TransactionError::OutcomeTooLarge);

@@ -21,6 +21,7 @@ use dunlin_model::base::limits::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_KEYS, MA
 use dunlin_model::base::{Key, NodeId, Now, majority};
 use dunlin_model::register::Attempt;
 use dunlin_model::ring::PartitionId;
+use dunlin_store::Durability;
 use futures_util::FutureExt;
 use futures_util::future::{pending, select};
 use std::sync::Arc;
@@ -52,15 +53,17 @@ pub(crate) struct Coordinator {
     commits: Queue,
     contention: Contention,
     probes: Probes,
+    durability: Durability,
 }
 
 impl Coordinator {
-    pub(crate) fn new(contention: Contention) -> Self {
+    pub(crate) fn new(contention: Contention, durability: Durability) -> Self {
         Self {
             snapshots: Queue::new(|batch| snapshot::run_batch(batch).boxed()),
             commits: Queue::new(|batch| commit::run_batch(batch).boxed()),
             contention,
             probes: Probes::default(),
+            durability,
         }
     }
 
@@ -147,7 +150,10 @@ impl Coordinator {
     }
 
     /// Executes a transaction atomically. An attempt that is aborted is repeated until the timeout.
-    pub(crate) async fn execute(&self, request: &Request, transaction: Transaction) -> Executed {
+    pub(crate) async fn execute(&self, request: &Request, mut transaction: Transaction) -> Executed {
+        if self.durability == Durability::Memory {
+            transaction.limit_record();
+        }
         check(request, &transaction)?;
         let transaction = Arc::new(transaction);
         let mut result = self.execute_alone(request, &transaction).await;
@@ -431,6 +437,13 @@ fn check(request: &Request, transaction: &Transaction) -> Result<(), Failure> {
     keys.into_iter().try_for_each(|key| request.check_key(key))?;
     let mut storing = transaction.operations().filter(|(_, operation)| operation.new_bytes().is_some());
     if storing.any(|(key, _)| view.lacks_space(request.partition_of(key))) {
+        return Err(Failure::DiskFull);
+    }
+    // The record stores the values that the transaction reads.
+    if let Some(idempotency) = &transaction.idempotency
+        && transaction.operations().any(|(_, operation)| *operation == KeyOperation::Get)
+        && view.lacks_space(request.partition_of(&idempotency.record))
+    {
         return Err(Failure::DiskFull);
     }
     // This node's clock sets the expiry times (expiry rule).
