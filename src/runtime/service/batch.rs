@@ -7,7 +7,7 @@ use super::request::{Operation, RequestOptions, Update};
 use super::response::{OperationReply, Reply};
 use super::transactions::Transactions;
 use crate::auth::Caller;
-use dunlin_core::replication::{Failure, IdempotencyKey};
+use dunlin_core::replication::{Failure, IdempotencyKey, TransactionError};
 use dunlin_model::base::Key;
 use futures_util::stream::{self, StreamExt};
 use std::collections::BTreeMap;
@@ -80,7 +80,15 @@ impl<'a> BatchExecutor<'a> {
                 *next_key = key.for_next_write();
                 if permit.is_ok() {
                     let reply = Box::pin(Transactions::new(service, caller, options).execute_one(key, operation)).await;
-                    results.push((index, convert(reply.unwrap_or_else(|error| OperationReply::Write(error.into())))));
+                    let reply = reply.unwrap_or_else(|error| OperationReply::Write(error.into()));
+                    // The remaining writes of the key then fail too, even if the first batch had fewer.
+                    if let OperationReply::Write(Reply { result: Err(ServiceError::Failed { failure, .. }), .. }) =
+                        &reply
+                        && *failure == TransactionError::IdempotencyKeyReused.into()
+                    {
+                        *next_key = key;
+                    }
+                    results.push((index, convert(reply)));
                     continue;
                 }
             }

@@ -81,7 +81,8 @@ fn check_idempotency_keys([a, b, c]: &[Node; 3]) {
         }
     }
     expect_problem(422, "idempotency_key_reused", c.send(once("2", put(KEY, "other"))));
-    expect_problem(422, "idempotency_key_reused", c.send(once("7", post("/batch", &json!({"ops": [increment]})))));
+    let longer = json!({"ops": [increment, increment, increment]});
+    expect_problem(422, "idempotency_key_reused", c.send(once("7", post("/batch", &longer))));
     assert_eq!([KEY, "bank/once/sum"].map(|key| value(c.send(get(key)))), ["last", "3"]);
     assert_eq!(listed_keys(c.send(list(""))), listed_keys(c.send(list("bank/"))));
     expect(201, a.send(put("bank/document", &large)));
