@@ -169,6 +169,13 @@ impl Network {
         self.withheld.insert((node, kind));
     }
 
+    /// Holds back all messages from and to `node` until the given time.
+    pub(crate) fn stall_links(&mut self, node: usize, nodes: usize, until: Time) {
+        for other in (0..nodes).filter(|other| *other != node) {
+            self.slow_links.extend([((node, other), until), ((other, node), until)]);
+        }
+    }
+
     /// Holds back all messages on one random link for a random time.
     pub(crate) fn slow_down_link(&mut self, now: Time, nodes: usize) {
         let link = (self.random.below(nodes as u64) as usize, self.random.below(nodes as u64) as usize);

@@ -27,6 +27,9 @@ const HEALTHY_TIME: Duration = Duration::from_millis(500);
 /// The node returns when the first requests to it time out, before that, or after the failure detector has noticed.
 const OUTAGES: [Duration; 3] = [Duration::from_secs(2), Duration::from_millis(400), Duration::from_secs(12)];
 
+/// Connections survive a shorter cut, and QUIC then retransmits their messages.
+const RETRANSMITTED_OUTAGE: Duration = Duration::from_secs(1);
+
 /// The duration of the load in a run without a fault.
 const SLOW_LOAD_TIME: Duration = Duration::from_secs(3);
 
@@ -40,7 +43,7 @@ pub enum NodeFault {
     Kill,
     /// The process pauses, and later receives the messages that were sent to it.
     Freeze,
-    /// All links of the node drop their messages for some time.
+    /// All links of the node are cut for some time.
     CutOff,
 }
 
@@ -68,6 +71,9 @@ pub fn failover(seed: u64, nodes: usize, fault: NodeFault) -> Vec<String> {
     match fault {
         NodeFault::Kill => simulation.world.kill(victim),
         NodeFault::Freeze => simulation.world.pause(victim, outage),
+        NodeFault::CutOff if outage < RETRANSMITTED_OUTAGE => {
+            simulation.world.transport.network().stall_links(victim, nodes, failed_at + outage)
+        }
         NodeFault::CutOff => simulation.world.transport.network().isolate(&[victim], nodes),
     }
     run_burst(&mut simulation, &mut load, &survivors);
