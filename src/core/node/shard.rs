@@ -1,7 +1,9 @@
 //! The [`Shard`]: routes inputs, timers and storage completions to the components that handle them.
 
 use super::anti_entropy::{BootstrapProgress, TransferProgress};
-use super::context::{AntiEntropyTimer, Context, Effect, ForwardId, Input, NodeEvent, Origin, StoreResponse, Timer};
+use super::context::{
+    AntiEntropyTimer, Awaited, Context, Effect, ForwardId, Input, NodeEvent, Origin, StoreResponse, Timer,
+};
 use super::coordinator::Coordinator;
 use super::handoff::Handoff;
 use super::local::{
@@ -160,7 +162,11 @@ impl Shard {
 
     fn on_message(&mut self, from: NodeId, message: Message) {
         let Self { cx, store, coordinator, .. } = self;
-        cx.peers.on_message(from, cx.now.time);
+        if message.is_response() {
+            cx.peers.on_any_response(from, cx.now.time);
+        } else {
+            cx.peers.end_wait(from, Awaited::Message);
+        }
         cx.traces.on_message(from, &message, cx.now.time);
         match message {
             // The sender does not have the layout yet that makes the key strong (switch rule).

@@ -128,6 +128,26 @@ pub enum Message {
 }
 
 impl Message {
+    /// Returns whether the message shows that its sender has received a request of a shard.
+    pub(crate) fn is_response(&self) -> bool {
+        matches!(
+            self,
+            Message::ReadResponse { .. }
+                | Message::ReplicateResponse { .. }
+                | Message::ForwardResponse { .. }
+                | Message::Strong(StrongMessage::Response(..))
+                | Message::LatencyResponse { .. }
+                | Message::ConsentGrant { .. }
+                | Message::ReadAnnouncement(_)
+                | Message::BulkProgress
+                | Message::AntiEntropy(
+                    AntiEntropyMessage::ClocksDiffer { .. }
+                        | AntiEntropyMessage::ClockResponse { .. }
+                        | AntiEntropyMessage::PullResponse(_)
+                )
+        )
+    }
+
     /// Maximum nesting depth of an encoded message. Valid messages reach about ten.
     const MAX_DEPTH: usize = 32;
 

@@ -60,7 +60,7 @@ pub(crate) enum Awaited {
     Message,
     /// The response to any request about strong keys.
     StrongResponse,
-    /// Any message, after a request that needs neither a disk nor other nodes.
+    /// Any response, after a request that needs neither a disk nor other nodes.
     Probe,
     /// A page of a listing, after one has been late.
     Page,
@@ -97,7 +97,7 @@ pub(crate) struct Peers {
 struct Peer {
     waits: Waits,
     longest_wait: LongestWait,
-    last_message_at: Time,
+    last_response_at: Time,
     bulk_progress_at: Time,
     reads: Latency,
     forwards: Latency,
@@ -120,6 +120,8 @@ struct Waits {
 #[derive(Debug, Default)]
 struct LongestWait {
     period_start: Time,
+    /// The end of the wait that has set `current`. Other waits that include this time belong to the same pause.
+    raised_at: Time,
     current: u64,
     previous: u64,
 }
@@ -195,10 +197,10 @@ impl Peers {
         self.peers.get(&node).is_some_and(|peer| peer.is_silent(now, nanos(timeout)))
     }
 
-    /// Records any message from a peer.
-    pub(crate) fn on_message(&mut self, node: NodeId, now: Time) {
+    /// Records any response from a peer. Its own requests would not prove that it receives messages.
+    pub(crate) fn on_any_response(&mut self, node: NodeId, now: Time) {
         if let Some(peer) = self.peers.get_mut(&node) {
-            peer.last_message_at = now;
+            peer.last_response_at = now;
             peer.waits.probe = None;
             if let Some(since) = peer.waits.message.take() {
                 peer.longest_wait.record(since, now);
@@ -213,7 +215,7 @@ impl Peers {
         match peer.waited_ns(Awaited::Probe, now).map(Duration::from_nanos) {
             Some(waited) if waited >= timeout => Liveness::Unresponsive,
             Some(waited) => Liveness::Wait(now + (timeout - waited)),
-            None if now < peer.last_message_at + timeout / 2 => Liveness::Wait(peer.last_message_at + timeout / 2),
+            None if now < peer.last_response_at + timeout / 2 => Liveness::Wait(peer.last_response_at + timeout / 2),
             None => {
                 peer.start_wait(Awaited::Probe, now);
                 peer.start_wait(Awaited::Message, now);
@@ -335,12 +337,16 @@ impl LongestWait {
     fn record(&mut self, since: Time, now: Time) {
         let periods = self.periods_until(now);
         if periods > 0 {
-            *self =
-                LongestWait { period_start: now, current: 0, previous: if periods == 1 { self.current } else { 0 } };
+            self.previous = if periods == 1 { self.current } else { 0 };
+            self.current = 0;
+            self.period_start = now;
         }
-        // A single pause or lost request must not delay the reaction to the next failure by much.
-        let limit = nanos(MIN_TIMEOUT) + 2 * self.current.max(self.previous);
-        self.current = self.current.max(now.nanos_since(since).min(limit));
+        let waited = now.nanos_since(since);
+        // An outage, a single pause or a lost request must not delay the reaction to the next failure by much.
+        if waited > self.current && waited <= nanos(MAX_TIMEOUT) && since >= self.raised_at {
+            self.current = waited.min(nanos(MIN_TIMEOUT) + 2 * self.current.max(self.previous));
+            self.raised_at = now;
+        }
     }
 
     fn get(&self, now: Time) -> u64 {
@@ -447,8 +453,19 @@ mod tests {
     /// Records a request sent at `from_ms` whose response takes `for_ms`.
     fn round_trip(peers: &mut Peers, node: u64, work: Work, from_ms: u64, for_ms: u64) {
         peers.on_timed_request(NodeId(node), work, from_ms, at(from_ms));
-        peers.on_message(NodeId(node), at(from_ms + for_ms));
+        peers.on_any_response(NodeId(node), at(from_ms + for_ms));
         peers.on_response(NodeId(node), work, from_ms, at(from_ms + for_ms));
+    }
+
+    #[test]
+    fn pause_counts_once_and_an_outage_does_not_count() {
+        for (pause_ms, expected) in [(600, 80), (1_500, 40)] {
+            let mut peers = Peers::default();
+            peers.start_wait(NodeId(1), Awaited::StrongResponse, at(0));
+            round_trip(&mut peers, 1, Work::Read, 0, pause_ms);
+            peers.on_strong_response(NodeId(1), at(pause_ms + 1));
+            assert_eq!(peers.timeout(NodeId(1), at(pause_ms + 1), Duration::ZERO).as_millis(), expected);
+        }
     }
 
     #[test]
@@ -471,7 +488,7 @@ mod tests {
         assert_eq!(first(&peers, Work::Read, at(200)), NodeId(1));
         assert_eq!(first(&peers, Work::Read, at(201)), NodeId(2));
         assert_eq!(first(&peers, Work::Read, at(0) + MAX_BACKOFF), NodeId(1), "the request may be lost");
-        peers.on_message(NodeId(1), at(9_000));
+        peers.on_any_response(NodeId(1), at(9_000));
         assert_eq!(first(&peers, Work::Read, at(9_000)), NodeId(1));
     }
 
@@ -484,7 +501,7 @@ mod tests {
         for awaited in kinds {
             peers.start_wait(node, awaited, at(0));
         }
-        peers.on_message(node, at(1));
+        peers.on_any_response(node, at(1));
         assert_eq!(waiting(&peers, at(1)), [false, true, true]);
         assert_eq!(waiting(&peers, at(0) + STRONG_BACKOFF), [false, false, true]);
         peers.on_peer_up(node);
@@ -502,7 +519,7 @@ mod tests {
         assert_eq!(first(&peers, Work::Forward, at(300)), NodeId(1), "forwards are tracked separately");
         assert_eq!(first(&peers, Work::Read, at(1_040)), NodeId(1), "retried after the backoff");
         peers.on_timed_request(NodeId(1), Work::Read, 7, at(1_040));
-        peers.on_message(NodeId(1), at(9_000));
+        peers.on_any_response(NodeId(1), at(9_000));
         assert_eq!(first(&peers, Work::Read, at(1_041)), NodeId(2), "only one request probes the peer");
         peers.on_response(NodeId(1), Work::Read, 7, at(1_300));
         assert_eq!(first(&peers, Work::Read, at(2_100)), NodeId(2), "still slow, so the backoff doubles");

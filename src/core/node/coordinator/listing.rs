@@ -309,7 +309,9 @@ impl Listings {
     }
 
     pub(crate) fn on_message(&mut self, cx: &mut ListingContext<'_>, from: NodeId, message: ListMessage) {
-        cx.shard.peers.on_message(from, cx.now.time);
+        if !matches!(message, ListMessage::Request { .. }) {
+            cx.shard.peers.on_any_response(from, cx.now.time);
+        }
         match message {
             ListMessage::Request { request, query, partitions, layout, known } => {
                 let requester = Requester::Peer { node: from, request };

@@ -71,3 +71,16 @@ fn writes_continue_after_the_clock_has_moved_back() {
         written(scene.run(node, put("s/key", "1")));
     }
 }
+
+#[test]
+fn proposer_that_sends_but_receives_nothing_is_replaced() {
+    let (mut scene, [a, _, c]) = scene();
+    let request = scene.command(c, put("s/key", "1"));
+    for _ in 0..10 {
+        scene.command(a, get("s/other"));
+        scene.deliver(a, c);
+        scene.settle_without(&[a]);
+        scene.wait(10);
+    }
+    written(scene.outcome(request).unwrap());
+}

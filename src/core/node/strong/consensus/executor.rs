@@ -304,7 +304,7 @@ impl Io {
         call
     }
 
-    /// Sends a request that a node can answer at once. Until it sends any message, it may become unresponsive.
+    /// Sends a request that a node can answer at once. Until it sends any response, it may become unresponsive.
     pub(crate) fn probe(&self, node: NodeId, deadline: Time) -> Call {
         let now = self.now().time;
         self.lock().peers.start_wait(node, Awaited::Probe, now);
