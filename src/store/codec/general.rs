@@ -14,6 +14,9 @@ const PAIR: u8 = 0x92;
 /// Maximum nesting depth when decoding. The deepest valid record has nine levels.
 const MAX_DEPTH: usize = 32;
 
+/// The initial capacity of an encoded record. It fits a vote with a small write and its receipts.
+const INITIAL_BYTES: usize = 1024;
+
 /// The bodies that have a counter in cluster version 1. It is ignored, because a node takes a new actor at every start.
 #[derive(Deserialize)]
 enum BodyV1 {
@@ -23,7 +26,8 @@ enum BodyV1 {
 }
 
 pub(super) fn encode(record: &Record) -> Result<Vec<u8>, rmp_serde::encode::Error> {
-    let mut bytes = rmp_serde::to_vec(&record.partition)?;
+    let mut bytes = Vec::with_capacity(INITIAL_BYTES);
+    rmp_serde::encode::write(&mut bytes, &record.partition)?;
     rmp_serde::encode::write(&mut bytes, &record.body)?;
     Ok(bytes)
 }
