@@ -1,4 +1,4 @@
-//! The encoding of the usual messages of quorum reads and writes from cluster version 4 on.
+//! The encoding of the usual messages of reads and writes from cluster version 4 on.
 //!
 //! ```text
 //! | tag | kind of request | request number | form | numbers and dot sets | key and value in MessagePack |
@@ -11,9 +11,11 @@ use super::message::{
     KnownState, Message, ReadId, ReadReply, ReadRequest, ReplicateRequest, RequestId, StoreReply, Want, WriteId,
     decode_fields,
 };
+use super::strong_message::{StrongMessage, StrongRequest, StrongResponse};
 use dunlin_model::base::Key;
 use dunlin_model::base::varint::{put_varint, take_u64, take_varint};
 use dunlin_model::causal::{Actor, Content, Dot, DotSet, Filled, Version, Versions};
+use dunlin_model::register::VoterId;
 use std::sync::Arc;
 
 /// The first byte of a compact message.
@@ -22,7 +24,7 @@ pub(super) const COMPACT: u8 = 0xe4;
 /// The kinds of requests.
 const FOR_READ: u8 = 0;
 const FOR_WRITE: u8 = 1;
-const FOR_STRONG_WRITE: u8 = 2;
+const FOR_STRONG_KEYS: u8 = 2;
 
 /// The forms.
 const READ_VALUES: u8 = 0;
@@ -32,6 +34,10 @@ const SAME_VERSIONS: u8 = 3;
 const OUTLINE: u8 = 4;
 const REPLICATE: u8 = 5;
 const DURABLE: u8 = 6;
+const ACCEPT: u8 = 7;
+const ACCEPTED: u8 = 8;
+const OTHER_STRONG_REQUEST: u8 = 9;
+const OTHER_STRONG_RESPONSE: u8 = 10;
 
 /// Appends `message`. Returns `None` if it has no compact form, and the caller must then discard the appended bytes.
 pub(super) fn encode(message: &Message, out: &mut Vec<u8>) -> Option<()> {
@@ -66,9 +72,32 @@ pub(super) fn encode(message: &Message, out: &mut Vec<u8>) -> Option<()> {
             put_header(out, *request, DURABLE)?;
             out.extend_from_slice(&actor.0.to_le_bytes());
         }
+        Message::Strong(message) => encode_strong(message, out)?,
         _ => return None,
     }
     Some(())
+}
+
+fn encode_strong(message: &StrongMessage, out: &mut Vec<u8>) -> Option<()> {
+    match message {
+        StrongMessage::Request(id, StrongRequest::Accept(partition, register)) => {
+            put_header(out, RequestId::Strong(*id), ACCEPT)?;
+            rmp_serde::encode::write(out, &(partition, register)).ok()
+        }
+        StrongMessage::Response(id, StrongResponse::Accepted(voter)) => {
+            put_header(out, RequestId::Strong(*id), ACCEPTED)?;
+            out.extend_from_slice(&voter.0.to_le_bytes());
+            Some(())
+        }
+        StrongMessage::Request(id, request) => {
+            put_header(out, RequestId::Strong(*id), OTHER_STRONG_REQUEST)?;
+            rmp_serde::encode::write(out, request).ok()
+        }
+        StrongMessage::Response(id, response) => {
+            put_header(out, RequestId::Strong(*id), OTHER_STRONG_RESPONSE)?;
+            rmp_serde::encode::write(out, response).ok()
+        }
+    }
 }
 
 /// Decodes the bytes that follow [`COMPACT`]. Returns `None` if they are malformed.
@@ -77,7 +106,7 @@ pub(super) fn decode(mut bytes: &[u8]) -> Option<Message> {
     let request = match *rest.split_off_first()? {
         FOR_READ => RequestId::Read(ReadId(take_u64(rest)?)),
         FOR_WRITE => RequestId::Write(WriteId(take_u64(rest)?)),
-        FOR_STRONG_WRITE => RequestId::Strong(take_u64(rest)?),
+        FOR_STRONG_KEYS => RequestId::Strong(take_u64(rest)?),
         _ => return None,
     };
     match *rest.split_off_first()? {
@@ -113,15 +142,29 @@ pub(super) fn decode(mut bytes: &[u8]) -> Option<Message> {
             let reply = StoreReply::Durable { actor: Actor(take_u64(rest)?), rebuilt: Vec::new() };
             Some(Message::ReplicateResponse { request, reply })
         }
-        _ => None,
+        form => decode_strong(request, form, rest).map(Message::Strong),
     }
+}
+
+fn decode_strong(request: RequestId, form: u8, mut rest: &[u8]) -> Option<StrongMessage> {
+    let RequestId::Strong(id) = request else { return None };
+    Some(match form {
+        ACCEPT => {
+            let (partition, register) = decode_fields(rest).ok()?;
+            StrongMessage::Request(id, StrongRequest::Accept(partition, register))
+        }
+        ACCEPTED => StrongMessage::Response(id, StrongResponse::Accepted(VoterId(take_u64(&mut rest)?))),
+        OTHER_STRONG_REQUEST => StrongMessage::Request(id, decode_fields(rest).ok()?),
+        OTHER_STRONG_RESPONSE => StrongMessage::Response(id, decode_fields(rest).ok()?),
+        _ => return None,
+    })
 }
 
 fn put_header(out: &mut Vec<u8>, request: RequestId, form: u8) -> Option<()> {
     let kind = match request {
         RequestId::Read(_) => FOR_READ,
         RequestId::Write(_) => FOR_WRITE,
-        RequestId::Strong(_) => FOR_STRONG_WRITE,
+        RequestId::Strong(_) => FOR_STRONG_KEYS,
         _ => return None,
     };
     out.extend_from_slice(&[COMPACT, kind]);
