@@ -107,13 +107,18 @@ impl Sweep {
         }
         let now = cx.now.time;
         let mut due = Vec::new();
-        self.due.retain(|subject, _| found.contains_key(subject));
+        // Both maps are sorted, so one pass replaces a lookup for each busy partition.
+        let mut known = std::mem::take(&mut self.due).into_iter().peekable();
+        let mut times = Vec::with_capacity(found.len());
         for (subject, (delay, job)) in found {
-            let at = *self.due.entry(subject).or_insert(now + delay);
+            while known.next_if(|(finished, _)| *finished < subject).is_some() {}
+            let at = known.next_if(|(other, _)| *other == subject).map_or(now + delay, |(_, at)| at);
+            times.push((subject, at));
             if at <= now {
                 due.push((at, subject, job));
             }
         }
+        self.due = times.into_iter().collect();
         // A layout change can affect every partition at once, and must not delay the end of a lease.
         due.sort_by_key(|(at, subject, _)| (matches!(subject, Subject::Voters(_)), *at));
         let limit = (MAX_RUNNING_JOBS / cx.me.shards).max(MIN_JOBS_PER_SHARD);
