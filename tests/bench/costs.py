@@ -37,8 +37,9 @@ MAX_PORT_ATTEMPTS = 100
 MAX_WARM_UP_ATTEMPTS = 3
 UNITS = ["instructions", "allocations", "system calls"]
 ALLOCATOR = re.compile(r"__rust_(alloc|alloc_zeroed|realloc)$")
-# This periodic function runs more often under load, so the light run does not account for it.
-STATUS = "ShardDriver::publish_status"
+# The light run does not account for this periodic work. The first function runs more often under load, and the
+# maintenance of the store falls into one of the runs by chance.
+PERIODIC = ("ShardDriver::publish_status", "Scrubber::scrub_segment", "Compactor::compact", "jobs::Job<D>::run")
 FUNCTION_OR_CALL = re.compile(r"^(?:(c?fn)=\((\d+)\) ?(.*)|calls=(\d+).*\n\S+ (\d+))", re.MULTILINE)
 
 
@@ -184,7 +185,7 @@ def totals_of(profile):
         elif current["cfn"].startswith("clock_gettime"):
             # This is a system call only under Valgrind.
             totals["system calls"] -= int(calls)
-        elif current["cfn"].endswith(STATUS):
+        elif current["cfn"].endswith(PERIODIC):
             totals["instructions"] -= int(cost)
     return totals
 
