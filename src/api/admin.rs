@@ -488,4 +488,18 @@ pub struct ChangedKeys {
     pub keys_b64: Option<Vec<String>>,
     /// The `Last-Event-ID` of the next request.
     pub id: String,
+    /// Whether the keys include all changes of every replica.
+    #[serde(default)]
+    pub all_replicas: bool,
+    /// The prefixes of the strong keys, in base64.
+    #[serde(default)]
+    pub strong_prefixes_b64: Vec<String>,
+}
+
+/// Shows whether a transaction has changed several keys between two requests.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct Commits {
+    /// Equal in both responses only if none has. Absent while the outcome of a commit is unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
 }

@@ -27,7 +27,10 @@ impl Packet {
             Message::List(ListMessage::Response { page: Some(ref page), .. }) if !page.skipped.is_empty() => {
                 version.max(ClusterVersion::V4)
             }
-            Message::Strong(StrongMessage::Request(_, StrongRequest::ProposeOnce { .. }))
+            Message::Strong(StrongMessage::Request(
+                _,
+                StrongRequest::ProposeOnce { .. } | StrongRequest::PauseCommits(_),
+            ))
             | Message::Time(TimeMessage::Lag { .. })
             | Message::ConsentPrefetch { .. } => version.max(ClusterVersion::V4),
             _ => version,

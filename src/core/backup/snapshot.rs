@@ -1,10 +1,7 @@
 //! The rounds that make a copy consistent.
 
+use super::feed::ChangeFeed;
 use super::io::{BackupCopy, BackupIo, PauseEnd};
-use futures_util::future::select;
-use std::collections::BTreeSet;
-use std::pin::pin;
-use std::time::Duration;
 
 /// Maximum number of times that all strong keys are copied.
 const MAX_COPIES: usize = 4;
@@ -14,9 +11,6 @@ const MAX_PAUSES: usize = 10;
 
 /// Maximum number of rounds before each pause.
 const MAX_ROUNDS: usize = 16;
-
-/// Time between two requests for changes during a round. The nodes keep only their recent changes.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Why a copy is not a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -32,14 +26,6 @@ pub enum SnapshotError<E> {
     PausesInterrupted,
 }
 
-/// Collects the strong keys that must be copied again.
-struct ChangeFeed<'a, I: BackupIo> {
-    io: &'a I,
-    cursor: I::Cursor,
-    changed: BTreeSet<Vec<u8>>,
-    has_missed_changes: bool,
-}
-
 /// Fills `copy` with the strong keys as they were at one instant during this call. After an error, it may have keys
 /// from different instants.
 pub async fn take_snapshot<I: BackupIo>(
@@ -51,7 +37,7 @@ pub async fn take_snapshot<I: BackupIo>(
         let mut feed = ChangeFeed::start(io).await?;
         feed.poll_during(copy.copy_all()).await?;
         catch_up(io, &mut feed, copy).await?;
-        if !feed.has_missed_changes {
+        if !feed.has_missed_changes() {
             return Ok(());
         }
     }
@@ -88,43 +74,4 @@ async fn catch_up<I: BackupIo>(
         }
     }
     Err(SnapshotError::PausesInterrupted)
-}
-
-impl<'a, I: BackupIo> ChangeFeed<'a, I> {
-    async fn start(io: &'a I) -> Result<Self, I::Error> {
-        let cursor = io.changes(None).await?.cursor;
-        Ok(ChangeFeed { io, cursor, changed: BTreeSet::new(), has_missed_changes: false })
-    }
-
-    /// Adds the keys of all writes that have been committed by now. Cancel-safe.
-    async fn poll(&mut self) -> Result<(), I::Error> {
-        let report = self.io.changes(Some(&self.cursor)).await?;
-        self.cursor = report.cursor;
-        match report.keys {
-            Some(keys) => self.changed.extend(keys),
-            None => self.has_missed_changes = true,
-        }
-        if self.has_missed_changes {
-            self.changed.clear();
-        }
-        Ok(())
-    }
-
-    async fn poll_during(&mut self, work: impl Future<Output = Result<(), I::Error>>) -> Result<(), I::Error> {
-        let polling = async {
-            loop {
-                self.io.sleep(POLL_INTERVAL).await;
-                self.poll().await?;
-            }
-        };
-        // Polling comes first, so that work which is always ready cannot starve it. It ends only with a failure.
-        let (result, _) = select(pin!(polling), pin!(work)).await.factor_first();
-        result
-    }
-
-    /// Returns the keys that have changed since the last call, or none if changes may have been missed.
-    async fn take(&mut self) -> Result<Vec<Vec<u8>>, I::Error> {
-        self.poll().await?;
-        Ok(std::mem::take(&mut self.changed).into_iter().collect())
-    }
 }

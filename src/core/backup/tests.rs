@@ -52,10 +52,10 @@ impl BackupIo for FakeCluster {
         }
         let cursor = self.value.get();
         if after.is_none() || take_one(&self.gaps) {
-            return Ok(ChangeReport { keys: None, cursor });
+            return Ok(ChangeReport { keys: None, cursor, ..ChangeReport::default() });
         }
         let keys = if after == Some(&cursor) { Vec::new() } else { vec![vec![0], vec![1]] };
-        Ok(ChangeReport { keys: Some(keys), cursor })
+        Ok(ChangeReport { keys: Some(keys), cursor, ..ChangeReport::default() })
     }
 
     async fn pause_writers(&self) -> Result<(), ()> {

@@ -114,7 +114,9 @@ impl Sharding {
                 | StrongRequest::Propose { partition, .. }
                 | StrongRequest::ProposeOnce { partition, .. } => self.of(*partition),
                 StrongRequest::Read(key) => self.of_key(key),
-                StrongRequest::ListUnstored(_) | StrongRequest::SummarizeUnstored { .. } => return Route::All,
+                StrongRequest::ListUnstored(_)
+                | StrongRequest::PauseCommits(_)
+                | StrongRequest::SummarizeUnstored { .. } => return Route::All,
                 StrongRequest::Continue { request, .. } => self.of_id(request.id.number),
                 StrongRequest::Enqueue { root: hash, .. } | StrongRequest::JoinGroup(hash, _) => {
                     self.of(self.partitioning.partition_of_hash(*hash))

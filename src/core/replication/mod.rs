@@ -49,9 +49,9 @@ pub use strong_message::{
 };
 pub(crate) use transaction::MAX_STORED_BYTES;
 pub use transaction::{
-    Comparison, FirstUse, Hold, Idempotency, IdempotencyKey, InteractiveOperation, InteractiveRequest, KeyOperation,
-    OpenTransaction, OtherWriters, SnapshotOperation, StrongCommand, StrongOperation, StrongOutcome, Transaction,
-    TransactionError, TransactionId,
+    CommitPause, Comparison, FirstUse, Hold, Idempotency, IdempotencyKey, InteractiveOperation, InteractiveRequest,
+    KeyOperation, OpenTransaction, OtherWriters, SnapshotOperation, StrongCommand, StrongOperation, StrongOutcome,
+    Transaction, TransactionError, TransactionId,
 };
 pub use watch::{
     Changes, ChangesCommand, ChangesExtent, GetQuorum, KeyPattern, LogPosition, LogRequest, LogUpdate,

@@ -1,6 +1,6 @@
 //! The messages that nodes exchange about strong keys. See docs/internals/strong-consistency.md.
 
-use super::transaction::{KeyOperation, StrongOutcome, Transaction};
+use super::transaction::{CommitPause, KeyOperation, StrongOutcome, Transaction};
 use super::{Condition, Explain, Explanation, Failure, Hold, InteractiveRequest, NewContent, Outcome, StoreReply};
 use bytes::Bytes;
 use dunlin_model::base::{Key, KeyPrefix, WallTime};
@@ -96,6 +96,8 @@ pub enum StrongRequest {
         /// Whether the response should be [`StrongResponse::Explained`].
         explain: Explain,
     },
+    /// Starts or ends the pause of commits on all shards. Needs cluster version 4.
+    PauseCommits(CommitPause),
 }
 
 /// A key's membership in a group of contended keys, whose transactions share a queue (group rule).

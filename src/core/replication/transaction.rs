@@ -81,6 +81,29 @@ pub enum StrongOperation {
     },
     /// One part of a snapshot of the keys with this prefix, which must share a partition key.
     Snapshot(Bytes, SnapshotOperation),
+    /// Reads the commit counts of all partitions. The outcome is [`StrongOutcome::Commits`]. Needs cluster version 4.
+    CountCommits,
+    /// Asks all nodes to delay the commits that change several keys, or to continue. Needs cluster version 4.
+    PauseCommits(CommitPause),
+}
+
+/// A change of the pause of commits. The pause guarantees nothing: a commit that runs out of time ignores it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CommitPause {
+    /// Commits wait.
+    Start,
+    /// Commits continue.
+    End,
+}
+
+impl CommitPause {
+    /// Returns the time after which commits continue without a further request.
+    pub fn duration(self) -> Duration {
+        match self {
+            CommitPause::Start => Duration::from_secs(3),
+            CommitPause::End => Duration::ZERO,
+        }
+    }
 }
 
 /// A request of a listing whose page must be a snapshot.
@@ -285,6 +308,8 @@ pub enum StrongOutcome {
     Held(Box<Hold>),
     /// Whether no write has interfered with a snapshot.
     IsSnapshot(bool),
+    /// If two requests return the same number, no commit has changed several keys between them. `None` if it is unknown.
+    Commits(Option<u64>),
 }
 
 /// A summary of an open interactive transaction.

@@ -1,5 +1,6 @@
 //! `GET /watch`: the changes of prefixes as Server-Sent Events.
 
+mod commits;
 mod events;
 mod route;
 

@@ -65,7 +65,9 @@ const fn query(name: &'static str, kind: Kind, example: &'static str, descriptio
 pub(crate) fn routes() -> Vec<Route> {
     [Route::new(WATCH, routes!(watch_keys)), Route::new(CHANGES, routes!(list_changes))]
         .map(|route| route.errors(&[&[Code::ParameterInvalid, Code::TooFewReplicas]]))
-        .into()
+        .into_iter()
+        .chain(super::commits::routes())
+        .collect()
 }
 
 /// Watch keys
@@ -118,11 +120,18 @@ async fn list_changes(request: ApiRequest) -> Result<Response, Problem> {
     let StreamRequest { prefixes, start, .. } = parse(&CHANGES, &request.head)?;
     let prefix = prefixes.as_slice().first().cloned().unwrap_or_default();
     let after = if let WatchStart::After(cursor) = start { Some(cursor) } else { None };
-    let (keys, cursor) = changed_keys(&request.state.watches, prefix, after)
-        .await
-        .map_err(|failure| ServiceError::Failed { failure, coordinator: None, context: None })?;
-    let keys_b64 = keys.map(|keys| keys.iter().map(|key| STANDARD.encode(key.as_bytes())).collect());
-    Ok(response::json(StatusCode::OK, &ChangedKeys { keys_b64, id: cursor.encode(&prefixes) }))
+    let report = changed_keys(&request.state.watches, prefix, after).await.map_err(|failure| ServiceError::Failed {
+        failure,
+        coordinator: None,
+        context: None,
+    })?;
+    let changes = ChangedKeys {
+        keys_b64: report.keys.map(|keys| keys.iter().map(|key| STANDARD.encode(key)).collect()),
+        id: report.cursor.encode(&prefixes),
+        all_replicas: report.has_all_logs,
+        strong_prefixes_b64: report.strong_prefixes.iter().map(|prefix| STANDARD.encode(prefix.as_bytes())).collect(),
+    };
+    Ok(response::json(StatusCode::OK, &changes))
 }
 
 fn parse(endpoint: &Endpoint, head: &Parts) -> Result<StreamRequest, Problem> {

@@ -13,5 +13,7 @@ mod vote;
 
 pub use receipts::{MAX_RESULT_BYTES, Receipt, Receipts, StepId};
 pub use state::{KeyChange, PendingWrite, Register, revision_at, revision_dot, revisions_up_to};
-pub use transaction::{Attempt, Decision, KeyLock, PrefixLock, TransactionRecord, decision_bytes};
+pub use transaction::{
+    Attempt, Decision, KeyLock, PrefixLock, TransactionRecord, are_several, decided_keys, decision_bytes,
+};
 pub use vote::{RegisterBallot, RegisterHead, RegisterVote, Stamp, VoterId};

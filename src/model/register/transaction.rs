@@ -123,6 +123,16 @@ impl TransactionRecord {
     }
 }
 
+/// Returns the keys that a decision changes.
+pub fn decided_keys(decision: &Decision) -> impl Iterator<Item = &Key> {
+    decision.iter().filter(|(_, change)| change.is_some()).map(|(key, _)| key)
+}
+
+/// Returns whether a commit of these keys counts toward [`super::RegisterHead::commits`]. Backups omit internal keys.
+pub fn are_several<'a>(keys: impl Iterator<Item = &'a Key>) -> bool {
+    keys.filter(|key| !key.is_internal()).nth(1).is_some()
+}
+
 /// Returns the size of the keys and values of a decision, in bytes.
 pub fn decision_bytes(decision: &Decision) -> usize {
     decision.iter().map(|(key, change)| key.as_bytes().len() + change.as_ref().map_or(0, KeyChange::bytes)).sum()

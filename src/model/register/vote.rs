@@ -40,6 +40,13 @@ pub struct RegisterHead {
     pub revision: u64,
     /// A quorum is a majority of these voters.
     pub voters: BTreeMap<NodeId, VoterId>,
+    /// The number of commits that have changed several keys (commit-count rule). Always 0 before cluster version 4.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub commits: u64,
+}
+
+fn is_zero(count: &u64) -> bool {
+    *count == 0
 }
 
 /// An acceptor's state for one register. It must be durable before any response is based on it.

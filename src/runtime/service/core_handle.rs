@@ -154,6 +154,8 @@ impl CoreHandle {
             StrongOperation::Begin { .. }
             | StrongOperation::ListOpen
             | StrongOperation::ListLocal
+            | StrongOperation::CountCommits
+            | StrongOperation::PauseCommits(_)
             | StrongOperation::Snapshot(..)
             | StrongOperation::SummarizeUnstored { .. }
             | StrongOperation::ListUnstored { .. } => Self::read_lost,

@@ -62,11 +62,11 @@ impl BackupIo for Source<'_> {
         let request = async |node: NodeIo| {
             changed_keys(&node, self.query.prefix.clone(), after.cloned()).await.map_err(JobError::Failed)
         };
-        let (keys, cursor) = with_retries(self.cluster, request).await?;
-        if after.is_some() && keys.is_none() {
+        let report = with_retries(self.cluster, request).await?;
+        if after.is_some() && report.keys.is_none() {
             self.cluster.count("snapshot: changes missed");
         }
-        Ok(ChangeReport { keys: keys.map(|keys| keys.iter().map(|key| key.as_bytes().to_vec()).collect()), cursor })
+        Ok(report)
     }
 
     async fn pause_writers(&self) -> Result<TransactionId, JobError> {

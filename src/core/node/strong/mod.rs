@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `consensus` | Replicates and reads the register of each partition |
 //! | `transaction` | Coordinates client requests and transactions |
+//! | `commits` | Counts and pauses commits for continuous backups |
 //! | `freeze` | Refuses the steps that would use a key under its old schema |
 //! | `listing` | Reads the registers for listings |
 //! | `sweep` | Finishes work that a proposer or coordinator has abandoned |
@@ -11,6 +12,7 @@
 //! Only the acceptor and the sweep use the local store. All other parts are `async` functions that exchange messages,
 //! also with their own node. The `executor` polls them deterministically while the shard handles an input.
 
+mod commits;
 mod consensus;
 mod freeze;
 mod listing;
@@ -25,8 +27,8 @@ use crate::control::View;
 use crate::node::context::{Context, NodeEvent, Origin};
 use crate::node::local::{LocalStore, StrongCaller};
 use crate::replication::{
-    Command, Explain, Failure, InteractiveOperation, Outcome, Step, StrongCommand, StrongMessage, StrongOperation,
-    StrongOutcome, StrongRequest, StrongResponse,
+    Command, Explain, Failure, InteractiveOperation, Outcome, Step, StepResult, StrongCommand, StrongMessage,
+    StrongOperation, StrongOutcome, StrongRequest, StrongResponse,
 };
 use consensus::executor::Executor;
 use consensus::proposer::{Proposal, ProposerHandle};
@@ -135,6 +137,8 @@ impl Strong {
                     interactive::check_reachable(request.io())?;
                     Ok(open_transactions::list_all(&request).await)
                 }
+                StrongOperation::CountCommits => commits::count(&request).await,
+                StrongOperation::PauseCommits(pause) => commits::pause(&request, pause),
                 StrongOperation::ListLocal => Ok(Outcome::Strong(StrongOutcome::Open(transactions.table.list()))),
                 StrongOperation::Snapshot(prefix, operation) => {
                     listing::execute(&request, prefix, operation).await.map(Outcome::Strong)
@@ -244,6 +248,10 @@ impl Strong {
             StrongRequest::JoinGroup(key, group) => self.executor.enter(cx, |io| {
                 io.reply(caller, StrongResponse::Group(self.transactions.coordinator.join_group(key, group, io.now())));
             }),
+            StrongRequest::PauseCommits(pause) => {
+                self.executor.io().pause_commits_until(cx.now.time + pause.duration());
+                acceptor::respond(cx, caller, StrongResponse::Proposed(Ok(StepResult::Done)));
+            }
             StrongRequest::ListOpen => {
                 let open = Outcome::Strong(StrongOutcome::Open(self.transactions.table.list()));
                 acceptor::respond(cx, caller, StrongResponse::Outcome(open));

@@ -30,7 +30,7 @@ pub(crate) struct FollowerContext<'a> {
 }
 
 impl FollowerContext<'_> {
-    /// Returns how long a long poll waits for a silent node beyond its majority. A later confirmation costs one read.
+    /// Returns how long a long poll or barrier waits for a silent node beyond its majority. Continuing costs further reads.
     pub(super) fn confirmation_timeout(&self) -> Duration {
         MIN_CONFIRMATION_TIMEOUT + self.view.farthest_site() * 2
     }
@@ -160,6 +160,7 @@ impl Copies {
             keys: Vec::new(),
             positions: Positions { layout, nodes: Vec::new(), scope: scope.scope().clone() },
             extent: ChangesExtent::All,
+            has_all_logs: false,
             has_strong_keys: command
                 .keys
                 .prefixes()
@@ -169,6 +170,13 @@ impl Copies {
         if let Some(after) = &command.after
             && self.is_comparable(&scope, after, layout)
         {
+            if command.wait == Wait::ForBarrier {
+                let is_waiting = !self.behind_barrier(&scope, request).is_subset(&unusable.unreachable);
+                if is_waiting && cx.now < request.started_at() + cx.confirmation_timeout() {
+                    return Err(Failure::NotReady);
+                }
+                changes.has_all_logs = !is_waiting && unusable.unreachable.is_empty();
+            }
             changes.positions.nodes.clone_from(&after.nodes);
             let gaps = self.read(&scope, request, &unusable.unreachable, &mut changes);
             if self.is_complete(&scope, request, gaps, &unusable.unreachable)? {
@@ -285,6 +293,8 @@ impl Copies {
         for (node, position) in scope.nodes().iter().zip(&mut changes.positions.nodes) {
             if let Some(source) = self.sources.get(node).filter(|_| !unreachable.contains(node)) {
                 let found = source.read(request.patterns(), position, limit);
+                changes.has_all_logs &= found.is_some();
+                let found = found.unwrap_or_default();
                 if found.len() == limit {
                     changes.extent = ChangesExtent::Oldest;
                 }
@@ -318,11 +328,14 @@ impl Copies {
         if scope.may_miss_changes(&unreliable, &mut self.tallies) {
             return Ok(false);
         }
-        for node in scope.nodes() {
-            if !self.sources.get(node).is_some_and(|source| request.is_barrier_reached(*node, source.end())) {
-                unreliable.insert(*node);
-            }
-        }
+        unreliable.extend(self.behind_barrier(scope, request));
         if scope.may_miss_changes(&unreliable, &mut self.tallies) { Err(Failure::NotReady) } else { Ok(true) }
+    }
+
+    /// Returns the nodes whose logs are not known to be copied up to the barrier of `request`.
+    fn behind_barrier(&self, scope: &ScopeNodes<'_>, request: &Request) -> BTreeSet<NodeId> {
+        let is_reached =
+            |node: NodeId| self.sources.get(&node).is_some_and(|source| request.is_barrier_reached(node, source.end()));
+        scope.nodes().iter().copied().filter(|node| !is_reached(*node)).collect()
     }
 }

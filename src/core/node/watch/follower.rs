@@ -217,7 +217,7 @@ impl Follower {
             }
             Err(failure @ Failure::TooFewReplicas { .. }) if request.is_long_poll() => Outcome::Failed(failure),
             Err(failure) if is_due => Outcome::Failed(failure),
-            Err(_) if request.is_long_poll() => {
+            Err(_) if request.is_long_poll() || request.command().wait == Wait::ForBarrier => {
                 return self.waiting.schedule_check(id, cx.now + cx.confirmation_timeout());
             }
             Err(_) => return,

@@ -20,6 +20,7 @@ const ROUNDING_US: u64 = 100_000;
 pub(super) struct Request {
     command: ChangesCommand,
     patterns: Vec<KeyPattern>,
+    started_at: Time,
     deadline: Time,
     /// The request is checked at this time even if nothing happens. It is not after the deadline.
     check_at: Time,
@@ -33,7 +34,14 @@ impl Request {
         if command.timeout_ms >= ROUNDED_FROM_MS {
             deadline = Time(deadline.0.next_multiple_of(ROUNDING_US));
         }
-        Request { patterns: command.keys.patterns(), command, deadline, check_at: deadline, ends: BTreeMap::new() }
+        Request {
+            patterns: command.keys.patterns(),
+            command,
+            started_at: now,
+            deadline,
+            check_at: deadline,
+            ends: BTreeMap::new(),
+        }
     }
 
     pub(super) fn command(&self) -> &ChangesCommand {
@@ -42,6 +50,10 @@ impl Request {
 
     pub(super) fn patterns(&self) -> &[KeyPattern] {
         &self.patterns
+    }
+
+    pub(super) fn started_at(&self) -> Time {
+        self.started_at
     }
 
     pub(super) fn is_due(&self, now: Time) -> bool {

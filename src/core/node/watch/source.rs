@@ -234,21 +234,21 @@ impl Source {
     }
 
     /// Returns up to `limit` keys of `patterns` from `position` on, and advances it past them. If entries are missing, marks
-    /// the gap and continues at the end.
-    pub(super) fn read(&self, patterns: &[KeyPattern], position: &mut NodePosition, limit: usize) -> Vec<Key> {
+    /// the gap, continues at the end and returns `None`.
+    pub(super) fn read(&self, patterns: &[KeyPattern], position: &mut NodePosition, limit: usize) -> Option<Vec<Key>> {
         let LogPosition { log, offset } = position.next;
         let is_same_log = log == self.end.log || self.predecessors.contains(&log);
         let mut found = BTreeMap::new();
         for pattern in patterns {
             let Some(unread) = self.entries.since(pattern, offset).filter(|_| is_same_log) else {
                 *position = NodePosition { next: self.end, has_gap: true };
-                return Vec::new();
+                return None;
             };
             found.extend(unread.take(limit.saturating_add(1)));
         }
         // A cursor from another node can be ahead of this copy.
         let next = found.keys().nth(limit).copied().unwrap_or(offset.max(self.end.offset));
         position.next = LogPosition { log: self.end.log, offset: next };
-        found.into_values().take(limit).cloned().collect()
+        Some(found.into_values().take(limit).cloned().collect())
     }
 }

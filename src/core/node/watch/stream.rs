@@ -2,6 +2,7 @@
 
 use super::cursor::WatchCursor;
 use super::scope::overlaps_strong_keys;
+use crate::backup::ChangeReport;
 use crate::replication::{
     Changes, ChangesCommand, ChangesExtent, Command, Failure, GetQuorum, ListCommand, MAX_PAGE_KEYS, Operation,
     Options, Outcome, Positions, Quorum, ReadRepair, Sloppiness, StrongCommand, StrongOperation, StrongOutcome, Wait,
@@ -242,7 +243,7 @@ impl Watch {
     /// Combines the changes with the next page of existing keys. Taking both in turn keeps a long listing from falling
     /// behind the change logs.
     async fn batch_of(&self, io: &impl WatchIo, changes: Changes) -> Result<Batch, Failure> {
-        let Changes { keys, positions, extent, has_strong_keys, layout } = changes;
+        let Changes { keys, positions, extent, has_strong_keys, layout, .. } = changes;
         let keys = keys.into_iter().map(|key| (key, Reason::Changed)).collect();
         let mut batch = Batch { keys, cursor: WatchCursor { positions, listing: None }, extent, layout };
         let Some(from) = self.cursor.as_ref().and_then(|cursor| cursor.listing.clone()) else { return Ok(batch) };
@@ -310,7 +311,7 @@ pub async fn changed_keys(
     io: &impl WatchIo,
     prefix: Bytes,
     after: Option<WatchCursor>,
-) -> Result<(Option<BTreeSet<Key>>, WatchCursor), Failure> {
+) -> Result<ChangeReport<WatchCursor>, Failure> {
     let changes = |after, wait| {
         let keys = WatchedKeys::Prefixes(WatchedPrefixes::new([prefix.clone()]));
         request_changes(
@@ -326,10 +327,15 @@ pub async fn changed_keys(
     };
     let has_strong_keys = changes(None, Wait::No).await?.has_strong_keys;
     let unstored = if has_strong_keys { unstored_keys(io, prefix.clone()).await? } else { Vec::new() };
-    let Changes { keys, positions, extent, .. } =
+    let Changes { keys, positions, extent, has_all_logs, layout, .. } =
         changes(after.map(|cursor| cursor.positions), Wait::ForBarrier).await?;
-    let keys = (extent == ChangesExtent::All).then(|| keys.into_iter().chain(unstored).collect());
-    Ok((keys, WatchCursor { positions, listing: None }))
+    let keys: BTreeSet<_> = keys.iter().chain(&unstored).map(Key::as_bytes).collect();
+    Ok(ChangeReport {
+        keys: (extent == ChangesExtent::All).then(|| keys.into_iter().map(<[u8]>::to_vec).collect()),
+        cursor: WatchCursor { positions, listing: None },
+        has_all_logs,
+        strong_prefixes: layout.strong.prefixes.clone(),
+    })
 }
 
 async fn request_changes(io: &impl WatchIo, command: ChangesCommand) -> Result<Changes, Failure> {

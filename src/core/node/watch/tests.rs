@@ -342,7 +342,9 @@ fn barrier_waits_for_one_replica_of_a_majority_write() {
     harness.start(Some(&start), Wait::ForBarrier);
     assert_eq!(harness.responses, []);
     harness.run(|follower, cx| follower.on_message(cx, NodeId(2), delayed));
-    assert_eq!(harness.response().keys, [key("a1")]);
+    harness.advance(TICK_INTERVAL);
+    let response = harness.response();
+    assert_eq!((response.keys, response.has_all_logs), (vec![key("a1")], false));
 }
 
 /// A cluster with two committed writes. One stays in its register. The other leaves it just before the registers are
@@ -365,6 +367,7 @@ impl WatchIo for TwoWrites {
             keys,
             positions,
             extent: ChangesExtent::All,
+            has_all_logs: true,
             has_strong_keys: true,
             layout: layout(3).into(),
         })
@@ -374,8 +377,8 @@ impl WatchIo for TwoWrites {
 #[test]
 fn changed_keys_cover_the_registers_and_then_the_logs() {
     let cursor = WatchCursor { positions: no_positions(), listing: None };
-    let (keys, _) = changed_keys(&TwoWrites::default(), "".into(), Some(cursor)).now_or_never().unwrap().unwrap();
-    assert_eq!(keys, Some([key("pending"), key("stored")].into()));
+    let report = changed_keys(&TwoWrites::default(), "".into(), Some(cursor)).now_or_never().unwrap().unwrap();
+    assert_eq!(report.keys, Some(vec![b"pending".to_vec(), b"stored".to_vec()]));
 }
 
 #[test]

@@ -109,6 +109,8 @@ pub struct Changes {
     pub positions: Positions,
     /// Which changes `keys` includes.
     pub extent: ChangesExtent,
+    /// For a barrier: whether the log of every node was read to its end, without a new gap.
+    pub has_all_logs: bool,
     /// Whether some of the watched keys are strong.
     pub has_strong_keys: bool,
     /// The newest layout. A key from before its namespace had partition keys must be placed before it is read.

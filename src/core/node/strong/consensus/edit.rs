@@ -4,12 +4,13 @@ use super::evaluate::{check_condition, evaluate_once, has_expired, record_bytes,
 use crate::replication::{
     Condition, NewContent, Outcome, RecordStep, Step, StepResult, Transaction, TransactionError, WriteResult,
 };
-use dunlin_model::base::{Key, KeyPrefix, Shares, WallTime};
+use dunlin_model::base::{ClusterVersion, Key, KeyPrefix, Shares, WallTime};
 use dunlin_model::causal::{DotSet, Version};
 use dunlin_model::register::{
     Attempt, Decision, KeyChange, KeyLock, MAX_RESULT_BYTES, PrefixLock, Receipt, Receipts, Register, StepId,
-    TransactionRecord, revision_at, revision_dot, revisions_up_to,
+    TransactionRecord, are_several, decided_keys, revision_at, revision_dot, revisions_up_to,
 };
+use dunlin_model::ring::Layout;
 use std::collections::BTreeMap;
 
 /// Maximum number of exclusive transactions of each kind in a register. Each adds to every round.
@@ -31,6 +32,7 @@ pub(super) struct Edit {
     wall: WallTime,
     /// The revision floor of the newest layout.
     revision_floor: u64,
+    cluster_version: ClusterVersion,
     /// Decoded for the first step that has an id.
     receipts: Option<Receipts>,
     /// Counts toward [`MAX_RECORDED_BYTES`].
@@ -39,7 +41,7 @@ pub(super) struct Edit {
 
 impl Edit {
     /// Starts from `register`, without the pending writes whose dots are `stored`.
-    pub(super) fn new(mut register: Register, stored: &DotSet, wall: WallTime, revision_floor: u64) -> Edit {
+    pub(super) fn new(mut register: Register, stored: &DotSet, wall: WallTime, layout: &Layout) -> Edit {
         register.pending.retain(|_, write| {
             if write.change.as_ref().is_some_and(|change| stored.contains(revision_dot(change.revision))) {
                 write.change = None;
@@ -47,7 +49,15 @@ impl Edit {
             write.dots = write.dots.difference(stored);
             !write.dots.is_empty()
         });
-        Edit { register, loaded: BTreeMap::new(), wall, revision_floor, receipts: None, recorded_bytes: 0 }
+        Edit {
+            register,
+            loaded: BTreeMap::new(),
+            wall,
+            revision_floor: layout.partition_keys.revision_floor(),
+            cluster_version: layout.cluster_version,
+            receipts: None,
+            recorded_bytes: 0,
+        }
     }
 
     pub(super) fn register(&self) -> &Register {
@@ -266,11 +276,18 @@ impl Edit {
             }
             self.recorded_bytes += bytes;
         }
+        self.count_commit(changes.keys());
         for (key, change) in changes {
             self.register.head.revision = self.register.head.revision.max(change.revision);
             self.add_pending(key, change.revision, Some(change));
         }
         StepResult::Written(result.map_or_else(|error| Outcome::Failed(error.into()), Outcome::Strong))
+    }
+
+    fn count_commit<'a>(&mut self, changed: impl Iterator<Item = &'a Key>) {
+        if self.cluster_version >= ClusterVersion::V4 && are_several(changed) {
+            self.register.head.commits = self.register.head.commits.wrapping_add(1);
+        }
     }
 
     fn lock(&mut self, key: &Key, attempt: Attempt, writes: u16) -> StepResult {
@@ -311,10 +328,11 @@ impl Edit {
             (RecordStep::Abort, _) if is_open => None,
             (RecordStep::Remove, _) => None,
             (RecordStep::Decide(decision), _) if is_open => {
-                let mut written = decision.iter().filter(|(_, change)| change.is_some());
-                if let Some(conflict) = written.find_map(|(key, _)| self.prefix_conflict(Some(attempt), key)) {
+                if let Some(conflict) = decided_keys(&decision).find_map(|key| self.prefix_conflict(Some(attempt), key))
+                {
                     return conflict;
                 }
+                self.count_commit(decided_keys(&decision));
                 let (local, remote): (Decision, _) =
                     decision.into_iter().partition(|(key, _)| self.register.locks.contains_key(key));
                 for (key, change) in local {

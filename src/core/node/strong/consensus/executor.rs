@@ -25,7 +25,7 @@ use std::task::{Poll, Wake, Waker};
 use std::time::Duration;
 
 /// A prefix that keys rarely have, which keeps the response to a probe small.
-const PROBE_PREFIX: &[u8] = b"\0\0";
+pub(crate) const PROBE_PREFIX: &[u8] = b"\0\0";
 
 type Task = BoxFuture<'static, ()>;
 
@@ -61,6 +61,7 @@ struct Environment {
     sender: u64,
     last_step: u64,
     open_steps: BTreeSet<(PartitionId, u64)>,
+    commits_paused_until: Time,
     calls: BTreeMap<u64, OpenCall>,
     deadlines: BTreeSet<(Time, u64)>,
     /// The shard's record of its peers, which is moved here for the duration of [`Executor::enter`].
@@ -123,6 +124,7 @@ impl Executor {
             last_step: 0,
             open_steps: BTreeSet::new(),
             random,
+            commits_paused_until: Time::default(),
             calls: BTreeMap::new(),
             deadlines: BTreeSet::new(),
             peers: Peers::default(),
@@ -358,6 +360,15 @@ impl Io {
     pub(crate) fn skip_steps(&self, number: u64) {
         let mut environment = self.lock();
         environment.last_step = environment.last_step.max(number);
+    }
+
+    pub(crate) fn pause_commits_until(&self, end: Time) {
+        self.lock().commits_paused_until = end;
+    }
+
+    pub(crate) fn are_commits_paused(&self) -> bool {
+        let environment = self.lock();
+        environment.now.time < environment.commits_paused_until
     }
 
     /// Like [`Self::call`], for any message that `message` builds from the call's id. It is not traced.

@@ -478,8 +478,7 @@ impl Proposer {
     }
 
     fn edit(&self, current: &Register, stored: &DotSet) -> Edit {
-        let revision_floor = self.io.view().layouts.newest().partition_keys.revision_floor();
-        Edit::new(current.clone(), stored, self.io.now().wall, revision_floor)
+        Edit::new(current.clone(), stored, self.io.now().wall, self.io.view().layouts.newest())
     }
 
     /// Loads the values that `batch` needs into `edit`. Refuses the steps whose value is unavailable, and returns the

@@ -197,6 +197,25 @@ pub(crate) async fn unstored_keys(io: &Io, prefix: Bytes, deadline: Time) -> Res
         let keys = BTreeSet::from_iter(read_register(io, partition, prefix, deadline).await?.detail);
         return Ok(keys.into_iter().collect());
     }
+    let mut keys = BTreeSet::new();
+    read_all_registers(io, prefix, deadline, |_, highest, _| keys.extend(highest.detail.iter().cloned())).await?;
+    Ok(keys.into_iter().collect())
+}
+
+/// Returns whether the commits that `head` counts are chosen. A quorum must have accepted them under one ballot.
+pub(crate) fn are_commits_chosen<T>(head: &RegisterHead, reports: &NodeMap<VoteReport<T>>) -> bool {
+    let agrees = |other: &RegisterHead| other.stamp.ballot == head.stamp.ballot && other.commits == head.commits;
+    head.commits == 0 || is_quorum(head, reports.iter().filter(|(_, report)| agrees(&report.head)))
+}
+
+/// Like [`read_register`] for all partitions. Calls `visit` with the highest report of each, and with all its reports.
+pub(crate) async fn read_all_registers(
+    io: &Io,
+    prefix: Bytes,
+    deadline: Time,
+    mut visit: impl FnMut(PartitionId, &VoteReport<Vec<Key>>, &NodeMap<VoteReport<Vec<Key>>>),
+) -> Result<(), Failure> {
+    let view = io.view();
     let layout = view.layout();
     let mut open: BTreeMap<PartitionId, NodeMap<VoteReport<Vec<Key>>>> =
         layout.partitioning.all().map(|partition| (partition, NodeMap::default())).collect();
@@ -207,7 +226,6 @@ pub(crate) async fn unstored_keys(io: &Io, prefix: Bytes, deadline: Time) -> Res
     }
     let members: Vec<NodeId> = view.layouts.active_members().into_iter().collect();
     let mut call = io.call(&members, StrongRequest::ListUnstored(prefix), deadline);
-    let mut keys = BTreeSet::new();
     while !open.is_empty() {
         let Some((node, response)) = call.next().await else {
             let (required, responses) =
@@ -219,7 +237,7 @@ pub(crate) async fn unstored_keys(io: &Io, prefix: Bytes, deadline: Time) -> Res
             let Some(reports) = open.get_mut(&partition) else { continue };
             reports.insert(node, report);
             if let Some(highest) = highest_of_quorum(reports) {
-                keys.extend(highest.detail.iter().cloned());
+                visit(partition, highest, reports);
                 open.remove(&partition);
             } else if reports.len() == view.owners(partition).all().len() {
                 let (required, reachable) = count_voters(reports, required);
@@ -227,5 +245,5 @@ pub(crate) async fn unstored_keys(io: &Io, prefix: Bytes, deadline: Time) -> Res
             }
         }
     }
-    Ok(keys.into_iter().collect())
+    Ok(())
 }

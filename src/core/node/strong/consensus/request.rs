@@ -160,6 +160,17 @@ impl Request {
         true
     }
 
+    /// Waits for at most `limit` while a backup has paused commits, if the request has time to spare (commit-count rule).
+    pub(crate) async fn await_end_of_commit_pause(&self, limit: Duration) {
+        let end = self.waits_until.min(self.io.after(limit));
+        while self.io.are_commits_paused()
+            && self.io.now().time < end
+            && self.remaining() > self.io.view().farthest_site() * STEPS_AFTER_PAUSE
+        {
+            self.io.sleep_until(self.io.after(MIN_RETRY_PAUSE)).await;
+        }
+    }
+
     /// Has a step chosen by the first owner that is up and responsive. All nodes then use the same proposer.
     ///
     /// If that owner fails or becomes unresponsive, the next one gets a copy of the step (at-most-once rule).

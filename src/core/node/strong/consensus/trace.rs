@@ -81,7 +81,10 @@ impl Traces {
             StrongRequest::Propose { step, .. } => step.into(),
             StrongRequest::ProposeOnce { step, .. } => step.as_ref().into(),
             StrongRequest::Continue { .. } | StrongRequest::Enqueue { .. } => CallKind::Forward,
-            StrongRequest::ListUnstored(_) | StrongRequest::ListOpen | StrongRequest::JoinGroup(..) => return None,
+            StrongRequest::ListUnstored(_)
+            | StrongRequest::PauseCommits(_)
+            | StrongRequest::ListOpen
+            | StrongRequest::JoinGroup(..) => return None,
             StrongRequest::ReadRegister(..) | StrongRequest::SummarizeUnstored { .. } => return None,
         };
         Some((kind, scopes.iter().filter(|scope| scope.covers(request)).map(|scope| scope.origin).collect()))

@@ -15,7 +15,7 @@ use crate::node::strong::consensus::request::{Request, as_unwritten};
 use crate::replication::{Failure, Opening, RecordStep, Step, StepResult, Transaction, TransactionError};
 use dunlin_model::base::limits::MAX_TRANSACTION_VALUE_BYTES;
 use dunlin_model::base::{Key, KeyPrefix, Time};
-use dunlin_model::register::{Attempt, Decision, TransactionRecord, decision_bytes};
+use dunlin_model::register::{Attempt, Decision, TransactionRecord, are_several, decided_keys, decision_bytes};
 use dunlin_model::ring::PartitionId;
 use futures_util::FutureExt;
 use futures_util::future::{Either, join_all};
@@ -28,6 +28,9 @@ const FINISH_TIMEOUT: Duration = Duration::from_secs(4);
 /// The next batch opens its record while a decision up to this size in bytes is released. Its locks would overtake the
 /// release of a larger one.
 const MAX_OVERLAPPED_BYTES: usize = 64 << 10;
+
+/// The longest time for which an attempt that holds locks waits for a backup. Writers of its keys wait too.
+const MAX_PAUSE_WITH_LOCKS: Duration = Duration::from_millis(250);
 
 /// The reaction of an attempt to a key that another attempt has locked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -331,6 +334,9 @@ impl Locked {
 
 /// Commits if the record is still open. This also proves that all locks were held until now (decision rule).
 async fn decide(request: &Request, attempt: Attempt, decision: Decision) -> Result<(), Failure> {
+    if are_several(decided_keys(&decision)) {
+        request.await_end_of_commit_pause(MAX_PAUSE_WITH_LOCKS).await;
+    }
     let partition = request.record_partition(attempt);
     let step = Step::Record(attempt, RecordStep::Decide(decision));
     let mut ended_holder = None;

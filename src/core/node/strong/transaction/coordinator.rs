@@ -19,7 +19,7 @@ use crate::replication::{
 };
 use dunlin_model::base::limits::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_KEYS, MAX_TRANSACTION_VALUE_BYTES};
 use dunlin_model::base::{Key, NodeId, Now, majority};
-use dunlin_model::register::Attempt;
+use dunlin_model::register::{Attempt, are_several};
 use dunlin_model::ring::PartitionId;
 use dunlin_store::Durability;
 use futures_util::FutureExt;
@@ -155,6 +155,7 @@ impl Coordinator {
             transaction.limit_record();
         }
         check(request, &transaction)?;
+        await_end_of_commit_pause(request, &transaction).await;
         let transaction = Arc::new(transaction);
         let mut result = self.execute_alone(request, &transaction).await;
         if result == CONTENDED && transaction.written_keys().is_empty() {
@@ -176,6 +177,7 @@ impl Coordinator {
             return self.execute(request, transaction).await;
         }
         check(request, &transaction)?;
+        await_end_of_commit_pause(request, &transaction).await;
         let transaction = Arc::new(transaction);
         let mut result = self.commit_alone(request, &transaction, Opening::Chosen).await;
         if may_retry(&result) {
@@ -369,6 +371,13 @@ impl Coordinator {
             }
             retry += 1;
         }
+    }
+}
+
+/// A transaction that waited only before its decision would hold its locks meanwhile.
+async fn await_end_of_commit_pause(request: &Request, transaction: &Transaction) {
+    if request.io().are_commits_paused() && are_several(transaction.written_keys().into_iter()) {
+        request.await_end_of_commit_pause(request.remaining()).await;
     }
 }
 

@@ -180,7 +180,7 @@ pub(crate) fn vote() -> RegisterVote {
     let decided = TransactionRecord::Decided([(key.clone(), change.clone())].into());
     let open = Attempt { started: 0, id: 7 };
     let register = Register {
-        head: RegisterHead { stamp: Stamp { ballot: BALLOT, round: 2 }, revision: 4, voters },
+        head: RegisterHead { stamp: Stamp { ballot: BALLOT, round: 2 }, revision: 4, voters, commits: 0 },
         voters_chosen: true,
         layout: 1,
         ancestry: vec![Stamp::default()],

@@ -2,8 +2,8 @@
 
 use super::messages::{documents, layout_update, layouts, strong_key, vote};
 use dunlin_core::replication::{
-    Explain, IdempotencyKey, KeyOperation, LayoutMessage, Message, PolicyMessage, Step, StepResult, StrongMessage,
-    StrongRequest, StrongResponse, TimeMessage, Transaction,
+    CommitPause, Explain, IdempotencyKey, KeyOperation, LayoutMessage, Message, PolicyMessage, Step, StepResult,
+    StrongMessage, StrongRequest, StrongResponse, TimeMessage, Transaction,
 };
 use dunlin_model::base::{ClusterVersion, KeyPrefix};
 use dunlin_model::register::{Receipts, Register, StepId};
@@ -21,7 +21,8 @@ pub fn metadata_messages() -> Vec<Message> {
     let id = StepId { sender: 7, number: 9, first_open: 8 };
     let mut receipts = Receipts::starting_after(5);
     receipts.insert(id, b"result");
-    let register = Register { receipts: receipts.encode(), ..Register::clone(&vote().accepted.unwrap()) };
+    let mut register = Register { receipts: receipts.encode(), ..Register::clone(&vote().accepted.unwrap()) };
+    register.head.commits = 3;
     let request = |request| Message::Strong(StrongMessage::Request(1, request));
     let response = |result| Message::Strong(StrongMessage::Response(1, StrongResponse::Proposed(Ok(result))));
     let mut transaction = Transaction { then: vec![(strong_key().0, KeyOperation::Delete)], ..Transaction::default() };
@@ -42,5 +43,6 @@ pub fn metadata_messages() -> Vec<Message> {
         response(StepResult::Expired(5)),
         Message::Time(TimeMessage::Lag { percent: 90, slow_for_ms: 100 }),
         Message::ConsentPrefetch { partition: PartitionId(1) },
+        request(StrongRequest::PauseCommits(CommitPause::Start)),
     ]
 }
