@@ -122,6 +122,12 @@ impl Cluster {
         Ok(Cluster { shared, retry: RetryPolicy::default(), preferred: None })
     }
 
+    /// Returns the URLs of the nodes that this client has discovered.
+    pub fn urls(&self) -> Vec<String> {
+        let client = self.shared.map().client();
+        (0..client.nodes()).map(|node| client.url(node).to_owned()).collect()
+    }
+
     /// Returns a client that shares this client's connections but uses a different retry policy.
     pub fn with_retry_policy(&self, retry: RetryPolicy) -> Cluster {
         Cluster { retry, ..self.clone() }

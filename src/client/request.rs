@@ -35,6 +35,8 @@ pub struct Request {
     pub(super) has_automatic_key: bool,
     /// Whether the first failure is final if nothing was written, because the caller has a faster alternative.
     pub(super) fails_fast: bool,
+    /// See [`Request::read_only`].
+    pub(super) is_read_only: bool,
 }
 
 /// An HTTP response with its whole body.
@@ -83,6 +85,7 @@ impl Request {
             prefix: Bytes::new(),
             has_automatic_key: false,
             fails_fast: false,
+            is_read_only: false,
         }
     }
 
@@ -243,8 +246,14 @@ impl Request {
 
     /// Returns whether the request is a GET, a HEAD or a query, which are always safe to repeat.
     pub fn is_read(&self) -> bool {
-        matches!(self.method, Method::GET | Method::HEAD)
+        self.is_read_only
+            || matches!(self.method, Method::GET | Method::HEAD)
             || self.path.split('?').next() == Some(crate::query::QUERY_PATH)
+    }
+
+    /// Declares that the request changes no data, like a batch of reads, so that it may be repeated at another node.
+    pub fn read_only(self) -> Request {
+        Request { is_read_only: true, ..self }
     }
 }
 

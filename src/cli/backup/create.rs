@@ -61,7 +61,7 @@ pub(super) async fn create(session: &Session, options: &Backup, key: Option<&Sec
         archive.write_line(&line.to_string())
     };
     let strong = if options.no_snapshot { Vec::new() } else { manifest.strong_prefixes() };
-    let source = Source { session, quorum: &options.quorum, prefix: manifest.key_prefix(), strong };
+    let source = Source { session, quorum: &options.quorum, prefix: manifest.key_prefix(), followed: strong };
     source.export(directory, &mut write_line).await?;
     // A URL that was down at the start may now show that the command has chosen the wrong cluster.
     session.client().verify_urls().await?;

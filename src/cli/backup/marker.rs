@@ -79,7 +79,7 @@ pub(super) async fn check_no_restore(session: &Session, prefix: &[u8]) -> Result
     Ok(())
 }
 
-async fn unfinished(session: &Session) -> Result<Vec<UnfinishedRestore>> {
+pub(super) async fn unfinished(session: &Session) -> Result<Vec<UnfinishedRestore>> {
     let RestoreStatus { backup, mut restores } = fetch_json(session, "/admin/restore").await?;
     // Release 0.2.0 reports only `backup`.
     if restores.is_empty()

@@ -3,6 +3,7 @@
 //! A cluster backup is one file, written and restored through the HTTP API. A node backup is a copy of a data directory.
 
 mod archive;
+mod continuous;
 mod create;
 mod manifest;
 mod marker;
@@ -21,18 +22,21 @@ use anyhow::{Result, anyhow, bail};
 use dunlin_host::process::open_files::OpenFiles;
 use dunlin_runtime::maintenance::restore::{Existing, restore_node, verify_node};
 use dunlin_runtime::storage::encryption::{encryption, key_variable};
-use dunlin_store::Encryption;
+use dunlin_store::{Encryption, SecretKey};
 use restore::VerifiedBackup;
 use serde_json::json;
 use std::ffi::OsString;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 const BACKUP_USAGE: &str = "dunlin backup --to <FILE> [--url <URL>] [OPTIONS]    (whole cluster)
+       dunlin backup --follow --to <DIR> [OPTIONS]          (whole cluster, continuously)
        dunlin backup <DATA_DIR> --to <DIR>                  (one node)";
 
 const RESTORE_USAGE: &str = "dunlin restore <FILE> [--url <URL>] [OPTIONS]    (whole cluster)
+       dunlin restore <DIR> --at <TIME> [OPTIONS]       (a point in time)
        dunlin restore <DIR> --to <DATA_DIR>             (one node)";
 
 /// Back up the whole cluster to one file, with its users, tokens and namespaces; or back up one node
@@ -62,6 +66,12 @@ pub(super) struct Backup {
     /// Back up only the keys with this prefix, taken literally, and their namespaces, without users and tokens
     #[arg(long)]
     prefix: Option<OsString>,
+    /// Keep running, and add a restore point to the directory --to every five seconds
+    #[arg(long, conflicts_with_all = ["dir", "force", "r", "no_snapshot", "json"])]
+    follow: bool,
+    /// With --follow: keep restore points for at least this long, such as 7d. The default is forever
+    #[arg(long, value_name = "DURATION", requires = "follow", value_parser = humantime::parse_duration)]
+    keep: Option<Duration>,
     /// Never pause writers. The backup may then contain a part of a transaction
     #[arg(long)]
     no_snapshot: bool,
@@ -89,6 +99,16 @@ pub(super) struct Restore {
     /// End an unfinished restore, and keep what it has written. `dunlin cluster status` shows the id
     #[arg(long, value_name = "ID", conflicts_with_all = ["backup", "to", "check", "force", "prefix", "encryption_key_file"])]
     abandon: Option<String>,
+    /// For a backup made with --follow: the time to return to, in RFC 3339 format or such as '10m ago'. The default is
+    /// the last restore point. With --force, keys that did not exist then are deleted
+    #[arg(long, value_name = "TIME", conflicts_with = "abandon")]
+    at: Option<continuous::RestoreTime>,
+    /// For a backup made with --follow: only show how many keys would be written and deleted
+    #[arg(long, conflicts_with_all = ["abandon", "check"])]
+    dry_run: bool,
+    /// Do not ask before overwriting and deleting keys
+    #[arg(long)]
+    yes: bool,
     /// For a node backup: the data directory to restore into
     #[arg(long, value_name = "DATA_DIR")]
     to: Option<PathBuf>,
@@ -114,6 +134,11 @@ pub(super) struct Restore {
 
 impl Backup {
     pub(super) fn run(&self) -> Result<()> {
+        if self.follow {
+            let keys = master_keys(load_keys(self.encryption_key_file.as_slice())?);
+            let session = self.cluster.session().map_err(usage)?;
+            return block_on(continuous::follow(self, session, keys)).map_err(|error| cannot_start(&error))?;
+        }
         if self.to.as_os_str() == "-" {
             return Err(usage(
                 "a backup cannot be written to standard output; pass a path to --to, or use `dunlin export`",
@@ -164,6 +189,16 @@ impl Restore {
         }
         let path = self.backup.as_deref().ok_or_else(|| usage("give the path of a backup"))?;
         let encryption = load_keys(&self.encryption_key_file)?;
+        if continuous::is_continuous_backup(path) {
+            return block_on(continuous::restore(self, path, master_keys(encryption)))
+                .map_err(|error| cannot_start(&error))?;
+        }
+        if self.at.is_some() || self.dry_run {
+            return Err(invalid(
+                path,
+                &"--at and --dry-run need a directory with restore points of `dunlin backup --follow`",
+            ));
+        }
         if path.is_dir() {
             self.restore_node(path, encryption.as_ref())
         } else {
@@ -172,7 +207,7 @@ impl Restore {
     }
 
     fn restore_cluster(&self, path: &Path, encryption: Option<Encryption>) -> Result<()> {
-        let keys = encryption.map(|encryption| encryption.master_keys).unwrap_or_default();
+        let keys = master_keys(encryption);
         let backup =
             VerifiedBackup::open(path, &keys, self.prefix.as_deref()).map_err(|error| invalid(path, &error))?;
         if self.to.is_some() {
@@ -232,6 +267,10 @@ impl Restore {
 
 fn invalid(backup: &Path, error: &dyn Display) -> anyhow::Error {
     anyhow!("{}: {error}; nothing was written", backup.display())
+}
+
+fn master_keys(encryption: Option<Encryption>) -> Vec<SecretKey> {
+    encryption.map(|encryption| encryption.master_keys).unwrap_or_default()
 }
 
 /// Loads keys from `files`, or else from the environment variable that nodes use.

@@ -12,6 +12,7 @@
 //! With a prefix, the steps apply only to its keys and namespaces.
 
 use super::archive::ArchiveReader;
+use super::continuous::Removals;
 use super::manifest::{Contents, Manifest, Namespace, fetch_json, send_json};
 use super::marker::{self, Marker};
 use crate::data::entry::{Line, key_bytes};
@@ -36,11 +37,18 @@ use std::io::{self, BufRead, Seek};
 use std::path::Path;
 use std::sync::Arc;
 
-/// A backup file that has been read once without errors.
-pub(super) struct VerifiedBackup {
-    id: String,
+/// Identifies a restore, also when its command is repeated.
+#[derive(Clone)]
+pub(super) struct RestoreId {
+    name: String,
     /// A hash that only a reader of the backup can compute.
     seed: [u8; 32],
+}
+
+/// A backup that has been read once without errors.
+pub(super) struct VerifiedBackup {
+    id: RestoreId,
+    removals: Option<Removals>,
     manifest: Manifest,
     keys: u64,
     /// The keys with a value of which the cluster had lost a part.
@@ -97,7 +105,20 @@ impl VerifiedBackup {
         file.rewind()?;
         let mut lines = ArchiveReader::new(file, encryption_keys)?.split(b'\n');
         lines.next().transpose()?;
-        Ok(VerifiedBackup { id, seed: hasher.finalize().into(), manifest, keys, incomplete, line_count, lines })
+        let id = RestoreId { name: id, seed: hasher.finalize().into() };
+        Ok(VerifiedBackup { id, removals: None, manifest, keys, incomplete, line_count, lines })
+    }
+
+    /// Returns the differences between a restore point with `keys` keys and the cluster.
+    pub(super) fn of_differences(
+        id: RestoreId,
+        manifest: Manifest,
+        keys: u64,
+        (line_count, writes): (u64, ArchiveReader<File>),
+        removals: Removals,
+    ) -> VerifiedBackup {
+        let lines = writes.split(b'\n');
+        VerifiedBackup { id, removals: Some(removals), manifest, keys, incomplete: Vec::new(), line_count, lines }
     }
 
     pub(super) fn incomplete_keys(&self) -> &[Vec<u8>] {
@@ -108,17 +129,17 @@ impl VerifiedBackup {
         self.manifest.contents(self.keys)
     }
 
-    /// Writes the backup into the cluster. Keys and policies that are not in the backup are kept. The summary
+    /// Writes the backup into the cluster. Keys and policies that are not in the backup are kept, except its removals. The summary
     /// has failures only for the keys that are counters in the cluster and cannot hold their values.
     pub(super) async fn restore(self, operator: &Arc<Session>, existing: Existing) -> Result<Summary> {
-        let VerifiedBackup { id, seed, mut manifest, line_count, lines, .. } = self;
+        let VerifiedBackup { id, removals, mut manifest, line_count, lines, .. } = self;
         let prefix = manifest.key_prefix().to_vec();
-        let token = BearerToken::of_restore(&id, operator.derive_secret(&seed)?);
-        let session = &authorized_session(operator, &token).await?;
+        let token = id.token(operator)?;
+        let session = &id.authorize(operator).await?;
         let target = Manifest::fetch(session).await?;
         manifest.adapt_inheritance(&target)?;
-        if existing == Existing::Refuse && !marker::is_resumable(session, &id).await? {
-            check_empty(session, &manifest).await?;
+        if existing == Existing::Refuse {
+            id.check_target(session, &manifest).await?;
         }
         let needs_recovery = needs_recovery(session, &manifest, &target).await?;
         let rules = missing_partition_rules(session, &manifest.namespaces, &target.namespaces).await?;
@@ -127,9 +148,12 @@ impl VerifiedBackup {
         check_strong_namespaces(&manifest.namespaces, &target.namespaces)?;
         let incomplete =
             |error: anyhow::Error| anyhow!("{error}; the restore is incomplete, so run the same command again");
-        let marker = Marker::create(session, &id, &prefix, existing, &token).await?;
+        let marker = Marker::create(session, &id.name, &prefix, existing, &token).await?;
         let has_token = matches!(marker, Marker::Own);
         let session = &if has_token { Arc::new(session.with_token(token.reveal())?) } else { Arc::clone(session) };
+        if let Some(removals) = removals {
+            removals.apply(session).await.map_err(incomplete)?;
+        }
         for prefix in counters {
             let path = format!("/admin/namespaces/{}", escaped(prefix.as_bytes()));
             let settings = json!({"type": "counter", "conflicts": null, "blind_writes": null});
@@ -168,7 +192,7 @@ impl VerifiedBackup {
         }
 
         if has_token {
-            marker::remove(session, &id).await.map_err(incomplete)?;
+            marker::remove(session, &id.name).await.map_err(incomplete)?;
         } else {
             credentials("/admin/restore/complete").await.map_err(incomplete)?;
         }
@@ -176,12 +200,29 @@ impl VerifiedBackup {
     }
 }
 
-/// Returns the `operator`'s session, or one with the `token` of an interrupted restore that has ended the operator's access.
-async fn authorized_session(operator: &Arc<Session>, token: &BearerToken) -> Result<Arc<Session>> {
-    let probe = || Request::raw(Method::GET, "/admin/restore");
-    let Err(error) = operator.fetch(probe()).await else { return Ok(Arc::clone(operator)) };
-    let resumed = operator.with_token(token.reveal())?;
-    if resumed.fetch(probe()).await.is_ok() { Ok(Arc::new(resumed)) } else { Err(error) }
+impl RestoreId {
+    /// Derives an id from a `secret` in the backup.
+    pub(super) fn derive(secret: &[u8]) -> RestoreId {
+        let seed = blake3::hash(secret);
+        RestoreId { name: format!("{:.16}", blake3::hash(seed.as_bytes()).to_hex()), seed: seed.into() }
+    }
+
+    fn token(&self, operator: &Session) -> Result<BearerToken> {
+        Ok(BearerToken::of_restore(&self.name, operator.derive_secret(&self.seed)?))
+    }
+
+    /// Returns the `operator`'s session, or one with the token of an interrupted restore that has ended the operator's access.
+    pub(super) async fn authorize(&self, operator: &Arc<Session>) -> Result<Arc<Session>> {
+        let probe = || Request::raw(Method::GET, "/admin/restore");
+        let Err(error) = operator.fetch(probe()).await else { return Ok(Arc::clone(operator)) };
+        let resumed = operator.with_token(self.token(operator)?.reveal())?;
+        if resumed.fetch(probe()).await.is_ok() { Ok(Arc::new(resumed)) } else { Err(error) }
+    }
+
+    /// Fails if the restore needs `--force`.
+    pub(super) async fn check_target(&self, session: &Session, manifest: &Manifest) -> Result<()> {
+        if marker::is_resumable(session, &self.name).await? { Ok(()) } else { check_empty(session, manifest).await }
+    }
 }
 
 async fn check_empty(session: &Session, manifest: &Manifest) -> Result<()> {

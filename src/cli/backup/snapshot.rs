@@ -9,9 +9,11 @@ use crate::data::session::Session;
 use anyhow::{Context, Result, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use dunlin_api::{BeginRequest, Begun, ChangedKeys};
+use dunlin_api::{BeginRequest, Begun, ChangedKeys, Commits};
 use dunlin_client::{Method, Request};
-use dunlin_core::backup::{BackupCopy, BackupIo, ChangeReport, PauseEnd, SnapshotError, take_snapshot};
+use dunlin_core::backup::{BackupCopy, BackupIo, ChangeReport, ContinuousIo, PauseEnd, SnapshotError, take_snapshot};
+use dunlin_core::replication::CommitPause;
+use dunlin_model::base::{KeyPrefix, Time};
 use dunlin_store::SecretKey;
 use hyper::header::HeaderName;
 use serde_json::Value;
@@ -19,7 +21,8 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufRead, Seek};
 use std::path::Path;
-use std::time::Duration;
+use std::sync::LazyLock;
+use std::time::{Duration, Instant};
 
 const REMEDY: &str = "try again, or pass --no-snapshot to accept keys from different instants";
 
@@ -28,8 +31,8 @@ pub(super) struct Source<'a> {
     pub(super) session: &'a Session,
     pub(super) quorum: &'a ReadQuorum,
     pub(super) prefix: &'a [u8],
-    /// The disjoint prefixes within `prefix` whose keys must be from one instant.
-    pub(super) strong: Vec<&'a [u8]>,
+    /// The disjoint prefixes within `prefix` whose changes are needed. For a snapshot, those of the strong keys.
+    pub(super) followed: Vec<&'a [u8]>,
 }
 
 /// Passes the lines of eventual keys to the backup, and those of strong keys to a spool.
@@ -57,7 +60,7 @@ impl Source<'_> {
         directory: &Path,
         write_line: &mut dyn FnMut(&Value) -> io::Result<()>,
     ) -> Result<()> {
-        if self.strong.is_empty() {
+        if self.followed.is_empty() {
             return self.copy(&[self.prefix], write_line).await;
         }
         let spool = Spool::new(directory)?;
@@ -69,8 +72,8 @@ impl Source<'_> {
         }
     }
 
-    fn is_strong(&self, key: &[u8]) -> bool {
-        self.strong.iter().any(|prefix| key.starts_with(prefix))
+    fn is_followed(&self, key: &[u8]) -> bool {
+        self.followed.iter().any(|prefix| key.starts_with(prefix))
     }
 
     async fn copy(&self, prefixes: &[&[u8]], write_line: &mut dyn FnMut(&Value) -> io::Result<()>) -> Result<()> {
@@ -93,11 +96,16 @@ impl BackupIo for Source<'_> {
     async fn changes(&self, after: Option<&String>) -> Result<ChangeReport<String>> {
         let request = Request::raw(Method::GET, "/admin/changes").query_bytes("prefix", self.prefix);
         let request = request.header(HeaderName::from_static("last-event-id"), after.map_or("", String::as_str));
-        let ChangedKeys { keys_b64, id } = self.session.fetch(request).await?.parse()?;
-        let Some(encoded) = keys_b64 else { return Ok(ChangeReport { keys: None, cursor: id }) };
-        let mut keys = encoded.iter().map(|key| STANDARD.decode(key)).collect::<Result<Vec<_>, _>>()?;
-        keys.retain(|key| self.is_strong(key));
-        Ok(ChangeReport { keys: Some(keys), cursor: id })
+        let ChangedKeys { keys_b64, id, all_replicas, strong_prefixes_b64 } =
+            self.session.fetch(request).await?.parse()?;
+        let decode =
+            |encoded: Vec<String>| encoded.iter().map(|key| STANDARD.decode(key)).collect::<Result<Vec<_>, _>>();
+        let mut keys = keys_b64.map(decode).transpose()?;
+        if let Some(keys) = &mut keys {
+            keys.retain(|key| self.is_followed(key));
+        }
+        let strong_prefixes = decode(strong_prefixes_b64)?.into_iter().map(KeyPrefix::new).collect();
+        Ok(ChangeReport { keys, cursor: id, has_all_logs: all_replicas, strong_prefixes })
     }
 
     async fn pause_writers(&self) -> Result<Begun> {
@@ -121,15 +129,32 @@ impl BackupIo for Source<'_> {
     }
 }
 
+impl ContinuousIo for Source<'_> {
+    fn now(&self) -> Time {
+        static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+        Time::default() + START.elapsed()
+    }
+
+    async fn count_commits(&self) -> Result<Option<u64>> {
+        let Commits { id } = self.session.fetch(Request::raw(Method::GET, "/admin/commits")).await?.parse()?;
+        Ok(id.map(|id| id.parse()).transpose()?)
+    }
+
+    async fn pause_commits(&self, pause: CommitPause) -> Result<()> {
+        let method = if pause == CommitPause::Start { Method::PUT } else { Method::DELETE };
+        self.session.fetch(Request::raw(method, "/admin/commits/pause").read_only()).await.map(drop)
+    }
+}
+
 impl BackupCopy<anyhow::Error> for SpooledCopy<'_> {
     async fn copy_all(&mut self) -> Result<()> {
         let source = self.source;
         if self.has_eventual_keys {
             self.spool = Spool::new(self.directory)?;
-            return source.copy(&source.strong, &mut |line| self.spool.write(line)).await;
+            return source.copy(&source.followed, &mut |line| self.spool.write(line)).await;
         }
         let mut route = |line: &Value| {
-            if key_bytes(line).is_some_and(|key| source.is_strong(&key)) {
+            if key_bytes(line).is_some_and(|key| source.is_followed(&key)) {
                 self.spool.write(line)
             } else {
                 (self.write_line)(line)

@@ -224,6 +224,13 @@ pub(super) fn key_line(item: &Item, siblings: Vec<Value>) -> Value {
     line_with(item, "siblings", siblings.into())
 }
 
+/// Returns the line of a listing item, and whether an export needs no part lines besides it.
+pub(crate) fn line_of(item: &Item) -> (Value, bool) {
+    let siblings: Vec<Value> = versions_of(item).iter().map(|version| encode_version(version).into()).collect();
+    let is_whole = siblings.iter().all(|sibling| sibling.get("value_b64").is_some());
+    (key_line(item, siblings), is_whole)
+}
+
 /// Returns the line for the `bytes` at `offset` of `version`, which is at `position` among the item's siblings.
 pub(super) fn part_line(item: &Item, version: &api::Sibling, position: usize, offset: u64, bytes: &[u8]) -> Value {
     let part = present([

@@ -8,6 +8,7 @@ use anyhow::{Result, anyhow};
 use clap::Args;
 use dunlin_api::{BatchOperation, BatchResult, BatchResults, Item, Sibling, text_or_base64};
 use dunlin_client::{Download, Method, Request, RequestError, Upload};
+use dunlin_core::backup::Consistency;
 use hyper::header::IF_MATCH;
 use serde_json::{Value, json};
 use std::io;
@@ -16,7 +17,7 @@ use std::io;
 const MAX_READS_OF_A_KEY: usize = 16;
 
 /// Number of keys that one batch reads.
-const BATCH_KEYS: usize = 128;
+pub(crate) const BATCH_KEYS: usize = 128;
 
 /// The read quorum of an export or backup. The node's default does not apply, because it may be too low to see every
 /// acknowledged write.
@@ -39,11 +40,23 @@ pub(crate) enum ExportError {
 
 /// Reads keys and passes their lines to a function. It holds one page of keys and one part of a large value in memory.
 pub(crate) struct Exporter<'a> {
-    session: &'a Session,
-    quorum: [(&'a str, &'a str); 2],
+    reader: KeyReader<'a>,
     write_line: &'a mut dyn FnMut(&Value) -> io::Result<()>,
     /// The number of keys with a value whose chunks the cluster has lost.
     incomplete: u64,
+}
+
+/// Reads listing items with their values.
+#[derive(Clone, Copy)]
+pub(crate) struct KeyReader<'a> {
+    session: &'a Session,
+    quorum: [(&'a str, &'a str); 2],
+}
+
+impl Default for ReadQuorum {
+    fn default() -> Self {
+        ReadQuorum { r: "quorum".into() }
+    }
 }
 
 /// The outcome of reading a large value.
@@ -59,15 +72,13 @@ impl<'a> Exporter<'a> {
         quorum: &'a ReadQuorum,
         write_line: &'a mut dyn FnMut(&Value) -> io::Result<()>,
     ) -> Exporter<'a> {
-        // A restarted node without peers serves only sloppy reads.
-        let sloppy = if matches!(quorum.r.as_str(), "1" | "one") { "true" } else { "false" };
-        Exporter { session, quorum: [("r", quorum.r.as_str()), ("sloppy", sloppy)], write_line, incomplete: 0 }
+        Exporter { reader: KeyReader::new(session, quorum), write_line, incomplete: 0 }
     }
 
     /// Exports the keys of `range` in order. Keys with an incomplete value are marked in the export and reported on
     /// standard error. Returns their number.
     pub(crate) async fn run(mut self, range: &RangeArgs) -> Result<u64, ExportError> {
-        let mut pages = self.pages(range);
+        let mut pages = self.reader.pages(range);
         while let Some(items) = pages.next(usize::MAX).await.map_err(ExportError::Cluster)? {
             for item in items {
                 self.export_key(item).await?;
@@ -79,38 +90,22 @@ impl<'a> Exporter<'a> {
     /// Exports those of the strong `keys` that have a value.
     pub(crate) async fn run_on_keys(mut self, keys: &[Vec<u8>]) -> Result<()> {
         for keys in keys.chunks(BATCH_KEYS) {
-            let ops =
-                keys.iter().map(|key| text_or_base64(key)).map(|(key, key_b64)| BatchOperation::Get { key, key_b64 });
-            let request = Request::raw(Method::POST, "/batch").json(&json!({"ops": Vec::from_iter(ops)}));
-            let BatchResults { results } = self.session.fetch(self.session.with_timeout(request)).await?.parse()?;
-            anyhow::ensure!(results.len() == keys.len(), "invalid response: a batch lacks results");
-            for (key, result) in keys.iter().zip(results).filter(|(_, result)| result.status != 404) {
-                // A read fails if the values of the batch are too large together.
-                let item = match item_of(result) {
-                    Some(item) => Some(item),
-                    None => self.list_again(key).await?,
-                };
-                if let Some(item) = item {
-                    self.export_key(item).await?;
-                }
+            for item in self.reader.read_batch(keys, Consistency::Strong).await?.into_iter().flatten() {
+                self.export_key(item).await?;
             }
         }
         Ok(())
     }
 
-    fn pages(&self, range: &RangeArgs) -> Pages<'a> {
-        let [r, sloppy] = self.quorum;
-        Pages::new(self.session, range, &[("values", "true"), r, sloppy])
-    }
-
-    async fn export_key(&mut self, mut item: Item) -> Result<(), ExportError> {
+    /// Exports a listed key, or its current state if it changes while its large values are read.
+    pub(crate) async fn export_key(&mut self, mut item: Item) -> Result<(), ExportError> {
         let key = item.key_bytes().ok_or_else(|| ExportError::Cluster(anyhow!("a listing item has no key")))?;
         let mut has_written_parts = false;
         for _ in 0..MAX_READS_OF_A_KEY {
             if let Some(siblings) = self.export_versions(&key, &item, &mut has_written_parts).await? {
                 return Ok((self.write_line)(&key_line(&item, siblings))?);
             }
-            match self.list_again(&key).await.map_err(ExportError::Cluster)? {
+            match self.reader.list_again(&key).await.map_err(ExportError::Cluster)? {
                 Some(current) => item = current,
                 // A line without values tells an import to discard the parts.
                 None if has_written_parts => return Ok((self.write_line)(&key_line(&item, Vec::new()))?),
@@ -158,9 +153,9 @@ impl<'a> Exporter<'a> {
     /// Returns the request for one version of a listed key. It fails if the key has changed since it was listed.
     fn request_for(&self, key: &[u8], item: &Item, version: &Sibling) -> Request {
         let context = item.context.as_deref().unwrap_or_default();
-        let request = self.session.with_timeout(Request::get(key)).header(IF_MATCH, &format!("\"{context}\""));
+        let request = self.reader.session.with_timeout(Request::get(key)).header(IF_MATCH, &format!("\"{context}\""));
         // Strong keys, which have a revision, take no quorum.
-        let quorum = self.quorum.into_iter().filter(|_| item.revision.is_none());
+        let quorum = self.reader.quorum.into_iter().filter(|_| item.revision.is_none());
         let sibling = (!version.id.is_empty()).then_some(("sibling", version.id.as_str()));
         quorum.chain(sibling).fold(request, |request, (name, value)| request.query(name, value))
     }
@@ -170,7 +165,7 @@ impl<'a> Exporter<'a> {
         request: Request,
         mut line: impl FnMut(u64, &[u8]) -> Value,
     ) -> Result<LargeValue, ExportError> {
-        let cluster = self.session.cluster().await.map_err(ExportError::Cluster)?;
+        let cluster = self.reader.session.cluster().await.map_err(ExportError::Cluster)?;
         let mut download = match Download::start(cluster, request).await {
             Ok(download) => download,
             Err(error) => return classify(&error),
@@ -191,6 +186,42 @@ impl<'a> Exporter<'a> {
             }
         }
     }
+}
+
+impl<'a> KeyReader<'a> {
+    pub(crate) fn new(session: &'a Session, quorum: &'a ReadQuorum) -> KeyReader<'a> {
+        // A restarted node without peers serves only sloppy reads.
+        let sloppy = if matches!(quorum.r.as_str(), "1" | "one") { "true" } else { "false" };
+        KeyReader { session, quorum: [("r", quorum.r.as_str()), ("sloppy", sloppy)] }
+    }
+
+    pub(crate) fn pages(&self, range: &RangeArgs) -> Pages<'a> {
+        let [r, sloppy] = self.quorum;
+        Pages::new(self.session, range, &[("values", "true"), r, sloppy])
+    }
+
+    /// Returns the item of each of up to [`BATCH_KEYS`] keys, or `None` for a key without a value.
+    pub(crate) async fn read_batch(self, keys: &[Vec<u8>], consistency: Consistency) -> Result<Vec<Option<Item>>> {
+        let ops = keys.iter().map(|key| text_or_base64(key)).map(|(key, key_b64)| BatchOperation::Get { key, key_b64 });
+        let mut request = Request::raw(Method::POST, "/batch").read_only().json(&json!({"ops": Vec::from_iter(ops)}));
+        if consistency == Consistency::Eventual {
+            for (name, value) in self.quorum {
+                request = request.query(name, value);
+            }
+        }
+        let BatchResults { results } = self.session.fetch(self.session.with_timeout(request)).await?.parse()?;
+        anyhow::ensure!(results.len() == keys.len(), "invalid response: a batch lacks results");
+        let mut items = Vec::new();
+        for (key, result) in keys.iter().zip(results) {
+            let is_absent = result.status == 404;
+            items.push(match item_of(result) {
+                // A read fails if the key has siblings, or if the values of the batch are too large together.
+                None if !is_absent => self.list_again(key).await?,
+                item => item,
+            });
+        }
+        Ok(items)
+    }
 
     /// Returns the current listing item of `key`, or `None` if it has no value any more.
     async fn list_again(&self, key: &[u8]) -> Result<Option<Item>> {
@@ -201,7 +232,7 @@ impl<'a> Exporter<'a> {
     }
 }
 
-/// Converts a read of a strong key into a listing item, in which only a large value has its size. Returns `None` if
+/// Converts a read into a listing item, in which only a large value has its size. Returns `None` if
 /// the read has failed.
 fn item_of(result: BatchResult) -> Option<Item> {
     let BatchResult {

@@ -50,6 +50,11 @@ pub(crate) struct Session {
     retry_warning: RetryWarning,
 }
 
+/// The cluster has rejected the credentials.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct Unauthorized(String);
+
 /// Limits the warning about retries to one per command, because many requests can fail together.
 #[derive(Default)]
 struct RetryWarning {
@@ -93,6 +98,12 @@ impl Session {
         Session::new(self.connection.with_token(token)?, self.timeout.clone())
     }
 
+    /// Returns a session that continues at the other nodes of the cluster if the listed ones fail.
+    pub(crate) async fn with_all_nodes(&self) -> Result<Session> {
+        let urls = connect(&self.connection).await?.urls();
+        Session::new(self.connection.with_further_urls(urls), self.timeout.clone())
+    }
+
     /// Returns a secret that cannot be computed without both `seed` and the credentials of this session.
     pub(crate) fn derive_secret(&self, seed: &[u8; 32]) -> Result<[u8; 32]> {
         self.connection.login().derive_secret(seed)
@@ -109,17 +120,19 @@ impl Session {
     }
 
     /// Returns the cluster time. It is the local time if that is plausible, and otherwise accurate to about a second.
-    pub(super) async fn now(&self) -> Result<SystemTime> {
-        let measure = async || -> Result<_> {
-            let sent_at = Instant::now();
-            let response = self.send(|| Request::raw(Method::GET, "/whoami")).await?;
-            let date = response.header("date").and_then(|date| httpdate::parse_http_date(date).ok());
-            let local = SystemTime::now();
-            let now = date.map_or(local, |date| local.clamp(date, date + DATE_RESOLUTION + sent_at.elapsed()));
-            Ok((now, Instant::now()))
-        };
-        let (time, measured_at) = self.cluster_time.get_or_try_init(measure).await?;
+    pub(crate) async fn now(&self) -> Result<SystemTime> {
+        let (time, measured_at) = self.cluster_time.get_or_try_init(|| self.measure_time()).await?;
         Ok(*time + measured_at.elapsed())
+    }
+
+    /// Returns the cluster time at one instant. A command that runs for days must repeat this, because clocks drift.
+    pub(crate) async fn measure_time(&self) -> Result<(SystemTime, Instant)> {
+        let sent_at = Instant::now();
+        let response = self.send(|| Request::raw(Method::GET, "/whoami")).await?;
+        let date = response.header("date").and_then(|date| httpdate::parse_http_date(date).ok());
+        let local = SystemTime::now();
+        let now = date.map_or(local, |date| local.clamp(date, date + DATE_RESOLUTION + sent_at.elapsed()));
+        Ok((now, Instant::now()))
     }
 
     /// Adds the `timeout` parameter to a request for keys, if one was given.
@@ -143,7 +156,9 @@ impl Session {
         loop {
             let has_succeeded = self.has_succeeded.load(Ordering::Relaxed);
             let failure = match self.nodes.send(request()).await {
-                Ok(response) if response.status == StatusCode::UNAUTHORIZED => bail!(describe_problem(&response)),
+                Ok(response) if response.status == StatusCode::UNAUTHORIZED => {
+                    bail!(Unauthorized(describe_problem(&response)))
+                }
                 Ok(response) if is_transient(response.status) => describe_problem(&response),
                 Ok(response) => {
                     self.has_succeeded.store(true, Ordering::Relaxed);
@@ -180,7 +195,7 @@ fn is_transient(status: StatusCode) -> bool {
 }
 
 /// Formats an error response as `status: title: detail`.
-pub(super) fn describe_problem(response: &Response) -> String {
+pub(crate) fn describe_problem(response: &Response) -> String {
     let Some(problem) = response.problem() else { return response.status.to_string() };
     format!("{}: {}: {}", response.status.as_u16(), problem.title, problem.detail)
 }

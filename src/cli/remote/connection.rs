@@ -53,6 +53,12 @@ impl ConnectionArgs {
         Ok(Self::new(Some(self.url.clone()), self.login.with_token(token, self.client()?.cluster_id())))
     }
 
+    /// Returns options that also list `others` of the same cluster.
+    pub(crate) fn with_further_urls(&self, mut others: Vec<String>) -> Self {
+        others.retain(|other| self.urls().all(|url| url != other));
+        Self { url: format!("{},{}", self.url, others.join(",")), ..self.clone() }
+    }
+
     /// Returns the options for authentication and TLS.
     pub(crate) fn login(&self) -> &LoginArgs {
         &self.login

@@ -1,0 +1,257 @@
+//! Collects the changes since the last restore point in temporary runs.
+
+use super::digests::Digests;
+use super::directory::wall_time;
+use super::in_background;
+use super::points::{Header, Origin, Points, policies_of};
+use super::runs::{RecordKind, Runs, deletion_line};
+use crate::backup::archive::ArchiveWriter;
+use crate::backup::manifest::Manifest;
+use crate::backup::marker::unfinished;
+use crate::backup::snapshot::Source;
+use crate::data::entry::line_of;
+use crate::data::exporter::{BATCH_KEYS, Exporter, KeyReader};
+use crate::data::pages::{Pages, RangeArgs};
+use anyhow::{Context, Result};
+use dunlin_api::{Item, Timestamp};
+use dunlin_core::backup::{Consistency, Journal};
+use dunlin_model::base::{KeyPrefix, WallTime};
+use futures_util::{StreamExt, stream};
+use serde_json::Value;
+use std::collections::BTreeSet;
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io::{self, ErrorKind};
+use std::os::unix::ffi::OsStrExt;
+
+/// The number of listing pages in one run.
+const PAGES_PER_RUN: usize = 32;
+
+/// The number of batches of reads in flight. The backup must keep up with many concurrent writers.
+const CONCURRENT_BATCHES: usize = 4;
+
+/// The last restore point, as far as the next one depends on it.
+pub(super) struct Stored {
+    /// `None` if the next restore point must be a base.
+    header: Option<Header>,
+    number: u64,
+    policies: Value,
+    /// Includes the changes since the restore point.
+    digests: Digests,
+}
+
+pub(super) struct FileJournal<'a> {
+    source: &'a Source<'a>,
+    points: &'a Points,
+    origin: &'a Origin,
+    stored: Stored,
+    changes: Runs,
+    /// The keys that a comparison has yet to see, in the cluster and in the last restore point.
+    comparison: Option<(Pages<'a>, Runs)>,
+    started_at: WallTime,
+    restoring: BTreeSet<KeyPrefix>,
+}
+
+impl Stored {
+    /// Reads and verifies the last restore point.
+    pub(super) fn load(points: &Points) -> io::Result<Stored> {
+        let number = points.files()?.last().map_or(0, |file| file.number);
+        if number > 0 {
+            match Stored::read(points, number) {
+                Err(error) if error.kind() == ErrorKind::InvalidData => {
+                    eprintln!("warning: {error}. Starting again with a new base backup");
+                }
+                result => return result,
+            }
+        }
+        Ok(Stored { header: None, number, policies: Value::Null, digests: Digests::new(points.directory())? })
+    }
+
+    fn read(points: &Points, number: u64) -> io::Result<Stored> {
+        let mut state = points.state(number, &[])?;
+        let mut digests = Digests::new(points.directory())?;
+        while let Some(record) = state.records.pop()? {
+            if record.kind == RecordKind::Values {
+                digests.replace(&record.key, Some(&record.line))?;
+            }
+        }
+        Ok(Stored { header: Some(state.header), number, policies: state.policies, digests })
+    }
+
+    pub(super) fn cursor(&self) -> Option<String> {
+        self.header.as_ref().map(|header| header.cursor.clone())
+    }
+}
+
+impl<'a> FileJournal<'a> {
+    pub(super) fn new(source: &'a Source<'a>, points: &'a Points, origin: &'a Origin, stored: Stored) -> Self {
+        FileJournal {
+            source,
+            points,
+            origin,
+            stored,
+            changes: Runs::default(),
+            comparison: None,
+            started_at: WallTime(0),
+            restoring: BTreeSet::new(),
+        }
+    }
+
+    fn reader(&self) -> KeyReader<'a> {
+        KeyReader::new(self.source.session, self.source.quorum)
+    }
+
+    async fn start_comparison(&self) -> Result<(Pages<'a>, Runs)> {
+        let mut stored = Runs::default();
+        if let Some(Header { number, .. }) = self.stored.header {
+            let points = self.points.clone();
+            stored = in_background(move || points.state(number, &[])).await?.records;
+        }
+        Ok((self.reader().pages(&RangeArgs::starting_with(self.source.prefix)), stored))
+    }
+
+    /// Records the deletion of the `stored` keys before the next `listed` one, or of all if there is none.
+    fn delete_unlisted(
+        &mut self,
+        run: &mut ArchiveWriter<File>,
+        stored: &mut Runs,
+        listed: Option<&[u8]>,
+    ) -> Result<()> {
+        while listed.is_none_or(|listed| stored.key() <= Some(listed))
+            && let Some(record) = stored.pop()?
+        {
+            if listed != Some(&record.key) {
+                self.delete(run, &record.key)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn delete(&mut self, run: &mut ArchiveWriter<File>, key: &[u8]) -> Result<()> {
+        if self.stored.digests.replace(key, None)? {
+            run.write_line(&deletion_line(key))?;
+        }
+        Ok(())
+    }
+
+    async fn put(&mut self, run: &mut ArchiveWriter<File>, key: &[u8], item: Item) -> Result<()> {
+        let (line, is_whole) = line_of(&item);
+        let line = line.to_string();
+        if !self.stored.digests.replace(key, Some(&line))? {
+            return Ok(());
+        }
+        if is_whole {
+            return Ok(run.write_line(&line)?);
+        }
+        // The key can change or disappear while its parts are read.
+        let mut exported = None;
+        let mut write_line = |line: &Value| {
+            match line.get("siblings").and_then(Value::as_array) {
+                Some(siblings) => exported = (!siblings.is_empty()).then(|| line.to_string()),
+                None => run.write_line(&line.to_string())?,
+            }
+            Ok(())
+        };
+        Exporter::new(self.source.session, self.source.quorum, &mut write_line).export_key(item).await?;
+        self.stored.digests.replace(key, exported.as_deref())?;
+        Ok(run.write_line(&exported.unwrap_or_else(|| deletion_line(key)))?)
+    }
+
+    async fn add_run(&mut self, run: ArchiveWriter<File>) -> Result<()> {
+        let scratch = self.points.scratch().clone();
+        let mut changes = std::mem::take(&mut self.changes);
+        self.changes = in_background(move || changes.push(scratch.run_of(run)?, &scratch).map(|()| changes)).await?;
+        Ok(())
+    }
+
+    /// Notes the unfinished restores, and returns the cluster time.
+    async fn observe_cluster(&mut self) -> Result<WallTime> {
+        let (now, _) = self.source.session.measure_time().await?;
+        self.restoring.extend(unfinished(self.source.session).await?.into_iter().map(|restore| restore.prefix));
+        Ok(wall_time(now))
+    }
+}
+
+impl<'a> Journal<Source<'a>> for FileJournal<'a> {
+    async fn compare_next_keys(&mut self) -> Result<bool> {
+        let (mut pages, mut stored) = match self.comparison.take() {
+            Some(comparison) => comparison,
+            None => self.start_comparison().await?,
+        };
+        let mut run = self.points.scratch().writer()?;
+        for _ in 0..PAGES_PER_RUN {
+            let Some(items) = pages.next(usize::MAX).await? else {
+                self.delete_unlisted(&mut run, &mut stored, None)?;
+                return self.add_run(run).await.map(|()| false);
+            };
+            for item in items {
+                let key = item.key_bytes().context("a listing item has no key")?;
+                self.delete_unlisted(&mut run, &mut stored, Some(&key))?;
+                self.put(&mut run, &key, item).await?;
+            }
+        }
+        self.comparison = Some((pages, stored));
+        self.add_run(run).await.map(|()| true)
+    }
+
+    async fn copy_keys(&mut self, keys: &[Vec<u8>], consistency: Consistency) -> Result<()> {
+        if keys.is_empty() {
+            return Ok(());
+        }
+        let reader = self.reader();
+        let read = |keys| async move { (keys, reader.read_batch(keys, consistency).await) };
+        let mut batches = stream::iter(keys.chunks(BATCH_KEYS)).map(read).buffered(CONCURRENT_BATCHES);
+        let mut run = self.points.scratch().writer()?;
+        while let Some((keys, items)) = batches.next().await {
+            for (key, item) in keys.iter().zip(items?) {
+                match item {
+                    Some(item) => self.put(&mut run, key, item).await?,
+                    None => self.delete(&mut run, key)?,
+                }
+            }
+        }
+        self.add_run(run).await
+    }
+
+    async fn begin_restore_point(&mut self) -> Result<()> {
+        self.restoring.clear();
+        self.started_at = self.observe_cluster().await?;
+        Ok(())
+    }
+
+    async fn store_restore_point(&mut self, cursor: String) -> Result<()> {
+        let mut manifest = Manifest::fetch(self.source.session).await?;
+        manifest.limit_to(Some(OsStr::from_bytes(self.source.prefix)).filter(|prefix| !prefix.is_empty()))?;
+        let policies = policies_of(manifest)?;
+        let now = self.observe_cluster().await?;
+        let previous = self.stored.header.as_ref();
+        // Times are rounded up, and keep their order if the clock moves back.
+        let ended_at = WallTime(previous.map_or(now, |previous| now.max(previous.ended_at.0)).0 + 1);
+        let header = Header {
+            origin: self.origin.clone(),
+            number: self.stored.number + 1,
+            id: rand::random(),
+            previous: previous.map(|previous| previous.id),
+            started_at: Timestamp(self.started_at),
+            ended_at: Timestamp(ended_at),
+            cursor,
+            restoring: self.restoring.iter().cloned().collect(),
+            policies: json_patch::diff(&self.stored.policies, &policies),
+        };
+        let points = self.points.clone();
+        let changes = std::mem::take(&mut self.changes);
+        let (file, header) = in_background(move || Ok((points.write(&header, changes)?, header))).await?;
+        // The thread outlasts a cancellation, so it must not publish the file.
+        file.publish(self.points.directory(), header.file_name())?;
+        self.stored.number = header.number;
+        self.stored.header = Some(header);
+        self.stored.policies = policies;
+        Ok(())
+    }
+
+    fn on_delay(&mut self) {
+        eprintln!(
+            "warning: a restore point is late, because the last changes could not be read within half of the timeout of transactions"
+        );
+    }
+}

@@ -1,0 +1,180 @@
+//! The writes and deletes that make the keys of a cluster equal to those of a restore point.
+
+use super::runs::{Record, RecordKind, Run, Runs, Scratch, deletion_line};
+use crate::backup::archive::{ArchiveReader, ArchiveWriter};
+use crate::data::compare::KeyContents;
+use crate::data::entry::line_of;
+use crate::data::exporter::{Exporter, KeyReader, ReadQuorum};
+use crate::data::pages::RangeArgs;
+use crate::data::session::{Session, describe_problem};
+use anyhow::{Context, Result, bail};
+use dunlin_api::Item;
+use dunlin_client::{Method, Request, StatusCode, escaped};
+use dunlin_model::base::KeyPrefix;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use hyper::header::IF_MATCH;
+use serde::Serialize;
+use serde_json::Value;
+use std::fmt;
+use std::fs::File;
+use std::io::{self, BufRead};
+use std::time::SystemTime;
+
+const MAX_CONCURRENT_DELETES: usize = 32;
+
+/// The numbers of keys, by the effect that a restore has on them.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+pub(super) struct Counts {
+    pub(super) created: u64,
+    pub(super) overwritten: u64,
+    pub(super) deleted: u64,
+    pub(super) unchanged: u64,
+}
+
+pub(super) struct Plan {
+    pub(super) counts: Counts,
+    /// The lines to import.
+    pub(super) writes: ArchiveReader<File>,
+    pub(super) deletes: Run,
+}
+
+/// The keys and namespaces that did not exist at the restore point.
+pub(in crate::backup) struct Removals {
+    pub(super) keys: Run,
+    pub(super) namespaces: Vec<KeyPrefix>,
+}
+
+struct Planner<'a> {
+    session: &'a Session,
+    scratch: &'a Scratch,
+    now: SystemTime,
+    stored: Runs,
+    counts: Counts,
+    writes: ArchiveWriter<File>,
+    deletes: ArchiveWriter<File>,
+}
+
+/// Compares the `stored` records with the cluster's keys under `prefix`. This reads and verifies all records.
+pub(super) async fn plan(session: &Session, prefix: &[u8], stored: Runs, scratch: &Scratch) -> Result<Plan> {
+    let now = session.now().await?;
+    let mut planner = Planner {
+        session,
+        scratch,
+        now,
+        stored,
+        counts: Counts::default(),
+        writes: scratch.writer()?,
+        deletes: scratch.writer()?,
+    };
+    let quorum = ReadQuorum::default();
+    let mut pages = KeyReader::new(session, &quorum).pages(&RangeArgs::starting_with(prefix));
+    while let Some(items) = pages.next(usize::MAX).await? {
+        for item in items {
+            let key = item.key_bytes().context("a listing item has no key")?;
+            while planner.stored.key().is_some_and(|stored| stored < key.as_slice()) {
+                planner.compare_next(None).await?;
+            }
+            if planner.stored.key() == Some(&key) {
+                planner.compare_next(Some(item)).await?;
+            } else {
+                planner.delete(&key)?;
+            }
+        }
+    }
+    while planner.stored.key().is_some() {
+        planner.compare_next(None).await?;
+    }
+    Ok(Plan {
+        counts: planner.counts,
+        writes: scratch.read_back(planner.writes)?,
+        deletes: scratch.run_of(planner.deletes)?,
+    })
+}
+
+impl Planner<'_> {
+    /// Compares the next stored key with its `current` item in the cluster.
+    async fn compare_next(&mut self, current: Option<Item>) -> Result<()> {
+        let mut wanted = KeyContents::default();
+        let mut parts = None;
+        let record = loop {
+            let record = self.stored.pop()?.context("the backup ends within a value")?;
+            wanted.add(record.line.as_bytes(), self.now)?;
+            if record.kind != RecordKind::Part {
+                break record;
+            }
+            let writer = parts.take().map_or_else(|| self.scratch.writer(), Ok)?;
+            parts.insert(writer).write_line(&record.line)?;
+        };
+        match current {
+            None if wanted.is_empty() => return Ok(()),
+            None => self.counts.created += 1,
+            Some(_) if wanted.is_empty() => return self.delete(&record.key),
+            Some(item) => {
+                if self.is_unchanged(item, &record, &wanted).await? {
+                    self.counts.unchanged += 1;
+                    return Ok(());
+                }
+                self.counts.overwritten += 1;
+            }
+        }
+        if let Some(parts) = parts {
+            for line in self.scratch.read_back(parts)?.lines() {
+                self.writes.write_line(&line?)?;
+            }
+        }
+        Ok(self.writes.write_line(&record.line)?)
+    }
+
+    async fn is_unchanged(&self, item: Item, stored: &Record, wanted: &KeyContents) -> Result<bool> {
+        // The lines have the modification times, so an untouched large value need not be downloaded.
+        let line = line_of(&item).0.to_string();
+        if line == stored.line {
+            return Ok(true);
+        }
+        let mut current = KeyContents::default();
+        let mut add = |line: &Value| current.add(line.to_string().as_bytes(), self.now).map_err(io::Error::other);
+        Exporter::new(self.session, &ReadQuorum::default(), &mut add).export_key(item).await?;
+        Ok(current.is_like(wanted))
+    }
+
+    fn delete(&mut self, key: &[u8]) -> Result<()> {
+        self.counts.deleted += 1;
+        Ok(self.deletes.write_line(&deletion_line(key))?)
+    }
+}
+
+impl Removals {
+    pub(in crate::backup) async fn apply(mut self, session: &Session) -> Result<()> {
+        let records = stream::iter(std::iter::from_fn(|| self.keys.pop().transpose()));
+        let deletes = records.map(|record| async { delete_key(session, &record?.key).await });
+        deletes.buffer_unordered(MAX_CONCURRENT_DELETES).try_collect::<()>().await?;
+        for prefix in self.namespaces.iter().rev() {
+            let path = format!("/admin/namespaces/{}", escaped(prefix.as_bytes()));
+            let response = session.send(|| Request::raw(Method::DELETE, &path)).await?;
+            if !response.status.is_success() && response.status != StatusCode::NOT_FOUND {
+                eprintln!("warning: namespace {prefix:?} was kept: {}", describe_problem(&response));
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn delete_key(session: &Session, key: &[u8]) -> Result<()> {
+    // The condition makes the delete independent of `blind_writes`.
+    let response = session.send(|| session.with_timeout(Request::delete(key).header(IF_MATCH, "*"))).await?;
+    if !response.status.is_success() && response.status != StatusCode::PRECONDITION_FAILED {
+        bail!("cannot delete the key \"{}\": {}", key.escape_ascii(), describe_problem(&response));
+    }
+    Ok(())
+}
+
+impl fmt::Display for Counts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Counts { created, overwritten, deleted, unchanged } = self;
+        let written = created + overwritten;
+        write!(
+            f,
+            "{written} keys to write ({overwritten} changed, {created} missing), {deleted} to delete, {unchanged} unchanged"
+        )
+    }
+}

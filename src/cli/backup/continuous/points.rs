@@ -1,0 +1,192 @@
+//! Writes and reads restore points. A file has a [`Header`] as its first line, and then a run.
+
+use super::directory::{FileKind, FileName, NewFile, list};
+use super::runs::{RecordKind, Run, Runs, Scratch, in_file};
+use crate::backup::archive::{ArchiveReader, ArchiveWriter};
+use crate::backup::manifest::Manifest;
+use dunlin_api::Timestamp;
+use dunlin_model::base::KeyPrefix;
+use dunlin_store::SecretKey;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::fs::File;
+use std::io::{self, BufRead, ErrorKind};
+use std::path::{Path, PathBuf};
+
+/// The properties that all files of a directory share.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct Origin {
+    pub(super) cluster_id: Option<String>,
+    pub(super) prefix: KeyPrefix,
+    pub(super) is_encrypted: bool,
+    /// The id and the token of a restore derive from this random number.
+    pub(super) secret: [u64; 2],
+}
+
+/// Describes a restore point.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Header {
+    pub(super) origin: Origin,
+    pub(super) number: u64,
+    /// A random id. Two copies of a directory can continue differently, so the number does not suffice.
+    pub(super) id: u64,
+    /// The id of the restore point that this file changes, or `None` in a base.
+    pub(super) previous: Option<u64>,
+    /// The restore point has all earlier writes.
+    pub(super) started_at: Timestamp,
+    /// It has no later write.
+    pub(super) ended_at: Timestamp,
+    /// The backup resumes from this position in the change logs.
+    pub(super) cursor: String,
+    /// The prefixes of the restores that were unfinished.
+    pub(super) restoring: Vec<KeyPrefix>,
+    /// A JSON Patch (RFC 6902) for the previous result of [`policies_of`], or in a base for null.
+    pub(super) policies: json_patch::Patch,
+}
+
+/// The contents of a restore point.
+pub(super) struct State {
+    pub(super) header: Header,
+    pub(super) policies: Value,
+    pub(super) records: Runs,
+}
+
+/// The restore points in one directory.
+#[derive(Clone)]
+pub(super) struct Points {
+    directory: PathBuf,
+    keys: Vec<SecretKey>,
+    scratch: Scratch,
+}
+
+/// Returns a manifest with its namespaces as an object. In an array, one insertion would change all later elements.
+pub(super) fn policies_of(mut manifest: Manifest) -> io::Result<Value> {
+    manifest.created_at.clear();
+    let mut namespaces = serde_json::Map::new();
+    for namespace in std::mem::take(&mut manifest.namespaces) {
+        namespaces.insert(namespace.prefix.as_bytes().escape_ascii().to_string(), serde_json::to_value(namespace)?);
+    }
+    Ok(serde_json::to_value((manifest, namespaces))?)
+}
+
+impl Header {
+    pub(super) fn file_name(&self) -> FileName {
+        let kind = if self.previous.is_some() { FileKind::Changes } else { FileKind::Base };
+        FileName { number: self.number, kind, ended_at: self.ended_at.0 }
+    }
+}
+
+impl State {
+    pub(super) fn manifest(&self) -> io::Result<Manifest> {
+        let (mut manifest, namespaces): (Manifest, serde_json::Map<_, _>) = Deserialize::deserialize(&self.policies)?;
+        manifest.namespaces = serde_json::from_value(namespaces.into_values().collect())?;
+        manifest.namespaces.sort_by(|one, other| one.prefix.cmp(&other.prefix));
+        manifest.created_at = self.header.ended_at.to_string();
+        Ok(manifest)
+    }
+}
+
+impl Points {
+    /// New files are encrypted with the first of `keys`. Temporary files go to `temporary`.
+    pub(super) fn new(directory: &Path, keys: Vec<SecretKey>, temporary: &Path) -> Points {
+        let scratch = Scratch { directory: temporary.into(), key: keys.first().cloned() };
+        Points { directory: directory.into(), keys, scratch }
+    }
+
+    pub(super) fn directory(&self) -> &Path {
+        &self.directory
+    }
+
+    pub(super) fn scratch(&self) -> &Scratch {
+        &self.scratch
+    }
+
+    pub(super) fn files(&self) -> io::Result<Vec<FileName>> {
+        list(&self.directory)
+    }
+
+    /// Returns the header of a file, and its records with `prefix`.
+    pub(super) fn open(&self, name: FileName, prefix: &[u8]) -> io::Result<(Header, Run)> {
+        let open = || {
+            let mut archive = ArchiveReader::new(File::open(self.directory.join(name.to_string()))?, &self.keys)?;
+            let mut line = String::new();
+            archive.read_line(&mut line)?;
+            let header: Header = serde_json::from_str(&line)?;
+            if header.file_name() != name {
+                return Err(invalid(format!("the file has the contents of {}", header.file_name())));
+            }
+            Ok((header, archive))
+        };
+        let (header, archive) = open().map_err(|error| in_file(&name.to_string(), &error))?;
+        Ok((header, Run::new(archive, name.to_string(), prefix)?))
+    }
+
+    /// Returns the keys with `prefix` at the restore point with this `number`. Fails if a needed file is missing.
+    pub(super) fn state(&self, number: u64, prefix: &[u8]) -> io::Result<State> {
+        let mut files = self.files()?;
+        files.retain(|file| file.number <= number);
+        let base = files.iter().rfind(|file| file.kind == FileKind::Base);
+        let base = *base.ok_or_else(|| invalid("the base file of this restore point is missing".into()))?;
+        let (header, run) = self.open(base, prefix)?;
+        let mut state = State { policies: Value::Null, records: Runs::with_base(run), header };
+        json_patch::patch(&mut state.policies, &state.header.policies).map_err(io::Error::other)?;
+        for file in files.into_iter().filter(|file| *file > base) {
+            let (header, run) = self.open(file, prefix)?;
+            if header.previous != Some(state.header.id) {
+                break;
+            }
+            json_patch::patch(&mut state.policies, &header.policies).map_err(io::Error::other)?;
+            state.records.push(run, &self.scratch)?;
+            state.header = header;
+        }
+        if state.header.number != number {
+            return Err(broken_after(&state.header));
+        }
+        Ok(state)
+    }
+
+    /// Writes a file and makes its contents durable.
+    pub(super) fn write(&self, header: &Header, mut records: Runs) -> io::Result<NewFile> {
+        let file = NewFile::create(&self.directory)?;
+        let mut archive = ArchiveWriter::new(file.file(), self.keys.first(), None)?;
+        archive.write_line(&serde_json::to_string(header)?)?;
+        let mut follows_part = false;
+        while let Some(record) = records.pop()? {
+            // A base needs a deletion only to cancel the parts of a value that was deleted while it was read.
+            if record.kind != RecordKind::Deletion || header.previous.is_some() || follows_part {
+                archive.write_line(&record.line)?;
+            }
+            follows_part = record.kind == RecordKind::Part;
+        }
+        archive.finish()?.sync_all()?;
+        Ok(file)
+    }
+
+    /// Reads all files. Fails if one is corrupt, or lacks the file that it changes.
+    pub(super) fn verify(&self) -> io::Result<()> {
+        let mut last = None::<Header>;
+        for file in self.files()?.into_iter().skip_while(|file| file.kind != FileKind::Base) {
+            let (header, mut run) = self.open(file, &[])?;
+            while run.pop()?.is_some() {}
+            if let Some(last) = last
+                && header.previous.is_some_and(|previous| previous != last.id)
+            {
+                return Err(broken_after(&last));
+            }
+            last = Some(header);
+        }
+        Ok(())
+    }
+}
+
+fn broken_after(last: &Header) -> io::Error {
+    invalid(format!(
+        "the file after {} is missing or belongs to another backup; the last restore point before it is --at {}",
+        last.file_name(),
+        last.ended_at
+    ))
+}
+
+fn invalid(problem: String) -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, problem)
+}

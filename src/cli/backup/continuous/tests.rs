@@ -1,0 +1,129 @@
+//! Tests of the files of a continuous backup, without a cluster.
+
+use super::RestoreTime;
+use super::digests::Digests;
+use super::points::{Header, Origin, Points};
+use super::restore::choose;
+use super::retention::prune;
+use super::runs::{FAN_IN, RecordKind, Runs, deletion_line};
+use dunlin_api::Timestamp;
+use dunlin_model::base::{KeyPrefix, WallTime};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::time::{Duration, UNIX_EPOCH};
+use tempfile::TempDir;
+
+fn points() -> (TempDir, Points) {
+    let directory = tempfile::tempdir().unwrap();
+    let points = Points::new(directory.path(), Vec::new(), directory.path());
+    (directory, points)
+}
+
+fn header(number: u64, seconds: u64) -> Header {
+    let time = Timestamp(WallTime(seconds * 1000));
+    Header {
+        origin: Origin::default(),
+        number,
+        id: number,
+        previous: (number > 1).then_some(number - 1),
+        started_at: time,
+        ended_at: time,
+        cursor: String::new(),
+        restoring: Vec::new(),
+        policies: json_patch::diff(&Value::Null, &json!(number)),
+    }
+}
+
+fn add(points: &Points, header: &Header, lines: &[String]) {
+    let mut run = points.scratch().writer().unwrap();
+    for line in lines {
+        run.write_line(line).unwrap();
+    }
+    let file = points.write(header, Runs::with_base(points.scratch().run_of(run).unwrap())).unwrap();
+    file.publish(points.directory(), header.file_name()).unwrap();
+}
+
+fn lines_at(points: &Points, number: u64) -> Vec<String> {
+    let mut state = points.state(number, &[]).unwrap();
+    assert_eq!(state.policies, number);
+    let records = std::iter::from_fn(|| state.records.pop().unwrap());
+    records.filter(|record| record.kind != RecordKind::Deletion).map(|record| record.line).collect()
+}
+
+#[test]
+fn restore_points_survive_merges_and_retention() {
+    let (_directory, points) = points();
+    let mut model = BTreeMap::new();
+    let mut states = BTreeMap::new();
+    let last = 3 * FAN_IN as u64;
+    for number in 1..=last {
+        let key = format!("k{}", number % 7);
+        let mut lines = vec![json!({"key": key, "part": number}).to_string(); number as usize % 3];
+        lines.push(json!({"key": key, "siblings": [number]}).to_string());
+        model.insert(key.clone(), lines.clone());
+        if number % 5 == 0 {
+            model.remove(&key);
+            lines = vec![deletion_line(key.as_bytes())];
+        }
+        add(&points, &header(number, number), &lines);
+        states.insert(number, model.values().flatten().cloned().collect::<Vec<_>>());
+        assert_eq!(lines_at(&points, number), states[&number]);
+    }
+    for (grace_s, files) in [(0, last + 1), (3600, last + 1), (0, 11)] {
+        prune(&points, Duration::from_secs(10), Duration::from_secs(grace_s)).unwrap();
+        assert_eq!(points.files().unwrap().len() as u64, files);
+        points.verify().unwrap();
+        for number in last - 10..=last {
+            assert_eq!(lines_at(&points, number), states[&number]);
+        }
+    }
+}
+
+#[test]
+fn missing_or_foreign_file_is_detected() {
+    for third in [header(4, 3), Header { previous: Some(9), ..header(3, 3) }] {
+        let (_directory, points) = points();
+        for header in [&header(1, 1), &header(2, 2), &third] {
+            add(&points, header, &[]);
+        }
+        assert!(points.state(2, &[]).is_ok());
+        assert!(points.state(third.number, &[]).is_err());
+        assert!(points.verify().unwrap_err().to_string().ends_with("--at 1970-01-01T00:00:02.000Z"));
+    }
+}
+
+#[test]
+fn time_in_a_gap_or_in_an_unfinished_restore_is_refused() {
+    let (_directory, points) = points();
+    for header in
+        [header(1, 5), header(2, 10), Header { restoring: vec![KeyPrefix::new(b"a/")], ..header(3, 30) }, header(4, 50)]
+    {
+        add(&points, &header, &[]);
+    }
+    let at = |ms, prefix: &str| choose(&points, Some(WallTime(ms)), prefix.as_bytes()).map(|point| point.number);
+    assert_eq!(
+        [4_999, 9_999, 10_000, 20_000, 20_001, 30_000, 60_001].map(|ms| at(ms, "b/").ok()),
+        [None, Some(1), Some(2), Some(2), None, Some(3), None]
+    );
+    let refusal = at(30_000, "").unwrap_err().to_string();
+    assert!(refusal.contains("00:00:10.000Z before") && refusal.contains("00:00:50.000Z after"), "{refusal}");
+}
+
+#[test]
+fn time_needs_a_zone() {
+    assert_eq!("1970-01-01T01:00:05+01:00".parse(), Ok(RestoreTime::At(UNIX_EPOCH + Duration::from_secs(5))));
+    assert_eq!("10m ago".parse(), Ok(RestoreTime::Ago(Duration::from_secs(600))));
+    assert!("1970-01-01T01:00:05".parse::<RestoreTime>().is_err());
+}
+
+#[test]
+fn digests_report_exactly_the_changes_while_the_table_grows() {
+    let mut digests = Digests::new(&std::env::temp_dir()).unwrap();
+    for (line, is_change) in
+        [(None, false), (Some("a"), true), (Some("a"), false), (Some("b"), true), (None, true), (Some("b"), true)]
+    {
+        for key in 0..1000u32 {
+            assert_eq!(digests.replace(&key.to_le_bytes(), line).unwrap(), is_change);
+        }
+    }
+}
