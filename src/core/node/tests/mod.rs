@@ -5,6 +5,7 @@ mod actor_gc;
 mod anti_entropy;
 mod appends;
 mod clock_digests;
+mod commits;
 mod contention;
 mod coordinator;
 mod corruption;

@@ -91,12 +91,12 @@ pub(super) fn run_for(scene: &mut Scene, ms: u64, cut_off: &[NodeId]) {
     }
 }
 
-fn on_four_keys(operation: &KeyOperation) -> StrongOperation {
+pub(super) fn on_four_keys(operation: &KeyOperation) -> StrongOperation {
     let then = ["s/a", "s/b", "s/c", "s/d"].map(|key| (Key::new(key).unwrap(), operation.clone())).into();
     StrongOperation::Execute(Transaction { comparisons: Vec::new(), then, otherwise: Vec::new(), idempotency: None })
 }
 
-fn run(scene: &mut Scene, at: NodeId, operation: StrongOperation) -> Outcome {
+pub(super) fn run(scene: &mut Scene, at: NodeId, operation: StrongOperation) -> Outcome {
     let request = scene.strong_command(at, operation);
     scene.settle();
     scene.outcome(request).unwrap()

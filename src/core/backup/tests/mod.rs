@@ -1,5 +1,7 @@
 //! Tests of a backup of two keys, beside transactions that give both the same value.
 
+mod continuous;
+
 use super::*;
 use futures_util::FutureExt;
 use std::cell::Cell;
