@@ -94,6 +94,8 @@ jobs:
             run: target/release/chaos sim --takeover --seeds "$SEED..$((SEED + 10000))" --jobs "$(nproc)" --keep-going
           - name: ranges
             run: target/release/chaos sim --ranges --seeds "$SEED..$((SEED + 10000))" --jobs "$(nproc)" --keep-going
+          - name: restore-points
+            run: target/release/chaos sim --restore-points --seeds "$SEED..$((SEED + 5000))" --jobs "$(nproc)" --keep-going
           - name: scaling
             run: target/release/chaos scaling
           - name: storage

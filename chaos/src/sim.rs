@@ -4,7 +4,7 @@ use clap::Args;
 use dunlin_model::base::Random;
 use dunlin_sim::{
     Counters, DunlinMachine, Part, Reduction, Report, Scenario, Shrunk, Verbosity, missing_coverage, ranges,
-    run_reduced, shrink, takeover,
+    restore_points, run_reduced, shrink, takeover,
 };
 use dunlin_store::Durability;
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,6 +57,9 @@ pub(crate) struct SimCommand {
     /// Compare random listings and queries with a sorted map, with and without partition keys
     #[arg(long, conflicts_with_all = ["scenario", "takeover"], conflicts_with_all = REDUCING_OPTIONS, conflicts_with_all = RANDOM_RUN_OPTIONS)]
     ranges: bool,
+    /// Run a continuous backup beside writers, and check each restore point
+    #[arg(long, conflicts_with_all = ["scenario", "takeover", "ranges"], conflicts_with_all = REDUCING_OPTIONS, conflicts_with_all = RANDOM_RUN_OPTIONS)]
+    restore_points: bool,
     /// Search for a smaller run that violates the same property, and print its replay command
     #[arg(long, requires = "seed", conflicts_with = "verbose")]
     shrink: bool,
@@ -99,7 +102,7 @@ struct ReductionArgs {
 const REDUCING_OPTIONS: [&str; 8] =
     ["no_faults", "without", "nodes", "clients", "keys", "operations", "duration_ms", "schedule"];
 
-/// The other options that do not apply to scenarios, takeovers and ranges.
+/// The other options that do not apply to scenarios, takeovers, ranges and restore points.
 const RANDOM_RUN_OPTIONS: [&str; 6] = ["layout_changes", "actor_gc", "memory", "chunked", "counters", "shrink"];
 
 /// The combined results of all seeds.
@@ -195,7 +198,7 @@ impl SimCommand {
             || self.chunked
             || self.counters
             || self.scenario.is_some();
-        !selects && !self.takeover && !self.ranges && self.reduction() == Reduction::default()
+        !selects && !self.takeover && !self.ranges && !self.restore_points && self.reduction() == Reduction::default()
     }
 
     fn selects_seed(&self, seed: u64) -> bool {
@@ -212,6 +215,7 @@ impl SimCommand {
         match scenario {
             Some(scenario) => scenario.run(seed, verbosity),
             None if self.ranges => ranges(seed, verbosity),
+            None if self.restore_points => restore_points(seed, verbosity),
             None if self.takeover => takeover(seed, verbosity),
             None => run_reduced(seed, &self.reduction(), &DunlinMachine::build, verbosity),
         }

@@ -13,6 +13,7 @@ mod patches;
 mod placement;
 mod quotas;
 mod ranges;
+mod restore_points;
 mod scaling;
 mod scenarios;
 mod simulation;

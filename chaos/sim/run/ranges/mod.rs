@@ -7,4 +7,5 @@ mod switch;
 
 pub use locality::partition_key_costs;
 pub use patches::patches;
+pub(super) use stages::config;
 pub use stages::ranges;

@@ -34,7 +34,7 @@ pub fn ranges(seed: u64, verbosity: Verbosity) -> Report {
 }
 
 /// Draws a configuration whose faults lose no data and keep the order of siblings, so that the model has no exceptions.
-pub(super) fn config(random: &mut Random) -> RunConfig {
+pub(crate) fn config(random: &mut Random) -> RunConfig {
     use Fault::{ClockJump, Corruption, DiskLoss, SyncError};
     let (nodes, replicas) = pick(random, &[(1, 1), (3, 2), (3, 3), (3, 3), (4, 3), (4, 3), (5, 3), (5, 5)]);
     let faults = Fault::ALL.into_iter().filter(|fault| !matches!(fault, ClockJump | Corruption | DiskLoss | SyncError));

@@ -3,17 +3,20 @@
 use super::io::{ClusterIo, NodeIo};
 use super::listing::{draw_strong_query, list_all};
 use super::observation::{Guarantee, JobError, Observation, Values};
-use dunlin_core::backup::{BackupCopy, BackupIo, ChangeReport, PauseEnd, SnapshotError, take_snapshot};
-use dunlin_core::listing::{ListingIo, ListingMode};
+use dunlin_core::backup::{BackupCopy, BackupIo, ChangeReport, ContinuousIo, PauseEnd, SnapshotError, take_snapshot};
+use dunlin_core::listing::{ListingError, ListingIo, ListingMode};
 use dunlin_core::node::{WatchCursor, changed_keys};
-use dunlin_core::replication::{Failure, Options, OtherWriters, TransactionId};
+use dunlin_core::replication::{
+    CommitPause, Failure, Options, OtherWriters, Outcome, StrongOperation, StrongOutcome, TransactionId,
+};
+use dunlin_model::base::Time;
 use dunlin_store::KeyQuery;
 use std::time::Duration;
 
 /// The number of times that a request is repeated.
 const MAX_RETRIES: usize = 3;
 
-struct Source<'a> {
+pub(super) struct Source<'a> {
     cluster: &'a ClusterIo,
     query: &'a KeyQuery,
 }
@@ -28,7 +31,7 @@ pub(crate) async fn back_up(cluster: ClusterIo) -> Result<Observation, JobError>
     let begun = cluster.now();
     let query = draw_strong_query(&cluster);
     let mut copy = MemoryCopy { cluster: &cluster, query: &query, values: Values::new() };
-    match take_snapshot(&Source { cluster: &cluster, query: &query }, &mut copy).await {
+    match take_snapshot(&Source::new(&cluster, &query), &mut copy).await {
         Ok(()) => {
             cluster.count("snapshot: completed");
             Ok(Observation { values: copy.values, query, guarantee: Guarantee::Snapshot, begun })
@@ -39,7 +42,7 @@ pub(crate) async fn back_up(cluster: ClusterIo) -> Result<Observation, JobError>
     }
 }
 
-async fn with_retries<T>(
+pub(super) async fn with_retries<T>(
     cluster: &ClusterIo,
     request: impl AsyncFn(NodeIo) -> Result<T, JobError>,
 ) -> Result<T, JobError> {
@@ -50,6 +53,16 @@ async fn with_retries<T>(
             result => return result,
         }
         cluster.think().await;
+    }
+}
+
+impl<'a> Source<'a> {
+    pub(super) fn new(cluster: &'a ClusterIo, query: &'a KeyQuery) -> Self {
+        Source { cluster, query }
+    }
+
+    async fn call(&self, operation: StrongOperation) -> Result<Outcome, JobError> {
+        with_retries(self.cluster, async |node| Ok(node.call_strong(operation.clone()).await?)).await
     }
 }
 
@@ -82,6 +95,24 @@ impl BackupIo for Source<'_> {
 
     async fn sleep(&self, duration: Duration) {
         self.cluster.sleep(duration).await;
+    }
+}
+
+impl ContinuousIo for Source<'_> {
+    fn now(&self) -> Time {
+        self.cluster.now()
+    }
+
+    async fn count_commits(&self) -> Result<Option<u64>, JobError> {
+        match self.call(StrongOperation::CountCommits).await? {
+            Outcome::Strong(StrongOutcome::Commits(count)) => Ok(count),
+            _ => Err(ListingError::UnexpectedOutcome.into()),
+        }
+    }
+
+    async fn pause_commits(&self, pause: CommitPause) -> Result<(), JobError> {
+        self.cluster.count(&format!("restore points: pause {pause:?}"));
+        self.call(StrongOperation::PauseCommits(pause)).await.map(drop)
     }
 }
 
