@@ -1,8 +1,9 @@
 //! Runs the admin commands of the `dunlin` binary as child processes.
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use tokio::process::Command;
+use tokio::process::{Child, Command};
 
 /// Runs `dunlin` commands for one cluster.
 #[derive(Debug, Clone)]
@@ -28,6 +29,14 @@ impl Operator {
     /// Runs `dunlin <words> --url <url>`, and returns its output.
     pub(crate) async fn command(&self, url: &str, words: &[&str]) -> Result<String, String> {
         Ok(self.run(Command::new(&self.binary).args(words).args(["--url", url])).await?.trim().to_owned())
+    }
+
+    /// Starts `dunlin <words> --url <url>`, with its standard error in the file `log`. The process is killed on drop.
+    pub(crate) fn spawn(&self, url: &str, words: &[&str], log: &Path) -> Result<Child, String> {
+        let log = File::create(log).map_err(|error| format!("{}: {error}", log.display()))?;
+        let mut command = Command::new(&self.binary);
+        command.args(words).args(["--url", url]).stdout(Stdio::null()).stderr(log);
+        self.prepare(&mut command).spawn().map_err(|error| format!("{}: {error}", self.binary.display()))
     }
 
     /// Issues an HTTPS certificate for 127.0.0.1. Returns the directory of `http.pem` and `http-key.pem`.
@@ -70,11 +79,15 @@ impl Operator {
         Ok(self.run(&mut command).await?.trim().to_owned())
     }
 
-    async fn run(&self, command: &mut Command) -> Result<String, String> {
+    fn prepare<'a>(&self, command: &'a mut Command) -> &'a mut Command {
         if let Some(login) = self.login {
             command.env("DUNLIN_USER", login);
         }
-        let output = command.stdin(Stdio::null()).kill_on_drop(true).output().await;
+        command.stdin(Stdio::null()).kill_on_drop(true)
+    }
+
+    async fn run(&self, command: &mut Command) -> Result<String, String> {
+        let output = self.prepare(command).output().await;
         let output = output.map_err(|error| format!("{}: {error}", self.binary.display()))?;
         if output.status.success() {
             return Ok(String::from_utf8_lossy(&output.stdout).into_owned());

@@ -12,14 +12,19 @@ use std::collections::BTreeSet;
 
 const RESTORED_PARTITIONS: u32 = 8;
 
-/// Checks a backup that is taken while clients write. It must have the permanent keys and only whole transactions.
+/// Checks a backup that is taken while clients write.
 pub(super) async fn check_under_load(harness: &mut Harness) -> Result<(), String> {
     let restored = back_up_and_restore(harness).await?;
     let client = retrying_client(restored.client()?).await?;
-    check_permanent_keys(&client).await.map_err(|why| format!("in a restored backup: {why}"))?;
-    check_restored_accounts(&client).await?;
+    check_invariants(&client).await?;
     harness.log_event("restored a backup that was taken under load");
     Ok(())
+}
+
+/// Checks that a restored cluster has the permanent keys and only whole transactions.
+pub(super) async fn check_invariants(client: &dunlin_client::Cluster) -> Result<(), String> {
+    check_permanent_keys(client).await.map_err(|why| format!("in a restored backup: {why}"))?;
+    check_restored_accounts(client).await
 }
 
 /// Checks that a backup of the idle cluster restores exactly its keys, namespaces, users and tokens.
@@ -37,8 +42,18 @@ pub(super) async fn check_idle(harness: &mut Harness) -> Result<(), String> {
 
 async fn back_up_and_restore(harness: &Harness) -> Result<Cluster, String> {
     let file = harness.cluster.directory().join("cluster.backup").display().to_string();
-    let key = harness.cluster.nodes[0].setting(KEY_FILES).ok_or("the first node has no encryption key")?;
-    command(harness, &["backup", "--to", &file, "--force", "--encryption-key-file", key]).await?;
+    command(harness, &["backup", "--to", &file, "--force", "--encryption-key-file", encryption_key(harness)?]).await?;
+    restore(harness, &[&file]).await
+}
+
+pub(super) fn encryption_key(harness: &Harness) -> Result<&str, String> {
+    Ok(harness.cluster.nodes[0].setting(KEY_FILES).ok_or("the first node has no encryption key")?)
+}
+
+/// Starts a new cluster, and runs `dunlin restore` with `arguments` on it.
+pub(super) async fn restore(harness: &Harness, arguments: &[&str]) -> Result<Cluster, String> {
+    let mut words = vec!["restore", "--encryption-key-file", encryption_key(harness)?];
+    words.extend_from_slice(arguments);
     let mut restored = Cluster::create(
         harness.cluster.binary(),
         (Topology::single_zone(1), 0),
@@ -49,7 +64,7 @@ async fn back_up_and_restore(harness: &Harness) -> Result<Cluster, String> {
     restored.start_all()?;
     let probe = Probe::new(restored.client()?);
     eventually(async || probe.ready(0).await).await?;
-    restored.operator().command(&restored.nodes[0].url(), &["restore", &file, "--encryption-key-file", key]).await?;
+    restored.operator().command(&restored.nodes[0].url(), &words).await?;
     restored.log_in_as_admin();
     Ok(restored)
 }

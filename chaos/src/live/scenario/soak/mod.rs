@@ -6,6 +6,7 @@
 mod actions;
 mod application;
 mod backup;
+mod continuous_backup;
 mod deployment;
 mod documents;
 mod polling;
@@ -19,6 +20,7 @@ use crate::live::config::options::Options;
 use crate::live::harness::{Fraction, Harness};
 use crate::live::workload::watchers::Watchers;
 use actions::Action;
+use continuous_backup::ContinuousBackup;
 use deployment::Deployment;
 use resources::Resources;
 use round::Round;
@@ -53,6 +55,7 @@ async fn run_rounds(harness: &mut Harness, options: &Options) -> Result<(), Stri
     let begun = Instant::now();
     let interval = Duration::from_secs(1) / options.rate.unwrap_or(DEFAULT_RATE) as u32;
     let deployment = Deployment::set_up(harness).await?;
+    let backup = ContinuousBackup::start(harness)?;
     let watchers = Watchers::start(deployment.client(), harness.cluster.nodes.len()).await?;
     write_records(harness).await;
     let mut resources = Resources::new(harness.cluster.nodes.len());
@@ -66,10 +69,11 @@ async fn run_rounds(harness: &mut Harness, options: &Options) -> Result<(), Stri
         number += 1;
         let action = schedule[position];
         harness.log_event(&format!("round {number}: {action:?}"));
-        Round::start(harness, &deployment, number, interval).await?.run(harness, action).await?;
+        Round::start(harness, &deployment, number, interval).await?.run(harness, action, &backup).await?;
         harness.log_event(&watchers.compare().await?);
         resources.check(harness).await?;
     }
+    backup.stop().await?;
     watchers.delete_keys().await?;
     deployment.delete_permanent_keys().await?;
     wait_for_purge(harness).await?;

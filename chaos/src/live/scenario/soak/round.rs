@@ -3,6 +3,7 @@
 use super::actions::Action;
 use super::application::Application;
 use super::backup;
+use super::continuous_backup::{ContinuousBackup, Marker};
 use super::deployment::{Deployment, REGISTERS, ROUND_PREFIXES, check_permanent_keys, command, expect_status};
 use super::polling::eventually;
 use crate::live::harness::transactions::wait_for_cleanup;
@@ -80,13 +81,19 @@ impl<'a> Round<'a> {
     }
 
     /// Performs `action` under load, and checks the results. If they are correct, deletes the keys and the token.
-    pub(super) async fn run(mut self, harness: &mut Harness, action: Action) -> Result<(), String> {
+    pub(super) async fn run(
+        mut self,
+        harness: &mut Harness,
+        action: Action,
+        backup: &ContinuousBackup,
+    ) -> Result<(), String> {
         let client = Cluster::connect_through(self.deployment.proxy().client(&self.token.secret)?).await;
         let application =
             Application::new(client.map_err(|error| error.to_string())?, APPLICATION_PAUSE * self.interval);
         let clients = application.run(harness.random.fork());
         let work = async {
             wait_for_writes(&self.registers, &self.strong).await?;
+            let marker = Marker::write(self.deployment.client()).await?;
             action.perform(harness, self.number).await?;
             let nodes = Vec::from_iter(0..harness.cluster.nodes.len());
             tokio::try_join!(
@@ -95,12 +102,13 @@ impl<'a> Round<'a> {
                 application.wait_for_progress(),
             )?;
             application.halt();
-            Ok(())
+            Ok(marker)
         };
-        tokio::try_join!(clients, work)?;
+        let (_, marker) = tokio::try_join!(clients, work)?;
         harness.log_event(&application.summary());
         self.stop(harness).await?;
         self.check(harness, action).await?;
+        backup.check_since(harness, self.deployment.client(), &marker).await?;
         if !harness.report.passed() {
             return Err(format!("round {} violated a guarantee", self.number));
         }
