@@ -8,6 +8,25 @@
 groups:
   - name: dunlin
     rules:
+      - alert: DunlinClusterDown
+        expr: absent(up{job="dunlin"} == 1)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: no node can be scraped
+          description: All nodes are down, are missing from service discovery, or reject the token of Prometheus.
+
+      # Release 0.2.0 has only the second metric, in which a stopped node looks like a removed one.
+      - alert: DunlinNodeMissing
+        expr: |
+          (max(dunlin_layout_nodes) or max(sum without (state) (dunlin_members{state!="left"})))
+            - count(up{job="dunlin"}) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} of the cluster's nodes are not among the scrape targets"
+          description: dunlin cluster status shows whether they are down. If they are up, check service discovery.
+
       - alert: DunlinNodeDown
         expr: up{job="dunlin"} == 0
         for: 2m
@@ -17,12 +36,22 @@ groups:
           description: The other nodes keep serving and store hints for it. Restart it, or replace it if it is lost.
 
       - alert: DunlinNodesDown
-        expr: count(up{job="dunlin"} == 0) > 1
+        expr: |
+          count(up{job="dunlin"} == 0) > 1
+            or max(dunlin_layout_nodes) - max(dunlin_members{state="alive"}) > 1
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} nodes are down"
           description: Keys with several replicas on these nodes may be unreadable.
+
+      - alert: DunlinPeersUnreachable
+        expr: dunlin_members{state="alive"} < scalar(count(dunlin_ready))
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach some nodes that are running"
+          description: Run dunlin cluster status against that node. Check the network and the peer certificates.
 
       - alert: DunlinNotReady
         expr: dunlin_ready == 0
@@ -32,15 +61,22 @@ groups:
           summary: "{{ $labels.instance }} is not ready"
           description: GET /readyz on the node lists the reasons.
 
+      # Each operation has its own ratio, so that many reads do not hide failing writes. The window is shorter than
+      # `for`, so that one burst of errors does not page. Release 0.2.0 has only the second metric.
       - alert: DunlinRequestsFail
         expr: |
-          sum(rate(dunlin_http_requests_total{operation!="health", status=~"5.."}[5m]))
-            / sum(rate(dunlin_http_requests_total{operation!="health"}[5m])) > 0.01
+          (
+            sum by (operation) (rate(dunlin_server_errors_total{code!="quota_exceeded"}[3m]))
+              or sum by (operation) (rate(dunlin_http_requests_total{status=~"5..", status!="507"}[3m]))
+          ) / sum by (operation) (
+            rate(dunlin_http_requests_total{operation!~"admin|changes|cluster|health|metrics|other"}[3m])
+              or rate(dunlin_batch_operations_total[3m])
+          ) > 0.01
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of all requests fail"
-          description: "503: too few reachable replicas, or overload. 504: the quorum timed out. 507: disks are full."
+          summary: "{{ $value | humanizePercentage }} of the {{ $labels.operation }} operations fail"
+          description: The label `code` of dunlin_server_errors_total gives the cause.
 
       - alert: DunlinSlow
         expr: |
@@ -68,13 +104,21 @@ groups:
 
       - alert: DunlinDiskFilling
         expr: |
-          (dunlin_disk_free_bytes and predict_linear(dunlin_disk_free_bytes[6h], 86400) < 0)
-            or dunlin_disk_free_bytes < 1e9
+          ((dunlin_disk_free_bytes and predict_linear(dunlin_disk_free_bytes[6h], 86400) < 0)
+            or dunlin_disk_free_bytes < 1e9) unless dunlin_memory_limit_bytes > 0
         for: 30m
         labels: {severity: warning}
         annotations:
           summary: "the disk of {{ $labels.instance }} is full, or will be within a day"
           description: "{{ $value | humanize1024 }}B are free. Below storage.reserve_bytes, puts are refused but deletes still work."
+
+      - alert: DunlinMemoryNearlyFull
+        expr: dunlin_memory_data_bytes > 0.9 * dunlin_memory_limit_bytes
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "the in-memory store of {{ $labels.instance }} uses more than 90% of its limit"
+          description: Puts are refused at the limit. Delete keys, raise the limit or add nodes.
 
       - alert: DunlinKeysUnavailable
         expr: dunlin_unavailable_partitions > 0
@@ -149,7 +193,7 @@ groups:
           description: "If dunlin restore has stopped, run it again. To keep the partial data instead, run the command that dunlin cluster status shows."
 
       - alert: DunlinChangeWaits
-        expr: max(dunlin_live_layouts) > 1 and on() count(up{job="dunlin"} == 0) > 0
+        expr: max(dunlin_live_layouts) > 1 and on() (up{job="dunlin"} == 0 or dunlin_members{state="down"} > 0)
         for: 15m
         labels: {severity: warning}
         annotations:

@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
 # Tests a built `dunlin` binary from outside.
 #
-# Usage: tests/black_box.sh [conformance] [openapi] [python-client] [console] [example] [proxies] [typescript] [recipes] [walkthrough]     (default: all)
+# Usage: tests/black_box.sh [conformance] [openapi] [python-client] [console] [example] [proxies] [alerts] [typescript] [recipes] [walkthrough]     (default: all)
 #        DUNLIN_OLD_BINARY=FILE DUNLIN_OLD_SOURCE=DIR tests/black_box.sh upgrade
 #        tests/black_box.sh traces     (needs a binary built with `--features otlp`)
 #
 # Needs Python 3 and a package index, and installs its tools in target/python.
 # The console, example, proxies and typescript suites need Chromium on the PATH or in CHROMIUM. As root on Debian, they install it.
-# The proxies suite also needs nginx and HAProxy, and installs them in the same way.
+# The proxies suite also needs nginx and HAProxy, and the alerts suite needs promtool. They install them in the same way.
 # The argument `tools` only installs these programs, and needs no binary.
 # The recipes suite needs ccache and OpenTofu on the PATH, or micromamba to install them.
 # The upgrade suite runs only if named. It needs the binary of the previous release, and its source tree for the Python client.
@@ -70,11 +70,21 @@ prepare_proxies() {
     hash nginx haproxy || { echo "install nginx and HAProxy" >&2; exit 1; }
 }
 
+prepare_promtool() {
+    hash promtool 2> /dev/null || install_packages prometheus
+    hash promtool || { echo "install promtool, which is part of Prometheus" >&2; exit 1; }
+}
+
 run() (
     case $1 in
     tools)
         prepare_browser
         prepare_proxies
+        prepare_promtool
+        ;;
+    alerts)
+        prepare_promtool
+        promtool test rules tests/alerts.yaml
         ;;
     conformance)
         start_cluster
@@ -155,7 +165,7 @@ run() (
     esac
 )
 
-[ $# -gt 0 ] || set -- conformance openapi python-client console example proxies typescript recipes walkthrough
+[ $# -gt 0 ] || set -- conformance openapi python-client console example proxies alerts typescript recipes walkthrough
 for suite in "$@"; do
     printf '==> %s\n' "$suite"
     run "$suite"

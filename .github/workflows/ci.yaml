@@ -31,7 +31,7 @@ jobs:
       - uses: Swatinem/rust-cache@v2
       # The cache keeps only Cargo's files, so it would restore an incomplete Python environment.
       - run: rm -rf target/python
-      - run: sudo apt-get update && sudo apt-get install --yes nginx haproxy
+      - run: sudo apt-get update && sudo apt-get install --yes nginx haproxy prometheus
       - run: .ci/run
 
   # The sweeps of which `cargo test` runs a sample. They need a second, optimized build, so they run beside `.ci/run`.

@@ -130,7 +130,7 @@ jobs:
       - uses: actions/download-artifact@v4
         with: {name: binaries}
       - run: tar -xf binaries.tar && rm binaries.tar
-      - run: sudo apt-get update && sudo apt-get install --yes nginx haproxy
+      - run: sudo apt-get update && sudo apt-get install --yes nginx haproxy prometheus
         if: matrix.name == 'black-box'
       - uses: mamba-org/setup-micromamba@v2
         if: matrix.name == 'black-box'

@@ -27,6 +27,9 @@ pub struct ClusterStatus {
     /// The number of layout versions that receive writes, which is above 1 during a layout change.
     #[serde(skip)]
     pub live_layouts: usize,
+    /// The number of nodes in the newest layout, whether or not they are up.
+    #[serde(skip)]
+    pub layout_nodes: usize,
     /// The number of partitions.
     pub partitions: u32,
     /// The number of replicas of each key (N): the replication factor, or the number of nodes if that is smaller.

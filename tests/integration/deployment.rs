@@ -32,6 +32,8 @@ fn metrics() -> String {
     metrics.record("get", 200, Duration::from_millis(1));
     metrics.count_event(NodeEvent::HintStored);
     metrics.count_query("scan");
+    metrics.count_server_error("put", "disk_full");
+    metrics.count_batch_operation("batch_read");
     let namespaces =
         Namespaces::new([(KeyPrefix::default(), Namespace { max_bytes: Some(1), ..Namespace::default() })]);
     metrics.observe_namespaces(&namespaces, &[(KeyPrefix::default(), 1)].into());

@@ -12,7 +12,7 @@ use crate::protocol::response::{self, Response};
 use crate::routing::ApiRequest;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use dunlin_api::{Batch, BatchOperation, BatchResult, BatchResults, Code, MAX_BATCH_OPERATIONS, TimeToLive};
+use dunlin_api::{Batch, BatchOperation, BatchResult, BatchResults, Code, Limit, MAX_BATCH_OPERATIONS, TimeToLive};
 use dunlin_core::replication::TransactionError;
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin_model::filter::{Patch, PatchFormat, quote_patches};
@@ -105,7 +105,11 @@ pub(super) async fn run_batch(request: ApiRequest) -> Result<Response, Problem> 
         }
         executor = executor.with_idempotency_key(key, options, &operations)?;
     }
+    let labels: Vec<_> = operations.iter().map(metric_label).collect();
     let executed = executor.execute(operations, |reply| result_of(reply, service, &budget)).await;
+    for (label, result) in labels.into_iter().zip(&executed) {
+        count_result(service, label, result);
+    }
     if !executed.is_empty() && executed.iter().all(|result| result.status == StatusCode::UNPROCESSABLE_ENTITY) {
         return Err(TransactionError::IdempotencyKeyReused.into());
     }
@@ -118,6 +122,21 @@ pub(super) async fn run_batch(request: ApiRequest) -> Result<Response, Problem> 
     let mut response = response::json(StatusCode::OK, &BatchResults { results: results.collect() });
     response::set_untrusted(&mut response);
     Ok(response)
+}
+
+fn metric_label(operation: &Operation) -> &'static str {
+    if matches!(operation, Operation::Get(_)) { "batch_read" } else { "batch_write" }
+}
+
+fn count_result(service: &KeyValueService, label: &'static str, result: &BatchResult) {
+    service.metrics().count_batch_operation(label);
+    // A healthy node also refuses the values that exceed the limit of one response.
+    if let Some(problem) = &result.problem
+        && result.status >= 500
+        && problem.limit != Some(Limit::Number(MAX_BATCH_VALUE_BYTES))
+    {
+        service.metrics().count_server_error(label, &problem.code);
+    }
 }
 
 /// Parses a batch or a transaction. Only a body in which a patch is not a string needs a second pass.

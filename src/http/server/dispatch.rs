@@ -7,6 +7,7 @@ use crate::middleware::{access, cors};
 use crate::peer::Peer;
 use crate::protocol::body;
 use crate::protocol::endpoint::Endpoint;
+use crate::protocol::problem::Problem;
 use crate::protocol::request_headers::RareHeaders;
 use crate::protocol::response::{self, Response};
 use crate::routing::{Api, Route, SharedBody};
@@ -75,6 +76,11 @@ pub(super) async fn respond(api: &Api, state: &Arc<HttpState>, request: Request<
     #[cfg(feature = "otlp")]
     traces::set_operation(operation);
     state.service.metrics().record(operation, response.status().as_u16(), started.elapsed());
+    if response.status().is_server_error()
+        && let Some(problem) = response.extensions().get::<Problem>()
+    {
+        state.service.metrics().count_server_error(operation, &problem.details.code);
+    }
     response
 }
 

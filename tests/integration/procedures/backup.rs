@@ -8,6 +8,13 @@ use dunlin_client::{Method, Request};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
+fn wait_for_metric(node: &Node, sample: &str) {
+    wait_for(sample, || {
+        let metrics = node.send(Request::raw(Method::GET, "/metrics")).body;
+        String::from_utf8_lossy(&metrics).contains(sample).then_some(())
+    });
+}
+
 #[test]
 fn backup_restores_keys_users_tokens_and_namespaces_into_a_smaller_cluster() {
     let source = Cluster::init(&["a", "b", "c"].map(|name| (name, free_port_pair())));
@@ -125,13 +132,15 @@ fn unfinished_restores_are_independent_and_visible_and_protect_their_keys() {
     succeeds(&["restore", &file, "--prefix", "c/", "--url", &url]);
     assert_eq!(node.send(Request::get(b"a/small")).status, 200);
     assert_eq!(node.send(Request::put(b"a/new", "x")).status, 507);
+    let batch =
+        serde_json::json!({"ops": [{"op": "get", "key": "a/new"}, {"op": "put", "key": "a/new", "value": "x"}]});
+    assert_eq!(node.send(Request::raw(Method::POST, "/batch").json(&batch)).status, 200);
+    wait_for_metric(&node, r#"dunlin_server_errors_total{operation="put",code="quota_exceeded"} 1"#);
+    wait_for_metric(&node, r#"dunlin_server_errors_total{operation="batch_write",code="quota_exceeded"} 1"#);
     let ids = wait_for("two unfinished restores", || {
         node.get_json("/cluster")["unfinished_restores"].as_array().filter(|ids| ids.len() == 2).cloned()
     });
-    wait_for("the metric", || {
-        let metrics = node.send(Request::raw(Method::GET, "/metrics")).body;
-        String::from_utf8_lossy(&metrics).contains("dunlin_unfinished_restores 2").then_some(())
-    });
+    wait_for_metric(&node, "dunlin_unfinished_restores 2");
     succeeds(&["backup", "--to", &fragment, "--prefix", "c/", "--url", &url]);
     let back_up = ["backup", "--force", "--to", &fragment, "--url", &url];
     for id in ids.iter().map(|id| id.as_str().unwrap()) {

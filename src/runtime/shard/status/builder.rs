@@ -141,6 +141,7 @@ impl StatusBuilder {
             layout_version: view.layout().version,
             cluster_version: view.layouts.newest().cluster_version.0,
             live_layouts: view.layouts.versions.len(),
+            layout_nodes: view.layouts.newest().nodes.len(),
             partitions: view.layout().partitioning.count(),
             replicas: view.layout().copies(),
             hints,

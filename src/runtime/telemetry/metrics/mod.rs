@@ -1,6 +1,7 @@
 //! A node's metrics, exported in the OpenMetrics text format. Metric names are a stable interface.
 
 mod clocks;
+mod errors;
 mod find;
 mod large_values;
 mod memory;
@@ -24,6 +25,7 @@ use dunlin_core::replication::Outcome;
 use dunlin_model::base::KeyPrefix;
 use dunlin_model::policy::Namespaces;
 use dunlin_store::IndexStatus;
+use errors::ErrorMetrics;
 use find::FindMetrics;
 pub(crate) use large_values::LargeValueMetrics;
 use memory::MemoryMetrics;
@@ -76,6 +78,7 @@ pub struct Metrics {
     peers: PeerMetrics,
     clocks: ClockMetrics,
     quorums: QuorumMetrics,
+    errors: ErrorMetrics,
     find: FindMetrics,
     namespaces: NamespaceMetrics,
     lag: Family<ThreadLabel, Histogram, fn() -> Histogram>,
@@ -173,6 +176,7 @@ impl Metrics {
             peers: PeerMetrics::default(),
             clocks: ClockMetrics::default(),
             quorums: QuorumMetrics::default(),
+            errors: ErrorMetrics::default(),
             find: FindMetrics::default(),
             namespaces: NamespaceMetrics::default(),
             lag: Family::new_with_constructor(|| Histogram::new(LATENCY_BUCKETS)),
@@ -233,15 +237,13 @@ impl Metrics {
         self.peers.register(registry);
         self.clocks.register(registry);
         self.quorums.register(registry);
+        self.errors.register(registry);
         self.find.register(registry);
         self.namespaces.register(registry);
         let lag = "Delay between the deadline of a timer and its thread waking up";
         registry.register("scheduler_lag_seconds", lag, self.lag.clone());
-        registry.register(
-            "requests_in_flight",
-            "Client requests in flight or queued, per shard",
-            self.requests_in_flight.clone(),
-        );
+        let in_flight = "Client requests in flight or queued, per shard";
+        registry.register("requests_in_flight", in_flight, self.requests_in_flight.clone());
         registry.register("flush_duration_seconds", "Time to make a batch of records durable", self.flushes.clone());
         registry.register("flushed_records", "Records made durable", self.flushed_records.clone());
         registry.register("layout_version", "Version of the current layout", self.layout_version.clone());
@@ -386,6 +388,16 @@ impl Metrics {
         self.latency.observe(OperationLabel { operation }, took);
     }
 
+    /// Counts a request or an operation of a batch that has failed with a 5xx status and the error `code`.
+    pub fn count_server_error(&self, operation: &'static str, code: &str) {
+        self.errors.count_error(operation, code);
+    }
+
+    /// Counts an operation of a batch, whether or not it has succeeded.
+    pub fn count_batch_operation(&self, operation: &'static str) {
+        self.errors.count_batch_operation(operation);
+    }
+
     /// Counts an event from the core. The label is the event's name in snake case.
     pub fn count_event(&self, event: NodeEvent) {
         self.events.count(EventLabel(event));
@@ -525,6 +537,7 @@ mod tests {
             ready: true,
             layout_version: 4,
             live_layouts: 2,
+            layout_nodes: 3,
             ..ClusterStatus::default()
         });
         for line in [
@@ -538,6 +551,7 @@ mod tests {
             "dunlin_members{state=\"alive\"} 0",
             "dunlin_layout_version 4",
             "dunlin_live_layouts 2",
+            "dunlin_layout_nodes 3",
             "dunlin_cache_hits_total 2",
             "dunlin_cache_misses_total 1",
             "dunlin_cache_bytes 77",

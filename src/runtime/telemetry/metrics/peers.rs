@@ -20,6 +20,7 @@ pub(super) struct PeerMetrics {
     messages: Family<OutcomeLabel, Counter>,
     connections: Family<OutcomeLabel, Counter>,
     setting_differences: Gauge,
+    layout_nodes: Gauge,
     unfinished_restores: Gauge,
 }
 
@@ -28,6 +29,7 @@ impl PeerMetrics {
         registry.register("peer_messages", "Messages between nodes, by outcome", self.messages.clone());
         let connections = "Connections between nodes, by outcome";
         registry.register("peer_connections", connections, self.connections.clone());
+        registry.register("layout_nodes", "Nodes in the newest layout", self.layout_nodes.clone());
         let differences = "Settings that should be equal on all nodes, but are not";
         registry.register("setting_differences", differences, self.setting_differences.clone());
         let restores = "Cluster restores that are running or were interrupted";
@@ -35,6 +37,7 @@ impl PeerMetrics {
     }
 
     pub(super) fn observe_status(&self, status: &ClusterStatus) {
+        self.layout_nodes.set(gauge(status.layout_nodes as u64));
         self.setting_differences.set(gauge(status.setting_differences.len() as u64));
         self.unfinished_restores.set(gauge(status.unfinished_restores.len() as u64));
     }

@@ -99,6 +99,7 @@ pub(crate) fn status() -> ClusterStatus {
         cluster_version: 3,
         unavailable: Vec::new(),
         outliers: Default::default(),
+        layout_nodes: 1,
         unfinished_restores: Vec::new(),
         certificate_problems: Vec::new(),
         layout_blocked: None,
