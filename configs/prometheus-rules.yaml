@@ -192,6 +192,24 @@ groups:
           summary: a restore is unfinished, so keys may be missing and backups are refused
           description: "If dunlin restore has stopped, run it again. To keep the partial data instead, run the command that dunlin cluster status shows."
 
+      - alert: DunlinBackupOld
+        expr: time() - max(dunlin_last_backup_timestamp_seconds{prefix=""}) > 26 * 3600
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "the last backup or restore point of all keys is {{ $value | humanizeDuration }} old"
+          description: Check the job that runs dunlin backup. If it was stopped on purpose, use POST /admin/backups/forget.
+
+      - alert: DunlinRestorePointOld
+        expr: time() - max by (prefix) (dunlin_last_backup_timestamp_seconds{kind="restore_point"}) > 3 * 60
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: 'the last restore point of {{ or $labels.prefix "all keys" }} is {{ $value | humanizeDuration }} old'
+          description: >-
+            Check dunlin backup --follow. If it was stopped on purpose, send
+            {"kind": "restore_point", "prefix": "{{ $labels.prefix }}"} to POST /admin/backups/forget.
+
       - alert: DunlinChangeWaits
         expr: max(dunlin_live_layouts) > 1 and on() (up{job="dunlin"} == 0 or dunlin_members{state="down"} > 0)
         for: 15m

@@ -193,3 +193,40 @@ tests:
         eval_time: 30m
         exp_samples:
           - {labels: '{alertname="DunlinMemoryNearlyFull", severity="warning"}', value: 1}
+
+  - name: the full backup is 26 hours old after ten minutes, and that of a prefix is new
+    interval: 1m
+    input_series:
+      - {series: 'up{job="dunlin", instance="a"}', values: 1x30}
+      - {series: 'dunlin_last_backup_timestamp_seconds{kind="file"}', values: -93000x30}
+      - {series: 'dunlin_last_backup_timestamp_seconds{kind="file", prefix="a/"}', values: 0+60x30}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 10m, exp_samples: []}
+      - expr: *firing
+        eval_time: 13m
+        exp_samples:
+          - {labels: '{alertname="DunlinBackupOld", severity="warning"}', value: 1}
+
+  - name: restore points have replaced backup files
+    interval: 1m
+    input_series:
+      - {series: 'up{job="dunlin", instance="a"}', values: 1x30}
+      - {series: 'dunlin_last_backup_timestamp_seconds{kind="file"}', values: -900000x30}
+      - {series: 'dunlin_last_backup_timestamp_seconds{kind="file", prefix="a/"}', values: -900000x30}
+      - {series: 'dunlin_last_backup_timestamp_seconds{kind="restore_point"}', values: 0+60x30}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 10m, exp_samples: []}
+
+  - name: restore points stop, and their record is removed
+    interval: 1m
+    input_series:
+      - {series: 'up{job="dunlin", instance="a"}', values: 1x30}
+      - {series: 'dunlin_last_backup_timestamp_seconds{kind="restore_point"}', values: 0x10 stale}
+      - {series: 'dunlin_last_backup_timestamp_seconds{kind="restore_point", prefix="a/"}', values: 0+60x30}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 3m, exp_samples: []}
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="DunlinRestorePointOld", severity="warning"}', value: 1}
+      - {expr: *firing, eval_time: 11m, exp_samples: []}

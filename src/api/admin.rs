@@ -245,6 +245,49 @@ pub struct RestoreMarker {
     pub token_hash: String,
 }
 
+/// The form of a cluster backup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum BackupKind {
+    /// The result of one run of `dunlin backup`.
+    File,
+    /// A restore point of `dunlin backup --follow`.
+    RestorePoint,
+}
+
+impl BackupKind {
+    /// Returns the name that JSON and metrics use.
+    pub fn name(self) -> &'static str {
+        match self {
+            BackupKind::File => "file",
+            BackupKind::RestorePoint => "restore_point",
+        }
+    }
+}
+
+/// Identifies the record of a backup.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct BackupRequest {
+    /// The form of the backup.
+    pub kind: BackupKind,
+    /// The prefix of its keys. Empty for all keys.
+    #[schema(value_type = String)]
+    pub prefix: KeyPrefix,
+}
+
+/// The newest backup of one kind and prefix.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct LastBackup {
+    /// The form of the backup.
+    pub kind: BackupKind,
+    /// The prefix of its keys. Empty for all keys.
+    #[schema(value_type = String)]
+    pub prefix: KeyPrefix,
+    /// When the cluster learned that it was complete.
+    pub recorded_at: Timestamp,
+}
+
 /// The confirmation of a forced recovery.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]

@@ -1,5 +1,6 @@
 //! The status that a node reports about itself and the cluster.
 
+use crate::admin::LastBackup;
 use crate::layout::Blocked;
 use dunlin_model::base::{Key, KeyPrefix, NodeId};
 use dunlin_model::causal::Actor;
@@ -78,6 +79,9 @@ pub struct ClusterStatus {
     /// The ids of the restores that are running or were interrupted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unfinished_restores: Vec<String>,
+    /// The newest cluster backup of each kind and prefix.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub last_backups: Vec<LastBackup>,
     /// The certificates that keep a node from connecting, or soon will.
     #[serde(default)]
     pub certificate_problems: Vec<CertificateProblem>,

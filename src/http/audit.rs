@@ -38,6 +38,16 @@ pub fn with_change(mut response: Response, change: Value) -> Response {
     response
 }
 
+/// A response extension that keeps an admin request out of the audit log.
+#[derive(Debug, Clone)]
+pub(super) struct Unaudited;
+
+/// Keeps a periodic admin request, which changes neither data nor permissions, from flooding the audit log.
+pub fn without_audit(mut response: Response) -> Response {
+    response.extensions_mut().insert(Unaudited);
+    response
+}
+
 pub(super) struct AuditEntry<'a> {
     pub(super) caller: &'a Caller,
     pub(super) peer: &'a Peer,

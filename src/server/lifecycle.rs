@@ -34,6 +34,7 @@ use dunlin_model::ring::Partitioning;
 use dunlin_runtime::auth::{
     ADMIN_TOKEN_FILE, Authenticator, NamespaceCompression, create_authenticator, write_admin_token,
 };
+use dunlin_runtime::cluster::backups::BackupRecords;
 use dunlin_runtime::cluster::clock::ClusterClock;
 use dunlin_runtime::cluster::control_handle::{ControlHandle, control_channel};
 use dunlin_runtime::cluster::node_settings::{NodeSettings, read_secret};
@@ -161,6 +162,7 @@ fn add_cluster_services(
 ) {
     let services = &mut state.admin_services;
     services.insert(Arc::new(access));
+    services.insert(Arc::new(BackupRecords::new(control.clone(), cluster.clone())));
     services.insert(Arc::new(PrefixAdmin::new(control.clone(), cluster.clone(), settings)));
     services.insert(Arc::new(LayoutService::new(control, cluster, drivers, settings, &identity.directory)));
     services.insert(Arc::clone(&drivers.reports));

@@ -1,13 +1,13 @@
 //! Checks that the documentation and deployment files name only metrics and settings that exist.
 
 use dunlin_api::{
-    BusyPartition, ClusterStatus, HintStatus, LargePartition, MemberAddresses, MemberState, MemberStatus,
-    PartitionOutliers, TransferStatus,
+    BackupKind, BusyPartition, ClusterStatus, HintStatus, LargePartition, LastBackup, MemberAddresses, MemberState,
+    MemberStatus, PartitionOutliers, Timestamp, TransferStatus,
 };
 use dunlin_core::node::NodeEvent;
 use dunlin_core::replication::{Failure, Outcome};
 use dunlin_host::settings::SETTING_SPECS;
-use dunlin_model::base::NodeId;
+use dunlin_model::base::{NodeId, WallTime};
 use dunlin_model::policy::{KeyPrefix, Namespace, Namespaces};
 use dunlin_runtime::telemetry::metrics::Metrics;
 use dunlin_runtime::transport::TransportCounters;
@@ -60,7 +60,9 @@ fn metrics() -> String {
         large: vec![LargePartition { partition: 0, bytes: 1, keys: 1, partition_key: None }],
         busy: vec![BusyPartition { partition: 0, requests_per_second: 1, partition_key: None }],
     };
-    metrics.render(&ClusterStatus { outliers, members, hints, transfers, ..ClusterStatus::default() })
+    let last_backups =
+        vec![LastBackup { kind: BackupKind::File, prefix: KeyPrefix::default(), recorded_at: Timestamp(WallTime(1)) }];
+    metrics.render(&ClusterStatus { last_backups, outliers, members, hints, transfers, ..ClusterStatus::default() })
 }
 
 /// Returns the metric names registered in the source code. A labeled metric is exported only once it has a sample.

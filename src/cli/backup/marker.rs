@@ -1,15 +1,20 @@
-//! The record of an unfinished restore in the cluster.
+//! The records of unfinished restores and of completed backups in the cluster.
 
 use super::manifest::{fetch_json, send_json};
 use crate::data::session::Session;
 use anyhow::{Result, bail};
-use dunlin_api::{ClusterStatus, RestoreMarker, RestoreRequest, RestoreStatus, UnfinishedRestore};
+use dunlin_api::{BackupRequest, ClusterStatus, RestoreMarker, RestoreRequest, RestoreStatus, UnfinishedRestore};
 use dunlin_client::{Method, Request, escaped};
 use dunlin_model::base::{ClusterVersion, KeyPrefix};
 use dunlin_runtime::auth::BearerToken;
 use dunlin_runtime::maintenance::restore::Existing;
 use std::convert::Infallible;
 use std::time::Duration;
+
+pub(super) use dunlin_api::BackupKind;
+
+/// Maximum time to record a backup, including retries.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often a running restore writes the shared marker again.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(600);
@@ -77,6 +82,22 @@ pub(super) async fn check_no_restore(session: &Session, prefix: &[u8]) -> Result
         }
     }
     Ok(())
+}
+
+/// Tells the cluster that a backup of the keys with `prefix` is complete, so that it can report its age. A failure only
+/// causes a warning. Does nothing under cluster version 3.
+pub(super) async fn record_backup(session: &Session, kind: BackupKind, prefix: &[u8]) {
+    let record = async {
+        let ClusterStatus { cluster_version, .. } = fetch_json(session, "/cluster").await?;
+        if ClusterVersion(cluster_version) < ClusterVersion::V4 {
+            return anyhow::Ok(());
+        }
+        let backup = BackupRequest { kind, prefix: KeyPrefix::new(prefix) };
+        send_json(session, Method::POST, "/admin/backups", &backup).await
+    };
+    if let Err(error) = tokio::time::timeout(RECORD_TIMEOUT, record).await.unwrap_or_else(|error| Err(error.into())) {
+        eprintln!("warning: cannot record the backup in the cluster, which may report an older one: {error}");
+    }
 }
 
 pub(super) async fn unfinished(session: &Session) -> Result<Vec<UnfinishedRestore>> {

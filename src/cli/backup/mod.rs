@@ -154,10 +154,13 @@ impl Backup {
         // Unlike the default action of a signal, cancellation removes the temporary file.
         let until_interrupted = async {
             let mut signals = Signals::with_hangups()?;
-            tokio::select! {
-                created = create::create(&session, self, key) => created,
-                () = signals.next() => Err(anyhow!("interrupted")),
-            }
+            let created = tokio::select! {
+                created = create::create(&session, self, key) => created?,
+                () = signals.next() => bail!("interrupted"),
+            };
+            let prefix = self.prefix.as_deref().unwrap_or_default().as_encoded_bytes();
+            marker::record_backup(&session, marker::BackupKind::File, prefix).await;
+            anyhow::Ok(created)
         };
         let (contents, incomplete) = block_on(until_interrupted)
             .map_err(|error| cannot_start(&error))?

@@ -90,6 +90,7 @@ fn status_table(status: &ClusterStatus) -> String {
         writeln!(out, "\nreported by {node} ({ready}): layout {layout}, {partitions} partitions, {replicas} replicas");
     let _ = writeln!(out, "cluster id: {}", status.cluster_id);
     out.push_str(&versions(status));
+    out.extend(status.last_backups.iter().map(last_backup));
     for name in &status.slow_nodes {
         let _ =
             writeln!(out, "WARNING: {name} is slow, so other nodes coordinate in its place. Check its CPU and memory");
@@ -127,6 +128,15 @@ fn status_table(status: &ClusterStatus) -> String {
     }
     status.hints.iter().for_each(|hint| out.push_str(&hint_backlog(hint)));
     out + &outliers(&status.outliers)
+}
+
+fn last_backup(backup: &api::LastBackup) -> String {
+    let kind = match backup.kind {
+        api::BackupKind::File => "backup",
+        api::BackupKind::RestorePoint => "restore point",
+    };
+    let keys = if backup.prefix.is_empty() { "all keys".to_owned() } else { format!("prefix {}", backup.prefix) };
+    format!("last {kind} of {keys}: {}\n", backup.recorded_at)
 }
 
 fn outliers(outliers: &api::PartitionOutliers) -> String {

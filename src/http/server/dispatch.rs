@@ -1,6 +1,6 @@
 //! Takes one request to its handler, and does the work that follows every response.
 
-use crate::audit::{AuditEntry, Change};
+use crate::audit::{AuditEntry, Change, Unaudited};
 #[cfg(feature = "otlp")]
 use crate::middleware::traces;
 use crate::middleware::{access, cors};
@@ -150,7 +150,7 @@ fn audit(state: &HttpState, peer: &Peer, head: &Parts, endpoint: Option<Endpoint
     };
     if is_denied {
         state.audit.log_denied(&entry, state.service.now().0 / 1_000);
-    } else {
+    } else if response.extensions().get::<Unaudited>().is_none() {
         state.audit.log_admin(&entry);
     }
 }

@@ -4,6 +4,7 @@
 //! it publishes and send it requests through a handle.
 
 pub(crate) mod availability;
+pub mod backups;
 pub mod clock;
 pub mod control_handle;
 pub mod node_settings;

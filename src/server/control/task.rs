@@ -432,7 +432,7 @@ impl ControlTask {
                 }
                 ControlEffect::ModeConflict { peer, conflict } => self.on_mode_conflict(peer, conflict),
                 ControlEffect::Policies(policies) => {
-                    tracing::info!(entries = policies.iter().count(), "policies updated");
+                    tracing::debug!(entries = policies.iter().count(), "policies updated");
                     self.context.authenticator.publish(&policies);
                     self.policy_writer.on_published(policies);
                     self.update_settings();

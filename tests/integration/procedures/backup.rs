@@ -36,6 +36,10 @@ fn backup_restores_keys_users_tokens_and_namespaces_into_a_smaller_cluster() {
     fails(&[&["backup", "--to", &file], &root[..]].concat(), "the file exists");
     fails(&[&["backup", "--to", "-"], &root[..]].concat(), "cannot be written to standard output");
     a.wait_for_log("/admin/credentials");
+    wait_for("another node to report the backup", || {
+        let status = run(&["cluster", "status", "--user", "root:secret", "--url", &b.url()]).1;
+        status.contains("last backup of all keys: ").then_some(())
+    });
     let expected = contents(&root);
     drop((a, b, c));
 
@@ -142,6 +146,10 @@ fn unfinished_restores_are_independent_and_visible_and_protect_their_keys() {
     });
     wait_for_metric(&node, "dunlin_unfinished_restores 2");
     succeeds(&["backup", "--to", &fragment, "--prefix", "c/", "--url", &url]);
+    wait_for_metric(&node, r#"dunlin_last_backup_timestamp_seconds{kind="file",prefix="c/"}"#);
+    let record = serde_json::json!({"kind": "file", "prefix": "c/"});
+    assert_eq!(node.send(Request::raw(Method::POST, "/admin/backups/forget").json(&record)).status, 204);
+    wait_for("the removal of the record", || node.get_json("/cluster")["last_backups"].is_null().then_some(()));
     let back_up = ["backup", "--force", "--to", &fragment, "--url", &url];
     for id in ids.iter().map(|id| id.as_str().unwrap()) {
         assert!(run(&["cluster", "status", "--url", &url]).1.contains(&format!("restore --abandon {id}")));

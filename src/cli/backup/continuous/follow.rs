@@ -7,13 +7,13 @@ use super::points::{Origin, Points};
 use super::retention::keep_pruning;
 use crate::backup::Backup;
 use crate::backup::manifest::fetch_json;
-use crate::backup::marker::check_no_restore;
+use crate::backup::marker::{check_no_restore, record_backup};
 use crate::backup::snapshot::Source;
 use crate::data::session::{Session, Unauthorized, describe_problem};
 use crate::process::exit::usage;
 use crate::process::shutdown::Signals;
 use anyhow::{Result, ensure};
-use dunlin_api::ClusterStatus;
+use dunlin_api::{BackupKind, ClusterStatus};
 use dunlin_client::{Method, Request, StatusCode};
 use dunlin_core::backup::{ContinuousBackup, ContinuousError};
 use dunlin_model::base::{ClusterVersion, KeyPrefix};
@@ -146,6 +146,7 @@ impl Follower<'_> {
         self.must_compare = false;
         self.retry_delay = MIN_RETRY_DELAY;
         loop {
+            record_backup(&self.session, BackupKind::RestorePoint, prefix).await;
             for _ in 0..POINTS_PER_REPORT {
                 backup.add_restore_point().await?;
             }

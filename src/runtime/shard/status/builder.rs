@@ -3,6 +3,7 @@
 use super::vote_readiness::VoteReadiness;
 use crate::auth::Restores;
 use crate::cluster::availability::unavailable;
+use crate::cluster::backups::last_backups;
 use crate::cluster::snapshot::ClusterSnapshot;
 use crate::telemetry::progress::{ProgressTracker, time_left};
 use dunlin_api::{
@@ -158,6 +159,7 @@ impl StatusBuilder {
             limited_quorums: self.limited_quorums.clone(),
             layout_blocked,
             unfinished_restores: Restores::of(&self.members.policies).ids(),
+            last_backups: last_backups(&self.members.policies),
             certificate_problems: Vec::new(),
             outliers: Default::default(),
             ready: reasons.is_empty(),

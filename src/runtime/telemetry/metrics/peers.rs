@@ -1,4 +1,4 @@
-//! Metrics for messages, connections and differing settings between nodes.
+//! Metrics for messages and connections between nodes, and for the state that all nodes share.
 
 use super::{gauge, total};
 use crate::transport::TransportCounters;
@@ -14,7 +14,7 @@ struct OutcomeLabel {
     outcome: &'static str,
 }
 
-/// Copies of the transport's counters, and the number of settings that differ.
+/// Copies of the transport's counters, and of figures in the status.
 #[derive(Debug, Default)]
 pub(super) struct PeerMetrics {
     messages: Family<OutcomeLabel, Counter>,
@@ -22,6 +22,7 @@ pub(super) struct PeerMetrics {
     setting_differences: Gauge,
     layout_nodes: Gauge,
     unfinished_restores: Gauge,
+    last_backups: Family<[(&'static str, String); 2], Gauge>,
 }
 
 impl PeerMetrics {
@@ -34,12 +35,20 @@ impl PeerMetrics {
         registry.register("setting_differences", differences, self.setting_differences.clone());
         let restores = "Cluster restores that are running or were interrupted";
         registry.register("unfinished_restores", restores, self.unfinished_restores.clone());
+        let backups = "Time of the last cluster backup or restore point in Unix seconds";
+        registry.register("last_backup_timestamp_seconds", backups, self.last_backups.clone());
     }
 
     pub(super) fn observe_status(&self, status: &ClusterStatus) {
         self.layout_nodes.set(gauge(status.layout_nodes as u64));
         self.setting_differences.set(gauge(status.setting_differences.len() as u64));
         self.unfinished_restores.set(gauge(status.unfinished_restores.len() as u64));
+        self.last_backups.clear();
+        for backup in &status.last_backups {
+            // The text of a prefix is percent-encoded, so it needs no escaping in a label.
+            let labels = [("kind", backup.kind.name().to_owned()), ("prefix", backup.prefix.to_string())];
+            self.last_backups.get_or_create(&labels).set(gauge(backup.recorded_at.0.0 / 1_000));
+        }
     }
 
     pub(super) fn observe(&self, counters: &TransportCounters) {

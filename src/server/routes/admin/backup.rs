@@ -1,14 +1,16 @@
-//! `/admin/credentials`, `/admin/restores` and `/admin/restore`: the parts of a cluster backup that the other endpoints do not cover.
+//! `/admin/credentials`, `/admin/backups`, `/admin/restores` and `/admin/restore`: the parts of a cluster backup that the other endpoints do not cover.
 
 use super::access::{credential_admin, name, parse_json};
-use dunlin_api::{Code, RestoreMarker, RestoreRequest, RestoreStatus};
-use dunlin_http::audit::with_change;
+use dunlin_api::{BackupKind, BackupRequest, Code, RestoreMarker, RestoreRequest, RestoreStatus};
+use dunlin_http::audit::{with_change, without_audit};
 use dunlin_http::protocol::problem::Problem;
 use dunlin_http::protocol::response::{self, Response};
 use dunlin_http::routing::ApiRequest;
 use dunlin_model::base::ClusterVersion;
 use dunlin_model::policy::MAX_DOCUMENT_BYTES;
 use dunlin_runtime::auth::StoredCredentials;
+use dunlin_runtime::cluster::backups::BackupRecords;
+use dunlin_runtime::service::AccessError;
 use hyper::StatusCode;
 use hyper::header::CACHE_CONTROL;
 use serde_json::{Value, json};
@@ -16,7 +18,7 @@ use serde_json::{Value, json};
 /// Large enough for a full policy document.
 const MAX_CREDENTIALS_BYTES: usize = MAX_DOCUMENT_BYTES;
 
-const MAX_RESTORE_REQUEST_BYTES: usize = 4 << 10;
+const MAX_REQUEST_BYTES: usize = 4 << 10;
 
 /// Export all users and tokens
 ///
@@ -49,6 +51,44 @@ pub(super) async fn import_credentials(request: ApiRequest) -> Result<Response, 
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), change))
 }
 
+/// Record a completed backup
+///
+/// The status and the metrics report the time of the last backup of each kind and prefix. Needs cluster version 4.
+#[utoipa::path(
+    post, path = "/admin/backups", tag = "access",
+    request_body(content = BackupRequest, example = json!({"kind": "file", "prefix": ""})),
+    responses((status = 204, description = "The record is durable on this node, and spreads to the others")),
+)]
+pub(super) async fn record_backup(request: ApiRequest) -> Result<Response, Problem> {
+    let records = request.state.admin_service::<BackupRecords>()?;
+    let body = request.read_body(MAX_REQUEST_BYTES).await?;
+    let backup: BackupRequest = parse_json(&body.value)?;
+    check_cluster_version(&request)?;
+    let result = records.record(&backup, request.state.service.now()).await;
+    result.ok_or(AccessError::ShuttingDown)?.map_err(AccessError::Policy)?;
+    let response = response::empty(StatusCode::NO_CONTENT);
+    Ok(match backup.kind {
+        BackupKind::File => with_change(response, json!({"backup": backup})),
+        BackupKind::RestorePoint => without_audit(response),
+    })
+}
+
+/// Remove the record of a backup
+///
+/// Ends the alert for backups that were stopped on purpose. The backups themselves are not changed.
+#[utoipa::path(
+    post, path = "/admin/backups/forget", tag = "access",
+    request_body(content = BackupRequest, example = json!({"kind": "restore_point", "prefix": ""})),
+    responses((status = 204, description = "The record is removed, or did not exist")),
+)]
+pub(super) async fn forget_backup(request: ApiRequest) -> Result<Response, Problem> {
+    let records = request.state.admin_service::<BackupRecords>()?;
+    let body = request.read_body(MAX_REQUEST_BYTES).await?;
+    let backup: BackupRequest = parse_json(&body.value)?;
+    records.forget(&backup).await.ok_or(AccessError::ShuttingDown)?.map_err(AccessError::Policy)?;
+    Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"backup": backup})))
+}
+
 /// Record a restore
 ///
 /// Until the restore is ended, the status reports it, and `dunlin_restore-<restore>_<secret>` is an admin token to which
@@ -62,12 +102,10 @@ pub(super) async fn import_credentials(request: ApiRequest) -> Result<Response, 
 pub(super) async fn set_restore(request: ApiRequest) -> Result<Response, Problem> {
     let admin = credential_admin(&request)?;
     let id = name(&request)?;
-    let body = request.read_body(MAX_RESTORE_REQUEST_BYTES).await?;
+    let body = request.read_body(MAX_REQUEST_BYTES).await?;
     let marker: RestoreMarker = parse_json(&body.value)?;
     let invalid = |detail: &'static str| Problem::new(Code::ParameterInvalid, detail);
-    if ClusterVersion(request.state.service.core().status().cluster_version) < ClusterVersion::V4 {
-        return Err(invalid("this needs cluster version 4; run `dunlin cluster upgrade`"));
-    }
+    check_cluster_version(&request)?;
     if id.is_empty() || !id.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') {
         return Err(invalid("the id of a restore must consist of ASCII letters, digits and hyphens"));
     }
@@ -113,7 +151,7 @@ pub(super) async fn get_restore(request: ApiRequest) -> Response {
 )]
 pub(super) async fn start_restore(request: ApiRequest) -> Result<Response, Problem> {
     let admin = credential_admin(&request)?;
-    let body = request.read_body(MAX_RESTORE_REQUEST_BYTES).await?;
+    let body = request.read_body(MAX_REQUEST_BYTES).await?;
     let RestoreRequest { backup } = parse_json(&body.value)?;
     let change = json!({"restore": backup});
     admin.start_restore(backup).await?;
@@ -135,6 +173,13 @@ pub(super) async fn complete_restore(request: ApiRequest) -> Result<Response, Pr
     let change = describe(&credentials);
     admin.complete_restore(credentials).await?;
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), change))
+}
+
+fn check_cluster_version(request: &ApiRequest) -> Result<(), Problem> {
+    if ClusterVersion(request.state.service.core().status().cluster_version) < ClusterVersion::V4 {
+        return Err(Problem::new(Code::ParameterInvalid, "this needs cluster version 4; run `dunlin cluster upgrade`"));
+    }
+    Ok(())
 }
 
 /// Describes restored credentials for the audit log.

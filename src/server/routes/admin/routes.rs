@@ -84,6 +84,8 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::new(ADMIN, routes!(access::revoke_certificate)).errors(&[NAME_ERRORS, POLICY_ERRORS, &[Code::NotFound]]),
         Route::new(ADMIN, routes!(backup::export_credentials)),
         Route::new(ADMIN, routes!(backup::import_credentials)).errors(&[BODY_ERRORS, POLICY_ERRORS]),
+        Route::new(ADMIN, routes!(backup::record_backup)).errors(&[BODY_ERRORS, POLICY_ERRORS]),
+        Route::new(ADMIN, routes!(backup::forget_backup)).errors(&[BODY_ERRORS, POLICY_ERRORS]),
         Route::new(ADMIN, routes!(backup::set_restore)).errors(&[NAME_ERRORS, BODY_ERRORS, POLICY_ERRORS]),
         Route::new(ADMIN, routes!(backup::remove_restore)).errors(&[NAME_ERRORS, POLICY_ERRORS, &[Code::NotFound]]),
         Route::new(ADMIN, routes!(backup::get_restore)),

@@ -55,7 +55,7 @@ pub(super) async fn get_readiness(request: ApiRequest) -> Response {
 ///
 /// If all grants of the caller have a prefix, `hints`, `transfers`, `bootstrap` and `memory` are empty, because they
 /// depend on the data of other users. So are `setting_differences`, `limited_quorums`,
-/// `unfinished_restores`, `certificate_problems` and `outliers`.
+/// `unfinished_restores`, `last_backups`, `certificate_problems` and `outliers`.
 #[utoipa::path(get, path = "/cluster", tag = "status", responses(
     (status = 200, description = "Members, layout version, hints and transfers", body = ClusterStatus),
 ))]
@@ -68,6 +68,7 @@ pub(super) async fn get_cluster(request: ApiRequest) -> Response {
         status.setting_differences.clear();
         status.limited_quorums.clear();
         status.unfinished_restores.clear();
+        status.last_backups.clear();
         status.outliers = Default::default();
     } else if let Ok(admission) = request.state.admin_service::<AdmissionService>() {
         status.certificate_problems = admission.certificate_problems();

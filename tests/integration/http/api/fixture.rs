@@ -100,6 +100,7 @@ pub(crate) fn status() -> ClusterStatus {
         unavailable: Vec::new(),
         outliers: Default::default(),
         layout_nodes: 1,
+        last_backups: Vec::new(),
         unfinished_restores: Vec::new(),
         certificate_problems: Vec::new(),
         layout_blocked: None,
