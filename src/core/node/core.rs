@@ -83,6 +83,15 @@ pub struct NodeStatus {
     pub changed_partitions: Vec<PartitionId>,
 }
 
+/// The recipient of an open call. See [`Node::open_calls`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum WaitTarget {
+    /// Another node.
+    Peer(NodeId),
+    /// This node's disk.
+    Disk,
+}
+
 /// Summary of one partition's durable state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionReport {
@@ -437,6 +446,19 @@ impl Node {
     /// Returns the number of owned partitions in which this node does not vote on strong keys yet. Visits all of them.
     pub fn missing_votes(&self) -> usize {
         self.shards.iter().map(Shard::missing_votes).sum()
+    }
+
+    /// Returns the calls to peers that requests wait for, and the oldest disk operations. Each keeps its id until it ends.
+    pub fn open_calls(&self) -> Vec<(u64, WaitTarget)> {
+        let mut calls = Vec::new();
+        for shard in &self.shards {
+            calls.extend(shard.calls_to_peers().map(|(id, node)| (id, WaitTarget::Peer(node))));
+            calls.extend(shard.oldest_disk_operations().map(|id| (id, WaitTarget::Disk)));
+        }
+        for (id, node) in self.listings.iter().flat_map(Listings::open_calls) {
+            calls.push((id, if node == self.view.me { WaitTarget::Disk } else { WaitTarget::Peer(node) }));
+        }
+        calls
     }
 
     /// Returns a summary of the node's state. Visits only the partitions that have changed since the last call.

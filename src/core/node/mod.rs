@@ -41,7 +41,7 @@ mod strong;
 mod tests;
 mod watch;
 
-pub use self::core::{Node, NodeOptions, NodeStatus, PartitionReport};
+pub use self::core::{Node, NodeOptions, NodeStatus, PartitionReport, WaitTarget};
 pub use anti_entropy::{BootstrapProgress, Transfer, TransferError, Volume};
 pub use context::{
     ClientActivity, Clients, Effect, Input, NodeConfig, NodeEvent, ReadKind, StoreResponse, transfer_cost,

@@ -468,6 +468,15 @@ impl Shard {
         self.strong.lost_partitions(&self.cx)
     }
 
+    pub(super) fn calls_to_peers(&self) -> impl Iterator<Item = (u64, NodeId)> {
+        let calls = self.coordinator.open_calls().into_iter().chain(self.strong.open_calls());
+        calls.filter(move |(_, node)| *node != self.cx.me.node)
+    }
+
+    pub(super) fn oldest_disk_operations(&self) -> impl Iterator<Item = u64> {
+        self.cx.disk.oldest()
+    }
+
     pub(super) fn is_disk_stalled(&self) -> bool {
         self.cx.disk.is_stalled()
     }

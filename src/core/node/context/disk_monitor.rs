@@ -42,6 +42,11 @@ impl DiskMonitor {
     pub(crate) fn deadline(&self) -> Time {
         self.appends.deadline().min(self.reads.deadline())
     }
+
+    /// Returns the ids of the oldest append and the oldest read in flight.
+    pub(crate) fn oldest(&self) -> impl Iterator<Item = u64> {
+        self.appends.oldest.into_iter().chain(self.reads.oldest)
+    }
 }
 
 impl Progress {

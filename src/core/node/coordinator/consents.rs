@@ -218,6 +218,11 @@ impl Consents {
         let mut owners = cx.view.layouts.versions.iter().map(|layout| layout.primaries(partition));
         owners.all(|owners| owners.iter().filter(|node| consents(**node)).count() >= majority(owners.len()))
     }
+
+    pub(super) fn open_calls(&self) -> impl Iterator<Item = (u64, NodeId)> {
+        let awaited = self.own.iter().filter(move |(_, consent)| !self.waiting.is_empty() && !consent.is_granted);
+        awaited.map(|(node, consent)| (consent.request, *node))
+    }
 }
 
 /// Returns the node that the view prefers for the partition's conditional writes (first-primary rule).

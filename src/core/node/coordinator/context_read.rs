@@ -221,4 +221,8 @@ impl ContextRead {
     pub(super) fn take_tally(&mut self) -> ReadTally {
         std::mem::replace(&mut self.tally, ReadTally::new(0))
     }
+
+    pub(super) fn awaited(&self) -> Vec<NodeId> {
+        self.in_flight.keys().copied().collect()
+    }
 }

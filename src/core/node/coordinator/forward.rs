@@ -281,6 +281,10 @@ impl Forwards {
         cx.timers.cancel(CoordinatorTimer::ForwardDeadline(id));
         self.open.remove(&id)
     }
+
+    pub(super) fn open_calls(&self) -> impl Iterator<Item = (u64, NodeId)> {
+        self.open.iter().map(|(id, forward)| (id.0, forward.to))
+    }
 }
 
 fn probe_timeout(cx: &Context, command: &Command, primary: NodeId) -> Duration {

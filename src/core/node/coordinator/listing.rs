@@ -540,4 +540,10 @@ impl Listings {
         self.last_id += self.shards;
         self.last_id
     }
+
+    /// Returns the id and the node of each request for a page that a listing waits for. The node may be this one.
+    pub(crate) fn open_calls(&self) -> impl Iterator<Item = (u64, NodeId)> {
+        let awaited = self.requests.iter().filter(move |(_, request)| self.open.contains_key(&request.listing));
+        awaited.map(|(id, request)| (*id, request.node))
+    }
 }

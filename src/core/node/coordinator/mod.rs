@@ -497,6 +497,17 @@ impl Coordinator {
         }
     }
 
+    /// Returns the id and the peer of each call that a command without an outcome waits for.
+    pub(crate) fn open_calls(&self) -> Vec<(u64, NodeId)> {
+        let mut calls = Vec::from_iter(self.forwards.open_calls());
+        calls.extend(self.writes.values().flat_map(|write| write.open_calls()));
+        calls.extend(self.reads.values().flat_map(|read| read.open_calls()));
+        if self.waiting_writes > 0 {
+            calls.extend(self.consents.values().flat_map(Consents::open_calls));
+        }
+        calls
+    }
+
     pub(crate) fn open_commands(&self) -> usize {
         self.writes.len() + self.reads.len() + self.forwards.len() + self.waiting_writes
     }

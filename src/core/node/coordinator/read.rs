@@ -330,6 +330,11 @@ impl Read {
             cx.respond(origin, outcome);
         }
     }
+
+    pub(super) fn open_calls(&self) -> impl Iterator<Item = (u64, NodeId)> {
+        let awaited = self.queried.keys().filter(move |node| self.origin.is_some() && !self.tally.has(**node));
+        awaited.map(move |node| (self.id.0, *node))
+    }
 }
 
 /// Returns the nodes that a read may query, in order of preference: this node if it is a readable primary, the other

@@ -571,4 +571,14 @@ impl Write {
             options: Options { timeout_ms, ..options },
         })
     }
+
+    pub(super) fn open_calls(&self) -> impl Iterator<Item = (u64, NodeId)> {
+        let awaited = match &self.phase {
+            _ if self.origin.is_none() => Vec::new(),
+            Phase::ReadingContexts(read) => read.awaited(),
+            _ if self.copies.is_sent() => self.copies.missing(),
+            _ => Vec::new(),
+        };
+        awaited.into_iter().map(move |node| (self.id.0, node))
+    }
 }

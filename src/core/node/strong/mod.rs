@@ -285,6 +285,11 @@ impl Strong {
         });
     }
 
+    /// Returns the id and the node of each call that a task waits for. The node may be this one.
+    pub(crate) fn open_calls(&self) -> Vec<(u64, NodeId)> {
+        self.executor.open_calls()
+    }
+
     /// Returns the partitions whose strong keys this node has found to need a forced recovery.
     pub(crate) fn lost_partitions(&self, cx: &Context) -> Vec<PartitionId> {
         self.executor.io().lost_partitions(cx.now.time)

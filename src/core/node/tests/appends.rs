@@ -1,5 +1,5 @@
 use super::scene::{CommandExt, Scene, delete, failure, get, put, values, written};
-use crate::node::{Input, NodeEvent};
+use crate::node::{Input, NodeEvent, WaitTarget};
 use crate::replication::{Command, Failure, Message, Quorum, Refusal, Sloppiness, StoreReply};
 use dunlin_model::base::NodeId;
 use dunlin_model::causal::DotSet;
@@ -170,6 +170,7 @@ fn stalled_node_forwards_writes_until_its_disk_recovers() {
     };
     run_without_syncs_on_a(&mut scene, put("k", "1"));
     assert_eq!(scene.event_count(a, NodeEvent::DiskStalled), 1);
+    assert_eq!(Vec::from_iter(scene.wait_targets(a)), [WaitTarget::Disk]);
     let waiting = scene.appended(a).len();
     run_without_syncs_on_a(&mut scene, put("k", "2"));
     assert_eq!(scene.appended(a).len(), waiting);

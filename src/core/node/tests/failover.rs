@@ -2,9 +2,10 @@
 
 use super::scene::{CommandExt, Scene, delete, get, put, values, written};
 use super::transactions::{run_for, strong_scene_with_shards};
-use crate::node::NodeEvent;
+use crate::node::{NodeEvent, WaitTarget};
 use crate::replication::Condition;
 use dunlin_model::base::{NodeId, WallTime};
+use std::collections::BTreeSet;
 
 /// Returns a cluster whose first node holds the ballot of the only partition.
 fn scene() -> (Scene, [NodeId; 3]) {
@@ -12,6 +13,21 @@ fn scene() -> (Scene, [NodeId; 3]) {
     run_for(&mut scene, 5_000, &[]);
     written(scene.run(nodes[2], put("s/other", "1")));
     (scene, nodes)
+}
+
+#[test]
+fn open_calls_name_the_silent_peers_of_eventual_and_strong_requests() {
+    for command in [get("k"), put("k", "1"), get("s/key"), put("s/key", "1")] {
+        let (mut scene, [a, b, c]) = scene();
+        scene.command(a, command.clone());
+        let mut targets = BTreeSet::new();
+        for _ in 0..8 {
+            run_for(&mut scene, 200, &[b, c]);
+            targets.extend(scene.wait_targets(a));
+        }
+        targets.remove(&WaitTarget::Disk);
+        assert_eq!(targets, BTreeSet::from([b, c].map(WaitTarget::Peer)), "{command:?}");
+    }
 }
 
 #[test]

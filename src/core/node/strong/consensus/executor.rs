@@ -141,6 +141,14 @@ impl Executor {
         &self.io
     }
 
+    pub(crate) fn open_calls(&self) -> Vec<(u64, NodeId)> {
+        let mut calls = Vec::new();
+        for (id, call) in &self.io.lock().calls {
+            calls.extend(call.waiting.keys().map(|node| (*id, *node)));
+        }
+        calls
+    }
+
     /// Returns the number of unfinished tasks.
     pub(crate) fn tasks(&self) -> usize {
         self.tasks.len()

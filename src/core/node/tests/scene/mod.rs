@@ -7,6 +7,7 @@ pub(super) use commands::{CommandExt, delete, failure, get, increment, put, put_
 use crate::control::{ActorGcMode, ClusterTime, Confirmation, LiveLayouts, OwnerTable, PeerState, StoreCheck, View};
 use crate::node::{
     Effect, Input, Node, NodeConfig, NodeEvent, NodeOptions, NodeStatus, PartitionReport, ReadKind, StoreResponse,
+    WaitTarget,
 };
 use crate::replication::{Command, Condition, ListCommand, Message, Outcome, StrongCommand, StrongOperation};
 use dunlin_model::base::{ClusterId, Key, NodeId, Now, Time, WallTime};
@@ -784,6 +785,10 @@ impl Scene {
 
     pub(super) fn status(&mut self, at: NodeId) -> NodeStatus {
         self.test_node(at).node.status()
+    }
+
+    pub(super) fn wait_targets(&mut self, at: NodeId) -> BTreeSet<WaitTarget> {
+        self.test_node(at).node.open_calls().into_iter().map(|(_, target)| target).collect()
     }
 
     /// Returns whether all of the node's replicas count toward read quorums.
