@@ -88,6 +88,9 @@ pub struct ClusterStatus {
     /// The partitions of the cluster that are far larger or busier than the rest.
     #[serde(default)]
     pub outliers: PartitionOutliers,
+    /// Up to 5 callers for each operation, the busiest first, over all nodes and the last 15 minutes. Only admins get them.
+    #[serde(default)]
+    pub busiest_callers: Vec<BusyCaller>,
     /// Whether the node is ready to serve clients.
     pub ready: bool,
     /// The reasons why the node is not ready.
@@ -101,6 +104,20 @@ pub struct ClusterStatus {
     /// The name of the node that owns each actor, as far as known from gossip.
     #[serde(skip)]
     pub actors: Arc<BTreeMap<Actor, String>>,
+}
+
+/// How often one caller has requested one operation.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BusyCaller {
+    /// The operation, such as `get`, `delete` or `list`.
+    pub operation: String,
+    /// `user NAME`, `token ID`, `node admin token` or `anonymous`. Scoped tokens count for their creator.
+    pub caller: String,
+    /// The note of the token.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub note: Option<String>,
+    /// The number of operations, including those in batches and transactions.
+    pub count: u64,
 }
 
 /// The partitions with at least ten times the average size or request rate of the others, in the last ten seconds.

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// logged reports how many were suppressed.
 const MAX_DENIALS_PER_SECOND: u64 = 10;
 
-/// The path of a denied request is truncated to this many characters.
+/// A path that any client can choose is truncated to this many characters.
 const MAX_PATH_CHARACTERS: usize = 200;
 
 /// Writes log lines with the target `dunlin::audit`. They contain no headers, query or body; a handler can add a
@@ -57,16 +57,19 @@ pub(super) struct AuditEntry<'a> {
     pub(super) change: Option<&'a Change>,
 }
 
-impl AuditEntry<'_> {
-    /// Returns the path without a secret that was put there by mistake: a full token instead of its id, or
-    /// `name:password` instead of a user name.
-    fn redacted_path(&self) -> Cow<'_, str> {
-        let decoded = percent_decoded(self.path);
-        let decoded = decoded.as_deref().map_or(self.path.into(), String::from_utf8_lossy);
-        let password = decoded.split_once(':').filter(|(before, _)| before.starts_with("/admin/users/"));
-        let redacted = BearerToken::redact(&decoded).or_else(|| Some(format!("{}:...", password?.0)));
-        redacted.map_or(self.path.into(), Cow::Owned)
-    }
+/// Returns the path without a secret that was put there by mistake: a full token instead of its id, or
+/// `name:password` instead of a user name.
+fn redacted_path(path: &str) -> Cow<'_, str> {
+    let decoded = percent_decoded(path);
+    let decoded = decoded.as_deref().map_or(path.into(), String::from_utf8_lossy);
+    let password = decoded.split_once(':').filter(|(before, _)| before.starts_with("/admin/users/"));
+    let redacted = BearerToken::redact(&decoded).or_else(|| Some(format!("{}:...", password?.0)));
+    redacted.map_or(path.into(), Cow::Owned)
+}
+
+/// Returns whether a response belongs in the audit log as a denial.
+pub(super) fn is_denied(status: StatusCode) -> bool {
+    matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::TOO_MANY_REQUESTS)
 }
 
 impl AuditLog {
@@ -78,7 +81,7 @@ impl AuditLog {
     pub(super) fn log_admin(&self, entry: &AuditEntry<'_>) {
         let AuditEntry { caller, peer, method, status, change, .. } = entry;
         let caller = caller.name();
-        let path = entry.redacted_path();
+        let path = redacted_path(entry.path);
         let status = status.as_u16();
         let change = change.map(|Change(change)| tracing::field::display(change));
         tracing::info!(target: "dunlin::audit", caller, address = %peer, %method, path = &*path, status, change, "admin");
@@ -94,14 +97,20 @@ impl AuditLog {
         let caller = caller.name();
         let status = status.as_u16();
         let suppressed = self.suppressed.swap(0, Ordering::Relaxed);
-        let mut path: String = entry.redacted_path().chars().take(MAX_PATH_CHARACTERS).collect();
+        let path = self.loggable_path(entry.path);
+        tracing::warn!(target: "dunlin::audit", caller, address = %peer, %method, path, status, suppressed, "denied");
+    }
+
+    /// Returns the truncated path without secrets, and in in-memory mode without its key.
+    pub(super) fn loggable_path(&self, path: &str) -> String {
+        let mut path: String = redacted_path(path).chars().take(MAX_PATH_CHARACTERS).collect();
         if self.durability == Durability::Memory
             && !path.starts_with("/admin/")
             && let Some((end, _)) = path.match_indices('/').nth(1)
         {
             path.replace_range(end.., "/...");
         }
-        tracing::warn!(target: "dunlin::audit", caller, address = %peer, %method, path, status, suppressed, "denied");
+        path
     }
 
     fn within_rate_limit(&self, second: u64) -> bool {
@@ -119,19 +128,13 @@ mod tests {
 
     #[test]
     fn secrets_in_the_path_are_redacted() {
-        let (caller, peer) = (Caller::Unrestricted, Peer::default());
-        let redacted = |path: &str| {
-            let (method, status) = (&Method::DELETE, StatusCode::NOT_FOUND);
-            let entry = AuditEntry { caller: &caller, peer: &peer, method, path, status, change: None };
-            entry.redacted_path().into_owned()
-        };
         for path in
             ["/admin/tokens/dunlin_7_secret", "/admin/tokens/dunlin_7_secret/", "/admin/tokens/dunlin%5F7_secret"]
         {
-            assert_eq!(redacted(path), "/admin/tokens/dunlin_7_...");
+            assert_eq!(redacted_path(path), "/admin/tokens/dunlin_7_...");
         }
-        assert_eq!(redacted("/admin/users/alice%3Ahunter2"), "/admin/users/alice:...");
-        assert_eq!(redacted("/kv/a%20b:c"), "/kv/a%20b:c");
+        assert_eq!(redacted_path("/admin/users/alice%3Ahunter2"), "/admin/users/alice:...");
+        assert_eq!(redacted_path("/kv/a%20b:c"), "/kv/a%20b:c");
     }
 
     #[test]

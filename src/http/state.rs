@@ -3,6 +3,7 @@
 use super::audit::AuditLog;
 use super::connections;
 use super::limits::{HttpLimits, MAX_BATCH_BYTES};
+use super::log_limit::LogLimit;
 use super::protocol::body::{self, BodyLimits, Received};
 use super::protocol::body_budget::BodyBudget;
 use super::protocol::problem::Problem;
@@ -18,8 +19,8 @@ use dunlin_runtime::watch::NodeIo;
 use hyper::HeaderMap;
 use hyper::body::Incoming;
 use hyper::http::Extensions;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use thread_local::ThreadLocal;
 use tokio::sync::Notify;
 
@@ -50,6 +51,7 @@ pub struct HttpState {
     /// Bounds the memory for the values of the batches in progress. One permit is one byte.
     pub(super) batch_values: FairSemaphore,
     pub(super) audit: AuditLog,
+    pub(super) log_limit: Mutex<LogLimit>,
     /// Connects watches to the core.
     pub(super) watches: NodeIo,
     /// Each thread has its own copy, so that threads do not contend for the reference counts of the values.
@@ -77,6 +79,7 @@ impl HttpState {
             tls: None,
             batch_values: FairSemaphore::new(limits.max_buffered_response_bytes),
             audit: AuditLog::default(),
+            log_limit: Mutex::default(),
             templates: ThreadLocal::new(),
             draining: AtomicBool::new(false),
             closing: AtomicBool::new(false),
@@ -94,7 +97,7 @@ impl HttpState {
         self.templates.get_or(|| HeaderTemplates::new(&self.cluster, &self.name))
     }
 
-    /// Keeps keys out of the audit log if `durability` keeps them off the disk.
+    /// Keeps keys out of the log if `durability` keeps them off the disk.
     pub fn set_durability(&mut self, durability: Durability) {
         self.audit = AuditLog::new(durability);
     }

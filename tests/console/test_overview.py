@@ -146,7 +146,8 @@ def test_no_page_is_wider_than_a_phone(admin: Console) -> None:
         assert admin.page.evaluate("document.documentElement.scrollWidth") <= 360, title
 
 
-def test_large_and_busy_partitions_are_listed(admin: Console) -> None:
+def test_outliers_and_busiest_callers_are_listed(admin: Console) -> None:
+    callers = [{"operation": "delete", "caller": "token 4f1c", "note": "cleanup job", "count": 500}]
     outliers = {
         "large": [{"partition": 3, "bytes": 2**30, "keys": 12345, "partition_key": "chat/lobby"}],
         "busy": [{"partition": 3, "requests_per_second": 700}],
@@ -154,9 +155,10 @@ def test_large_and_busy_partitions_are_listed(admin: Console) -> None:
 
     def with_outliers(route: Route) -> None:
         response = route.fetch()
-        route.fulfill(response=response, json=response.json() | {"outliers": outliers})
+        route.fulfill(response=response, json=response.json() | {"outliers": outliers, "busiest_callers": callers})
 
     admin.page.route(re.compile("/cluster$"), with_outliers)
     expect(admin.row("Large and busy partitions", "chat/lobby")).to_contain_text("12,345")
     expect(admin.row("Large and busy partitions", "Busy")).to_contain_text("700")
+    expect(admin.row("Busiest callers", "cleanup job")).to_contain_text("500")
     admin.page.unroute_all(behavior="ignoreErrors")

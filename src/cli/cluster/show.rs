@@ -47,7 +47,9 @@ impl Status {
             return self.admin.print("/cluster", |status| status_table(status) + note);
         }
         let reports: NodeReports = self.admin.parse("/cluster/nodes", &reports)?;
-        self.admin.print("/cluster", |status| status_table(status) + &problems(status, &reports))
+        self.admin.print("/cluster", |status| {
+            status_table(status) + &problems(status, &reports) + &busiest_callers(&status.busiest_callers)
+        })
     }
 }
 
@@ -137,6 +139,17 @@ fn last_backup(backup: &api::LastBackup) -> String {
     };
     let keys = if backup.prefix.is_empty() { "all keys".to_owned() } else { format!("prefix {}", backup.prefix) };
     format!("last {kind} of {keys}: {}\n", backup.recorded_at)
+}
+
+fn busiest_callers(callers: &[api::BusyCaller]) -> String {
+    if callers.is_empty() {
+        return String::new();
+    }
+    let mut rows = vec![["OPERATION", "COUNT", "CALLER", "NOTE"].map(str::to_owned).to_vec()];
+    for api::BusyCaller { operation, caller, note, count } in callers.iter().cloned() {
+        rows.push(vec![operation, count.to_string(), caller, note.unwrap_or_default()]);
+    }
+    format!("\nbusiest callers in the last 15 minutes:\n{}", columns(&rows))
 }
 
 fn outliers(outliers: &api::PartitionOutliers) -> String {

@@ -6,6 +6,7 @@ use super::query::{self, KeyQuery};
 use super::{headers, read};
 use crate::idempotency;
 use crate::limits::MAX_BATCH_BYTES;
+use crate::operations::Operations;
 use crate::protocol::path;
 use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
@@ -106,6 +107,8 @@ pub(super) async fn run_batch(request: ApiRequest) -> Result<Response, Problem> 
         executor = executor.with_idempotency_key(key, options, &operations)?;
     }
     let labels: Vec<_> = operations.iter().map(metric_label).collect();
+    let mut summary = Operations::new(&request.caller, &operations);
+    summary.count_for(&request.caller, service);
     let executed = executor.execute(operations, |reply| result_of(reply, service, &budget)).await;
     for (label, result) in labels.into_iter().zip(&executed) {
         count_result(service, label, result);
@@ -117,10 +120,12 @@ pub(super) async fn run_batch(request: ApiRequest) -> Result<Response, Problem> 
     let results = slots.into_iter().filter_map(|((key, key_b64), invalid)| {
         let result =
             invalid.map(|problem| KeyResponse::from(problem).into_batch_result()).or_else(|| executed.next())?;
+        summary.add_result(&result);
         Some(BatchResult { key, key_b64, ..result })
     });
     let mut response = response::json(StatusCode::OK, &BatchResults { results: results.collect() });
     response::set_untrusted(&mut response);
+    response.extensions_mut().insert(summary);
     Ok(response)
 }
 

@@ -8,6 +8,7 @@ use super::query::KeyQuery;
 use super::read;
 use crate::idempotency;
 use crate::limits::MAX_BATCH_BYTES;
+use crate::operations::Operations;
 use crate::protocol::path;
 use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
@@ -53,6 +54,8 @@ pub(super) async fn run_txn(request: ApiRequest) -> Result<Response, Problem> {
     let comparisons = txn.comparisons.into_iter().enumerate().map(comparison).collect::<Result<Vec<_>, _>>()?;
     let (then_keys, then) = branch("then", txn.then)?;
     let (else_keys, otherwise) = branch("else", txn.otherwise)?;
+    let then_summary = Operations::new(&request.caller, &then);
+    let else_summary = Operations::new(&request.caller, &otherwise);
     let (executed, explanation) = if let [Operation::Update(key, _, Update::Increment(by, ttl))] = then.as_slice()
         && comparisons.is_empty()
         && otherwise.is_empty()
@@ -73,7 +76,14 @@ pub(super) async fn run_txn(request: ApiRequest) -> Result<Response, Problem> {
         )
     };
     let mut response = match executed {
-        Ok(executed) => render(if executed.succeeded { then_keys } else { else_keys }, executed, service),
+        Ok(executed) => {
+            let (keys, summary) =
+                if executed.succeeded { (then_keys, then_summary) } else { (else_keys, else_summary) };
+            summary.count_for(&request.caller, service);
+            let mut response = render(keys, executed, service);
+            response.extensions_mut().insert(summary);
+            response
+        }
         Err(error) => Problem::from(error).into_response(),
     };
     explain::set(&mut response, explanation, service);

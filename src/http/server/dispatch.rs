@@ -1,6 +1,7 @@
 //! Takes one request to its handler, and does the work that follows every response.
 
-use crate::audit::{AuditEntry, Change, Unaudited};
+use super::request_log::LoggedRequest;
+use crate::audit::{AuditEntry, Change, Unaudited, is_denied};
 #[cfg(feature = "otlp")]
 use crate::middleware::traces;
 use crate::middleware::{access, cors};
@@ -49,6 +50,7 @@ pub(super) async fn respond(api: &Api, state: &Arc<HttpState>, request: Request<
     let started = Instant::now();
     let (mut head, mut body) = request.into_parts();
     cors::mark_request(&state.allowed_origins, &mut head, peer);
+    let mut logged = LoggedRequest::new(state, peer, &head, started);
     // Nearly all requests are for one key. They bypass the router, which costs several allocations per request. The router's
     // future is boxed so that it does not enlarge theirs.
     let (mut response, endpoint) = if let Err(problem) = access::check_cluster(state, &head) {
@@ -63,6 +65,8 @@ pub(super) async fn respond(api: &Api, state: &Arc<HttpState>, request: Request<
         kv::explain_bare_timeout(query, &mut response);
     }
     audit(state, peer, &head, endpoint, &response);
+    let took = started.elapsed();
+    logged.finish(endpoint, Some(&response), took);
     watch::keep_reconnecting(&head, &mut response);
     state.templates().set_identity(&mut response);
     // A chunked request may also have had a Content-Length, which hyper drops but a proxy may have used. Closing the
@@ -75,7 +79,7 @@ pub(super) async fn respond(api: &Api, state: &Arc<HttpState>, request: Request<
     let operation = endpoint.map_or("other", |endpoint| endpoint.operation);
     #[cfg(feature = "otlp")]
     traces::set_operation(operation);
-    state.service.metrics().record(operation, response.status().as_u16(), started.elapsed());
+    state.service.metrics().record(operation, response.status().as_u16(), took);
     if response.status().is_server_error()
         && let Some(problem) = response.extensions().get::<Problem>()
     {
@@ -134,7 +138,7 @@ async fn drain(head: &Parts, body: &mut Incoming, status: StatusCode) {
 /// Logs denied requests, and admin requests that are not read-only or whose handler has described them.
 fn audit(state: &HttpState, peer: &Peer, head: &Parts, endpoint: Option<Endpoint>, response: &Response) {
     let status = response.status();
-    let is_denied = matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::TOO_MANY_REQUESTS);
+    let is_denied = is_denied(status);
     let is_admin = endpoint.is_some_and(|endpoint| endpoint.role == Role::Admin);
     let is_audited = is_admin && (!head.method.is_safe() || response.extensions().get::<Change>().is_some());
     if !is_denied && !is_audited {

@@ -3,6 +3,7 @@
 mod connection;
 mod dispatch;
 mod listener;
+mod request_log;
 mod wake_queue;
 
 pub use connection::serve_stream;

@@ -182,6 +182,12 @@ impl Caller {
         }
     }
 
+    /// Like [`Self::name`], but returns the name of the creator for a scoped token.
+    pub fn unscoped_name(&self) -> &str {
+        let name = self.name();
+        if self.is_scoped() { name.split_once(':').map_or(name, |(creator, _)| creator) } else { name }
+    }
+
     /// Returns whether the caller has presented a scoped token.
     pub fn is_scoped(&self) -> bool {
         matches!(self.credential(), Credential::Scoped(_))

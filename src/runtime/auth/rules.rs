@@ -172,6 +172,12 @@ impl AccessRules {
         rules
     }
 
+    /// Returns the note of the caller with this name, if that is a token with a note.
+    pub fn note_of(&self, caller: &str) -> Option<String> {
+        let Ok(Grantee::Token(id)) = caller.parse::<Grantee>() else { return None };
+        self.tokens.get(id.as_str()).map(|token| token.note.clone()).filter(|note| !note.is_empty())
+    }
+
     /// Returns whether there is any user or token.
     pub fn has_credentials(&self) -> bool {
         !self.users.is_empty() || !self.tokens.is_empty()

@@ -7,11 +7,14 @@ use super::samples::{self, INTERVAL_MS, Samples};
 use crate::cluster::clock::ClusterClock;
 use crate::cluster::reports::ReportExchange;
 use crate::cluster::snapshot::ClusterSnapshot;
+use crate::service::CoreHandle;
 use crate::shard::builder::Drivers;
+use crate::telemetry::callers::CallerWindow;
 use crate::telemetry::metrics::{LATENCY_BUCKETS, Metrics};
 use crate::transport::Transport;
 use dunlin_api::{
-    ClusterEvent, ClusterEvents, ClusterStatus, History, HistorySample, NodeReport, PartitionOutliers, Timestamp,
+    BusyCaller, ClusterEvent, ClusterEvents, ClusterStatus, History, HistorySample, NodeReport, PartitionOutliers,
+    Timestamp,
 };
 use dunlin_core::control::LiveLayouts;
 use dunlin_core::replication::{Message, ReportMessage};
@@ -40,6 +43,7 @@ pub struct ClusterHistory {
     events: Mutex<EventLog>,
     /// The last summary of each node, and when it arrived.
     partitions: Mutex<BTreeMap<NodeId, (Instant, PartitionSummary)>>,
+    callers: Mutex<CallerWindow>,
 }
 
 /// The JSON in [`ReportMessage::History`]. Receivers ignore unknown variants and fields. New fields need a default.
@@ -53,6 +57,8 @@ enum HistoryMessage {
         events: Vec<ClusterEvent>,
         partitions: Option<PartitionSummary>,
     },
+    /// The busiest callers of the sender since its previous sample.
+    Callers(Vec<BusyCaller>),
     /// Requests the samples of the next node. One message per node keeps the frames small.
     BackfillRequest {
         after: Option<NodeId>,
@@ -74,6 +80,7 @@ struct Recorder {
     reports: Arc<ReportExchange>,
     metrics: Arc<Metrics>,
     partition_meter: PartitionMeter,
+    core: CoreHandle,
     /// The time from which the history is complete. A backfill moves it back.
     start: WallTime,
     /// The source of the backfill in progress, and the time at which its response is overdue.
@@ -104,6 +111,7 @@ impl ClusterHistory {
             samples: Mutex::default(),
             events: Mutex::default(),
             partitions: Mutex::default(),
+            callers: Mutex::default(),
         });
         let recorder = Recorder {
             history: Arc::clone(&history),
@@ -111,6 +119,7 @@ impl ClusterHistory {
             reports: Arc::clone(&drivers.reports),
             metrics,
             partition_meter: PartitionMeter::new(drivers.core.clone(), Arc::clone(&drivers.usage)),
+            core: drivers.core.clone(),
             start: history.clock.now(),
             backfill: None,
             own_events: Vec::new(),
@@ -136,6 +145,11 @@ impl ClusterHistory {
     pub fn outliers(&self, partitions: u32) -> PartitionOutliers {
         let summaries = lock(&self.partitions);
         outliers::merge(&Vec::from_iter(summaries.values().map(|(_, summary)| summary)), partitions)
+    }
+
+    /// Returns the busiest callers of the cluster, without their notes.
+    pub fn busiest_callers(&self) -> Vec<BusyCaller> {
+        lock(&self.callers).busiest()
     }
 
     /// Returns the recent events.
@@ -210,6 +224,11 @@ impl Recorder {
         lock(&self.history.partitions).retain(|_, (arrived, _)| arrived.elapsed() < MAX_SUMMARY_AGE);
         let partitions = self.partition_meter.summarize().await;
         self.publish(Some(sample), Vec::new(), Some(partitions));
+        let callers = self.core.callers().take();
+        lock(&self.history.callers).insert(&callers, Instant::now().into_std());
+        if !callers.is_empty() {
+            self.send(&Vec::from_iter(self.links.keys().copied()), &HistoryMessage::Callers(callers));
+        }
         let corrupt = self.metrics.corrupt_records();
         if corrupt > std::mem::replace(&mut self.corrupt_records, corrupt) {
             self.announce("corruption", &format!("found corrupt records ({corrupt} since it started)"));
@@ -255,6 +274,7 @@ impl Recorder {
                     self.request_backfill(from, None);
                 }
             }
+            HistoryMessage::Callers(callers) => lock(&self.history.callers).insert(&callers, Instant::now().into_std()),
             HistoryMessage::BackfillRequest { after } => {
                 let samples = lock(&self.history.samples);
                 let response = match samples.next_node(after) {

@@ -2,6 +2,8 @@
 
 use super::consistency::ConsistencyMap;
 use crate::fairness::{Coalescer, TaskTimer, current_tenant};
+use crate::telemetry::callers::CallerCounter;
+use crate::telemetry::delays::Delays;
 use crate::telemetry::request_sampler::RequestSampler;
 use crate::usage::SharedCharges;
 use bytes::Bytes;
@@ -66,6 +68,8 @@ pub struct CoreHandle {
     unstored_keys: Arc<UnstoredKeys>,
     activity: ClientActivity,
     sampler: Arc<RequestSampler>,
+    callers: Arc<CallerCounter>,
+    delays: Arc<Delays>,
 }
 
 impl CoreHandle {
@@ -88,6 +92,8 @@ impl CoreHandle {
             unstored_keys: Arc::default(),
             activity: ClientActivity::default(),
             sampler: Arc::default(),
+            callers: Arc::default(),
+            delays: Arc::default(),
         }
     }
 
@@ -106,6 +112,20 @@ impl CoreHandle {
 
     pub(crate) fn sampler(&self) -> &RequestSampler {
         &self.sampler
+    }
+
+    /// Returns the counts of operations by caller.
+    pub fn callers(&self) -> &CallerCounter {
+        &self.callers
+    }
+
+    pub(crate) fn with_delays(self, delays: Arc<Delays>) -> CoreHandle {
+        CoreHandle { delays, ..self }
+    }
+
+    /// Returns the record of the peers and the disk that have delayed the shards.
+    pub fn delays(&self) -> &Delays {
+        &self.delays
     }
 
     /// Sets the map of strong keys. Without it, all keys count as eventual.

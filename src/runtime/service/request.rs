@@ -194,7 +194,8 @@ impl Selection {
 }
 
 impl Operation {
-    pub(super) fn key(&self) -> &Key {
+    /// Returns the key.
+    pub fn key(&self) -> &Key {
         match self {
             Operation::Get(request) => &request.key,
             Operation::Update(key, ..) => key,

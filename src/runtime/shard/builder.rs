@@ -146,6 +146,7 @@ impl Drivers {
             statuses: StatusAggregator::new(shards),
             reports: Arc::new(ReportExchange::new(&transport, status.clone(), &metrics, reserve.bytes())),
             metrics,
+            delays: Arc::default(),
             loopback,
             consistency,
         };
@@ -158,7 +159,7 @@ impl Drivers {
         let mut drivers = drivers.into_iter();
         let first = drivers.next().ok_or_else(|| ServeError::Failed("a node needs at least one shard".into()))?;
         let core = CoreHandle::sharded(requests, sharding, status.clone()).with_consistency(context.consistency);
-        let core = core.with_activity(activity);
+        let core = core.with_activity(activity).with_delays(context.delays);
         let ShardContext { reports, usage, .. } = context;
         Ok(Drivers { first, others: drivers.collect(), core, status, transport, reports, usage })
     }

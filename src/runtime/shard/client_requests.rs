@@ -135,6 +135,11 @@ impl ClientRequests {
         }
     }
 
+    /// Returns whether any request other than a watch is in progress.
+    pub(super) fn has_started(&self) -> bool {
+        self.in_flight.len() > self.watches.len()
+    }
+
     pub(super) fn queue(&self) -> &RequestQueue {
         &self.queue
     }

@@ -8,6 +8,7 @@ use crate::cluster::reports::ReportExchange;
 use crate::cluster::snapshot::{ClusterSnapshot, Lifecycle};
 use crate::memory::MemoryMeter;
 use crate::service::ConsistencyMap;
+use crate::telemetry::delays::Delays;
 use crate::telemetry::metrics::Metrics;
 use crate::transport::Transport;
 use crate::usage::UsageExchange;
@@ -36,6 +37,7 @@ pub(super) struct ShardContext {
     pub(super) reports: Arc<ReportExchange>,
     pub(super) usage: Arc<UsageExchange>,
     pub(super) metrics: Arc<Metrics>,
+    pub(super) delays: Arc<Delays>,
     pub(super) loopback: Loopback,
     pub(super) consistency: ConsistencyMap,
 }

@@ -17,6 +17,7 @@ use crate::maintenance::handle::MaintenanceRequest;
 use crate::memory::MemoryMeter;
 use crate::storage::flusher::FlushResponse;
 use crate::storage::handle::{StorageEvent, StorageHandle};
+use crate::telemetry::delays::DelaySampler;
 use crate::transport::{Received, ShardSender};
 use dunlin_core::control::{ControlInput, PolicyInput, RunInput, View};
 use dunlin_core::node::{Effect, Input, Node, NodeEvent, ReadKind};
@@ -56,6 +57,7 @@ pub struct ShardDriver {
     loopback: mpsc::Receiver<Message>,
     maintenance: mpsc::Receiver<MaintenanceRequest>,
     background: BackgroundQueue,
+    delay_sampler: DelaySampler,
     /// Present on the first shard only.
     supervisor: Option<NodeSupervisor>,
     view: Arc<View>,
@@ -116,6 +118,7 @@ impl ShardDriver {
             loopback,
             maintenance,
             background: BackgroundQueue::default(),
+            delay_sampler: DelaySampler::default(),
             supervisor,
             view,
             is_bootstrapping: false,
@@ -455,6 +458,7 @@ impl ShardDriver {
     /// Runs the periodic tasks. `lag` is how late the timer fired.
     fn run_housekeeping(&mut self, lag: Duration, inputs: &mut Vec<Input>) {
         self.context.metrics.observe_lag("shard", lag);
+        self.delay_sampler.sample(self.node.open_calls(), Instant::now().into_std(), &self.context.delays);
         self.clients.remove_cancelled();
         self.peer_requests.remove_expired();
         self.storage.shrink_cache_by(self.node.hint_memory_bytes());
@@ -467,7 +471,7 @@ impl ShardDriver {
         inputs.extend(self.poll_disk_space());
     }
 
-    /// Switches housekeeping to its short interval if an input is not routine, or a bootstrap or an actor rotation is
+    /// Switches housekeeping to its short interval if an input is not routine, or a request, bootstrap or actor rotation is
     /// pending. On an idle shard, also checks the disk space, because the last check may be old.
     fn track_activity(&mut self, housekeeping: &mut HousekeepingTimer, inputs: &mut Vec<Input>) {
         if housekeeping.is_idle() {
@@ -477,7 +481,7 @@ impl ShardDriver {
             inputs.splice(..0, self.take_space_change());
         }
         let needs_retry = self.supervisor.as_ref().is_some_and(NodeSupervisor::needs_rotation_retry);
-        if !inputs.iter().all(is_routine) || self.is_bootstrapping || needs_retry {
+        if !inputs.iter().all(is_routine) || self.is_bootstrapping || needs_retry || self.clients.has_started() {
             housekeeping.mark_active();
         }
     }

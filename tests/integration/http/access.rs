@@ -392,6 +392,12 @@ fn audit_log_records_changes_and_denials_without_secrets() {
     let request = request.header(hyper::header::AUTHORIZATION, &format!("Bearer {admin}"));
     assert_eq!(cluster.send(request).status, 404);
     assert!(dunlin(url, admin, &["cluster", "weight", "node1", "7"]).0);
+    let as_token =
+        |request: Request| cluster.send(request.header(hyper::header::AUTHORIZATION, &format!("Bearer {token}")));
+    assert_eq!(as_token(Request::get(b"logs/absent")).status, 404);
+    let batch =
+        serde_json::json!({"ops": [{"op": "get", "key": "logs/a"}, {"op": "put", "key": "a", "value": "hunter2"}]});
+    assert_eq!(as_token(Request::raw(Method::POST, "/batch").json(&batch)).status, 200);
 
     let log = std::fs::read_to_string(home.join("log")).unwrap();
     let mut audited: Vec<&str> = log.lines().filter(|line| line.contains("dunlin::audit")).collect();
@@ -408,6 +414,11 @@ fn audit_log_records_changes_and_denials_without_secrets() {
         audited.remove(found.unwrap_or_else(|| panic!("{parts:?} is not in {audited:#?}")));
     }
     assert_eq!(audited, [""; 0], "unexpected audit lines");
+    let failed = Vec::from_iter(log.lines().filter(|line| line.contains("failed request") && line.contains(id)));
+    assert_eq!(failed.len(), 1, "{log}");
+    for part in ["127.0.0.1:", "/batch", "1 get", "1 forbidden (403)"] {
+        assert!(failed[0].contains(part), "{part} is not in {failed:?}");
+    }
     for secret in ["hunter2", secret_of(&token), secret_of(admin)] {
         assert!(!log.contains(secret), "{secret} is in the log");
     }

@@ -162,6 +162,7 @@ impl StatusBuilder {
             last_backups: last_backups(&self.members.policies),
             certificate_problems: Vec::new(),
             outliers: Default::default(),
+            busiest_callers: Vec::new(),
             ready: reasons.is_empty(),
             reasons,
             rows: Arc::clone(&self.rows),

@@ -75,6 +75,11 @@ pub(super) async fn get_cluster(request: ApiRequest) -> Response {
     }
     if request.caller.authorize(Role::Admin, b"").is_err() {
         status.outliers.redact();
+    } else if let Ok(history) = request.state.admin_service::<ClusterHistory>() {
+        status.busiest_callers = history.busiest_callers();
+        for busy in &mut status.busiest_callers {
+            busy.note = service.authenticator().rules().note_of(&busy.caller);
+        }
     }
     response::json(StatusCode::OK, &status)
 }

@@ -101,6 +101,7 @@ pub(crate) fn status() -> ClusterStatus {
         outliers: Default::default(),
         layout_nodes: 1,
         last_backups: Vec::new(),
+        busiest_callers: Vec::new(),
         unfinished_restores: Vec::new(),
         certificate_problems: Vec::new(),
         layout_blocked: None,

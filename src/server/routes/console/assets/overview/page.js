@@ -28,6 +28,7 @@ export function OverviewPage({ monitor }) {
             <div class="overview"><${Ring} ...${data} /><${Charts} polled=${data.history} /></div>`}
           <${Nodes} ...${data} downSince=${events.data?.down_since} />
           <${Outliers} ...${data} />
+          <${Callers} ...${data} />
           ${data.hasReports && html`<${Events} resource=${events} />`}
         </div>`}
     <//>`;
@@ -118,6 +119,22 @@ function Nodes({ cluster, nodes, hasReports, downSince = {} }) {
   return html`
     <${Card} title="Nodes">
       <${Table} rows=${nodes} rowKey=${({ id }) => id} columns=${columns} numeric=${numeric} />
+    <//>`;
+}
+
+/** Lists the busiest callers of each operation. Only admins get them. */
+function Callers({ cluster }) {
+  const rows = cluster.busiest_callers ?? [];
+  const columns = {
+    Operation: ({ operation }) => operation,
+    Caller: ({ caller }) => html`<code>${caller}</code>`,
+    Note: ({ note }) => note,
+    'Last 15 minutes': ({ count }) => number(count),
+  };
+  const numeric = Object.keys(columns).slice(3);
+  return rows.length > 0 && html`
+    <${Card} title="Busiest callers">
+      <${Table} rows=${rows} rowKey=${({ operation, caller }) => `${operation} ${caller}`} columns=${columns} numeric=${numeric} />
     <//>`;
 }
 

@@ -1,0 +1,59 @@
+//! The operations inside a batch or a transaction, for the request log and the counts by caller.
+
+use dunlin_api::{BatchResult, Role};
+use dunlin_runtime::auth::Caller;
+use dunlin_runtime::service::{KeyValueService, Operation, Update};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+/// A response extension. It is not sent to the client.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Operations {
+    /// The number of permitted operations by name.
+    counts: BTreeMap<&'static str, u64>,
+    /// The number of errors by status and code.
+    errors: BTreeMap<(u16, Cow<'static, str>), u64>,
+}
+
+impl Operations {
+    pub(crate) fn new(caller: &Caller, operations: &[Operation]) -> Operations {
+        let mut summary = Operations::default();
+        for operation in operations {
+            let (name, role) = match operation {
+                Operation::Get(_) => ("get", Role::Read),
+                Operation::Put(..) => ("put", Role::Write),
+                Operation::Patch(..) => ("patch", Role::Write),
+                Operation::Delete(_) => ("delete", Role::Write),
+                Operation::Update(_, _, Update::Increment(..)) => ("increment", Role::Write),
+                Operation::Update(_, _, Update::Touch(_)) => ("touch", Role::Write),
+            };
+            if caller.authorize_key(role, operation.key()).is_ok() {
+                *summary.counts.entry(name).or_default() += 1;
+            }
+        }
+        summary
+    }
+
+    /// Adds the operations to the counts of `caller`.
+    pub(crate) fn count_for(&self, caller: &Caller, service: &KeyValueService) {
+        for (name, count) in &self.counts {
+            service.core().callers().add(caller, name, *count);
+        }
+    }
+
+    pub(crate) fn add_result(&mut self, result: &BatchResult) {
+        if let Some(problem) = &result.problem {
+            *self.errors.entry((result.status, problem.code.clone())).or_default() += 1;
+        }
+    }
+
+    /// Returns the status, the code and the number of each kind of error.
+    pub(crate) fn errors(&self) -> impl Iterator<Item = (u16, &str, u64)> {
+        self.errors.iter().map(|((status, code), count)| (*status, &**code, *count))
+    }
+
+    /// Returns a text such as `500 delete, 2 put`.
+    pub(crate) fn describe(&self) -> String {
+        Vec::from_iter(self.counts.iter().map(|(name, count)| format!("{count} {name}"))).join(", ")
+    }
+}
