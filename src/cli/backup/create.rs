@@ -13,6 +13,16 @@ use dunlin_store::SecretKey;
 use indicatif::{ProgressBar, ProgressFinish};
 use serde_json::Value;
 use std::fs::File;
+use std::path::Path;
+
+/// The numbers of keys in a new backup.
+struct Written {
+    keys: u64,
+    /// The keys with the prefix of the previous backup.
+    covered: KeyCounts,
+    /// The keys with an incomplete value.
+    incomplete: u64,
+}
 
 /// Writes the keys and policies to a file which only its owner can read. The file appears atomically, and is
 /// durable on return. Also returns the number of keys with an incomplete value.
@@ -22,15 +32,13 @@ pub(super) async fn create(session: &Session, options: &Backup, key: Option<&Sec
         bail!("it is a directory; a cluster backup is one file, so give a file name");
     };
     if to.exists() && !to.is_file() {
-        bail!("it is not a regular file");
+        bail!("it is not a regular file or a pipe");
     }
     let is_replacing = to.exists();
     if is_replacing && !options.force {
         bail!("the file exists; choose another name, or replace it with --force");
     }
-    let mut manifest = Manifest::fetch(session).await?;
-    manifest.limit_to(options.prefix.as_deref())?;
-    check_no_restore(session, manifest.key_prefix()).await?;
+    let manifest = fetch_manifest(session, options).await?;
     let cluster = session.client().cluster_id();
     let mut previous = PreviousBackup::default();
     if is_replacing {
@@ -40,8 +48,63 @@ pub(super) async fn create(session: &Session, options: &Backup, key: Option<&Sec
     std::fs::create_dir_all(directory)?;
     // The temporary file has mode 600, and is removed after an error.
     let file = tempfile::Builder::new().prefix(name).suffix(".partial").tempfile_in(directory)?;
-    let mut archive = ArchiveWriter::new(file, key, cluster)?;
-    archive.write_line(&serde_json::to_string(&manifest)?)?;
+    let Written { keys, covered, incomplete } =
+        write(session, options, key, &manifest, &previous, directory, file.as_file()).await?;
+    previous.check_size(&covered, file.as_file().metadata()?.len())?;
+    file.as_file().sync_all()?;
+    if is_replacing && incomplete > 0 {
+        let mut other = to.clone().into_os_string();
+        other.push(".incomplete");
+        file.persist(&other)?;
+        File::open(directory)?.sync_all()?;
+        bail!(
+            "the existing file was kept, because it may have the {incomplete} values that are now incomplete; the new \
+             backup is {}",
+            other.display()
+        );
+    }
+    if is_replacing { file.persist(&to) } else { file.persist_noclobber(&to) }?;
+    File::open(directory)?.sync_all()?;
+    Ok((manifest.contents(keys), incomplete))
+}
+
+/// Like [`create`], for standard output or a named pipe.
+pub(super) async fn stream(
+    session: &Session,
+    options: &Backup,
+    key: Option<&SecretKey>,
+    output: &File,
+) -> Result<(Contents, u64)> {
+    let manifest = fetch_manifest(session, options).await?;
+    let directory = std::env::temp_dir();
+    let written = write(session, options, key, &manifest, &PreviousBackup::default(), &directory, output).await?;
+    if output.metadata()?.is_file() {
+        output.sync_all()?;
+    }
+    Ok((manifest.contents(written.keys), written.incomplete))
+}
+
+async fn fetch_manifest(session: &Session, options: &Backup) -> Result<Manifest> {
+    let mut manifest = Manifest::fetch(session).await?;
+    manifest.limit_to(options.prefix.as_deref())?;
+    check_no_restore(session, manifest.key_prefix()).await?;
+    Ok(manifest)
+}
+
+/// Writes the backup, with temporary files in `directory`. After an error, `output` lacks the last block, so that a
+/// restore rejects it.
+async fn write(
+    session: &Session,
+    options: &Backup,
+    key: Option<&SecretKey>,
+    manifest: &Manifest,
+    previous: &PreviousBackup,
+    directory: &Path,
+    output: &File,
+) -> Result<Written> {
+    let cluster = session.client().cluster_id();
+    let mut archive = ArchiveWriter::new(output, key, cluster)?;
+    archive.write_line(&serde_json::to_string(manifest)?)?;
     let progress = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
     let mut keys = 0;
     let mut covered = KeyCounts::default();
@@ -69,23 +132,8 @@ pub(super) async fn create(session: &Session, options: &Backup, key: Option<&Sec
     if keys == 0 && manifest.key_prefix().contains(&b'*') {
         bail!("no key has this prefix; a prefix has no wildcards, so omit the *");
     }
-    let file = archive.finish()?;
-    previous.check_size(&covered, file.as_file().metadata()?.len())?;
-    file.as_file().sync_all()?;
-    if is_replacing && incomplete > 0 {
-        let mut other = to.clone().into_os_string();
-        other.push(".incomplete");
-        file.persist(&other)?;
-        File::open(directory)?.sync_all()?;
-        bail!(
-            "the existing file was kept, because it may have the {incomplete} values that are now incomplete; the new \
-             backup is {}",
-            other.display()
-        );
-    }
-    if is_replacing { file.persist(&to) } else { file.persist_noclobber(&to) }?;
-    File::open(directory)?.sync_all()?;
-    Ok((manifest.contents(keys), incomplete))
+    archive.finish()?;
+    Ok(Written { keys, covered, incomplete })
 }
 
 fn is_permanent(sibling: &Value) -> bool {

@@ -8,6 +8,7 @@ mod create;
 mod manifest;
 mod marker;
 mod node;
+mod pipe;
 mod previous;
 mod restore;
 mod snapshot;
@@ -53,7 +54,7 @@ pub(super) struct Backup {
     /// Back up only the node with this data directory
     #[arg(value_name = "DATA_DIR", conflicts_with_all = ["encryption_key_file", "force", "r", "prefix", "no_snapshot"])]
     dir: Option<PathBuf>,
-    /// The file to write. For one node, a directory, which must be empty or absent
+    /// The file to write, or - for standard output. For one node, a directory, which must be empty or absent
     #[arg(long, value_name = "PATH")]
     to: PathBuf,
     /// Encrypt the backup with this key: 32 random bytes or 64 hexadecimal digits
@@ -93,7 +94,7 @@ pub(super) struct Backup {
 #[derive(clap::Args)]
 #[command(override_usage = RESTORE_USAGE)]
 pub(super) struct Restore {
-    /// The file or directory that `dunlin backup` wrote
+    /// The file or directory that `dunlin backup` wrote, or - for standard input
     #[arg(required_unless_present = "abandon")]
     backup: Option<PathBuf>,
     /// End an unfinished restore, and keep what it has written. `dunlin cluster status` shows the id
@@ -139,10 +140,8 @@ impl Backup {
             let session = self.cluster.session().map_err(usage)?;
             return block_on(continuous::follow(self, session, keys)).map_err(|error| cannot_start(&error))?;
         }
-        if self.to.as_os_str() == "-" {
-            return Err(usage(
-                "a backup cannot be written to standard output; pass a path to --to, or use `dunlin export`",
-            ));
+        if self.dir.is_some() && pipe::is_stdout(&self.to) {
+            return Err(usage("a node backup cannot be written to standard output; pass a directory to --to"));
         }
         if let Some(data) = &self.dir {
             return node::back_up_node(data, &self.to, self.format);
@@ -151,12 +150,17 @@ impl Backup {
         let key = encryption.as_ref().and_then(|encryption| encryption.master_keys.first());
         let to = self.to.display();
         let session = self.cluster.session().map_err(usage)?;
-        // Unlike the default action of a signal, cancellation removes the temporary file.
         let until_interrupted = async {
-            let mut signals = Signals::with_hangups()?;
-            let created = tokio::select! {
-                created = create::create(&session, self, key) => created?,
-                () = signals.next() => bail!("interrupted"),
+            // Signals keep their default action here, because a write to a pipe can block forever.
+            let created = if let Some(output) = pipe::open_output(&self.to)? {
+                create::stream(&session, self, key, &output).await?
+            } else {
+                // Unlike the default action of a signal, cancellation removes the temporary file.
+                let mut signals = Signals::with_hangups()?;
+                tokio::select! {
+                    created = create::create(&session, self, key) => created?,
+                    () = signals.next() => bail!("interrupted"),
+                }
             };
             let prefix = self.prefix.as_deref().unwrap_or_default().as_encoded_bytes();
             marker::record_backup(&session, marker::BackupKind::File, prefix).await;
@@ -173,8 +177,12 @@ impl Backup {
             ),
         }
         let done = json!({"file": to.to_string(), "encrypted": key.is_some(), "contents": contents});
-        // The backup is complete, so a failure to print must not change the exit status.
-        let _ = self.format.print(&done, &format!("backed up {contents} to {to}\n"));
+        if pipe::is_stdout(&self.to) {
+            self.format.print_to_stderr(&done, &format!("backed up {contents}"));
+        } else {
+            // The backup is complete, so a failure to print must not change the exit status.
+            let _ = self.format.print(&done, &format!("backed up {contents} to {to}\n"));
+        }
         if incomplete > 0 {
             let remedy = "write or delete those keys";
             bail!("the backup is usable, but lacks {incomplete} incomplete values; {remedy}");

@@ -67,10 +67,7 @@ impl VerifiedBackup {
         encryption_keys: &[SecretKey],
         prefix: Option<&OsStr>,
     ) -> io::Result<VerifiedBackup> {
-        let mut file = File::open(path)?;
-        if !file.metadata()?.is_file() {
-            return Err(io::Error::other("the backup must be a regular file, because it is read twice"));
-        }
+        let mut file = super::pipe::open_input(path)?;
         let archive = ArchiveReader::new(&file, encryption_keys)?;
         let mut id = archive.id();
         let mut hasher = archive.keyed_hasher();

@@ -23,6 +23,15 @@ impl OutputFormat {
         let json = serde_json::to_string(response)?;
         print(&format!("{json}\n"))
     }
+
+    /// Prints the result on standard error, for a command that writes its data to standard output.
+    pub(crate) fn print_to_stderr(self, response: &serde_json::Value, line: &str) {
+        if self.json {
+            eprintln!("{response}");
+        } else {
+            eprintln!("{line}");
+        }
+    }
 }
 
 /// Writes to standard output. A closed pipe (`| head`) is not an error.

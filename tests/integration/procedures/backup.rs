@@ -2,11 +2,12 @@
 
 use super::commands::{contents, fails, path, run, send, set_namespace, succeeds, write_samples};
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair, single_node};
-use crate::support::process::wait_for;
+use crate::support::process::{dunlin, open_terminal, wait_for};
 use crate::support::requests::with_header;
 use dunlin_client::{Method, Request};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use std::process::{Command, Stdio};
 
 fn wait_for_metric(node: &Node, sample: &str) {
     wait_for(sample, || {
@@ -34,7 +35,6 @@ fn backup_restores_keys_users_tokens_and_namespaces_into_a_smaller_cluster() {
     );
     assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
     fails(&[&["backup", "--to", &file], &root[..]].concat(), "the file exists");
-    fails(&[&["backup", "--to", "-"], &root[..]].concat(), "cannot be written to standard output");
     a.wait_for_log("/admin/credentials");
     wait_for("another node to report the backup", || {
         let status = run(&["cluster", "status", "--user", "root:secret", "--url", &b.url()]).1;
@@ -51,6 +51,47 @@ fn backup_restores_keys_users_tokens_and_namespaces_into_a_smaller_cluster() {
     assert_eq!(node.send(Request::get(b"guarded/plain")).status, 401);
     assert_eq!(contents(&["--token", token, "--url", &url]), expected);
     fails(&["put", "guarded/new", "x", "--user", "root:secret", "--url", &url], "context");
+}
+
+#[test]
+fn backup_and_restore_work_through_pipes() {
+    let (cluster, node) = single_node(&[]);
+    let url = node.url();
+    let command = |arguments: &[&str]| {
+        let mut command = dunlin();
+        command.args(arguments).args(["--url", &url]);
+        command
+    };
+    let assert_fails = |command: &mut Command, reason: &str| {
+        let output = command.output().unwrap();
+        assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains(reason), "{output:?}");
+    };
+    send(&node, Request::put(b"key", "saved"));
+    for (to, from) in [("-", "-"), ("/dev/stdout", "/dev/stdin")] {
+        let mut backup = command(&["backup", "--json", "--to", to]).stdout(Stdio::piped()).spawn().unwrap();
+        // The backup fits into the pipe's buffer.
+        assert!(backup.wait().unwrap().success());
+        send(&node, Request::put(b"key", "changed"));
+        let output = command(&["restore", from, "--force"]).stdin(backup.stdout.take().unwrap()).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        assert_eq!(node.send(Request::get(b"key")).body, "saved");
+    }
+
+    let fifo = path(&cluster, "fifo");
+    assert!(Command::new("mkfifo").arg(&fifo).status().unwrap().success());
+    // A wildcard fails the last check of a backup.
+    for (prefix, status, message) in [("key", 0, "is intact"), ("key*", 1, "truncated")] {
+        let mut backup = command(&["backup", "--to", &fifo, "--prefix", prefix]).spawn().unwrap();
+        let (_, output) = run(&["restore", &fifo, "--check"]);
+        assert_eq!(backup.wait().unwrap().code(), Some(status));
+        assert!(output.contains(message), "{output}");
+    }
+
+    let (_controller, terminal) = open_terminal();
+    assert_fails(command(&["backup", "--to", "-"]).stdout(terminal.try_clone().unwrap()), "is a terminal");
+    assert_fails(command(&["restore", "-"]).stdin(terminal), "is a terminal");
+    fails(&["restore", "/dev/zero", "--check"], "not a Dunlin backup");
+    fails(&["backup", "data", "--to", "-"], "cannot be written to standard output");
 }
 
 #[test]

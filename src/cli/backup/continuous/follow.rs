@@ -8,6 +8,7 @@ use super::retention::keep_pruning;
 use crate::backup::Backup;
 use crate::backup::manifest::fetch_json;
 use crate::backup::marker::{check_no_restore, record_backup};
+use crate::backup::pipe::is_stdout;
 use crate::backup::snapshot::Source;
 use crate::data::session::{Session, Unauthorized, describe_problem};
 use crate::process::exit::usage;
@@ -55,7 +56,7 @@ pub(in crate::backup) async fn follow(options: &Backup, session: Session, keys: 
     let directory = options.to.as_path();
     let unusable =
         |error: &dyn std::fmt::Display| usage(format!("cannot use the directory {}: {error}", directory.display()));
-    if directory.as_os_str() == "-" {
+    if is_stdout(directory) {
         return Err(unusable(&"--follow cannot write to standard output"));
     }
     DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(|error| unusable(&error))?;
