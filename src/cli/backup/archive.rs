@@ -10,13 +10,25 @@
 //! A payload is zstd data, encrypted with AES-256-GCM-SIV if the header says so. The checksum is the BLAKE3 hash of the
 //! header, the block's index and the block. Blocks therefore cannot be reordered or mixed between files, and the flag
 //! on the last one reveals truncation (the STREAM construction, Hoang et al., 2015).
+//!
+//! That is format 1. Format 2 is unencrypted, and encodes equal data as equal bytes, which backup tools can deduplicate:
+//!
+//! - The contents of a line decide whether its block ends, so an insertion does not move later boundaries.
+//! - A checksum covers only its block. That of the last block also covers the header and all earlier checksums, so
+//!   reordered, missing or foreign blocks are detected at the end of the file.
+//! - The checksum decides whether [`PADDING`] follows the block.
 
 use crate::data::input::open::BACKUP_MAGIC;
 use dunlin_model::base::ClusterId;
 use dunlin_store::{ArchiveCipher, SecretKey};
 use std::io::{self, BufRead, Cursor, ErrorKind, Read, Write};
 
-const FORMAT: u8 = 1;
+/// Average number of stream bytes between block boundaries, and of file bytes between paddings, in format 2.
+const BOUNDARY_INTERVAL_BYTES: usize = 256 << 10;
+
+/// The Rabin fingerprint of 64 zeros is zero for any polynomial, so restic can end a chunk here. Its chunks then stay
+/// near their minimum of 512 KiB, which more than halves what a change adds to a repository.
+const PADDING: [u8; 64] = [0; 64];
 
 /// Maximum number of stream bytes in a block.
 const BLOCK_BYTES: usize = 1 << 20;
@@ -32,7 +44,7 @@ const COMPRESSION_LEVEL: i32 = 1;
 enum ArchiveError {
     #[error("the file is not a Dunlin backup; for the output of `dunlin export`, use `dunlin import`")]
     NotBackup,
-    #[error("the backup has format {0}, but this version reads format {FORMAT}")]
+    #[error("the backup has format {0}, but this version reads formats 1 and 2")]
     Format(u8),
     #[error("the backup is truncated")]
     Truncated,
@@ -52,21 +64,44 @@ impl From<ArchiveError> for io::Error {
     }
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Format {
+    Salted = 1,
+    Deduplicable = 2,
+}
+
 struct Header {
+    format: Format,
     encrypted: u8,
     salt: [u8; 32],
 }
 
 impl Header {
     fn encode(&self) -> Vec<u8> {
-        [&BACKUP_MAGIC[..], &[FORMAT, self.encrypted], &self.salt].concat()
+        [&BACKUP_MAGIC[..], &[self.format as u8, self.encrypted], &self.salt].concat()
     }
 
-    fn checksum(&self, index: u64, is_last: u8, payload: &[u8]) -> [u8; 32] {
+    /// Returns the checksum of the next block, and adds it to `chain`, the hash of the earlier checksums.
+    fn checksum(&self, chain: &mut [u8; 32], index: u64, is_last: u8, payload: &[u8]) -> [u8; 32] {
         let mut hasher = blake3::Hasher::new();
-        hasher.update(&self.encode()).update(&index.to_le_bytes()).update(&[is_last]).update(payload);
-        hasher.finalize().into()
+        if self.format == Format::Salted {
+            hasher.update(&self.encode()).update(&index.to_le_bytes());
+        } else if is_last != 0 {
+            hasher.update(&self.encode()).update(chain.as_slice());
+        }
+        let checksum: [u8; 32] = hasher.update(&[is_last]).update(payload).finalize().into();
+        *chain = blake3::keyed_hash(chain, &checksum).into();
+        checksum
     }
+
+    fn has_padding(&self, checksum: [u8; 32], payload: &[u8]) -> bool {
+        self.format == Format::Deduplicable && is_boundary(checksum, payload.len())
+    }
+}
+
+/// Returns whether a boundary follows data with this hash. The probability is proportional to its `length`.
+fn is_boundary([a, b, c, d, ..]: [u8; 32], length: usize) -> bool {
+    (u32::from_le_bytes([a, b, c, d]) as usize) % BOUNDARY_INTERVAL_BYTES < length
 }
 
 /// Writes a backup file. The file is incomplete until [`ArchiveWriter::finish`] returns.
@@ -75,20 +110,35 @@ pub(super) struct ArchiveWriter<W> {
     header: Header,
     cipher: Option<ArchiveCipher>,
     index: u64,
+    chain: [u8; 32],
     buffer: Vec<u8>,
 }
 
 impl<W: Write> ArchiveWriter<W> {
     /// Writes the header. With a `key`, the contents are encrypted.
-    pub(super) fn new(mut output: W, key: Option<&SecretKey>, cluster: Option<ClusterId>) -> io::Result<Self> {
+    pub(super) fn new(output: W, key: Option<&SecretKey>, cluster: Option<ClusterId>) -> io::Result<Self> {
+        Self::with_format(output, Format::Salted, key, cluster)
+    }
+
+    /// Like [`Self::new`], but writes format 2, which release 0.2.0 cannot read.
+    pub(super) fn deduplicable(output: W, cluster: Option<ClusterId>) -> io::Result<Self> {
+        Self::with_format(output, Format::Deduplicable, None, cluster)
+    }
+
+    fn with_format(
+        mut output: W,
+        format: Format,
+        key: Option<&SecretKey>,
+        cluster: Option<ClusterId>,
+    ) -> io::Result<Self> {
         let mut salt: [u8; 32] = rand::random();
         if let Some(ClusterId(id)) = cluster {
             salt[..16].copy_from_slice(&id.to_be_bytes());
         }
-        let header = Header { encrypted: key.is_some().into(), salt };
+        let header = Header { format, encrypted: key.is_some().into(), salt };
         output.write_all(&header.encode())?;
         let cipher = key.map(|key| ArchiveCipher::new(key, &header.salt));
-        Ok(ArchiveWriter { output, header, cipher, index: 0, buffer: Vec::new() })
+        Ok(ArchiveWriter { output, header, cipher, index: 0, chain: [0; 32], buffer: Vec::new() })
     }
 
     /// Appends `line` and a line feed to the stream.
@@ -100,6 +150,9 @@ impl<W: Write> ArchiveWriter<W> {
                 bytes = rest;
             }
             self.buffer.extend(bytes);
+        }
+        if self.header.format == Format::Deduplicable && is_boundary(blake3::hash(line.as_bytes()).into(), line.len()) {
+            self.write_block(0)?;
         }
         Ok(())
     }
@@ -116,8 +169,11 @@ impl<W: Write> ArchiveWriter<W> {
             cipher.encrypt(self.index, &[is_last], &mut payload);
         }
         let length = u32::try_from(payload.len()).map_err(io::Error::other)?.to_le_bytes();
-        let checksum = self.header.checksum(self.index, is_last, &payload);
+        let checksum = self.header.checksum(&mut self.chain, self.index, is_last, &payload);
         self.output.write_all(&[&length[..], &[is_last], &payload, &checksum].concat())?;
+        if self.header.has_padding(checksum, &payload) {
+            self.output.write_all(&PADDING)?;
+        }
         self.index += 1;
         self.buffer.clear();
         Ok(())
@@ -133,6 +189,7 @@ pub(super) struct ArchiveReader<R> {
     ciphers: Vec<ArchiveCipher>,
     /// The index of the next block, or `None` after the last one.
     next: Option<u64>,
+    chain: [u8; 32],
     block: Cursor<Vec<u8>>,
 }
 
@@ -143,12 +200,14 @@ impl<R: Read> ArchiveReader<R> {
             return Err(ArchiveError::NotBackup.into());
         }
         let [format, encrypted] = read_array(&mut input)?;
-        if format != FORMAT {
-            return Err(ArchiveError::Format(format).into());
-        }
-        let header = Header { encrypted, salt: read_array(&mut input)? };
+        let format = match format {
+            1 => Format::Salted,
+            2 => Format::Deduplicable,
+            other => return Err(ArchiveError::Format(other).into()),
+        };
+        let header = Header { format, encrypted, salt: read_array(&mut input)? };
         let ciphers = keys.iter().map(|key| ArchiveCipher::new(key, &header.salt)).collect();
-        Ok(ArchiveReader { input, header, ciphers, next: Some(0), block: Cursor::default() })
+        Ok(ArchiveReader { input, header, ciphers, next: Some(0), chain: [0; 32], block: Cursor::default() })
     }
 
     /// Returns a string that identifies this backup and its copies.
@@ -174,7 +233,11 @@ impl<R: Read> ArchiveReader<R> {
         let [is_last] = read_array(&mut self.input)?;
         let mut payload = vec![0; length];
         read_exact(&mut self.input, &mut payload)?;
-        if read_array(&mut self.input)? != self.header.checksum(index, is_last, &payload) {
+        let checksum = self.header.checksum(&mut self.chain, index, is_last, &payload);
+        if read_array(&mut self.input)? != checksum {
+            return Err(ArchiveError::Corrupt(index).into());
+        }
+        if self.header.has_padding(checksum, &payload) && read_array(&mut self.input)? != PADDING {
             return Err(ArchiveError::Corrupt(index).into());
         }
         if is_last != 0 && self.input.read(&mut [0])? > 0 {
@@ -236,6 +299,24 @@ mod tests {
         writer.finish().unwrap()
     }
 
+    /// Returns a file of format 2, split after the header and after each line that ends a block.
+    fn write_blocks(lines: &[String]) -> Vec<Vec<u8>> {
+        let mut writer = ArchiveWriter::deduplicable(Vec::new(), None).unwrap();
+        let mut blocks = vec![std::mem::take(&mut writer.output)];
+        for line in lines {
+            writer.write_line(line).unwrap();
+            if !writer.output.is_empty() {
+                blocks.push(std::mem::take(&mut writer.output));
+            }
+        }
+        blocks.push(writer.finish().unwrap());
+        blocks
+    }
+
+    fn sample_lines() -> Vec<String> {
+        (0..40_000_u32).map(|number| blake3::hash(&number.to_le_bytes()).to_string()).collect()
+    }
+
     fn read(file: &[u8], keys: &[SecretKey]) -> Result<String, ArchiveError> {
         ArchiveReader::new(file, keys).and_then(io::read_to_string).map_err(|error| error.downcast().unwrap())
     }
@@ -250,14 +331,45 @@ mod tests {
 
     #[test]
     fn every_truncation_and_changed_byte_is_detected() {
-        let file = write(&"x".repeat(BLOCK_BYTES + 1), None);
-        for position in 0..file.len() {
-            assert_eq!(read(&file[..position], &[]), Err(ArchiveError::Truncated), "{position}");
-            let mut changed = file.clone();
-            changed[position] ^= 1;
-            assert!(read(&changed, &[]).is_err(), "{position}");
+        let line = "x".repeat(BLOCK_BYTES + 1);
+        for file in [write(&line, None), write_blocks(&[line]).concat()] {
+            for position in 0..file.len() {
+                assert_eq!(read(&file[..position], &[]), Err(ArchiveError::Truncated), "{position}");
+                let mut changed = file.clone();
+                changed[position] ^= 1;
+                assert!(read(&changed, &[]).is_err(), "{position}");
+            }
+            assert_eq!(read(&[&file[..], &[0]].concat(), &[]), Err(ArchiveError::TrailingData));
         }
-        assert_eq!(read(&[&file[..], &[0]].concat(), &[]), Err(ArchiveError::TrailingData));
+    }
+
+    #[test]
+    fn insertion_changes_only_nearby_blocks() {
+        let mut lines = sample_lines();
+        let old = write_blocks(&lines);
+        lines.splice(0..0, ["x".repeat(BOUNDARY_INTERVAL_BYTES), "inserted".to_owned()]);
+        let new = write_blocks(&lines);
+        assert!(read(&new.concat(), &[]) == Ok(lines.join("\n") + "\n"));
+        assert!(old.len() > 8 && old.iter().any(|block| block.ends_with(&PADDING)));
+        // Only the header, the first block and the last block differ.
+        assert_eq!(old.iter().filter(|block| !new.contains(block)).count(), 3);
+    }
+
+    #[test]
+    fn reordered_missing_repeated_and_foreign_blocks_are_detected() {
+        let lines = sample_lines();
+        let blocks = write_blocks(&lines);
+        let other = write_blocks(&lines[1..]);
+        let mut files = vec![blocks.clone(); 6];
+        files[0].swap(1, 2);
+        files[1].remove(1);
+        files[2].insert(1, blocks[1].clone());
+        files[3][0] = other[0].clone();
+        files[4][1] = other[1].clone();
+        *files[5].iter_mut().find(|block| block.ends_with(&PADDING)).unwrap().last_mut().unwrap() = 1;
+        for (case, file) in files.iter().enumerate() {
+            assert!(matches!(read(&file.concat(), &[]), Err(ArchiveError::Corrupt(_))), "{case}");
+        }
     }
 
     #[test]

@@ -103,7 +103,12 @@ async fn write(
     output: &File,
 ) -> Result<Written> {
     let cluster = session.client().cluster_id();
-    let mut archive = ArchiveWriter::new(output, key, cluster)?;
+    // Inheritance shows that the cluster has version 4. Until then, release 0.2.0 must be able to read the backup.
+    let mut archive = if key.is_none() && manifest.inheritance {
+        ArchiveWriter::deduplicable(output, cluster)?
+    } else {
+        ArchiveWriter::new(output, key, cluster)?
+    };
     archive.write_line(&serde_json::to_string(manifest)?)?;
     let progress = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
     let mut keys = 0;

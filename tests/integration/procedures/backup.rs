@@ -34,6 +34,7 @@ fn backup_restores_keys_users_tokens_and_namespaces_into_a_smaller_cluster() {
         "{output}"
     );
     assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
+    assert!(fs::read(&file).unwrap().starts_with(b"DUNLINBK\x02"), "the backup cannot be deduplicated");
     fails(&[&["backup", "--to", &file], &root[..]].concat(), "the file exists");
     a.wait_for_log("/admin/credentials");
     wait_for("another node to report the backup", || {
