@@ -171,6 +171,7 @@ impl<'a> Exporter<'a> {
             Err(error) => return classify(&error),
         };
         let size = download.position().size;
+        let part_size = Upload::part_size(size) as usize;
         let mut part = Vec::new();
         loop {
             match download.next().await {
@@ -179,10 +180,12 @@ impl<'a> Exporter<'a> {
                 Err(error) => return classify(&error),
             }
             let end = download.position().offset;
-            let length = part.len() as u64;
-            if length >= Upload::part_size(size) || end == size {
-                (self.write_line)(&line(end - length, &part))?;
-                part.clear();
+            // Parts have a fixed size, so that an unchanged value has the same lines in every backup.
+            while part.len() >= part_size || (end == size && !part.is_empty()) {
+                let offset = end - part.len() as u64;
+                let rest = part.split_off(part_size.min(part.len()));
+                (self.write_line)(&line(offset, &part))?;
+                part = rest;
             }
         }
     }

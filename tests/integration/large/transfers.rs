@@ -35,6 +35,9 @@ fn files_are_sent_in_parts_and_downloads_resume_within_one_version() {
     let printed: Value = serde_json::from_slice(&run("get k --json", 0).0).unwrap();
     assert_eq!((&printed["size"], &printed["truncated"]), (&json!(value.len()), &json!(true)));
     assert_eq!(printed["content_type"], "video/mp4");
+    let export = String::from_utf8(run("export", 0).0).unwrap();
+    let last_part: Value = serde_json::from_str(export.lines().nth_back(1).unwrap()).unwrap();
+    assert_eq!(last_part["part"]["offset"], 8 * MIB);
 
     let position =
         json!({"etag": format!("\"{}\"", printed["context"].as_str().unwrap()), "size": value.len(), "offset": 0});
