@@ -60,6 +60,7 @@ test_archive() {
     mkdir prefix
     tar -xzf "$packages"/dunlin-*.tar.gz --strip-components 1 -C prefix
     check_shared_files prefix
+    ls prefix/share/doc/dunlin/examples/dunlin{,-backup}.service
     check_node "$PWD/prefix"
 }
 
@@ -111,9 +112,11 @@ test_deb() {
     install_deb
     [[ ! -L $enabled && $(service_state) != *=activ* ]] || fail "the installation enabled or started the service"
     [[ $(dpkg-query --show --showformat "\${Depends}" dunlin) == *libc6* ]] || fail "no dependency on libc6"
+    [ ! -L "${enabled%.service}-backup.service" ] || fail "the installation enabled the backup service"
+    [ "$(stat -c %a /etc/default/dunlin-backup)" = 600 ] || fail "other users can read the secrets of the backup service"
     check_shared_files /usr
     # systemd-analyze also succeeds if it ignores a line. It reports problems of other units too.
-    systemd-analyze verify "$unit" 2>&1 | tee problems
+    systemd-analyze verify "$unit" /lib/systemd/system/dunlin-backup.service 2>&1 | tee problems
     if grep --quiet dunlin problems; then fail "the unit has problems"; fi
     start_service
     dunlin put greeting hello
