@@ -110,8 +110,12 @@ pub(super) struct Contents {
 impl Manifest {
     /// Reads the current policies of a cluster. Requires the admin role.
     pub(super) async fn fetch(session: &Session) -> Result<Manifest> {
+        Manifest::fetch_with(session, fetch_json(session, "/admin/credentials").await?).await
+    }
+
+    /// Like [`Self::fetch`], with known credentials.
+    pub(super) async fn fetch_with(session: &Session, credentials: StoredCredentials) -> Result<Manifest> {
         let created_at = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
-        let credentials = fetch_json(session, "/admin/credentials").await?;
         let Namespaces { namespaces, inheritance } = fetch_json(session, "/admin/namespaces").await?;
         Ok(Manifest {
             created_at,

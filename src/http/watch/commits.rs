@@ -1,5 +1,6 @@
 //! The routes with which a continuous backup keeps transactions whole.
 
+use crate::audit::without_audit;
 use crate::protocol::endpoint::{Endpoint, Scope};
 use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
@@ -39,7 +40,7 @@ async fn identify_commits(request: ApiRequest) -> Result<Response, Problem> {
 ))]
 async fn pause_commits(request: ApiRequest) -> Result<Response, Problem> {
     execute(&request, StrongOperation::PauseCommits(CommitPause::Start)).await?;
-    Ok(response::empty(StatusCode::NO_CONTENT))
+    Ok(without_audit(response::empty(StatusCode::NO_CONTENT)))
 }
 
 /// Resume commits
@@ -50,7 +51,7 @@ async fn pause_commits(request: ApiRequest) -> Result<Response, Problem> {
 ))]
 async fn resume_commits(request: ApiRequest) -> Result<Response, Problem> {
     execute(&request, StrongOperation::PauseCommits(CommitPause::End)).await?;
-    Ok(response::empty(StatusCode::NO_CONTENT))
+    Ok(without_audit(response::empty(StatusCode::NO_CONTENT)))
 }
 
 async fn execute(request: &ApiRequest, operation: StrongOperation) -> Result<Option<u64>, ServiceError> {

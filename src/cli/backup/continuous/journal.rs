@@ -14,8 +14,10 @@ use crate::data::exporter::{BATCH_KEYS, Exporter, KeyReader};
 use crate::data::pages::{Pages, RangeArgs};
 use anyhow::{Context, Result};
 use dunlin_api::{Item, Timestamp};
+use dunlin_client::{Method, Request};
 use dunlin_core::backup::{Consistency, Journal};
 use dunlin_model::base::{KeyPrefix, WallTime};
+use dunlin_runtime::auth::StoredCredentials;
 use futures_util::{StreamExt, stream};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -50,6 +52,8 @@ pub(super) struct FileJournal<'a> {
     comparison: Option<(Pages<'a>, Runs)>,
     started_at: WallTime,
     restoring: BTreeSet<KeyPrefix>,
+    /// The last credentials with their ETag. Each export of them adds a line to the audit log.
+    credentials: Option<(String, StoredCredentials)>,
 }
 
 impl Stored {
@@ -94,6 +98,7 @@ impl<'a> FileJournal<'a> {
             comparison: None,
             started_at: WallTime(0),
             restoring: BTreeSet::new(),
+            credentials: None,
         }
     }
 
@@ -164,6 +169,20 @@ impl<'a> FileJournal<'a> {
         Ok(())
     }
 
+    async fn fetch_manifest(&mut self) -> Result<Manifest> {
+        let session = self.source.session;
+        let response = session.fetch(Request::raw(Method::HEAD, "/admin/credentials")).await?;
+        let etag = response.header("etag");
+        let manifest = match self.credentials.take() {
+            Some((known, credentials)) if Some(known.as_str()) == etag => {
+                Manifest::fetch_with(session, credentials).await?
+            }
+            _ => Manifest::fetch(session).await?,
+        };
+        self.credentials = etag.map(|etag| (etag.to_owned(), manifest.credentials.clone()));
+        Ok(manifest)
+    }
+
     /// Notes the unfinished restores, and returns the cluster time.
     async fn observe_cluster(&mut self) -> Result<WallTime> {
         let (now, _) = self.source.session.measure_time().await?;
@@ -220,7 +239,7 @@ impl<'a> Journal<Source<'a>> for FileJournal<'a> {
     }
 
     async fn store_restore_point(&mut self, cursor: String) -> Result<()> {
-        let mut manifest = Manifest::fetch(self.source.session).await?;
+        let mut manifest = self.fetch_manifest().await?;
         manifest.limit_to(Some(OsStr::from_bytes(self.source.prefix)).filter(|prefix| !prefix.is_empty()))?;
         let policies = policies_of(manifest)?;
         let now = self.observe_cluster().await?;

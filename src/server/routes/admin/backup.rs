@@ -11,8 +11,8 @@ use dunlin_model::policy::MAX_DOCUMENT_BYTES;
 use dunlin_runtime::auth::StoredCredentials;
 use dunlin_runtime::cluster::backups::BackupRecords;
 use dunlin_runtime::service::AccessError;
-use hyper::StatusCode;
-use hyper::header::CACHE_CONTROL;
+use hyper::header::{CACHE_CONTROL, ETAG};
+use hyper::{Method, StatusCode};
 use serde_json::{Value, json};
 
 /// Large enough for a full policy document.
@@ -23,13 +23,20 @@ const MAX_REQUEST_BYTES: usize = 4 << 10;
 /// Export all users and tokens
 ///
 /// The response contains the hashes of passwords and token secrets. The request is recorded in the audit log.
+/// A HEAD request is not, and its `ETag` shows whether they have changed.
 #[utoipa::path(get, path = "/admin/credentials", tag = "access", responses(
-    (status = 200, description = "All users and tokens in their stored form", body = StoredCredentials),
+    (status = 200, description = "All users and tokens in their stored form", body = StoredCredentials,
+        headers(("ETag" = String, description = "Only for HEAD: changes with the users and tokens"))),
 ))]
 pub(super) async fn export_credentials(request: ApiRequest) -> Response {
     let credentials = StoredCredentials::of(&request.state.service.authenticator().rules());
     let mut response = response::json(StatusCode::OK, &credentials);
     response::set(&mut response, CACHE_CONTROL, "no-store");
+    if request.head.method == Method::HEAD {
+        let hash = blake3::hash(json!(credentials).to_string().as_bytes());
+        response::set(&mut response, ETAG, format!("\"{hash}\""));
+        return response;
+    }
     with_change(response, json!({"exported": "credentials"}))
 }
 
