@@ -69,7 +69,7 @@ groups:
             sum by (operation) (rate(dunlin_server_errors_total{code!="quota_exceeded"}[3m]))
               or sum by (operation) (rate(dunlin_http_requests_total{status=~"5..", status!="507"}[3m]))
           ) / sum by (operation) (
-            rate(dunlin_http_requests_total{operation!~"admin|changes|cluster|health|metrics|other"}[3m])
+            rate(dunlin_http_requests_total{operation!~"admin|changes|cluster|commits|health|metrics|other"}[3m])
               or rate(dunlin_batch_operations_total[3m])
           ) > 0.01
         for: 5m

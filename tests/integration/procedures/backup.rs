@@ -6,6 +6,7 @@ use crate::support::process::{dunlin, open_terminal, wait_for};
 use crate::support::requests::with_header;
 use dunlin_client::{Method, Request};
 use std::fs;
+use std::io::{BufRead, BufReader};
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Stdio};
 
@@ -52,6 +53,54 @@ fn backup_restores_keys_users_tokens_and_namespaces_into_a_smaller_cluster() {
     assert_eq!(node.send(Request::get(b"guarded/plain")).status, 401);
     assert_eq!(contents(&["--token", token, "--url", &url]), expected);
     fails(&["put", "guarded/new", "x", "--user", "root:secret", "--url", &url], "context");
+}
+
+/// Runs `dunlin backup --follow` until it has added a restore point, kills it, and returns the time of that point.
+fn add_restore_point(node: &Node, directory: &str) -> String {
+    let mut follower = dunlin()
+        .args(["backup", "--follow", "--to", directory, "--url", &node.url()])
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let is_stored =
+        BufReader::new(follower.stderr.as_mut().unwrap()).lines().any(|line| line.unwrap().starts_with("stored"));
+    follower.kill().unwrap();
+    follower.wait().unwrap();
+    assert!(is_stored);
+    succeeds(&["restore", directory, "--check"]).split_whitespace().last().unwrap().to_owned()
+}
+
+#[test]
+#[ignore = "slow tier"]
+fn restore_to_a_time_changes_only_the_differences_and_can_be_undone() {
+    let (cluster, node) = single_node(&[]);
+    let (url, directory) = (node.url(), path(&cluster, "points"));
+    set_namespace(&node, "app/s/", r#"{"consistency":"strong"}"#);
+    set_namespace(&node, "app/c/", r#"{"type":"counter"}"#);
+    write_samples(&node, "app/");
+    let write = |value: &'static str| {
+        send(&node, Request::put(b"app/s/large", value.repeat(3 << 19)));
+        send(&node, Request::put(format!("app/c/{value}").as_bytes(), value).query("reset", "true"));
+    };
+    write("1");
+    let (good_time, good) = (add_restore_point(&node, &directory), contents(&["--url", &url]));
+    write("2");
+    send(&node, Request::delete(b"app/plain"));
+    set_namespace(&node, "app/", r#"{"blind_writes":"reject"}"#);
+    let (bad_time, bad) = (add_restore_point(&node, &directory), contents(&["--url", &url]));
+
+    let restore =
+        |time, flag| ["restore", &directory, "--at", time, "--prefix", "app/", "--force", flag, "--url", &url];
+    fails(&restore("1h ago", "--yes"), &good_time);
+    fails(&restore(&good_time, "--json"), "pass --yes");
+    assert!(succeeds(&restore(&good_time, "--dry-run")).contains("(1 changed, 1 missing), 1 to delete, 5 unchanged"));
+    for (time, expected, namespaces) in [(&good_time, good, 2), (&bad_time, bad, 3)] {
+        succeeds(&restore(time, "--yes"));
+        assert!(contents(&["--url", &url]) == expected, "at {time}");
+        assert_eq!(node.get_json("/admin/namespaces")["namespaces"].as_array().unwrap().len(), namespaces);
+        assert!(succeeds(&restore(time, "--dry-run")).contains("(0 changed, 0 missing), 0 to delete"));
+    }
+    fails(&["backup", "--follow", "--to", &directory, "--prefix", "other/", "--url", &url], "a backup of the prefix");
 }
 
 #[test]

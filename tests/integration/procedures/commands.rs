@@ -76,6 +76,9 @@ pub(super) fn contents(connection: &[&str]) -> BTreeMap<String, Value> {
     let lines = exported(connection);
     let entry = |line: &str| {
         let mut line: Value = serde_json::from_str(line).unwrap();
+        if line.get("part").is_some() {
+            return (line.to_string(), Value::Null);
+        }
         let mut siblings = line.as_object_mut().unwrap().remove("siblings").unwrap();
         for sibling in siblings.as_array_mut().unwrap() {
             sibling.as_object_mut().unwrap().remove("modified");
