@@ -21,6 +21,9 @@ const MAX_WAITING: usize = 65_536;
 const MAX_CHECKS: usize = 128;
 const CHECK_PAUSE: Duration = Duration::from_millis(1);
 
+/// Between the barriers of a backup, entries are acknowledged after this time, so that they arrive in fewer messages.
+const ACKNOWLEDGEMENT_DELAY: Duration = Duration::from_millis(25);
+
 /// Follows the change logs while this node has watches. It keeps no state for a watch between two requests, so a watcher
 /// that stops reading costs nothing here. A request is checked only when one of its keys, the layout or the health of a node
 /// changes, and at its deadline.
@@ -37,6 +40,9 @@ pub(crate) struct Follower {
     unchecked: Vec<u64>,
     /// When the next of them are checked.
     next_check: Time,
+    is_last_request_barrier: bool,
+    /// When the delayed acknowledgements are sent.
+    acknowledge_at: Time,
 }
 
 impl Follower {
@@ -50,6 +56,8 @@ impl Follower {
             next_tick: Time::NEVER,
             unchecked: Vec::new(),
             next_check: Time::NEVER,
+            is_last_request_barrier: false,
+            acknowledge_at: Time::NEVER,
         }
     }
 
@@ -64,7 +72,12 @@ impl Follower {
     }
 
     pub(crate) fn deadline(&self) -> Time {
-        self.waiting.first_deadline().map_or(Time::NEVER, |(at, _)| at).min(self.next_tick).min(self.next_check)
+        self.waiting
+            .first_deadline()
+            .map_or(Time::NEVER, |(at, _)| at)
+            .min(self.next_tick)
+            .min(self.next_check)
+            .min(self.acknowledge_at)
     }
 
     /// Handles the request of a watch, and starts to follow the logs that it needs.
@@ -73,6 +86,10 @@ impl Follower {
             return cx.effects.push(Effect::Respond { request, outcome: Outcome::Failed(Failure::Overloaded) });
         }
         self.next_tick = self.next_tick.min(cx.now + TICK_INTERVAL);
+        self.is_last_request_barrier = command.wait == Wait::ForBarrier;
+        if self.acknowledge_at != Time::NEVER {
+            self.refresh(cx);
+        }
         let barrier_scope = (command.wait == Wait::ForBarrier).then(|| ScopeNodes::of_keys(cx.view, &command.keys));
         self.waiting.insert(request, Request::new(cx.now, command));
         self.check(cx, request);
@@ -120,6 +137,9 @@ impl Follower {
         if self.next_tick <= cx.now {
             self.on_tick(cx);
         }
+        if self.acknowledge_at <= cx.now {
+            self.refresh(cx);
+        }
         if self.next_check <= cx.now {
             for request in self.unchecked.split_off(self.unchecked.len().saturating_sub(MAX_CHECKS)) {
                 self.check(cx, request);
@@ -138,11 +158,17 @@ impl Follower {
             cx.send(to, Some(message));
         }
         self.copies.on_tick(cx.now);
+        self.refresh(cx);
+        let is_idle = !self.log.is_recording() && self.copies.is_empty() && self.waiting.count() == 0;
+        self.next_tick = if is_idle { Time::NEVER } else { cx.now + TICK_INTERVAL };
+    }
+
+    /// Sends the messages that are due, and updates the health of the nodes.
+    fn refresh(&mut self, cx: &mut FollowerContext<'_>) {
+        self.acknowledge_at = Time::NEVER;
         if self.copies.refresh(cx) {
             self.check_all(cx.now);
         }
-        let is_idle = !self.log.is_recording() && self.copies.is_empty() && self.waiting.count() == 0;
-        self.next_tick = if is_idle { Time::NEVER } else { cx.now + TICK_INTERVAL };
     }
 
     fn on_updates(&mut self, cx: &mut FollowerContext<'_>, from: NodeId, log: u64, batch: SessionBatch<LogUpdate>) {
@@ -172,7 +198,11 @@ impl Follower {
     fn after_response(&mut self, cx: &mut FollowerContext<'_>, node: NodeId, mut affected: BTreeSet<u64>) {
         let Some(source) = self.copies.source_mut(node) else { return };
         let has_changed = source.update_health(cx.now, cx.view, node);
-        cx.send(node, source.take_due());
+        if self.is_last_request_barrier && self.waiting.count() == 0 {
+            self.acknowledge_at = self.acknowledge_at.min(cx.now + ACKNOWLEDGEMENT_DELAY);
+        } else {
+            cx.send(node, source.take_due());
+        }
         if has_changed {
             self.check_all(cx.now);
         }
