@@ -15,6 +15,7 @@ mod bench;
 mod certs;
 mod cluster;
 mod completion;
+mod continuous;
 mod data;
 mod dev;
 mod inspect;
@@ -134,8 +135,12 @@ pub fn run(words: impl IntoIterator<Item = OsString>, clock: WallClock) -> ExitC
         },
         Command::Watch(watch) => watch.run(),
         Command::Inspect(inspect) => inspect.run(),
+        Command::Backup(backup) if backup.follow => continuous::follow(&backup),
         Command::Backup(backup) => backup.run(),
-        Command::Restore(restore) => restore.run(),
+        Command::Restore(restore) => match &restore.backup {
+            Some(path) if continuous::is_continuous_backup(path) => continuous::restore(&restore, path),
+            _ => restore.run(),
+        },
         Command::Bench(bench) => bench.run(),
         Command::Completion(completion) => completion.run(),
         Command::Man(man) => man.run(),

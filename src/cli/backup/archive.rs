@@ -105,7 +105,7 @@ fn is_boundary([a, b, c, d, ..]: [u8; 32], length: usize) -> bool {
 }
 
 /// Writes a backup file. The file is incomplete until [`ArchiveWriter::finish`] returns.
-pub(super) struct ArchiveWriter<W> {
+pub(crate) struct ArchiveWriter<W> {
     output: W,
     header: Header,
     cipher: Option<ArchiveCipher>,
@@ -116,12 +116,12 @@ pub(super) struct ArchiveWriter<W> {
 
 impl<W: Write> ArchiveWriter<W> {
     /// Writes the header. With a `key`, the contents are encrypted.
-    pub(super) fn new(output: W, key: Option<&SecretKey>, cluster: Option<ClusterId>) -> io::Result<Self> {
+    pub(crate) fn new(output: W, key: Option<&SecretKey>, cluster: Option<ClusterId>) -> io::Result<Self> {
         Self::with_format(output, Format::Salted, key, cluster)
     }
 
     /// Like [`Self::new`], but writes format 2, which release 0.2.0 cannot read.
-    pub(super) fn deduplicable(output: W, cluster: Option<ClusterId>) -> io::Result<Self> {
+    pub(crate) fn deduplicable(output: W, cluster: Option<ClusterId>) -> io::Result<Self> {
         Self::with_format(output, Format::Deduplicable, None, cluster)
     }
 
@@ -142,7 +142,7 @@ impl<W: Write> ArchiveWriter<W> {
     }
 
     /// Appends `line` and a line feed to the stream.
-    pub(super) fn write_line(&mut self, line: &str) -> io::Result<()> {
+    pub(crate) fn write_line(&mut self, line: &str) -> io::Result<()> {
         for mut bytes in [line.as_bytes(), b"\n"] {
             while let Some((fitting, rest)) = bytes.split_at_checked(BLOCK_BYTES - self.buffer.len()) {
                 self.buffer.extend(fitting);
@@ -158,7 +158,7 @@ impl<W: Write> ArchiveWriter<W> {
     }
 
     /// Writes the last block and returns the output.
-    pub(super) fn finish(mut self) -> io::Result<W> {
+    pub(crate) fn finish(mut self) -> io::Result<W> {
         self.write_block(1)?;
         Ok(self.output)
     }
@@ -182,7 +182,7 @@ impl<W: Write> ArchiveWriter<W> {
 
 /// Reads the stream of a backup file. It returns only verified bytes, and ends without an error only if the whole file
 /// is intact.
-pub(super) struct ArchiveReader<R> {
+pub(crate) struct ArchiveReader<R> {
     input: R,
     header: Header,
     /// One cipher for each key that may have encrypted the file.
@@ -195,7 +195,7 @@ pub(super) struct ArchiveReader<R> {
 
 impl<R: Read> ArchiveReader<R> {
     /// Reads the header. If the file is encrypted, one of `keys` must be its key.
-    pub(super) fn new(mut input: R, keys: &[SecretKey]) -> io::Result<Self> {
+    pub(crate) fn new(mut input: R, keys: &[SecretKey]) -> io::Result<Self> {
         if read_array(&mut input)? != BACKUP_MAGIC {
             return Err(ArchiveError::NotBackup.into());
         }
@@ -211,17 +211,17 @@ impl<R: Read> ArchiveReader<R> {
     }
 
     /// Returns a string that identifies this backup and its copies.
-    pub(super) fn id(&self) -> String {
+    pub(crate) fn id(&self) -> String {
         blake3::hash(&self.header.salt).to_hex().chars().take(16).collect()
     }
 
     /// Returns a hasher whose results cannot be computed without this file.
-    pub(super) fn keyed_hasher(&self) -> blake3::Hasher {
+    pub(crate) fn keyed_hasher(&self) -> blake3::Hasher {
         blake3::Hasher::new_keyed(&self.header.salt)
     }
 
     /// Returns whether the header names this cluster. It needs no key.
-    pub(super) fn is_of(&self, ClusterId(id): ClusterId) -> bool {
+    pub(crate) fn is_of(&self, ClusterId(id): ClusterId) -> bool {
         self.header.salt.starts_with(&id.to_be_bytes())
     }
 

@@ -17,28 +17,28 @@ use std::{fmt, io};
 
 /// The policies of a cluster at one time.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Manifest {
+pub(crate) struct Manifest {
     /// When the policies were read, in RFC 3339 format.
-    pub(super) created_at: String,
+    pub(crate) created_at: String,
     /// Absent in a backup from before release 0.2.0.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) cluster_id: Option<String>,
-    pub(super) namespaces: Vec<Namespace>,
+    pub(crate) cluster_id: Option<String>,
+    pub(crate) namespaces: Vec<Namespace>,
     /// Whether a namespace inherits the settings that it omits. False before cluster version 4.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) inheritance: bool,
-    pub(super) credentials: StoredCredentials,
+    pub(crate) inheritance: bool,
+    pub(crate) credentials: StoredCredentials,
     /// The prefix of all keys, unless the backup is of the whole cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) prefix: Option<KeyPrefix>,
+    pub(crate) prefix: Option<KeyPrefix>,
 }
 
 /// A namespace as the API lists it. The settings are not interpreted, so a backup includes all that the cluster has.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct Namespace {
-    pub(super) prefix: KeyPrefix,
+pub(crate) struct Namespace {
+    pub(crate) prefix: KeyPrefix,
     #[serde(flatten)]
-    pub(super) settings: Map<String, Value>,
+    pub(crate) settings: Map<String, Value>,
 }
 
 /// Like [`dunlin_api::Namespaces`], with the settings that this version does not know.
@@ -51,31 +51,31 @@ struct Namespaces {
 
 impl Namespace {
     /// Returns whether all keys with `prefix` are in this namespace.
-    pub(super) fn contains(&self, prefix: &[u8]) -> bool {
+    pub(crate) fn contains(&self, prefix: &[u8]) -> bool {
         prefix.starts_with(self.prefix.as_bytes())
     }
 
-    pub(super) fn is_strong(&self) -> bool {
+    pub(crate) fn is_strong(&self) -> bool {
         self.settings.get("consistency").is_some_and(|consistency| consistency == "strong")
     }
 
-    pub(super) fn is_counter(&self) -> bool {
+    pub(crate) fn is_counter(&self) -> bool {
         self.settings.get("type").is_some_and(|name| name == "counter")
     }
 
-    pub(super) fn partition_rule(&self) -> Option<PartitionRule> {
+    pub(crate) fn partition_rule(&self) -> Option<PartitionRule> {
         let segments = self.settings.get("partition_segments")?.as_u64()?.try_into().ok()?;
         Some(PartitionRule { prefix: self.prefix.clone(), segments })
     }
 
     /// Returns false for a prefix that has only a schema, as after `dunlin dev` or an interrupted restore.
-    pub(super) fn has_own_settings(&self) -> bool {
+    pub(crate) fn has_own_settings(&self) -> bool {
         let is_schema = |name: &String| matches!(name.as_str(), "consistency" | "partition_segments" | "type");
         self.settings.is_empty() || !self.settings.keys().all(is_schema)
     }
 
     /// Gives the namespace the type `counter`, and returns the names of the settings that this removes.
-    pub(super) fn make_counter(&mut self) -> Vec<&'static str> {
+    pub(crate) fn make_counter(&mut self) -> Vec<&'static str> {
         self.settings.insert("type".into(), "counter".into());
         let mut removed = Vec::new();
         for name in ["conflicts", "blind_writes"] {
@@ -87,7 +87,7 @@ impl Namespace {
     }
 
     /// Makes the namespace strong, and returns the names of the settings that this removes.
-    pub(super) fn make_strong(&mut self) -> Vec<&'static str> {
+    pub(crate) fn make_strong(&mut self) -> Vec<&'static str> {
         self.settings.insert("consistency".into(), "strong".into());
         let keeps_siblings = self.settings.get("blind_writes").is_some_and(|policy| policy == "sibling");
         let eventual_only =
@@ -98,10 +98,10 @@ impl Namespace {
 
 /// The number of items in a backup.
 #[derive(Debug, Serialize)]
-pub(super) struct Contents {
-    pub(super) created_at: String,
-    pub(super) cluster_id: Option<String>,
-    pub(super) keys: u64,
+pub(crate) struct Contents {
+    pub(crate) created_at: String,
+    pub(crate) cluster_id: Option<String>,
+    pub(crate) keys: u64,
     namespaces: usize,
     users: usize,
     tokens: usize,
@@ -109,12 +109,12 @@ pub(super) struct Contents {
 
 impl Manifest {
     /// Reads the current policies of a cluster. Requires the admin role.
-    pub(super) async fn fetch(session: &Session) -> Result<Manifest> {
+    pub(crate) async fn fetch(session: &Session) -> Result<Manifest> {
         Manifest::fetch_with(session, fetch_json(session, "/admin/credentials").await?).await
     }
 
     /// Like [`Self::fetch`], with known credentials.
-    pub(super) async fn fetch_with(session: &Session, credentials: StoredCredentials) -> Result<Manifest> {
+    pub(crate) async fn fetch_with(session: &Session, credentials: StoredCredentials) -> Result<Manifest> {
         let created_at = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
         let Namespaces { namespaces, inheritance } = fetch_json(session, "/admin/namespaces").await?;
         Ok(Manifest {
@@ -128,7 +128,7 @@ impl Manifest {
     }
 
     /// Keeps the meaning of the namespaces in a `target` that differs in whether they inherit settings.
-    pub(super) fn adapt_inheritance(&mut self, target: &Manifest) -> Result<()> {
+    pub(crate) fn adapt_inheritance(&mut self, target: &Manifest) -> Result<()> {
         if self.inheritance == target.inheritance {
             return Ok(());
         }
@@ -162,7 +162,7 @@ impl Manifest {
 
     /// With a `prefix`, removes the credentials and the namespaces that apply to none of its keys. Fails if the backup is
     /// of an unrelated prefix.
-    pub(super) fn limit_to(&mut self, prefix: Option<&OsStr>) -> io::Result<()> {
+    pub(crate) fn limit_to(&mut self, prefix: Option<&OsStr>) -> io::Result<()> {
         let Some(prefix) = prefix else { return Ok(()) };
         let Some(prefix) = intersection(self.key_prefix(), prefix.as_bytes()).map(KeyPrefix::new) else {
             let own = self.key_prefix().escape_ascii();
@@ -175,12 +175,12 @@ impl Manifest {
     }
 
     /// Returns the prefix of all keys, which may be empty.
-    pub(super) fn key_prefix(&self) -> &[u8] {
+    pub(crate) fn key_prefix(&self) -> &[u8] {
         self.prefix.as_ref().map_or(&[], KeyPrefix::as_bytes)
     }
 
     /// Returns disjoint prefixes that match exactly the strong keys of the backup.
-    pub(super) fn strong_prefixes(&self) -> Vec<&[u8]> {
+    pub(crate) fn strong_prefixes(&self) -> Vec<&[u8]> {
         let strong = self.namespaces.iter().filter(|namespace| namespace.is_strong());
         let mut prefixes =
             Vec::from_iter(strong.filter_map(|one| intersection(one.prefix.as_bytes(), self.key_prefix())));
@@ -190,7 +190,7 @@ impl Manifest {
     }
 
     /// Describes a backup with this manifest and `keys` keys.
-    pub(super) fn contents(&self, keys: u64) -> Contents {
+    pub(crate) fn contents(&self, keys: u64) -> Contents {
         let Manifest { created_at, namespaces, credentials: StoredCredentials { users, tokens, .. }, .. } = self;
         let created_at = created_at.clone();
         Contents {
@@ -217,7 +217,7 @@ fn intersection<'a>(one: &'a [u8], other: &'a [u8]) -> Option<&'a [u8]> {
 }
 
 /// Sends `GET path` and parses the response.
-pub(super) async fn fetch_json<T: DeserializeOwned>(session: &Session, path: &str) -> Result<T> {
+pub(crate) async fn fetch_json<T: DeserializeOwned>(session: &Session, path: &str) -> Result<T> {
     let response = session.fetch(Request::raw(Method::GET, path)).await.map_err(|error| anyhow!("{path}: {error}"))?;
     response
         .parse()
@@ -225,7 +225,7 @@ pub(super) async fn fetch_json<T: DeserializeOwned>(session: &Session, path: &st
 }
 
 /// Sends a request with a JSON body, and fails unless the status is 2xx.
-pub(super) async fn send_json(session: &Session, method: Method, path: &str, body: &impl Serialize) -> Result<()> {
+pub(crate) async fn send_json(session: &Session, method: Method, path: &str, body: &impl Serialize) -> Result<()> {
     let response = session.fetch(Request::raw(method, path).json(body)).await;
     response.map(drop).map_err(|error| anyhow!("{path}: {error}"))
 }

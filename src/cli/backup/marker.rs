@@ -11,7 +11,7 @@ use dunlin_runtime::maintenance::restore::Existing;
 use std::convert::Infallible;
 use std::time::Duration;
 
-pub(super) use dunlin_api::BackupKind;
+pub(crate) use dunlin_api::BackupKind;
 
 /// Maximum time to record a backup, including retries.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
@@ -20,7 +20,7 @@ const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(600);
 
 /// How the cluster has recorded a restore.
-pub(super) enum Marker {
+pub(crate) enum Marker {
     /// The marker of only this restore. It lasts until it is removed, and makes the restore's token valid.
     Own,
     /// The only marker of cluster version 3. It expires after an hour, and has no token.
@@ -29,7 +29,7 @@ pub(super) enum Marker {
 
 impl Marker {
     /// Records the restore `id` of the keys with `prefix`.
-    pub(super) async fn create(
+    pub(crate) async fn create(
         session: &Session,
         id: &str,
         prefix: &[u8],
@@ -49,7 +49,7 @@ impl Marker {
     }
 
     /// Keeps the marker from expiring.
-    pub(super) async fn keep_renewing(&self, session: &Session) -> Infallible {
+    pub(crate) async fn keep_renewing(&self, session: &Session) -> Infallible {
         let Marker::Shared(start) = self else { return std::future::pending().await };
         loop {
             tokio::time::sleep(RENEWAL_INTERVAL).await;
@@ -61,17 +61,17 @@ impl Marker {
 }
 
 /// Ends a restore.
-pub(super) async fn remove(session: &Session, id: &str) -> Result<()> {
+pub(crate) async fn remove(session: &Session, id: &str) -> Result<()> {
     session.fetch(Request::raw(Method::DELETE, path(id))).await.map(drop)
 }
 
 /// Returns whether the restore is unfinished and began without keys, so that it may continue without --force.
-pub(super) async fn is_resumable(session: &Session, id: &str) -> Result<bool> {
+pub(crate) async fn is_resumable(session: &Session, id: &str) -> Result<bool> {
     Ok(unfinished(session).await?.iter().any(|restore| restore.id == id && !restore.forced))
 }
 
 /// Fails if an unfinished restore writes keys with `prefix`.
-pub(super) async fn check_no_restore(session: &Session, prefix: &[u8]) -> Result<()> {
+pub(crate) async fn check_no_restore(session: &Session, prefix: &[u8]) -> Result<()> {
     for restore in unfinished(session).await? {
         if restore.prefix.overlaps(&KeyPrefix::new(prefix)) {
             bail!(
@@ -86,7 +86,7 @@ pub(super) async fn check_no_restore(session: &Session, prefix: &[u8]) -> Result
 
 /// Tells the cluster that a backup of the keys with `prefix` is complete, so that it can report its age. A failure only
 /// causes a warning. Does nothing under cluster version 3.
-pub(super) async fn record_backup(session: &Session, kind: BackupKind, prefix: &[u8]) {
+pub(crate) async fn record_backup(session: &Session, kind: BackupKind, prefix: &[u8]) {
     let record = async {
         let ClusterStatus { cluster_version, .. } = fetch_json(session, "/cluster").await?;
         if ClusterVersion(cluster_version) < ClusterVersion::V4 {
@@ -100,7 +100,7 @@ pub(super) async fn record_backup(session: &Session, kind: BackupKind, prefix: &
     }
 }
 
-pub(super) async fn unfinished(session: &Session) -> Result<Vec<UnfinishedRestore>> {
+pub(crate) async fn unfinished(session: &Session) -> Result<Vec<UnfinishedRestore>> {
     let RestoreStatus { backup, mut restores } = fetch_json(session, "/admin/restore").await?;
     // Release 0.2.0 reports only `backup`.
     if restores.is_empty()

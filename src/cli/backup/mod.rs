@@ -2,16 +2,17 @@
 //!
 //! A cluster backup is one file, written and restored through the HTTP API. A node backup is a copy of a data directory.
 
-mod archive;
-mod continuous;
+pub(super) mod archive;
 mod create;
-mod manifest;
-mod marker;
+pub(super) mod manifest;
+pub(super) mod marker;
 mod node;
-mod pipe;
+pub(super) mod pipe;
 mod previous;
-mod restore;
-mod snapshot;
+pub(super) mod removals;
+pub(super) mod restore;
+pub(super) mod restore_time;
+pub(super) mod snapshot;
 
 use crate::data::exporter::ReadQuorum;
 use crate::data::session::ClusterArgs;
@@ -56,32 +57,32 @@ pub(super) struct Backup {
     dir: Option<PathBuf>,
     /// The file to write, or - for standard output. For one node, a directory, which must be empty or absent
     #[arg(long, value_name = "PATH")]
-    to: PathBuf,
+    pub(super) to: PathBuf,
     /// Encrypt the backup with this key: 32 random bytes or 64 hexadecimal digits
     #[arg(long, value_name = "FILE")]
-    encryption_key_file: Option<PathBuf>,
+    pub(super) encryption_key_file: Option<PathBuf>,
     /// Replace the file if it exists, once the new backup is complete. A backup is kept if it is of another cluster,
     /// extends beyond --prefix, or has more than twice as many keys
     #[arg(long)]
-    force: bool,
+    pub(super) force: bool,
     /// Back up only the keys with this prefix, taken literally, and their namespaces, without users and tokens
     #[arg(long)]
-    prefix: Option<OsString>,
+    pub(super) prefix: Option<OsString>,
     /// Keep running, and add a restore point to the directory --to every five seconds
     #[arg(long, conflicts_with_all = ["dir", "force", "r", "no_snapshot", "json"])]
-    follow: bool,
+    pub(super) follow: bool,
     /// With --follow: keep restore points for at least this long, such as 7d. The default is forever
     #[arg(long, value_name = "DURATION", requires = "follow", value_parser = humantime::parse_duration)]
-    keep: Option<Duration>,
+    pub(super) keep: Option<Duration>,
     /// Never pause writers. The backup may then contain a part of a transaction
     #[arg(long)]
     no_snapshot: bool,
     #[command(flatten)]
-    quorum: ReadQuorum,
+    pub(super) quorum: ReadQuorum,
     #[command(flatten)]
-    cluster: ClusterArgs,
+    pub(super) cluster: ClusterArgs,
     #[command(flatten)]
-    format: OutputFormat,
+    pub(super) format: OutputFormat,
 }
 
 /// Restore a backup of the whole cluster or of one node
@@ -96,50 +97,45 @@ pub(super) struct Backup {
 pub(super) struct Restore {
     /// The file or directory that `dunlin backup` wrote, or - for standard input
     #[arg(required_unless_present = "abandon")]
-    backup: Option<PathBuf>,
+    pub(super) backup: Option<PathBuf>,
     /// End an unfinished restore, and keep what it has written. `dunlin cluster status` shows the id
     #[arg(long, value_name = "ID", conflicts_with_all = ["backup", "to", "check", "force", "prefix", "encryption_key_file"])]
     abandon: Option<String>,
     /// For a backup made with --follow: the time to return to, in RFC 3339 format or such as '10m ago'. The default is
     /// the last restore point. With --force, keys that did not exist then are deleted
     #[arg(long, value_name = "TIME", conflicts_with = "abandon")]
-    at: Option<continuous::RestoreTime>,
+    pub(super) at: Option<restore_time::RestoreTime>,
     /// For a backup made with --follow: only show how many keys would be written and deleted
     #[arg(long, conflicts_with_all = ["abandon", "check"])]
-    dry_run: bool,
+    pub(super) dry_run: bool,
     /// Do not ask before overwriting and deleting keys
     #[arg(long)]
-    yes: bool,
+    pub(super) yes: bool,
     /// For a node backup: the data directory to restore into
     #[arg(long, value_name = "DATA_DIR")]
-    to: Option<PathBuf>,
+    pub(super) to: Option<PathBuf>,
     /// Only verify the backup. Needs no cluster
     #[arg(long, conflicts_with_all = ["to", "force"])]
-    check: bool,
+    pub(super) check: bool,
     /// Restore even if the target is not empty. In a cluster, everything that is in the backup is overwritten and the rest
     /// is kept. In a data directory, the old files are moved to a subdirectory
     #[arg(long)]
-    force: bool,
+    pub(super) force: bool,
     /// Restore only the keys with this prefix, taken literally, and their namespaces. Other keys, users and tokens are
     /// not changed, and --force is needed only if the prefix has keys
     #[arg(long, conflicts_with = "to")]
-    prefix: Option<OsString>,
+    pub(super) prefix: Option<OsString>,
     /// The key of an encrypted backup
     #[arg(long, value_name = "FILE")]
-    encryption_key_file: Vec<PathBuf>,
+    pub(super) encryption_key_file: Vec<PathBuf>,
     #[command(flatten)]
-    cluster: ClusterArgs,
+    pub(super) cluster: ClusterArgs,
     #[command(flatten)]
-    format: OutputFormat,
+    pub(super) format: OutputFormat,
 }
 
 impl Backup {
     pub(super) fn run(&self) -> Result<()> {
-        if self.follow {
-            let keys = master_keys(load_keys(self.encryption_key_file.as_slice())?);
-            let session = self.cluster.session().map_err(usage)?;
-            return block_on(continuous::follow(self, session, keys)).map_err(|error| cannot_start(&error))?;
-        }
         if self.dir.is_some() && pipe::is_stdout(&self.to) {
             return Err(usage("a node backup cannot be written to standard output; pass a directory to --to"));
         }
@@ -200,10 +196,6 @@ impl Restore {
         }
         let path = self.backup.as_deref().ok_or_else(|| usage("give the path of a backup"))?;
         let encryption = load_keys(&self.encryption_key_file)?;
-        if continuous::is_continuous_backup(path) {
-            return block_on(continuous::restore(self, path, master_keys(encryption)))
-                .map_err(|error| cannot_start(&error))?;
-        }
         if self.at.is_some() || self.dry_run {
             return Err(invalid(
                 path,
@@ -271,7 +263,7 @@ impl Restore {
         self.format.print(&done, &format!("restored {}; now start the node\n", data.display()))
     }
 
-    fn existing(&self) -> Existing {
+    pub(super) fn existing(&self) -> Existing {
         if self.force { Existing::Overwrite } else { Existing::Refuse }
     }
 }
@@ -280,12 +272,12 @@ fn invalid(backup: &Path, error: &dyn Display) -> anyhow::Error {
     anyhow!("{}: {error}; nothing was written", backup.display())
 }
 
-fn master_keys(encryption: Option<Encryption>) -> Vec<SecretKey> {
+pub(super) fn master_keys(encryption: Option<Encryption>) -> Vec<SecretKey> {
     encryption.map(|encryption| encryption.master_keys).unwrap_or_default()
 }
 
 /// Loads keys from `files`, or else from the environment variable that nodes use.
-fn load_keys(files: &[PathBuf]) -> Result<Option<Encryption>> {
+pub(super) fn load_keys(files: &[PathBuf]) -> Result<Option<Encryption>> {
     let variable = if files.is_empty() { key_variable() } else { None };
     encryption(files, variable.as_deref()).map_err(usage)
 }

@@ -8,12 +8,12 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
 /// Returns whether `path` names standard output.
-pub(super) fn is_stdout(path: &Path) -> bool {
-    matches!(path.to_str(), Some("-" | "/dev/stdout" | "/dev/fd/1" | "/proc/self/fd/1"))
+pub(crate) fn is_stdout(path: &Path) -> bool {
+    matches!(path.to_str(), Some("-" | "/dev/stdout" | "/dev/fd/1"))
 }
 
 /// Opens `path` if it is standard output or a named pipe, in which case it waits for a reader. Fails for a terminal.
-pub(super) fn open_output(path: &Path) -> io::Result<Option<File>> {
+pub(crate) fn open_output(path: &Path) -> io::Result<Option<File>> {
     if is_stdout(path) {
         if io::stdout().is_terminal() {
             return Err(io::Error::other("standard output is a terminal; redirect it, or pass a path to --to"));
@@ -27,7 +27,7 @@ pub(super) fn open_output(path: &Path) -> io::Result<Option<File>> {
 }
 
 /// Opens a backup so that it can be read repeatedly. `-` is standard input. A pipe is copied to an unnamed temporary file.
-pub(super) fn open_input(path: &Path) -> io::Result<File> {
+pub(crate) fn open_input(path: &Path) -> io::Result<File> {
     let mut input = match path.to_str() {
         Some("-" | "/dev/stdin") => File::from(io::stdin().as_fd().try_clone_to_owned()?),
         _ => File::open(path)?,

@@ -12,9 +12,9 @@
 //! With a prefix, the steps apply only to its keys and namespaces.
 
 use super::archive::ArchiveReader;
-use super::continuous::Removals;
 use super::manifest::{Contents, Manifest, Namespace, fetch_json, send_json};
 use super::marker::{self, Marker};
+use super::removals::Removals;
 use crate::data::entry::{Line, key_bytes};
 use crate::data::import::{Summary, import_lines};
 use crate::data::pages::{Pages, RangeArgs};
@@ -39,14 +39,14 @@ use std::sync::Arc;
 
 /// Identifies a restore, also when its command is repeated.
 #[derive(Clone)]
-pub(super) struct RestoreId {
+pub(crate) struct RestoreId {
     name: String,
     /// A hash that only a reader of the backup can compute.
     seed: [u8; 32],
 }
 
 /// A backup that has been read once without errors.
-pub(super) struct VerifiedBackup {
+pub(crate) struct VerifiedBackup {
     id: RestoreId,
     removals: Option<Removals>,
     manifest: Manifest,
@@ -62,7 +62,7 @@ pub(super) struct VerifiedBackup {
 impl VerifiedBackup {
     /// Reads and checks the whole file. If it is encrypted, one of `encryption_keys` must be its key. With a
     /// `prefix`, the result has only those keys and their namespaces.
-    pub(super) fn open(
+    pub(crate) fn open(
         path: &Path,
         encryption_keys: &[SecretKey],
         prefix: Option<&OsStr>,
@@ -107,7 +107,7 @@ impl VerifiedBackup {
     }
 
     /// Returns the differences between a restore point with `keys` keys and the cluster.
-    pub(super) fn of_differences(
+    pub(crate) fn of_differences(
         id: RestoreId,
         manifest: Manifest,
         keys: u64,
@@ -118,17 +118,17 @@ impl VerifiedBackup {
         VerifiedBackup { id, removals: Some(removals), manifest, keys, incomplete: Vec::new(), line_count, lines }
     }
 
-    pub(super) fn incomplete_keys(&self) -> &[Vec<u8>] {
+    pub(crate) fn incomplete_keys(&self) -> &[Vec<u8>] {
         &self.incomplete
     }
 
-    pub(super) fn contents(&self) -> Contents {
+    pub(crate) fn contents(&self) -> Contents {
         self.manifest.contents(self.keys)
     }
 
     /// Writes the backup into the cluster. Keys and policies that are not in the backup are kept, except its removals. The summary
     /// has failures only for the keys that are counters in the cluster and cannot hold their values.
-    pub(super) async fn restore(self, operator: &Arc<Session>, existing: Existing) -> Result<Summary> {
+    pub(crate) async fn restore(self, operator: &Arc<Session>, existing: Existing) -> Result<Summary> {
         let VerifiedBackup { id, removals, mut manifest, line_count, lines, .. } = self;
         let prefix = manifest.key_prefix().to_vec();
         let token = id.token(operator)?;
@@ -199,7 +199,7 @@ impl VerifiedBackup {
 
 impl RestoreId {
     /// Derives an id from a `secret` in the backup.
-    pub(super) fn derive(secret: &[u8]) -> RestoreId {
+    pub(crate) fn derive(secret: &[u8]) -> RestoreId {
         let seed = blake3::hash(secret);
         RestoreId { name: format!("{:.16}", blake3::hash(seed.as_bytes()).to_hex()), seed: seed.into() }
     }
@@ -209,7 +209,7 @@ impl RestoreId {
     }
 
     /// Returns the `operator`'s session, or one with the token of an interrupted restore that has ended the operator's access.
-    pub(super) async fn authorize(&self, operator: &Arc<Session>) -> Result<Arc<Session>> {
+    pub(crate) async fn authorize(&self, operator: &Arc<Session>) -> Result<Arc<Session>> {
         let probe = || Request::raw(Method::GET, "/admin/restore");
         let Err(error) = operator.fetch(probe()).await else { return Ok(Arc::clone(operator)) };
         let resumed = operator.with_token(self.token(operator)?.reveal())?;
@@ -217,7 +217,7 @@ impl RestoreId {
     }
 
     /// Fails if the restore needs `--force`.
-    pub(super) async fn check_target(&self, session: &Session, manifest: &Manifest) -> Result<()> {
+    pub(crate) async fn check_target(&self, session: &Session, manifest: &Manifest) -> Result<()> {
         if marker::is_resumable(session, &self.name).await? { Ok(()) } else { check_empty(session, manifest).await }
     }
 }

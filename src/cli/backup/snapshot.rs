@@ -27,12 +27,12 @@ use std::time::{Duration, Instant};
 const REMEDY: &str = "try again, or pass --no-snapshot to accept keys from different instants";
 
 /// The keys to back up.
-pub(super) struct Source<'a> {
-    pub(super) session: &'a Session,
-    pub(super) quorum: &'a ReadQuorum,
-    pub(super) prefix: &'a [u8],
+pub(crate) struct Source<'a> {
+    pub(crate) session: &'a Session,
+    pub(crate) quorum: &'a ReadQuorum,
+    pub(crate) prefix: &'a [u8],
     /// The disjoint prefixes within `prefix` whose changes are needed. For a snapshot, those of the strong keys.
-    pub(super) followed: Vec<&'a [u8]>,
+    pub(crate) followed: Vec<&'a [u8]>,
 }
 
 /// Passes the lines of eventual keys to the backup, and those of strong keys to a spool.
@@ -55,7 +55,7 @@ struct Spool {
 
 impl Source<'_> {
     /// Passes the lines of all keys to `write_line`. Creates a temporary file in `directory`.
-    pub(super) async fn export(
+    pub(crate) async fn export(
         &self,
         directory: &Path,
         write_line: &mut dyn FnMut(&Value) -> io::Result<()>,

@@ -8,13 +8,14 @@ use nix::libc::{
 use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt::{AttachReusePortCbpf, UdpGroSegment};
 use procfs::process::{Process, all_processes};
-use rustix::fs::{FallocateFlags, fallocate};
+use rustix::fs::{AtFlags, CWD, FallocateFlags, Mode, OFlags, fallocate, linkat};
 use rustix::io::{Errno, ReadWriteFlags, preadv2};
 use rustix::process::{getpid, set_child_subreaper};
 use socket2::Socket;
 use std::fs::File;
 use std::io::{self, IoSliceMut};
 use std::net::UdpSocket;
+use std::os::fd::AsRawFd;
 use std::path::Path;
 
 pub(super) struct Linux;
@@ -32,6 +33,15 @@ impl Platform for Linux {
             Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => Err(io::ErrorKind::Unsupported.into()),
             result => Ok(result?),
         }
+    }
+
+    fn create_unnamed_file(&self, directory: &Path) -> io::Result<File> {
+        let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
+        Ok(rustix::fs::open(directory, flags, Mode::RUSR | Mode::WUSR)?.into())
+    }
+
+    fn name_file(&self, file: &File, path: &Path) -> io::Result<()> {
+        Ok(linkat(CWD, format!("/proc/self/fd/{}", file.as_raw_fd()), CWD, path, AtFlags::SYMLINK_FOLLOW)?)
     }
 
     fn limit_unsent(&self, listener: &Socket, bytes: u32) -> io::Result<()> {

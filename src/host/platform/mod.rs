@@ -14,6 +14,7 @@ use socket2::Socket;
 use std::fs::File;
 use std::io;
 use std::net::UdpSocket;
+use std::path::Path;
 use std::sync::LazyLock;
 
 /// If this environment variable is set, a process on Linux uses the portable defaults. It exists for testing them.
@@ -31,6 +32,18 @@ pub trait Platform: Sync {
     /// Fails with `WouldBlock` if the data is not cached, and with `Unsupported` if the system or the file system has
     /// no such read.
     fn read_cached(&self, _file: &File, _buffer: &mut [u8], _offset: u64) -> io::Result<usize> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// Creates a file for writing that has no name until [`Self::name_file`], and that only its owner can read.
+    ///
+    /// Fails if the system or the file system of `directory` has no such files.
+    fn create_unnamed_file(&self, _directory: &Path) -> io::Result<File> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// Gives a result of [`Self::create_unnamed_file`] a name. Fails if `path` exists.
+    fn name_file(&self, _file: &File, _path: &Path) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
 

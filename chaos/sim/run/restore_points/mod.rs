@@ -1,5 +1,8 @@
 //! Checks the restore points of a continuous backup.
 
+mod backup;
+mod records;
+
 use super::report::Report;
 use super::script::run_script;
 use super::simulation::{STARTUP_TIME, Simulation};
@@ -7,7 +10,7 @@ use super::{ranges, scaling};
 use crate::config::{RunConfig, StrongWorkload};
 use crate::engine::Verbosity;
 use crate::machine::DunlinMachine;
-use crate::workload::BackupWorkload;
+use backup::BackupWorkload;
 use dunlin_model::base::Random;
 use std::time::Duration;
 

@@ -16,7 +16,7 @@ use std::time::Duration;
 /// The number of times that a request is repeated.
 const MAX_RETRIES: usize = 3;
 
-pub(super) struct Source<'a> {
+pub(crate) struct Source<'a> {
     cluster: &'a ClusterIo,
     query: &'a KeyQuery,
 }
@@ -42,7 +42,7 @@ pub(crate) async fn back_up(cluster: ClusterIo) -> Result<Observation, JobError>
     }
 }
 
-pub(super) async fn with_retries<T>(
+pub(crate) async fn with_retries<T>(
     cluster: &ClusterIo,
     request: impl AsyncFn(NodeIo) -> Result<T, JobError>,
 ) -> Result<T, JobError> {
@@ -57,7 +57,7 @@ pub(super) async fn with_retries<T>(
 }
 
 impl<'a> Source<'a> {
-    pub(super) fn new(cluster: &'a ClusterIo, query: &'a KeyQuery) -> Self {
+    pub(crate) fn new(cluster: &'a ClusterIo, query: &'a KeyQuery) -> Self {
         Source { cluster, query }
     }
 

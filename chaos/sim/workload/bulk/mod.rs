@@ -3,14 +3,12 @@
 //! They run the shipped code of [`dunlin_core::listing`], [`dunlin_core::backup`] and the barrier.
 
 mod backup;
-mod continuous;
 mod io;
 mod listing;
 mod observation;
-mod records;
 
 pub(super) use backup::back_up;
-pub(crate) use continuous::BackupWorkload;
+pub(crate) use backup::{Source, with_retries};
 pub(crate) use io::{Call, ClusterIo, NodeIo};
-pub(super) use listing::{list_all, list_in_transaction};
-pub(crate) use observation::{Guarantee, JobError, Observation};
+pub(crate) use listing::{list_all, list_in_transaction};
+pub(crate) use observation::{Guarantee, JobError, Observation, Values};

@@ -24,10 +24,29 @@ mod runs;
 #[cfg(test)]
 mod tests;
 
-pub(super) use directory::is_continuous_backup;
-pub(super) use follow::follow;
-pub(super) use plan::Removals;
-pub(super) use restore::{RestoreTime, restore};
+use crate::backup::{Backup, Restore, load_keys, master_keys};
+use crate::process::block_on::{block_on, cannot_start};
+use crate::process::exit::usage;
+use anyhow::Result;
+use std::path::Path;
+
+/// Runs `dunlin backup --follow`.
+pub(super) fn follow(options: &Backup) -> Result<()> {
+    let keys = master_keys(load_keys(options.encryption_key_file.as_slice())?);
+    let session = options.cluster.session().map_err(usage)?;
+    block_on(follow::follow(options, session, keys)).map_err(|error| cannot_start(&error))?
+}
+
+/// Runs `dunlin restore` for the continuous backup in `directory`.
+pub(super) fn restore(options: &Restore, directory: &Path) -> Result<()> {
+    let keys = master_keys(load_keys(&options.encryption_key_file)?);
+    block_on(restore::restore(options, directory, keys)).map_err(|error| cannot_start(&error))?
+}
+
+/// Returns whether `path` is a directory with files of a continuous backup.
+pub(super) fn is_continuous_backup(path: &Path) -> bool {
+    directory::list(path).is_ok_and(|files| !files.is_empty())
+}
 
 /// Runs `work` on a thread of its own. Unlike a blocking task, it does not delay the exit of the process.
 async fn in_background<T: Send + 'static>(

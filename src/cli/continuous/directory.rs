@@ -1,12 +1,13 @@
 //! The files of a continuous backup. Each appears complete and durable, and never changes.
 
+use crate::backup::restore_time::wall_time;
 use dunlin_api::Timestamp;
+use dunlin_host::platform::platform;
 use dunlin_model::base::WallTime;
 use std::fmt;
 use std::fs::File;
 use std::io;
 use std::path::Path;
-use std::time::{SystemTime, UNIX_EPOCH};
 use tempfile::NamedTempFile;
 
 const PARTIAL_PREFIX: &str = ".partial-";
@@ -32,18 +33,8 @@ pub(super) enum FileKind {
 /// A file that is being written.
 pub(super) enum NewFile {
     /// A program that copies the directory cannot see this file, and so does not fail when it disappears.
-    #[cfg(target_os = "linux")]
     Unnamed(File),
     Named(NamedTempFile),
-}
-
-pub(super) fn wall_time(time: SystemTime) -> WallTime {
-    WallTime(time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64)
-}
-
-/// Returns whether `directory` has files of a continuous backup.
-pub(in crate::backup) fn is_continuous_backup(directory: &Path) -> bool {
-    list(directory).is_ok_and(|files| !files.is_empty())
 }
 
 /// Returns the files of the backup, oldest first.
@@ -91,21 +82,14 @@ impl fmt::Display for FileName {
 impl NewFile {
     /// Creates a file that only its owner can read.
     pub(super) fn create(directory: &Path) -> io::Result<NewFile> {
-        #[cfg(target_os = "linux")]
-        {
-            use rustix::fs::{Mode, OFlags};
-            // Not every file system has unnamed files.
-            let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
-            if let Ok(file) = rustix::fs::open(directory, flags, Mode::RUSR | Mode::WUSR) {
-                return Ok(NewFile::Unnamed(file.into()));
-            }
+        match platform().create_unnamed_file(directory) {
+            Ok(file) => Ok(NewFile::Unnamed(file)),
+            Err(_) => NamedTempFile::with_prefix_in(PARTIAL_PREFIX, directory).map(NewFile::Named),
         }
-        NamedTempFile::with_prefix_in(PARTIAL_PREFIX, directory).map(NewFile::Named)
     }
 
     pub(super) fn file(&self) -> &File {
         match self {
-            #[cfg(target_os = "linux")]
             NewFile::Unnamed(file) => file,
             NewFile::Named(file) => file.as_file(),
         }
@@ -115,11 +99,8 @@ impl NewFile {
     pub(super) fn publish(self, directory: &Path, name: FileName) -> io::Result<()> {
         let path = directory.join(name.to_string());
         match self {
-            #[cfg(target_os = "linux")]
             NewFile::Unnamed(file) => {
-                use rustix::fs::{AtFlags, CWD};
-                let source = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&file));
-                rustix::fs::linkat(CWD, source, CWD, path, AtFlags::SYMLINK_FOLLOW)?;
+                platform().name_file(&file, &path)?;
                 file.sync_all()?;
             }
             NewFile::Named(file) => _ = file.persist(path)?,

@@ -1,12 +1,8 @@
 //! A continuous backup into memory. Each restore point is checked when it is stored.
 
-use super::backup::{Source, with_retries};
-use super::io::{ClusterIo, NodeIo};
-use super::listing::list_all;
-use super::observation::{JobError, Values};
 use super::records::Records;
 use crate::checkers::{Property, Violation};
-use crate::workload::strict;
+use crate::workload::{ClusterIo, JobError, NodeIo, Source, Values, list_all, strict, with_retries};
 use dunlin_core::backup::{Consistency, ContinuousBackup, ContinuousError, Journal, MAX_WRITE_TIME};
 use dunlin_core::listing::{ListingIo, ListingMode};
 use dunlin_core::node::WatchCursor;

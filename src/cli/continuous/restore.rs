@@ -1,11 +1,13 @@
 //! `dunlin restore DIR --at TIME`.
 
-use super::directory::{FileKind, FileName, wall_time};
-use super::plan::{Counts, Plan, Removals, plan};
+use super::directory::{FileKind, FileName};
+use super::plan::{Counts, Plan, plan};
 use super::points::{Header, Points};
 use crate::backup::Restore;
 use crate::backup::manifest::Manifest;
+use crate::backup::removals::Removals;
 use crate::backup::restore::{RestoreId, VerifiedBackup};
+use crate::backup::restore_time::wall_time;
 use crate::data::session::Session;
 use crate::process::exit::usage;
 use crate::process::terminal::ask;
@@ -16,11 +18,8 @@ use dunlin_store::SecretKey;
 use serde_json::json;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
-use std::str::FromStr;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 /// A time is within a gap if the last restore point before it is older than this many milliseconds.
 const MAX_AGE_MS: u64 = 10_000;
@@ -28,39 +27,8 @@ const MAX_AGE_MS: u64 = 10_000;
 /// Time between two checks for a new restore point.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The value of `--at`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::backup) enum RestoreTime {
-    At(SystemTime),
-    Ago(Duration),
-}
-
-impl FromStr for RestoreTime {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let parsed = match text.strip_suffix("ago") {
-            Some(duration) => humantime::parse_duration(duration.trim()).ok().map(RestoreTime::Ago),
-            None if text == "now" => Some(RestoreTime::Ago(Duration::ZERO)),
-            None => OffsetDateTime::parse(text, &Rfc3339).ok().map(|time| RestoreTime::At(time.into())),
-        };
-        parsed.ok_or(
-            "expected a time with its zone, such as 2027-01-03T14:05:00Z or 2027-01-03T15:05:00+01:00, or '10m ago'",
-        )
-    }
-}
-
-impl RestoreTime {
-    fn resolve(self, now: SystemTime) -> WallTime {
-        match self {
-            RestoreTime::At(time) => wall_time(time),
-            RestoreTime::Ago(duration) => now.checked_sub(duration).map_or(WallTime(0), wall_time),
-        }
-    }
-}
-
 /// Makes the keys of the cluster, or those with `--prefix`, equal to a restore point in `directory`.
-pub(in crate::backup) async fn restore(options: &Restore, directory: &Path, keys: Vec<SecretKey>) -> Result<()> {
+pub(super) async fn restore(options: &Restore, directory: &Path, keys: Vec<SecretKey>) -> Result<()> {
     if options.to.is_some() {
         return Err(usage("a continuous backup is restored into a running cluster; use --url, not --to"));
     }
@@ -72,11 +40,11 @@ pub(in crate::backup) async fn restore(options: &Restore, directory: &Path, keys
     let operator = Arc::new(options.cluster.session().map_err(usage)?);
     // The same command must continue an interrupted restore, although `10m ago` then means another restore point.
     let any = choose(points, None, prefix)
-        .or_else(|_| choose(points, options.at.map(|at| at.resolve(SystemTime::now())), prefix))?;
+        .or_else(|_| choose(points, options.at.map(|at| at.resolve(wall_time(SystemTime::now()))), prefix))?;
     let id = RestoreId::derive(&serde_json::to_vec(&(any.origin.secret, prefix))?);
     let session = &id.authorize(&operator).await?;
     let now = session.now().await?;
-    let point = choose(points, options.at.map(|at| at.resolve(now)), prefix)?;
+    let point = choose(points, options.at.map(|at| at.resolve(wall_time(now))), prefix)?;
     eprintln!("the restore point has all writes up to {}, and none after {}", point.started_at, point.ended_at);
     if options.dry_run || (options.force && !options.yes) {
         let (counts, _) = prepare(options, session, points, &point, &id).await?;
@@ -122,7 +90,7 @@ async fn prepare(
     if !options.force && !options.dry_run {
         id.check_target(session, &manifest).await?;
     }
-    let Plan { counts, writes, deletes } =
+    let Plan { counts, writes, mut deletes } =
         plan(session, manifest.key_prefix(), state.records, points.scratch()).await?;
     if options.prefix.is_some() && counts == Counts::default() {
         eprintln!("warning: neither the restore point nor the cluster has keys with this prefix");
@@ -131,7 +99,10 @@ async fn prepare(
     if options.force && target.cluster_id != manifest.cluster_id {
         eprintln!("warning: the backup is of another cluster than {}", options.cluster.url());
     }
-    let mut removals = Removals { keys: deletes, namespaces: Vec::new() };
+    let mut removals = Removals {
+        keys: Box::new(std::iter::from_fn(move || deletes.pop().transpose()).map(|record| Ok(record?.key))),
+        namespaces: Vec::new(),
+    };
     for namespace in target.namespaces {
         if !options.force || !namespace.prefix.as_bytes().starts_with(manifest.key_prefix()) {
             continue;
@@ -218,7 +189,7 @@ async fn await_current_point(
 
 /// Verifies all files, and prints the periods without gaps.
 fn check(options: &Restore, points: &Points, prefix: &[u8]) -> Result<()> {
-    choose(points, options.at.map(|at| at.resolve(SystemTime::now())), prefix)?;
+    choose(points, options.at.map(|at| at.resolve(wall_time(SystemTime::now()))), prefix)?;
     points.verify()?;
     let mut periods: Vec<[Timestamp; 2]> = Vec::new();
     for file in usable_files(points)? {

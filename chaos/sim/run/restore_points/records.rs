@@ -2,11 +2,9 @@
 //!
 //! A writer soon moves on to new keys, because a later write would hide one that the backup has missed.
 
-use super::io::{ClusterIo, NodeIo};
-use super::observation::{JobError, Values};
 use crate::checkers::{Property, Violation};
 use crate::config::STRONG_PREFIX;
-use crate::workload::{PROBE_PREFIX, overwrite};
+use crate::workload::{ClusterIo, JobError, NodeIo, PROBE_PREFIX, Values, overwrite};
 use bytes::Bytes;
 use dunlin_core::backup::MAX_WRITE_TIME;
 use dunlin_core::listing::ListingError;

@@ -1,11 +1,11 @@
 //! Tests of the files of a continuous backup, without a cluster.
 
-use super::RestoreTime;
 use super::digests::Digests;
 use super::points::{Header, Origin, Points};
 use super::restore::choose;
 use super::retention::prune;
 use super::runs::{FAN_IN, RecordKind, Runs, deletion_line};
+use crate::backup::restore_time::RestoreTime;
 use dunlin_api::Timestamp;
 use dunlin_model::base::{KeyPrefix, WallTime};
 use serde_json::{Value, json};

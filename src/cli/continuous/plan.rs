@@ -6,21 +6,15 @@ use crate::data::compare::KeyContents;
 use crate::data::entry::line_of;
 use crate::data::exporter::{Exporter, KeyReader, ReadQuorum};
 use crate::data::pages::RangeArgs;
-use crate::data::session::{Session, describe_problem};
-use anyhow::{Context, Result, bail};
+use crate::data::session::Session;
+use anyhow::{Context, Result};
 use dunlin_api::Item;
-use dunlin_client::{Method, Request, StatusCode, escaped};
-use dunlin_model::base::KeyPrefix;
-use futures_util::{StreamExt, TryStreamExt, stream};
-use hyper::header::IF_MATCH;
 use serde::Serialize;
 use serde_json::Value;
 use std::fmt;
 use std::fs::File;
 use std::io::{self, BufRead};
 use std::time::SystemTime;
-
-const MAX_CONCURRENT_DELETES: usize = 32;
 
 /// The numbers of keys, by the effect that a restore has on them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
@@ -36,12 +30,6 @@ pub(super) struct Plan {
     /// The lines to import.
     pub(super) writes: ArchiveReader<File>,
     pub(super) deletes: Run,
-}
-
-/// The keys and namespaces that did not exist at the restore point.
-pub(in crate::backup) struct Removals {
-    pub(super) keys: Run,
-    pub(super) namespaces: Vec<KeyPrefix>,
 }
 
 struct Planner<'a> {
@@ -141,31 +129,6 @@ impl Planner<'_> {
         self.counts.deleted += 1;
         Ok(self.deletes.write_line(&deletion_line(key))?)
     }
-}
-
-impl Removals {
-    pub(in crate::backup) async fn apply(mut self, session: &Session) -> Result<()> {
-        let records = stream::iter(std::iter::from_fn(|| self.keys.pop().transpose()));
-        let deletes = records.map(|record| async { delete_key(session, &record?.key).await });
-        deletes.buffer_unordered(MAX_CONCURRENT_DELETES).try_collect::<()>().await?;
-        for prefix in self.namespaces.iter().rev() {
-            let path = format!("/admin/namespaces/{}", escaped(prefix.as_bytes()));
-            let response = session.send(|| Request::raw(Method::DELETE, &path)).await?;
-            if !response.status.is_success() && response.status != StatusCode::NOT_FOUND {
-                eprintln!("warning: namespace {prefix:?} was kept: {}", describe_problem(&response));
-            }
-        }
-        Ok(())
-    }
-}
-
-async fn delete_key(session: &Session, key: &[u8]) -> Result<()> {
-    // The condition makes the delete independent of `blind_writes`.
-    let response = session.send(|| session.with_timeout(Request::delete(key).header(IF_MATCH, "*"))).await?;
-    if !response.status.is_success() && response.status != StatusCode::PRECONDITION_FAILED {
-        bail!("cannot delete the key \"{}\": {}", key.escape_ascii(), describe_problem(&response));
-    }
-    Ok(())
 }
 
 impl fmt::Display for Counts {

@@ -1,13 +1,13 @@
 //! Collects the changes since the last restore point in temporary runs.
 
 use super::digests::Digests;
-use super::directory::wall_time;
 use super::in_background;
 use super::points::{Header, Origin, Points, policies_of};
 use super::runs::{RecordKind, Runs, deletion_line};
 use crate::backup::archive::ArchiveWriter;
 use crate::backup::manifest::Manifest;
 use crate::backup::marker::unfinished;
+use crate::backup::restore_time::wall_time;
 use crate::backup::snapshot::Source;
 use crate::data::entry::line_of;
 use crate::data::exporter::{BATCH_KEYS, Exporter, KeyReader};

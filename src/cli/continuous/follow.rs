@@ -46,7 +46,7 @@ struct Follower<'a> {
 }
 
 /// Adds restore points to the directory until a signal arrives, or the cluster rejects the credentials.
-pub(in crate::backup) async fn follow(options: &Backup, session: Session, keys: Vec<SecretKey>) -> Result<()> {
+pub(super) async fn follow(options: &Backup, session: Session, keys: Vec<SecretKey>) -> Result<()> {
     let prefix = KeyPrefix::new(options.prefix.as_deref().unwrap_or_default().as_bytes());
     session.fetch(Request::raw(Method::GET, "/admin/restore")).await?;
     let ClusterStatus { cluster_version, .. } = fetch_json(&session, "/cluster").await?;
