@@ -228,6 +228,9 @@ pub struct UnfinishedRestore {
     /// The prefix of the keys that it writes.
     #[schema(value_type = String)]
     pub prefix: KeyPrefix,
+    /// For a restore to a point in time: when its first attempt began. A relative time counts from then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub started_at: Option<Timestamp>,
     /// Whether it was allowed to overwrite keys.
     pub forced: bool,
 }
@@ -239,6 +242,9 @@ pub struct RestoreMarker {
     /// The prefix of the keys that it writes.
     #[schema(value_type = String)]
     pub prefix: KeyPrefix,
+    /// For a restore to a point in time: when its first attempt began. A relative time counts from then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub started_at: Option<Timestamp>,
     /// Whether it is allowed to overwrite keys.
     pub forced: bool,
     /// The BLAKE3 hash of the secret of its token, in hexadecimal.

@@ -189,6 +189,16 @@ impl Manifest {
         prefixes
     }
 
+    /// Returns the settings of the keys with `prefix` that can change only while there are none.
+    pub(crate) fn schema_of(&self, prefix: &KeyPrefix) -> (bool, bool, Option<PartitionRule>) {
+        let outer = || self.namespaces.iter().filter(|namespace| namespace.contains(prefix.as_bytes()));
+        (
+            outer().any(Namespace::is_strong),
+            outer().any(Namespace::is_counter),
+            outer().find_map(Namespace::partition_rule),
+        )
+    }
+
     /// Describes a backup with this manifest and `keys` keys.
     pub(crate) fn contents(&self, keys: u64) -> Contents {
         let Manifest { created_at, namespaces, credentials: StoredCredentials { users, tokens, .. }, .. } = self;

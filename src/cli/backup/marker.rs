@@ -3,7 +3,9 @@
 use super::manifest::{fetch_json, send_json};
 use crate::data::session::Session;
 use anyhow::{Result, bail};
-use dunlin_api::{BackupRequest, ClusterStatus, RestoreMarker, RestoreRequest, RestoreStatus, UnfinishedRestore};
+use dunlin_api::{
+    BackupRequest, ClusterStatus, RestoreMarker, RestoreRequest, RestoreStatus, Timestamp, UnfinishedRestore,
+};
 use dunlin_client::{Method, Request, escaped};
 use dunlin_model::base::{ClusterVersion, KeyPrefix};
 use dunlin_runtime::auth::BearerToken;
@@ -33,6 +35,7 @@ impl Marker {
         session: &Session,
         id: &str,
         prefix: &[u8],
+        started_at: Option<Timestamp>,
         existing: Existing,
         token: &BearerToken,
     ) -> Result<Marker> {
@@ -43,7 +46,8 @@ impl Marker {
             send_json(session, Method::PUT, "/admin/restore", &start).await?;
             return Ok(Marker::Shared(start));
         }
-        let marker = RestoreMarker { prefix: KeyPrefix::new(prefix), forced, token_hash: token.hash().to_string() };
+        let marker =
+            RestoreMarker { prefix: KeyPrefix::new(prefix), started_at, forced, token_hash: token.hash().to_string() };
         send_json(session, Method::PUT, &path(id), &marker).await?;
         Ok(Marker::Own)
     }
@@ -106,7 +110,7 @@ pub(crate) async fn unfinished(session: &Session) -> Result<Vec<UnfinishedRestor
     if restores.is_empty()
         && let Some(id) = backup
     {
-        restores.push(UnfinishedRestore { id, prefix: KeyPrefix::default(), forced: false });
+        restores.push(UnfinishedRestore { id, prefix: KeyPrefix::default(), started_at: None, forced: false });
     }
     Ok(restores)
 }

@@ -21,7 +21,7 @@ use crate::data::pages::{Pages, RangeArgs};
 use crate::data::session::Session;
 use crate::process::escape::Escaped;
 use anyhow::{Result, anyhow, bail};
-use dunlin_api::{Authentication, ClusterStatus, RecoveryRequest};
+use dunlin_api::{Authentication, ClusterStatus, RecoveryRequest, Timestamp};
 use dunlin_client::{Method, Request, escaped};
 use dunlin_model::base::KeyPrefix;
 use dunlin_model::ring::PartitionRule;
@@ -43,6 +43,7 @@ pub(crate) struct RestoreId {
     name: String,
     /// A hash that only a reader of the backup can compute.
     seed: [u8; 32],
+    started_at: Option<Timestamp>,
 }
 
 /// A backup that has been read once without errors.
@@ -102,7 +103,7 @@ impl VerifiedBackup {
         file.rewind()?;
         let mut lines = ArchiveReader::new(file, encryption_keys)?.split(b'\n');
         lines.next().transpose()?;
-        let id = RestoreId { name: id, seed: hasher.finalize().into() };
+        let id = RestoreId { name: id, seed: hasher.finalize().into(), started_at: None };
         Ok(VerifiedBackup { id, removals: None, manifest, keys, incomplete, line_count, lines })
     }
 
@@ -133,19 +134,22 @@ impl VerifiedBackup {
         let prefix = manifest.key_prefix().to_vec();
         let token = id.token(operator)?;
         let session = &id.authorize(operator).await?;
-        let target = Manifest::fetch(session).await?;
+        let mut target = Manifest::fetch(session).await?;
+        if let Some(removals) = &removals {
+            target.namespaces.retain(|namespace| !removals.namespaces.contains(&namespace.prefix));
+        }
         manifest.adapt_inheritance(&target)?;
         if existing == Existing::Refuse {
             id.check_target(session, &manifest).await?;
         }
-        let needs_recovery = needs_recovery(session, &manifest, &target).await?;
+        let needs_recovery = needs_recovery(session, &manifest, &target, removals.as_ref()).await?;
         let rules = missing_partition_rules(session, &manifest.namespaces, &target.namespaces).await?;
         let counters = missing_counters(session, &manifest, &target.namespaces).await?;
         keep_outer_namespaces(session, &mut manifest.namespaces, &prefix, &target.namespaces).await?;
         check_strong_namespaces(&manifest.namespaces, &target.namespaces)?;
         let incomplete =
             |error: anyhow::Error| anyhow!("{error}; the restore is incomplete, so run the same command again");
-        let marker = Marker::create(session, &id.name, &prefix, existing, &token).await?;
+        let marker = Marker::create(session, &id.name, &prefix, id.started_at, existing, &token).await?;
         let has_token = matches!(marker, Marker::Own);
         let session = &if has_token { Arc::new(session.with_token(token.reveal())?) } else { Arc::clone(session) };
         if let Some(removals) = removals {
@@ -201,7 +205,11 @@ impl RestoreId {
     /// Derives an id from a `secret` in the backup.
     pub(crate) fn derive(secret: &[u8]) -> RestoreId {
         let seed = blake3::hash(secret);
-        RestoreId { name: format!("{:.16}", blake3::hash(seed.as_bytes()).to_hex()), seed: seed.into() }
+        RestoreId {
+            name: format!("{:.16}", blake3::hash(seed.as_bytes()).to_hex()),
+            seed: seed.into(),
+            started_at: None,
+        }
     }
 
     fn token(&self, operator: &Session) -> Result<BearerToken> {
@@ -214,6 +222,12 @@ impl RestoreId {
         let Err(error) = operator.fetch(probe()).await else { return Ok(Arc::clone(operator)) };
         let resumed = operator.with_token(self.token(operator)?.reveal())?;
         if resumed.fetch(probe()).await.is_ok() { Ok(Arc::new(resumed)) } else { Err(error) }
+    }
+
+    /// Returns when the first attempt of this restore began, which is `now` unless the restore is unfinished.
+    pub(crate) async fn start(&mut self, session: &Session, now: Timestamp) -> Result<Timestamp> {
+        let own = marker::unfinished(session).await?.into_iter().find(|restore| restore.id == self.name);
+        Ok(*self.started_at.insert(own.and_then(|restore| restore.started_at).unwrap_or(now)))
     }
 
     /// Fails if the restore needs `--force`.
@@ -236,10 +250,17 @@ async fn check_empty(session: &Session, manifest: &Manifest) -> Result<()> {
 }
 
 /// Returns whether to raise the revisions by a forced recovery. That affects all strong keys and needs all nodes, so the
-/// restore of a prefix avoids it in a cluster with strong keys, and in the backup's own cluster unless that is empty.
-async fn needs_recovery(session: &Session, backup: &Manifest, target: &Manifest) -> Result<bool> {
+/// restore of a prefix avoids it in a cluster with strong keys, and in the backup's own cluster unless that is empty. The
+/// latter also holds for a restore to a point in time, which has `removals`.
+async fn needs_recovery(
+    session: &Session,
+    backup: &Manifest,
+    target: &Manifest,
+    removals: Option<&Removals>,
+) -> Result<bool> {
     let has_strong_keys = backup.namespaces.iter().any(Namespace::is_strong);
-    if !has_strong_keys || backup.prefix.is_none() {
+    let is_undoing = removals.is_some() && backup.cluster_id == target.cluster_id;
+    if !has_strong_keys || (backup.prefix.is_none() && !is_undoing) {
         return Ok(has_strong_keys);
     }
     if backup.cluster_id == target.cluster_id {

@@ -88,10 +88,7 @@ pub(super) async fn follow(options: &Backup, session: Session, keys: Vec<SecretK
 
 /// Returns the origin of the existing files, which must be like `wanted`.
 fn match_origin(points: &Points, wanted: Origin) -> Result<Origin> {
-    let files = points.files()?;
-    let Some((first, last)) = files.first().zip(files.last()) else { return Ok(wanted) };
-    // One corrupt file must not end the backups.
-    let found = points.open(*last, &[]).or_else(|_| points.open(*first, &[]))?.0.origin;
+    let Some(found) = points.origin()? else { return Ok(wanted) };
     let cluster = found.cluster_id.as_deref().unwrap_or_default();
     ensure!(found.cluster_id == wanted.cluster_id, "it has a backup of another cluster, {cluster}; check --url");
     ensure!(found.prefix == wanted.prefix, "it has a backup of the prefix {:?}", found.prefix);
@@ -147,6 +144,7 @@ impl Follower<'_> {
         self.must_compare = false;
         self.retry_delay = MIN_RETRY_DELAY;
         loop {
+            self.points.check_names().map_err(anyhow::Error::from)?;
             record_backup(&self.session, BackupKind::RestorePoint, prefix).await;
             for _ in 0..POINTS_PER_REPORT {
                 backup.add_restore_point().await?;

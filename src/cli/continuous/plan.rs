@@ -7,8 +7,9 @@ use crate::data::entry::line_of;
 use crate::data::exporter::{Exporter, KeyReader, ReadQuorum};
 use crate::data::pages::RangeArgs;
 use crate::data::session::Session;
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use dunlin_api::Item;
+use dunlin_model::base::KeyPrefix;
 use serde::Serialize;
 use serde_json::Value;
 use std::fmt;
@@ -35,6 +36,7 @@ pub(super) struct Plan {
 struct Planner<'a> {
     session: &'a Session,
     scratch: &'a Scratch,
+    retyped: &'a [KeyPrefix],
     now: SystemTime,
     stored: Runs,
     counts: Counts,
@@ -43,11 +45,20 @@ struct Planner<'a> {
 }
 
 /// Compares the `stored` records with the cluster's keys under `prefix`. This reads and verifies all records.
-pub(super) async fn plan(session: &Session, prefix: &[u8], stored: Runs, scratch: &Scratch) -> Result<Plan> {
+///
+/// Fails if a key would remain under one of the `retyped` prefixes, whose schemas the restore must change.
+pub(super) async fn plan(
+    session: &Session,
+    prefix: &[u8],
+    retyped: &[KeyPrefix],
+    stored: Runs,
+    scratch: &Scratch,
+) -> Result<Plan> {
     let now = session.now().await?;
     let mut planner = Planner {
         session,
         scratch,
+        retyped,
         now,
         stored,
         counts: Counts::default(),
@@ -98,6 +109,12 @@ impl Planner<'_> {
             None => self.counts.created += 1,
             Some(_) if wanted.is_empty() => return self.delete(&record.key),
             Some(item) => {
+                if let Some(prefix) = self.retyped.iter().find(|prefix| record.key.starts_with(prefix.as_bytes())) {
+                    bail!(
+                        "nothing was changed, because namespace {prefix:?} had another consistency, type or partition key. \
+                         Delete its keys with `dunlin delete --prefix`, and repeat the command"
+                    );
+                }
                 if self.is_unchanged(item, &record, &wanted).await? {
                     self.counts.unchanged += 1;
                     return Ok(());

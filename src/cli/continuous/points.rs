@@ -70,6 +70,12 @@ pub(super) fn policies_of(mut manifest: Manifest) -> io::Result<Value> {
 }
 
 impl Header {
+    /// Returns the prefixes of the unfinished restores that were writing keys with `prefix`.
+    pub(super) fn restores_of(&self, prefix: &[u8]) -> impl Iterator<Item = &KeyPrefix> {
+        let prefix = KeyPrefix::new(prefix);
+        self.restoring.iter().filter(move |other| other.overlaps(&prefix) && other.overlaps(&self.origin.prefix))
+    }
+
     pub(super) fn file_name(&self) -> FileName {
         let kind = if self.previous.is_some() { FileKind::Changes } else { FileKind::Base };
         FileName { number: self.number, kind, ended_at: self.ended_at.0 }
@@ -103,6 +109,13 @@ impl Points {
 
     pub(super) fn files(&self) -> io::Result<Vec<FileName>> {
         list(&self.directory)
+    }
+
+    /// Returns the origin of the files, if there are any. One corrupt file does not make this fail.
+    pub(super) fn origin(&self) -> io::Result<Option<Origin>> {
+        let files = self.files()?;
+        let Some((first, last)) = files.first().zip(files.last()) else { return Ok(None) };
+        Ok(Some(self.open(*last, &[]).or_else(|_| self.open(*first, &[]))?.0.origin))
     }
 
     /// Returns the header of a file, and its records with `prefix`.
@@ -162,8 +175,19 @@ impl Points {
         Ok(file)
     }
 
-    /// Reads all files. Fails if one is corrupt, or lacks the file that it changes.
-    pub(super) fn verify(&self) -> io::Result<()> {
+    /// Fails if a file that the last restore point needs was deleted. Reads only the names.
+    pub(super) fn check_names(&self) -> io::Result<()> {
+        let files = self.files()?;
+        let base = files.iter().rposition(|file| file.kind == FileKind::Base);
+        let needed = base.and_then(|base| files.get(base..));
+        if needed.is_some_and(|files| files.is_sorted_by(|one, next| next.number - one.number == 1)) {
+            return Ok(());
+        }
+        Err(invalid("files of the backup were deleted; use --keep to limit its size".into()))
+    }
+
+    /// Reads all files, and passes their headers to `visit`. Fails if one is corrupt, or lacks the file that it changes.
+    pub(super) fn verify(&self, mut visit: impl FnMut(&Header)) -> io::Result<()> {
         let mut last = None::<Header>;
         for file in self.files()?.into_iter().skip_while(|file| file.kind != FileKind::Base) {
             let (header, mut run) = self.open(file, &[])?;
@@ -173,6 +197,7 @@ impl Points {
             {
                 return Err(broken_after(&last));
             }
+            visit(&header);
             last = Some(header);
         }
         Ok(())

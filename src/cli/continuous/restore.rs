@@ -11,11 +11,13 @@ use crate::backup::restore_time::wall_time;
 use crate::data::session::Session;
 use crate::process::exit::usage;
 use crate::process::terminal::ask;
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use dunlin_api::Timestamp;
 use dunlin_model::base::{KeyPrefix, WallTime};
+use dunlin_runtime::maintenance::restore::Existing;
 use dunlin_store::SecretKey;
 use serde_json::json;
+use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -38,13 +40,20 @@ pub(super) async fn restore(options: &Restore, directory: &Path, keys: Vec<Secre
         return check(options, points, prefix);
     }
     let operator = Arc::new(options.cluster.session().map_err(usage)?);
-    // The same command must continue an interrupted restore, although `10m ago` then means another restore point.
-    let any = choose(points, None, prefix)
-        .or_else(|_| choose(points, options.at.map(|at| at.resolve(wall_time(SystemTime::now()))), prefix))?;
-    let id = RestoreId::derive(&serde_json::to_vec(&(any.origin.secret, prefix))?);
+    let origin = points.origin()?.context("the backup has no files")?;
+    let mut id = RestoreId::derive(&serde_json::to_vec(&(origin.secret, prefix))?);
     let session = &id.authorize(&operator).await?;
-    let now = session.now().await?;
-    let point = choose(points, options.at.map(|at| at.resolve(wall_time(now))), prefix)?;
+    let now = Timestamp(wall_time(session.now().await?));
+    let started_at = id.start(session, now).await?;
+    if started_at != now {
+        eprintln!("continuing the unfinished restore from {started_at}; a relative time counts from then");
+    }
+    let point = choose(points, options.at.map(|at| at.resolve(started_at.0)), prefix, options.existing())?;
+    for other in point.restores_of(prefix) {
+        eprintln!(
+            "warning: a restore of {other:?} was unfinished then, so restore that prefix again from an earlier time"
+        );
+    }
     eprintln!("the restore point has all writes up to {}, and none after {}", point.started_at, point.ended_at);
     if options.dry_run || (options.force && !options.yes) {
         let (counts, _) = prepare(options, session, points, &point, &id).await?;
@@ -54,6 +63,9 @@ pub(super) async fn restore(options: &Restore, directory: &Path, keys: Vec<Secre
                 .print(&json!({"restore_point": point.ended_at, "plan": counts}), &format!("{counts}\n"));
         }
         eprintln!("{counts}");
+        if !is_following(session, points, &point).await? {
+            eprintln!("warning: the backup is not following this cluster, so it cannot undo this restore");
+        }
         let answer = ask("Restore? [y/N] ")?.to_lowercase();
         ensure!(answer == "y" || answer == "yes", "nothing was changed; pass --yes to restore without a question");
     }
@@ -90,31 +102,36 @@ async fn prepare(
     if !options.force && !options.dry_run {
         id.check_target(session, &manifest).await?;
     }
+    let target = Manifest::fetch(session).await?;
+    let is_within = |prefix: &&KeyPrefix| options.force && prefix.as_bytes().starts_with(manifest.key_prefix());
+    let mut retyped = Vec::new();
+    if target.cluster_id == manifest.cluster_id {
+        let all = target.namespaces.iter().chain(&manifest.namespaces).map(|namespace| &namespace.prefix);
+        retyped.extend(all.filter(is_within).filter(|own| target.schema_of(own) != manifest.schema_of(own)).cloned());
+    } else if options.force {
+        eprintln!("warning: the backup is of another cluster than {}", options.cluster.url());
+    }
     let Plan { counts, writes, mut deletes } =
-        plan(session, manifest.key_prefix(), state.records, points.scratch()).await?;
+        plan(session, manifest.key_prefix(), &retyped, state.records, points.scratch()).await?;
     if options.prefix.is_some() && counts == Counts::default() {
         eprintln!("warning: neither the restore point nor the cluster has keys with this prefix");
     }
-    let target = Manifest::fetch(session).await?;
-    if options.force && target.cluster_id != manifest.cluster_id {
-        eprintln!("warning: the backup is of another cluster than {}", options.cluster.url());
-    }
-    let mut removals = Removals {
-        keys: Box::new(std::iter::from_fn(move || deletes.pop().transpose()).map(|record| Ok(record?.key))),
-        namespaces: Vec::new(),
-    };
-    for namespace in target.namespaces {
-        if !options.force || !namespace.prefix.as_bytes().starts_with(manifest.key_prefix()) {
-            continue;
-        }
-        match manifest.namespaces.iter().find(|stored| stored.prefix == namespace.prefix) {
-            Some(stored) if *stored == namespace => {}
+    let keys = std::iter::from_fn(move || deletes.pop().transpose()).map(|record| Ok(record?.key));
+    let mut removals = Removals { keys: Box::new(keys), namespaces: Vec::new() };
+    for namespace in target.namespaces.iter().filter(|namespace| is_within(&&namespace.prefix)) {
+        let stored = manifest.namespaces.iter().find(|stored| stored.prefix == namespace.prefix);
+        match stored {
+            Some(stored) if stored == namespace => continue,
             Some(_) => eprintln!("namespace {:?} will get its earlier settings", namespace.prefix),
-            None => {
-                eprintln!("namespace {:?} did not exist, and will be deleted", namespace.prefix);
-                removals.namespaces.push(namespace.prefix);
-            }
+            None => eprintln!("namespace {:?} did not exist, and will be deleted", namespace.prefix),
         }
+        if stored.is_none() || retyped.contains(&namespace.prefix) {
+            removals.namespaces.push(namespace.prefix.clone());
+        }
+    }
+    if options.force && manifest.prefix.is_none() {
+        report_credentials("user", &manifest.credentials.users, &target.credentials.users);
+        report_credentials("token", &manifest.credentials.tokens, &target.credentials.tokens);
     }
     let written = counts.created + counts.overwritten;
     let backup =
@@ -122,46 +139,68 @@ async fn prepare(
     Ok((counts, backup))
 }
 
+fn report_credentials<T: PartialEq>(kind: &str, stored: &BTreeMap<String, T>, present: &BTreeMap<String, T>) {
+    for (name, _) in stored.iter().filter(|(name, entry)| present.get(*name) != Some(entry)) {
+        eprintln!(
+            "warning: {kind} {name:?} can regain its earlier access; with --prefix '', only keys and namespaces are restored"
+        );
+    }
+    for name in present.keys().filter(|name| !stored.contains_key(*name)) {
+        eprintln!("warning: {kind} {name:?} did not exist, but will be kept");
+    }
+}
+
 /// Returns the last restore point that has no write from after `at`. Fails if `at` is within a gap.
-pub(super) fn choose(points: &Points, at: Option<WallTime>, prefix: &[u8]) -> Result<Header> {
-    let files = usable_files(points)?;
-    let (before, after) = files.split_at(files.partition_point(|file| at.is_none_or(|at| file.ended_at <= at)));
-    match (first_whole(points, before.iter().rev(), prefix)?, at) {
-        (Some(point), _) if at.is_none_or(|at| at.0 <= point.ended_at.0.0 + MAX_AGE_MS) => Ok(point),
-        (_, None) => bail!("the backup has no restore point for these keys"),
-        (earlier, Some(at)) => {
-            let describe = |point: Option<Header>| point.map_or("none".into(), |point| point.ended_at.to_string());
-            bail!(
-                "{} is in a gap of the backup or outside it, so nothing was written. The nearest restore points are {} before it, and {} after it",
-                Timestamp(at),
-                describe(earlier),
-                describe(first_whole(points, after.iter(), prefix)?)
-            )
-        }
-    }
-}
-
-/// A copy of the directory can have changes whose base has expired meanwhile.
-fn usable_files(points: &Points) -> Result<Vec<FileName>> {
+///
+/// A restore point is skipped if a restore of keys with `prefix` was unfinished. If that leaves none, [`Existing::Overwrite`]
+/// accepts one in which only some of the keys were being restored.
+pub(super) fn choose(points: &Points, at: Option<WallTime>, prefix: &[u8], existing: Existing) -> Result<Header> {
+    // A copy of the directory can have changes whose base has expired meanwhile.
     let files: Vec<_> = points.files()?.into_iter().skip_while(|file| file.kind != FileKind::Base).collect();
-    ensure!(!files.is_empty(), "the base file of the backup is missing");
-    Ok(files)
-}
-
-/// Returns the first of `files` during which no restore was writing keys with `prefix`.
-fn first_whole<'a>(
-    points: &Points,
-    files: impl Iterator<Item = &'a FileName>,
-    prefix: &[u8],
-) -> Result<Option<Header>> {
-    let prefix = KeyPrefix::new(prefix);
-    for file in files {
-        let (header, _) = points.open(*file, &[])?;
-        if !header.restoring.iter().any(|other| other.overlaps(&prefix) && other.overlaps(&header.origin.prefix)) {
-            return Ok(Some(header));
+    let newest = files.last().context("the base file of the backup is missing")?;
+    let at = at.unwrap_or(newest.ended_at);
+    let (before, after) = files.split_at(files.partition_point(|file| file.ended_at <= at));
+    let mut reason = "it is in a gap of the backup, or outside it".to_owned();
+    let mut partial = None;
+    for file in before.iter().rev().take_while(|file| at.0 <= file.ended_at.0 + MAX_AGE_MS) {
+        let header = match points.open(*file, &[]) {
+            Ok((header, _)) => header,
+            Err(error) => {
+                reason = error.to_string();
+                break;
+            }
+        };
+        let Some(widest) =
+            header.restores_of(prefix).map(KeyPrefix::as_bytes).min_by_key(|other| other.len()).map(KeyPrefix::new)
+        else {
+            return Ok(header);
+        };
+        reason = format!("a restore of the prefix {widest:?} was unfinished");
+        if widest.as_bytes().len() > prefix.len().max(header.origin.prefix.as_bytes().len()) {
+            reason += ", which --force accepts";
+            partial.get_or_insert(header);
         }
     }
-    Ok(None)
+    if let Some(header) = partial.filter(|_| existing == Existing::Overwrite) {
+        return Ok(header);
+    }
+    let is_usable = |file: &&FileName| {
+        points.open(**file, &[]).is_ok_and(|(header, _)| header.restores_of(prefix).next().is_none())
+    };
+    let [earlier, later] = [before.iter().rfind(is_usable), after.iter().find(is_usable)]
+        .map(|file| file.map_or("none".into(), |file| Timestamp(file.ended_at).to_string()));
+    bail!(
+        "cannot restore {}: {reason}. Nothing was written. The nearest restore points are {earlier} before it, and \
+         {later} after it",
+        Timestamp(at)
+    )
+}
+
+/// Returns whether the backup, of which `any` is a restore point, has recently stored one for this cluster.
+async fn is_following(session: &Session, points: &Points, any: &Header) -> Result<bool> {
+    let now = wall_time(session.now().await?);
+    Ok(any.origin.cluster_id == session.client().cluster_id().map(|id| id.to_string())
+        && points.files()?.last().is_some_and(|file| now.0 <= file.ended_at.0 + MAX_AGE_MS))
 }
 
 /// If the backup is still following this cluster, waits for a restore point with all writes so far, and returns its time.
@@ -171,16 +210,15 @@ async fn await_current_point(
     any: &Header,
     prefix: &[u8],
 ) -> Result<Option<Timestamp>> {
-    if any.origin.cluster_id != session.client().cluster_id().map(|id| id.to_string()) {
-        return Ok(None);
-    }
-    let start = session.now().await?;
+    let start = wall_time(session.now().await?);
     let timer = Instant::now();
     while timer.elapsed() < Duration::from_millis(2 * MAX_AGE_MS)
-        && let Ok(last) = choose(points, Some(wall_time(start + timer.elapsed())), prefix)
+        && is_following(session, points, any).await?
+        && let Some(file) = points.files()?.pop()
+        && let Ok((last, _)) = points.open(file, &[])
     {
-        if last.started_at.0 >= wall_time(start) {
-            return Ok(Some(last.ended_at));
+        if last.started_at.0 >= start {
+            return Ok(last.restores_of(prefix).next().is_none().then_some(last.ended_at));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -189,15 +227,13 @@ async fn await_current_point(
 
 /// Verifies all files, and prints the periods without gaps.
 fn check(options: &Restore, points: &Points, prefix: &[u8]) -> Result<()> {
-    choose(points, options.at.map(|at| at.resolve(wall_time(SystemTime::now()))), prefix)?;
-    points.verify()?;
     let mut periods: Vec<[Timestamp; 2]> = Vec::new();
-    for file in usable_files(points)? {
-        match periods.last_mut() {
-            Some([_, last]) if file.ended_at.0 <= last.0.0 + MAX_AGE_MS => *last = Timestamp(file.ended_at),
-            _ => periods.push([Timestamp(file.ended_at); 2]),
-        }
-    }
+    points.verify(|header| match periods.last_mut() {
+        _ if header.restores_of(prefix).next().is_some() => {}
+        Some([_, last]) if header.ended_at.0.0 <= last.0.0 + MAX_AGE_MS => *last = header.ended_at,
+        _ => periods.push([header.ended_at; 2]),
+    })?;
+    choose(points, options.at.map(|at| at.resolve(wall_time(SystemTime::now()))), prefix, Existing::Refuse)?;
     let mut text = String::from("the backup is intact, and has restore points\n");
     for [first, last] in &periods {
         text += &format!("from {first} to {last}\n");

@@ -49,6 +49,10 @@ pub(super) fn prune(points: &Points, keep: Duration, grace: Duration) -> io::Res
         return Ok(());
     }
     let Some(last) = changes.last() else { return Ok(()) };
+    // An unfinished restore may need the earlier restore points, and its prefix has no later ones.
+    if points.open(newest, &[])?.0.restores_of(&[]).next().is_some() {
+        return Ok(());
+    }
     let mut bytes = 0;
     for file in changes {
         bytes += metadata(points, *file)?.len().max(MIN_FILE_BYTES);

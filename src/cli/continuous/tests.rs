@@ -8,6 +8,7 @@ use super::runs::{FAN_IN, RecordKind, Runs, deletion_line};
 use crate::backup::restore_time::RestoreTime;
 use dunlin_api::Timestamp;
 use dunlin_model::base::{KeyPrefix, WallTime};
+use dunlin_runtime::maintenance::restore::Existing;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
@@ -72,7 +73,7 @@ fn restore_points_survive_merges_and_retention() {
     for (grace_s, files) in [(0, last + 1), (3600, last + 1), (0, 11)] {
         prune(&points, Duration::from_secs(10), Duration::from_secs(grace_s)).unwrap();
         assert_eq!(points.files().unwrap().len() as u64, files);
-        points.verify().unwrap();
+        points.verify(|_| {}).unwrap();
         for number in last - 10..=last {
             assert_eq!(lines_at(&points, number), states[&number]);
         }
@@ -86,9 +87,10 @@ fn missing_or_foreign_file_is_detected() {
         for header in [&header(1, 1), &header(2, 2), &third] {
             add(&points, header, &[]);
         }
+        assert_eq!(points.check_names().is_ok(), third.number == 3);
         assert!(points.state(2, &[]).is_ok());
         assert!(points.state(third.number, &[]).is_err());
-        assert!(points.verify().unwrap_err().to_string().ends_with("--at 1970-01-01T00:00:02.000Z"));
+        assert!(points.verify(|_| {}).unwrap_err().to_string().ends_with("--at 1970-01-01T00:00:02.000Z"));
     }
 }
 
@@ -100,13 +102,29 @@ fn time_in_a_gap_or_in_an_unfinished_restore_is_refused() {
     {
         add(&points, &header, &[]);
     }
-    let at = |ms, prefix: &str| choose(&points, Some(WallTime(ms)), prefix.as_bytes()).map(|point| point.number);
+    let at = |ms, prefix: &str| {
+        choose(&points, Some(WallTime(ms)), prefix.as_bytes(), Existing::Refuse).map(|point| point.number)
+    };
     assert_eq!(
         [4_999, 9_999, 10_000, 20_000, 20_001, 30_000, 60_001].map(|ms| at(ms, "b/").ok()),
         [None, Some(1), Some(2), Some(2), None, Some(3), None]
     );
     let refusal = at(30_000, "").unwrap_err().to_string();
     assert!(refusal.contains("00:00:10.000Z before") && refusal.contains("00:00:50.000Z after"), "{refusal}");
+}
+
+#[test]
+fn unfinished_restore_neither_hides_later_points_silently_nor_expires_earlier_ones() {
+    let (_directory, points) = points();
+    add(&points, &header(1, 5), &[]);
+    for number in [2, 3] {
+        add(&points, &Header { restoring: vec![KeyPrefix::new("a/")], ..header(number, number * 50) }, &[]);
+    }
+    prune(&points, Duration::from_secs(1), Duration::ZERO).unwrap();
+    assert_eq!(points.files().unwrap().len(), 3);
+    assert!(choose(&points, None, b"", Existing::Refuse).unwrap_err().to_string().contains("which --force accepts"));
+    assert_eq!(choose(&points, None, b"", Existing::Overwrite).unwrap().number, 3);
+    assert!(choose(&points, None, b"a/", Existing::Overwrite).is_err());
 }
 
 #[test]

@@ -4,7 +4,7 @@
 //! without losing access, and quotas can tell its writes from all others.
 
 use super::credential::Credential;
-use dunlin_api::{RestoreMarker, UnfinishedRestore};
+use dunlin_api::{RestoreMarker, Timestamp, UnfinishedRestore};
 use dunlin_model::base::{Grantee, KeyPrefix};
 use dunlin_model::policy::Policies;
 use serde::{Deserialize, Serialize};
@@ -23,6 +23,8 @@ pub(super) const RESTORE_TOKEN: &str = "restore-";
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct StoredMarker {
     prefix: KeyPrefix,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    started_at: Option<Timestamp>,
     forced: bool,
     token_hash: String,
     /// The credential that has started the restore, unless the restore itself ends it. The restore's token is valid
@@ -57,7 +59,13 @@ impl Restores {
             None if *caller == Credential::Anonymous => None,
             None => Some(caller.to_string()),
         };
-        StoredMarker { prefix: request.prefix, forced: request.forced, token_hash: request.token_hash, creator }
+        StoredMarker {
+            prefix: request.prefix,
+            started_at: request.started_at,
+            forced: request.forced,
+            token_hash: request.token_hash,
+            creator,
+        }
     }
 
     /// Returns the credential on which the restore token `credential` depends.
@@ -76,10 +84,20 @@ impl Restores {
     pub fn list(&self) -> Vec<UnfinishedRestore> {
         let mut all = Vec::new();
         if let Some(id) = &self.shared {
-            all.push(UnfinishedRestore { id: id.clone(), prefix: KeyPrefix::default(), forced: false });
+            all.push(UnfinishedRestore {
+                id: id.clone(),
+                prefix: KeyPrefix::default(),
+                started_at: None,
+                forced: false,
+            });
         }
         for (id, marker) in &self.markers {
-            all.push(UnfinishedRestore { id: id.clone(), prefix: marker.prefix.clone(), forced: marker.forced });
+            all.push(UnfinishedRestore {
+                id: id.clone(),
+                prefix: marker.prefix.clone(),
+                started_at: marker.started_at,
+                forced: marker.forced,
+            });
         }
         all
     }
