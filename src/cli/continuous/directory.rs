@@ -4,6 +4,7 @@ use crate::backup::restore_time::wall_time;
 use dunlin_api::Timestamp;
 use dunlin_host::platform::platform;
 use dunlin_model::base::WallTime;
+use rustix::fs::{FlockOperation, flock};
 use std::fmt;
 use std::fs::File;
 use std::io;
@@ -45,6 +46,16 @@ pub(super) fn list(directory: &Path) -> io::Result<Vec<FileName>> {
     }
     files.sort_unstable();
     Ok(files)
+}
+
+/// Locks the directory until the result is dropped. Returns `None` if another process has a conflicting lock.
+pub(super) fn try_lock(directory: &Path, operation: FlockOperation) -> io::Result<Option<File>> {
+    let file = File::open(directory)?;
+    match flock(&file, operation) {
+        Ok(()) => Ok(Some(file)),
+        Err(rustix::io::Errno::WOULDBLOCK) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// Removes the files that a killed process was writing.

@@ -1,6 +1,6 @@
 //! `dunlin backup --follow`. After any failure it starts again from the last restore point, as after a crash.
 
-use super::directory::remove_partial_files;
+use super::directory::{remove_partial_files, try_lock};
 use super::in_background;
 use super::journal::{FileJournal, Stored};
 use super::points::{Origin, Points};
@@ -13,7 +13,7 @@ use crate::backup::snapshot::Source;
 use crate::data::session::{Session, Unauthorized, describe_problem};
 use crate::process::exit::usage;
 use crate::process::shutdown::Signals;
-use anyhow::{Result, ensure};
+use anyhow::{Result, anyhow, ensure};
 use dunlin_api::{BackupKind, ClusterStatus};
 use dunlin_client::{Method, Request, StatusCode};
 use dunlin_core::backup::{ContinuousBackup, ContinuousError};
@@ -21,7 +21,8 @@ use dunlin_model::base::{ClusterVersion, KeyPrefix};
 use dunlin_store::SecretKey;
 use rustix::fs::FlockOperation;
 use std::convert::Infallible;
-use std::fs::{DirBuilder, File};
+use std::fs::DirBuilder;
+use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::DirBuilderExt;
 use std::time::Duration;
@@ -35,6 +36,10 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The cluster learns of one in this many restore points.
 const POINTS_PER_REPORT: usize = 6;
+
+/// The bounds of the time between two verifications of the last restore point, which is otherwise that of `--keep`.
+const MIN_VERIFICATION_INTERVAL: Duration = Duration::from_secs(10);
+const MAX_VERIFICATION_INTERVAL: Duration = Duration::from_secs(6 * 3600);
 
 struct Follower<'a> {
     options: &'a Backup,
@@ -60,16 +65,13 @@ pub(super) async fn follow(options: &Backup, session: Session, keys: Vec<SecretK
         return Err(unusable(&"--follow cannot write to standard output"));
     }
     DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(|error| unusable(&error))?;
-    let lock = File::open(directory).map_err(|error| unusable(&error))?;
-    match rustix::fs::flock(&lock, FlockOperation::NonBlockingLockExclusive) {
-        Ok(()) => remove_partial_files(directory)?,
-        Err(rustix::io::Errno::WOULDBLOCK) => return Err(unusable(&"another `dunlin backup --follow` is using it")),
-        Err(error) => return Err(unusable(&error)),
-    }
+    let lock = try_lock(directory, FlockOperation::NonBlockingLockExclusive).map_err(|error| unusable(&error))?;
+    ensure!(lock.is_some(), "another `dunlin backup --follow` is using {}", directory.display());
+    remove_partial_files(directory)?;
     let cluster_id = session.client().cluster_id().map(|id| id.to_string());
     let origin = Origin { cluster_id, prefix, is_encrypted: !keys.is_empty(), secret: rand::random() };
     let points = &Points::new(directory, keys, directory);
-    points.scratch().writer().map_err(|error| unusable(&error))?;
+    points.scratch().writer().map_err(|error| anyhow!("cannot write to {}: {error}", directory.display()))?;
     let origin = match_origin(points, origin).map_err(|error| unusable(&error))?;
     if points.files()?.is_empty() {
         check_no_restore(&session, origin.prefix.as_bytes()).await?;
@@ -96,10 +98,36 @@ fn match_origin(points: &Points, wanted: Origin) -> Result<Origin> {
     Ok(found)
 }
 
+/// Completes when the last restore point has become unreadable. Later ones would be too.
+async fn await_corruption(points: &Points, keep: Option<Duration>) -> io::Error {
+    // A new base may be in progress, and must not be interrupted for the corruption that it repairs.
+    let initial = points.files().unwrap_or_default().pop();
+    loop {
+        tokio::time::sleep(keep.unwrap_or(Duration::MAX).clamp(MIN_VERIFICATION_INTERVAL, MAX_VERIFICATION_INTERVAL))
+            .await;
+        let points = points.clone();
+        let verify = move || {
+            let Some(last) = points.files()?.pop().filter(|last| Some(*last) != initial) else { return Ok(()) };
+            let mut records = points.state(last.number, &[])?.records;
+            while records.pop()?.is_some() {}
+            Ok(())
+        };
+        match in_background(verify).await {
+            Ok(()) => {}
+            Err(error) if error.kind() == ErrorKind::InvalidData => return error,
+            Err(error) => eprintln!("warning: cannot verify the backup: {error}"),
+        }
+    }
+}
+
 impl Follower<'_> {
     async fn run(&mut self) -> Result<Infallible> {
         loop {
-            let Err(error) = self.add_restore_points().await;
+            let corruption = await_corruption(self.points, self.options.keep);
+            let error = tokio::select! {
+                Err(error) = self.add_restore_points() => error,
+                error = corruption => ContinuousError::Io(error.into()),
+            };
             eprintln!("warning: {error}");
             self.must_compare |= matches!(error, ContinuousError::ChangesMissed);
             tokio::time::sleep(self.retry_delay).await;
