@@ -2,6 +2,7 @@
 
 use super::runs::{Record, RecordKind, Run, Runs, Scratch, deletion_line};
 use crate::backup::archive::{ArchiveReader, ArchiveWriter};
+use crate::backup::restore_time::wall_time;
 use crate::data::compare::KeyContents;
 use crate::data::entry::line_of;
 use crate::data::exporter::{Exporter, KeyReader, ReadQuorum};
@@ -15,7 +16,13 @@ use serde_json::Value;
 use std::fmt;
 use std::fs::File;
 use std::io::{self, BufRead};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
+
+/// A key that expires later is not taken for a lock, so a key that only resembles one is soon gone.
+const MAX_LOCK_TTL: Duration = Duration::from_secs(300);
+
+/// The value of a lock is this many hexadecimal digits.
+const LOCK_HOLDER_DIGITS: usize = 32;
 
 /// The numbers of keys, by the effect that a restore has on them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
@@ -24,6 +31,8 @@ pub(super) struct Counts {
     pub(super) overwritten: u64,
     pub(super) deleted: u64,
     pub(super) unchanged: u64,
+    /// Deleting or overwriting these would give each a second holder.
+    pub(super) held_locks: u64,
 }
 
 pub(super) struct Plan {
@@ -75,6 +84,8 @@ pub(super) async fn plan(
             }
             if planner.stored.key() == Some(&key) {
                 planner.compare_next(Some(item)).await?;
+            } else if is_held_lock(&item, now) {
+                planner.counts.held_locks += 1;
             } else {
                 planner.delete(&key)?;
             }
@@ -107,12 +118,16 @@ impl Planner<'_> {
         match current {
             None if wanted.is_empty() => return Ok(()),
             None => self.counts.created += 1,
+            Some(item) if is_held_lock(&item, self.now) && wanted.expires_by(self.now + MAX_LOCK_TTL) => {
+                self.counts.held_locks += 1;
+                return Ok(());
+            }
             Some(_) if wanted.is_empty() => return self.delete(&record.key),
             Some(item) => {
                 if let Some(prefix) = self.retyped.iter().find(|prefix| record.key.starts_with(prefix.as_bytes())) {
                     bail!(
                         "nothing was changed, because namespace {prefix:?} had another consistency, type or partition key. \
-                         Delete its keys with `dunlin delete --prefix`, and repeat the command"
+                         Delete its keys with `dunlin delete --prefix`, and repeat the command with the --at shown above"
                     );
                 }
                 if self.is_unchanged(item, &record, &wanted).await? {
@@ -148,13 +163,26 @@ impl Planner<'_> {
     }
 }
 
+/// The nodes do not know which keys are locks, so this recognizes the values that the clients write.
+fn is_held_lock(item: &Item, now: SystemTime) -> bool {
+    let value = item.value.as_deref().unwrap_or_default();
+    item.revision.is_some()
+        && item.expires_at.is_some_and(|time| time.0 <= wall_time(now + MAX_LOCK_TTL))
+        && value.len() == LOCK_HOLDER_DIGITS
+        && value.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
 impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Counts { created, overwritten, deleted, unchanged } = self;
+        let Counts { created, overwritten, deleted, unchanged, held_locks } = self;
         let written = created + overwritten;
         write!(
             f,
             "{written} keys to write ({overwritten} changed, {created} missing), {deleted} to delete, {unchanged} unchanged"
-        )
+        )?;
+        if *held_locks > 0 {
+            write!(f, ", {held_locks} held locks to keep")?;
+        }
+        Ok(())
     }
 }

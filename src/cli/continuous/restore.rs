@@ -1,10 +1,10 @@
 //! `dunlin restore DIR --at TIME`.
 
-use super::directory::{FileKind, FileName};
+use super::directory::{FileKind, FileName, try_lock};
 use super::plan::{Counts, Plan, plan};
 use super::points::{Header, Points};
 use crate::backup::Restore;
-use crate::backup::manifest::Manifest;
+use crate::backup::manifest::{Manifest, fetch_json};
 use crate::backup::removals::Removals;
 use crate::backup::restore::{RestoreId, VerifiedBackup};
 use crate::backup::restore_time::wall_time;
@@ -12,10 +12,11 @@ use crate::data::session::Session;
 use crate::process::exit::usage;
 use crate::process::terminal::ask;
 use anyhow::{Context, Result, bail, ensure};
-use dunlin_api::Timestamp;
+use dunlin_api::{ClusterStatus, MemberState, Timestamp};
 use dunlin_model::base::{KeyPrefix, WallTime};
 use dunlin_runtime::maintenance::restore::Existing;
 use dunlin_store::SecretKey;
+use rustix::fs::FlockOperation;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStrExt;
@@ -25,6 +26,9 @@ use std::time::{Duration, Instant, SystemTime};
 
 /// A time is within a gap if the last restore point before it is older than this many milliseconds.
 const MAX_AGE_MS: u64 = 10_000;
+
+/// The longest wait for the restore point with which a restore can be undone.
+const MAX_UNDO_WAIT: Duration = Duration::from_secs(60);
 
 /// Time between two checks for a new restore point.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -54,7 +58,14 @@ pub(super) async fn restore(options: &Restore, directory: &Path, keys: Vec<Secre
             "warning: a restore of {other:?} was unfinished then, so restore that prefix again from an earlier time"
         );
     }
-    eprintln!("the restore point has all writes up to {}, and none after {}", point.started_at, point.ended_at);
+    eprintln!("using the restore point --at {}, which has all writes up to {}", point.ended_at, point.started_at);
+    let ClusterStatus { members, .. } = fetch_json(session, "/cluster").await?;
+    for member in members.iter().filter(|member| member.state != MemberState::Alive) {
+        eprintln!(
+            "warning: {} is not running. If it has writes that no majority has, they return with it",
+            member.name
+        );
+    }
     if options.dry_run || (options.force && !options.yes) {
         let (counts, _) = prepare(options, session, points, &point, &id).await?;
         if options.dry_run {
@@ -63,7 +74,7 @@ pub(super) async fn restore(options: &Restore, directory: &Path, keys: Vec<Secre
                 .print(&json!({"restore_point": point.ended_at, "plan": counts}), &format!("{counts}\n"));
         }
         eprintln!("{counts}");
-        if !is_following(session, points, &point).await? {
+        if !is_following(session, points, &point) {
             eprintln!("warning: the backup is not following this cluster, so it cannot undo this restore");
         }
         let answer = ask("Restore? [y/N] ")?.to_lowercase();
@@ -113,8 +124,8 @@ async fn prepare(
     }
     let Plan { counts, writes, mut deletes } =
         plan(session, manifest.key_prefix(), &retyped, state.records, points.scratch()).await?;
-    if options.prefix.is_some() && counts == Counts::default() {
-        eprintln!("warning: neither the restore point nor the cluster has keys with this prefix");
+    if counts.created + counts.overwritten + counts.unchanged == 0 {
+        eprintln!("warning: the restore point has none of these keys; check --prefix, or choose an earlier time");
     }
     let keys = std::iter::from_fn(move || deletes.pop().transpose()).map(|record| Ok(record?.key));
     let mut removals = Removals { keys: Box::new(keys), namespaces: Vec::new() };
@@ -196,11 +207,10 @@ pub(super) fn choose(points: &Points, at: Option<WallTime>, prefix: &[u8], exist
     )
 }
 
-/// Returns whether the backup, of which `any` is a restore point, has recently stored one for this cluster.
-async fn is_following(session: &Session, points: &Points, any: &Header) -> Result<bool> {
-    let now = wall_time(session.now().await?);
-    Ok(any.origin.cluster_id == session.client().cluster_id().map(|id| id.to_string())
-        && points.files()?.last().is_some_and(|file| now.0 <= file.ended_at.0 + MAX_AGE_MS))
+/// Returns whether a process is adding restore points of this cluster to the backup, of which `any` is one.
+fn is_following(session: &Session, points: &Points, any: &Header) -> bool {
+    any.origin.cluster_id == session.client().cluster_id().map(|id| id.to_string())
+        && matches!(try_lock(points.directory(), FlockOperation::NonBlockingLockShared), Ok(None))
 }
 
 /// If the backup is still following this cluster, waits for a restore point with all writes so far, and returns its time.
@@ -212,12 +222,17 @@ async fn await_current_point(
 ) -> Result<Option<Timestamp>> {
     let start = wall_time(session.now().await?);
     let timer = Instant::now();
-    while timer.elapsed() < Duration::from_millis(2 * MAX_AGE_MS)
-        && is_following(session, points, any).await?
-        && let Some(file) = points.files()?.pop()
-        && let Ok((last, _)) = points.open(file, &[])
-    {
-        if last.started_at.0 >= start {
+    while is_following(session, points, any) {
+        ensure!(
+            timer.elapsed() < MAX_UNDO_WAIT,
+            "nothing was changed, because the backup has not stored the current state, which an undo would need. Try again \
+             with --at {}, or stop `dunlin backup --follow` to restore without it",
+            any.ended_at
+        );
+        if let Some(file) = points.files()?.pop()
+            && let Ok((last, _)) = points.open(file, &[])
+            && last.started_at.0 >= start
+        {
             return Ok(last.restores_of(prefix).next().is_none().then_some(last.ended_at));
         }
         tokio::time::sleep(POLL_INTERVAL).await;

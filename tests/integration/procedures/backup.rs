@@ -100,6 +100,9 @@ fn restore_to_a_time_changes_only_the_differences_and_can_be_undone() {
         assert_eq!(node.get_json("/admin/namespaces")["namespaces"].as_array().unwrap().len(), namespaces);
         assert!(succeeds(&restore(time, "--dry-run")).contains("(0 changed, 0 missing), 0 to delete"));
     }
+    send(&node, with_header(Request::put(b"app/s/lock", "0f".repeat(16)).query("ttl", "4m"), "if-none-match", "*"));
+    assert!(succeeds(&restore(&bad_time, "--yes")).contains("1 held locks to keep"));
+    send(&node, with_header(Request::delete(b"app/s/lock"), "if-match", "*"));
     send(&node, with_header(Request::delete(b"app/s/large"), "if-match", "*"));
     send(&node, Request::raw(Method::DELETE, "/admin/namespaces/app/s/"));
     send(&node, with_header(Request::put(b"app/s/large", "eventual"), "if-none-match", "*"));
