@@ -385,7 +385,10 @@ pub enum TransactionError {
     #[error("the idempotency key was used for a different request on the same keys; nothing was written")]
     IdempotencyKeyReused,
     /// The idempotency record exceeds its limit, or does not fit into a register together with the changes.
-    #[error("the values that the request returns are too large to record; read them in a separate request")]
+    #[error(
+        "the values that the request returns are too large to record, which under a quota or in in-memory mode means above \
+         32 KiB; omit the idempotency key, or use a new one for a request that returns less"
+    )]
     OutcomeTooLarge,
 }
 

@@ -70,27 +70,30 @@ impl<'a> BatchExecutor<'a> {
     ) -> Vec<(usize, T)> {
         let BatchExecutor { service, caller, mut idempotency } = *self;
         let mut results = Vec::with_capacity(operations.len());
+        let mut refusal = None::<ServiceError>;
         for (index, operation) in operations {
             let permit = tokio::time::timeout(BATCH_QUEUE_TIMEOUT, service.batch_permits().acquire(1)).await;
             let overloaded = || failed(Failure::Overloaded, service.core(), None);
             if let Some((next_key, options)) = &mut idempotency
                 && !matches!(operation, Operation::Get(_))
             {
-                let key = *next_key;
-                *next_key = key.for_next_write();
-                if permit.is_ok() {
-                    let reply = Box::pin(Transactions::new(service, caller, options).execute_one(key, operation)).await;
-                    let reply = reply.unwrap_or_else(|error| OperationReply::Write(error.into()));
-                    // The remaining writes of the key then fail too, even if the first batch had fewer.
-                    if let OperationReply::Write(Reply { result: Err(ServiceError::Failed { failure, .. }), .. }) =
-                        &reply
-                        && *failure == TransactionError::IdempotencyKeyReused.into()
-                    {
-                        *next_key = key;
-                    }
-                    results.push((index, convert(reply)));
-                    continue;
-                }
+                // A repeat executes the writes that have no outcome, so these must be the last ones of the key.
+                let reply = match &refusal {
+                    Some(error) => OperationReply::Write(error.clone().into()),
+                    None if permit.is_err() => OperationReply::Write(overloaded().into()),
+                    None => Box::pin(Transactions::new(service, caller, options).execute_one(*next_key, operation))
+                        .await
+                        .unwrap_or_else(|error| OperationReply::Write(error.into())),
+                };
+                *next_key = next_key.for_next_write();
+                refusal = match reply.error() {
+                    None => None,
+                    Some(error) if is_recorded(error) => None,
+                    Some(ServiceError::Failed { failure: Failure::OutcomeUnknown { .. }, .. }) => Some(overloaded()),
+                    Some(error) => Some(error.clone()),
+                };
+                results.push((index, convert(reply)));
+                continue;
             }
             let reply = match operation {
                 Operation::Get(_) if permit.is_err() => OperationReply::Read(overloaded().into()),
@@ -114,5 +117,16 @@ impl<'a> BatchExecutor<'a> {
             results.push((index, convert(reply)));
         }
         results
+    }
+}
+
+/// Returns whether `error` is the outcome in the idempotency record of a write, so that every repeat gets it too.
+fn is_recorded(error: &ServiceError) -> bool {
+    use TransactionError::{NotIncrementable, OutcomeTooLarge, Patch};
+    match error {
+        ServiceError::Failed { failure: Failure::Transaction(error), .. } => {
+            matches!(error, NotIncrementable(_) | Patch(..) | OutcomeTooLarge)
+        }
+        other => matches!(other, ServiceError::PreconditionFailed { .. }),
     }
 }

@@ -35,6 +35,16 @@ pub enum OperationReply<'a> {
     Increment(Reply<IncrementResponse>),
 }
 
+impl OperationReply<'_> {
+    pub(super) fn error(&self) -> Option<&ServiceError> {
+        match self {
+            OperationReply::Read(reply) => reply.result.as_ref().err(),
+            OperationReply::Write(reply) => reply.result.as_ref().err(),
+            OperationReply::Increment(reply) => reply.result.as_ref().err(),
+        }
+    }
+}
+
 /// The guarantee with which the condition of a write was checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConditionMode {

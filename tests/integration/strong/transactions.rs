@@ -20,6 +20,7 @@ fn transactions_are_atomic_isolated_and_usable_through_every_node() {
     check_increment_and_touch(&nodes);
     check_prefetch_and_validation(&nodes);
     check_idempotency_keys(&nodes);
+    check_order_of_repeated_batch(&nodes);
     let admin = check_access(&nodes[0]);
     check_commit_after_lost_access(&nodes[0], &admin);
     check_exclusive_after_revocation(&nodes[0], &admin);
@@ -97,6 +98,20 @@ fn check_idempotency_keys([a, b, c]: &[Node; 3]) {
             "Idempotency-Key"
         );
     }
+}
+
+fn check_order_of_repeated_batch([a, b, _]: &[Node; 3]) {
+    const KEY: &str = "bank/order/key";
+    let absent = json!({"op": "delete", "key": KEY, "if_match": "*"});
+    let batch = json!({"ops": [absent, write(KEY, "first"), {"op": "delete", "key": KEY, "if_none_match": "*"}]});
+    let statuses = |node: &Node| {
+        let body = expect(200, node.send(once("order", post("/batch", &batch)))).json().unwrap();
+        Vec::from_iter(body["results"].as_array().unwrap().iter().map(|result| result["status"].as_u64().unwrap()))
+    };
+    expect(200, a.send(set_namespace("bank/order/", &json!({"blind_writes": "reject"}))));
+    assert_eq!(statuses(a), [412, 428, 428]);
+    expect(200, a.send(set_namespace("bank/order/", &json!({"blind_writes": "overwrite"}))));
+    assert_eq!(statuses(b), [412, 201, 412]);
 }
 
 fn check_one_shot([a, b, c]: &[Node; 3]) {
