@@ -50,6 +50,13 @@ def test_repeated_call_has_the_first_result(connect: Any, lossy: str, key: str) 
     assert db.txn([Compare(strong, value="0")], [Put(strong, "")], [Increment(strong)]).results == [3]
 
 
+def test_update_of_a_strong_key_applies_once(connect: Any, lossy: str, key: str) -> None:
+    db, strong = connect(lossy), "strong/" + key
+    for _ in range(2):
+        db.update(strong, lambda values: b"".join(value.value for value in values) + b"x")
+    assert db.get(strong).value == b"xx"
+
+
 def test_explicit_key_is_never_dropped(cluster: Cluster, key: str) -> None:
     with Client(cluster.urls) as db:
         with pytest.raises(errors.ParameterInvalid):

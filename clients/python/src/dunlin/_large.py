@@ -7,6 +7,7 @@ import inspect
 import io
 import json
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any, BinaryIO
 from urllib.parse import quote
 
@@ -40,7 +41,7 @@ class Uploads:
 
     def __init__(self, operations: Operations) -> None:
         self._operations = operations
-        self._completing = operations.with_options(repeat_writes=True)
+        self._completing = replace(operations, idempotency_key=None).with_options(repeat_writes=True)
         self._sending = self._completing.with_options(r=None, w=None, sloppy=None)
 
     def begin(self, put: Put) -> Steps[Upload]:
@@ -76,7 +77,8 @@ class Uploads:
         body = body_of(put.value)
         if len(body) <= MAX_PUT_BYTES or self._operations.active_transaction():
             return (yield from self._operations.put(put))
-        if self._operations.idempotency_key is not None:
+        key = self._operations.idempotency_key
+        if key is not None and not key.is_automatic:
             raise ValueError(f"a value above {MAX_PUT_BYTES} bytes is sent in parts, and takes no idempotency_key")
         return (yield from self.put_file(io.BytesIO(body), put))
 

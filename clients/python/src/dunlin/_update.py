@@ -12,7 +12,7 @@ from ._large import Uploads
 from ._operations import ENVELOPE, READ_STATUSES, Operations
 from ._process import RANDOM
 from ._translation import body_of, path_of
-from .values import Condition, Entry, Merge, Put, Sibling, Value, Written
+from .values import Condition, Entry, Merge, Put, Sibling, Value, Written, key_bytes
 
 CONFLICT_RETRY_FACTOR = 6
 """Conflicts are retried for this multiple of `retry_for`, because racing calls can succeed only one at a time."""
@@ -27,7 +27,6 @@ class Update:
     def __init__(self, operations: Operations, key: str | bytes) -> None:
         # A repeated write could succeed on both sides of a partition.
         self._operations = operations.with_options(repeat_writes=False)
-        self._uploads = Uploads(self._operations)
         self._key = key
         self._last_start = time.monotonic() + CONFLICT_RETRY_FACTOR * operations.options.retry_for
         self._backoff = 0.0
@@ -71,8 +70,9 @@ class Update:
         return None
 
     def _put(self, entry: Entry, value: Value) -> Steps[Written]:
+        uploads = self._uploads_after(entry)
         if not entry:
-            return (yield from self._uploads.put(Put(self._key, value, only_if=Condition.ABSENT)))
+            return (yield from uploads.put(Put(self._key, value, only_if=Condition.ABSENT)))
         newest = entry.siblings[0]
         encoding = newest.headers.get("content-encoding", "identity")
         if isinstance(value, str) and encoding.lower() != "identity":
@@ -84,9 +84,16 @@ class Update:
         elif not _changes_expiry(value, entry):
             value = replace(value, expires_at=expiry)
         if value.expires_at == expiry:
-            return (yield from self._uploads.put(Put(self._key, value, ttl="keep", only_if=entry)))
+            return (yield from uploads.put(Put(self._key, value, ttl="keep", only_if=entry)))
         put = Put(self._key, value, ttl="none" if value.expires_at is None else None, only_if=entry)
-        return (yield from self._uploads.put(put))
+        return (yield from uploads.put(put))
+
+    def _uploads_after(self, entry: Entry) -> Uploads:
+        """Gives the write an idempotency key if the key may be strong, so that it can continue at another node."""
+        is_eventual = bool(entry) and entry.revision is None
+        if is_eventual or self._operations.active_transaction() is not None:
+            return Uploads(self._operations)
+        return Uploads(self._operations.with_automatic_key(key_bytes(self._key)))
 
 
 def _latest_expiry(entry: Entry) -> datetime | None:
