@@ -2,7 +2,7 @@
 
 use super::digests::Digests;
 use super::in_background;
-use super::points::{Header, Origin, Points, policies_of};
+use super::points::{Header, Origin, Points, changed_conflict_policies, policies_of};
 use super::runs::{RecordKind, Runs, deletion_line};
 use crate::backup::archive::ArchiveWriter;
 use crate::backup::manifest::Manifest;
@@ -169,6 +169,20 @@ impl<'a> FileJournal<'a> {
         Ok(())
     }
 
+    /// Copies the keys with several siblings. The stored ones are those that reads return, which depends on `conflicts`.
+    async fn copy_siblings(&mut self, prefix: &KeyPrefix) -> Result<()> {
+        // The prefixes overlap, so the longer one is their intersection.
+        let mut pages = self.reader().pages(&RangeArgs::starting_with(prefix.as_bytes().max(self.source.prefix)));
+        let mut run = self.points.scratch().writer()?;
+        while let Some(items) = pages.next(usize::MAX).await? {
+            for item in items.into_iter().filter(|item| item.siblings > 1) {
+                let key = item.key_bytes().context("a listing item has no key")?;
+                self.put(&mut run, &key, item).await?;
+            }
+        }
+        self.add_run(run).await
+    }
+
     async fn fetch_manifest(&mut self) -> Result<Manifest> {
         let session = self.source.session;
         let response = session.fetch(Request::raw(Method::HEAD, "/admin/credentials")).await?;
@@ -242,6 +256,9 @@ impl<'a> Journal<Source<'a>> for FileJournal<'a> {
         let mut manifest = self.fetch_manifest().await?;
         manifest.limit_to(Some(OsStr::from_bytes(self.source.prefix)).filter(|prefix| !prefix.is_empty()))?;
         let policies = policies_of(manifest)?;
+        for prefix in changed_conflict_policies(&self.stored.policies, &policies)? {
+            self.copy_siblings(&prefix).await?;
+        }
         let now = self.observe_cluster().await?;
         let previous = self.stored.header.as_ref();
         // Times are rounded up, and keep their order if the clock moves back.

@@ -3,12 +3,13 @@
 use super::directory::{FileKind, FileName, NewFile, list};
 use super::runs::{RecordKind, Run, Runs, Scratch, in_file};
 use crate::backup::archive::{ArchiveReader, ArchiveWriter};
-use crate::backup::manifest::Manifest;
+use crate::backup::manifest::{Manifest, Namespace};
 use dunlin_api::Timestamp;
 use dunlin_model::base::KeyPrefix;
 use dunlin_store::SecretKey;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufRead, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -67,6 +68,19 @@ pub(super) fn policies_of(mut manifest: Manifest) -> io::Result<Value> {
         namespaces.insert(namespace.prefix.as_bytes().escape_ascii().to_string(), serde_json::to_value(namespace)?);
     }
     Ok(serde_json::to_value((manifest, namespaces))?)
+}
+
+/// Returns the namespaces whose `conflicts` differs between two results of [`policies_of`], of which one may be null.
+pub(super) fn changed_conflict_policies(before: &Value, after: &Value) -> io::Result<BTreeSet<KeyPrefix>> {
+    let mut changed = BTreeSet::new();
+    for (one, other) in [(before, after), (after, before)] {
+        for (name, namespace) in one.get(1).and_then(Value::as_object).into_iter().flatten() {
+            if namespace.get("conflicts") != other.get(1).and_then(|all| all.get(name)?.get("conflicts")) {
+                changed.insert(Namespace::deserialize(namespace)?.prefix);
+            }
+        }
+    }
+    Ok(changed)
 }
 
 impl Header {
