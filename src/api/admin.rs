@@ -231,6 +231,9 @@ pub struct UnfinishedRestore {
     /// For a restore to a point in time: when its first attempt began. A relative time counts from then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Timestamp>,
+    /// For a restore to a point in time: the end of its restore point.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore_point: Option<Timestamp>,
     /// Whether it was allowed to overwrite keys.
     pub forced: bool,
 }
@@ -245,6 +248,9 @@ pub struct RestoreMarker {
     /// For a restore to a point in time: when its first attempt began. A relative time counts from then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Timestamp>,
+    /// For a restore to a point in time: the end of its restore point.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore_point: Option<Timestamp>,
     /// Whether it is allowed to overwrite keys.
     pub forced: bool,
     /// The BLAKE3 hash of the secret of its token, in hexadecimal.

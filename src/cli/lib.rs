@@ -137,10 +137,7 @@ pub fn run(words: impl IntoIterator<Item = OsString>, clock: WallClock) -> ExitC
         Command::Inspect(inspect) => inspect.run(),
         Command::Backup(backup) if backup.follow => continuous::follow(&backup),
         Command::Backup(backup) => backup.run(),
-        Command::Restore(restore) => match &restore.backup {
-            Some(path) if continuous::is_continuous_backup(path) => continuous::restore(&restore, path),
-            _ => restore.run(),
-        },
+        Command::Restore(restore) => continuous::restore(&restore),
         Command::Bench(bench) => bench.run(),
         Command::Completion(completion) => completion.run(),
         Command::Man(man) => man.run(),

@@ -21,6 +21,14 @@ const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a running restore writes the shared marker again.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(600);
 
+/// The times of a restore from a continuous backup.
+#[derive(Clone, Copy)]
+pub(crate) struct RestoreTimes {
+    /// The start of the first attempt.
+    pub(crate) started_at: Timestamp,
+    pub(crate) restore_point: Timestamp,
+}
+
 /// How the cluster has recorded a restore.
 pub(crate) enum Marker {
     /// The marker of only this restore. It lasts until it is removed, and makes the restore's token valid.
@@ -35,7 +43,7 @@ impl Marker {
         session: &Session,
         id: &str,
         prefix: &[u8],
-        started_at: Option<Timestamp>,
+        times: Option<RestoreTimes>,
         existing: Existing,
         token: &BearerToken,
     ) -> Result<Marker> {
@@ -46,8 +54,13 @@ impl Marker {
             send_json(session, Method::PUT, "/admin/restore", &start).await?;
             return Ok(Marker::Shared(start));
         }
-        let marker =
-            RestoreMarker { prefix: KeyPrefix::new(prefix), started_at, forced, token_hash: token.hash().to_string() };
+        let marker = RestoreMarker {
+            prefix: KeyPrefix::new(prefix),
+            started_at: times.map(|times| times.started_at),
+            restore_point: times.map(|times| times.restore_point),
+            forced,
+            token_hash: token.hash().to_string(),
+        };
         send_json(session, Method::PUT, &path(id), &marker).await?;
         Ok(Marker::Own)
     }
@@ -110,7 +123,13 @@ pub(crate) async fn unfinished(session: &Session) -> Result<Vec<UnfinishedRestor
     if restores.is_empty()
         && let Some(id) = backup
     {
-        restores.push(UnfinishedRestore { id, prefix: KeyPrefix::default(), started_at: None, forced: false });
+        restores.push(UnfinishedRestore {
+            id,
+            prefix: KeyPrefix::default(),
+            started_at: None,
+            restore_point: None,
+            forced: false,
+        });
     }
     Ok(restores)
 }

@@ -13,7 +13,7 @@
 
 use super::archive::ArchiveReader;
 use super::manifest::{Contents, Manifest, Namespace, fetch_json, send_json};
-use super::marker::{self, Marker};
+use super::marker::{self, Marker, RestoreTimes};
 use super::removals::Removals;
 use crate::data::entry::{Line, key_bytes};
 use crate::data::import::{Summary, import_lines};
@@ -21,7 +21,7 @@ use crate::data::pages::{Pages, RangeArgs};
 use crate::data::session::Session;
 use crate::process::escape::Escaped;
 use anyhow::{Result, anyhow, bail};
-use dunlin_api::{Authentication, ClusterStatus, RecoveryRequest, Timestamp};
+use dunlin_api::{Authentication, ClusterStatus, RecoveryRequest};
 use dunlin_client::{Method, Request, escaped};
 use dunlin_model::base::KeyPrefix;
 use dunlin_model::ring::PartitionRule;
@@ -43,7 +43,7 @@ pub(crate) struct RestoreId {
     name: String,
     /// A hash that only a reader of the backup can compute.
     seed: [u8; 32],
-    started_at: Option<Timestamp>,
+    times: Option<RestoreTimes>,
 }
 
 /// A backup that has been read once without errors.
@@ -103,7 +103,7 @@ impl VerifiedBackup {
         file.rewind()?;
         let mut lines = ArchiveReader::new(file, encryption_keys)?.split(b'\n');
         lines.next().transpose()?;
-        let id = RestoreId { name: id, seed: hasher.finalize().into(), started_at: None };
+        let id = RestoreId { name: id, seed: hasher.finalize().into(), times: None };
         Ok(VerifiedBackup { id, removals: None, manifest, keys, incomplete, line_count, lines })
     }
 
@@ -149,7 +149,7 @@ impl VerifiedBackup {
         check_strong_namespaces(&manifest.namespaces, &target.namespaces)?;
         let incomplete =
             |error: anyhow::Error| anyhow!("{error}; the restore is incomplete, so run the same command again");
-        let marker = Marker::create(session, &id.name, &prefix, id.started_at, existing, &token).await?;
+        let marker = Marker::create(session, &id.name, &prefix, id.times, existing, &token).await?;
         let has_token = matches!(marker, Marker::Own);
         let session = &if has_token { Arc::new(session.with_token(token.reveal())?) } else { Arc::clone(session) };
         if let Some(removals) = removals {
@@ -205,11 +205,7 @@ impl RestoreId {
     /// Derives an id from a `secret` in the backup.
     pub(crate) fn derive(secret: &[u8]) -> RestoreId {
         let seed = blake3::hash(secret);
-        RestoreId {
-            name: format!("{:.16}", blake3::hash(seed.as_bytes()).to_hex()),
-            seed: seed.into(),
-            started_at: None,
-        }
+        RestoreId { name: format!("{:.16}", blake3::hash(seed.as_bytes()).to_hex()), seed: seed.into(), times: None }
     }
 
     fn token(&self, operator: &Session) -> Result<BearerToken> {
@@ -224,10 +220,33 @@ impl RestoreId {
         if resumed.fetch(probe()).await.is_ok() { Ok(Arc::new(resumed)) } else { Err(error) }
     }
 
-    /// Returns when the first attempt of this restore began, which is `now` unless the restore is unfinished.
-    pub(crate) async fn start(&mut self, session: &Session, now: Timestamp) -> Result<Timestamp> {
+    /// Returns the times of an earlier attempt of this restore, if that is unfinished.
+    pub(crate) async fn earlier_times(&self, session: &Session) -> Result<Option<RestoreTimes>> {
         let own = marker::unfinished(session).await?.into_iter().find(|restore| restore.id == self.name);
-        Ok(*self.started_at.insert(own.and_then(|restore| restore.started_at).unwrap_or(now)))
+        Ok(own.and_then(|own| Some(RestoreTimes { started_at: own.started_at?, restore_point: own.restore_point? })))
+    }
+
+    pub(crate) fn with_times(self, times: RestoreTimes) -> RestoreId {
+        RestoreId { times: Some(times), ..self }
+    }
+
+    /// Fails if an unfinished restore writes another state to keys with `prefix`. It may still be running, and would then
+    /// change keys that this restore has already compared.
+    pub(crate) async fn check_no_other_restore(&self, session: &Session, prefix: &[u8]) -> Result<()> {
+        let restore_point = self.times.map(|times| times.restore_point);
+        for other in marker::unfinished(session).await? {
+            let is_own = other.id == self.name && other.restore_point == restore_point;
+            if !is_own && other.prefix.overlaps(&KeyPrefix::new(prefix)) {
+                bail!(
+                    "nothing was changed, because a restore of the prefix {:?}{} is unfinished. If it has stopped, repeat \
+                     it, or first run `dunlin restore --abandon {}`",
+                    other.prefix,
+                    other.restore_point.map(|time| format!(" with --at {time}")).unwrap_or_default(),
+                    other.id
+                );
+            }
+        }
+        Ok(())
     }
 
     /// Fails if the restore needs `--force`.
@@ -402,7 +421,7 @@ async fn keep_outer_namespaces(
     Ok(())
 }
 
-async fn has_keys(session: &Session, prefix: &[u8]) -> Result<bool> {
+pub(crate) async fn has_keys(session: &Session, prefix: &[u8]) -> Result<bool> {
     let mut pages = Pages::new(session, &RangeArgs::starting_with(prefix), &[("r", "quorum"), ("sloppy", "false")]);
     while let Some(items) = pages.next(1).await? {
         if !items.is_empty() {

@@ -4,11 +4,12 @@ use super::directory::{remove_partial_files, try_lock};
 use super::in_background;
 use super::journal::{FileJournal, Stored};
 use super::points::{Origin, Points};
-use super::retention::keep_pruning;
+use super::retention::keep_merging;
 use crate::backup::Backup;
 use crate::backup::manifest::fetch_json;
 use crate::backup::marker::{check_no_restore, record_backup};
 use crate::backup::pipe::is_stdout;
+use crate::backup::restore::has_keys;
 use crate::backup::snapshot::Source;
 use crate::data::session::{Session, Unauthorized, describe_problem};
 use crate::process::exit::usage;
@@ -54,9 +55,15 @@ struct Follower<'a> {
 pub(super) async fn follow(options: &Backup, session: Session, keys: Vec<SecretKey>) -> Result<()> {
     let prefix = KeyPrefix::new(options.prefix.as_deref().unwrap_or_default().as_bytes());
     session.fetch(Request::raw(Method::GET, "/admin/restore")).await?;
-    let ClusterStatus { cluster_version, .. } = fetch_json(&session, "/cluster").await?;
+    let ClusterStatus { cluster_version, members, .. } = fetch_json(&session, "/cluster").await?;
     if ClusterVersion(cluster_version) < ClusterVersion::V4 {
         return Err(usage("--follow needs cluster version 4; upgrade all nodes, and run `dunlin cluster upgrade`"));
+    }
+    if prefix.as_bytes().contains(&b'*') && !has_keys(&session, prefix.as_bytes()).await? {
+        return Err(usage("no key has this prefix; a prefix has no wildcards, so omit the *"));
+    }
+    if members.len() > 1 && session.with_all_nodes().await?.client().nodes() == 1 {
+        eprintln!("warning: the backup can use only one URL, and stops while that fails; list more nodes in --url");
     }
     let directory = options.to.as_path();
     let unusable =
@@ -83,7 +90,7 @@ pub(super) async fn follow(options: &Backup, session: Session, keys: Vec<SecretK
     let mut signals = Signals::new()?;
     tokio::select! {
         Err(error) = follower.run() => Err(error),
-        never = keep_pruning(points, options.keep) => match never {},
+        never = keep_merging(points, options.keep) => match never {},
         () = signals.next() => Ok(()),
     }
 }

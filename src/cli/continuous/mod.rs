@@ -7,7 +7,7 @@
 //! | `points` | Writes and reads restore points |
 //! | `digests` | Remembers the stored state of each key |
 //! | `journal` | Collects the changes for the next restore point |
-//! | `retention` | Implements `--keep` |
+//! | `retention` | Merges files into bases, and implements `--keep` |
 //! | `follow` | Drives [`dunlin_core::backup::ContinuousBackup`] |
 //! | `plan` | The differences between a restore point and a cluster |
 //! | `restore` | Chooses a restore point and applies it |
@@ -37,15 +37,23 @@ pub(super) fn follow(options: &Backup) -> Result<()> {
     block_on(follow::follow(options, session, keys)).map_err(|error| cannot_start(&error))?
 }
 
-/// Runs `dunlin restore` for the continuous backup in `directory`.
-pub(super) fn restore(options: &Restore, directory: &Path) -> Result<()> {
+/// Runs `dunlin restore`, for a continuous backup or any other.
+pub(super) fn restore(options: &Restore) -> Result<()> {
+    let directory = match &options.backup {
+        Some(path) if is_continuous_backup(path)? => path,
+        _ => return options.run(),
+    };
     let keys = master_keys(load_keys(&options.encryption_key_file)?);
     block_on(restore::restore(options, directory, keys)).map_err(|error| cannot_start(&error))?
 }
 
-/// Returns whether `path` is a directory with files of a continuous backup.
-pub(super) fn is_continuous_backup(path: &Path) -> bool {
-    directory::list(path).is_ok_and(|files| !files.is_empty())
+/// Returns whether `path` is a directory with files of a continuous backup. Fails if it is an unreadable directory.
+fn is_continuous_backup(path: &Path) -> Result<bool> {
+    if !path.is_dir() {
+        return Ok(false);
+    }
+    let files = directory::list(path).map_err(|error| usage(format!("cannot read {}: {error}", path.display())))?;
+    Ok(!files.is_empty())
 }
 
 /// Runs `work` on a thread of its own. Unlike a blocking task, it does not delay the exit of the process.

@@ -5,6 +5,7 @@ use super::plan::{Counts, Plan, plan};
 use super::points::{Header, Points};
 use crate::backup::Restore;
 use crate::backup::manifest::{Manifest, fetch_json};
+use crate::backup::marker::RestoreTimes;
 use crate::backup::removals::Removals;
 use crate::backup::restore::{RestoreId, VerifiedBackup};
 use crate::backup::restore_time::wall_time;
@@ -45,18 +46,21 @@ pub(super) async fn restore(options: &Restore, directory: &Path, keys: Vec<Secre
     }
     let operator = Arc::new(options.cluster.session().map_err(usage)?);
     let origin = points.origin()?.context("the backup has no files")?;
-    let mut id = RestoreId::derive(&serde_json::to_vec(&(origin.secret, prefix))?);
+    let id = RestoreId::derive(&serde_json::to_vec(&(origin.secret, prefix))?);
     let session = &id.authorize(&operator).await?;
-    let now = Timestamp(wall_time(session.now().await?));
-    let started_at = id.start(session, now).await?;
-    if started_at != now {
-        eprintln!("continuing the unfinished restore from {started_at}; a relative time counts from then");
-    }
-    let point = choose(points, options.at.map(|at| at.resolve(started_at.0)), prefix, options.existing())?;
+    let earlier = id.earlier_times(session).await?;
+    let started_at = match earlier {
+        Some(RestoreTimes { started_at, .. }) => {
+            eprintln!("a restore from {started_at} is unfinished; a relative time counts from then");
+            started_at
+        }
+        None => Timestamp(wall_time(session.now().await?)),
+    };
+    let at = options.at.map(|at| at.resolve(started_at.0)).or(earlier.map(|times| times.restore_point.0));
+    let point = choose(points, at, prefix, options.existing())?;
+    let id = id.with_times(RestoreTimes { started_at, restore_point: point.ended_at });
     for other in point.restores_of(prefix) {
-        eprintln!(
-            "warning: a restore of {other:?} was unfinished then, so restore that prefix again from an earlier time"
-        );
+        eprintln!("warning: a restore of {other:?} was unfinished then, so those keys are only partly restored");
     }
     eprintln!("using the restore point --at {}, which has all writes up to {}", point.ended_at, point.started_at);
     let ClusterStatus { members, .. } = fetch_json(session, "/cluster").await?;
@@ -81,7 +85,7 @@ pub(super) async fn restore(options: &Restore, directory: &Path, keys: Vec<Secre
         ensure!(answer == "y" || answer == "yes", "nothing was changed; pass --yes to restore without a question");
     }
     if options.force {
-        match await_current_point(session, points, &point, prefix).await? {
+        match await_current_point(session, points, &point).await? {
             Some(time) => eprintln!("to undo this restore, repeat the command with --at {time}"),
             None => eprintln!("warning: this backup has no restore point with the current state of these keys"),
         }
@@ -110,11 +114,15 @@ async fn prepare(
     let state = points.state(point.number, options.prefix.as_deref().unwrap_or_default().as_bytes())?;
     let mut manifest = state.manifest()?;
     manifest.limit_to(options.prefix.as_deref())?;
-    if !options.force && !options.dry_run {
-        id.check_target(session, &manifest).await?;
+    if !options.dry_run {
+        id.check_no_other_restore(session, manifest.key_prefix()).await?;
+        if !options.force {
+            id.check_target(session, &manifest).await?;
+        }
     }
     let target = Manifest::fetch(session).await?;
-    let is_within = |prefix: &&KeyPrefix| options.force && prefix.as_bytes().starts_with(manifest.key_prefix());
+    let is_forced = options.force || options.dry_run;
+    let is_within = |prefix: &&KeyPrefix| is_forced && prefix.as_bytes().starts_with(manifest.key_prefix());
     let mut retyped = Vec::new();
     if target.cluster_id == manifest.cluster_id {
         let all = target.namespaces.iter().chain(&manifest.namespaces).map(|namespace| &namespace.prefix);
@@ -124,6 +132,10 @@ async fn prepare(
     }
     let Plan { counts, writes, mut deletes } =
         plan(session, manifest.key_prefix(), &retyped, state.records, points.scratch()).await?;
+    // A comparison can take minutes.
+    if !options.dry_run {
+        id.check_no_other_restore(session, manifest.key_prefix()).await?;
+    }
     if counts.created + counts.overwritten + counts.unchanged == 0 {
         eprintln!("warning: the restore point has none of these keys; check --prefix, or choose an earlier time");
     }
@@ -140,7 +152,7 @@ async fn prepare(
             removals.namespaces.push(namespace.prefix.clone());
         }
     }
-    if options.force && manifest.prefix.is_none() {
+    if is_forced && manifest.prefix.is_none() {
         report_credentials("user", &manifest.credentials.users, &target.credentials.users);
         report_credentials("token", &manifest.credentials.tokens, &target.credentials.tokens);
     }
@@ -163,16 +175,16 @@ fn report_credentials<T: PartialEq>(kind: &str, stored: &BTreeMap<String, T>, pr
 
 /// Returns the last restore point that has no write from after `at`. Fails if `at` is within a gap.
 ///
-/// A restore point is skipped if a restore of keys with `prefix` was unfinished. If that leaves none, [`Existing::Overwrite`]
-/// accepts one in which only some of the keys were being restored.
+/// A restore point is skipped if a restore of keys with `prefix` was unfinished. [`Existing::Overwrite`] accepts it if `at`
+/// is exactly its end, so that a repeated restore can be undone.
 pub(super) fn choose(points: &Points, at: Option<WallTime>, prefix: &[u8], existing: Existing) -> Result<Header> {
     // A copy of the directory can have changes whose base has expired meanwhile.
     let files: Vec<_> = points.files()?.into_iter().skip_while(|file| file.kind != FileKind::Base).collect();
     let newest = files.last().context("the base file of the backup is missing")?;
+    let forced_time = at.filter(|_| existing == Existing::Overwrite);
     let at = at.unwrap_or(newest.ended_at);
     let (before, after) = files.split_at(files.partition_point(|file| file.ended_at <= at));
     let mut reason = "it is in a gap of the backup, or outside it".to_owned();
-    let mut partial = None;
     for file in before.iter().rev().take_while(|file| at.0 <= file.ended_at.0 + MAX_AGE_MS) {
         let header = match points.open(*file, &[]) {
             Ok((header, _)) => header,
@@ -181,19 +193,14 @@ pub(super) fn choose(points: &Points, at: Option<WallTime>, prefix: &[u8], exist
                 break;
             }
         };
-        let Some(widest) =
-            header.restores_of(prefix).map(KeyPrefix::as_bytes).min_by_key(|other| other.len()).map(KeyPrefix::new)
-        else {
-            return Ok(header);
-        };
-        reason = format!("a restore of the prefix {widest:?} was unfinished");
-        if widest.as_bytes().len() > prefix.len().max(header.origin.prefix.as_bytes().len()) {
-            reason += ", which --force accepts";
-            partial.get_or_insert(header);
+        let restoring = header.restores_of(prefix).next().filter(|_| forced_time != Some(file.ended_at));
+        let Some(restoring) = restoring else { return Ok(header) };
+        if before.last() == Some(file) {
+            reason = format!(
+                "a restore of the prefix {restoring:?} was unfinished, which only --force --at {} accepts",
+                header.ended_at
+            );
         }
-    }
-    if let Some(header) = partial.filter(|_| existing == Existing::Overwrite) {
-        return Ok(header);
     }
     let is_usable = |file: &&FileName| {
         points.open(**file, &[]).is_ok_and(|(header, _)| header.restores_of(prefix).next().is_none())
@@ -214,12 +221,7 @@ fn is_following(session: &Session, points: &Points, any: &Header) -> bool {
 }
 
 /// If the backup is still following this cluster, waits for a restore point with all writes so far, and returns its time.
-async fn await_current_point(
-    session: &Session,
-    points: &Points,
-    any: &Header,
-    prefix: &[u8],
-) -> Result<Option<Timestamp>> {
+async fn await_current_point(session: &Session, points: &Points, any: &Header) -> Result<Option<Timestamp>> {
     let start = wall_time(session.now().await?);
     let timer = Instant::now();
     while is_following(session, points, any) {
@@ -233,7 +235,7 @@ async fn await_current_point(
             && let Ok((last, _)) = points.open(file, &[])
             && last.started_at.0 >= start
         {
-            return Ok(last.restores_of(prefix).next().is_none().then_some(last.ended_at));
+            return Ok(Some(last.ended_at));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -1,4 +1,4 @@
-//! Implements `--keep`: merges expired restore points into a new base, and later deletes their files.
+//! Merges restore points into new bases. That limits the time to read a restore point, and lets `--keep` delete files.
 
 use super::directory::{FileKind, FileName};
 use super::in_background;
@@ -9,10 +9,18 @@ use std::fs::Metadata;
 use std::io;
 use std::time::Duration;
 
-/// The bounds of the time between two passes, which is otherwise an eighth of the retention time. Files are deleted one
-/// pass after their replacement has appeared, so that a copy of the directory which is in progress has one or the other.
-const MIN_INTERVAL: Duration = Duration::from_secs(1);
-const MAX_INTERVAL: Duration = Duration::from_secs(3600);
+/// The bounds of the time for which replaced files remain, which is otherwise an eighth of the retention time. A copy of
+/// the directory that is in progress then has either those files or their replacement.
+const MIN_GRACE: Duration = Duration::from_secs(1);
+const MAX_GRACE: Duration = Duration::from_secs(3600);
+
+/// The longest time between two passes over the directory.
+const MAX_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The last restore point becomes a base once the changes since the last base have this many times its size, and at
+/// least [`MIN_HISTORY_BYTES`]. Such bases thus add at most a quarter to the size of the changes, plus the new keys.
+const HISTORY_FACTOR: u64 = 4;
+const MIN_HISTORY_BYTES: u64 = 16 << 20;
 
 /// A base is replaced once the expired changes have its size divided by this number, or span the retention time.
 const EXPIRED_SHARE_DIVISOR: u64 = 4;
@@ -20,16 +28,33 @@ const EXPIRED_SHARE_DIVISOR: u64 = 4;
 /// The least space that a file takes on a typical disk, in bytes.
 const MIN_FILE_BYTES: u64 = 4096;
 
-pub(super) async fn keep_pruning(points: &Points, keep: Option<Duration>) -> Infallible {
-    let Some(keep) = keep else { return std::future::pending().await };
-    let interval = (keep / 8).clamp(MIN_INTERVAL, MAX_INTERVAL);
+pub(super) async fn keep_merging(points: &Points, keep: Option<Duration>) -> Infallible {
+    let grace = keep.map_or(MAX_GRACE, |keep| (keep / 8).clamp(MIN_GRACE, MAX_GRACE));
     loop {
         let points = points.clone();
-        if let Err(error) = in_background(move || prune(&points, keep, interval)).await {
-            eprintln!("warning: cannot remove expired restore points: {error}");
+        let pass = move || {
+            if let Some(keep) = keep {
+                prune(&points, keep, grace)?;
+            }
+            shorten_history(&points, MIN_HISTORY_BYTES)
+        };
+        if let Err(error) = in_background(pass).await {
+            eprintln!("warning: cannot merge or remove restore points: {error}");
         }
-        tokio::time::sleep(interval).await;
+        tokio::time::sleep(grace.min(MAX_INTERVAL)).await;
     }
+}
+
+/// Adds a base for the last restore point if the changes that lead to it are large, and have at least `min_bytes`.
+pub(super) fn shorten_history(points: &Points, min_bytes: u64) -> io::Result<()> {
+    let files = points.files()?;
+    let position = files.iter().rposition(|file| file.kind == FileKind::Base);
+    let Some([base, changes @ ..]) = position.and_then(|position| files.get(position..)) else { return Ok(()) };
+    let Some(last) = changes.last() else { return Ok(()) };
+    if disk_bytes(points, changes)? >= min_bytes.max(HISTORY_FACTOR * metadata(points, *base)?.len()) {
+        add_base(points, last.number)?;
+    }
+    Ok(())
 }
 
 /// Keeps every time within `keep` before the last restore point restorable. Replaced files remain for `grace`.
@@ -53,16 +78,25 @@ pub(super) fn prune(points: &Points, keep: Duration, grace: Duration) -> io::Res
     if points.open(newest, &[])?.0.restores_of(&[]).next().is_some() {
         return Ok(());
     }
-    let mut bytes = 0;
-    for file in changes {
-        bytes += metadata(points, *file)?.len().max(MIN_FILE_BYTES);
-    }
-    if bytes < metadata(points, *base)?.len() / EXPIRED_SHARE_DIVISOR && time_between(*base, *last) < keep {
+    let is_small = disk_bytes(points, changes)? < metadata(points, *base)?.len() / EXPIRED_SHARE_DIVISOR;
+    if is_small && time_between(*base, *last) < keep {
         return Ok(());
     }
-    let state = points.state(last.number, &[])?;
+    add_base(points, last.number)
+}
+
+fn add_base(points: &Points, number: u64) -> io::Result<()> {
+    let state = points.state(number, &[])?;
     let header = Header { previous: None, policies: json_patch::diff(&Value::Null, &state.policies), ..state.header };
     points.write(&header, state.records)?.publish(points.directory(), header.file_name())
+}
+
+fn disk_bytes(points: &Points, files: &[FileName]) -> io::Result<u64> {
+    let mut bytes = 0;
+    for file in files {
+        bytes += metadata(points, *file)?.len().max(MIN_FILE_BYTES);
+    }
+    Ok(bytes)
 }
 
 fn time_between(earlier: FileName, later: FileName) -> Duration {

@@ -1,9 +1,10 @@
 //! Tests of the files of a continuous backup, without a cluster.
 
 use super::digests::Digests;
+use super::directory::FileKind;
 use super::points::{Header, Origin, Points};
 use super::restore::choose;
-use super::retention::prune;
+use super::retention::{prune, shorten_history};
 use super::runs::{FAN_IN, RecordKind, Runs, deletion_line};
 use crate::backup::restore_time::RestoreTime;
 use dunlin_api::Timestamp;
@@ -122,9 +123,35 @@ fn unfinished_restore_neither_hides_later_points_silently_nor_expires_earlier_on
     }
     prune(&points, Duration::from_secs(1), Duration::ZERO).unwrap();
     assert_eq!(points.files().unwrap().len(), 3);
-    assert!(choose(&points, None, b"", Existing::Refuse).unwrap_err().to_string().contains("which --force accepts"));
-    assert_eq!(choose(&points, None, b"", Existing::Overwrite).unwrap().number, 3);
-    assert!(choose(&points, None, b"a/", Existing::Overwrite).is_err());
+    let refusal = choose(&points, None, b"", Existing::Overwrite).unwrap_err().to_string();
+    assert!(refusal.contains("--force --at 1970-01-01T00:02:30.000Z"), "{refusal}");
+    let at = |ms, existing| choose(&points, Some(WallTime(ms)), b"a/", existing).ok().map(|point| point.number);
+    assert_eq!(at(150_000, Existing::Overwrite), Some(3));
+    assert_eq!(at(150_001, Existing::Overwrite), None);
+    assert_eq!(at(150_000, Existing::Refuse), None);
+}
+
+#[test]
+fn long_history_gets_a_new_base_and_keeps_its_restore_points() {
+    let (_directory, points) = points();
+    let line = |number: u64| json!({"key": "k", "siblings": [number]}).to_string();
+    let bases = || {
+        Vec::from_iter(
+            points.files().unwrap().iter().filter(|file| file.kind == FileKind::Base).map(|file| file.number),
+        )
+    };
+    for number in 1..=2 * FAN_IN as u64 + 2 {
+        add(&points, &header(number, number), &[line(number)]);
+        shorten_history(&points, FAN_IN as u64 * 4096).unwrap();
+    }
+    assert_eq!(bases(), [1, 17, 33]);
+    points.check_names().unwrap();
+    points.verify(|_| {}).unwrap();
+    for number in [1, 16, 17, 18, 34] {
+        assert_eq!(lines_at(&points, number), [line(number)]);
+    }
+    prune(&points, Duration::from_secs(10), Duration::ZERO).unwrap();
+    assert_eq!(bases(), [17, 33]);
 }
 
 #[test]

@@ -25,6 +25,8 @@ pub(crate) struct StoredMarker {
     prefix: KeyPrefix,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     started_at: Option<Timestamp>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    restore_point: Option<Timestamp>,
     forced: bool,
     token_hash: String,
     /// The credential that has started the restore, unless the restore itself ends it. The restore's token is valid
@@ -62,6 +64,7 @@ impl Restores {
         StoredMarker {
             prefix: request.prefix,
             started_at: request.started_at,
+            restore_point: request.restore_point,
             forced: request.forced,
             token_hash: request.token_hash,
             creator,
@@ -88,6 +91,7 @@ impl Restores {
                 id: id.clone(),
                 prefix: KeyPrefix::default(),
                 started_at: None,
+                restore_point: None,
                 forced: false,
             });
         }
@@ -96,6 +100,7 @@ impl Restores {
                 id: id.clone(),
                 prefix: marker.prefix.clone(),
                 started_at: marker.started_at,
+                restore_point: marker.restore_point,
                 forced: marker.forced,
             });
         }

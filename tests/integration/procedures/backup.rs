@@ -111,6 +111,43 @@ fn restore_to_a_time_changes_only_the_differences_and_can_be_undone() {
 }
 
 #[test]
+#[ignore = "slow tier"]
+fn restore_point_has_the_siblings_that_a_new_conflict_policy_shows() {
+    let (cluster, node) = single_node(&[]);
+    let (url, directory) = (node.url(), path(&cluster, "points"));
+    set_namespace(&node, "cart/", r#"{"blind_writes":"sibling"}"#);
+    for value in ["milk", "eggs"] {
+        send(&node, Request::put(b"cart/1", value));
+    }
+    set_namespace(&node, "cart/", r#"{"conflicts":"newest"}"#);
+    // The next restore point reads the keys again that were written just before the last one.
+    for _ in 0..2 {
+        add_restore_point(&node, &directory);
+    }
+    set_namespace(&node, "cart/", r#"{"conflicts":"siblings"}"#);
+    let time = add_restore_point(&node, &directory);
+    send(&node, Request::put(b"cart/1", "spoiled"));
+    succeeds(&["restore", &directory, "--at", &time, "--prefix", "cart/", "--force", "--yes", "--url", &url]);
+    assert_eq!(node.send(Request::get(b"cart/1")).status, 409);
+}
+
+#[test]
+#[ignore = "slow tier"]
+fn restore_to_a_time_refuses_while_an_overlapping_one_is_unfinished() {
+    let (cluster, node) = single_node(&[]);
+    let (url, directory) = (node.url(), path(&cluster, "points"));
+    write_samples(&node, "app/");
+    add_restore_point(&node, &directory);
+    let marker = serde_json::json!({"prefix": "app/a", "forced": true, "token_hash": "0".repeat(64)});
+    send(&node, Request::raw(Method::PUT, "/admin/restores/other").json(&marker));
+    let restore = |prefix| ["restore", &directory, "--prefix", prefix, "--force", "--yes", "--url", &url];
+    fails(&restore("app/"), "dunlin restore --abandon other");
+    succeeds(&restore("app/p"));
+    succeeds(&["restore", "--abandon", "other", "--url", &url]);
+    succeeds(&restore("app/"));
+}
+
+#[test]
 fn backup_and_restore_work_through_pipes() {
     let (cluster, node) = single_node(&[]);
     let url = node.url();
