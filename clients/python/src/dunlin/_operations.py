@@ -231,7 +231,9 @@ class Operations:
         if response.status == 409:
             return entry_of(response.json())
         siblings = (sibling_of_response(response),) if response.status == 200 else ()
-        return Entry(key_text(key), context_of(response), siblings, revision=revision_of(response))
+        is_strong = response.headers.get("dunlin-consistency") == "strong"
+        revision = revision_of(response)
+        return Entry(key_text(key), context_of(response), siblings, revision=revision, _is_strong=is_strong)
 
     def head(self, key: str | bytes) -> Steps[Head]:
         """Reads a key's context and metadata."""

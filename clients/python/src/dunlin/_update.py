@@ -89,9 +89,8 @@ class Update:
         return (yield from uploads.put(put))
 
     def _uploads_after(self, entry: Entry) -> Uploads:
-        """Gives the write an idempotency key if the key may be strong, so that it can continue at another node."""
-        is_eventual = bool(entry) and entry.revision is None
-        if is_eventual or self._operations.active_transaction() is not None:
+        """Gives the write an idempotency key if the key is strong, so that it can continue at another node."""
+        if not entry._is_strong or self._operations.active_transaction() is not None:
             return Uploads(self._operations)
         return Uploads(self._operations.with_automatic_key(key_bytes(self._key)))
 

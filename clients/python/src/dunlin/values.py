@@ -110,6 +110,8 @@ class Entry:
     """The revision of a strong key's committed value."""
     omitted: tuple[Omitted, ...] = ()
     """The values that did not fit in the response."""
+    _is_strong: bool = field(default=False, compare=False, repr=False)
+    """Whether `get` has read a strong key. An absent key has no revision that would show this."""
 
     def __bool__(self) -> bool:
         return bool(self.siblings or self.omitted)
