@@ -61,6 +61,10 @@ pub(super) fn shorten_history(points: &Points, min_bytes: u64) -> io::Result<()>
 pub(super) fn prune(points: &Points, keep: Duration, grace: Duration) -> io::Result<()> {
     let mut expired = points.files()?;
     let Some(&newest) = expired.last() else { return Ok(()) };
+    // An unfinished restore may need the earlier restore points, and its prefix has no later ones.
+    if points.open(newest, &[])?.0.restores_of(&[]).next().is_some() {
+        return Ok(());
+    }
     expired.retain(|file| time_between(*file, newest) >= keep);
     let Some(position) = expired.iter().rposition(|file| file.kind == FileKind::Base) else { return Ok(()) };
     let (replaced, [base, changes @ ..]) = expired.split_at(position) else { return Ok(()) };
@@ -74,10 +78,6 @@ pub(super) fn prune(points: &Points, keep: Duration, grace: Duration) -> io::Res
         return Ok(());
     }
     let Some(last) = changes.last() else { return Ok(()) };
-    // An unfinished restore may need the earlier restore points, and its prefix has no later ones.
-    if points.open(newest, &[])?.0.restores_of(&[]).next().is_some() {
-        return Ok(());
-    }
     let is_small = disk_bytes(points, changes)? < metadata(points, *base)?.len() / EXPIRED_SHARE_DIVISOR;
     if is_small && time_between(*base, *last) < keep {
         return Ok(());

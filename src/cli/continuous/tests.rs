@@ -120,9 +120,12 @@ fn unfinished_restore_neither_hides_later_points_silently_nor_expires_earlier_on
     add(&points, &header(1, 5), &[]);
     for number in [2, 3] {
         add(&points, &Header { restoring: vec![KeyPrefix::new("a/")], ..header(number, number * 50) }, &[]);
+        if number == 2 {
+            add(&points, &Header { previous: None, restoring: vec![KeyPrefix::new("a/")], ..header(2, 100) }, &[]);
+        }
     }
     prune(&points, Duration::from_secs(1), Duration::ZERO).unwrap();
-    assert_eq!(points.files().unwrap().len(), 3);
+    assert_eq!(points.files().unwrap().len(), 4);
     let refusal = choose(&points, None, b"", Existing::Overwrite).unwrap_err().to_string();
     assert!(refusal.contains("--force --at 1970-01-01T00:02:30.000Z"), "{refusal}");
     let at = |ms, existing| choose(&points, Some(WallTime(ms)), b"a/", existing).ok().map(|point| point.number);
