@@ -18,8 +18,9 @@ use std::fs::File;
 use std::io::{self, BufRead};
 use std::time::{Duration, SystemTime};
 
-/// A key that expires later is not taken for a lock, so a key that only resembles one is soon gone.
-const MAX_LOCK_TTL: Duration = Duration::from_secs(300);
+/// A key that expires later is not taken for a lock, so a key that only resembles one is soon gone. This is five minutes
+/// and a margin for the error of the cluster time.
+const MAX_LOCK_TTL: Duration = Duration::from_secs(305);
 
 /// The value of a lock is this many hexadecimal digits.
 const LOCK_HOLDER_DIGITS: usize = 32;
@@ -63,12 +64,11 @@ pub(super) async fn plan(
     stored: Runs,
     scratch: &Scratch,
 ) -> Result<Plan> {
-    let now = session.now().await?;
     let mut planner = Planner {
         session,
         scratch,
         retyped,
-        now,
+        now: session.now().await?,
         stored,
         counts: Counts::default(),
         writes: scratch.writer()?,
@@ -77,6 +77,7 @@ pub(super) async fn plan(
     let quorum = ReadQuorum::default();
     let mut pages = KeyReader::new(session, &quorum).pages(&RangeArgs::starting_with(prefix));
     while let Some(items) = pages.next(usize::MAX).await? {
+        planner.now = session.now().await?;
         for item in items {
             let key = item.key_bytes().context("a listing item has no key")?;
             while planner.stored.key().is_some_and(|stored| stored < key.as_slice()) {
@@ -84,8 +85,8 @@ pub(super) async fn plan(
             }
             if planner.stored.key() == Some(&key) {
                 planner.compare_next(Some(item)).await?;
-            } else if is_held_lock(&item, now) {
-                planner.counts.held_locks += 1;
+            } else if is_held_lock(&item, planner.now) {
+                planner.keep_lock(&key);
             } else {
                 planner.delete(&key)?;
             }
@@ -119,7 +120,7 @@ impl Planner<'_> {
             None if wanted.is_empty() => return Ok(()),
             None => self.counts.created += 1,
             Some(item) if is_held_lock(&item, self.now) && wanted.expires_by(self.now + MAX_LOCK_TTL) => {
-                self.counts.held_locks += 1;
+                self.keep_lock(&record.key);
                 return Ok(());
             }
             Some(_) if wanted.is_empty() => return self.delete(&record.key),
@@ -155,6 +156,11 @@ impl Planner<'_> {
         let mut add = |line: &Value| current.add(line.to_string().as_bytes(), self.now).map_err(io::Error::other);
         Exporter::new(self.session, &ReadQuorum::default(), &mut add).export_key(item).await?;
         Ok(current.is_like(wanted))
+    }
+
+    fn keep_lock(&mut self, key: &[u8]) {
+        self.counts.held_locks += 1;
+        eprintln!("keeping \"{}\", which looks like a held lock", key.escape_ascii());
     }
 
     fn delete(&mut self, key: &[u8]) -> Result<()> {
