@@ -150,6 +150,7 @@ impl VerifiedBackup {
         let incomplete =
             |error: anyhow::Error| anyhow!("{error}; the restore is incomplete, so run the same command again");
         let marker = Marker::create(session, &id.name, &prefix, id.times, existing, &token).await?;
+        id.release_claim(session).await.map_err(incomplete)?;
         let has_token = matches!(marker, Marker::Own);
         let session = &if has_token { Arc::new(session.with_token(token.reveal())?) } else { Arc::clone(session) };
         if let Some(removals) = removals {
@@ -222,7 +223,7 @@ impl RestoreId {
 
     /// Returns the times of an earlier attempt of this restore, if that is unfinished.
     pub(crate) async fn earlier_times(&self, session: &Session) -> Result<Option<RestoreTimes>> {
-        let own = marker::unfinished(session).await?.into_iter().find(|restore| restore.id == self.name);
+        let own = marker::unfinished(session).await?.into_iter().find(|restore| restore.id.starts_with(&self.name));
         Ok(own.and_then(|own| Some(RestoreTimes { started_at: own.started_at?, restore_point: own.restore_point? })))
     }
 
@@ -235,7 +236,7 @@ impl RestoreId {
     pub(crate) async fn check_no_other_restore(&self, session: &Session, prefix: &[u8]) -> Result<()> {
         let restore_point = self.times.map(|times| times.restore_point);
         for other in marker::unfinished(session).await? {
-            let is_own = other.id == self.name && other.restore_point == restore_point;
+            let is_own = other.id.starts_with(&self.name) && other.restore_point == restore_point;
             if !is_own && other.prefix.overlaps(&KeyPrefix::new(prefix)) {
                 bail!(
                     "nothing was changed, because a restore of the prefix {:?}{} is unfinished. If it has stopped, repeat \
@@ -247,6 +248,30 @@ impl RestoreId {
             }
         }
         Ok(())
+    }
+
+    /// Excludes other restores of keys with `prefix` until this one has its marker, or fails.
+    ///
+    /// Restores to different times share an id, so each first records a *claim*: a marker whose id includes its time. Of
+    /// two that record their claims and then look for others, at least one fails.
+    pub(crate) async fn claim(&self, session: &Session, prefix: &[u8], existing: Existing) -> Result<()> {
+        let Some(name) = self.claim_name() else { return Ok(()) };
+        Marker::create(session, &name, prefix, self.times, existing, &BearerToken::generate()).await?;
+        self.check_no_other_restore(session, prefix).await
+    }
+
+    /// Removes the marker of [`Self::claim`], if it exists.
+    pub(crate) async fn release_claim(&self, session: &Session) -> Result<()> {
+        if let Some(name) = self.claim_name()
+            && marker::unfinished(session).await?.iter().any(|restore| restore.id == name)
+        {
+            marker::remove(session, &name).await?;
+        }
+        Ok(())
+    }
+
+    fn claim_name(&self) -> Option<String> {
+        self.times.map(|times| format!("{}-{}", self.name, times.restore_point.0.0))
     }
 
     /// Fails if the restore needs `--force`.

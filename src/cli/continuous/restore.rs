@@ -48,28 +48,18 @@ pub(super) async fn restore(options: &Restore, directory: &Path, keys: Vec<Secre
     let origin = points.origin()?.context("the backup has no files")?;
     let id = RestoreId::derive(&serde_json::to_vec(&(origin.secret, prefix))?);
     let session = &id.authorize(&operator).await?;
-    let earlier = id.earlier_times(session).await?;
-    let started_at = match earlier {
-        Some(RestoreTimes { started_at, .. }) => {
-            eprintln!("a restore from {started_at} is unfinished; a relative time counts from then");
-            started_at
-        }
-        None => Timestamp(wall_time(session.now().await?)),
-    };
-    let at = options.at.map(|at| at.resolve(started_at.0)).or(earlier.map(|times| times.restore_point.0));
-    let point = choose(points, at, prefix, options.existing())?;
-    let id = id.with_times(RestoreTimes { started_at, restore_point: point.ended_at });
+    let (point, times) = choose_or_resume(options, session, points, &id).await?;
+    let id = id.with_times(times);
+    // If the two prefixes overlap, this is the longer one.
+    let key_prefix = prefix.max(origin.prefix.as_bytes());
+    if !options.dry_run {
+        id.check_no_other_restore(session, key_prefix).await?;
+    }
     for other in point.restores_of(prefix) {
         eprintln!("warning: a restore of {other:?} was unfinished then, so those keys are only partly restored");
     }
     eprintln!("using the restore point --at {}, which has all writes up to {}", point.ended_at, point.started_at);
-    let ClusterStatus { members, .. } = fetch_json(session, "/cluster").await?;
-    for member in members.iter().filter(|member| member.state != MemberState::Alive) {
-        eprintln!(
-            "warning: {} is not running. If it has writes that no majority has, they return with it",
-            member.name
-        );
-    }
+    warn_of_stopped_nodes(session).await?;
     if options.dry_run || (options.force && !options.yes) {
         let (counts, _) = prepare(options, session, points, &point, &id).await?;
         if options.dry_run {
@@ -90,17 +80,59 @@ pub(super) async fn restore(options: &Restore, directory: &Path, keys: Vec<Secre
             None => eprintln!("warning: this backup has no restore point with the current state of these keys"),
         }
     }
-    // Clients may have written while the question was open.
-    let (counts, backup) = prepare(options, session, points, &point, &id).await?;
-    eprintln!("{counts}");
-    ensure!(options.force || counts.deleted == 0, "nothing was changed; pass --force to delete keys");
-    let contents = backup.contents();
-    let summary = backup.restore(&operator, options.existing()).await?;
+    let apply = async {
+        id.claim(session, key_prefix, options.existing()).await?;
+        // Clients may have written while the question was open.
+        let (counts, backup) = prepare(options, session, points, &point, &id).await?;
+        eprintln!("{counts}");
+        ensure!(options.force || counts.deleted == 0, "nothing was changed; pass --force to delete keys");
+        Ok((counts, backup.contents(), backup.restore(&operator, options.existing()).await?))
+    };
+    let result = apply.await;
+    if result.is_err()
+        && let Err(error) = id.release_claim(session).await
+    {
+        eprintln!("warning: the cluster may still report this restore as unfinished: {error}");
+    }
+    let (counts, contents, summary) = result?;
     ensure!(summary.is_complete(), "{summary}. The failed keys are counters now, which cannot hold their old values");
     let done = json!({"restore_point": point.ended_at, "plan": counts, "contents": contents, "keys": summary});
     options
         .format
         .print(&done, &format!("restored {contents} from {}: {summary}, {} deleted\n", point.ended_at, counts.deleted))
+}
+
+/// Returns the restore point. A repeated command chooses the same one as its unfinished attempt.
+async fn choose_or_resume(
+    options: &Restore,
+    session: &Session,
+    points: &Points,
+    id: &RestoreId,
+) -> Result<(Header, RestoreTimes)> {
+    let earlier = id.earlier_times(session).await?;
+    let started_at = match earlier {
+        Some(RestoreTimes { started_at, .. }) => {
+            eprintln!("a restore from {started_at} is unfinished; a relative time counts from then");
+            started_at
+        }
+        None => Timestamp(wall_time(session.now().await?)),
+    };
+    let at = options.at.map(|at| at.resolve(started_at.0)).or(earlier.map(|times| times.restore_point.0));
+    let prefix = options.prefix.as_deref().unwrap_or_default().as_bytes();
+    let point = choose(points, at, prefix, options.existing())?;
+    let times = RestoreTimes { started_at, restore_point: point.ended_at };
+    Ok((point, times))
+}
+
+async fn warn_of_stopped_nodes(session: &Session) -> Result<()> {
+    let ClusterStatus { members, .. } = fetch_json(session, "/cluster").await?;
+    for member in members.iter().filter(|member| member.state != MemberState::Alive) {
+        eprintln!(
+            "warning: {} is not running. If it has writes that no majority has, they return with it",
+            member.name
+        );
+    }
+    Ok(())
 }
 
 /// Compares the restore point with the cluster, and reports the namespaces that differ.
@@ -114,11 +146,8 @@ async fn prepare(
     let state = points.state(point.number, options.prefix.as_deref().unwrap_or_default().as_bytes())?;
     let mut manifest = state.manifest()?;
     manifest.limit_to(options.prefix.as_deref())?;
-    if !options.dry_run {
-        id.check_no_other_restore(session, manifest.key_prefix()).await?;
-        if !options.force {
-            id.check_target(session, &manifest).await?;
-        }
+    if !options.force && !options.dry_run {
+        id.check_target(session, &manifest).await?;
     }
     let target = Manifest::fetch(session).await?;
     let is_forced = options.force || options.dry_run;
@@ -132,10 +161,6 @@ async fn prepare(
     }
     let Plan { counts, writes, mut deletes } =
         plan(session, manifest.key_prefix(), &retyped, state.records, points.scratch()).await?;
-    // A comparison can take minutes.
-    if !options.dry_run {
-        id.check_no_other_restore(session, manifest.key_prefix()).await?;
-    }
     if counts.created + counts.overwritten + counts.unchanged == 0 {
         eprintln!("warning: the restore point has none of these keys; check --prefix, or choose an earlier time");
     }
