@@ -114,7 +114,7 @@ mod tests {
         let (module, name) = test.rsplit_once("::").unwrap_or(("", test));
         let module = module.replace("::", "/");
         let parent = module.trim_end_matches("/tests");
-        let files = [format!("{module}.rs"), format!("{parent}.rs"), format!("{parent}/mod.rs")];
+        let files = [module.as_str(), parent].map(|path| [format!("{path}.rs"), format!("{path}/mod.rs")]).concat();
         (module.is_empty() && path.extension().is_some_and(|extension| extension == "rs")
             || files.iter().any(|file| path.ends_with(file)))
             && fs::read_to_string(path).unwrap().contains(&format!("fn {name}()"))
