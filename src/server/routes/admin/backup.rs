@@ -25,8 +25,7 @@ const MAX_REQUEST_BYTES: usize = 4 << 10;
 /// The response contains the hashes of passwords and token secrets. The request is recorded in the audit log.
 /// A HEAD request is not, and its `ETag` shows whether they have changed.
 #[utoipa::path(get, path = "/admin/credentials", tag = "access", responses(
-    (status = 200, description = "All users and tokens in their stored form", body = StoredCredentials,
-        headers(("ETag" = String, description = "Only for HEAD: changes with the users and tokens"))),
+    (status = 200, description = "All users and tokens in their stored form", body = StoredCredentials),
 ))]
 pub(super) async fn export_credentials(request: ApiRequest) -> Response {
     let credentials = StoredCredentials::of(&request.state.service.authenticator().rules());

@@ -3,7 +3,7 @@
 use super::{access, admission, backup, layout, metrics, namespaces, status, strong};
 use dunlin_api::{Code, Role};
 use dunlin_http::protocol::endpoint::{Endpoint, KEY, Scope};
-use dunlin_http::routing::{BODY_ERRORS, KEY_ERRORS, Route};
+use dunlin_http::routing::{BODY_ERRORS, KEY_ERRORS, ResponseHeader, Route};
 use utoipa_axum::routes;
 
 const HEALTH: Endpoint = Endpoint::new("health", Role::Public);
@@ -12,6 +12,12 @@ const CLUSTER: Endpoint = Endpoint::new("cluster", Role::Metrics);
 /// Clients need these routes to find the nodes of a key, so any grant allows them.
 const DISCOVERY: Endpoint = Endpoint { scope: Scope::PerKey, ..CLUSTER };
 const ADMIN: Endpoint = Endpoint::new("admin", Role::Admin);
+
+const CREDENTIALS_HEADERS: &[ResponseHeader] = &[ResponseHeader {
+    name: "ETag",
+    statuses: &[200],
+    description: "Only for HEAD: changes with the users and tokens",
+}];
 
 const LAYOUT_ERRORS: &[Code] = &[Code::ParameterInvalid, Code::PreconditionFailed];
 const PERSIST_ERRORS: &[Code] = &[Code::DiskFull, Code::OutcomeUnknown];
@@ -82,7 +88,7 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::new(ADMIN, routes!(access::list_certificates)),
         Route::new(ADMIN, routes!(access::register_certificate)).errors(&[NAME_ERRORS, BODY_ERRORS, POLICY_ERRORS]),
         Route::new(ADMIN, routes!(access::revoke_certificate)).errors(&[NAME_ERRORS, POLICY_ERRORS, &[Code::NotFound]]),
-        Route::new(ADMIN, routes!(backup::export_credentials)),
+        Route::new(ADMIN, routes!(backup::export_credentials)).headers(CREDENTIALS_HEADERS),
         Route::new(ADMIN, routes!(backup::import_credentials)).errors(&[BODY_ERRORS, POLICY_ERRORS]),
         Route::new(ADMIN, routes!(backup::record_backup)).errors(&[BODY_ERRORS, POLICY_ERRORS]),
         Route::new(ADMIN, routes!(backup::forget_backup)).errors(&[BODY_ERRORS, POLICY_ERRORS]),
