@@ -31,6 +31,11 @@ package *args:
 [group("release")]
 release-checks: ci (black-box "console") mutants
 
+# Build the documentation in target/book/book, and check its links (needs mdbook, mdbook-mermaid and lychee, or micromamba)
+[group("check")]
+book:
+    .ci/book
+
 # Format the code and run clippy
 [group("check")]
 lint:

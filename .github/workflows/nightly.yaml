@@ -119,6 +119,8 @@ jobs:
               DUNLIN_BINARY=$PWD/target/debug/dunlin tests/black_box.sh traces
           - name: upgrade
             run: DUNLIN_OLD_BINARY=target/release/dunlin-old DUNLIN_OLD_SOURCE=target/old-source tests/black_box.sh upgrade
+          - name: book
+            run: .ci/book
           - name: black-box
             # The walkthrough needs unprivileged user namespaces.
             run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0 && tests/black_box.sh
@@ -133,7 +135,7 @@ jobs:
       - run: sudo apt-get update && sudo apt-get install --yes nginx haproxy prometheus
         if: matrix.name == 'black-box'
       - uses: mamba-org/setup-micromamba@v2
-        if: matrix.name == 'black-box'
+        if: matrix.name == 'black-box' || matrix.name == 'book'
       - run: ${{ matrix.run }}
       - uses: actions/upload-artifact@v4
         if: failure() && matrix.name == 'porcupine'
