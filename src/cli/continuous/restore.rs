@@ -13,7 +13,7 @@ use crate::data::session::Session;
 use crate::process::exit::usage;
 use crate::process::terminal::ask;
 use anyhow::{Context, Result, bail, ensure};
-use dunlin_api::{ClusterStatus, MemberState, Timestamp};
+use dunlin_api::{ClusterStatus, MemberState, RevokedNodes, Timestamp};
 use dunlin_model::base::{KeyPrefix, WallTime};
 use dunlin_runtime::maintenance::restore::Existing;
 use dunlin_store::SecretKey;
@@ -126,7 +126,11 @@ async fn choose_or_resume(
 
 async fn warn_of_stopped_nodes(session: &Session) -> Result<()> {
     let ClusterStatus { members, .. } = fetch_json(session, "/cluster").await?;
+    let RevokedNodes { nodes: revoked } = fetch_json(session, "/admin/revoked-nodes").await?;
     for member in members.iter().filter(|member| member.state != MemberState::Alive) {
+        if revoked.iter().any(|node| node.id == member.id.to_string()) {
+            continue;
+        }
         eprintln!(
             "warning: {} is not running. If it has writes that no majority has, they return with it",
             member.name
