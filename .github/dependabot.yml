@@ -10,6 +10,9 @@ updates:
     directory: /clients/python
     schedule: {interval: monthly}
     versioning-strategy: increase-if-necessary
+  - package-ecosystem: npm
+    directory: /clients/typescript
+    schedule: {interval: monthly}
   - package-ecosystem: github-actions
     directory: /
     schedule: {interval: monthly}

@@ -32,6 +32,7 @@ type FreeForm =
   | `${"export_credentials.data" | "import_credentials.body" | "complete_restore.body"}.${string}.${string}`
   | `compat_${"lock" | "unlock"}.${"body" | "error"}.${string}`
   | `query_keys.body.where.${"eq" | "ne" | "contains"}`
+  | "get_effective_settings.data.settings.value"
   | `get_openapi.data.${string}`
   | `${string}.${"error" | "problem"}.allowed`;
 

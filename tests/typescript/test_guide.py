@@ -1,72 +1,28 @@
-"""Compiles the examples of the TypeScript guide against a node's OpenAPI document, and runs them."""
+"""Compiles the examples of the TypeScript guide against the packed client, and runs them."""
 
 from __future__ import annotations
 
 import os
 import re
-import shutil
-import subprocess
-from collections.abc import Iterator
-from functools import partial
-from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from threading import Thread
 
 import pytest
-from dev_cluster import TIMEOUT_SECONDS, dev_cluster
-from playwright.sync_api import Error, Page, sync_playwright
+from playwright.sync_api import Error, Page
 
-HERE = Path(__file__).parent
+from commands import HERE, run
+
 GUIDE = (HERE / "../../docs/guide/typescript.md").read_text()
 EXAMPLE = "\n".join(re.findall(r"```ts\n(.*?)```", GUIDE, re.DOTALL))
 EXPECTED = re.findall(r"// prints (.*)", EXAMPLE)
-
-
-def run(directory: Path, *command: str) -> str:
-    result = subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=5 * TIMEOUT_SECONDS)
-    assert result.returncode == 0, result.stdout + result.stderr
-    return result.stdout
-
-
-@pytest.fixture(scope="session")
-def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    directory = tmp_path_factory.mktemp("typescript")
-    shutil.copytree(HERE, directory, dirs_exist_ok=True)
-    run(directory, "npm", "install", "--no-audit", "--no-fund")
-    return directory
-
-
-@pytest.fixture
-def origin(project: Path) -> Iterator[str]:
-    with ThreadingHTTPServer(("127.0.0.1", 0), partial(SimpleHTTPRequestHandler, directory=project)) as server:
-        Thread(target=server.serve_forever).start()
-        yield f"http://localhost:{server.server_port}"
-        server.shutdown()
-
-
-@pytest.fixture
-def url(origin: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
-    monkeypatch.setenv("DUNLIN_NODE_ALLOWED_ORIGINS", origin)
-    with dev_cluster("--nodes", "1") as cluster:
-        yield cluster.urls[0]
 
 
 @pytest.fixture
 def example(project: Path, url: str) -> Path:
     """Writes example.ts and its bundle example.js, for a cluster that requires a token."""
     token = run(project, os.environ["DUNLIN_BINARY"], "token", "create", "--role", "admin", "--url", url).strip()
-    (project / "example.ts").write_text(EXAMPLE.replace("http://127.0.0.1:8101", url).replace("YOUR_TOKEN", token))
+    (project / "example.ts").write_text(re.sub(r"http://127.0.0.1:810\d", url, EXAMPLE).replace("YOUR_TOKEN", token))
     run(project, "npx", "esbuild", "example.ts", "--bundle", "--format=esm", "--outfile=example.js")
     return project / "example.js"
-
-
-@pytest.fixture
-def page(origin: str) -> Iterator[Page]:
-    with sync_playwright() as playwright:
-        page = playwright.chromium.launch(executable_path=os.environ["CHROMIUM"]).new_page()
-        page.set_default_timeout(TIMEOUT_SECONDS * 1000)
-        page.goto(origin)
-        yield page
 
 
 def test_example_compiles_without_casts_and_runs_in_node(project: Path, url: str, example: Path) -> None:
@@ -85,6 +41,8 @@ def test_example_runs_only_on_the_allowed_origin(page: Page, origin: str, exampl
         return lines;
     }"""
     assert page.wait_for_function(script, arg=f"/{example.name}").json_value() == EXPECTED
+    # The client retries until `retryFor` has passed.
+    example.write_text(example.read_text().replace("{ token:", "{ retryFor: 0, token:"))
     page.goto(origin.replace("localhost", "127.0.0.1"))
     with pytest.raises(Error, match="Failed to fetch"):
         page.wait_for_function(script, arg=f"/{example.name}")

@@ -14,7 +14,7 @@ use std::fs;
 use std::path::Path;
 
 /// Directories that contain generated or downloaded files.
-const IGNORED_DIRECTORIES: &[&str] = &["target", "__pycache__", "artifacts", "dist"];
+const IGNORED_DIRECTORIES: &[&str] = &["target", "__pycache__", "artifacts", "dist", "node_modules"];
 
 /// A rule that looks at one file at a time.
 type FileRule = fn(&Source) -> Vec<String>;

@@ -1,0 +1,88 @@
+import { errorOf, type Schemas } from "./errors.js";
+import { stringify } from "./json.js";
+import type { Attributes, Expiry, Repeatable } from "./options.js";
+import { readJson, type Transport } from "./transport.js";
+import { base64Of, encode, entryOf, exactInteger, ttlOf, type Entry, type Written } from "./values.js";
+
+/** A key without a value has revision 0. `value` is compared in its encoded form, byte by byte. */
+export type Comparison = { key: string } & ({ exists: boolean } | { revision: bigint | number } | { value: unknown });
+
+export type Operation = { key: string } & (
+  | { op: "get" | "delete" }
+  | ({ op: "set"; value: unknown } & Attributes)
+  | ({ op: "patch"; patch: object } & Expiry)
+  | ({ op: "increment"; by?: number | bigint } & Expiry)
+);
+
+/** Runs `then` if all comparisons are true, and otherwise `else`. All keys must be strong. */
+export interface Transaction {
+  if?: Comparison[];
+  then?: Operation[];
+  else?: Operation[];
+}
+
+/** An `Entry` for a get or a patch, `null` for a get of an absent key, a sum for an increment, and else `Written`. */
+export type OperationResult = Entry<unknown> | Written | bigint | null;
+
+export interface TransactionResult {
+  /** Whether all comparisons were true. */
+  succeeded: boolean;
+  /** One result for each operation of the executed list. */
+  results: OperationResult[];
+}
+
+export async function transact(
+  transport: Transport,
+  txn: Transaction,
+  options: Repeatable,
+): Promise<TransactionResult> {
+  const { if: comparisons = [], then = [], else: otherwise = [], ...unknown } = txn;
+  if (Object.keys(unknown).length > 0) throw new TypeError("a transaction has only the fields if, then and else");
+  const writes = [...then, ...otherwise].some(({ op }) => op !== "get");
+  const { succeeded, results } = await transport.send({
+    method: "POST",
+    path: "/txn",
+    body: stringify({ if: comparisons.map(comparisonOf), then: then.map(fieldsOf), else: otherwise.map(fieldsOf) }),
+    effect: writes ? "write" : "none",
+    idempotency: writes ? "automatic" : undefined,
+    idempotencyKey: options.idempotencyKey,
+    signal: options.signal,
+    read: readJson<Schemas["TxnResults"]>,
+  });
+  const executed = succeeded ? then : otherwise;
+  return { succeeded, results: results.map((result, index) => resultOf(executed[index], result)) };
+}
+
+function comparisonOf(comparison: Comparison): object {
+  if (!("value" in comparison)) return comparison;
+  const { value, ...others } = comparison;
+  return { ...others, value_b64: base64Of(encode(value).bytes) };
+}
+
+function fieldsOf(operation: Operation): object {
+  // Unknown fields are passed on, so that the node refuses them.
+  const { op } = operation;
+  if (op === "increment") return { ...operation, by: exactInteger(operation.by ?? 1), ttl: ttlOf(operation.ttl) };
+  if (op === "patch") return { ...operation, ttl: ttlOf(operation.ttl) };
+  if (op !== "set") return operation;
+  const { value, contentType, ttl, ...others } = operation;
+  const encoded = encode(value, contentType);
+  return {
+    ...others,
+    op: "put",
+    value_b64: base64Of(encoded.bytes),
+    content_type: encoded.contentType,
+    ttl: ttlOf(ttl),
+  };
+}
+
+function resultOf({ op, key }: Operation, result: Schemas["BatchResult"]): OperationResult {
+  if (op === "get" && result.status === 404) return null;
+  if (result.problem) throw errorOf(result.problem);
+  if (op === "increment") return BigInt(result.value!);
+  if (op === "get" || op === "patch") return entryOf({ ...result, key });
+  return {
+    context: result.context ?? "",
+    revision: result.revision === undefined ? undefined : BigInt(result.revision),
+  };
+}

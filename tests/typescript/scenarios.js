@@ -1,0 +1,236 @@
+// Tests of the packed client that run in Node.js and in Chromium.
+
+import { Dunlin, OutcomeUnknownError, SiblingsError, UnavailableError, WrongClusterError } from "dunlin";
+
+const realFetch = globalThis.fetch.bind(globalThis);
+const show = (value) => JSON.stringify(value, (_, each) => (typeof each === "bigint" ? `${each}n` : each));
+
+function equal(actual, expected) {
+  if (show(actual) !== show(expected)) throw new Error(`expected ${show(expected)}, but got ${show(actual)}`);
+}
+
+async function fails(action, expected) {
+  try {
+    await action();
+  } catch (error) {
+    if (typeof expected === "string" ? [error.code, error.name].includes(expected) : error instanceof expected) return;
+    throw error;
+  }
+  throw new Error(`${action} has not failed`);
+}
+
+async function collect(iterator) {
+  const all = [];
+  for await (const each of iterator) all.push(each);
+  return all;
+}
+
+/** Passes the next requests that match `pattern` to `faults`, one each. */
+function inject(pattern, ...faults) {
+  globalThis.fetch = (url, init) => {
+    const fault = pattern.test(`${init.method} ${url}`) ? faults.shift() : undefined;
+    return (fault ?? realFetch)(url, init);
+  };
+}
+
+async function loseResponse(url, init) {
+  await (await realFetch(url, init)).arrayBuffer();
+  throw new TypeError("the response was lost");
+}
+
+const respond = (body, status = 200) => (_, init) => {
+  const type = status === 200 ? "application/json" : "application/problem+json";
+  const headers = { "content-type": type, "dunlin-cluster": init.headers.get("dunlin-cluster") };
+  return new Response(typeof body === "string" ? body : JSON.stringify({ status, ...body }), { status, headers });
+};
+
+const pattern = (size) => new Uint8Array(size).map((_, index) => index % 251);
+const hasPattern = (bytes, size) => bytes.length === size && bytes.every((byte, index) => byte === index % 251);
+
+const SCENARIOS = {
+  async specialKeysStayDistinct({ db }) {
+    const keys = ["k/../b", "k/./b", "k//b", "k/b", "k/b#c", "k/b?c", "k/%2e%2e", "k/ +\\\n", "k/😀", "k/.."];
+    for (const key of keys) await db.set(key, key);
+    for (const key of keys) equal((await db.get(key)).value, key);
+    equal((await collect(db.keys({ prefix: "k/" }))).sort(), keys.sort());
+    await fails(() => db.set("..", 1), TypeError);
+    await fails(() => db.set("\ud800", 1), URIError);
+  },
+
+  async valuesStayExact({ db }) {
+    const big = 2n ** 64n + 1n;
+    const odd = JSON.parse('{"__proto__": {"a": 1}, "text": "\\" 12345678901234567890"}');
+    for (const value of ["", "5", "\ufeffa", "\ud800", null, 0.1234567890123456, -big, [big, odd], pattern(256)]) {
+      await db.set("value", value);
+      equal((await db.get("value")).value, value);
+    }
+    for (const value of [undefined, NaN, new Map(), [new Uint8Array(1)]]) await fails(() => db.set("v", value), TypeError);
+    await db.set("big/1", { id: big });
+    await db.set("big/2", { id: big - 1n });
+    equal((await db.patch("big/1", [{ op: "add", path: "/b", value: big }])).value, { id: big, b: big });
+    const found = await collect(db.list({ prefix: "big/", where: [{ field: "/id", ge: big }] }));
+    equal(found.map(({ key }) => key), ["big/1"]);
+    equal(await db.increment("counters/a", 2n ** 62n + 1n), 2n ** 62n + 1n);
+    equal(await db.getCounter("counters/a"), 2n ** 62n + 1n);
+    await fails(() => db.increment("counters/a", 2 ** 53), RangeError);
+  },
+
+  async readsBypassTheBrowserCache({ db }) {
+    for (const value of ["old", "new"]) {
+      await db.set("cached", value, { headers: { "cache-control": "max-age=600" } });
+      equal(await new Response(await db.getStream("cached")).text(), value);
+    }
+    equal(await db.getStream("absent"), null);
+  },
+
+  async racingUpdatesKeepEveryChangeAndTheAttributes({ db }) {
+    await db.set("strong/u", 0, { ttl: 600_000, metadata: { team: "red" }, headers: { "content-language": "nb" } });
+    const before = await db.get("strong/u");
+    await Promise.all(Array.from({ length: 5 }, () => db.update("strong/u", (count) => count + 1)));
+    const after = await db.get("strong/u");
+    equal([after.value, after.metadata, after.expiresAt], [5, { team: "red" }, before.expiresAt]);
+    equal(after.headers["content-language"], "nb");
+    equal((await db.update("new", (count = 0) => count + 1)).value, 1);
+    await fails(() => db.set("new", 2, { ifMatch: undefined }), TypeError);
+  },
+
+  async transactionsReturnTheExecutedList({ db }) {
+    const { revision } = await db.set("strong/t", { a: 1 });
+    const then = [{ op: "patch", key: "strong/t", patch: { b: 2 } }, { op: "get", key: "strong/none" }];
+    const txn = { if: [{ key: "strong/t", revision }], then, else: [{ op: "get", key: "strong/t" }] };
+    for (const expected of [[true, [{ a: 1, b: 2 }, null]], [false, [{ a: 1, b: 2 }]]]) {
+      const { succeeded, results } = await db.transact(txn);
+      equal([succeeded, results.map((result) => result?.value ?? null)], expected);
+    }
+    equal((await db.transact({ if: [{ key: "strong/t", value: { a: 1, b: 2 } }] })).succeeded, true);
+  },
+
+  async mistakesOfTheCallerStoreNothingWrong({ db, urls }) {
+    const buffer = new Uint8Array([1]);
+    const pending = db.set("reused", buffer);
+    buffer[0] = 2;
+    await pending;
+    equal((await db.get("reused")).value[0], 1);
+    await fails(() => collect(db.keys("reused")), TypeError);
+    await fails(() => db.transact({ compare: [], then: [] }), TypeError);
+    const patch = { op: "patch", key: "strong/t", patch: {}, ifMatch: "old" };
+    await fails(() => db.transact({ then: [patch] }), "request_malformed");
+    await db.set("conditional", 1, { ifMatch: null });
+    equal((await db.get("conditional")).headers, {});
+    let calls = 0;
+    const token = () => (calls++ === 0 ? Promise.reject(new Error("the backend is down")) : "");
+    equal((await new Dunlin(urls, { token }).get("conditional")).value, 1);
+  },
+
+  async omittedValuesThrow({ db }) {
+    const { context } = await db.set("omitted/conflict", 0);
+    for (const value of [1, 2]) await db.set("omitted/conflict", value, { context });
+    await db.set("omitted/large", pattern(1_100_000));
+    equal(hasPattern((await db.get("omitted/large")).value, 1_100_000), true);
+    const [conflict, large] = await collect(db.list({ prefix: "omitted/" }));
+    await fails(() => conflict.value, SiblingsError);
+    await fails(() => db.update("omitted/conflict", () => 3), SiblingsError);
+    await fails(() => large.value, "unreadable");
+    await fails(() => collect(db.list({ prefix: "omitted/", where: [{ field: "/a", eq: 1 }] })), "values_skipped");
+  },
+
+  async listingContinuesAfterAnEmptyPage({ db }) {
+    inject(/query/, respond({ items: [], next: "a" }), respond({ items: [{ key: "last" }] }));
+    equal(await collect(db.keys()), ["last"]);
+    await db.set("pages/1", 1);
+    await db.set("pages/2", 2);
+    inject(/query/, (url, init) => realFetch(url, { ...init, body: init.body.replace("1000", "1") }));
+    equal(await collect(db.keys({ prefix: "pages/" })), ["pages/1", "pages/2"]);
+  },
+
+  async lostResponsesNeverApplyAWriteTwice({ db }) {
+    inject(/txn/, loseResponse);
+    equal(await db.increment("strong/once"), 1n);
+    inject(/PUT/, loseResponse);
+    await db.update("strong/updated", (count = 0) => count + 1);
+    equal((await db.get("strong/updated")).value, 1);
+    inject(/txn/, realFetch, loseResponse);
+    await fails(() => db.increment("counters/once"), OutcomeUnknownError);
+    equal(await db.getCounter("counters/once"), 1n);
+    inject(/PUT/, loseResponse);
+    await fails(() => db.set("lost", 1), OutcomeUnknownError);
+    inject(/PUT/, respond({ code: "overloaded" }, 503));
+    await db.set("lost", 2);
+    inject(/txn/, loseResponse, respond({ code: "locked" }, 423));
+    await fails(() => db.increment("strong/once"), OutcomeUnknownError);
+  },
+
+  async writeIsNotRepeatedAfterItsIdempotencyKeyMayHaveExpired({ db }) {
+    const { now } = Date;
+    inject(/txn/, (url, init) => loseResponse(url, init).finally(() => (Date.now = () => now() + 3_600_000)));
+    await fails(() => db.increment("strong/suspended"), OutcomeUnknownError).finally(() => (Date.now = now));
+  },
+
+  async signalsEndCalls({ db }) {
+    await fails(() => db.set("aborted", 1, { signal: AbortSignal.abort() }), "AbortError");
+    await fails(() => collect(db.watch("idle/", { signal: AbortSignal.timeout(200) })), "TimeoutError");
+    const controller = new AbortController();
+    inject(/PUT/, (url, init) => loseResponse(url, init).finally(() => controller.abort()));
+    await fails(() => db.set("aborted", 1, { signal: controller.signal }), OutcomeUnknownError);
+  },
+
+  async watchResumesAfterTheCursorOfAHeartbeat({ db }) {
+    const second = (url, init) => respond(`event: reset\nid: ${init.headers.get("last-event-id")}\ndata: {}\n\n`)(url, init);
+    inject(/watch/, respond("event: synced\nid: a\ndata: {}\n\n:\nid: b\n\nevent: delete\nid: c\n"), second);
+    const watch = db.watch("idle/");
+    await watch.next();
+    equal((await watch.next()).value, { type: "reset", cursor: "b" });
+    await watch.return();
+  },
+
+  async otherClustersAreRefused({ urls }) {
+    await fails(() => new Dunlin(urls, { clusterId: "0".repeat(32) }).set("wrong", 1), WrongClusterError);
+    const other = () => new Response("", { headers: { "dunlin-cluster": "0".repeat(32) } });
+    inject(new RegExp(`${urls[0]}/livez`), ...Array(10).fill(other));
+    await fails(() => new Dunlin(urls.slice(0, 2)).get("wrong"), WrongClusterError);
+    await fails(() => new Dunlin(`${urls[0]}/kv`, { retryFor: 0 }).get("wrong"), UnavailableError);
+  },
+
+  async callsContinueAfterANodeFreezes({ urls, signalNode }) {
+    const [reader, writer] = [0, 1].map(() => new Dunlin(urls, { timeout: 1000 }));
+    for (const client of [reader, writer]) await client.set("frozen", 1);
+    await signalNode("SIGSTOP");
+    equal((await reader.get("frozen")).value, 1);
+    await writer.set("frozen", 2);
+    await signalNode("SIGCONT");
+  },
+
+  async callsContinueAfterANodeIsKilled({ urls, signalNode }) {
+    const [db, watcher, uploader] = [0, 1, 2].map(() => new Dunlin(urls, { retryFor: 30_000 }));
+    const watch = watcher.watch("strong/kill", { signal: AbortSignal.timeout(50_000) });
+    equal((await watch.next()).value.type, "synced");
+    const { readable, writable } = new TransformStream();
+    const uploaded = uploader.setStream("upload", readable);
+    const source = writable.getWriter();
+    const bytes = pattern(5_000_000);
+    await source.write(bytes.subarray(0, 4_500_000));
+    await source.write(bytes.subarray(4_500_000));
+    let killed;
+    for (let count = 1n; count <= 20n; count++) {
+      if (count === 10n) killed = signalNode("SIGKILL");
+      equal(await db.increment("strong/kill"), count);
+    }
+    await killed;
+    await db.increment("strong/kill");
+    await source.close();
+    await uploaded;
+    equal(hasPattern((await db.get("upload")).value, bytes.length), true);
+    for await (const event of watch) if (event.type === "put" && event.entry.value === "21") break;
+    await new Dunlin(urls).set("after", 1);
+  },
+};
+
+/** Runs the scenarios in order. `signalNode` sends a signal to the node of the first URL. */
+export async function run(urls, signalNode) {
+  const failures = [];
+  for (const [name, scenario] of Object.entries(SCENARIOS)) {
+    globalThis.fetch = realFetch;
+    await scenario({ db: new Dunlin(urls), urls, signalNode }).catch((error) => failures.push(`${name}: ${error.stack}`));
+  }
+  return failures;
+}
