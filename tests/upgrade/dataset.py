@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import json
 import random
+import uuid
 from contextlib import closing
 
 import pytest
@@ -97,7 +98,9 @@ class Policies:
             wait_until(lambda node=node: self._is_full(cluster, node))
 
     def _is_full(self, cluster: Cluster, node: int) -> bool:
-        return cluster.request("PUT", f"/kv/quota/{self._name}/more", node, content="x").status_code == 507
+        # An attempt can succeed before the quota is in force, and a full namespace accepts an overwrite of that key.
+        key = f"/kv/quota/{self._name}/{uuid.uuid4().hex}"
+        return cluster.request("PUT", key, node, content="x").status_code == 507
 
     def check(self, cluster: Cluster) -> None:
         key = f"/kv/{self._name}/note"
