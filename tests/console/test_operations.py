@@ -74,7 +74,7 @@ def test_transactions_of_one_node_show_different_ids(admin: Console, cluster: Cl
     ids = [cluster.request("POST", "/transactions", {"ttl": "10m"}).json()["id"] for _ in range(2)]
     admin.open("transactions")
     for each in ids:
-        expect(admin.page.get_by_title(each)).to_have_text(f"{each[:8]}…{each[-4:]}")
+        expect(admin.page.get_by_title(each)).to_have_text(f"{each[:8]}…{each[32:].lstrip('0')}")
         assert cluster.request("DELETE", f"/transactions/{each}").status == 204
 
 
