@@ -1,15 +1,20 @@
 //! Makes a page of strong keys within one partition key a snapshot (unchanged-register rule, hold rule).
 
 use super::io::{ListingError, ListingIo};
-use super::states::stored_keys;
+use super::states::{READ_CONCURRENCY, state_of, stored_keys};
 use crate::replication::{
-    Failure, Hold, ListCommand, MAX_PAGE_KEYS, Outcome, Quorum, Sloppiness, SnapshotOperation, StrongCommand,
-    StrongOperation, StrongOutcome,
+    Command, Failure, Hold, ListCommand, MAX_PAGE_KEYS, Operation, Options, Outcome, Quorum, Sloppiness,
+    SnapshotOperation, StrongCommand, StrongOperation, StrongOutcome,
 };
 use bytes::Bytes;
+use dunlin_model::base::Key;
 use dunlin_model::causal::DotSet;
 use dunlin_store::KeyPage;
+use futures_util::future::join_all;
 use std::time::Duration;
+
+/// Maximum number of times that the locked keys are read. Each repetition means that a transaction has committed.
+const MAX_PASSES: usize = 8;
 
 /// The limits of one attempt to read a snapshot.
 #[derive(Debug, Clone, Copy)]
@@ -53,10 +58,12 @@ impl Snapshot {
     ) -> Result<(Snapshot, Option<Hold>), ListingError> {
         let mut snapshot = Snapshot { prefix, timeout_ms, remaining: attempt, hold: None, stored: None };
         let Some(lease) = attempt.lease else { return Ok((snapshot, None)) };
-        let hold = match snapshot.execute(io, SnapshotOperation::Hold(lease)).await {
-            Outcome::Strong(StrongOutcome::Held(hold)) => *hold,
+        let (mut hold, locked) = match snapshot.execute(io, SnapshotOperation::Hold(lease)).await {
+            Outcome::Strong(StrongOutcome::Held(hold, locked)) => (*hold, locked),
             other => return Err(ListingError::of(other)),
         };
+        let outcomes = snapshot.read_together(io, &locked).await?;
+        hold.states.extend(locked.into_iter().zip(outcomes));
         snapshot.hold = Some(hold.id);
         snapshot.stored = Some(hold.stored.clone());
         Ok((snapshot, Some(hold)))
@@ -100,6 +107,26 @@ impl Snapshot {
             Outcome::Strong(StrongOutcome::IsSnapshot(false)) => Err(ListingError::Failed(Failure::Overloaded)),
             other => Err(ListingError::of(other)),
         }
+    }
+
+    /// Returns the states that the `locked` keys of a hold had at one instant. Each can be written only once during the
+    /// hold, so two equal passes prove that. A read can take several consensus rounds, so each has its own timeout.
+    async fn read_together(&self, io: &impl ListingIo, locked: &[Key]) -> Result<Vec<Outcome>, ListingError> {
+        let options = Options { timeout_ms: self.timeout_ms, ..Options::default() };
+        let mut previous = Vec::new();
+        for _ in 0..MAX_PASSES {
+            let mut outcomes = Vec::new();
+            for keys in locked.chunks(READ_CONCURRENCY) {
+                let read = |key: &Key| io.execute(Command { key: key.clone(), operation: Operation::Get, options });
+                outcomes.extend(join_all(keys.iter().map(read)).await);
+            }
+            let states = outcomes.iter().cloned().map(state_of).collect::<Result<Vec<_>, _>>()?;
+            if states == previous || locked.len() == 1 {
+                return Ok(outcomes);
+            }
+            previous = states;
+        }
+        Err(ListingError::Failed(Failure::Overloaded))
     }
 
     async fn execute(&self, io: &impl ListingIo, operation: SnapshotOperation) -> Outcome {

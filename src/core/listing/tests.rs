@@ -26,6 +26,8 @@ struct FakeNode {
     later: Option<States>,
     /// Committed writes that are only in a register.
     pending: States,
+    /// The keys that a hold reports as locked, with the result of each successive read.
+    locked: Vec<States>,
     own_writes: States,
     /// The results of reads within the transaction.
     unexpired: States,
@@ -112,8 +114,13 @@ impl ListingIo for FakeNode {
     }
 
     async fn execute(&self, Command { key, options, .. }: Command) -> Outcome {
+        let request = format!("read {key}");
+        let earlier_reads = self.requests.lock().unwrap().iter().filter(|received| **received == request).count();
+        if let Some(state) = self.locked.get(earlier_reads).and_then(|states| states.get(&key)) {
+            return self.respond(request, Some(state));
+        }
         let stored = if key.as_bytes().starts_with(b"s") { &self.majority } else { self.states_at(options.r) };
-        self.respond(format!("read {key}"), self.pending.get(&key).or(stored.get(&key)))
+        self.respond(request, self.pending.get(&key).or(stored.get(&key)))
     }
 
     async fn execute_strong(&self, command: StrongCommand) -> Outcome {
@@ -121,10 +128,13 @@ impl ListingIo for FakeNode {
             let states = self.pending.iter().map(|(key, state)| (key.clone(), read(Some(state)))).collect();
             let hold = Hold { id: 1, stored: revisions(&self.majority), states, unstored: Vec::new() };
             return Outcome::Strong(match operation {
-                SnapshotOperation::Validate(stored) => {
-                    StrongOutcome::IsSnapshot(stored == hold.stored && self.pending.is_empty())
+                SnapshotOperation::Validate(stored) => StrongOutcome::IsSnapshot(
+                    stored == hold.stored && self.pending.is_empty() && self.locked.is_empty(),
+                ),
+                SnapshotOperation::Hold(_) => {
+                    let locked = self.locked.first().into_iter().flat_map(States::keys);
+                    StrongOutcome::Held(hold.into(), locked.cloned().collect())
                 }
-                SnapshotOperation::Hold(_) => StrongOutcome::Held(hold.into()),
                 SnapshotOperation::EndHold(_) => StrongOutcome::IsSnapshot(self.failing != "hold"),
             });
         }
@@ -438,4 +448,15 @@ fn snapshot_has_the_pending_writes_and_those_that_the_nearest_replica_lacks() {
         assert_eq!(node.page(&mut pager, 9).unwrap(), ["s0=5", "s1=2", "s2=6", "s3=4"]);
         assert_eq!(node.has_received("read s1"), node.nearest != majority);
     }
+}
+
+#[test]
+fn locked_keys_are_read_until_two_passes_are_equal() {
+    let committed_state = states(&[("s1", 3), ("s2", 4)]);
+    // The transaction commits between the two reads of the first pass.
+    let locked = vec![states(&[("s1", 1), ("s2", 4)]), committed_state.clone(), committed_state];
+    let node = FakeNode { locked, has_partition_key: true, ..FakeNode::default() };
+    let query = KeyQuery { prefix: "s".into(), ..KeyQuery::default() };
+    let mut pager = Pager::new(query, committed().detail(), ListingMode::Committed, Options::default());
+    assert_eq!(node.page(&mut pager, 9).unwrap(), ["s1=3", "s2=4"]);
 }

@@ -304,8 +304,8 @@ pub enum StrongOutcome {
     Writes(Vec<(Key, Outcome)>),
     /// Keys, each with the size of its value and metadata in bytes.
     Sizes(Vec<(Key, usize)>),
-    /// Writes are being delayed.
-    Held(Box<Hold>),
+    /// Writes are being delayed, except those of the transactions that have already locked these keys.
+    Held(Box<Hold>, Vec<Key>),
     /// Whether no write has interfered with a snapshot.
     IsSnapshot(bool),
     /// If two requests return the same number, no commit has changed several keys between them. `None` if it is unknown.

@@ -1,26 +1,19 @@
 //! The requests that listings make to the registers. See docs/internals/listing.md.
 
-use super::consensus::evaluate::read_result;
 use super::consensus::read;
 use super::consensus::request::Request;
 use crate::control::View;
 use crate::replication::{
-    Failure, Outcome, SnapshotOperation, Step, StepResult, StrongOutcome, StrongRequest, StrongResponse,
-    UnstoredSummary,
+    Failure, SnapshotOperation, Step, StepResult, StrongOutcome, StrongRequest, StrongResponse, UnstoredSummary,
 };
 use bytes::Bytes;
 use dunlin_model::base::{Key, NodeId, majority};
-use dunlin_model::causal::Version;
 use dunlin_model::register::revisions_up_to;
 use dunlin_model::ring::PartitionId;
-use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A request that has a slower alternative gets the timeout divided by this number.
 const FAST_PATH_DIVISOR: u32 = 4;
-
-/// Maximum number of times that the locked keys are read. Each repetition means that a transaction has committed.
-const MAX_PASSES: usize = 8;
 
 /// The lease of a hold grows by this many round trips to the farthest site.
 const LEASE_ROUND_TRIPS: u32 = 6;
@@ -43,38 +36,16 @@ pub(super) async fn execute(
         SnapshotOperation::Hold(lease) => {
             let lease = lease + io.view().farthest_site() * LEASE_ROUND_TRIPS;
             let step = Step::Hold { prefix, lease_ms: lease.as_millis().try_into().unwrap_or(u16::MAX) };
-            let StepResult::Held(mut hold, locked) = request.step(partition, step).await? else {
-                return Err(Failure::NotReady);
-            };
-            let versions = read_together(request, &locked).await?;
-            for (key, version) in locked.into_iter().zip(versions) {
-                hold.states.push((key, Outcome::Read(read_result(version))));
+            match request.step(partition, step).await? {
+                StepResult::Held(hold, locked) => Ok(StrongOutcome::Held(hold, locked)),
+                _ => Err(Failure::NotReady),
             }
-            Ok(StrongOutcome::Held(hold))
         }
         SnapshotOperation::EndHold(id) => {
             let result = request.step(partition, Step::EndHold(id)).await?;
             Ok(StrongOutcome::IsSnapshot(result == StepResult::Done))
         }
     }
-}
-
-/// Returns the values that the `locked` keys of a hold had at one instant. Each can be written only once during the hold,
-/// so two equal passes prove that.
-async fn read_together(request: &Request, locked: &[Key]) -> Result<Vec<Option<Version>>, Failure> {
-    let mut previous = Vec::new();
-    for _ in 0..MAX_PASSES {
-        let reads: Vec<_> = locked.iter().map(|key| request.get(key)).collect();
-        let mut versions = Vec::new();
-        for state in join_all(reads).await {
-            versions.push(state?.version);
-        }
-        if versions == previous || locked.len() == 1 {
-            return Ok(versions);
-        }
-        previous = versions;
-    }
-    Err(Failure::Overloaded)
 }
 
 /// The summaries that the shards of one node have sent.

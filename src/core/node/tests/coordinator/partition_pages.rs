@@ -4,7 +4,7 @@ use crate::control::LiveLayouts;
 use crate::node::tests::forced_recovery::{finish_generation, propose, start_generation};
 use crate::node::tests::scene::{Scene, failure, put, values};
 use crate::replication::{
-    Command, Failure, Hold, ListCommand, ListMessage, Message, NewContent, Options, Outcome, RecordStep,
+    Command, Failure, Hold, ListCommand, ListMessage, Message, NewContent, Operation, Options, Outcome, RecordStep,
     SnapshotOperation, Step, StrongOperation, StrongOutcome,
 };
 use dunlin_model::base::{KeyPrefix, NodeId};
@@ -74,7 +74,7 @@ fn hold_for(ms: u64) -> StrongOperation {
 }
 
 fn held(outcome: Option<Outcome>) -> Hold {
-    let Some(Outcome::Strong(StrongOutcome::Held(hold))) = outcome else { panic!("{outcome:?}") };
+    let Some(Outcome::Strong(StrongOutcome::Held(hold, _))) = outcome else { panic!("{outcome:?}") };
     *hold
 }
 
@@ -200,11 +200,16 @@ fn hold_shows_the_unreleased_writes_of_a_committed_transaction() {
     propose(&mut scene, a, Step::Record(attempt, RecordStep::Open));
     propose(&mut scene, a, Step::Record(attempt, RecordStep::Decide(keys.clone().into_iter().zip(changes).collect())));
     // The locks come last, so that the record keeps the changes, as it does for keys in another partition.
-    for key in keys {
+    for key in keys.clone() {
         propose(&mut scene, a, Step::Lock { key, attempt, writes: 1, opens_record: None });
     }
-    let hold = held(run(&mut scene, b, hold_for(100)));
-    assert_eq!(Vec::from_iter(hold.states.iter().flat_map(|(_, outcome)| values(outcome))), ["new", "new"]);
+    let Some(Outcome::Strong(StrongOutcome::Held(_, locked))) = run(&mut scene, b, hold_for(100)) else { panic!() };
+    assert_eq!(locked, keys);
+    for key in locked {
+        let read = scene.command(b, Command { key, operation: Operation::Get, options: Options::default() });
+        scene.settle();
+        assert_eq!(values(&scene.outcome(read).unwrap()), ["new"]);
+    }
 }
 
 #[test]
