@@ -58,7 +58,7 @@ impl Setup {
         let lock = match (has_directory, ticket) {
             (true, _) => DirectoryLock::acquire(&given.node.data_dir)?,
             (false, None) => DirectoryLock::default_without_ticket()?,
-            (false, Some(_)) => DirectoryLock::default_with_ticket(&given)?,
+            (false, Some(ticket)) => DirectoryLock::default_with_ticket(&given, ticket)?,
         };
         let directory = lock.directory();
         if !has_directory {

@@ -1,9 +1,11 @@
 //! Chooses and locks the data directory of a node that creates or joins its cluster.
 
+use super::ticket::Ticket;
 use dunlin_host::data_dir::identity::{create_data_dir, is_founder};
 use dunlin_host::data_dir::join_files::{PROCESS_LOCK_FILE, load_joined_settings};
 use dunlin_host::process::error::ServeError;
 use dunlin_host::settings::{Settings, Sources};
+use dunlin_state::table::REMOVED;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use std::fs::{File, OpenOptions};
@@ -52,11 +54,18 @@ impl DirectoryLock {
 
     /// Locks one of `dunlin-data`, `dunlin-data-2` and so on for a node with a ticket, so that the same command starts
     /// and restarts several nodes on one machine. A stopped node that joined earlier is preferred to a new directory,
-    /// unless `wanted` has another name.
-    pub fn default_with_ticket(wanted: &Settings) -> Result<Self, ServeError> {
+    /// unless `wanted` or the ticket has another name. Nodes that know that they were removed come last.
+    pub fn default_with_ticket(wanted: &Settings, ticket: &str) -> Result<Self, ServeError> {
+        let mut name = wanted.node.name.clone();
+        if name.is_empty() {
+            // Joining reports an invalid ticket.
+            name = Ticket::parse(ticket).map(|ticket| ticket.invitation.name).unwrap_or_default();
+        }
         let mut joined = joined_nodes()?;
-        joined.retain(|(_, saved)| wanted.node.name.is_empty() || wanted.node.name == saved.node.name);
-        joined.sort_by_key(|(_, saved)| saved.node.http_address != wanted.node.http_address);
+        joined.retain(|(_, saved)| name.is_empty() || name == saved.node.name);
+        joined.sort_by_key(|(directory, saved)| {
+            (saved.node.http_address != wanted.node.http_address, directory.join(REMOVED.name).exists())
+        });
         for (directory, _) in joined {
             if let Some(lock) = Self::try_acquire(&directory)? {
                 return Ok(lock);

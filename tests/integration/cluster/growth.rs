@@ -125,9 +125,13 @@ fn single_node_keeps_its_data_and_grows_to_five_with_one_ticket() {
     let (code, message) = status_and_last_line(serve(home, &duplicate).output().unwrap());
     assert!(code == Some(2) && message.contains("choose another name"), "{message}");
 
-    // A node that joined can invite too. A gateway receives no data.
+    // A node that joined can invite too. A ticket with a name restarts no other node. A gateway receives no data.
     let (second_ticket, _) = operate(&others[0], &["invite", "--name", "gateway"]);
+    others.truncate(1);
     others.push(first_start(home, &["--join", &second_ticket, "--node-capacity", "0"]));
+    assert_eq!(others[1].wait_ready().get_json("/cluster")["node"]["name"], "gateway");
+    others.push(Node::start(serve(home, &join)));
+    others[2].wait_ready();
     others.extend([first_start(home, &join), first_start(home, &join)]);
     first.wait_for_members(&["gateway", "node1", "node2", "node3", "node4", "node5"]);
     assert_eq!(apply(&first, &[]), json!([["node1", "node2", "node3", "node4", "node5"], 3]));
