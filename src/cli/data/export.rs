@@ -11,9 +11,11 @@ use clap::Args;
 use dunlin_api::{Consistency, Folder, NamespaceInfo, Namespaces, ValueType, text_or_base64};
 use dunlin_client::{Listed, Method, Query, Request, skipped_warning};
 use serde_json::{Value, json};
-use std::io;
+use std::io::{self, Write};
 
 /// List keys in byte order, one per line
+///
+/// Backslashes and control characters are escaped. To pass the keys to another command, use --null.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ListArgs {
     #[command(flatten)]
@@ -32,6 +34,9 @@ pub(crate) struct ListArgs {
     /// Print one JSON object per key, with its size, content type, modification time and sibling count
     #[arg(long)]
     pub(super) json: bool,
+    /// End each key with a NUL byte and do not escape it, for `xargs -0`. Fails at a key that contains a NUL byte
+    #[arg(short = 'z', long, conflicts_with_all = ["values", "json", "count"])]
+    pub(super) null: bool,
 }
 
 /// Export keys and their values as JSON lines, for `dunlin import`
@@ -55,6 +60,8 @@ pub(super) async fn list(args: &ListArgs, output: Output<'_>) -> io::Result<Exit
         ItemFormat::Json
     } else if args.values {
         ItemFormat::KeyAndValue
+    } else if args.null {
+        ItemFormat::ExactKey
     } else {
         ItemFormat::Key
     };
@@ -94,7 +101,10 @@ pub(super) async fn print_listing(
         count += page.count;
         skipped += page.skipped;
         for listed in &page.items {
-            writeln!(output.stdout, "{}", line_of(listed, format))?;
+            if format == ItemFormat::ExactKey && listed.key.contains(&0) {
+                return failed(&mut output, format!("{} contains a NUL byte; use --json", escape::field(&listed.key)));
+            }
+            write_item(output.stdout, listed, format)?;
         }
         output.stdout.flush()?;
     }
@@ -112,12 +122,15 @@ pub(super) async fn print_listing(
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ItemFormat {
     Key,
+    /// The bytes of the key, and a NUL byte.
+    ExactKey,
     KeyAndValue,
     Json,
 }
 
-fn line_of(Listed { key, item }: &Listed, format: ItemFormat) -> String {
-    match (format, item) {
+fn write_item(stdout: &mut dyn Write, Listed { key, item }: &Listed, format: ItemFormat) -> io::Result<()> {
+    let line = match (format, item) {
+        (ItemFormat::ExactKey, _) => return stdout.write_all(&[key.as_ref(), b"\0".as_slice()].concat()),
         (ItemFormat::Key, _) | (ItemFormat::KeyAndValue, None) => escape::field(key),
         (ItemFormat::KeyAndValue, Some(item)) => format!("{}\t{}", escape::field(key), value_field(item)),
         (ItemFormat::Json, Some(item)) => json!(item).to_string(),
@@ -125,7 +138,8 @@ fn line_of(Listed { key, item }: &Listed, format: ItemFormat) -> String {
             let (prefix, prefix_b64) = text_or_base64(key);
             json!(Folder { prefix, prefix_b64 }).to_string()
         }
-    }
+    };
+    writeln!(stdout, "{line}")
 }
 
 /// Prints the keys in the range with their values. Returns `Err` only if writing the output fails.

@@ -27,6 +27,9 @@ pub(crate) struct FindArgs {
     /// Print one JSON object per key, with its value, size, content type and modification time
     #[arg(long)]
     json: bool,
+    /// End each key with a NUL byte and do not escape it, for `xargs -0`. Fails at a key that contains a NUL byte
+    #[arg(short = 'z', long, conflicts_with_all = ["values", "json", "count"])]
+    pub(super) null: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -72,7 +75,7 @@ impl QueryArgs {
 /// Prints the matching keys. Returns `Err` only if writing the output fails.
 pub(super) async fn find(args: &FindArgs, output: Output<'_>) -> io::Result<Exit> {
     let mut query = args.query.query(b"");
-    let mut format = ItemFormat::Key;
+    let mut format = if args.null { ItemFormat::ExactKey } else { ItemFormat::Key };
     if args.values || args.json {
         query = query.with_values();
         format = if args.json { ItemFormat::Json } else { ItemFormat::KeyAndValue };

@@ -65,14 +65,16 @@ pub(super) fn delete(args: &DeleteArgs) -> ExitCode {
 
 /// Runs `dunlin list`.
 pub(super) fn list(args: &ListArgs) -> ExitCode {
-    let (mut stdout, mut stderr) = streams();
-    run(async { ignore_broken_pipe(export::list(args, Output { stdout: &mut stdout, stderr: &mut stderr }).await) })
+    let (mut escaped, mut stderr) = streams();
+    let stdout: &mut dyn Write = if args.null && !escaped.0.is_terminal() { &mut escaped.0 } else { &mut escaped };
+    run(async { ignore_broken_pipe(export::list(args, Output { stdout, stderr: &mut stderr }).await) })
 }
 
 /// Runs `dunlin find`.
 pub(super) fn find(args: &find::FindArgs) -> ExitCode {
-    let (mut stdout, mut stderr) = streams();
-    run(async { ignore_broken_pipe(find::find(args, Output { stdout: &mut stdout, stderr: &mut stderr }).await) })
+    let (mut escaped, mut stderr) = streams();
+    let stdout: &mut dyn Write = if args.null && !escaped.0.is_terminal() { &mut escaped.0 } else { &mut escaped };
+    run(async { ignore_broken_pipe(find::find(args, Output { stdout, stderr: &mut stderr }).await) })
 }
 
 /// Runs `dunlin export`.

@@ -124,6 +124,19 @@ fn listing_tolerates_a_dead_node_unless_it_needs_all_replicas() {
 }
 
 #[test]
+fn null_option_prints_exact_keys() {
+    let cluster = cluster(1);
+    let keys: [&[u8]; 4] = [b"f/a b", b"f/dir\\a", b"f/two\nlines", b"f/\xff"];
+    keys.iter().for_each(|key| cluster.put(key, b"x"));
+    let expected = keys.map(|key| [key, b"\0"].concat()).concat();
+    assert_eq!(run(&cluster, 0, &["list", "--null", "f/"], b"").stdout, expected);
+    assert_eq!(run(&cluster, 0, &["find", "-z", "x"], b"").stdout, expected);
+    cluster.put(b"g/a\0other", b"x");
+    let refused = run(&cluster, 0, &["list", "--null", "g/"], b"");
+    assert_eq!((refused.status.code(), refused.stdout), (Some(3), Vec::new()));
+}
+
+#[test]
 fn export_and_import_round_trip() {
     let from = cluster(3);
     (0..50).for_each(|number| from.put(format!("k/{number:02}").as_bytes(), format!("value {number}").as_bytes()));
