@@ -149,7 +149,8 @@ pub(super) async fn get_restore(request: ApiRequest) -> Response {
 
 /// Start a restore under cluster version 3
 ///
-/// Only records the id of the backup, so that `dunlin restore` can recognize an interrupted restore.
+/// Only records the id of the backup, so that `dunlin restore` can recognize an interrupted restore. Later cluster
+/// versions refuse this.
 #[utoipa::path(
     put, path = "/admin/restore", tag = "access",
     request_body(content = RestoreRequest, example = json!({"backup": "4f1c9a7be2d05836"})),
@@ -159,6 +160,11 @@ pub(super) async fn start_restore(request: ApiRequest) -> Result<Response, Probl
     let admin = credential_admin(&request)?;
     let body = request.read_body(MAX_REQUEST_BYTES).await?;
     let RestoreRequest { backup } = parse_json(&body.value)?;
+    if cluster_version(&request) >= ClusterVersion::V4 {
+        // Release 0.2.0 starts its restores here. It would omit the settings that keep a namespace from inheriting a TTL.
+        let detail = "this cluster has version 4, so a restore needs the `dunlin` command of release 0.3.0 or later";
+        return Err(Problem::new(Code::ParameterInvalid, detail));
+    }
     let change = json!({"restore": backup});
     admin.start_restore(backup).await?;
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), change))
@@ -181,8 +187,12 @@ pub(super) async fn complete_restore(request: ApiRequest) -> Result<Response, Pr
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), change))
 }
 
+fn cluster_version(request: &ApiRequest) -> ClusterVersion {
+    ClusterVersion(request.state.service.core().status().cluster_version)
+}
+
 fn check_cluster_version(request: &ApiRequest) -> Result<(), Problem> {
-    if ClusterVersion(request.state.service.core().status().cluster_version) < ClusterVersion::V4 {
+    if cluster_version(request) < ClusterVersion::V4 {
         return Err(Problem::new(Code::ParameterInvalid, "this needs cluster version 4; run `dunlin cluster upgrade`"));
     }
     Ok(())
