@@ -9,7 +9,7 @@ use dunlin_host::tls::certificates::Authority;
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, chown};
 use std::path::Path;
 
 /// The CA certificate, in the cluster directory and in each node directory. The cluster directory's copy is written
@@ -111,7 +111,7 @@ fn write_cluster_files(plan: &Plan, layout: &str, authority: &Authority, directo
     sync_directory(directory)
 }
 
-/// Atomically replaces a file. Private keys are made readable only by their owner.
+/// Atomically replaces a file. Root keeps the owner of the old one. Private keys are made readable only by their owner.
 pub(crate) fn replace_file(path: &Path, contents: &str) -> Result<()> {
     let mut fresh = path.as_os_str().to_owned();
     fresh.push(".new");
@@ -121,6 +121,12 @@ pub(crate) fn replace_file(path: &Path, contents: &str) -> Result<()> {
     // Remove any temporary file left by an interrupted attempt.
     let _ = fs::remove_file(fresh);
     write(fresh, mode, contents.as_bytes())?;
+    // After `sudo`, the node must still be able to read its key.
+    if rustix::process::geteuid().is_root()
+        && let Ok(replaced) = fs::metadata(path)
+    {
+        chown(fresh, Some(replaced.uid()), Some(replaced.gid())).map_err(path_error(fresh))?;
+    }
     fs::rename(fresh, path).map_err(path_error(path))
 }
 
