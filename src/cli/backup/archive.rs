@@ -220,6 +220,10 @@ impl<R: Read> ArchiveReader<R> {
         blake3::Hasher::new_keyed(&self.header.salt)
     }
 
+    pub(crate) fn is_encrypted(&self) -> bool {
+        self.header.encrypted != 0
+    }
+
     /// Returns whether the header names this cluster. It needs no key.
     pub(crate) fn is_of(&self, ClusterId(id): ClusterId) -> bool {
         self.header.salt.starts_with(&id.to_be_bytes())

@@ -27,7 +27,8 @@ struct Written {
 /// Writes the keys and policies to a file which only its owner can read. The file appears atomically, and is
 /// durable on return. Also returns the number of keys with an incomplete value.
 pub(super) async fn create(session: &Session, options: &Backup, key: Option<&SecretKey>) -> Result<(Contents, u64)> {
-    let to = std::path::absolute(&options.to)?;
+    // A rename onto a symbolic link would replace the link, and leave its target stale.
+    let to = if options.to.exists() { options.to.canonicalize()? } else { std::path::absolute(&options.to)? };
     let Some((directory, name)) = to.parent().zip(to.file_name()).filter(|_| !to.is_dir()) else {
         bail!("it is a directory; a cluster backup is one file, so give a file name");
     };

@@ -48,6 +48,9 @@ impl PreviousBackup {
         }
         let archive = ArchiveReader::new(file, keys)?;
         if cluster.is_some_and(|cluster| archive.is_of(cluster)) {
+            if archive.is_encrypted() && keys.is_empty() {
+                bail!("it is encrypted, and the new backup would not be; pass --encryption-key-file");
+            }
             let mut previous = PreviousBackup { prefix: Some(KeyPrefix::default()), ..PreviousBackup::default() };
             // A file that is corrupt, or has an earlier encryption key, must not stop further full backups.
             if previous.count_keys(archive).is_err() {

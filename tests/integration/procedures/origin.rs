@@ -89,7 +89,9 @@ fn node_of_another_cluster_gets_no_write_and_replaces_no_backup() {
     };
     succeeds(&["backup", "--to", &file, "--url", &majority, "--encryption-key-file", &key]);
     is_kept("may be of another cluster");
-    succeeds(&["backup", "--force", "--to", &file, "--url", &majority]);
+    succeeds(&["backup", "--force", "--to", &file, "--url", &majority, "--encryption-key-file", &key]);
+    fs::remove_file(&file).unwrap();
+    succeeds(&["backup", "--to", &file, "--url", &majority]);
     is_kept(&format!("backup of cluster {id}"));
     fails(&["backup", "--force", "--to", &file, "--url", &majority, "--prefix", "none/"], "outside this prefix");
 
