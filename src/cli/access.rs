@@ -6,7 +6,7 @@ use crate::process::password::read_password;
 use crate::process::table::columns;
 use crate::remote::admin::AdminArgs;
 use crate::remote::login::Secret;
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, bail};
 use bytesize::ByteSize;
 use clap::{Args, Subcommand};
 use dunlin_api::{
@@ -523,7 +523,11 @@ fn new_prefix(text: &str) -> Result<KeyPrefix> {
 
 fn new_grant(text: &str) -> Result<Grant> {
     let grant: Grant = text.parse()?;
-    if let Some((_, prefix)) = text.split_once(':') {
+    if let Some((role, prefix)) = text.split_once(':') {
+        // An unset shell variable must not widen the grant.
+        if prefix.is_empty() {
+            bail!("the prefix is empty; for all keys, write '{role}' without a colon");
+        }
         new_prefix(prefix)?;
     }
     Ok(grant)

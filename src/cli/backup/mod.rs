@@ -21,13 +21,14 @@ use crate::process::exit::usage;
 use crate::process::shutdown::Signals;
 use crate::process::stdout::OutputFormat;
 use anyhow::{Result, anyhow, bail};
+use clap::builder::{OsStringValueParser, TypedValueParser};
 use dunlin_host::process::open_files::OpenFiles;
 use dunlin_runtime::maintenance::restore::{Existing, restore_node, verify_node};
 use dunlin_runtime::storage::encryption::{encryption, key_variable};
 use dunlin_store::{Encryption, SecretKey};
 use restore::VerifiedBackup;
 use serde_json::json;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -62,7 +63,7 @@ pub(super) struct Backup {
     #[arg(long, value_name = "FILE")]
     pub(super) encryption_key_file: Option<PathBuf>,
     /// Replace the file if it exists, once the new backup is complete. A backup is kept if it is of another cluster,
-    /// extends beyond --prefix, or has more than twice as many keys
+    /// extends beyond --prefix, has more than twice as many keys, or is encrypted while the new one is not
     #[arg(long)]
     pub(super) force: bool,
     /// Back up only the keys with this prefix, taken literally, and their namespaces, without users and tokens
@@ -123,8 +124,11 @@ pub(super) struct Restore {
     pub(super) force: bool,
     /// Restore only the keys with this prefix, taken literally, and their namespaces. Other keys, users and tokens are
     /// not changed, and --force is needed only if the prefix has keys
-    #[arg(long, conflicts_with = "to")]
-    pub(super) prefix: Option<OsString>,
+    #[arg(long, conflicts_with = "to", value_parser = OsStringValueParser::new().try_map(nonempty_prefix))]
+    prefix: Option<OsString>,
+    /// Restore all keys and namespaces, but no users or tokens
+    #[arg(long, conflicts_with_all = ["to", "prefix", "abandon"])]
+    keys_only: bool,
     /// The key of an encrypted backup
     #[arg(long, value_name = "FILE")]
     pub(super) encryption_key_file: Vec<PathBuf>,
@@ -187,7 +191,21 @@ impl Backup {
     }
 }
 
+/// An unset shell variable must not widen a restore to all keys.
+fn nonempty_prefix(prefix: OsString) -> Result<OsString, &'static str> {
+    if prefix.is_empty() {
+        Err("the prefix is empty; to restore all keys without users, pass --keys-only")
+    } else {
+        Ok(prefix)
+    }
+}
+
 impl Restore {
+    /// Returns the prefix of the keys to restore, or `None` if users and tokens are restored too.
+    pub(super) fn prefix(&self) -> Option<&OsStr> {
+        if self.keys_only { Some(OsStr::new("")) } else { self.prefix.as_deref() }
+    }
+
     pub(super) fn run(&self) -> Result<()> {
         if let Some(id) = &self.abandon {
             let session = self.cluster.session().map_err(usage)?;
@@ -211,8 +229,7 @@ impl Restore {
 
     fn restore_cluster(&self, path: &Path, encryption: Option<Encryption>) -> Result<()> {
         let keys = master_keys(encryption);
-        let backup =
-            VerifiedBackup::open(path, &keys, self.prefix.as_deref()).map_err(|error| invalid(path, &error))?;
+        let backup = VerifiedBackup::open(path, &keys, self.prefix()).map_err(|error| invalid(path, &error))?;
         if self.to.is_some() {
             return Err(usage("a cluster backup is restored into a running cluster; use --url, not --to"));
         }
@@ -242,8 +259,8 @@ impl Restore {
     }
 
     fn restore_node(&self, path: &Path, encryption: Option<&Encryption>) -> Result<()> {
-        if self.prefix.is_some() {
-            return Err(usage("--prefix needs a cluster backup, but this is a backup of one node"));
+        if self.prefix().is_some() {
+            return Err(usage("--prefix and --keys-only need a cluster backup, but this is a backup of one node"));
         }
         OpenFiles::raise();
         verify_node(path, encryption).map_err(|error| invalid(path, &error))?;

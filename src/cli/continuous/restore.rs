@@ -40,7 +40,7 @@ pub(super) async fn restore(options: &Restore, directory: &Path, keys: Vec<Secre
         return Err(usage("a continuous backup is restored into a running cluster; use --url, not --to"));
     }
     let points = &Points::new(directory, keys, &std::env::temp_dir());
-    let prefix = options.prefix.as_deref().unwrap_or_default().as_bytes();
+    let prefix = options.prefix().unwrap_or_default().as_bytes();
     if options.check {
         return check(options, points, prefix);
     }
@@ -118,7 +118,7 @@ async fn choose_or_resume(
         None => Timestamp(wall_time(session.now().await?)),
     };
     let at = options.at.map(|at| at.resolve(started_at.0)).or(earlier.map(|times| times.restore_point.0));
-    let prefix = options.prefix.as_deref().unwrap_or_default().as_bytes();
+    let prefix = options.prefix().unwrap_or_default().as_bytes();
     let point = choose(points, at, prefix, options.existing())?;
     let times = RestoreTimes { started_at, restore_point: point.ended_at };
     Ok((point, times))
@@ -147,9 +147,9 @@ async fn prepare(
     point: &Header,
     id: &RestoreId,
 ) -> Result<(Counts, VerifiedBackup)> {
-    let state = points.state(point.number, options.prefix.as_deref().unwrap_or_default().as_bytes())?;
+    let state = points.state(point.number, options.prefix().unwrap_or_default().as_bytes())?;
     let mut manifest = state.manifest()?;
-    manifest.limit_to(options.prefix.as_deref())?;
+    manifest.limit_to(options.prefix())?;
     if !options.force && !options.dry_run {
         id.check_target(session, &manifest).await?;
     }
@@ -194,7 +194,7 @@ async fn prepare(
 fn report_credentials<T: PartialEq>(kind: &str, stored: &BTreeMap<String, T>, present: &BTreeMap<String, T>) {
     for (name, _) in stored.iter().filter(|(name, entry)| present.get(*name) != Some(entry)) {
         eprintln!(
-            "warning: {kind} {name:?} can regain its earlier access; with --prefix '', only keys and namespaces are restored"
+            "warning: {kind} {name:?} can regain its earlier access; with --keys-only, only keys and namespaces are restored"
         );
     }
     for name in present.keys().filter(|name| !stored.contains_key(*name)) {

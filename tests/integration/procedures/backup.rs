@@ -146,6 +146,8 @@ fn restore_to_a_time_refuses_while_an_overlapping_one_is_unfinished() {
     succeeds(&["restore", "--abandon", "other", "--url", &url]);
     succeeds(&restore("app/"));
     assert_eq!(node.get_json("/admin/restore"), serde_json::json!({"backup": null}));
+    fails(&restore(""), "--keys-only");
+    succeeds(&["restore", &directory, "--keys-only", "--force", "--yes", "--url", &url]);
 }
 
 #[test]
@@ -353,9 +355,14 @@ fn backup_is_not_replaced_by_one_that_lacks_most_of_its_keys() {
     let files = || [&full, &part, &encrypted].map(|file| fs::read(file).unwrap());
     let before = files();
     succeeds(&["delete", "--prefix", "a/", "--yes", "--url", &url]);
-    for (file, reason) in [(&full, "backup has 1."), (&part, "backup has 0."), (&encrypted, "bytes")] {
-        fails(&back_up(file), reason);
-        fails(&[&back_up(file)[..], &["--prefix", "flag/"]].concat(), "outside this prefix");
+    fails(&back_up(&encrypted), "it is encrypted");
+    fs::write(&key, "1e".repeat(32)).unwrap();
+    let later_key = ["--encryption-key-file", key.as_str()];
+    for (file, flags, reason) in
+        [(&full, &[][..], "backup has 1."), (&part, &[], "backup has 0."), (&encrypted, &later_key, "bytes")]
+    {
+        fails(&[&back_up(file), flags].concat(), reason);
+        fails(&[&back_up(file), flags, &["--prefix", "flag/"]].concat(), "outside this prefix");
     }
     for number in 0..20 {
         send(&node, Request::put(format!("cache/{number}").as_bytes(), "x").query("ttl", "1h"));
@@ -363,6 +370,21 @@ fn backup_is_not_replaced_by_one_that_lacks_most_of_its_keys() {
     fails(&back_up(&full), "keys without a TTL");
     fails(&["backup", "--to", &path(&cluster, "pattern"), "--prefix", "flag/*", "--url", &url], "no wildcards");
     assert!(files() == before);
+}
+
+#[test]
+fn backup_replaces_the_target_of_a_symbolic_link() {
+    let (cluster, node) = single_node(&[]);
+    let [link, target] = ["link", "target"].map(|name| path(&cluster, name));
+    fs::write(&target, "").unwrap();
+    std::os::unix::fs::symlink(&target, &link).unwrap();
+    succeeds(&["backup", "--force", "--to", &link, "--url", &node.url()]);
+    succeeds(&["restore", "--check", &target]);
+}
+
+#[test]
+fn empty_prefix_of_a_grant_is_refused() {
+    fails(&["token", "create", "--role", "write:", "--url", "http://127.0.0.1:1"], "the prefix is empty");
 }
 
 #[test]
