@@ -118,6 +118,17 @@ def test_update_receives_zero_one_or_several_values(db: Any, key: str) -> None:
     assert db.get(key).text == "x+1+2"
 
 
+def test_permanent_sibling_does_not_get_the_default_ttl(cluster: Cluster) -> None:
+    url, settings = cluster.urls[0], {"ttl_ms": 600_000}
+    httpx.put(f"{url}/admin/namespaces/expiring/", json=settings, trust_env=False, timeout=60).raise_for_status()
+    with Client(url) as db:
+        db.put("expiring/a", "1", ttl="none")
+        db.put("expiring/copy", db.get("expiring/a").only)
+        db.put("expiring/new", Sibling(b"1"))
+        assert db.get("expiring/copy").only.expires_at is None
+        assert db.get("expiring/new").only.expires_at is not None
+
+
 def test_failed_condition_writes_nothing(db: Any, key: str) -> None:
     with pytest.raises(errors.PreconditionFailed):
         db.put(key, "1", only_if=Condition.PRESENT)

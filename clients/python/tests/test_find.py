@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import uuid
+from typing import Any
 
 import pytest
 from dev_cluster import Cluster
@@ -27,6 +28,10 @@ def test_both_clients_find_keys_by_value_and_by_field(cluster: Cluster) -> None:
         assert [found.key for found in db.with_options(w="all").find("", prefix=prefix)] == [prefix + "empty"]
         assert [json.loads(entry.text) for entry in db.find_entries(where=adults, prefix=prefix)] == [{"age": 18}]
         assert not list(db.find(where=adults, prefix=prefix, start=prefix + "c"))
+        missing: Any = None
+        for search in (lambda: list(db.find(missing)), lambda: db.count(value=missing), lambda: db.page(value=missing)):
+            with pytest.raises(TypeError, match="the value to find"):
+                search()
         with pytest.raises(DunlinError, match=r"where\[0\]\.field"):
             list(db.find(where=[{"field": "age", "ge": 18}]))
     assert asyncio.run(find_async()) == [prefix + "binary", prefix + "b"]

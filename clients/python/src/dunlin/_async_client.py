@@ -7,6 +7,7 @@ import time
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
+from types import EllipsisType
 from typing import Any, BinaryIO, Literal, TypeVar, cast, overload
 
 import httpx
@@ -357,7 +358,7 @@ class AsyncClient(Connection):
 
     async def find(
         self,
-        value: str | bytes | None = None,
+        value: str | bytes | EllipsisType = ...,
         *,
         where: Where = (),
         prefix: str | bytes = "",
@@ -382,7 +383,7 @@ class AsyncClient(Connection):
 
     async def find_entries(
         self,
-        value: str | bytes | None = None,
+        value: str | bytes | EllipsisType = ...,
         *,
         where: Where = (),
         prefix: str | bytes = "",
@@ -405,7 +406,7 @@ class AsyncClient(Connection):
         start: str | bytes = "",
         end: str | bytes = "",
         limit: int | None = None,
-        value: str | bytes | None = None,
+        value: str | bytes | EllipsisType = ...,
         where: Where = (),
     ) -> int:
         """Returns the number of keys that `find` would yield. It takes longer the more keys there are."""
@@ -422,7 +423,7 @@ class AsyncClient(Connection):
         reverse: bool = False,
         limit: int = 100,
         delimiter: str | bytes = "",
-        value: str | bytes | None = None,
+        value: str | bytes | EllipsisType = ...,
         where: Where = (),
         order_by: str | None = None,
     ) -> Page:

@@ -8,6 +8,7 @@ import time
 from collections.abc import Generator, Iterator, Callable, Iterable, Mapping, Sequence
 from ._blocks import contextmanager
 from dataclasses import replace
+from types import EllipsisType
 from typing import Any, BinaryIO, Literal, TypeVar, cast, overload
 
 import httpx
@@ -358,7 +359,7 @@ class Client(Connection):
 
     def find(
         self,
-        value: str | bytes | None = None,
+        value: str | bytes | EllipsisType = ...,
         *,
         where: Where = (),
         prefix: str | bytes = "",
@@ -383,7 +384,7 @@ class Client(Connection):
 
     def find_entries(
         self,
-        value: str | bytes | None = None,
+        value: str | bytes | EllipsisType = ...,
         *,
         where: Where = (),
         prefix: str | bytes = "",
@@ -406,7 +407,7 @@ class Client(Connection):
         start: str | bytes = "",
         end: str | bytes = "",
         limit: int | None = None,
-        value: str | bytes | None = None,
+        value: str | bytes | EllipsisType = ...,
         where: Where = (),
     ) -> int:
         """Returns the number of keys that `find` would yield. It takes longer the more keys there are."""
@@ -423,7 +424,7 @@ class Client(Connection):
         reverse: bool = False,
         limit: int = 100,
         delimiter: str | bytes = "",
-        value: str | bytes | None = None,
+        value: str | bytes | EllipsisType = ...,
         where: Where = (),
         order_by: str | None = None,
     ) -> Page:

@@ -6,6 +6,7 @@ import base64
 import warnings
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass
+from types import EllipsisType
 from typing import Any, TypeAlias
 
 from ._translation import bytes_field
@@ -28,7 +29,8 @@ class Listing:
     limit: int | None = None
     """The number of keys and folders that remain to be read."""
     delimiter: str | bytes = ""
-    value: str | bytes | None = None
+    value: str | bytes | EllipsisType = ...
+    """`...` matches every value. `None` is refused, because a missing variable must not match every key."""
     where: Where = ()
     order_by: str | None = None
     values: bool = False
@@ -39,6 +41,7 @@ class Listing:
     """The number of values that the pages so far could not examine."""
 
     def __post_init__(self) -> None:
+        check_type("the value to find", self.value, (str, bytes, bytearray, memoryview, EllipsisType), "str or bytes")
         self.where = [*self.where]
         for condition in self.where:
             check_type("an item of where", condition, Mapping, 'a mapping, as in [{"field": "/age", "ge": 18}]')
@@ -57,7 +60,7 @@ class Listing:
         if self.cursor and (self.start or self.end):
             # Together they could exceed a proxy's limit for URLs.
             return True
-        return bool(self.where) or self.value is not None or self.order_by is not None
+        return bool(self.where) or self.value is not ... or self.order_by is not None
 
     def parameters(self, page_size: int) -> dict[str, Any]:
         """Returns the query parameters of `GET /kv` for the next page."""
@@ -68,7 +71,7 @@ class Listing:
         body: dict[str, Any] = {"where": [dict(condition) for condition in self.where]}
         for name, given in self._fields(page_size).items():
             body |= bytes_field(name, given) if isinstance(given, bytes) else {name: given}
-        if self.value is not None:
+        if self.value is not ...:
             body |= bytes_field("value", self.value)
         if self.order_by is not None:
             body["order_by"] = self.order_by

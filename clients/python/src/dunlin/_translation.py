@@ -104,6 +104,9 @@ def put_attributes(put: Put) -> tuple[dict[str, str], dict[str, str]]:
     ttl = put.ttl
     if ttl is None and attributes.expires_at is not None:
         ttl = attributes.expires_at - datetime.now(timezone.utc)
+    elif ttl is None and attributes.modified is not None:
+        # The value was read and does not expire, so the namespace's default must not apply.
+        ttl = "none"
     return headers, ttl_field(ttl)
 
 
