@@ -75,6 +75,69 @@ const SCENARIOS = {
     await fails(() => db.increment("counters/a", 2 ** 53), RangeError);
   },
 
+  async sumsAreNumbersAndStringsStayStrings({ db }) {
+    await db.increment("strong/sum", 5);
+    equal((await db.update("strong/sum", (sum) => sum + 1)).value, 6);
+    equal((await db.get("strong/sum")).contentType, "text/plain");
+    equal(await db.increment("strong/sum"), 7n);
+    equal((await db.get("strong/sum")).value, 7);
+    await db.increment("counters/sum", -(2n ** 53n) - 1n);
+    equal((await db.get("counters/sum")).value, -(2n ** 53n) - 1n);
+    await db.increment("strong/text");
+    await db.update("strong/text", String);
+    equal((await db.get("strong/text")).value, "1");
+    for (const text of ["5", "007", "-0", "1.5"]) {
+      await db.set("text", text, { contentType: "text/plain" });
+      equal((await db.get("text")).value, text);
+    }
+  },
+
+  async batchReturnsOneResultForEachOperation({ db }) {
+    const ops = [
+      { op: "set", key: "batch", value: { a: 1 } },
+      { op: "get", key: "batch" },
+      { op: "delete", key: "batch" },
+      { op: "get", key: "batch" },
+      { op: "increment", key: "counters/batch", by: 2 },
+    ];
+    const [, entry, , absent, sum] = await db.batch(ops, { r: "all", w: 3 });
+    equal([entry.value, absent, sum], [{ a: 1 }, null, 2n]);
+    for (const quorum of [{ r: 4 }, { w: 4 }]) await fails(() => db.batch(ops, quorum), "parameter_invalid");
+  },
+
+  async batchIsRepeatedOnlyIfItHasWrittenNothing({ db }) {
+    const increment = { op: "increment", key: "counters/repeated" };
+    const failed = (status, code) => ({ status, problem: { status, code, detail: code } });
+    const refused = failed(503, "overloaded");
+    inject(/batch/, respond({ results: [refused, refused] }));
+    equal(await db.batch([increment, increment]), [1n, 2n]);
+    for (const second of [{ status: 200, value: "3" }, failed(504, "outcome_unknown")]) {
+      inject(/batch/, respond({ results: [refused, second] }));
+      await fails(() => db.batch([increment, increment]), OutcomeUnknownError);
+    }
+    inject(/batch/, loseResponse);
+    await fails(() => db.batch([increment]), OutcomeUnknownError);
+    equal(await db.getCounter(increment.key), 3n);
+    const invalid = { op: "increment", key: "eventual" };
+    await fails(() => db.batch([invalid]), "not_strong");
+    await fails(() => db.batch([invalid, increment]), OutcomeUnknownError);
+  },
+
+  async retryWaitsForRetryAfterWithinRetryFor({ urls }) {
+    for (const [seconds, retryFor] of [[1, 10_000], [3600, 1500]]) {
+      const db = new Dunlin(urls[0], { retryFor });
+      await db.get("later");
+      inject(/batch/, (url, init) => {
+        const response = respond({ code: "overloaded" }, 503)(url, init);
+        response.headers.set("retry-after", seconds);
+        return response;
+      });
+      const started = performance.now();
+      await db.get("later", { signal: AbortSignal.timeout(30_000) });
+      equal(performance.now() - started > 900, true);
+    }
+  },
+
   async readsBypassTheBrowserCache({ db }) {
     for (const value of ["old", "new"]) {
       await db.set("cached", value, { headers: { "cache-control": "max-age=600" } });
@@ -114,12 +177,91 @@ const SCENARIOS = {
     await fails(() => collect(db.keys("reused")), TypeError);
     await fails(() => db.transact({ compare: [], then: [] }), TypeError);
     const patch = { op: "patch", key: "strong/t", patch: {}, ifMatch: "old" };
-    await fails(() => db.transact({ then: [patch] }), "request_malformed");
+    await fails(() => db.transact({ then: [patch] }), TypeError);
     await db.set("conditional", 1, { ifMatch: null });
     equal((await db.get("conditional")).headers, {});
     let calls = 0;
     const token = () => (calls++ === 0 ? Promise.reject(new Error("the backend is down")) : "");
     equal((await new Dunlin(urls, { token }).get("conditional")).value, 1);
+  },
+
+  async badInputIsRefusedBeforeAnyRequest({ db, urls }) {
+    const key = "strong/input";
+    const calls = [
+      () => new Dunlin(urls, { retryfor: 0 }),
+      () => collect(db.keys({ prefx: "u/" })),
+      () => collect(db.keys(["u/"])),
+      () => collect(db.keys(Promise.resolve({ prefix: "u/" }))),
+      () => collect(db.list({ where: [{ field: "/age", ge: 1, lt: undefined }] })),
+      () => db.get(key, { r: "all" }),
+      () => db.set(key, 1, { w: "all" }),
+      () => db.set(key, 1, { ttl: null }),
+      () => db.update(key, () => 1, { ttl: null }),
+      () => db.update(key, () => 1, { ifMatch: null }),
+      () => db.batch([{ op: "increment", key }], { idempotencyKey: "a" }),
+      () => db.batch([{ op: "delete", key, ifMatch: undefined }]),
+      () => db.transact({ if: undefined, then: [{ op: "delete", key }] }),
+      () => db.transact({ if: [{ key, exists: true, revision: undefined }] }),
+    ];
+    for (const missing of [undefined, null]) {
+      for (const name of ["prefix", "start", "end", "where"]) calls.push(() => collect(db.list({ [name]: missing })));
+      calls.push(() => db.delete(key, { context: missing }), () => db.add(missing, 1), () => db.watch(missing));
+    }
+    for (const bad of [null, ""]) {
+      calls.push(() => db.increment(key, bad), () => db.patch(key, bad), () => db.batch([{ op: "patch", key, patch: bad }]));
+    }
+    let requests = 0;
+    globalThis.fetch = (url, init) => {
+      requests += 1;
+      return realFetch(url, init);
+    };
+    for (const call of calls) await fails(call, TypeError);
+    equal(requests, 0);
+    await db.set("input/1", { a: null }, { ttl: undefined, signal: undefined });
+    const query = { prefix: "input/", limit: undefined, where: [{ field: "/a", eq: null }] };
+    equal((await collect(db.list(query))).length, 1);
+  },
+
+  async updateDoesNotSpreadTextOrBytes({ db }) {
+    const bytes = new TextEncoder().encode('{"age":36}');
+    const change = (user) => ({ ...user, age: user.age ?? 0 });
+    for (const contentType of ["application/x-www-form-urlencoded", "text/plain"]) {
+      const { context } = await db.set("spread", bytes, { contentType });
+      await fails(() => db.update("spread", change), TypeError);
+      equal(await new Response(await db.getStream("spread")).text(), '{"age":36}');
+      await db.update("spread", (same) => same);
+      await db.set("spread", { age: 37 }, { context });
+      await fails(() => db.update("spread", change, { merge: (all) => Object.assign({}, ...all) }), TypeError);
+    }
+  },
+
+  async updateDoesNotRoundNumbers({ db }) {
+    const store = (json, options) => db.set("exact", new TextEncoder().encode(json), { contentType: "application/json", ...options });
+    const change = (old) => ({ ...old, n: 2 });
+    for (const number of ["1e400", "1e-400", "1234567890.123456789012"]) {
+      const { context } = await store(`{"p":${number}}`);
+      equal((await db.get("exact")).value.p, Number(number));
+      await fails(() => db.update("exact", change), "unreadable");
+      await db.patch("exact", { n: 1 });
+      equal((await new Response(await db.getStream("exact")).text()).includes(number), true);
+      await store("{}", { context });
+      await fails(() => db.update("exact", change, { merge: (all) => all[1] }), "unreadable");
+    }
+    await store('{"p":[0.1,1.0,1e3,-0.0,1.50E-7,6.02e23,0.30000000000000004,18446744073709551617]}');
+    equal((await db.update("exact", change)).value.p, [0.1, 1, 1000, 0, 1.5e-7, 6.02e23, 0.1 + 0.2, 2n ** 64n + 1n]);
+  },
+
+  async failuresKeepTheirMostUsefulDetails({ urls }) {
+    const db = new Dunlin(urls[0], { retryFor: 1500 });
+    await db.get("details");
+    inject(/batch/, () => new Response("", { status: 503, headers: { "retry-after": "1" } }));
+    const started = performance.now();
+    await db.get("details");
+    equal(performance.now() - started > 900, true);
+    inject(/batch/, () => new Response("", { status: 413 }));
+    equal(await db.get("details").catch(({ message }) => message.includes("limit on the request body")), true);
+    inject(/batch/, respond({ code: "too_few_replicas" }, 503), ...Array(20).fill(loseResponse));
+    await fails(() => db.get("details"), "too_few_replicas");
   },
 
   async omittedValuesThrow({ db }) {
@@ -168,7 +310,7 @@ const SCENARIOS = {
 
   async signalsEndCalls({ db }) {
     await fails(() => db.set("aborted", 1, { signal: AbortSignal.abort() }), "AbortError");
-    await fails(() => collect(db.watch("idle/", { signal: AbortSignal.timeout(200) })), "TimeoutError");
+    await fails(() => db.watch("idle/", { signal: AbortSignal.timeout(200) }).then(collect), "TimeoutError");
     const controller = new AbortController();
     inject(/PUT/, (url, init) => loseResponse(url, init).finally(() => controller.abort()));
     await fails(() => db.set("aborted", 1, { signal: controller.signal }), OutcomeUnknownError);
@@ -177,10 +319,29 @@ const SCENARIOS = {
   async watchResumesAfterTheCursorOfAHeartbeat({ db }) {
     const second = (url, init) => respond(`event: reset\nid: ${init.headers.get("last-event-id")}\ndata: {}\n\n`)(url, init);
     inject(/watch/, respond("event: synced\nid: a\ndata: {}\n\n:\nid: b\n\nevent: delete\nid: c\n"), second);
-    const watch = db.watch("idle/");
+    const watch = await db.watch("idle/");
     await watch.next();
+    equal((await watch.next()).value, { type: "disconnected", cursor: "b" });
     equal((await watch.next()).value, { type: "reset", cursor: "b" });
     await watch.return();
+  },
+
+  async watchReportsAWriteBeforeItsLoop({ db }) {
+    // The first connection ends without a cursor, so it does not establish the watch.
+    inject(/watch/, respond(""));
+    const watch = await db.watch("early/", { initial: false, signal: AbortSignal.timeout(10_000) });
+    await db.set("early/1", 1);
+    for await (const event of watch) if (event.key === "early/1") break;
+  },
+
+  async returnEndsAPendingNext({ db }) {
+    const watch = await db.watch("idle/", { signal: AbortSignal.timeout(10_000) });
+    equal((await watch.next()).value.type, "synced");
+    const pending = watch.next();
+    const started = performance.now();
+    await watch.return();
+    equal(performance.now() - started < 5000, true);
+    equal([await pending, await watch.next()], [{ done: true }, { done: true }]);
   },
 
   async otherClustersAreRefused({ urls }) {
@@ -202,7 +363,7 @@ const SCENARIOS = {
 
   async callsContinueAfterANodeIsKilled({ urls, signalNode }) {
     const [db, watcher, uploader] = [0, 1, 2].map(() => new Dunlin(urls, { retryFor: 30_000 }));
-    const watch = watcher.watch("strong/kill", { signal: AbortSignal.timeout(50_000) });
+    const watch = await watcher.watch("strong/kill", { signal: AbortSignal.timeout(50_000) });
     equal((await watch.next()).value.type, "synced");
     const { readable, writable } = new TransformStream();
     const uploaded = uploader.setStream("upload", readable);
@@ -220,7 +381,7 @@ const SCENARIOS = {
     await source.close();
     await uploaded;
     equal(hasPattern((await db.get("upload")).value, bytes.length), true);
-    for await (const event of watch) if (event.type === "put" && event.entry.value === "21") break;
+    for await (const event of watch) if (event.type === "put" && event.entry.value === 21) break;
     await new Dunlin(urls).set("after", 1);
   },
 };

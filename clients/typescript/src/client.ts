@@ -1,15 +1,24 @@
-import { DunlinError, errorOf, PreconditionFailedError, SiblingsError, UnavailableError } from "./errors.js";
+import { batch, readResults } from "./batch.js";
+import { checkFields, checkPatch, checkPrefix } from "./checks.js";
+import { DunlinError, PreconditionFailedError, SiblingsError, UnavailableError } from "./errors.js";
 import type { Schemas } from "./errors.js";
-import { stringify } from "./json.js";
+import { parse, parseExact, stringify } from "./json.js";
 import { items } from "./listing.js";
 import { headersOf, type Abortable, type Attributes, type Conditions, type Expiry } from "./options.js";
-import type { ListOptions, QueryOptions, Repeatable, UpdateOptions, WatchOptions } from "./options.js";
-import { transact, type Transaction, type TransactionResult } from "./transaction.js";
+import type { BatchOptions, ListOptions, QueryOptions, Repeatable, UpdateOptions, WatchOptions } from "./options.js";
+import {
+  transact,
+  type Operation,
+  type OperationResult,
+  type Transaction,
+  type TransactionResult,
+} from "./transaction.js";
 import { pause, readJson, Transport, type ClientOptions, type Request } from "./transport.js";
 import { readWritten, upload } from "./upload.js";
-import { encode, entryOf, inherited, isEncoded, keyOf, pathOf, ttlOf, withVersion, writtenOf } from "./values.js";
+import { checkReplacement, encode, entryOf, inherited, isEncoded, keyOf, pathOf, ttlOf } from "./values.js";
+import { withVersion, writtenOf } from "./values.js";
 import type { Entry, Version, Written } from "./values.js";
-import { watch, type WatchEvent } from "./watch.js";
+import { watch, type Watch } from "./watch.js";
 
 /** `update` retries conflicts for this multiple of `retryFor`, because racing calls succeed only one at a time. */
 const CONFLICT_RETRY_FACTOR = 6;
@@ -17,30 +26,42 @@ const MAX_CONFLICT_BACKOFF_MS = 4000;
 /** How often `get` starts again because a large value has changed between its two requests. */
 const MAX_LARGE_READS = 8;
 
-/** A client for one cluster. It holds no resources that need closing. */
+const ATTRIBUTES = ["ttl", "contentType", "metadata", "headers"];
+const CONDITIONS = ["ifMatch", "context"];
+const REPEATABLE = ["idempotencyKey", "signal"];
+const LISTING = ["prefix", "start", "end", "reverse", "limit", "signal"];
+
+/** A client for one cluster. Only its watches need closing. */
 export class Dunlin {
   readonly #transport: Transport;
 
   /** Takes the URLs of one or more nodes. The client uses the first one until it fails. */
   constructor(urls: string | string[], options: ClientOptions = {}) {
+    checkFields(options, ["token", "clusterId", "timeout", "retryFor"]);
     this.#transport = new Transport([urls].flat(), options);
   }
 
   /** Returns the key's entry, or `null`. Throws `SiblingsError` if the key has conflicting values. */
-  async get<T = unknown>(key: string, { signal }: Abortable = {}): Promise<Entry<T> | null> {
+  async get<T = unknown>(key: string, options: Abortable = {}): Promise<Entry<T> | null> {
+    checkFields(options, ["signal"]);
+    return this.#get<T>(key, parse, options.signal);
+  }
+
+  async #get<T>(key: string, parseJson: typeof parse, signal?: AbortSignal): Promise<Entry<T> | null> {
     const path = pathOf(key);
     for (let reads = 0; reads < MAX_LARGE_READS; reads++) {
       // A batch returns exactly the stored bytes and headers. With a GET, `fetch` would decompress the value.
-      const body = stringify({ ops: [{ op: "get", key }] });
-      const read = readBatchResult;
+      const ops: Operation[] = [{ op: "get", key }];
+      const body = stringify({ ops });
+      const read = async (response: Response) => (await readResults(response, ops))[0];
       const result = await this.#transport.send({ method: "POST", path: "/batch", body, effect: "none", signal, read });
       if (result.status === 404) return null;
-      if (!result.truncated || isEncoded(result)) return entryOf(result);
+      if (!result.truncated || isEncoded(result)) return entryOf(result, parseJson);
       try {
         const headers = headersOf({ ifMatch: result.context });
         const read = (response: Response) => response.arrayBuffer();
         const bytes = await this.#transport.send({ method: "GET", path, headers, effect: "none", signal, read });
-        return entryOf(result, new Uint8Array(bytes));
+        return entryOf(result, parseJson, new Uint8Array(bytes));
       } catch (error) {
         if (!(error instanceof PreconditionFailedError || isNotFound(error))) throw error;
       }
@@ -53,24 +74,32 @@ export class Dunlin {
     key: string,
     options: Abortable = {},
   ): Promise<{ context: string; siblings: Version<T>[] }> {
+    checkFields(options, ["signal"]);
+    return this.#siblings<T>(key, parse, options.signal);
+  }
+
+  async #siblings<T>(key: string, parseJson: typeof parse, signal?: AbortSignal) {
     const { context, siblings } = await this.#transport.send({
       method: "GET",
       path: pathOf(key),
       headers: { accept: "application/vnd.dunlin.siblings+json" },
       effect: "none",
-      signal: options.signal,
+      signal,
       read: readJson<Schemas["Siblings"]>,
     });
-    return { context, siblings: siblings.map((sibling) => withVersion<T, object>({}, sibling)) };
+    return { context, siblings: siblings.map((sibling) => withVersion<T, object>({}, sibling, parseJson)) };
   }
 
   /** Stores a string as text, a `Uint8Array` as bytes, and any other value as JSON. */
   async set(key: string, value: unknown, options: Attributes & Conditions & Repeatable = {}): Promise<Written> {
+    checkFields(options, [...ATTRIBUTES, ...CONDITIONS, ...REPEATABLE]);
     return this.#transport.send(putRequest(key, value, options));
   }
 
   /** Stores a value under a new key that starts with `prefix` and sorts by time. */
   async add(prefix: string, value: unknown, options: Attributes & Abortable = {}): Promise<Written & { key: string }> {
+    checkPrefix(prefix);
+    checkFields(options, [...ATTRIBUTES, "signal"]);
     return this.#transport.send({
       ...putRequest("", value, options),
       method: "POST",
@@ -82,24 +111,28 @@ export class Dunlin {
 
   /** Deletes the key. An absent key is not an error. */
   async delete(key: string, options: Conditions & Repeatable = {}): Promise<Written> {
+    checkFields(options, [...CONDITIONS, ...REPEATABLE]);
     return this.#transport.send(writeRequest("DELETE", key, options));
   }
 
   /**
    * Replaces the value with the result of `change`, which runs again if another write comes first.
    * The key keeps its metadata, its stored headers and, without `ttl`, its expiry.
+   * Throws `unreadable` if it would round a stored number, and `TypeError` if stored text or bytes become an object.
    */
   async update<T>(
     key: string,
     change: (value: T | undefined) => T | Promise<T>,
     options: UpdateOptions<T> = {},
   ): Promise<Written & { value: T }> {
+    checkFields(options, ["merge", "ttl", "signal"]);
     const { signal, ttl = "keep" } = options;
     const lastStart = performance.now() + CONFLICT_RETRY_FACTOR * this.#transport.retryFor;
     let backoff = 0;
     while (true) {
-      const old = await this.#getMerged(key, options);
+      const { old, versions } = await this.#getMerged(key, options);
       const value = await change(old?.value);
+      for (const version of versions) checkReplacement(version, value);
       const attributes = old ? inherited(old, value) : {};
       const request = putRequest(key, value, { ...attributes, ifMatch: old ? old.context : null, ttl, signal });
       // The read of an absent key does not show whether the key is strong.
@@ -115,14 +148,20 @@ export class Dunlin {
     }
   }
 
-  async #getMerged<T>(key: string, options: UpdateOptions<T>): Promise<Entry<T> | null> {
+  /** Returns the current entry, and the stored versions from which its value comes. */
+  async #getMerged<T>(
+    key: string,
+    options: UpdateOptions<T>,
+  ): Promise<{ old: Entry<T> | null; versions: Version<T>[] }> {
     try {
-      return await this.get<T>(key, options);
+      const old = await this.#get<T>(key, parseExact, options.signal);
+      return { old, versions: old ? [old] : [] };
     } catch (error) {
       if (!(error instanceof SiblingsError) || !options.merge) throw error;
-      const { context, siblings } = await this.siblings<T>(key, options);
-      if (siblings.length === 0) return null;
-      return { ...siblings[0], key, context, value: await options.merge(siblings.map(({ value }) => value)) };
+      const { context, siblings } = await this.#siblings<T>(key, parseExact, options.signal);
+      if (siblings.length === 0) return { old: null, versions: [] };
+      const value = await options.merge(siblings.map(({ value }) => value));
+      return { old: { ...siblings[0], key, context, value }, versions: siblings };
     }
   }
 
@@ -132,6 +171,8 @@ export class Dunlin {
     patch: object,
     options: Pick<Conditions, "ifMatch"> & Expiry & Repeatable = {},
   ): Promise<Written & { value: T }> {
+    checkPatch(patch);
+    checkFields(options, ["ifMatch", "ttl", ...REPEATABLE]);
     const request = writeRequest("PATCH", key, options);
     const type = Array.isArray(patch) ? "application/json-patch+json" : "application/merge-patch+json";
     return this.#transport.send({
@@ -144,7 +185,9 @@ export class Dunlin {
 
   /** Adds to a counter or a strong key, and returns the sum. `ttl` applies if the key is created. */
   async increment(key: string, by: number | bigint = 1, options: Expiry & Repeatable = {}): Promise<bigint> {
-    const { results } = await this.transact({ then: [{ op: "increment", key, by, ttl: options.ttl }] }, options);
+    checkFields(options, ["ttl", ...REPEATABLE]);
+    const { ttl, ...others } = options;
+    const { results } = await this.transact({ then: [{ op: "increment", key, by, ttl }] }, others);
     return results[0] as bigint;
   }
 
@@ -160,27 +203,47 @@ export class Dunlin {
   }
 
   /** Runs a strictly serializable transaction on up to 128 strong keys. */
-  transact(transaction: Transaction, options: Repeatable = {}): Promise<TransactionResult> {
+  async transact(transaction: Transaction, options: Repeatable = {}): Promise<TransactionResult> {
+    checkFields(options, REPEATABLE);
     return transact(this.#transport, transaction, options);
+  }
+
+  /**
+   * Runs up to 1,000 operations in one request, and returns their results. Operations on the same key run in order.
+   * A batch is not atomic: if one operation fails and a write may have been applied, it throws `OutcomeUnknownError`.
+   */
+  async batch(operations: Operation[], options: BatchOptions = {}): Promise<OperationResult[]> {
+    checkFields(options, ["r", "w", "signal"]);
+    return batch(this.#transport, operations, options);
   }
 
   /** Yields the entries that match, in the byte order of their keys or by `orderBy`. */
   async *list<T = unknown>(options: QueryOptions = {}): AsyncGenerator<Entry<T>, void> {
+    checkFields(options, [...LISTING, "where", "orderBy", "onSkipped"]);
     for await (const item of items(this.#transport, options, { values: true })) yield entryOf<T>(item);
   }
 
   /** Yields keys in byte order, without transferring their values. */
   async *keys(options: ListOptions = {}): AsyncGenerator<string, void> {
+    checkFields(options, LISTING);
     for await (const item of items(this.#transport, options, { values: false })) yield keyOf(item);
   }
 
-  /** Yields the changes under up to 64 prefixes. Once connected, the watch resumes at any node without a time limit. */
-  watch<T = unknown>(prefix: string | string[], options: WatchOptions = {}): AsyncGenerator<WatchEvent<T>, void> {
-    return watch<T>(this.#transport, [prefix].flat(), options);
+  /**
+   * Watches up to 64 prefixes. Resolves once the watch is established, so that it reports all later changes.
+   * From then on, the watch resumes at any node without a time limit.
+   */
+  async watch<T = unknown>(prefix: string | string[], options: WatchOptions = {}): Promise<Watch<T>> {
+    const prefixes = [prefix].flat();
+    for (const each of prefixes) checkPrefix(each);
+    checkFields(options, ["initial", "after", "signal"]);
+    return watch<T>(this.#transport, prefixes, options);
   }
 
   /** Returns the bytes of a value, or `null`. `fetch` decodes a `Content-Encoding`. The stream fails if its node does. */
-  async getStream(key: string, { signal }: Abortable = {}): Promise<ReadableStream<Uint8Array> | null> {
+  async getStream(key: string, options: Abortable = {}): Promise<ReadableStream<Uint8Array> | null> {
+    checkFields(options, ["signal"]);
+    const { signal } = options;
     try {
       const read = (response: Response) => response.body ?? new Blob().stream();
       return await this.#transport.send({ method: "GET", path: pathOf(key), effect: "none", signal, read });
@@ -196,6 +259,7 @@ export class Dunlin {
     source: ReadableStream<Uint8Array>,
     options: Attributes & Conditions & Abortable = {},
   ): Promise<Written> {
+    checkFields(options, [...ATTRIBUTES, ...CONDITIONS, "signal"]);
     // The client stores no key that it cannot read.
     pathOf(key);
     return upload(this.#transport, key, source, options);
@@ -204,12 +268,6 @@ export class Dunlin {
 
 function isNotFound(error: unknown): boolean {
   return error instanceof DunlinError && error.code === "not_found" && !error.message.startsWith("no such endpoint");
-}
-
-async function readBatchResult(response: Response): Promise<Schemas["BatchResult"]> {
-  const [result] = (await readJson<Pick<Schemas["TxnResults"], "results">>(response)).results;
-  if (result.problem && result.status !== 404) throw errorOf(result.problem);
-  return result;
 }
 
 function writeRequest(method: string, key: string, options: Attributes & Conditions & Repeatable): Request<Written> {

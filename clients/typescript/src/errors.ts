@@ -30,6 +30,8 @@ export class OutcomeUnknownError extends DunlinError {
 /** No node could serve the request in time. The request is safe to repeat. */
 export class UnavailableError extends DunlinError {
   override readonly name = "UnavailableError";
+  /** The `Retry-After` of the response, in milliseconds. It is 0 if there was none. */
+  retryAfter = 0;
 }
 
 /** The condition of a write is false. */

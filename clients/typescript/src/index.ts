@@ -5,4 +5,4 @@ export type * from "./options.js";
 export type { Comparison, Operation, OperationResult, Transaction, TransactionResult } from "./transaction.js";
 export type { ClientOptions } from "./transport.js";
 export type { Entry, Version, Written } from "./values.js";
-export type { WatchEvent } from "./watch.js";
+export type { Watch, WatchEvent } from "./watch.js";

@@ -1,3 +1,4 @@
+import { checkFields } from "./checks.js";
 import type { Dunlin } from "./client.js";
 import { PreconditionFailedError } from "./errors.js";
 
@@ -9,9 +10,10 @@ export class KeyvDunlin {
   readonly #prefix: string;
 
   /** The keys are stored under `<prefix><namespace>/`. */
-  constructor(db: Dunlin, { prefix = "keyv/" }: { prefix?: string } = {}) {
+  constructor(db: Dunlin, options: { prefix?: string } = {}) {
+    checkFields(options, ["prefix"]);
     this.#db = db;
-    this.#prefix = prefix;
+    this.#prefix = options.prefix ?? "keyv/";
   }
 
   get #folder(): string {

@@ -1,15 +1,16 @@
+import { checkFields } from "./checks.js";
 import { DunlinError, type Schemas } from "./errors.js";
 import { stringify } from "./json.js";
 import type { QueryOptions } from "./options.js";
 import { readJson, type Transport } from "./transport.js";
 
 const MAX_PAGE_KEYS = 1000;
+const WHERE_FIELDS = ["field", "eq", "ne", "lt", "le", "gt", "ge", "exists", "contains", "starts_with", "matches"];
 
 /** Yields the items of all pages. A page can be empty, so only an absent cursor ends the listing. */
 export async function* items(transport: Transport, options: QueryOptions, fields: { values: boolean }) {
-  // Otherwise `keys("a/")` would list all keys.
-  if (typeof options !== "object") throw new TypeError('the argument must be an object, such as { prefix: "a/" }');
   const { prefix, start, end, reverse, where, orderBy, onSkipped, signal } = options;
+  for (const condition of where ?? []) checkFields(condition, WHERE_FIELDS);
   const query = { ...fields, prefix, start, end, reverse, where, order_by: orderBy };
   let remaining = options.limit ?? Infinity;
   let cursor: string | undefined;

@@ -59,6 +59,15 @@ export interface QueryOptions extends ListOptions {
   onSkipped?: (count: number) => void;
 }
 
+/** A number of replicas. */
+export type Quorum = number | "one" | "quorum" | "local_quorum" | "all";
+
+/** The quorums apply to each operation, and default to those of the namespace. Strong keys refuse them. */
+export interface BatchOptions extends Abortable {
+  r?: Quorum;
+  w?: Quorum;
+}
+
 export interface WatchOptions extends Abortable {
   /** Whether the watch starts with a `put` for each existing key. The default is `true`. */
   initial?: boolean;
@@ -69,9 +78,6 @@ export interface WatchOptions extends Abortable {
 /** Returns the request headers for the conditions and the attributes of a write. */
 export function headersOf(options: Conditions & Attributes): Record<string, string | undefined> {
   const { ifMatch } = options;
-  // Otherwise `ifMatch: entry?.context` would write an absent key without a condition.
-  if ("ifMatch" in options && ifMatch === undefined)
-    throw new TypeError("ifMatch is undefined: use null for an absent key");
   const headers: Record<string, string | undefined> = { ...options.headers, "dunlin-context": options.context };
   if (ifMatch === null) headers["if-none-match"] = "*";
   else if (ifMatch !== undefined) headers["if-match"] = ifMatch === "*" ? "*" : `"${ifMatch}"`;

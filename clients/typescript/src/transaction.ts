@@ -1,3 +1,4 @@
+import { checkFields, checkPatch } from "./checks.js";
 import { errorOf, type Schemas } from "./errors.js";
 import { stringify } from "./json.js";
 import type { Attributes, Expiry, Repeatable } from "./options.js";
@@ -31,13 +32,21 @@ export interface TransactionResult {
   results: OperationResult[];
 }
 
+const OPERATION_FIELDS = new Map([
+  ["get", []],
+  ["delete", []],
+  ["set", ["value", "ttl", "contentType", "metadata", "headers"]],
+  ["patch", ["patch", "ttl"]],
+  ["increment", ["by", "ttl"]],
+]);
+
 export async function transact(
   transport: Transport,
   txn: Transaction,
   options: Repeatable,
 ): Promise<TransactionResult> {
-  const { if: comparisons = [], then = [], else: otherwise = [], ...unknown } = txn;
-  if (Object.keys(unknown).length > 0) throw new TypeError("a transaction has only the fields if, then and else");
+  checkFields(txn, ["if", "then", "else"]);
+  const { if: comparisons = [], then = [], else: otherwise = [] } = txn;
   const writes = [...then, ...otherwise].some(({ op }) => op !== "get");
   const { succeeded, results } = await transport.send({
     method: "POST",
@@ -54,16 +63,22 @@ export async function transact(
 }
 
 function comparisonOf(comparison: Comparison): object {
+  checkFields(comparison, ["key", "exists", "revision", "value"]);
   if (!("value" in comparison)) return comparison;
   const { value, ...others } = comparison;
   return { ...others, value_b64: base64Of(encode(value).bytes) };
 }
 
-function fieldsOf(operation: Operation): object {
-  // Unknown fields are passed on, so that the node refuses them.
+export function fieldsOf(operation: Operation): object {
   const { op } = operation;
+  const names = OPERATION_FIELDS.get(op);
+  if (!names) throw new TypeError(`unknown operation ${op}`);
+  checkFields(operation, ["op", "key", ...names]);
   if (op === "increment") return { ...operation, by: exactInteger(operation.by ?? 1), ttl: ttlOf(operation.ttl) };
-  if (op === "patch") return { ...operation, ttl: ttlOf(operation.ttl) };
+  if (op === "patch") {
+    checkPatch(operation.patch);
+    return { ...operation, ttl: ttlOf(operation.ttl) };
+  }
   if (op !== "set") return operation;
   const { value, contentType, ttl, ...others } = operation;
   const encoded = encode(value, contentType);
@@ -76,7 +91,7 @@ function fieldsOf(operation: Operation): object {
   };
 }
 
-function resultOf({ op, key }: Operation, result: Schemas["BatchResult"]): OperationResult {
+export function resultOf({ op, key }: Operation, result: Schemas["BatchResult"]): OperationResult {
   if (op === "get" && result.status === 404) return null;
   if (result.problem) throw errorOf(result.problem);
   if (op === "increment") return BigInt(result.value!);

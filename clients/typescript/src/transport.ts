@@ -19,6 +19,8 @@ const MAX_SILENCE_MS = 15_000;
 const MAX_REPEAT_MS = 300_000;
 const INITIAL_BACKOFF_MS = 50;
 const MAX_BACKOFF_MS = 1000;
+/** The longest `Retry-After` that the client honors. */
+const MAX_RETRY_AFTER_MS = 60_000;
 /** With an idempotency key, these errors are the outcome of all attempts. */
 const OUTCOMES = ["precondition_failed", "not_found", "patch_failed", "test_failed", "not_incrementable"];
 /** The statuses with which a proxy refuses to forward a request. */
@@ -102,7 +104,9 @@ export class Transport {
     // Unlike `performance.now`, this clock also advances while the machine is suspended.
     const startedAt = Date.now();
     let doubt: DunlinError | undefined;
+    let lastOfNode: UnavailableError | undefined;
     let backoff = INITIAL_BACKOFF_MS;
+    let retryAfter = 0;
     let failures = 0;
     let wrongClusters = 0;
     while (true) {
@@ -128,7 +132,7 @@ export class Transport {
           key = undefined;
           continue;
         }
-        const isUnknown = failure instanceof NoResponse || (status >= 500 && status !== 503 && status !== 507);
+        const isUnknown = failure instanceof NoResponse || isOutcomeUnknown(status);
         if (isUnknown && effect !== "none") doubt = failure;
       }
       if (signal?.aborted) throw finalError(signal.reason, doubt);
@@ -136,10 +140,18 @@ export class Transport {
       const isTransient = failure instanceof UnavailableError || failure instanceof WrongClusterError;
       if (isTransient && url !== undefined) this.#failed(url);
       const isExhausted = performance.now() >= lastStart || wrongClusters >= this.#urls.length;
+      if (failure instanceof UnavailableError) {
+        if (failure.problem) lastOfNode = failure;
+        // The error of a node explains more than a failed connection to another node.
+        if (isExhausted && failure.code === "unreachable") failure = lastOfNode ?? failure;
+      }
       if (!isTransient || isExhausted || (doubt && !isRepeatable)) throw finalError(failure, doubt);
       failures += 1;
+      if (failure instanceof UnavailableError) retryAfter = Math.max(retryAfter, failure.retryAfter);
       if (failures % this.#urls.length === 0) {
-        await pause(backoff * (1 + Math.random() / 2), signal);
+        const delay = Math.max(backoff, Math.min(retryAfter, MAX_RETRY_AFTER_MS)) * (1 + Math.random() / 2);
+        await pause(Math.min(delay, lastStart - performance.now()), signal);
+        retryAfter = 0;
         backoff = Math.min(2 * backoff, MAX_BACKOFF_MS);
       }
     }
@@ -273,14 +285,15 @@ export class Transport {
       // The shipped proxies, and a node at its connection limit, send a 503 without the cluster id.
       const isRefusal =
         problem.code === "wrong_cluster" || (problem.status === 503 && /^urn:dunlin:/.test(problem.type));
-      if (id === this.#clusterId || isRefusal) throw errorOf(problem);
+      if (id === this.#clusterId || isRefusal) throw withRetryAfter(errorOf(problem), response);
     } else {
       await response.body?.cancel();
     }
-    const message = `the response of ${url} (status ${response.status}) is not from the cluster: check any proxy`;
-    if (response.status === 429) throw new UnavailableError("too_many_requests", message);
+    const remedy = response.status === 413 ? "raise the proxy's limit on the request body" : "check any proxy";
+    const message = `the response of ${url} (status ${response.status}) is not from the cluster: ${remedy}`;
+    if (response.status === 429) throw withRetryAfter(new UnavailableError("too_many_requests", message), response);
     if (PROXY_REFUSALS.includes(response.status)) throw new DunlinError("misdirected", message);
-    throw new NoResponse("misdirected", message);
+    throw withRetryAfter(new NoResponse("misdirected", message), response);
   }
 
   /** Returns a stream that fails if the node stops sending while the caller waits for data. */
@@ -304,6 +317,18 @@ export class Transport {
     };
     return new ReadableStream(source, { highWaterMark: 0 });
   }
+}
+
+/** Returns whether a write that has failed with this status may have been applied. */
+export function isOutcomeUnknown(status: number): boolean {
+  return status >= 500 && status !== 503 && status !== 507;
+}
+
+/** Copies a `Retry-After` in seconds to the error. Nodes never send a date. */
+function withRetryAfter(error: DunlinError, response: Response): DunlinError {
+  const seconds = Number(response.headers.get("retry-after"));
+  if (error instanceof UnavailableError && seconds > 0) error.retryAfter = 1000 * seconds;
+  return error;
 }
 
 /** After an attempt with an unknown outcome, a later refusal does not mean that nothing was written. */

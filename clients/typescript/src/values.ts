@@ -11,7 +11,10 @@ export interface Written {
 
 /** A value with its attributes. */
 export interface Version<T> {
-  /** JSON is parsed, text is a string, and other content is a `Uint8Array`. Throws if the value is unavailable. */
+  /**
+   * JSON is parsed, a sum of increments is a number, text is a string, and other content is a `Uint8Array`.
+   * An integer outside the safe range is a `bigint`. Throws if the value is unavailable.
+   */
   readonly value: T;
   contentType: string;
   metadata: Record<string, string>;
@@ -38,6 +41,11 @@ const JSON_TYPE = /^[^;]*[/+]json\s*(;|$)/i;
 const TEXT_TYPE = /^text\//i;
 const OTHER_CHARSET = /charset=(?!"?(utf-8|us-ascii))/i;
 
+/** Increments store a decimal integer as `text/plain` without a charset. Dunlin's clients store text with one. */
+function isSum(contentType: string | undefined, text: string): boolean {
+  return contentType === "text/plain" && /^(0|-?[1-9]\d*)$/.test(text);
+}
+
 /** Returns the request path of a key. Slashes are encoded, because `fetch` would resolve "a/../b". */
 export function pathOf(key: string): string {
   if (typeof key !== "string") throw new TypeError("a key must be a string");
@@ -52,6 +60,7 @@ export function keyOf(item: { key?: string; key_b64?: string }): string {
 
 /** Returns `value` as a `bigint`, and refuses a number that may have been rounded. */
 export function exactInteger(value: number | bigint): bigint {
+  if (typeof value !== "number" && typeof value !== "bigint") throw new TypeError("expected a number or a bigint");
   if (typeof value === "number" && !Number.isSafeInteger(value)) throw new RangeError(`${value} is no safe integer`);
   return BigInt(value);
 }
@@ -66,6 +75,8 @@ export function encode(value: unknown, contentType?: string): Encoded {
     // The caller may reuse its buffer before the request is sent.
     return { bytes: new Uint8Array(value), contentType: contentType ?? "application/octet-stream" };
   }
+  // Without a charset, the string would be read as a number.
+  if (typeof value === "string" && isSum(contentType, value)) return encode(value);
   // UTF-8 cannot represent an unpaired surrogate, but JSON can.
   const isText = typeof value === "string" && !JSON_TYPE.test(contentType ?? "") && !/\p{Surrogate}/u.test(value);
   return {
@@ -74,9 +85,20 @@ export function encode(value: unknown, contentType?: string): Encoded {
   };
 }
 
+/** Refuses to replace text or bytes with an object or an array, because `{ ...old }` has one field for each byte. */
+export function checkReplacement(old: Version<unknown>, value: unknown): void {
+  const wasText = typeof old.value === "string" && !JSON_TYPE.test(old.contentType);
+  const isObject = typeof value === "object" && value !== null && !(value instanceof Uint8Array);
+  if (isObject && (wasText || old.value instanceof Uint8Array)) {
+    const remedy = "store it as uncompressed application/json first, or replace it with set()";
+    throw new TypeError(`the stored ${old.contentType} value is text or bytes, and cannot become an object: ${remedy}`);
+  }
+}
+
 /** Returns the attributes that a new value takes over from `old`. The content type must suit the new value. */
 export function inherited(old: Version<unknown>, value: unknown) {
   const { contentType, metadata, headers } = old;
+  if (typeof value !== "object" && isSum(contentType, String(value))) return { contentType, metadata, headers };
   const isBytes = value instanceof Uint8Array;
   if (isBytes === old.value instanceof Uint8Array) {
     const isSuitable = isBytes || JSON_TYPE.test(contentType) || TEXT_TYPE.test(encode(value).contentType);
@@ -106,20 +128,26 @@ export function isEncoded(stored: Stored): boolean {
   return (stored.headers?.["content-encoding"] ?? "identity").toLowerCase() !== "identity";
 }
 
-function decode(stored: Stored, bytes: Uint8Array): unknown {
+function decode(stored: Stored, bytes: Uint8Array, parseJson: typeof parse): unknown {
   const type = stored.content_type ?? "";
   const isJson = JSON_TYPE.test(type);
   if (isEncoded(stored) || OTHER_CHARSET.test(type) || !(isJson || TEXT_TYPE.test(type))) return bytes;
   try {
     const text = new TextDecoder("utf-8", { fatal: true, ignoreBOM: !isJson }).decode(bytes);
-    return isJson ? parse(text) : text;
+    return isJson || isSum(type, text) ? parseJson(text) : text;
   } catch (cause) {
+    if (cause instanceof DunlinError) throw cause;
     throw new DunlinError("unreadable", `the value is not valid ${type}: use getStream()`, undefined, { cause });
   }
 }
 
 /** Adds the value and its attributes to `fields`. An unreadable value throws on access, so a listing can continue. */
-export function withVersion<T, Fields extends object>(fields: Fields, stored: Stored, bytes?: Uint8Array) {
+export function withVersion<T, Fields extends object>(
+  fields: Fields,
+  stored: Stored,
+  parseJson = parse,
+  bytes?: Uint8Array,
+) {
   const version = {
     ...fields,
     value: undefined as T,
@@ -130,7 +158,7 @@ export function withVersion<T, Fields extends object>(fields: Fields, stored: St
     expiresAt: stored.expires_at ? new Date(stored.expires_at) : undefined,
   };
   try {
-    version.value = decode(stored, bytes ?? bytesOf(stored)) as T;
+    version.value = decode(stored, bytes ?? bytesOf(stored), parseJson) as T;
   } catch (error) {
     Object.defineProperty(version, "value", {
       get() {
@@ -141,10 +169,10 @@ export function withVersion<T, Fields extends object>(fields: Fields, stored: St
   return version;
 }
 
-export function entryOf<T>(stored: Stored, bytes?: Uint8Array): Entry<T> {
+export function entryOf<T>(stored: Stored, parseJson = parse, bytes?: Uint8Array): Entry<T> {
   const revision = stored.revision === undefined ? undefined : BigInt(stored.revision);
   const fields = { key: keyOf(stored), context: stored.context ?? "", revision };
-  return withVersion<T, typeof fields>(fields, stored, bytes);
+  return withVersion<T, typeof fields>(fields, stored, parseJson, bytes);
 }
 
 export function writtenOf(headers: Headers): Written {
