@@ -8,6 +8,7 @@
 # Needs Python 3 and a package index, and installs its tools in target/python.
 # The console, example, proxies and typescript suites need Chromium on the PATH or in CHROMIUM. As root on Debian, they install it.
 # The proxies suite also needs nginx and HAProxy, and the alerts suite needs promtool. They install them in the same way.
+# The example and typescript suites install npm in the same way. The typescript suite needs Node.js 20 or later.
 # The argument `tools` only installs these programs, and needs no binary.
 # The recipes suite needs ccache and OpenTofu on the PATH, or micromamba to install them.
 # The upgrade suite runs only if named. It needs the binary of the previous release, and its source tree for the Python client.
@@ -75,12 +76,18 @@ prepare_promtool() {
     hash promtool || { echo "install promtool, which is part of Prometheus" >&2; exit 1; }
 }
 
+prepare_npm() {
+    hash npm 2> /dev/null || install_packages nodejs npm
+    hash npm || { echo "install Node.js, with npm" >&2; exit 1; }
+}
+
 run() (
     case $1 in
     tools)
         prepare_browser
         prepare_proxies
         prepare_promtool
+        prepare_npm
         ;;
     alerts)
         prepare_promtool
@@ -113,6 +120,7 @@ run() (
         "$tools/python" -m pytest --quiet tests/console
         ;;
     example)
+        prepare_npm
         prepare_browser
         "$tools/ruff" check --quiet tests/example
         (cd docs/examples/shopping-list && "$tools/ruff" check --quiet --config ../../../clients/python/pyproject.toml)
@@ -137,7 +145,8 @@ run() (
         env url="$url" DUNLIN_URL="$url" no_proxy='*' TF_CLI_CONFIG_FILE=/dev/null sh -eu commands | diff expected -
         ;;
     typescript)
-        command -v npm > /dev/null || { echo "install Node.js 20 or later, with npm" >&2; exit 1; }
+        prepare_npm
+        [ "$(node --print 'parseInt(process.versions.node)')" -ge 20 ] || { echo "install Node.js 20 or later" >&2; exit 1; }
         prepare_browser
         "$tools/ruff" check --quiet tests/typescript
         "$tools/python" -m pytest --quiet tests/typescript

@@ -29,8 +29,8 @@ jobs:
       - uses: actions/checkout@v4
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
       - uses: Swatinem/rust-cache@v2
-      # The cache keeps only Cargo's files, so it would restore an incomplete Python environment.
-      - run: rm -rf target/python
+      # The cache keeps only Cargo's files, so it would restore incomplete Python and npm packages.
+      - run: rm -rf target/python target/shopping-list
       - run: sudo apt-get update && sudo apt-get install --yes nginx haproxy prometheus
       - run: .ci/run
 

@@ -13,7 +13,7 @@ from tempfile import TemporaryDirectory
 import httpx
 import pytest
 from dev_cluster import TIMEOUT_SECONDS
-from playwright.sync_api import Browser, Locator, Page, expect, sync_playwright
+from playwright.sync_api import Browser, Locator, Page, Route, expect, sync_playwright
 
 from network import Network
 
@@ -137,7 +137,27 @@ def test_page_uses_majorities_in_a_healthy_cluster(url: str, visit: Callable[[st
     ada.click("milk", "Remove")
     ada.add("milk", "tea")
     ada.sees(milk=1, tea=1)
-    assert {request.query for request in requested if request.path == "/batch"} == {b"r=quorum&w=quorum"}
+    queries = {request.query for request in requested if request.path == "/batch"}
+    assert queries == {b"r=quorum&w=quorum&timeout=2000ms"}
+
+
+def test_increment_is_not_repeated_after_a_lost_response(url: str, visit: Callable[[str], Visitor]) -> None:
+    ada = visit(url)
+    bob = visit(ada.url_on("Node 2"))
+
+    def lose_response(route: Route) -> None:
+        if "increment" not in (route.request.post_data or ""):
+            route.continue_()
+            return
+        route.fetch()
+        route.abort()
+
+    ada.page.route("**/batch?*", lose_response)
+    ada.add("milk")
+    expect(ada.page.get_by_role("alert")).to_contain_text("may not be saved")
+    ada.page.unroute_all(behavior="wait")
+    ada.add("tea")
+    bob.sees(milk=1, tea=1)
 
 
 def test_both_sides_of_a_partition_work_and_converge(

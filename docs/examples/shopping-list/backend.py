@@ -21,10 +21,14 @@ def call(node, token, method, path, body=None):
 
 
 class Backend(SimpleHTTPRequestHandler):
-    def __init__(self, nodes, token, *request):
+    def __init__(self, nodes, token, client_bundle, *request):
         self.nodes = nodes
         self.token = token
+        self.client_bundle = client_bundle
         super().__init__(*request, directory=Path(__file__).parent / "static")
+
+    def translate_path(self, path):
+        return str(self.client_bundle) if path == "/dunlin.js" else super().translate_path(path)
 
     def do_POST(self):
         try:

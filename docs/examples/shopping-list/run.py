@@ -1,11 +1,13 @@
 #!/usr/bin/env python3
 """Starts a three-node cluster and the shopping list. Press Ctrl-C to stop both.
 
-DUNLIN_BINARY selects the binary. Without it, Cargo builds one.
+DUNLIN_BINARY selects the binary. Without it, Cargo builds one. The TypeScript client is built with npm.
 """
 
 import argparse
+import json
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -17,12 +19,15 @@ from pathlib import Path
 
 from backend import Backend, call
 
+ROOT = Path(__file__).resolve().parents[3]
+
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--port", type=int, default=8100, help="the port of the page; 0 picks a free one")
     parser.add_argument("--data", help="keep the cluster in this directory instead of a temporary one")
     options = parser.parse_args()
+    client_bundle = build_client()
     try:
         server = ThreadingHTTPServer(("127.0.0.1", options.port), None)
     except OSError as error:
@@ -32,10 +37,29 @@ def main():
         data = Path(options.data or temporary).resolve()
         with cluster(data, server.server_port) as nodes:
             token = configure(nodes[0], (data / "node1/data/admin-token").read_text().strip())
-            server.RequestHandlerClass = partial(Backend, nodes, token)
+            server.RequestHandlerClass = partial(Backend, nodes, token, client_bundle)
             print(f"The shopping list is at http://127.0.0.1:{server.server_port}/", flush=True)
             print(f"To lose the majority: kill $(cat {data}/node[23]/pid)", flush=True)
             server.serve_forever()
+
+
+def build_client():
+    """Bundles the TypeScript client for browsers, and returns the path of the bundle."""
+    npm = shutil.which("npm") or sys.exit("cannot build the TypeScript client: install Node.js with npm")
+    source = ROOT / "clients/typescript"
+    build = ROOT / "target/shopping-list"
+    build.mkdir(parents=True, exist_ok=True)
+    dependencies = json.loads((source / "package.json").read_text())["dependencies"]
+    (build / "package.json").write_text(json.dumps({"dependencies": {**dependencies, "esbuild": "^0.28.2"}}))
+    env = {**os.environ, "NODE_PATH": str(build / "node_modules")}
+    for arguments in (
+        ["install", "--prefer-offline", "--ignore-scripts", "--no-audit", "--no-fund"],
+        ["exec", "--", "esbuild", source / "src/index.ts", "--bundle", "--format=esm", "--outfile=dunlin.js"],
+    ):
+        result = subprocess.run([npm, *arguments], cwd=build, env=env, capture_output=True, text=True)
+        if result.returncode != 0:
+            sys.exit(f"cannot build the TypeScript client:\n{result.stderr}")
+    return build / "dunlin.js"
 
 
 @contextmanager
@@ -44,9 +68,8 @@ def cluster(data, page_port):
     if "DUNLIN_BINARY" in os.environ:
         command = [os.environ["DUNLIN_BINARY"]]
     else:
-        root = Path(__file__).resolve().parents[3]
-        subprocess.run(["cargo", "build"], cwd=root, check=True)
-        command = [root / os.environ.get("CARGO_TARGET_DIR", "target") / "debug/dunlin"]
+        subprocess.run(["cargo", "build"], cwd=ROOT, check=True)
+        command = [ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "debug/dunlin"]
     command += ["dev", "--data", data, "--http-port", "0", "--partitions", "16", "--exit-with-parent"]
     env = {**os.environ, "DUNLIN_NODE_ALLOWED_ORIGINS": f"http://127.0.0.1:{page_port},http://localhost:{page_port}"}
     with tempfile.TemporaryFile("w+") as log:
