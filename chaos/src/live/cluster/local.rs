@@ -159,15 +159,12 @@ impl Cluster {
         process.start()
     }
 
-    /// Gives each node an encryption key and small buffers, which would otherwise hide a leak. Call it before they start.
+    /// Gives each node an encryption key. Call it before they start.
     pub(crate) fn prepare_soak(&mut self) -> Result<(), String> {
         self.log_in_as_admin();
         for node in 0..self.nodes.len() {
             let key = self.create_key(&self.nodes[node].name)?;
             self.nodes[node].set(KEY_FILES, &key);
-            self.nodes[node].set("DUNLIN_STORAGE_CACHE_BYTES", "1MiB");
-            self.nodes[node].set("DUNLIN_LIMITS_CHANGE_LOG_BYTES", "128KiB");
-            self.nodes[node].set("DUNLIN_STORAGE_CHUNK_GRACE", "5s");
         }
         Ok(())
     }

@@ -28,6 +28,9 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
+const SHARDS: &str = "DUNLIN_NODE_SHARDS";
+const DRAIN_PERIOD: &str = "DUNLIN_LIMITS_DRAIN_PERIOD";
+
 /// A node's files and its current process, if any. Dropping it kills the process.
 #[derive(Debug)]
 pub(crate) struct NodeProcess {
@@ -64,7 +67,12 @@ impl NodeProcess {
             binary: binary.into(),
             directory,
             join_mode: JoinMode::Configured,
-            environment: BTreeMap::new(),
+            environment: BTreeMap::from([
+                // The default assumes that a node has the machine to itself.
+                (SHARDS, std::env::var(SHARDS).unwrap_or_else(|_| "1".into())),
+                // Most scenarios have no load balancer in front of the nodes.
+                (DRAIN_PERIOD, "0".into()),
+            ]),
             clock: None,
             child: None,
             log_offset: 0,
@@ -93,6 +101,12 @@ impl NodeProcess {
     /// Sets an environment variable, effective from the next start.
     pub(crate) fn set(&mut self, variable: &'static str, value: &str) {
         self.environment.insert(variable, value.into());
+    }
+
+    /// Gives the node its default number of shards and drain period, effective from the next start.
+    pub(crate) fn use_default_settings(&mut self) {
+        self.environment.remove(SHARDS);
+        self.environment.remove(DRAIN_PERIOD);
     }
 
     /// Replaces the binary, effective from the next start.
@@ -141,10 +155,6 @@ impl NodeProcess {
         let child = program
             .args(["serve", "--exit-with-parent", "--node-http-address", &self.http.to_string()])
             .args(self.join_arguments())
-            // The default assumes that a node has the machine to itself.
-            .env("DUNLIN_NODE_SHARDS", std::env::var_os("DUNLIN_NODE_SHARDS").unwrap_or_else(|| "1".into()))
-            // No load balancer is in front of the nodes.
-            .env("DUNLIN_LIMITS_DRAIN_PERIOD", "0")
             .envs(&self.environment)
             .stdin(Stdio::piped())
             .stdout(Stdio::null())

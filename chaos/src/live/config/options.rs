@@ -87,6 +87,9 @@ pub(crate) struct Options {
     /// Allow no failed requests except those that a client sent to a killed or stopping node
     #[arg(long)]
     pub(crate) strict: bool,
+    /// Run the nodes with their default settings. For `soak`, which then detects only larger leaks
+    #[arg(long, conflicts_with = "url")]
+    pub(crate) shipped_settings: bool,
     /// Keep the run's directory and, with --url, the keys that the run wrote
     #[arg(long)]
     pub(crate) keep: bool,

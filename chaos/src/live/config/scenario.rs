@@ -169,14 +169,20 @@ impl Scenario {
         matches!(self, Scenario::SlowDisk | Scenario::SyncError)
     }
 
-    /// Returns an environment variable and its value that the scenario sets on all nodes.
-    pub(crate) fn setting(self) -> Option<(&'static str, &'static str)> {
+    /// Returns the environment variables that the scenario sets on all nodes, with their values.
+    pub(crate) fn settings(self) -> Vec<(&'static str, &'static str)> {
+        let small_segments = ("DUNLIN_STORAGE_SEGMENT_BYTES", SEGMENT_BYTES);
         match self {
-            Scenario::Rot | Scenario::Truncation | Scenario::Upgrade | Scenario::Soak => {
-                Some(("DUNLIN_STORAGE_SEGMENT_BYTES", SEGMENT_BYTES))
-            }
-            Scenario::LongAbsence => Some(("DUNLIN_REPAIR_HINT_BYTES", FEW_HINT_BYTES)),
-            _ => None,
+            Scenario::Rot | Scenario::Truncation | Scenario::Upgrade => vec![small_segments],
+            Scenario::LongAbsence => vec![("DUNLIN_REPAIR_HINT_BYTES", FEW_HINT_BYTES)],
+            // Larger buffers would hide a leak.
+            Scenario::Soak => vec![
+                small_segments,
+                ("DUNLIN_STORAGE_CACHE_BYTES", "1MiB"),
+                ("DUNLIN_LIMITS_CHANGE_LOG_BYTES", "128KiB"),
+                ("DUNLIN_STORAGE_CHUNK_GRACE", "5s"),
+            ],
+            _ => Vec::new(),
         }
     }
 

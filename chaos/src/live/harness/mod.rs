@@ -10,6 +10,7 @@ use crate::live::cluster::clock::WrongClock;
 use crate::live::cluster::local::{Cluster, Topology, find_binary};
 use crate::live::cluster::memory::MemoryReport;
 use crate::live::cluster::probe::Probe;
+use crate::live::cluster::process::NodeProcess;
 use crate::live::cluster::run_error::RunError;
 use crate::live::config::options::Options;
 use crate::live::config::scenario::Scenario;
@@ -138,8 +139,12 @@ impl Harness {
             baseline: None,
             cluster_failure: None,
         };
-        if let Some((variable, value)) = scenario.setting() {
-            harness.cluster.nodes.iter_mut().for_each(|node| node.set(variable, value));
+        if options.shipped_settings {
+            harness.cluster.nodes.iter_mut().for_each(NodeProcess::use_default_settings);
+        } else {
+            for (variable, value) in scenario.settings() {
+                harness.cluster.nodes.iter_mut().for_each(|node| node.set(variable, value));
+            }
         }
         harness.set_wrong_clocks(scenario.wrong_clocks(nodes));
         if scenario == Scenario::DiskFull {

@@ -22,6 +22,7 @@ use crate::live::workload::watchers::Watchers;
 use actions::Action;
 use continuous_backup::ContinuousBackup;
 use deployment::Deployment;
+use dunlin_host::settings::Sources;
 use resources::Resources;
 use round::Round;
 use std::time::{Duration, Instant};
@@ -58,7 +59,7 @@ async fn run_rounds(harness: &mut Harness, options: &Options) -> Result<(), Stri
     let backup = ContinuousBackup::start(harness)?;
     let watchers = Watchers::start(deployment.client(), harness.cluster.nodes.len()).await?;
     write_records(harness).await;
-    let mut resources = Resources::new(harness.cluster.nodes.len());
+    let mut resources = Resources::new(harness.cluster.nodes.len(), options);
     let mut schedule = Action::ALL;
     let mut number = 0;
     while number < schedule.len() || begun.elapsed() < harness.duration() {
@@ -76,6 +77,11 @@ async fn run_rounds(harness: &mut Harness, options: &Options) -> Result<(), Stri
     backup.stop().await?;
     watchers.delete_keys().await?;
     deployment.delete_permanent_keys().await?;
+    if options.shipped_settings {
+        let defaults = Sources::default().read().map_err(|error| error.to_string())?;
+        harness.log_event("waiting for the grace period of deleted chunks");
+        tokio::time::sleep(defaults.storage.chunk_grace).await;
+    }
     wait_for_purge(harness).await?;
     harness.end_rounds().await
 }

@@ -2,18 +2,28 @@
 
 use super::polling::eventually;
 use crate::live::checkers::drift::Drift;
+use crate::live::config::options::Options;
 use crate::live::harness::Harness;
 use std::path::Path;
 
 /// Each resource, and the growth that is allowed beyond the first rounds.
 const RESOURCES: [(&str, u64); 3] = [("KiB of memory", 16 << 10), ("descriptors", 32), ("KiB of disk space", 16 << 10)];
 
+/// The further growth with the default settings, in which the cache, the change logs and a few segments fill up slowly.
+const DEFAULT_BUFFERS: [u64; 3] = [48 << 10, 0, 256 << 10];
+
 /// The samples of each node.
 pub(super) struct Resources(Vec<[Drift; 3]>);
 
 impl Resources {
-    pub(super) fn new(nodes: usize) -> Resources {
-        Resources((0..nodes).map(|_| RESOURCES.map(|(unit, growth)| Drift::new(unit, growth))).collect())
+    pub(super) fn new(nodes: usize, options: &Options) -> Resources {
+        let mut allowed = RESOURCES;
+        if options.shipped_settings {
+            for ((_, growth), buffers) in allowed.iter_mut().zip(DEFAULT_BUFFERS) {
+                *growth += buffers;
+            }
+        }
+        Resources((0..nodes).map(|_| allowed.map(|(unit, growth)| Drift::new(unit, growth))).collect())
     }
 
     /// Takes and logs a sample of each node. Fails if a resource has kept growing.
