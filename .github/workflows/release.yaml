@@ -18,7 +18,7 @@ jobs:
   ci:
     uses: ./.github/workflows/ci.yaml
 
-  # With the full sweeps in CI, these are the checks of `just release-checks`.
+  # `just release-checks` has run these and further checks before the tag was pushed.
   slow-checks:
     strategy:
       matrix:
