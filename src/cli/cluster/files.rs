@@ -111,7 +111,8 @@ fn write_cluster_files(plan: &Plan, layout: &str, authority: &Authority, directo
     sync_directory(directory)
 }
 
-/// Atomically replaces a file. Root keeps the owner of the old one. Private keys are made readable only by their owner.
+/// Atomically replaces a file. Private keys are made readable only by their owner. Root gives the file to the owner of
+/// the old one, or else of the directory.
 pub(crate) fn replace_file(path: &Path, contents: &str) -> Result<()> {
     let mut fresh = path.as_os_str().to_owned();
     fresh.push(".new");
@@ -123,9 +124,9 @@ pub(crate) fn replace_file(path: &Path, contents: &str) -> Result<()> {
     write(fresh, mode, contents.as_bytes())?;
     // After `sudo`, the node must still be able to read its key.
     if rustix::process::geteuid().is_root()
-        && let Ok(replaced) = fs::metadata(path)
+        && let Ok(model) = fs::metadata(path).or_else(|_| fs::metadata(path.with_file_name(".")))
     {
-        chown(fresh, Some(replaced.uid()), Some(replaced.gid())).map_err(path_error(fresh))?;
+        chown(fresh, Some(model.uid()), Some(model.gid())).map_err(path_error(fresh))?;
     }
     fs::rename(fresh, path).map_err(path_error(path))
 }
