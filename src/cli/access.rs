@@ -11,7 +11,7 @@ use bytesize::ByteSize;
 use clap::{Args, Subcommand};
 use dunlin_api::{
     Authentication, Consistency, EffectiveSetting, EffectiveSettings, Grant, NamespacePatch, Namespaces, NewToken,
-    ScopedToken, ScopedTokenRequest, TokenRequest, UserInfo, UserRequest, Users, ValueType,
+    Page, ScopedToken, ScopedTokenRequest, TokenRequest, UserInfo, UserRequest, Users, ValueType,
 };
 use dunlin_client::{Method, escaped};
 use dunlin_host::settings::parse_duration;
@@ -132,6 +132,9 @@ pub(super) struct SetNamespace {
     /// Remove these settings, so that they are inherited
     #[arg(long, value_name = "SETTING,...", value_delimiter = ',', value_parser = SETTINGS)]
     unset: Vec<String>,
+    /// Create the namespace '' with a TTL or a quota although the cluster has keys
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     admin: AdminArgs,
 }
@@ -273,6 +276,14 @@ impl SetNamespace {
         let own = namespaces.iter().find(|other| other.prefix == *prefix);
         let before = own.map(|own| own.settings.clone()).unwrap_or_default();
         let changes = self.patch()?;
+        // An unset shell variable must not make the keys of other applications expire, or their writes fail.
+        let is_limit = self.ttl.is_some() || self.max_bytes.is_some();
+        if prefix.is_empty() && own.is_none() && is_limit && !self.force {
+            let Page { items, next, .. } = admin.request(Method::GET, "/kv?limit=1", None)?;
+            if !items.is_empty() || next.is_some() {
+                bail!("the prefix is empty, so this would apply to all keys of the cluster; to do that, pass --force");
+            }
+        }
         let set: Value = admin.request(Method::PATCH, &namespace_path(prefix), Some(json!(changes).to_string()))?;
         if !self.indexes.is_empty() {
             for index in before.indexes.iter().flat_map(|all| all.iter()).filter(|old| !self.indexes.contains(old)) {

@@ -67,7 +67,7 @@ pub(super) struct Backup {
     #[arg(long)]
     pub(super) force: bool,
     /// Back up only the keys with this prefix, taken literally, and their namespaces, without users and tokens
-    #[arg(long)]
+    #[arg(long, value_parser = OsStringValueParser::new().try_map(nonempty_prefix))]
     pub(super) prefix: Option<OsString>,
     /// Keep running, and add a restore point to the directory --to every five seconds
     #[arg(long, conflicts_with_all = ["dir", "force", "r", "no_snapshot", "json"])]
@@ -191,10 +191,10 @@ impl Backup {
     }
 }
 
-/// An unset shell variable must not widen a restore to all keys.
+/// An unset shell variable must not widen a restore to all keys, or leave the users out of a full backup.
 fn nonempty_prefix(prefix: OsString) -> Result<OsString, &'static str> {
     if prefix.is_empty() {
-        Err("the prefix is empty; to restore all keys without users, pass --keys-only")
+        Err("the prefix is empty; omit it, or for all keys without users, use `dunlin restore --keys-only`")
     } else {
         Ok(prefix)
     }

@@ -4,6 +4,7 @@ use super::session::Session;
 use crate::process::escape;
 use anyhow::{Result, anyhow};
 use clap::Args;
+use clap::builder::{OsStringValueParser, TypedValueParser};
 use dunlin_api::Item;
 use dunlin_client::{Listed, Query, QueryPage};
 use dunlin_core::replication::MAX_PAGE_KEYS;
@@ -26,8 +27,13 @@ pub(super) struct BoundArgs {
     #[arg(long, value_name = "KEY")]
     start: Option<OsString>,
     /// Only keys below this one; it need not exist
-    #[arg(long, value_name = "KEY")]
+    #[arg(long, value_name = "KEY", value_parser = OsStringValueParser::new().try_map(nonempty_end))]
     end: Option<OsString>,
+}
+
+/// The API ignores an empty bound, so an unset shell variable would select all keys instead of none.
+fn nonempty_end(end: OsString) -> Result<OsString, &'static str> {
+    if end.is_empty() { Err("the key is empty; for no upper bound, omit the option") } else { Ok(end) }
 }
 
 /// Options that order, group and limit the selected keys.

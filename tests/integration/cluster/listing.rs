@@ -81,6 +81,9 @@ fn every_node_lists_the_same_keys_without_deleted_ones() {
         assert_eq!(listed(&cluster, node, &["user/"]), expected);
     }
     assert_eq!(listed(&cluster, 1, &["--start", "user/299"]), ["user/299"]);
+    assert!(
+        String::from_utf8_lossy(&run(&cluster, 1, &["list", "--end", ""], b"").stderr).contains("the key is empty")
+    );
     assert_eq!(listed(&cluster, 2, &["user/", "--limit", "3"]), expected[..3]);
     let item: Value = serde_json::from_str(&listed(&cluster, 0, &["other", "--json"])[0]).unwrap();
     assert_eq!((&item["key"], &item["size"], &item["siblings"]), (&json!("other"), &json!(1), &json!(1)));

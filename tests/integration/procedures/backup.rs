@@ -383,8 +383,14 @@ fn backup_replaces_the_target_of_a_symbolic_link() {
 }
 
 #[test]
-fn empty_prefix_of_a_grant_is_refused() {
-    fails(&["token", "create", "--role", "write:", "--url", "http://127.0.0.1:1"], "the prefix is empty");
+fn empty_prefix_does_not_select_all_keys_by_accident() {
+    let (cluster, node) = single_node(&[]);
+    let url = node.url();
+    send(&node, Request::put(b"key", "value"));
+    fails(&["token", "create", "--role", "write:", "--url", &url], "the prefix is empty");
+    fails(&["backup", "--prefix", "", "--to", &path(&cluster, "backup"), "--url", &url], "the prefix is empty");
+    fails(&["namespace", "set", "", "--ttl", "1h", "--url", &url], "the prefix is empty");
+    succeeds(&["namespace", "set", "", "--ttl", "1h", "--force", "--url", &url]);
 }
 
 #[test]
