@@ -93,7 +93,9 @@ def test_scoped_token_for_a_key_reaches_no_longer_key(cluster: Cluster) -> None:
     with Client(cluster.urls) as backend:
         token = backend.create_scoped_token(key=b"invoice/\xff", role="write", ttl=3600)
         with pytest.raises(ValueError, match="either a prefix or a key"):
-            backend.create_scoped_token("", key="invoice/1", role="read", ttl=3600)
+            backend.create_scoped_token("invoice/", key="invoice/1", role="read", ttl=3600)
+        with pytest.raises(ValueError, match="all keys"):
+            backend.create_scoped_token("", role="read", ttl=3600)
     with Client(cluster.urls, token=token) as db:
         db.put(b"invoice/\xff", "v")
         assert db.get(b"invoice/\xff").text == "v"

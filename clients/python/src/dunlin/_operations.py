@@ -455,7 +455,10 @@ class Operations:
         """Creates a scoped token. The request stores nothing, and is not part of a transaction."""
         scope: dict[str, object] = {}
         if prefix is not None:
-            scope["prefix_b64"] = [base64.b64encode(each).decode() for each in prefix_list(prefix)]
+            prefixes = prefix_list(prefix)
+            if not all(prefixes):
+                raise ValueError("an empty prefix would give access to all keys")
+            scope["prefix_b64"] = [base64.b64encode(each).decode() for each in prefixes]
         if key is not None:
             scope["key_b64"] = base64.b64encode(key_bytes(key)).decode()
         if len(scope) != 1:
