@@ -235,6 +235,13 @@ const SCENARIOS = {
     }
   },
 
+  async bytesAndTtlsAreNotCoerced({ db }) {
+    await db.set("coerced", new TextEncoder().encode("41"));
+    await fails(() => db.update("coerced", (n) => n + 1), TypeError);
+    await fails(() => db.set("coerced", 1, { ttl: "60000" }), TypeError);
+    equal(await new Response(await db.getStream("coerced")).text(), "41");
+  },
+
   async updateDoesNotRoundNumbers({ db }) {
     const store = (json, options) => db.set("exact", new TextEncoder().encode(json), { contentType: "application/json", ...options });
     const change = (old) => ({ ...old, n: 2 });

@@ -118,7 +118,7 @@ export class Dunlin {
   /**
    * Replaces the value with the result of `change`, which runs again if another write comes first.
    * The key keeps its metadata, its stored headers and, without `ttl`, its expiry.
-   * Throws `unreadable` if it would round a stored number, and `TypeError` if stored text or bytes become an object.
+   * Throws `unreadable` if it would round a stored number, and `TypeError` if text becomes an object or bytes change type.
    */
   async update<T>(
     key: string,

@@ -67,7 +67,9 @@ export function exactInteger(value: number | bigint): bigint {
 
 /** Formats a TTL in milliseconds. The API reads a bare number as seconds. */
 export function ttlOf(ttl: number | string | undefined): string | undefined {
-  return typeof ttl === "number" ? `${Math.ceil(ttl)}ms` : ttl;
+  if (typeof ttl === "number") return `${Math.ceil(ttl)}ms`;
+  if (ttl === undefined || ttl === "keep" || ttl === "none") return ttl;
+  throw new TypeError('a ttl must be a number of milliseconds, "keep" or "none"');
 }
 
 export function encode(value: unknown, contentType?: string): Encoded {
@@ -85,13 +87,15 @@ export function encode(value: unknown, contentType?: string): Encoded {
   };
 }
 
-/** Refuses to replace text or bytes with an object or an array, because `{ ...old }` has one field for each byte. */
+/** Refuses a result that probably treats text or bytes as JSON, such as `{ ...text }` or `bytes + 1`. */
 export function checkReplacement(old: Version<unknown>, value: unknown): void {
+  if (value instanceof Uint8Array) return;
   const wasText = typeof old.value === "string" && !JSON_TYPE.test(old.contentType);
-  const isObject = typeof value === "object" && value !== null && !(value instanceof Uint8Array);
-  if (isObject && (wasText || old.value instanceof Uint8Array)) {
-    const remedy = "store it as uncompressed application/json first, or replace it with set()";
-    throw new TypeError(`the stored ${old.contentType} value is text or bytes, and cannot become an object: ${remedy}`);
+  const isObject = typeof value === "object" && value !== null;
+  if (old.value instanceof Uint8Array || (wasText && isObject)) {
+    const kind = wasText ? "text, and cannot become an object" : "bytes, so the result must be a Uint8Array";
+    const remedy = "store it with the right content type first, or replace it with set()";
+    throw new TypeError(`the stored ${old.contentType} value is ${kind}: ${remedy}`);
   }
 }
 
