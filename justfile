@@ -27,9 +27,15 @@ costs *args:
 package *args:
     @{{quote(justfile_directory() / ".ci/package")}} "$@"
 
-# Run every check that a release must pass: CI, the full sweeps, the console's tests and all mutations
+# Run every check that a release must pass, or the named groups of them. Repeat the command to resume
 [group("release")]
-release-checks: ci (black-box "console") mutants
+release-checks *groups:
+    .ci/release {{groups}}
+
+# Measure the release build, and rewrite the figures of the README and the benchmarks page (needs etcd, Dynomite and Valgrind)
+[group("release")]
+figures old_binary:
+    cargo build --release --workspace --bins && DUNLIN_BINARY=target/release/dunlin tests/bench/figures.py {{old_binary}}
 
 # Build the documentation in target/book/book, and check its links (needs mdbook, mdbook-mermaid and lychee, or micromamba)
 [group("check")]

@@ -61,11 +61,12 @@ class Cluster:
 
 
 @contextmanager
-def dev_cluster(*options: str) -> Iterator[Cluster]:
+def dev_cluster(*options: str, program: str | None = None) -> Iterator[Cluster]:
     """Runs `dunlin dev` with `options` in a temporary directory. All nodes end with the block."""
     with ExitStack() as cleanup:
         directory = cleanup.enter_context(tempfile.TemporaryDirectory())
-        command = [binary(), "dev", "--http-port", "0", "--partitions", "32", "--data", directory, *options]
+        defaults = ["--http-port", "0", "--partitions", "32", "--data", directory]
+        command = [program or binary(), "dev", *defaults, *options]
         dev = cleanup.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE, text=True))
         cleanup.callback(dev.terminate)
         assert dev.stdout
