@@ -181,7 +181,7 @@ impl Components {
             Ok(message) if !channel.carries(message.header.kind) => cx.counters.malformed += 1,
             // Otherwise a peer could acknowledge pings or claim incarnations on behalf of another node.
             Ok(message) if message.header.sender != sender => cx.counters.false_sender += 1,
-            Ok(message) => self.receive(cx, channel, from, &message),
+            Ok(message) => self.receive(cx, from, &message),
         }
     }
 
@@ -205,7 +205,7 @@ impl Components {
     }
 
     /// Merges the records of a valid message and then responds to it.
-    fn receive(&mut self, cx: &mut Context<'_>, channel: Channel, from: String, message: &Message) {
+    fn receive(&mut self, cx: &mut Context<'_>, from: String, message: &Message) {
         let Message { header, body } = message;
         let me = self.gossip.states().me();
         let sender = header.sender;
@@ -213,7 +213,7 @@ impl Components {
         let incarnation = self.gossip.roster().own().incarnation;
         let members = self.gossip.roster().members().len();
         if let Body::Records(records) = body {
-            self.merge(cx, channel, sender, records);
+            self.merge(cx, sender, records);
         }
         // A message with this node's own id came back through a seed address, or is from a duplicate process.
         if *cx.phase == Phase::Stopped || sender == me {
@@ -241,14 +241,10 @@ impl Components {
         }
     }
 
-    fn merge(&mut self, cx: &mut Context<'_>, channel: Channel, sender: NodeId, records: &[Record]) {
+    fn merge(&mut self, cx: &mut Context<'_>, sender: NodeId, records: &[Record]) {
         cx.source = Some(sender);
         for record in records {
-            let downgraded = match channel {
-                Channel::Stream => self.full_sync.downgrade(self.gossip.roster(), record, cx.now),
-                Channel::Datagram => None,
-            };
-            self.gossip.states_mut().receive(cx, downgraded.as_ref().unwrap_or(record));
+            self.gossip.states_mut().receive(cx, record);
         }
         cx.source = None;
     }

@@ -335,7 +335,7 @@ fn false_record_is_refuted_on_all_nodes() {
         let mut world = World::settled(7, 5);
         let incarnation = world.host(0).detector.members().get(&NodeId(3)).unwrap().incarnation;
         world.inject_record(0, 3, state);
-        assert_eq!(world.state(0, 3), Some(state));
+        assert_eq!(world.state(0, 3), Some(if state == MemberState::Down { MemberState::Suspect } else { state }));
         world.run_until(seconds(8), World::agreed);
         assert!(world.host(0).detector.members().get(&NodeId(3)).unwrap().incarnation > incarnation);
         assert!(world.host(3).detector.counters().refutations >= 1);
@@ -372,6 +372,26 @@ fn healing_a_partition_marks_no_node_down() {
         world.run(seconds(15));
         world.assert_agreed();
         assert_eq!(world.events().find(|(_, event)| matches!(event, MemberEvent::Down(_))), None, "seed {seed}");
+    }
+}
+
+/// After a short partition, the records that the minority has declared are still being gossiped.
+#[test]
+fn healing_a_short_partition_marks_no_node_down_on_its_own_side() {
+    let minority = [0, 3];
+    for seed in 0..40 {
+        let mut world = World::settled(seed, 5);
+        world.partition(&minority);
+        world.run(milliseconds(2_000 + seed * 100));
+        world.cut.clear();
+        world.run(seconds(15));
+        world.assert_agreed();
+        for viewer in [1, 2, 4] {
+            for (_, event) in &world.host(viewer).events {
+                let is_false = matches!(event, MemberEvent::Down(node) if !minority.contains(&node.0));
+                assert!(!is_false, "seed {seed}: node {viewer} reported {event:?}");
+            }
+        }
     }
 }
 

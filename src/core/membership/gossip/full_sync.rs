@@ -6,16 +6,13 @@
 use super::message::{Header, MAX_FULL_SYNC_BYTES, MessageKind, MessageWriter};
 use super::sender::Gossip;
 use crate::membership::context::{Context, DetectorEffect, Timer};
-use crate::membership::members::{Fingerprints, Member, MemberState, Record, Roster, bucket_of};
+use crate::membership::members::{Fingerprints, Member, Record, bucket_of};
 use dunlin_model::base::{NodeId, Time};
 use std::time::Duration;
 
 /// Minimum interval between syncs with members that became reachable. A healed network partition returns many members
 /// at once, and one of them has the state of all.
 const RECONNECT_SYNC_INTERVAL: Duration = Duration::from_secs(1);
-
-/// How long after a reconnect sync responses may still contain records from before the network partition healed.
-const STALE_RECORD_WINDOW: Duration = Duration::from_secs(5);
 
 /// Starts full syncs and responds to them.
 #[derive(Debug, Default)]
@@ -78,15 +75,5 @@ impl FullSync {
             }
         }
         cx.effects.push(DetectorEffect::SendFullSync { to, bytes: writer.finish() });
-    }
-
-    /// Downgrades a `Down` record about a reachable member to `Suspect` shortly after a reconnect.
-    ///
-    /// The other side of a network partition has declared all of this side down. The downgrade gives those members time
-    /// to refute (as in memberlist's `mergeState`).
-    pub(crate) fn downgrade(&self, roster: &Roster, record: &Record, now: Time) -> Option<Record> {
-        let is_recent = self.last_reconnect.is_some_and(|at| now < at + STALE_RECORD_WINDOW);
-        let may_be_stale = is_recent && record.state == MemberState::Down && roster.is_reachable(record.node());
-        may_be_stale.then(|| Record { state: MemberState::Suspect, ..record.clone() })
     }
 }

@@ -87,6 +87,9 @@ impl MemberStates {
             return self.confirm_suspicion(cx, node, record.incarnation, record.accuser);
         }
         match record.resolve(stored) {
+            Some(member) if member.state == MemberState::Down && self.may_still_refute(cx, node) => {
+                self.merge(cx, &member.with_state(MemberState::Suspect), None);
+            }
             Some(member) => self.merge(cx, &member, record.accuser),
             None => {
                 if let Some(contact) = self.roster.contact(node) {
@@ -94,6 +97,15 @@ impl MemberStates {
                 }
             }
         }
+    }
+
+    /// Returns whether a reachable member has had less than one probe interval to refute a suspicion on this node.
+    ///
+    /// The other side of a network partition declares all of this side down, and gossips that after the partition heals.
+    /// Such a record only starts a suspicion, as in memberlist's `mergeState`.
+    fn may_still_refute(&self, cx: &Context<'_>, node: NodeId) -> bool {
+        let is_recent = |suspicion: &Suspicion| suspicion.age(cx.now) < cx.config.probe_interval;
+        self.roster.is_reachable(node) && self.suspicions.get(&node).is_none_or(is_recent)
     }
 
     /// Suspects a member after a failed probe, or confirms the existing suspicion.

@@ -66,6 +66,11 @@ impl Suspicion {
         self.since + self.limits.timeout(self.confirmations())
     }
 
+    /// Returns how long the suspicion has lasted, without pauses of this process.
+    pub(super) fn age(&self, now: Time) -> Duration {
+        now.since(self.since)
+    }
+
     pub(super) fn postpone(&mut self, by: Duration) {
         self.since = self.since + by;
     }
