@@ -2,7 +2,8 @@
 //!
 //! A write goes to a second primary only after the first has responded that it wrote nothing. Without a response the
 //! outcome is unknown, so the primary must first respond to a probe (forward-once rule). A failed primary then only delays
-//! the write, and has no copy that it could apply later.
+//! the write, and has no copy that it could apply later. If no primary responds, this node may be cut off, and
+//! coordinates a sloppy write as a fallback.
 //!
 //! A conditional write or a plain delete tries the primaries in preference order, so that all nodes choose the same one
 //! (first-primary rule). Its probe also reads the contexts of the primaries that are nearer, which usually saves the
@@ -12,7 +13,7 @@ use crate::control::View;
 use crate::node::context::{Awaited, Context, CoordinatorTimer, ForwardId, NodeEvent, Origin, Work};
 use crate::replication::{
     Command, Eligibility, Failure, Forwarding, Message, Options, Outcome, Quorum, ReadReply, ReadRequest, RequestId,
-    Want,
+    Sloppiness, Want,
 };
 use dunlin_model::base::{NodeId, Nodes, Time};
 use std::collections::BTreeMap;
@@ -46,6 +47,8 @@ struct Forward {
     not_ready: Vec<NodeId>,
     forwarding: Forwarding,
     local: LocalAttempt,
+    /// Whether this node coordinates as a fallback if no primary responds to its probe.
+    may_fall_back: bool,
 }
 
 /// The request that a forward is waiting for.
@@ -107,8 +110,16 @@ impl Forwards {
         let zone = [r, w].contains(&Quorum::LocalMajority).then(|| cx.view.zone().to_owned());
         let stage = Stage::Forwarded;
         let forwarding = Forwarding { zone, ..Forwarding::default() };
+        // One silent primary has more likely paused than lost its link to this node.
+        let may_fall_back = cx.primaries(partition).len() > 1
+            && local == LocalAttempt::LastResort
+            && command.operation.adds_value()
+            && !command.is_ordered()
+            && !cx.is_replica(partition)
+            && may_be_fallback(cx, &command.options);
+        let not_ready = Vec::new();
         let forward =
-            Forward { origin, command, deadline, to, stage, untried, not_ready: Vec::new(), forwarding, local };
+            Forward { origin, command, deadline, to, stage, untried, not_ready, forwarding, local, may_fall_back };
         self.attempt(cx, forward).map(|(_, command)| command)
     }
 
@@ -117,7 +128,7 @@ impl Forwards {
         if forward.to == cx.me.node {
             return Some((forward.origin, forward.remaining_command(cx.now.time)));
         }
-        if forward.untried.is_empty() {
+        if forward.untried.is_empty() && !forward.may_fall_back {
             self.send(cx, forward);
         } else {
             self.probe(cx, forward);
@@ -263,8 +274,15 @@ impl Forwards {
                 return None;
             }
             Stage::Probing { .. } => match forward.next_target(&cx.view) {
-                Some(to) if cx.now.time < forward.deadline => return self.attempt(cx, Forward { to, ..forward }),
-                _ => Failure::NotReady,
+                _ if cx.now.time >= forward.deadline => Failure::NotReady,
+                Some(to) => return self.attempt(cx, Forward { to, ..forward }),
+                // The last primary is only busy, and a fallback would add to its load.
+                None if cx.view.is_up(forward.to) && !is_silent(cx, forward.to) => {
+                    self.send(cx, forward);
+                    return None;
+                }
+                None if forward.may_fall_back => return Some((forward.origin, forward.remaining_command(cx.now.time))),
+                None => Failure::NotReady,
             },
             Stage::Forwarded => {
                 let partition = cx.partition_of(&forward.command.key);
@@ -285,6 +303,11 @@ impl Forwards {
     pub(super) fn open_calls(&self) -> impl Iterator<Item = (u64, NodeId)> {
         self.open.iter().map(|(id, forward)| (id.0, forward.to))
     }
+}
+
+/// Returns whether this node may coordinate a write although it is no replica.
+pub(super) fn may_be_fallback(cx: &Context, options: &Options) -> bool {
+    options.sloppiness.of(options.w) == Sloppiness::Sloppy && cx.may_hold_hints(cx.me.node)
 }
 
 fn probe_timeout(cx: &Context, command: &Command, primary: NodeId) -> Duration {

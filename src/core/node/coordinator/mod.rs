@@ -20,8 +20,8 @@ use crate::control::{ActorGcMode, View};
 use crate::node::context::{Context, CoordinatorTimer, ForwardId, NodeEvent, Origin, Work};
 use crate::node::local::{Base, Found, LocalStore, UpdateError};
 use crate::replication::{
-    Command, Eligibility, Failure, Forwarding, Message, Operation, Outcome, ReadId, ReadReply, RequestId, Sloppiness,
-    StoreReply, TallyRow, WriteId,
+    Command, Eligibility, Failure, Forwarding, Message, Operation, Outcome, ReadId, ReadReply, RequestId, StoreReply,
+    TallyRow, WriteId,
 };
 use consents::{Consents, WaitingWrite, first_primary, request_prefetch};
 use copies::{Copies, NewVersion};
@@ -30,7 +30,7 @@ use dunlin_model::base::{IdMap, Key, NodeId};
 use dunlin_model::causal::Actor;
 use dunlin_model::ring::PartitionId;
 use dunlin_store::DiskSpace;
-use forward::{Forwards, LocalAttempt};
+use forward::{Forwards, LocalAttempt, may_be_fallback};
 use hybrid_clock::HybridClock;
 use quorum::write_quorums;
 use read::Read;
@@ -157,9 +157,7 @@ impl Coordinator {
             Ok(quorums) => quorums,
             Err(failure) => return cx.fail(origin, failure),
         };
-        let may_be_fallback =
-            command.options.sloppiness.of(command.options.w) == Sloppiness::Sloppy && cx.may_hold_hints(cx.me.node);
-        if !may_be_fallback && !cx.is_replica(partition) {
+        if !may_be_fallback(cx, &command.options) && !cx.is_replica(partition) {
             let required = quorums.iter().map(|quorum| quorum.required).max().unwrap_or_default();
             return cx.fail(origin, Failure::TooFewReplicas { required, reachable: 0 });
         }

@@ -25,6 +25,22 @@ fn failed_primary_gets_one_probe_and_none_of_the_writes() {
 }
 
 #[test]
+fn node_that_is_cut_off_from_all_primaries_coordinates_before_they_are_marked_down() {
+    let mut scene = Scene::of(5);
+    let primaries: [NodeId; 3] = scene.primaries();
+    let [f, _] = scene.fallbacks();
+    let request = scene.command(f, put("k", "1"));
+    let mut lost = Vec::new();
+    for _ in 0..99 {
+        scene.wait(20);
+        lost.extend(primaries.iter().flat_map(|primary| scene.lose(f, *primary)));
+        scene.settle_without(&primaries);
+    }
+    assert_eq!(written(scene.outcome(request).unwrap()).acks, 2);
+    assert!(!lost.iter().any(|packet| matches!(packet.message, Message::Forward { .. })));
+}
+
+#[test]
 fn writes_that_share_a_probe_are_all_forwarded() {
     let mut scene = Scene::of(4);
     let [a, ..] = scene.primaries();
@@ -215,9 +231,7 @@ fn duplicate_refusal_is_not_taken_for_the_response_to_a_retry() {
     let request = scene.command(f, put("k", "1"));
     let mut refusals = Vec::new();
     for primary in [a, b, c] {
-        if primary != c {
-            answer_probe(&mut scene, f, primary);
-        }
+        answer_probe(&mut scene, f, primary);
         scene.deliver(f, primary);
         refusals.extend(scene.lose(primary, f));
         scene.deliver_packet(refusals.last().unwrap().clone());
