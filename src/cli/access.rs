@@ -132,7 +132,7 @@ pub(super) struct SetNamespace {
     /// Remove these settings, so that they are inherited
     #[arg(long, value_name = "SETTING,...", value_delimiter = ',', value_parser = SETTINGS)]
     unset: Vec<String>,
-    /// Create the namespace '' with a TTL or a quota although the cluster has keys
+    /// Change the TTL or the quota of the namespace '' although the cluster has keys
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -277,8 +277,9 @@ impl SetNamespace {
         let before = own.map(|own| own.settings.clone()).unwrap_or_default();
         let changes = self.patch()?;
         // An unset shell variable must not make the keys of other applications expire, or their writes fail.
-        let is_limit = self.ttl.is_some() || self.max_bytes.is_some();
-        if prefix.is_empty() && own.is_none() && is_limit && !self.force {
+        let changes_ttl = self.ttl.is_some() && self.ttl != before.ttl_ms;
+        let changes_quota = self.max_bytes.is_some_and(|size| Some(size.as_u64()) != before.max_bytes);
+        if prefix.is_empty() && (changes_ttl || changes_quota) && !self.force {
             let Page { items, next, .. } = admin.request(Method::GET, "/kv?limit=1", None)?;
             if !items.is_empty() || next.is_some() {
                 bail!("the prefix is empty, so this would apply to all keys of the cluster; to do that, pass --force");

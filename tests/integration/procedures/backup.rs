@@ -391,6 +391,8 @@ fn empty_prefix_does_not_select_all_keys_by_accident() {
     fails(&["backup", "--prefix", "", "--to", &path(&cluster, "backup"), "--url", &url], "the prefix is empty");
     fails(&["namespace", "set", "", "--ttl", "1h", "--url", &url], "the prefix is empty");
     succeeds(&["namespace", "set", "", "--ttl", "1h", "--force", "--url", &url]);
+    succeeds(&["namespace", "set", "", "--ttl", "1h", "--url", &url]);
+    fails(&["namespace", "set", "", "--ttl", "1m", "--url", &url], "the prefix is empty");
 }
 
 #[test]
