@@ -94,10 +94,14 @@ impl NodeIdentity {
             return Err(lost_only_replica(settings, directory.path()));
         }
         bind_to_node(directory, node, &layout)?;
-        // The node can run with one valid copy, and must start with a full disk.
         let files = directory.files();
         if let Err(error) = files.repair().and_then(|()| files.raise_version(layout.cluster_version)) {
-            tracing::error!(error = %directory.error(&error), "cannot repair the state files");
+            match directory.error(&error) {
+                // After an I/O error, a later sync can succeed although the files are not durable (fsync rule).
+                error @ ServeError::Failed(_) => return Err(error),
+                // The node can run with one valid copy, and must start with a full disk.
+                error => tracing::error!(%error, "cannot repair the state files"),
+            }
         }
         if let Some(first) = first {
             directory.save(&LAYOUT, &first)?;
