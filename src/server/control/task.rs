@@ -6,8 +6,8 @@ use super::requests::PendingRequests;
 use super::settings_check::EncryptionGate;
 use super::skew_log::SkewLog;
 use dunlin_core::control::{
-    ApplyError, Control, ControlEffect, ControlInput, LayoutEvent, LayoutState, ModeConflict, PolicyInput, Removal,
-    RunInput, StoreCheck, View,
+    ApplyError, Control, ControlEffect, ControlInput, LayoutEvent, LayoutFreshness, LayoutState, ModeConflict,
+    PolicyInput, Removal, RunInput, StoreCheck, View,
 };
 use dunlin_core::membership::{DetectorInput, MemberEvent, MemberTable};
 use dunlin_core::replication::Message;
@@ -309,10 +309,14 @@ impl ControlTask {
         self.handle(ControlInput::Links(links), effects);
         // Publish once now, because a single-node cluster may never have another change.
         self.publish();
+        self.admit_clients_if_current();
     }
 
     fn use_saved_policies(&mut self) {
         self.may_use_saved_policies = false;
+        if self.context.authenticator.is_synchronized() {
+            return;
+        }
         self.context.authenticator.use_saved_rules();
         tracing::warn!("too few peers have responded; serving under the saved users and tokens until they do");
         self.publish();
@@ -324,14 +328,23 @@ impl ControlTask {
             return;
         }
         self.encryption_gate.open();
-        self.may_use_saved_policies = false;
-        self.context.authenticator.mark_synchronized();
         let writer = self.policy_writer.clone();
         tokio::task::spawn_blocking(move || {
             if let Err(error) = writer.mark_synchronized() {
                 tracing::warn!(%error, "cannot save the policies; after a restart this node will wait for a peer");
             }
         });
+    }
+
+    /// Ends the wait for the changes that this node has missed. After a disk loss they include the schemas in the layouts,
+    /// without which requests for counters and strong keys would be refused as invalid. The view must be published.
+    fn admit_clients_if_current(&mut self) {
+        let has_layouts = self.control.view().layouts.freshness == LayoutFreshness::Current;
+        let is_current = has_layouts && self.control.policies_synced() && self.halted.is_none();
+        if is_current && !self.context.authenticator.is_synchronized() {
+            self.context.authenticator.mark_synchronized();
+            self.publish();
+        }
     }
 
     async fn announce_leave(&mut self, effects: &mut Vec<ControlEffect>) {
@@ -464,6 +477,7 @@ impl ControlTask {
         }
         if needs_publish {
             self.publish();
+            self.admit_clients_if_current();
         }
     }
 
