@@ -8,12 +8,15 @@ use super::edit::Edit;
 use super::executor::Io;
 use super::holds::Holds;
 use super::losses::Loss;
-use super::voters::{Voters, first_register, has_lasting_voter_id, may_rebuild, next_voters, too_few_voters};
+use super::voters::{
+    Voters, check_majority, check_reachable, first_register, has_lasting_voter_id, may_rebuild, next_voters,
+    too_few_voters,
+};
 use super::{read, replicate};
 use crate::node::context::{NodeConfig, NodeEvent, transfer_time};
 use crate::node::local::StrongCaller;
 use crate::replication::{Failure, Opening, RecordStep, Step, StepResult, StrongRequest, StrongResponse};
-use dunlin_model::base::{Time, majority};
+use dunlin_model::base::Time;
 use dunlin_model::causal::DotSet;
 use dunlin_model::register::{Register, RegisterBallot, RegisterVote, Stamp, StepId, revision_at};
 use dunlin_model::ring::PartitionId;
@@ -40,6 +43,9 @@ const MAX_DEFERRAL: Duration = Duration::from_millis(600);
 
 /// Number of earlier ballots that a register remembers. The outcome of a round under an older ballot is unknown.
 const MAX_ANCESTRY: usize = 8;
+
+/// The pause between rounds while no majority is up. A new step ends it.
+const NO_MAJORITY_PAUSE: Duration = Duration::from_millis(250);
 
 /// The pause while the register is too full for any waiting step.
 const FULL_REGISTER_PAUSE: Duration = Duration::from_millis(10);
@@ -218,8 +224,19 @@ impl Proposer {
                         self.reply(&proposal, Err(failure.clone()));
                     }
                 }
-                self.io.sleep_until(self.io.jittered(self.max_pause(began))).await;
-                self.backoff.on_failure();
+                if check_majority(&self.io.view(), self.partition).is_ok() {
+                    self.io.sleep_until(self.io.jittered(self.max_pause(began))).await;
+                    self.backoff.on_failure();
+                    continue;
+                }
+                // The cause is no competitor or slow disk, so the first step after the peers return must not wait.
+                self.backoff.reset();
+                let io = self.io.clone();
+                match select(self.inputs.next(), pin!(io.sleep_until(io.after(NO_MAJORITY_PAUSE)))).await {
+                    Either::Left((Some(input), _)) => self.receive(input),
+                    Either::Left((None, _)) => return,
+                    Either::Right(_) => {}
+                }
             }
         }
     }
@@ -284,14 +301,6 @@ impl Proposer {
         self.io.after(self.backoff.phase_timeout())
     }
 
-    /// Fails if too few of the register's voters are up. Nothing is proposed then, so no outcome becomes unknown.
-    fn check_reachable(&self, register: &Register) -> Result<(), Failure> {
-        let view = self.io.view();
-        let required = register.head.quorum();
-        let reachable = register.head.voters.keys().filter(|node| view.is_up(**node)).count();
-        if reachable < required { Err(Failure::TooFewReplicas { required, reachable }) } else { Ok(()) }
-    }
-
     /// Runs Paxos phase 1, and returns the register to continue from (prepare rule).
     async fn prepare(&mut self) -> Result<Register, Failure> {
         let view = self.io.view();
@@ -306,10 +315,7 @@ impl Proposer {
             number: floor.max(self.highest_ballot.number.saturating_add(1)),
             proposer: self.id,
         };
-        let reachable = owners.iter().filter(|node| view.is_up(**node)).count();
-        if layouts.versions.len() == 1 && reachable < majority(owners.len()) {
-            return Err(Failure::TooFewReplicas { required: majority(owners.len()), reachable });
-        }
+        check_majority(&view, self.partition)?;
         self.highest_ballot = ballot;
         let request = StrongRequest::Prepare(self.partition, ballot);
         let mut call = self.io.call(owners, request.clone(), self.phase_deadline());
@@ -418,7 +424,7 @@ impl Proposer {
             .iter()
             .all(|proposal| matches!(proposal.step, Step::Lock { opens_record: Some(Opening::Speculative), .. }));
         let needs_round = !only_opens || !self.in_doubt.is_empty() || self.maintenance != Maintenance::None;
-        let is_usable = |register: &Arc<Register>| !needs_round && self.check_reachable(register).is_ok();
+        let is_usable = |register: &Arc<Register>| !needs_round && check_reachable(&self.io.view(), register).is_ok();
         let Some(current) = self.held_register().filter(is_usable) else { return false };
         let mut edit = self.edit(&current, &DotSet::EMPTY);
         let batch = take_batch(&mut self.queue, 0);
@@ -436,7 +442,7 @@ impl Proposer {
         // If the round fails, the sweep repeats them.
         let deferred = std::mem::take(&mut self.deferred);
         let current = self.current_register().await?;
-        self.check_reachable(&current)?;
+        check_reachable(&self.io.view(), &current)?;
         let mut edit = self.edit(&current, &self.stored);
         if !deferred.is_empty() {
             self.maintenance = self.maintenance.max(Maintenance::Flush);

@@ -128,6 +128,24 @@ pub(super) fn first_register(
     register
 }
 
+/// Fails if too few of the register's voters are up. Nothing is proposed then, so no outcome becomes unknown.
+pub(super) fn check_reachable(view: &View, register: &Register) -> Result<(), Failure> {
+    let required = register.head.quorum();
+    let reachable = register.head.voters.keys().filter(|node| view.is_up(**node)).count();
+    if reachable < required { Err(Failure::TooFewReplicas { required, reachable }) } else { Ok(()) }
+}
+
+/// Fails if no majority of the owners is up. During a layout change, only the register tells which nodes vote.
+pub(super) fn check_majority(view: &View, partition: PartitionId) -> Result<(), Failure> {
+    let owners = view.owners(partition).all();
+    let required = majority(owners.len());
+    let reachable = owners.iter().filter(|node| view.is_up(**node)).count();
+    if view.layouts.versions.len() == 1 && reachable < required {
+        return Err(Failure::TooFewReplicas { required, reachable });
+    }
+    Ok(())
+}
+
 /// Returns the failure of a prepare phase in which `voters` have promised.
 pub(super) fn too_few_voters(highest: Option<&Register>, voters: &Voters, owners: usize) -> Failure {
     let required = highest.map_or(majority(owners), |register| register.head.quorum());
