@@ -41,6 +41,28 @@ fn node_that_is_cut_off_from_all_primaries_coordinates_before_they_are_marked_do
 }
 
 #[test]
+fn last_primary_gets_the_write_if_it_is_too_busy_for_the_probe_but_sends_other_messages() {
+    let mut scene = Scene::of(5);
+    let [a, b, c] = scene.primaries();
+    let [f, _] = scene.fallbacks();
+    scene.command(f, get("other").with(|options| options.r = Quorum::All));
+    scene.deliver(f, c);
+    let other_response = scene.lose(c, f).pop().unwrap();
+    for primary in [a, b] {
+        scene.down(f, primary);
+    }
+    scene.command(f, put("k", "1"));
+    let mut sent = Vec::new();
+    for _ in 0..100 {
+        scene.wait(5);
+        sent.extend(scene.lose(f, c));
+        scene.deliver_packet(other_response.clone());
+    }
+    assert_eq!(sent.iter().filter(|packet| matches!(packet.message, Message::Forward { .. })).count(), 1);
+    assert!(scene.appended(f).is_empty());
+}
+
+#[test]
 fn writes_that_share_a_probe_are_all_forwarded() {
     let mut scene = Scene::of(4);
     let [a, ..] = scene.primaries();
