@@ -4,13 +4,9 @@ use crate::sweep;
 use dunlin_core::control::ActorGcMode;
 use dunlin_core::node::NodeConfig;
 use dunlin_model::base::Random;
-use dunlin_sim::checkers::Property;
 use dunlin_sim::{Counters, DunlinMachine, Fault, Reduction, RunConfig, Verbosity, missing_coverage, run, run_reduced};
 use dunlin_store::Durability;
 use std::time::Duration;
-
-/// The seeds in which a contended transaction on slow disks still exceeds its timeout. This list may only shrink.
-const KNOWN_UNAVAILABLE_SEEDS: &[u64] = &[62_721, 116_577];
 
 #[test]
 fn first_seeds_pass_and_cover_the_common_protocol_paths() {
@@ -49,19 +45,11 @@ fn contended_transactions_are_available_on_slow_disks() {
         let is_contended = config.strong.is_some_and(|strong| strong.clients >= 5 && strong.transactions > 0.5);
         is_contended && config.is_fault_free() && config.flush_delay >= Duration::from_millis(50)
     };
-    let mut failed = Vec::new();
     // A sample would hide the failures, so every run has all seeds.
     for seed in (0..).filter(is_selected).take(20) {
-        let violations = run(seed, &DunlinMachine::build, Verbosity::Quiet).violations;
-        assert!(violations.iter().all(|found| found.property == Property::Availability), "seed {seed}: {violations:?}");
-        if !violations.is_empty() {
-            failed.push(seed);
-        }
+        let report = run(seed, &DunlinMachine::build, Verbosity::Quiet);
+        assert!(report.passed(), "{report}");
     }
-    assert_eq!(
-        failed, KNOWN_UNAVAILABLE_SEEDS,
-        "replay a new failure with `chaos sim --seed`, and remove a seed that passes"
-    );
 }
 
 #[test]

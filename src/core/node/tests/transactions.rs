@@ -12,7 +12,7 @@ use crate::replication::{
 };
 use dunlin_model::base::limits::{IDEMPOTENCY_RECORD_TTL_MS, MAX_OPEN_TRANSACTIONS};
 use dunlin_model::base::{Key, KeyPrefix, NodeId, WallTime};
-use dunlin_model::register::{Attempt, KeyChange};
+use dunlin_model::register::{Attempt, KeyChange, PrefixLock};
 use dunlin_model::ring::{Layout, PartitionId, PartitionKeys, PartitionRule};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -65,6 +65,66 @@ fn decision_that_was_not_chosen_does_not_commit() {
     let read = scene.command(b, get("s/key"));
     scene.settle();
     assert_eq!(values(&scene.outcome(read).unwrap()), Vec::<String>::new());
+}
+
+const PAUSE: Attempt = Attempt { started: Attempt::PAUSING, id: 1 };
+
+fn lock_prefix(attempt: Attempt) -> Step {
+    Step::LockPrefix(attempt, PrefixLock::hashed(attempt, b"s/"))
+}
+
+/// Proposes a write between other steps, all for one round and without retries. Returns the values of its key.
+fn write_in_round(scene: &mut Scene, before: Vec<Step>, after: Vec<Step>) -> Vec<String> {
+    let [proposer, ..] = scene.primaries();
+    let Command { key, operation: Operation::Write { content, condition, .. }, .. } = put("s/key", "1") else {
+        unreachable!()
+    };
+    // The other steps arrive during this round.
+    propose(scene, proposer, Step::Flush);
+    for step in before.into_iter().chain([Step::Write { key, content, condition }]).chain(after) {
+        propose(scene, proposer, step);
+    }
+    scene.settle();
+    values(&scene.run(proposer, get("s/key")))
+}
+
+#[test]
+fn round_releases_prefixes_before_its_writes_and_locks_prefixes_after_them() {
+    let (mut scene, [a, ..]) = strong_scene(1);
+    propose(&mut scene, a, lock_prefix(PAUSE));
+    scene.settle();
+    assert!(write_in_round(&mut scene, vec![], vec![]).is_empty());
+    let next_pause = lock_prefix(Attempt { id: 2, ..PAUSE });
+    assert_eq!(write_in_round(&mut scene, vec![next_pause], vec![Step::ReleasePrefixes([PAUSE].into())]), ["1"]);
+}
+
+#[test]
+fn end_of_an_attempt_releases_its_locks_in_the_partition_of_its_record() {
+    let key = Key::new("s/key").unwrap();
+    for end in [RecordStep::Abort, RecordStep::Decide([(key.clone(), None)].into())] {
+        let (mut scene, [a, ..]) = strong_scene(1);
+        propose(&mut scene, a, Step::Record(PAUSE, RecordStep::Open));
+        propose(&mut scene, a, lock_prefix(PAUSE));
+        propose(&mut scene, a, Step::Lock { key: key.clone(), attempt: PAUSE, writes: 1, opens_record: None });
+        scene.settle();
+        assert!(write_in_round(&mut scene, vec![], vec![]).is_empty());
+        assert_eq!(write_in_round(&mut scene, vec![Step::Record(PAUSE, end)], vec![]), ["1"]);
+    }
+}
+
+#[test]
+fn proposer_that_was_cut_off_serves_the_next_step_without_a_pause() {
+    let (mut scene, [a, b, c]) = strong_scene(1);
+    // The proposer repeats its round for as long as the outcome of this write is unknown.
+    scene.command(a, put("s/other", "1"));
+    for peer in [b, c] {
+        scene.down(a, peer);
+    }
+    run_for(&mut scene, 1_500, &[b, c]);
+    for peer in [b, c] {
+        scene.up(a, peer);
+    }
+    assert_eq!(write_in_round(&mut scene, vec![], vec![]), ["1"]);
 }
 
 fn strong_scene(partitions: u32) -> (Scene, [NodeId; 3]) {

@@ -50,10 +50,12 @@ fn sort(batch: &mut [Proposal]) {
         }
     }
     batch.sort_by_key(|proposal| match proposal.step() {
-        // A hold must see all writes of its round.
-        Step::Hold { .. } => (2, None),
+        // A blocked step is sent together with this release, and may arrive before it.
+        Step::ReleasePrefixes(_) => (0, None),
         // A lock that moved behind its own release would remain.
-        Step::Lock { attempt, .. } if !ending.contains(attempt) => (1, Some(*attempt)),
-        _ => (0, None),
+        Step::Lock { attempt, .. } | Step::LockPrefix(attempt, _) if !ending.contains(attempt) => (2, Some(*attempt)),
+        // A hold must see all writes of its round.
+        Step::Hold { .. } => (3, None),
+        _ => (1, None),
     });
 }

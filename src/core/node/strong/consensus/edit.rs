@@ -317,6 +317,16 @@ impl Edit {
         StepResult::Done
     }
 
+    /// Releases the locks that an aborted attempt has in this register, so that other requests need not read its record.
+    fn release_all(&mut self, attempt: Attempt) {
+        self.register.prefix_locks.remove(&attempt);
+        let held = self.register.locks.iter().filter(|(_, lock)| lock.attempt == attempt);
+        let keys: Vec<Key> = held.map(|(key, _)| key.clone()).collect();
+        for key in keys {
+            self.release(&key, attempt, None);
+        }
+    }
+
     fn update_record(&mut self, attempt: Attempt, step: RecordStep) -> StepResult {
         let before = self.register.records.get(&attempt).cloned();
         let is_open = matches!(before, Some(TransactionRecord::Open { .. }));
@@ -325,7 +335,10 @@ impl Edit {
             (RecordStep::Renew, Some(TransactionRecord::Open { renewals })) => {
                 Some(TransactionRecord::Open { renewals: renewals.wrapping_add(1) })
             }
-            (RecordStep::Abort, _) if is_open => None,
+            (RecordStep::Abort, _) if is_open => {
+                self.release_all(attempt);
+                None
+            }
             (RecordStep::Remove, _) => None,
             (RecordStep::Decide(decision), _) if is_open => {
                 if let Some(conflict) = decided_keys(&decision).find_map(|key| self.prefix_conflict(Some(attempt), key))
@@ -338,6 +351,7 @@ impl Edit {
                 for (key, change) in local {
                     self.release(&key, attempt, change);
                 }
+                self.register.prefix_locks.remove(&attempt);
                 Some(TransactionRecord::Decided(remote))
             }
             _ => before.clone(),
