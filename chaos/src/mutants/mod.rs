@@ -48,6 +48,8 @@ impl MutantsCommand {
         if patches.is_empty() {
             return Err(io::Error::other("no patch in chaos/mutants/ matches the options"));
         }
+        // Each package has its own build, which would otherwise be repeated after the patches of the other packages.
+        patches.sort_by(|first, second| first.package.cmp(&second.package));
         let scratch = Scratch::create(&patches)?;
         let mut all_caught = true;
         let mut report = |name: &str, rule: &str, caught_by: io::Result<String>| {

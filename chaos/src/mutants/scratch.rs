@@ -62,6 +62,10 @@ impl Scratch {
     /// The exit status is not enough: a compile error also fails, and a filter that matches no test passes.
     fn run_test(&self, package: &[String], test: &str, result: &str, message: &str) -> io::Result<()> {
         let mut command = self.cargo("test");
+        // Without optimization, the full sweeps take ten times as long.
+        if package.first().is_some_and(|name| name == "dunlin-sim") {
+            command.arg("--profile=sim");
+        }
         command.arg("--package").args(package).args(["--", "--include-ignored", "--exact", test]);
         let output = command.env("DUNLIN_EXHAUSTIVE", "1").env_remove("RUST_TEST_NOCAPTURE").output()?;
         let stdout = String::from_utf8_lossy(&output.stdout);
@@ -104,6 +108,8 @@ impl Scratch {
     fn cargo(&self, subcommand: &str) -> Command {
         let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
         command.current_dir(&self.0).env("CARGO_INCREMENTAL", "1");
+        // With link-time optimization, each patch would optimize most of the code again.
+        command.env("CARGO_PROFILE_SIM_LTO", "off");
         command.args([subcommand, "--target-dir"]).arg(Path::new(ROOT).join(TARGET));
         command
     }
