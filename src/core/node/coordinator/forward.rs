@@ -2,8 +2,8 @@
 //!
 //! A write goes to a second primary only after the first has responded that it wrote nothing. Without a response the
 //! outcome is unknown, so the primary must first respond to a probe (forward-once rule). A failed primary then only delays
-//! the write, and has no copy that it could apply later. If no primary responds, this node may be cut off, and
-//! coordinates a sloppy write as a fallback.
+//! the write, and has no copy that it could apply later. If no primary responds for half of the timeout while enough
+//! fallbacks do, the network is partitioned, and this node coordinates a sloppy write as a fallback.
 //!
 //! A conditional write or a plain delete tries the primaries in preference order, so that all nodes choose the same one
 //! (first-primary rule). Its probe also reads the contexts of the primaries that are nearer, which usually saves the
@@ -154,7 +154,13 @@ impl Forwards {
             self.shared_probes.insert(forward.to, (now, id));
             forward.send_probe(cx, &[forward.to], id);
         }
-        let until = forward.deadline.min(now + probe_timeout(cx, &forward.command, forward.to));
+        let mut until = forward.deadline.min(now + probe_timeout(cx, &forward.command, forward.to));
+        if forward.untried.is_empty() {
+            // Reads miss the write of a fallback until its handoff, so a short pause of the primaries must not cause one.
+            let half = Duration::from_millis(forward.command.options.timeout_ms / 2);
+            until = until.max(now + forward.deadline.since(now).saturating_sub(half));
+            forward.probe_fallbacks(cx);
+        }
         self.await_probe(cx, id, Forward { stage: Stage::Probing { probe, until }, ..forward }, until);
     }
 
@@ -264,7 +270,13 @@ impl Forwards {
     /// a probe the next primary is tried, and the command is returned if that is this node.
     pub(super) fn on_timeout(&mut self, cx: &mut Context, id: ForwardId) -> Option<(Origin, Command)> {
         let mut forward = self.remove(cx, id)?;
+        let awaits_last = forward.untried.is_empty() && cx.view.is_up(forward.to) && cx.now.time < forward.deadline;
         let failure = match forward.stage {
+            // The last primary is only busy, or the write must wait for this node's own link anyway.
+            Stage::Probing { .. } if awaits_last && !(is_silent(cx, forward.to) && forward.probe_fallbacks(cx)) => {
+                self.send(cx, forward);
+                return None;
+            }
             Stage::Probing { probe, until } if cx.now.time < until && !forward.should_skip_primary(cx) => {
                 // The primary's last message may have been sent before the probe arrived.
                 if cx.peers.waited(forward.to, Awaited::Message, cx.now.time).is_none() {
@@ -276,20 +288,16 @@ impl Forwards {
             Stage::Probing { .. } => match forward.next_target(&cx.view) {
                 _ if cx.now.time >= forward.deadline => Failure::NotReady,
                 Some(to) => return self.attempt(cx, Forward { to, ..forward }),
-                // The last primary is only busy, and a fallback would add to its load.
-                None if cx.view.is_up(forward.to) && !is_silent(cx, forward.to) => {
-                    self.send(cx, forward);
-                    return None;
-                }
+                // The other primaries have gone down during the probe.
+                None if cx.view.is_up(forward.to) && !awaits_last => return self.attempt(cx, forward),
                 None if forward.may_fall_back => return Some((forward.origin, forward.remaining_command(cx.now.time))),
                 None => Failure::NotReady,
             },
-            Stage::Forwarded => {
-                let partition = cx.partition_of(&forward.command.key);
-                let w = forward.command.options.w;
-                let required = w.of(cx.view.owners(partition).quorum_members(w, cx.view.zone()).len()).unwrap_or(0);
-                Failure::OutcomeUnknown { required, acks: 0, coordinator: Some(forward.to) }
-            }
+            Stage::Forwarded => Failure::OutcomeUnknown {
+                required: forward.required_copies(cx),
+                acks: 0,
+                coordinator: Some(forward.to),
+            },
         };
         cx.fail(forward.origin, failure);
         None
@@ -329,6 +337,23 @@ impl Forward {
         let key = self.command.key.clone();
         let layout = cx.view.layout().version;
         cx.send(to, Message::Read(ReadRequest { request, key, known: None, want: Want::Outline, layout }));
+    }
+
+    fn required_copies(&self, cx: &Context) -> usize {
+        let w = self.command.options.w;
+        let members = cx.view.owners(cx.partition_of(&self.command.key)).quorum_members(w, cx.view.zone());
+        w.of(members.len()).unwrap_or(0)
+    }
+
+    /// Probes the other fallbacks. Returns `false` once too few of them respond for a write quorum with this node.
+    fn probe_fallbacks(&self, cx: &mut Context) -> bool {
+        let mut copies = 1;
+        for node in cx.rank_peers(cx.view.layout().fallbacks(cx.partition_of(&self.command.key)), Work::Read) {
+            if cx.probe(node).is_some() {
+                copies += 1;
+            }
+        }
+        copies >= self.required_copies(cx)
     }
 
     /// Returns whether the probed primary is down, or is silent while another one is not.

@@ -40,6 +40,41 @@ fn node_that_is_cut_off_from_all_primaries_coordinates_before_they_are_marked_do
     assert!(!lost.iter().any(|packet| matches!(packet.message, Message::Forward { .. })));
 }
 
+/// Writes through a fallback, and delays its messages to `peers` until `ms` have passed. Returns what all primaries then have.
+fn read_after_delayed_write(scene: &mut Scene, peers: &[NodeId], ms: u64) -> Vec<String> {
+    let [f, _] = scene.fallbacks();
+    let request = scene.command(f, put("k", "1"));
+    let mut delayed = Vec::new();
+    for _ in 0..ms / 20 {
+        scene.wait(20);
+        delayed.extend(peers.iter().flat_map(|peer| scene.lose(f, *peer)));
+        scene.settle_without(peers);
+    }
+    for packet in delayed {
+        scene.deliver_packet(packet);
+    }
+    scene.settle();
+    written(scene.outcome(request).unwrap());
+    let [a, ..] = scene.primaries();
+    values(&scene.run(a, get("k").with(|options| options.r = Quorum::All)))
+}
+
+#[test]
+fn write_reaches_the_primaries_after_an_interruption_of_all_links() {
+    for ms in [300, 800, 1_200, 1_600] {
+        let mut scene = Scene::of(5);
+        let ([a, b, c], [_, g]) = (scene.primaries(), scene.fallbacks());
+        assert_eq!(read_after_delayed_write(&mut scene, &[a, b, c, g], ms), ["1"], "{ms} ms");
+    }
+}
+
+#[test]
+fn write_reaches_primaries_that_pause_for_less_than_half_of_its_timeout() {
+    let mut scene = Scene::of(5);
+    let primaries = scene.primaries();
+    assert_eq!(read_after_delayed_write(&mut scene, &primaries, 960), ["1"]);
+}
+
 #[test]
 fn last_primary_gets_the_write_if_it_is_too_busy_for_the_probe_but_sends_other_messages() {
     let mut scene = Scene::of(5);
