@@ -99,7 +99,7 @@ impl NodeIdentity {
             match directory.error(&error) {
                 // After an I/O error, a later sync can succeed although the files are not durable (fsync rule).
                 error @ ServeError::Failed(_) => return Err(error),
-                // The node can run with one valid copy, and must start with a full disk.
+                // The node can run with one valid copy, so a lack of space for the other must not stop it.
                 error => tracing::error!(%error, "cannot repair the state files"),
             }
         }
