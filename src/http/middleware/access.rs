@@ -161,7 +161,7 @@ async fn authenticate(state: &HttpState, head: &Parts, peer: &Peer) -> Result<Ca
     };
     let caller = authenticator.authenticate(credentials, state.service.now()).await?;
     if let (Some(certificate), Caller::Authenticated(_)) = (credentials.certificate, &caller)
-        && authenticator.authorize_credential_change(&caller).is_ok()
+        && authenticator.authorize_policy_change(&caller).is_ok()
         && peer.certificate_used.set(()).is_ok()
         && let Ok(admin) = state.admin_service::<AccessAdmin>()
         && let Err(error) = Box::pin(admin.record_certificate(certificate)).await

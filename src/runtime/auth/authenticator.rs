@@ -96,15 +96,15 @@ impl Authenticator {
         self.synchronized.store(true, Ordering::Release);
     }
 
-    /// Stops waiting for peers. Until the policies are synchronized, the saved ones decide every request, but users and
-    /// tokens cannot be changed: see [`authorize_credential_change`](Self::authorize_credential_change).
+    /// Stops waiting for peers. Until the policies are synchronized, the saved ones decide every request, but they
+    /// cannot be changed: see [`authorize_policy_change`](Self::authorize_policy_change).
     pub fn use_saved_rules(&self) {
         self.uses_saved_rules.store(true, Ordering::Release);
     }
 
-    /// Checks that `caller`, an admin, may change users and tokens. Under saved rules only the node's admin token may. Any
-    /// other caller may have lost its access while the node was down, and the change would restore it on all nodes.
-    pub fn authorize_credential_change(&self, caller: &Caller) -> Result<(), AccessDenied> {
+    /// Checks that `caller`, an admin, may change users, tokens and namespaces. Under saved rules only the node's admin token
+    /// may. Any other caller may have lost its access while the node was down, and its change would reach all nodes.
+    pub fn authorize_policy_change(&self, caller: &Caller) -> Result<(), AccessDenied> {
         let is_current = caller.freshness().unwrap_or_else(|| self.freshness()) == RulesFreshness::Synchronized;
         if is_current { Ok(()) } else { Err(AccessDenied::SavedRules) }
     }

@@ -47,10 +47,10 @@ pub enum AccessDenied {
     /// The node cannot decide until it has received the current users and tokens from a peer.
     #[error("the node is starting and has not synchronized users and tokens yet; retry")]
     NotSynchronized,
-    /// The node serves under its saved users and tokens, and the request would change them.
+    /// The node serves under its saved policies, and the request would change them.
     #[error(
-        "this node has not synchronized users and tokens since it started, so they cannot be changed here; start more \
-         nodes, or authenticate with the admin-token file in this node's data directory"
+        "this node has not synchronized users, tokens and namespaces since it started, so they cannot be changed here; \
+         start more nodes, or authenticate with the admin-token file in this node's data directory"
     )]
     SavedRules,
     /// The caller sent no credentials.

@@ -320,7 +320,7 @@ impl JoinServer {
             .filter(|stored| stored.hash == invitation.hash(&request.secret).to_string());
         match stored.and_then(|stored| self.service.creator(&rules, stored, now)) {
             Some(Caller::Unrestricted) => Ok(()),
-            Some(creator) => authenticator.authorize_credential_change(&creator).map_err(|_| unsynchronized()),
+            Some(creator) => authenticator.authorize_policy_change(&creator).map_err(|_| unsynchronized()),
             None => refused(
                 "this ticket was revoked, has ended with its creator's access or a rotation, or was not issued with \
                  this cluster's authority key; get one from a running node with `dunlin cluster invite`"

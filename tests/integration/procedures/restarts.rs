@@ -84,6 +84,7 @@ fn lone_restarted_node_enforces_its_saved_users_and_revocations() {
     assert_eq!(node.send(Request::get(b"key").query("r", "1")).status, 401);
     let create = [&["token", "create", "--role", "admin"], &root[..]].concat();
     fails(&create, "admin-token");
+    fails(&[&["namespace", "set", "k", "--ttl", "1s"], &root[..]].concat(), "admin-token");
     let _peer = cluster.serve("b", &[]);
     wait_for("the node to synchronize", || (run(&create).0 == Some(0)).then_some(()));
 }

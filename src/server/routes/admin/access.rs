@@ -39,7 +39,7 @@ pub(super) async fn get_authentication(request: ApiRequest) -> Response {
 )]
 pub(super) async fn set_authentication(request: ApiRequest) -> Result<Response, Problem> {
     let Authentication { enabled } = parse_json(&request.read_body(MAX_BODY_BYTES).await?.value)?;
-    let admin = credential_admin(&request)?;
+    let admin = policy_admin(&request)?;
     if enabled {
         admin.enable_authentication().await?;
     } else {
@@ -84,7 +84,7 @@ pub(super) async fn list_users(request: ApiRequest) -> Response {
     responses((status = 204, description = "The change is durable, and in force on all responsive nodes")),
 )]
 pub(super) async fn set_user(request: ApiRequest) -> Result<Response, Problem> {
-    let admin = credential_admin(&request)?;
+    let admin = policy_admin(&request)?;
     let body = request.read_body(MAX_BODY_BYTES).await?;
     let name: String = name(&request)?;
     let user: UserRequest = parse_with_grants(&body.value)?;
@@ -106,7 +106,7 @@ pub(super) async fn update_user(request: ApiRequest) -> Result<Response, Problem
     let user: UserRequest = parse_with_grants(&request.read_body(MAX_BODY_BYTES).await?.value)?;
     let name = name(&request)?;
     let change = json!({"user": name, "set": user.redacted()});
-    credential_admin(&request)?.update_user(&name, user).await?;
+    policy_admin(&request)?.update_user(&name, user).await?;
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), change))
 }
 
@@ -117,7 +117,7 @@ pub(super) async fn update_user(request: ApiRequest) -> Result<Response, Problem
     responses((status = 204, description = "The user was removed")),
 )]
 pub(super) async fn remove_user(request: ApiRequest) -> Result<Response, Problem> {
-    let admin = credential_admin(&request)?;
+    let admin = policy_admin(&request)?;
     let name = name(&request)?;
     admin.remove_user(&name).await?;
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"user": name, "removed": true})))
@@ -147,7 +147,7 @@ pub(super) async fn list_tokens(request: ApiRequest) -> Response {
     responses((status = 201, description = "The new token. Its secret cannot be retrieved again.", body = NewToken)),
 )]
 pub(super) async fn create_token(request: ApiRequest) -> Result<Response, Problem> {
-    let admin = credential_admin(&request)?;
+    let admin = policy_admin(&request)?;
     let body = request.read_body(MAX_BODY_BYTES).await?;
     let settings: TokenRequest = parse_with_grants(&body.value)?;
     let (token, error) = admin.create_token(settings.clone(), Some(request.caller.name().into())).await?;
@@ -169,7 +169,7 @@ pub(super) async fn create_token(request: ApiRequest) -> Result<Response, Proble
     responses((status = 204, description = "The token was revoked")),
 )]
 pub(super) async fn revoke_token(request: ApiRequest) -> Result<Response, Problem> {
-    let admin = credential_admin(&request)?;
+    let admin = policy_admin(&request)?;
     let id = name(&request)?;
     admin.revoke_token(&id).await?;
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"token": id, "revoked": true})))
@@ -201,7 +201,7 @@ pub(super) async fn list_certificates(request: ApiRequest) -> Response {
     responses((status = 204, description = "The certificate is registered")),
 )]
 pub(super) async fn register_certificate(request: ApiRequest) -> Result<Response, Problem> {
-    let admin = credential_admin(&request)?;
+    let admin = policy_admin(&request)?;
     let body = request.read_body(MAX_BODY_BYTES).await?;
     let id = name(&request)?;
     let CertificateRequest { user, expires_at: Timestamp(expires_at) } = parse_json(&body.value)?;
@@ -217,15 +217,15 @@ pub(super) async fn register_certificate(request: ApiRequest) -> Result<Response
     responses((status = 204, description = "The certificate is permanently revoked, also on open connections")),
 )]
 pub(super) async fn revoke_certificate(request: ApiRequest) -> Result<Response, Problem> {
-    let admin = credential_admin(&request)?;
+    let admin = policy_admin(&request)?;
     let id = name(&request)?;
     admin.revoke_certificate(&id).await?;
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"certificate": id, "revoked": true})))
 }
 
-/// Returns the service for a request that changes users or tokens.
-pub(super) fn credential_admin(request: &ApiRequest) -> Result<&AccessAdmin, Problem> {
-    request.state.service.authenticator().authorize_credential_change(&request.caller)?;
+/// Returns the service for a request that changes users, tokens or namespaces.
+pub(super) fn policy_admin(request: &ApiRequest) -> Result<&AccessAdmin, Problem> {
+    request.state.service.authenticator().authorize_policy_change(&request.caller)?;
     request.state.admin_service()
 }
 

@@ -90,7 +90,7 @@ pub(super) async fn rotate_secrets(request: ApiRequest) -> Result<Response, Prob
 }
 
 fn for_change(request: &ApiRequest) -> Result<&AdmissionService, Problem> {
-    request.state.service.authenticator().authorize_credential_change(&request.caller)?;
+    request.state.service.authenticator().authorize_policy_change(&request.caller)?;
     request.state.admin_service()
 }
 

@@ -1,6 +1,6 @@
 //! `/admin/credentials`, `/admin/backups`, `/admin/restores` and `/admin/restore`: the parts of a cluster backup that the other endpoints do not cover.
 
-use super::access::{credential_admin, name, parse_json};
+use super::access::{name, parse_json, policy_admin};
 use dunlin_api::{BackupKind, BackupRequest, Code, RestoreMarker, RestoreRequest, RestoreStatus};
 use dunlin_http::audit::{with_change, without_audit};
 use dunlin_http::protocol::problem::Problem;
@@ -49,7 +49,7 @@ pub(super) async fn export_credentials(request: ApiRequest) -> Response {
     responses((status = 204, description = "The change is durable, and in force on all responsive nodes")),
 )]
 pub(super) async fn import_credentials(request: ApiRequest) -> Result<Response, Problem> {
-    let admin = credential_admin(&request)?;
+    let admin = policy_admin(&request)?;
     let body = request.read_trusted_body(MAX_CREDENTIALS_BYTES).await?;
     let credentials: StoredCredentials = parse_json(&body.value)?;
     let change = describe(&credentials);
@@ -106,7 +106,7 @@ pub(super) async fn forget_backup(request: ApiRequest) -> Result<Response, Probl
     responses((status = 204, description = "The change is durable, and in force on all responsive nodes")),
 )]
 pub(super) async fn set_restore(request: ApiRequest) -> Result<Response, Problem> {
-    let admin = credential_admin(&request)?;
+    let admin = policy_admin(&request)?;
     let id = name(&request)?;
     let body = request.read_body(MAX_REQUEST_BYTES).await?;
     let marker: RestoreMarker = parse_json(&body.value)?;
@@ -131,7 +131,7 @@ pub(super) async fn set_restore(request: ApiRequest) -> Result<Response, Problem
     responses((status = 204, description = "The restore has ended")),
 )]
 pub(super) async fn remove_restore(request: ApiRequest) -> Result<Response, Problem> {
-    let admin = credential_admin(&request)?;
+    let admin = policy_admin(&request)?;
     let id = name(&request)?;
     admin.remove_restore(&id).await?;
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"restore": id, "ended": true})))
@@ -157,7 +157,7 @@ pub(super) async fn get_restore(request: ApiRequest) -> Response {
     responses((status = 204, description = "The id is durable on this node")),
 )]
 pub(super) async fn start_restore(request: ApiRequest) -> Result<Response, Problem> {
-    let admin = credential_admin(&request)?;
+    let admin = policy_admin(&request)?;
     let body = request.read_body(MAX_REQUEST_BYTES).await?;
     let RestoreRequest { backup } = parse_json(&body.value)?;
     if cluster_version(&request) >= ClusterVersion::V4 {
@@ -179,7 +179,7 @@ pub(super) async fn start_restore(request: ApiRequest) -> Result<Response, Probl
     responses((status = 204, description = "The change is durable, and in force on all responsive nodes")),
 )]
 pub(super) async fn complete_restore(request: ApiRequest) -> Result<Response, Problem> {
-    let admin = credential_admin(&request)?;
+    let admin = policy_admin(&request)?;
     let body = request.read_trusted_body(MAX_CREDENTIALS_BYTES).await?;
     let credentials: StoredCredentials = parse_json(&body.value)?;
     let change = describe(&credentials);

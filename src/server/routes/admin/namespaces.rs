@@ -1,6 +1,6 @@
 //! `/admin/namespaces`.
 
-use super::access::{check_no_wildcard, parse_json};
+use super::access::{check_no_wildcard, parse_json, policy_admin};
 use super::strong::invalid;
 use crate::prefixes::{PrefixAdmin, PrefixAdminError, Switch};
 use dunlin_api::{
@@ -174,7 +174,7 @@ async fn patch_namespace(request: &ApiRequest, mut patch: NamespacePatch) -> Res
 
 async fn execute(request: &ApiRequest, version: ClusterVersion, switch: Switch) -> Result<(), Problem> {
     let service = &request.state.service;
-    let access: &AccessAdmin = request.state.admin_service()?;
+    let access = policy_admin(request)?;
     if version >= ClusterVersion::V4 {
         access.convert_namespaces(&switch.prefix, &node_defaults(service), service.core().consistency()).await?;
     }
