@@ -186,7 +186,11 @@ impl Owners {
 
     /// Returns the members and the size of a write's quorum in one live version. Fails like [`Self::quorum_size`].
     pub(crate) fn write_quorum(&self, layout: &Layout, quorum: Quorum, zone: &str) -> Result<TallyRow, Failure> {
-        let replicas = self.members_in(layout, quorum, zone);
+        let mut replicas = self.members_in(layout, quorum, zone);
+        // If the zone has no owner left, its quorum would be empty, and even a read of all owners could miss the write.
+        if self.count_unfenced(&replicas) == 0 {
+            replicas = self.members_in(layout, Quorum::All, zone);
+        }
         Ok(TallyRow { version: layout.version, required: self.quorum_size(&replicas, quorum)?, replicas })
     }
 
@@ -313,6 +317,20 @@ mod tests {
             assert_eq!(owners.quorum_size(owners.primaries(), Quorum::Count(2)), Ok(required));
             assert!(owners.must_hand_over());
         }
+    }
+
+    #[test]
+    fn local_write_needs_the_other_zones_if_all_owners_in_its_zone_are_fenced() {
+        let node = |number, zone: &str| LayoutNode { zone: zone.into(), ..LayoutNode::numbered(number) };
+        let nodes = vec![node(1, "east"), node(2, "west"), node(3, "west")];
+        let first = Arc::new(Layout::first(ClusterId(1), Partitioning::new(1).unwrap(), 3, nodes).unwrap());
+        let alone = first.change(vec![node(1, "east")], 3).unwrap();
+        let mut layouts = LiveLayouts::single(Arc::clone(&first));
+        layouts.versions.push(Arc::new(alone.declaring_dead([2, 3].map(NodeId)).unwrap().forced()));
+        let table = OwnerTable::new(NodeId(1), &Arc::new(layouts));
+        let row = table.get(PARTITION).write_quorum(&first, Quorum::LocalMajority, "west").unwrap();
+        assert_eq!(row.required, 1);
+        assert!(row.replicas.contains(&NodeId(1)));
     }
 
     #[test]
