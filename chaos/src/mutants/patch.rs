@@ -111,12 +111,11 @@ mod tests {
         if path.is_dir() {
             return fs::read_dir(path).unwrap().any(|entry| is_defined(test, &entry.unwrap().path()));
         }
-        let (module, name) = test.rsplit_once("::").unwrap_or(("", test));
+        let Some((module, name)) = test.rsplit_once("::") else { return false };
         let module = module.replace("::", "/");
         let parent = module.trim_end_matches("/tests");
         let files = [module.as_str(), parent].map(|path| [format!("{path}.rs"), format!("{path}/mod.rs")]).concat();
-        (module.is_empty() && path.extension().is_some_and(|extension| extension == "rs")
-            || files.iter().any(|file| path.ends_with(file)))
+        files.iter().any(|file| path.ends_with(file))
             && fs::read_to_string(path).unwrap().contains(&format!("fn {name}()"))
     }
 
