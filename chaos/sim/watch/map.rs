@@ -22,6 +22,11 @@ impl WatchedMap {
         &self.live
     }
 
+    /// Stops comparing later events with the contexts of earlier ones. Revisions are still compared.
+    pub(super) fn forget_contexts(&mut self) {
+        self.last.retain(|_, state| state.versions.iter().any(|version| version.dot.actor == Actor::STRONG));
+    }
+
     /// Applies an event. Returns a description if it takes its key back to an older state.
     pub(super) fn apply(&mut self, event: &WatchEvent) -> Option<String> {
         let WatchEvent::Changed(key, state) = event else {

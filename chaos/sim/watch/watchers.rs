@@ -47,6 +47,8 @@ struct Watcher {
     /// The id of the last event.
     cursor: Option<String>,
     map: WatchedMap,
+    /// Whether the next events may have been read before a change of the schema.
+    may_lag_schema: bool,
     /// The store as of the last comparison. The watcher stops once its map equals it.
     store: Option<BTreeMap<Bytes, DotSet>>,
 }
@@ -79,6 +81,15 @@ impl Watchers {
             last_request: FIRST_REQUEST,
             is_comparing: false,
             events: Vec::new(),
+        }
+    }
+
+    /// Must be called before and after the schema of an empty prefix changes. Its keys then become strong or move to
+    /// partitions with other clocks, so their new contexts do not cover the deleted versions.
+    pub(crate) fn on_schema_change(&mut self) {
+        for watcher in &mut self.all {
+            watcher.map.forget_contexts();
+            watcher.may_lag_schema = watcher.call.is_some();
         }
     }
 
@@ -196,6 +207,9 @@ impl Watchers {
             if let Some(detail) = watcher.map.apply(event).filter(|_| is_lossless) {
                 cx.fail(Property::Watch, detail);
             }
+        }
+        if std::mem::take(&mut watcher.may_lag_schema) {
+            watcher.map.forget_contexts();
         }
         let prefixes = prefixes_of(cx, index);
         if prefixes.len() > 1 && !events.is_empty() {

@@ -65,7 +65,9 @@ pub(super) fn change_schema(simulation: &mut Simulation, schema: KeySchema) -> O
         if keys.is_empty() {
             is_written |= try_put(simulation, &before)?;
             let apply = |layout: &Layout| SchemaChange::apply(layout, REVISION_FLOOR);
+            simulation.world.watchers.on_schema_change();
             change_layout(simulation, |layout| !is_frozen(layout), apply)?;
+            simulation.world.watchers.on_schema_change();
             expect_settings(simulation, &settings, Outcome::Applied);
             if KeySchema::own(&before, &KeyPrefix::new(TABLE_PREFIX)).partition_segments != schema.partition_segments {
                 is_written |= try_put(simulation, &before)?;
