@@ -167,7 +167,8 @@ impl Owners {
         &self.fenced
     }
 
-    /// Returns the primaries that count toward `quorum`, for a request that a node in `zone` has received.
+    /// Returns the primaries that count toward `quorum`, for a request that a node in `zone` has received. If that zone has a
+    /// fenced owner, a local quorum consists of the remaining owners of all zones.
     pub(crate) fn quorum_members(&self, quorum: Quorum, zone: &str) -> Nodes {
         self.members_in(&self.layout, quorum, zone)
     }
@@ -176,7 +177,12 @@ impl Owners {
     /// fenced, which then all take part in every request, and can be zero. Fails if `quorum` exceeds the members.
     pub(crate) fn quorum_size(&self, members: &[NodeId], quorum: Quorum) -> Result<usize, Failure> {
         let size = quorum.of(members.len()).ok_or(Failure::QuorumTooLarge { replicas: members.len() })?;
-        Ok(size.min(self.count_unfenced(members)))
+        let unfenced = self.count_unfenced(members);
+        // The only remaining copy of a local write can be on any owner.
+        if quorum == Quorum::LocalMajority && unfenced < members.len() {
+            return Ok(unfenced);
+        }
+        Ok(size.min(unfenced))
     }
 
     /// Returns the size of a majority of `members`, which must be owners, limited to those that are not fenced.
@@ -186,11 +192,7 @@ impl Owners {
 
     /// Returns the members and the size of a write's quorum in one live version. Fails like [`Self::quorum_size`].
     pub(crate) fn write_quorum(&self, layout: &Layout, quorum: Quorum, zone: &str) -> Result<TallyRow, Failure> {
-        let mut replicas = self.members_in(layout, quorum, zone);
-        // If the zone has no owner left, its quorum would be empty, and even a read of all owners could miss the write.
-        if self.count_unfenced(&replicas) == 0 {
-            replicas = self.members_in(layout, Quorum::All, zone);
-        }
+        let replicas = self.members_in(layout, quorum, zone);
         Ok(TallyRow { version: layout.version, required: self.quorum_size(&replicas, quorum)?, replicas })
     }
 
@@ -215,10 +217,13 @@ impl Owners {
     }
 
     fn members_in(&self, layout: &Layout, quorum: Quorum, zone: &str) -> Nodes {
-        match quorum {
-            Quorum::LocalMajority => layout.local_primaries(self.partition, zone),
-            Quorum::Majority | Quorum::All | Quorum::Count(_) => Nodes::from_slice(layout.primaries(self.partition)),
+        if quorum == Quorum::LocalMajority {
+            let local = layout.local_primaries(self.partition, zone);
+            if self.count_unfenced(&local) == local.len() {
+                return local;
+            }
         }
+        Nodes::from_slice(layout.primaries(self.partition))
     }
 
     fn count_unfenced(&self, members: &[NodeId]) -> usize {
@@ -320,17 +325,20 @@ mod tests {
     }
 
     #[test]
-    fn local_write_needs_the_other_zones_if_all_owners_in_its_zone_are_fenced() {
-        let node = |number, zone: &str| LayoutNode { zone: zone.into(), ..LayoutNode::numbered(number) };
-        let nodes = vec![node(1, "east"), node(2, "west"), node(3, "west")];
-        let first = Arc::new(Layout::first(ClusterId(1), Partitioning::new(1).unwrap(), 3, nodes).unwrap());
-        let alone = first.change(vec![node(1, "east")], 3).unwrap();
-        let mut layouts = LiveLayouts::single(Arc::clone(&first));
-        layouts.versions.push(Arc::new(alone.declaring_dead([2, 3].map(NodeId)).unwrap().forced()));
-        let table = OwnerTable::new(NodeId(1), &Arc::new(layouts));
-        let row = table.get(PARTITION).write_quorum(&first, Quorum::LocalMajority, "west").unwrap();
-        assert_eq!(row.required, 1);
-        assert!(row.replicas.contains(&NodeId(1)));
+    fn local_quorum_needs_all_remaining_owners_if_its_zone_has_a_fenced_one() {
+        let node = |id| LayoutNode { zone: if id < 3 { "east" } else { "west" }.into(), ..LayoutNode::numbered(id) };
+        let nodes = (1..=5).map(node).collect();
+        let first = Arc::new(Layout::first(ClusterId(1), Partitioning::new(1).unwrap(), 5, nodes).unwrap());
+        for remaining in 2..5 {
+            let next = first.change((1..=remaining).map(node).collect(), 5).unwrap();
+            let mut layouts = LiveLayouts::single(Arc::clone(&first));
+            layouts.versions.push(Arc::new(next.declaring_dead((remaining + 1..=5).map(NodeId)).unwrap().forced()));
+            let table = OwnerTable::new(NodeId(1), &Arc::new(layouts));
+            for (zone, members, required) in [("east", 2, 2), ("west", 5, remaining as usize)] {
+                let row = table.get(PARTITION).write_quorum(&first, Quorum::LocalMajority, zone).unwrap();
+                assert_eq!((row.replicas.len(), row.required), (members, required), "{zone}, {remaining}");
+            }
+        }
     }
 
     #[test]
