@@ -82,7 +82,7 @@ impl PullQueue {
         self.unsynced.push_back((cx.next_id(), cost));
     }
 
-    /// Forgets a session that was aborted.
+    /// Forgets the request of a session that was aborted or has timed out.
     pub(super) fn remove(&mut self, session: SessionId) {
         self.waiting.retain(|(waiting, _)| *waiting != session);
         self.in_flight.retain(|_, (pulling, reservation)| {

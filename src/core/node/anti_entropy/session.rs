@@ -60,6 +60,8 @@ pub(super) struct Session {
     received: u64,
     /// Whether a value was skipped for lack of space. The session still applies deletes, but must not join the clock.
     has_skipped: bool,
+    /// Whether a request that times out may be repeated. Each page of a full sync allows that once.
+    may_retry: bool,
     progress_at: Time,
 }
 
@@ -135,6 +137,7 @@ impl Session {
             page: Page::default(),
             received: 0,
             has_skipped: false,
+            may_retry: false,
             progress_at: cx.now.time,
         }
     }
@@ -225,6 +228,11 @@ impl Session {
         id
     }
 
+    /// Returns whether to repeat a request that has timed out. A new session would start the full sync from its first page.
+    pub(super) fn take_retry(&mut self) -> bool {
+        self.pending == 0 && std::mem::take(&mut self.may_retry)
+    }
+
     /// Checks that a page is consistent with the clock that the session will join.
     pub(super) fn validate(&mut self, now: Time, response: &PullResponse) -> Result<(), TransferError> {
         if response.source != self.source {
@@ -260,6 +268,7 @@ impl Session {
                 }
             }
             &Cursor::FullSync(from) => {
+                self.may_retry = true;
                 match next {
                     Some(next) if next <= from => return Err(TransferError::NoProgress),
                     Some(next) => self.cursor = Cursor::FullSync(next),

@@ -365,13 +365,18 @@ impl SyncSessions {
 
     /// Fails a session that has made no progress within the timeout. Time spent queued or joining does not count.
     pub(crate) fn on_timeout(&mut self, cx: &mut Context, store: &mut LocalStore, id: SessionId) {
-        let Some(session) = self.sessions.get(&id) else { return };
+        let Some(session) = self.sessions.get_mut(&id) else { return };
         let now = cx.now.time;
         let peer = session.peer();
         let progress_at = cx.peers.bulk_progress_at(peer, session.progress_at());
         let due = if self.pulls.is_waiting(id) { now } else { progress_at } + cx.config.session_timeout;
         if due > now || session.is_joining() {
             return cx.timers.set(due.max(now + cx.config.anti_entropy_interval), AntiEntropyTimer::Session(id));
+        }
+        if session.take_retry() {
+            self.pulls.remove(id);
+            cx.timers.set(now + cx.config.session_timeout, AntiEntropyTimer::Session(id));
+            return self.request_page(cx, store, id);
         }
         // The sessions that are queued for the same source would otherwise time out one after another.
         let queued = self.select(|session| session.peer() == peer && self.pulls.is_waiting(session.id()));
