@@ -47,6 +47,8 @@ pub struct PartitionTable {
 pub struct ResidualContext {
     /// The residual dots. The clock may have gained some of them since, but still lacks at least one.
     pub dots: Arc<DotSet>,
+    /// The revision of the key's strong version, if it has one. After a full sync has copied it, the clock may lack it.
+    pub revision: Option<u64>,
     /// The highest dot that the clock lacks.
     missing: Dot,
     /// The location of the key's record.
@@ -301,7 +303,9 @@ impl PartitionTable {
         if let Some(missing) = missing {
             let remains = if object.versions.is_empty() { Remains::Nothing } else { Remains::LiveVersions };
             let dots = self.share_residual(object.residual.compact_difference(&self.clock));
-            self.residuals.insert(key.clone(), ResidualContext { dots, missing, location, remains });
+            let strong = object.versions.iter().find(|version| version.dot.actor == Actor::STRONG);
+            let revision = strong.map(|version| version.dot.counter);
+            self.residuals.insert(key.clone(), ResidualContext { dots, revision, missing, location, remains });
             self.waiting.entry(missing).or_default().insert(key.clone());
         }
         PreviousEntry { location: Some(location), entry_hash }

@@ -6,9 +6,10 @@ use crate::node::local::{Completion, Found, LocalStore, ReadTag, Replica, Strong
 use crate::replication::{KeyReport, Message, StrongMessage, StrongResponse, UnstoredSummary, VoteReport};
 use dunlin_model::base::Key;
 use dunlin_model::causal::{Actor, DotSet, Filled};
-use dunlin_model::register::{Register, RegisterBallot, RegisterVote, VoterId, revisions_up_to};
+use dunlin_model::register::{Register, RegisterBallot, RegisterVote, VoterId, revision_dot, revisions_up_to};
 use dunlin_model::ring::PartitionId;
 use dunlin_store::{Body, DiskSpace, Durability};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 pub(crate) fn respond(cx: &mut Context, caller: StrongCaller, response: StrongResponse) {
@@ -33,9 +34,32 @@ pub(crate) fn prepare(
     partition: PartitionId,
     ballot: RegisterBallot,
 ) {
+    if may_vote(cx, store, partition) && !cx.disk.is_stalled() {
+        add_copied_revisions(cx, store, partition, ballot);
+    }
     vote(cx, store, (caller, VotePhase::Prepare), partition, |vote| {
         (ballot >= vote.promised).then(|| RegisterVote { promised: ballot, ..vote.clone() })
     });
+}
+
+/// If `ballot` starts a generation, adds to the clock the revisions that a full sync has copied without their dots.
+///
+/// A forced recovery adds the revisions that are in no clock to all clocks. An owner that lacks such a version would then
+/// appear to have deleted it.
+fn add_copied_revisions(cx: &mut Context, store: &mut LocalStore, partition: PartitionId, ballot: RegisterBallot) {
+    let replica = store.replica(partition);
+    let generation = replica.pending_vote().accepted.as_ref().map(|register| register.head.generation());
+    if generation >= Some(ballot.generation) || !replica.is_healthy() {
+        return;
+    }
+    // In ascending order, each dot extends the set at its end.
+    let revisions: BTreeSet<u64> =
+        replica.table().residuals.values().filter_map(|residual| residual.revision).collect();
+    let copied: DotSet = revisions.into_iter().map(revision_dot).collect();
+    let dots = copied.difference(replica.pending_clock());
+    if !dots.is_empty() {
+        store.append(cx, partition, Body::Join { dots }, Completion::None);
+    }
 }
 
 pub(crate) fn accept(

@@ -2,14 +2,16 @@
 
 mod pacing;
 
+use super::forced_recovery::{finish_generation, start_generation};
 use super::scene::{CommandExt, Packet, Scene, delete, get, put, values, written};
 use crate::node::NodeEvent;
 use crate::replication::{
     AntiEntropyMessage, Command, Message, Options, PullRequest, PullResponse, Quorum, ReplicateRequest, Sloppiness,
 };
-use dunlin_model::base::{Key, NodeId};
+use dunlin_model::base::{Key, KeyPrefix, NodeId};
 use dunlin_model::causal::DotSet;
 use dunlin_store::Body;
+use std::sync::Arc;
 
 /// Writes `keys` while the third primary is cut off.
 fn behind(scene: &mut Scene, keys: &[&'static str]) -> [NodeId; 3] {
@@ -754,10 +756,18 @@ fn restart_with_a_new_actor_needs_no_full_sync() {
 
 /// Restarts all nodes with small limits, and writes 60 keys that the third primary misses. Returns its packets.
 fn far_behind(scene: &mut Scene) -> (Vec<Packet>, [NodeId; 3]) {
+    restart_with_small_limits(scene);
+    miss_sixty_keys(scene)
+}
+
+fn restart_with_small_limits(scene: &mut Scene) {
     scene.config.page_objects = 4;
     scene.config.recent_dots = 2;
     scene.config.max_clock_ranges = 3;
     scene.primaries().into_iter().for_each(|node| scene.restart(node));
+}
+
+fn miss_sixty_keys(scene: &mut Scene) -> (Vec<Packet>, [NodeId; 3]) {
     let [a, b, c] = scene.primaries();
     let mut missed = Vec::new();
     for number in 0..60 {
@@ -801,6 +811,46 @@ fn full_sync_does_not_fragment_the_clock() {
         exchange(&mut scene, c, a);
         assert!(scene.report(c).clock.ranges() <= 4);
     }
+    assert_eq!(scene.report(c), scene.report(a));
+}
+
+#[test]
+fn forced_recovery_finds_the_revisions_of_an_unfinished_full_sync_in_the_clock() {
+    let mut scene = Scene::of(3);
+    restart_with_small_limits(&mut scene);
+    let ([a, _, c], first) = (scene.primaries(), scene.first_layout());
+    let strong = Arc::new(first.with_strong_prefix(&KeyPrefix::new(b"k")).unwrap());
+    start_generation(&mut scene, a, &first, &strong);
+    finish_generation(&mut scene, &strong);
+    miss_sixty_keys(&mut scene);
+    start_full_sync(&mut scene, c, a);
+    for _ in 0..4 {
+        scene.wait(10);
+        exchange(&mut scene, c, a);
+    }
+    scene.restart(c);
+    let keys = scene.report(c).keys as u64;
+    assert!(scene.report(c).clock.len() < keys);
+
+    start_generation(&mut scene, c, &strong, &Arc::new(strong.with_forced_recovery(1_000).unwrap()));
+    scene.flush(c);
+    assert_eq!(scene.report(c).clock.len(), keys);
+}
+
+#[test]
+fn full_sync_continues_after_a_lost_request() {
+    let mut scene = Scene::of(3);
+    let (_, [a, _, c]) = far_behind(&mut scene);
+    start_full_sync(&mut scene, c, a);
+    exchange(&mut scene, c, a);
+    scene.wait(100);
+    let is_pull = |packet: &Packet| matches!(packet.message, Message::AntiEntropy(AntiEntropyMessage::Pull(_)));
+    assert!(scene.lose(c, a).iter().any(is_pull));
+    for _ in 0..100 {
+        scene.wait(100);
+        exchange(&mut scene, c, a);
+    }
+    assert_eq!(scene.event_count(c, NodeEvent::AntiEntropyFullSync), 1);
     assert_eq!(scene.report(c), scene.report(a));
 }
 
