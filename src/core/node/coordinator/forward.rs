@@ -45,6 +45,8 @@ struct Forward {
     untried: Vec<NodeId>,
     /// The primaries that responded `NotReady`. They are tried again if no complete primary is found.
     not_ready: Vec<NodeId>,
+    /// The primaries that did not respond to a probe in time. Those that recover are preferred to a fallback.
+    skipped: Vec<NodeId>,
     forwarding: Forwarding,
     local: LocalAttempt,
     /// Whether this node coordinates as a fallback if no primary responds to its probe.
@@ -117,9 +119,19 @@ impl Forwards {
             && !command.is_ordered()
             && !cx.is_replica(partition)
             && may_be_fallback(cx, &command.options);
-        let not_ready = Vec::new();
-        let forward =
-            Forward { origin, command, deadline, to, stage, untried, not_ready, forwarding, local, may_fall_back };
+        let forward = Forward {
+            origin,
+            command,
+            deadline,
+            to,
+            stage,
+            untried,
+            not_ready: Vec::new(),
+            skipped: Vec::new(),
+            forwarding,
+            local,
+            may_fall_back,
+        };
         self.attempt(cx, forward).map(|(_, command)| command)
     }
 
@@ -269,30 +281,10 @@ impl Forwards {
     /// Handles a request without a response. A forwarded write fails as unknown, naming the primary that had it. After
     /// a probe the next primary is tried, and the command is returned if that is this node.
     pub(super) fn on_timeout(&mut self, cx: &mut Context, id: ForwardId) -> Option<(Origin, Command)> {
-        let mut forward = self.remove(cx, id)?;
-        let awaits_last = forward.untried.is_empty() && cx.view.is_up(forward.to) && cx.now.time < forward.deadline;
+        let forward = self.remove(cx, id)?;
         let failure = match forward.stage {
-            // The last primary is only busy, or the write must wait for this node's own link anyway.
-            Stage::Probing { .. } if awaits_last && !(is_silent(cx, forward.to) && forward.probe_fallbacks(cx)) => {
-                self.send(cx, forward);
-                return None;
-            }
-            Stage::Probing { probe, until } if cx.now.time < until && !forward.should_skip_primary(cx) => {
-                // The primary's last message may have been sent before the probe arrived.
-                if cx.peers.waited(forward.to, Awaited::Message, cx.now.time).is_none() {
-                    forward.send_probe(cx, &[forward.to], probe);
-                }
-                self.await_probe(cx, id, forward, until);
-                return None;
-            }
-            Stage::Probing { .. } => match forward.next_target(&cx.view) {
-                _ if cx.now.time >= forward.deadline => Failure::NotReady,
-                Some(to) => return self.attempt(cx, Forward { to, ..forward }),
-                // The other primaries have gone down during the probe.
-                None if cx.view.is_up(forward.to) && !awaits_last => return self.attempt(cx, forward),
-                None if forward.may_fall_back => return Some((forward.origin, forward.remaining_command(cx.now.time))),
-                None => Failure::NotReady,
-            },
+            Stage::Probing { .. } if cx.now.time >= forward.deadline => Failure::NotReady,
+            Stage::Probing { probe, until } => return self.check_probe(cx, id, forward, probe, until),
             Stage::Forwarded => Failure::OutcomeUnknown {
                 required: forward.required_copies(cx),
                 acks: 0,
@@ -301,6 +293,53 @@ impl Forwards {
         };
         cx.fail(forward.origin, failure);
         None
+    }
+
+    /// Keeps waiting for an unanswered probe, or tries the next primary. Returns the command if this node should coordinate it.
+    fn check_probe(
+        &mut self,
+        cx: &mut Context,
+        id: ForwardId,
+        mut forward: Forward,
+        probe: ForwardId,
+        mut until: Time,
+    ) -> Option<(Origin, Command)> {
+        let now = cx.now.time;
+        let is_last = forward.untried.is_empty();
+        if is_last {
+            // The primary is only busy, and a fallback would add to its load.
+            if is_responsive(cx, forward.to) {
+                self.send(cx, forward);
+                return None;
+            }
+            forward.untried.extend(forward.skipped.extract_if(.., |node| is_responsive(cx, *node)));
+            if !forward.probe_fallbacks(cx) {
+                // This node's own link may have failed. Its connections to the primaries can then recover last.
+                let quarter = Duration::from_millis(forward.command.options.timeout_ms / 4);
+                until = until.max(now + quarter).min(forward.deadline);
+            }
+        }
+        if now < until && !forward.should_skip_primary(cx) {
+            // The primary's last message may have been sent before the probe arrived.
+            if cx.peers.waited(forward.to, Awaited::Message, now).is_none() {
+                forward.send_probe(cx, &[forward.to], probe);
+            }
+            self.await_probe(cx, id, Forward { stage: Stage::Probing { probe, until }, ..forward }, until);
+            return None;
+        }
+        match forward.next_target(&cx.view) {
+            Some(to) => {
+                forward.skipped.push(forward.to);
+                self.attempt(cx, Forward { to, ..forward })
+            }
+            // The other primaries have gone down during the probe.
+            None if cx.view.is_up(forward.to) && !is_last => self.attempt(cx, forward),
+            None if forward.may_fall_back => Some((forward.origin, forward.remaining_command(now))),
+            None => {
+                cx.fail(forward.origin, Failure::NotReady);
+                None
+            }
+        }
     }
 
     fn remove(&mut self, cx: &mut Context, id: ForwardId) -> Option<Forward> {
@@ -328,6 +367,10 @@ fn probe_timeout(cx: &Context, command: &Command, primary: NodeId) -> Duration {
 
 fn is_silent(cx: &Context, node: NodeId) -> bool {
     cx.peers.waited(node, Awaited::Message, cx.now.time).is_some_and(|waited| waited >= cx.peer_timeout(node))
+}
+
+fn is_responsive(cx: &Context, node: NodeId) -> bool {
+    cx.view.is_up(node) && !is_silent(cx, node)
 }
 
 impl Forward {
@@ -358,7 +401,7 @@ impl Forward {
 
     /// Returns whether the probed primary is down, or is silent while another one is not.
     fn should_skip_primary(&self, cx: &Context) -> bool {
-        let has_alternative = self.untried.iter().any(|node| cx.view.is_up(*node) && !is_silent(cx, *node));
+        let has_alternative = self.untried.iter().any(|node| is_responsive(cx, *node));
         !cx.view.is_up(self.to) || (is_silent(cx, self.to) && has_alternative)
     }
 

@@ -1,5 +1,5 @@
 use crate::node::Input;
-use crate::node::tests::scene::{CommandExt, Scene, failure, get, put, values, written};
+use crate::node::tests::scene::{CommandExt, Packet, Scene, failure, get, put, values, written};
 use crate::replication::{Condition, Failure, Message, Outcome, Quorum, Sloppiness};
 use dunlin_model::base::NodeId;
 
@@ -8,18 +8,24 @@ fn answer_probe(scene: &mut Scene, forwarder: NodeId, primary: NodeId) {
     scene.deliver(primary, forwarder);
 }
 
+/// Lets `ms` pass. Delivers all messages except those from `from` to `peers`, which it returns.
+fn withhold(scene: &mut Scene, from: NodeId, peers: &[NodeId], ms: u64) -> Vec<Packet> {
+    let mut withheld = Vec::new();
+    for _ in 0..ms / 20 {
+        scene.wait(20);
+        withheld.extend(peers.iter().flat_map(|peer| scene.lose(from, *peer)));
+        scene.settle_without(peers);
+    }
+    withheld
+}
+
 #[test]
 fn failed_primary_gets_one_probe_and_none_of_the_writes() {
     let mut scene = Scene::of(4);
     let [a, ..] = scene.primaries();
     let [f] = scene.fallbacks();
     let requests = ["k", "l"].map(|key| scene.command(f, put(key, "1")));
-    let mut lost = Vec::new();
-    for _ in 0..5 {
-        scene.wait(20);
-        lost.extend(scene.lose(f, a));
-        scene.settle_without(&[a]);
-    }
+    let lost = withhold(&mut scene, f, &[a], 100);
     requests.into_iter().for_each(|request| drop(written(scene.outcome(request).unwrap())));
     assert!(matches!(&lost[..], [probe] if matches!(probe.message, Message::Read(_))));
 }
@@ -30,12 +36,7 @@ fn node_that_is_cut_off_from_all_primaries_coordinates_before_they_are_marked_do
     let primaries: [NodeId; 3] = scene.primaries();
     let [f, _] = scene.fallbacks();
     let request = scene.command(f, put("k", "1"));
-    let mut lost = Vec::new();
-    for _ in 0..99 {
-        scene.wait(20);
-        lost.extend(primaries.iter().flat_map(|primary| scene.lose(f, *primary)));
-        scene.settle_without(&primaries);
-    }
+    let lost = withhold(&mut scene, f, &primaries, 1_980);
     assert_eq!(written(scene.outcome(request).unwrap()).acks, 2);
     assert!(!lost.iter().any(|packet| matches!(packet.message, Message::Forward { .. })));
 }
@@ -44,13 +45,7 @@ fn node_that_is_cut_off_from_all_primaries_coordinates_before_they_are_marked_do
 fn read_after_delayed_write(scene: &mut Scene, peers: &[NodeId], ms: u64) -> Vec<String> {
     let [f, _] = scene.fallbacks();
     let request = scene.command(f, put("k", "1"));
-    let mut delayed = Vec::new();
-    for _ in 0..ms / 20 {
-        scene.wait(20);
-        delayed.extend(peers.iter().flat_map(|peer| scene.lose(f, *peer)));
-        scene.settle_without(peers);
-    }
-    for packet in delayed {
+    for packet in withhold(scene, f, peers, ms) {
         scene.deliver_packet(packet);
     }
     scene.settle();
@@ -73,6 +68,48 @@ fn write_reaches_primaries_that_pause_for_less_than_half_of_its_timeout() {
     let mut scene = Scene::of(5);
     let primaries = scene.primaries();
     assert_eq!(read_after_delayed_write(&mut scene, &primaries, 960), ["1"]);
+}
+
+#[test]
+fn primaries_that_respond_late_are_preferred_to_a_fallback() {
+    let mut scene = Scene::of(5);
+    let ([a, b, c], [f, _]) = (scene.primaries(), scene.fallbacks());
+    let request = scene.command(f, put("k", "1"));
+    for packet in withhold(&mut scene, f, &[a, b, c], 800).into_iter().filter(|packet| packet.to != c) {
+        scene.deliver_packet(packet);
+    }
+    withhold(&mut scene, f, &[c], 400);
+    written(scene.outcome(request).unwrap());
+    assert_eq!(values(&scene.run(a, get("k").with(|options| options.r = Quorum::All))), ["1"]);
+    assert!(scene.appended(f).is_empty());
+}
+
+#[test]
+fn late_response_of_a_fallback_only_delays_a_write_in_a_network_partition() {
+    let mut scene = Scene::of(5);
+    let ([a, b, c], [f, g]) = (scene.primaries(), scene.fallbacks());
+    let request = scene.command(f, put("k", "1"));
+    withhold(&mut scene, f, &[a, b, c], 800);
+    for packet in withhold(&mut scene, f, &[a, b, c, g], 200).into_iter().filter(|packet| packet.to == g) {
+        scene.deliver_packet(packet);
+    }
+    withhold(&mut scene, f, &[a, b, c], 980);
+    assert_eq!(written(scene.outcome(request).unwrap()).acks, 2);
+}
+
+#[test]
+fn write_waits_for_the_primaries_if_the_link_to_a_fallback_recovers_first() {
+    let mut scene = Scene::of(5);
+    let ([a, b, c], [f, g]) = (scene.primaries(), scene.fallbacks());
+    let request = scene.command(f, put("k", "1"));
+    let (first, mut later): (Vec<_>, Vec<_>) =
+        withhold(&mut scene, f, &[a, b, c, g], 900).into_iter().partition(|packet| packet.to == g);
+    first.into_iter().for_each(|packet| scene.deliver_packet(packet));
+    later.extend(withhold(&mut scene, f, &[a, b, c], 300));
+    later.into_iter().for_each(|packet| scene.deliver_packet(packet));
+    scene.settle();
+    written(scene.outcome(request).unwrap());
+    assert!(scene.appended(f).is_empty());
 }
 
 #[test]
