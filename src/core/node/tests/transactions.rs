@@ -99,6 +99,17 @@ fn round_releases_prefixes_before_its_writes_and_locks_prefixes_after_them() {
 }
 
 #[test]
+fn prefix_lock_does_not_move_behind_its_own_release() {
+    let (mut scene, _) = strong_scene(1);
+    let [proposer, ..] = scene.primaries();
+    for step in [Step::Flush, lock_prefix(PAUSE), Step::ReleasePrefixes([PAUSE].into())] {
+        propose(&mut scene, proposer, step);
+    }
+    scene.settle();
+    assert_eq!(write_in_round(&mut scene, vec![], vec![]), ["1"]);
+}
+
+#[test]
 fn end_of_an_attempt_releases_its_locks_in_the_partition_of_its_record() {
     let key = Key::new("s/key").unwrap();
     for end in [RecordStep::Abort, RecordStep::Decide([(key.clone(), None)].into())] {

@@ -43,16 +43,19 @@ pub(super) fn take_batch(queue: &mut VecDeque<Proposal>, mut bytes: usize) -> Ve
 fn sort(batch: &mut [Proposal]) {
     let mut ending = BTreeSet::new();
     for proposal in batch.iter() {
-        if let Step::Release(_, attempt, _) | Step::Record(attempt, RecordStep::Decide(_) | RecordStep::Abort) =
-            proposal.step()
-        {
-            ending.insert(*attempt);
+        match proposal.step() {
+            Step::Release(_, attempt, _) | Step::Record(attempt, RecordStep::Decide(_) | RecordStep::Abort) => {
+                ending.insert(*attempt);
+            }
+            Step::ReleasePrefixes(attempts) => ending.extend(attempts),
+            _ => {}
         }
     }
     batch.sort_by_key(|proposal| match proposal.step() {
         // A blocked step is sent together with this release, and may arrive before it.
         Step::ReleasePrefixes(_) => (0, None),
         // A lock that moved behind its own release would remain.
+        Step::LockPrefix(attempt, _) if ending.contains(attempt) => (0, None),
         Step::Lock { attempt, .. } | Step::LockPrefix(attempt, _) if !ending.contains(attempt) => (2, Some(*attempt)),
         // A hold must see all writes of its round.
         Step::Hold { .. } => (3, None),
