@@ -143,7 +143,10 @@ fn strong_scene(partitions: u32) -> (Scene, [NodeId; 3]) {
 }
 
 pub(super) fn strong_scene_with_shards(partitions: u32, shards: [usize; 3]) -> (Scene, [NodeId; 3]) {
-    let mut scene = Scene::new(partitions, &shards);
+    with_strong_keys(Scene::new(partitions, &shards))
+}
+
+fn with_strong_keys(mut scene: Scene) -> (Scene, [NodeId; 3]) {
     let (nodes, first) = (scene.primaries(), scene.first_layout());
     let strong = Arc::new(first.with_strong_prefix(&KeyPrefix::new(b"s/")).unwrap());
     start_generation(&mut scene, nodes[0], &first, &strong);
@@ -215,6 +218,17 @@ fn contended_transactions_share_their_rounds_and_reads_need_none() {
     assert!(after - before < 150, "{} rounds", after - before);
     assert_eq!(count(run(&mut scene, nodes[1], on_four_keys(&KeyOperation::Get))), 150);
     assert_eq!(rounds(&mut scene), after);
+}
+
+#[test]
+fn transaction_ends_within_a_timeout_that_is_shorter_than_the_round_trip_to_other_sites() {
+    let (mut scene, [a, b, c]) = with_strong_keys(Scene::in_zones("abc", 3));
+    let request = scene.start_strong(b, StrongCommand::new(on_four_keys(&KeyOperation::Get), 20));
+    for _ in 0..20 {
+        scene.wait(1);
+        scene.settle_without(&[a, c]);
+    }
+    assert!(matches!(scene.outcome(request), Some(Outcome::Failed(_))));
 }
 
 #[test]

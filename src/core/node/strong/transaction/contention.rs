@@ -39,7 +39,8 @@ const CACHED_LATENCIES: u32 = 2;
 /// Maximum number of round trips to the owners for one transaction.
 const MAX_LOOKUPS: usize = 4;
 
-/// The lookups may take the remaining timeout divided by this number, besides one round trip to the farthest site.
+/// The lookups may take the remaining timeout divided by this number, besides one round trip to the farthest site,
+/// but never more than half of it.
 const LOOKUP_DIVISOR: u32 = 16;
 
 /// The contended keys that a node knows of. All shards share them. Cheap to clone.
@@ -104,7 +105,8 @@ impl Contention {
     /// Merges the groups of a transaction's keys, and returns the root of the result.
     pub(super) async fn merge_groups(&self, request: &Request, transaction: &Transaction) -> u64 {
         let io = request.io();
-        let deadline = io.after(request.remaining() / LOOKUP_DIVISOR + io.view().farthest_site());
+        let remaining = request.remaining();
+        let deadline = io.after((remaining / LOOKUP_DIVISOR + io.view().farthest_site()).min(remaining / 2));
         let own = hashes_of(transaction);
         let mut related = own.clone();
         let mut lookups = 0;
