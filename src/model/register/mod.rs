@@ -12,7 +12,7 @@ mod transaction;
 mod vote;
 
 pub use receipts::{MAX_RESULT_BYTES, Receipt, Receipts, StepId};
-pub use state::{KeyChange, PendingWrite, Register, revision_at, revision_dot, revisions_up_to};
+pub use state::{KeyChange, PendingWrite, Register, highest_revision, revision_at, revision_dot, revisions_up_to};
 pub use transaction::{
     Attempt, Decision, KeyLock, PrefixLock, TransactionRecord, are_several, decided_keys, decision_bytes,
 };

@@ -72,6 +72,11 @@ pub fn revisions_up_to(revision: u64) -> DotSet {
     dots
 }
 
+/// Returns the highest revision among `dots`, or 0 if they include none.
+pub fn highest_revision(dots: &DotSet) -> u64 {
+    dots.of(Actor::STRONG).map_or(0, Intervals::highest)
+}
+
 impl Register {
     /// Returns the revisions that the stored state of `key` need not cover: all that are pending or reserved by a lock,
     /// except those of the key's own pending change (coverage rule).

@@ -36,7 +36,7 @@ use consensus::request::Request;
 use consensus::{acceptor, executor, proposer, read};
 use dunlin_model::base::limits::MAX_OPEN_COMMANDS;
 use dunlin_model::base::{Key, NodeId};
-use dunlin_model::register::StepId;
+use dunlin_model::register::{StepId, highest_revision};
 use dunlin_model::ring::PartitionId;
 use freeze::Freeze;
 use futures_util::FutureExt;
@@ -273,7 +273,9 @@ impl Strong {
             Ok(admission) => admission,
             Err(failure) => return acceptor::respond(cx, caller, StrongResponse::Proposed(Err(failure))),
         };
-        let promised = store.replica(partition).pending_vote().promised;
+        let replica = store.replica(partition);
+        let promised = replica.pending_vote().promised;
+        let last_stored = highest_revision(replica.pending_clock());
         let proposal = Proposal::new(caller, step, id, cx.now.time, Duration::from_millis(timeout_ms), admission);
         let config = cx.config;
         self.executor.enter(cx, |io| {
@@ -281,7 +283,7 @@ impl Strong {
             let proposer = self.proposers.entry(partition).or_insert_with(spawn);
             // The proposer finds the trace by its caller.
             io.for_request(caller.into(), explain);
-            proposer.submit(proposal, promised);
+            proposer.submit(proposal, promised, last_stored);
         });
     }
 

@@ -1,6 +1,7 @@
 //! Recovery of a register: forced, or by adding a voter again.
 
-use super::scene::{PARTITION, Packet, Scene, get, put, values};
+use super::scene::{PARTITION, Packet, Scene, delete, get, put, values, written};
+use super::transactions::strong_scene_with_shards;
 use crate::control::LiveLayouts;
 use crate::replication::{
     Explain, KeyOperation, Message, NewContent, ReplicateRequest, Step, StrongMessage, StrongRequest, Transaction,
@@ -128,6 +129,30 @@ fn proposer_does_not_trust_what_it_stored_in_an_earlier_generation() {
         scene.deliver(node, a);
     }
     assert!(sent.iter().any(|sent| matches!(sent, Message::Replicate(request) if request.key.as_bytes() == b"s/key")));
+}
+
+#[test]
+fn proposer_does_not_reuse_a_revision_that_its_replica_has_stored() {
+    let (mut scene, [a, b, _]) = strong_scene_with_shards(1, [1; 3]);
+    scene.run(a, put("s/key", "first"));
+    // The old proposer misses the new ballot, but stores the write that was chosen under it.
+    scene.down(b, a);
+    let write = scene.command(b, delete("s/key"));
+    scene.settle_without(&[a]);
+    written(scene.outcome(write).unwrap());
+    scene.up(b, a);
+    let chosen = PendingWrite { change: Some(KeyChange { revision: 2, content: None }), dots: revision_dot(2).into() };
+    let (key, state, layout) = (Key::new("s/key").unwrap(), chosen.state(), 2);
+    let copy = ReplicateRequest { request: None, key, state, dots: chosen.dots, hint_for: Vec::new(), layout };
+    scene.deliver_packet(Packet { from: b, to: a, message: Message::Replicate(copy) });
+    scene.flush(a);
+
+    scene.command(a, put("s/other", "third"));
+    let is_prepare = |packet: &Packet| {
+        matches!(packet.message, Message::Strong(StrongMessage::Request(_, StrongRequest::Prepare(..))))
+    };
+    let sent = scene.packets(a, b);
+    assert!(matches!(&sent[..], [packet] if is_prepare(packet)), "{sent:?}");
 }
 
 #[test]

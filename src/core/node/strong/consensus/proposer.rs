@@ -72,8 +72,8 @@ pub(crate) struct ProposerHandle(UnboundedSender<Input>);
 
 #[derive(Debug)]
 enum Input {
-    /// A step, with the ballot that the local acceptor has promised.
-    Submit(Box<Proposal>, RegisterBallot),
+    /// A step, with the ballot that the local acceptor has promised and the highest revision that its replica has stored.
+    Submit(Box<Proposal>, RegisterBallot, u64),
     /// A majority has stored these revisions, which were sent under this ballot.
     Stored(RegisterBallot, DotSet),
     NotStored(DotSet),
@@ -176,8 +176,8 @@ impl Proposal {
 }
 
 impl ProposerHandle {
-    pub(crate) fn submit(&self, proposal: Proposal, promised: RegisterBallot) {
-        self.send(Input::Submit(Box::new(proposal), promised));
+    pub(crate) fn submit(&self, proposal: Proposal, promised: RegisterBallot, last_stored: u64) {
+        self.send(Input::Submit(Box::new(proposal), promised, last_stored));
     }
 
     fn send(&self, input: Input) {
@@ -244,14 +244,16 @@ impl Proposer {
     fn receive(&mut self, input: Input) {
         let queued = self.queue.len() + self.deferred.len() + self.holds.waiting();
         match input {
-            Input::Submit(proposal, _) if queued >= MAX_QUEUED_STEPS => {
+            Input::Submit(proposal, ..) if queued >= MAX_QUEUED_STEPS => {
                 self.reply(&proposal, Err(Failure::Overloaded));
             }
-            Input::Submit(proposal, _) if matches!(proposal.step, Step::Record(_, RecordStep::Remove)) => {
+            Input::Submit(proposal, ..) if matches!(proposal.step, Step::Record(_, RecordStep::Remove)) => {
                 self.reply(&proposal, Ok(StepResult::Record(None)));
                 self.deferred.push((self.io.after(MAX_DEFERRAL), proposal.step));
             }
-            Input::Submit(proposal, promised) => {
+            Input::Submit(proposal, promised, last_stored) => {
+                // Another proposer has taken over. A round would reuse its revisions, which a forced recovery could mix up.
+                self.register.take_if(|register| register.head.revision < last_stored);
                 self.highest_ballot = self.highest_ballot.max(promised);
                 self.queue.push_back(*proposal);
             }

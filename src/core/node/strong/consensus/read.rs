@@ -6,8 +6,10 @@ use super::voters::Voters;
 use crate::replication::{Failure, KeyReport, StrongRequest, StrongResponse, VoteReport};
 use bytes::Bytes;
 use dunlin_model::base::{Key, NodeId, NodeMap, Time, majority};
-use dunlin_model::causal::{Actor, DotSet, Filled, Version};
-use dunlin_model::register::{KeyLock, Register, RegisterHead, Stamp, VoterId, revision_dot, revisions_up_to};
+use dunlin_model::causal::{DotSet, Filled, Version};
+use dunlin_model::register::{
+    KeyLock, Register, RegisterHead, Stamp, VoterId, highest_revision, revision_dot, revisions_up_to,
+};
 use dunlin_model::ring::PartitionId;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
@@ -132,7 +134,7 @@ pub(super) async fn superseded(
         revisions.extend(lock.reserved().next().map(|dot| (key, dot)));
     }
     // Only a gap in the stored revisions needs a read, so there are usually none.
-    let last_stored = stored.of(Actor::STRONG).map_or(0, |revisions| revisions.highest());
+    let last_stored = highest_revision(stored);
     revisions.retain(|(_, dot)| dot.counter < last_stored && !stored.contains(*dot));
     let owners: Vec<NodeId> = owners.keys().copied().collect();
     let reads: Vec<_> = revisions.iter().map(|(key, _)| stored_context(io, key, &owners, deadline)).collect();

@@ -3,8 +3,10 @@
 use crate::control::{LiveLayouts, View};
 use crate::replication::Failure;
 use dunlin_model::base::{Key, NodeId, majority};
-use dunlin_model::causal::{Actor, DotSet};
-use dunlin_model::register::{PendingWrite, Receipts, Register, VoterId, revision_dot, revisions_up_to};
+use dunlin_model::causal::DotSet;
+use dunlin_model::register::{
+    PendingWrite, Receipts, Register, VoterId, highest_revision, revision_dot, revisions_up_to,
+};
 use dunlin_model::ring::{PartitionId, Partitioning};
 use std::collections::BTreeMap;
 
@@ -86,7 +88,7 @@ pub(super) fn first_register(
     base_revision: u64,
     (partitioning, partition): (Partitioning, PartitionId),
 ) -> Register {
-    let last_stored = stored.of(Actor::STRONG).map_or(0, |revisions| revisions.highest());
+    let last_stored = highest_revision(stored);
     let mut register = highest.cloned().unwrap_or_default();
     if !register.head.has_quorum(voters.iter().map(|(node, voter)| (*node, *voter))) {
         // Later registers may be lost. This one may then be outdated, or hold writes that were never chosen.
