@@ -46,7 +46,7 @@ pub use disk::SimDisk;
 pub use engine::{Counters, Verbosity};
 pub use machine::{
     AppendResult, Arming, BootOptions, Build, DiskFaults, DunlinMachine, EmptyDisk, JobStep, Machine, Process,
-    RotationResult,
+    RotationResult, StoredState,
 };
 pub use oracle::{WriteId, WriteSet, value_of, write_of};
 pub use run::{

@@ -3,7 +3,7 @@
 use super::compaction::{ABANDONED, CompactionState, LogJobState, NO_CANDIDATE};
 use super::quotas::{QuotaDriver, scan};
 use super::scrubber::Scrubber;
-use super::stored_states::stored_states;
+use super::stored_states::{StoredState, stored_states};
 use super::traits::{
     AppendResult, Arming, BootOptions, DiskFaults, EmptyDisk, JobStep, Machine, Process, RotationResult,
 };
@@ -12,7 +12,7 @@ use crate::disk::SimDisk;
 use dunlin_core::node::{Effect, Input, Node, NodeOptions};
 use dunlin_model::base::limits::MAX_EPOCH;
 use dunlin_model::base::{Key, NodeId, Now, Random, Time};
-use dunlin_model::causal::{Actor, DotSet, Outline};
+use dunlin_model::causal::{Actor, DotSet};
 use dunlin_model::filter::{IndexDefinition, Pointer};
 use dunlin_model::ring::{Layout, PartitionId};
 use dunlin_store::{
@@ -330,7 +330,7 @@ impl Machine for DunlinMachine {
         let _ = self.disk.create(&FileName("needs-verification".into())).and_then(|_| self.disk.sync_dir());
     }
 
-    fn stored_states(&self, partition: PartitionId, key: &Key, clock: DotSet) -> Option<Vec<Outline>> {
+    fn stored_states(&self, partition: PartitionId, key: &Key, clock: DotSet) -> Option<Vec<StoredState>> {
         let Some(boot) = &self.last_boot else { return Some(Vec::new()) };
         stored_states(&self.disk, self.open_options(boot, Actor::from_random(0, boot.actor)), partition, key, clock)
     }

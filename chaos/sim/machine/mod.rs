@@ -9,6 +9,7 @@ mod traits;
 
 pub(crate) use compaction::{JOB_COMMITTED, JOB_DONE};
 pub use dunlin::DunlinMachine;
+pub use stored_states::StoredState;
 pub use traits::{
     AppendResult, Arming, BootOptions, Build, DiskFaults, EmptyDisk, JobStep, Machine, Process, RotationResult,
 };

@@ -1,11 +1,20 @@
 //! Reads the durable state of a key from a simulated disk, even while a process is using the disk.
 
 use crate::disk::SimDisk;
-use dunlin_model::base::Key;
+use dunlin_model::base::{Key, NodeId};
 use dunlin_model::causal::{DotSet, Object, Outline};
 use dunlin_model::ring::PartitionId;
 use dunlin_store::{Body, OpenOptions, Opened, open};
 use std::sync::Arc;
+
+/// A key's object or one of its hints.
+#[derive(Debug)]
+pub struct StoredState {
+    /// The state without its values.
+    pub outline: Outline,
+    /// The nodes that have not acknowledged the hint. Empty for the object.
+    pub targets: Vec<NodeId>,
+}
 
 /// Returns the stored object of a key, filled with the partition's clock, followed by its pending hints. Returns `None`
 /// if the disk cannot be read.
@@ -18,7 +27,7 @@ pub(super) fn stored_states(
     partition: PartitionId,
     key: &Key,
     mut clock: DotSet,
-) -> Option<Vec<Outline>> {
+) -> Option<Vec<StoredState>> {
     let copy = disk.copied();
     copy.clear_pending_faults();
     copy.set_capacity(u64::MAX);
@@ -33,15 +42,16 @@ pub(super) fn stored_states(
             }
         }
     }
-    let mut states = vec![stored.fill(&clock).outline()];
-    states.extend(recovered.hints.into_values().filter(|hint| hint.key == *key).map(|hint| hint.outline));
+    let mut states = vec![StoredState { outline: stored.fill(&clock).outline(), targets: Vec::new() }];
+    for hint in recovered.hints.into_values().filter(|hint| hint.key == *key) {
+        states.push(StoredState { outline: hint.outline, targets: hint.targets });
+    }
     Some(states)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunlin_model::base::NodeId;
     use dunlin_model::causal::{Actor, Dot, Filled};
     use dunlin_store::{HintBody, Record};
 
@@ -62,7 +72,7 @@ mod tests {
         let mut append = |body| drop(log.append(&[Record { partition: PARTITION, body }]).unwrap());
         let contexts = |key| -> Vec<DotSet> {
             let states = stored_states(&disk, options(), PARTITION, key, DotSet::EMPTY).unwrap();
-            states.into_iter().map(|state| state.context).collect()
+            states.into_iter().map(|state| state.outline.context).collect()
         };
         let object = Object { versions: Default::default(), residual: dots(&[2]) };
         append(Body::Object { key: key.clone(), object, dots: dots(&[1]) });
@@ -84,7 +94,8 @@ mod tests {
         let (disk, key) = (Arc::new(SimDisk::default()), Key::new("a").unwrap());
         let mut log = open(disk.clone(), options()).unwrap().log;
         log.append(&[Record { partition: PARTITION, body: Body::Join { dots: dots(&[1]) } }]).unwrap();
-        let context = |clock| stored_states(&disk, options(), PARTITION, &key, clock).unwrap().remove(0).context;
+        let context =
+            |clock| stored_states(&disk, options(), PARTITION, &key, clock).unwrap().remove(0).outline.context;
         assert_eq!(context(DotSet::EMPTY), dots(&[1]));
         disk.lose_file("manifest");
         assert_eq!(context(DotSet::EMPTY), DotSet::EMPTY);

@@ -3,11 +3,12 @@
 //! Besides the real core and store, a toy store implements these traits, so that the checkers can be tested against a
 //! correct store and against stores with known bugs.
 
+use super::stored_states::StoredState;
 use crate::checkers::ReplicaState;
 use dunlin_core::control::View;
 use dunlin_core::node::{Effect, Input, NodeConfig};
 use dunlin_model::base::{Key, NodeId, NodeVersions, Now, Random, Time};
-use dunlin_model::causal::{Actor, DotSet, Outline};
+use dunlin_model::causal::{Actor, DotSet};
 use dunlin_model::ring::PartitionId;
 use dunlin_store::{DiskSpace, Durability, KeyPage, KeyQuery, Record, RecordLocation, RotationReason, Sequence};
 use std::collections::BTreeSet;
@@ -55,7 +56,7 @@ pub trait Machine {
     fn verify_on_next_open(&mut self) {}
     /// Returns the durable states of a key, including hints, or `None` if they are unknown. `clock` is the partition's
     /// clock in the running process.
-    fn stored_states(&self, _partition: PartitionId, _key: &Key, _clock: DotSet) -> Option<Vec<Outline>> {
+    fn stored_states(&self, _partition: PartitionId, _key: &Key, _clock: DotSet) -> Option<Vec<StoredState>> {
         None
     }
     /// Resizes the disk so that `writable_bytes` are free beyond the reserve. `None` makes it unlimited.

@@ -6,11 +6,11 @@ use super::metadata::Metadata;
 use super::scripted_detector::ScriptedDetector;
 use super::storage::Storage;
 use crate::engine::{Context, Event, Job, Phase, ProcessEvent, Stream};
-use crate::machine::{Arming, BootOptions, JobStep, Machine, Process};
+use crate::machine::{Arming, BootOptions, JobStep, Machine, Process, StoredState};
 use dunlin_core::control::{Control, ControlInput, StoreCheck, View};
 use dunlin_core::node::{Input, StoreResponse};
 use dunlin_model::base::{Key, NodeId, NodeVersions, Now, Time, VersionRange};
-use dunlin_model::causal::{Actor, Outline};
+use dunlin_model::causal::Actor;
 use dunlin_model::ring::{Layout, PartitionId};
 use dunlin_store::{KeyQuery, Record, RecordLocation};
 use std::collections::BTreeSet;
@@ -365,7 +365,7 @@ impl SimNode {
     }
 
     /// Returns the durable states of a key, including hints, or `None` if the disk cannot be read.
-    pub(crate) fn stored_states(&self, partition: PartitionId, key: &Key) -> Option<Vec<Outline>> {
+    pub(crate) fn stored_states(&self, partition: PartitionId, key: &Key) -> Option<Vec<StoredState>> {
         let clock = self.process().map(|process| process.clock(partition));
         self.storage.machine().stored_states(partition, key, clock.unwrap_or_default())
     }

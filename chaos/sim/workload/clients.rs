@@ -451,7 +451,7 @@ impl Clients {
         }
         let on_disks = |key: &Key| {
             let states = nodes.iter().map(|node| node.stored_states(self.partitioning.of(key), key));
-            states.collect::<Option<Vec<_>>>().map(|states| states.concat())
+            Some(states.collect::<Option<Vec<_>>>()?.into_iter().flatten().map(|state| state.outline).collect())
         };
         let (client, violations) = self.workload.check_response(request, outcome, cx.now(), &on_disks);
         cx.report(violations);

@@ -5,7 +5,7 @@ use super::strong_keys::value_in;
 use crate::checkers::{Lineage, ValueId, covers};
 use crate::node::Nodes;
 use crate::oracle::{Oracle, Remains, WriteId, WriteKind};
-use dunlin_model::base::Key;
+use dunlin_model::base::{Key, NodeId};
 use dunlin_model::causal::{Dot, Outline};
 use dunlin_model::register::{KeyChange, Register, Stamp, TransactionRecord, revision_dot};
 use dunlin_model::ring::PartitionId;
@@ -34,13 +34,24 @@ impl SurvivingStates {
     pub(super) fn read(nodes: &Nodes, key: &Key) -> Self {
         let layout = nodes.newest_layout();
         let partition = layout.partitioning.of(key);
+        let states_of =
+            |node: usize| nodes[node].stored_states(partition, key).expect("the run injects no disk faults");
+        let lacks = |target: NodeId, hint: &Outline| {
+            let stored = nodes.index_of(target).and_then(|node| states_of(node).into_iter().next());
+            stored.is_none_or(|stored| eventual(&hint.context).dots().any(|dot| !covers(&stored.outline.context, dot)))
+        };
         let mut objects = Vec::new();
         let mut hints = Vec::new();
         for node in nodes.living() {
-            let mut states = nodes[node].stored_states(partition, key).expect("the run injects no disk faults");
-            hints.extend(states.split_off(1));
+            let mut states = states_of(node);
+            for hint in states.split_off(1) {
+                // Otherwise the acknowledgements may be in flight, and the node rightly deletes the hint when they arrive.
+                if hint.targets.iter().any(|target| lacks(*target, &hint.outline)) {
+                    hints.push(hint.outline);
+                }
+            }
             if layout.is_primary(partition, nodes[node].id()) {
-                objects.extend(states);
+                objects.extend(states.into_iter().map(|state| state.outline));
             }
         }
         let meets_every_majority = 2 * objects.len() >= layout.copies();
