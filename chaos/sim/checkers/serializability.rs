@@ -119,7 +119,7 @@ fn find_order(search: &Search<'_>) -> Option<Violation> {
         if seen.len() > MAX_STATES {
             return Some(Violation::new(Property::BoundedWork, "the history is too complex to check".into()));
         }
-        let successors = search.candidates(&state).into_iter().rev().filter_map(|index| search.apply(&state, index));
+        let successors = search.successors(&state).into_iter().rev();
         stack.extend(successors.filter(|successor| seen.insert(successor.clone())));
     }
     let stuck: Vec<_> = search.candidates(&furthest).into_iter().map(|index| search.required[index].0).collect();
@@ -181,6 +181,20 @@ impl<'a> Search<'a> {
         }
         candidates.retain(|index| self.required[*index].0.start <= first_end);
         candidates
+    }
+
+    /// Returns the states that the search must try after `state`.
+    fn successors(&self, state: &State) -> Vec<State> {
+        let mut successors = Vec::new();
+        for index in self.candidates(state) {
+            let Some(successor) = self.apply(state, index) else { continue };
+            // No transaction depends on this read. If any order exists, then one exists in which the read comes next.
+            if self.required[index].0.writes.is_empty() && successor.keys == state.keys {
+                return vec![successor];
+            }
+            successors.push(successor);
+        }
+        successors
     }
 
     /// Returns `read` if the key may start with it, and otherwise the initial value that may expire first.
@@ -277,6 +291,23 @@ mod tests {
         let replace = transaction(2, None, &[(0, Some(1))], &[(0, Some(2))]);
         assert!(passes(&[put(0, None, Some(1)), replace.clone(), get(4, Some(2))]));
         assert!(!passes(&[put(6, None, Some(1)), replace, get(4, Some(2))]));
+    }
+
+    #[test]
+    fn concurrent_reads_do_not_multiply_the_states() {
+        let mut transactions = vec![put(0, Some(1), Some(1)), put(2, Some(100), Some(2))];
+        transactions.extend((3..40).map(|start| transaction(start, Some(100), &[(0, Some(1))], &[])));
+        assert!(passes(&transactions));
+
+        transactions.push(get(101, Some(1)));
+        let violation = check_serializable(&StrongHistory { transactions, ..StrongHistory::default() });
+        assert_eq!(violation.map(|violation| violation.property), Some(Property::Serializability));
+    }
+
+    #[test]
+    fn read_of_an_expiry_may_follow_a_later_read_of_the_value() {
+        let absent = transaction(2, Some(9), &[(0, None)], &[]);
+        assert!(passes(&[put(0, Some(1), Some(9)), absent, get(4, Some(9))]));
     }
 
     #[test]
