@@ -34,8 +34,10 @@ release-checks *groups:
 
 # Measure the release build, and rewrite the figures of the README and the benchmarks page (needs etcd, Dynomite and Valgrind)
 [group("release")]
-figures old_binary:
-    cargo build --release --workspace --bins && DUNLIN_BINARY=target/release/dunlin tests/bench/figures.py {{old_binary}}
+figures:
+    cargo build --release --workspace --bins
+    .ci/previous-release
+    DUNLIN_BINARY=target/release/dunlin tests/bench/figures.py target/previous-release/target/release/dunlin
 
 # Build the documentation in target/book/book, and check its links (needs mdbook, mdbook-mermaid and lychee, or micromamba)
 [group("check")]

@@ -3,7 +3,7 @@
 
     DUNLIN_BINARY=target/release/dunlin tests/bench/figures.py OLD_BINARY
 
-OLD_BINARY is the previous release, built with the same profile. The run takes about 25 minutes on an idle machine.
+OLD_BINARY is the previous release, from .ci/previous-release. The run takes about 25 minutes on an idle machine.
 Needs Linux, Valgrind, and on the PATH etcd, dynomite, redis-server and redis-cli.
 """
 
@@ -192,6 +192,8 @@ def main():
     if missing := [program for program in PROGRAMS if not shutil.which(program)]:
         sys.exit(f"cannot find {', '.join(missing)}")
 
+    old_counts = count_instructions(arguments.old_binary)
+    counts = count_instructions(binary())
     chart = ROOT / "target/failover.svg"
     frozen = fail_one_node(arguments.tools, 5, "freeze", chart)
     killed = fail_one_node(arguments.tools, 3, "kill", chart)
@@ -201,8 +203,6 @@ def main():
     in_memory = compare_clusters(["--memory"], binary())
     others = other_rows()
     releases = compare_clusters([], arguments.old_binary)
-    counts = count_instructions(binary())
-    old_counts = count_instructions(arguments.old_binary)
 
     tables = {
         "Dunlin": describe_machine(),
