@@ -290,6 +290,7 @@ impl Clients {
         }
         let Some(strong) = &mut self.strong else { return };
         let mut recoverable = BTreeMap::new();
+        let mut accepted = BTreeMap::new();
         for index in strong.keys_in_use() {
             let key = strong_key(cx.config(), index);
             let values = self.accepted.recoverable(&key, &SurvivingStates::read(nodes, &key));
@@ -298,8 +299,9 @@ impl Clients {
                 _ => "takeover: strong key has several possible values",
             });
             recoverable.insert(index, values);
+            accepted.insert(index, self.accepted.of(&key));
         }
-        strong.on_majority_lost(MajorityLoss { at: cx.now(), recoverable });
+        strong.on_majority_lost(MajorityLoss { at: cx.now(), recoverable }, accepted);
     }
 
     pub(crate) fn cluster_restores(&self) -> usize {

@@ -1,7 +1,7 @@
 //! Clients that use strong keys: single reads and writes, listings, and one-shot and interactive transactions.
 
 use super::generator::ClientRequest;
-use super::strong_keys::{STRONG_PREFIX, StrongKeys, hash_of};
+use super::strong_keys::{AcceptedRevisions, STRONG_PREFIX, StrongKeys, hash_of};
 use crate::checkers::{MajorityLoss, ObservedTransaction, ValueId, Violation};
 use crate::config::{Fault, RunConfig, STRONG_GROUP, StrongWorkload, pick};
 use dunlin_core::replication::{
@@ -146,8 +146,8 @@ impl StrongClients {
         std::mem::take(&mut self.continuing).into_values().for_each(|job| self.give_up(job, Time::default()));
     }
 
-    pub(super) fn on_majority_lost(&mut self, loss: MajorityLoss) {
-        self.keys.on_majority_lost(loss);
+    pub(super) fn on_majority_lost(&mut self, loss: MajorityLoss, accepted: AcceptedRevisions) {
+        self.keys.on_majority_lost(loss, accepted);
         self.keeps_records = false;
     }
 

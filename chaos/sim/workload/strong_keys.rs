@@ -9,7 +9,7 @@ use dunlin_core::replication::{NewContent, Outcome};
 use dunlin_model::base::{Key, Random, Time};
 use dunlin_model::causal::{Actor, live_hash};
 use dunlin_model::register::revision_dot;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 pub(crate) use crate::config::STRONG_PREFIX;
@@ -19,6 +19,9 @@ const DELETES: f64 = 0.15;
 
 /// The longest TTL in milliseconds.
 const MAX_TTL_MS: u64 = 3_000;
+
+/// The revisions and values that any acceptor has accepted, chosen or not, by the index of their key.
+pub(super) type AcceptedRevisions = BTreeMap<usize, BTreeSet<(u64, ValueId)>>;
 
 /// Creates unique values, and records what clients have observed.
 pub(super) struct StrongKeys {
@@ -40,6 +43,8 @@ pub(super) struct StrongKeys {
     /// The prefix of each exclusive transaction that later committed, and the times between which it held it.
     exclusive: Vec<(&'static str, Time, Time)>,
     majority_loss: Option<MajorityLoss>,
+    /// Empty until a majority is lost.
+    accepted_before_loss: AcceptedRevisions,
     violations: Vec<Violation>,
 }
 
@@ -59,6 +64,7 @@ impl StrongKeys {
             latest,
             exclusive,
             majority_loss: None,
+            accepted_before_loss: AcceptedRevisions::new(),
             violations,
         }
     }
@@ -72,8 +78,9 @@ impl StrongKeys {
         self.restores += 1;
     }
 
-    pub(super) fn on_majority_lost(&mut self, loss: MajorityLoss) {
+    pub(super) fn on_majority_lost(&mut self, loss: MajorityLoss, accepted: AcceptedRevisions) {
         self.majority_loss = Some(loss);
+        self.accepted_before_loss = accepted;
     }
 
     pub(super) fn pick(&self, random: &mut Random) -> usize {
@@ -144,7 +151,10 @@ impl StrongKeys {
     fn note_revision(&mut self, key: usize, value: ValueId, revision: u64) {
         self.latest.insert(key, value);
         let before = value.and_then(|value| self.revisions.insert((key, value), revision));
-        if before.is_some_and(|before| before != revision) {
+        // A write gets another revision when it is proposed again. The survivors may have only an earlier attempt.
+        let attempts = self.accepted_before_loss.get(&key);
+        let is_attempt = |revision| attempts.is_some_and(|attempts| attempts.contains(&(revision, value)));
+        if before.is_some_and(|before| before != revision && !(is_attempt(before) && is_attempt(revision))) {
             self.fail(format!("value {value:?} of key {key} has the revisions {before:?} and {revision}"));
         }
     }
@@ -195,4 +205,30 @@ pub(super) fn value_in(bytes: &[u8]) -> u64 {
 /// Returns the hash of live dots that a key has at this revision.
 pub(super) fn hash_of(revision: u64) -> u64 {
     live_hash([revision_dot(revision)].into_iter())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns whether value 10 may have revision 4 and then `revision`, if a majority is lost with these attempts.
+    fn may_change_to(revision: u64, attempts: Option<&[(u64, ValueId)]>) -> bool {
+        let mut keys = StrongKeys::new(&RunConfig::draw(&mut Random::from_seed(1)), 1, 0.0, 0);
+        keys.note_revision(0, Some(10), 4);
+        if let Some(attempts) = attempts {
+            let loss = MajorityLoss { at: Time(1), recoverable: BTreeMap::new() };
+            keys.on_majority_lost(loss, [(0, attempts.iter().copied().collect())].into());
+        }
+        keys.note_revision(0, Some(10), revision);
+        keys.violations.is_empty()
+    }
+
+    #[test]
+    fn revision_of_a_value_changes_only_to_another_attempt_after_a_majority_is_lost() {
+        let attempts = [(2, Some(9)), (3, Some(10)), (4, Some(10))];
+        assert!(may_change_to(3, Some(&attempts)));
+        assert!(!may_change_to(3, None));
+        assert!(!may_change_to(2, Some(&attempts)), "another value had this revision");
+        assert!(!may_change_to(5, Some(&attempts)));
+    }
 }

@@ -111,6 +111,10 @@ impl AcceptedWrites {
         self.all.entry(key.clone()).or_default().insert((change.revision, value));
     }
 
+    pub(super) fn of(&self, key: &Key) -> BTreeSet<(u64, ValueId)> {
+        self.all.get(key).cloned().unwrap_or_default()
+    }
+
     /// Returns the values with which a strong key may continue: the newest that a survivor has stored, or a later one.
     ///
     /// If the survivors meet every majority, they must also keep the last chosen revision, even if none has stored it.
