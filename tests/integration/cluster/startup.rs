@@ -1,7 +1,7 @@
 //! Error messages and exit statuses of a node that cannot start.
 
 use crate::support::manual_cluster::{Cluster, free_port_pair};
-use crate::support::process::{dunlin, status_and_last_line};
+use crate::support::process::{dunlin, dunlin_at, status_and_last_line};
 use dunlin_host::data_dir::disk::RealDisk;
 use dunlin_host::data_dir::identity::save_identity;
 use dunlin_model::base::ClusterVersion;
@@ -41,12 +41,18 @@ impl Node {
 
     /// Like `serve`, but runs as `nobody` if the test runs as root.
     fn serve_unprivileged(&self) -> Command {
-        let mut command = self.serve();
-        if rustix::process::geteuid().is_root() {
-            fs::set_permissions(self.0.home().parent().unwrap(), Permissions::from_mode(0o755)).unwrap();
-            chown_to_nobody(&self.0.home());
-            command.uid(NOBODY).gid(NOBODY);
+        let serve = self.serve();
+        if !rustix::process::geteuid().is_root() {
+            return serve;
         }
+        // The build directory may be private to root. Another process makes the copy, because a child of this one could
+        // inherit the open file, and executing it would then fail with ETXTBSY.
+        let binary = self.home().join("dunlin");
+        assert!(Command::new("cp").arg(serve.get_program()).arg(&binary).status().unwrap().success());
+        fs::set_permissions(self.0.home().parent().unwrap(), Permissions::from_mode(0o755)).unwrap();
+        chown_to_nobody(&self.0.home());
+        let mut command = dunlin_at(&binary);
+        command.args(serve.get_args()).uid(NOBODY).gid(NOBODY);
         command
     }
 }

@@ -7,6 +7,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use rustix::pty;
 use std::fs::File;
 use std::os::fd::OwnedFd;
+use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::time::{Duration, Instant};
 use tempfile::NamedTempFile;
@@ -26,7 +27,12 @@ const LOG_TAIL_LINES: usize = 8;
 
 /// Returns a command that runs the `dunlin` binary.
 pub(crate) fn dunlin() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_dunlin"));
+    dunlin_at(Path::new(env!("CARGO_BIN_EXE_dunlin")))
+}
+
+/// Returns a command that runs the copy of the `dunlin` binary at `path`.
+pub(crate) fn dunlin_at(path: &Path) -> Command {
+    let mut command = Command::new(path);
     command.env_remove("DUNLIN_JOIN").env_remove("DUNLIN_URL").env_remove("DUNLIN_CLUSTER_ID").stdin(Stdio::null());
     // The default depends on the machine.
     command.env("DUNLIN_NODE_SHARDS", "1");
