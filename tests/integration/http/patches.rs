@@ -43,6 +43,8 @@ fn patch_keeps_everything_else(cluster: &Cluster, key: &str) {
 }
 
 fn refused_patch_writes_nothing(cluster: &Cluster, key: &str) {
+    // Unoptimized nodes on a busy machine need longer than the default timeout for the large values.
+    let send = |request: Request| cluster.send(request.query("timeout", "30s"));
     let array_of = |bytes| json!(["x".repeat(bytes)]).to_string();
     let failing_test = r#"[{"op": "remove", "path": "/0"}, {"op": "test", "path": "/0", "value": 1}]"#;
     for (value, change, status, code) in [
@@ -53,10 +55,10 @@ fn refused_patch_writes_nothing(cluster: &Cluster, key: &str) {
         (put(key, &array_of(1 << 19)), r#"[{"op": "copy", "from": "/0", "path": "/-"}]"#, 413, "value_too_large"),
         (put(key, &array_of(1 << 20)), "{}", 413, "value_too_large"),
     ] {
-        let written = cluster.send(value);
-        expect_problem(status, code, cluster.send(patch(key, change)));
+        let written = send(value);
+        expect_problem(status, code, send(patch(key, change)));
         let get = Request::get(key.as_bytes());
-        expect(304, cluster.send(with_header(get, "if-none-match", written.header("etag").unwrap())));
+        expect(304, send(with_header(get, "if-none-match", written.header("etag").unwrap())));
     }
 }
 

@@ -58,12 +58,13 @@ fn backup_during_transactions_is_from_one_instant() {
             let [old, new] = [number, number + PAIRS].map(|number| format!("{prefix}{number}"));
             [json!({"op": "delete", "key": old}), json!({"op": "put", "key": new, "value": "x"})]
         });
-        expect(200, node.send(post("/txn", &json!({"then": ops.concat()}))));
+        // Each quorum includes the node that serves the large value, which is slow on a busy machine.
+        expect(200, node.send(post("/txn", &json!({"then": ops.concat()})).query("timeout", "30s")));
     };
     (0..PAIRS).for_each(|number| replace(&a, number));
     // Reading this value separates the two namespaces in time.
     let large = "x".repeat(3 << 19);
-    expect(201, a.send(put("s/large", &large)));
+    expect(201, a.send(put("s/large", &large).query("timeout", "30s")));
     c.stop();
     let file = cluster.path("backup");
     let file = file.to_str().unwrap();
