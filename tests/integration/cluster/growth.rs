@@ -192,7 +192,10 @@ fn node_on_all_interfaces_prints_an_admin_token_once() {
 fn changed_peer_address_is_kept_at_the_next_start() {
     let home = tempfile::tempdir().unwrap();
     first_start(home.path(), &["--cluster-partitions", "8"]).wait_ready();
-    let peer = |node: &Node| node.wait_ready().get_json("/cluster")["members"][0]["addresses"]["peer"].clone();
+    let peer = |node: &Node| {
+        node.wait_ready().wait_for_members(&["node1"]);
+        node.get_json("/cluster")["members"][0]["addresses"]["peer"].clone()
+    };
     let moved = peer(&first_start(home.path(), &[]));
     assert_eq!(peer(&Node::start(serve(home.path(), &[]))), moved);
 }
