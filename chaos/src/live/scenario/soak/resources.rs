@@ -9,14 +9,8 @@ use std::path::Path;
 /// Each resource, and the growth that is allowed beyond the first rounds.
 const RESOURCES: [(&str, u64); 3] = [("KiB of memory", 16 << 10), ("descriptors", 32), ("KiB of disk space", 16 << 10)];
 
-/// The default `storage.cache_bytes`.
-const CACHE_KIB: u64 = 24 << 10;
-
-/// The memory of a full change log with its index: three times the default `limits.change_log_bytes`.
-const CHANGE_LOG_KIB: u64 = 12 << 10;
-
-/// Four segments of the default size.
-const SEGMENTS_KIB: u64 = 256 << 10;
+/// The further growth with the default settings, in which the cache, the change logs and a few segments fill up slowly.
+const DEFAULT_BUFFERS: [u64; 3] = [48 << 10, 0, 256 << 10];
 
 /// The samples of each node.
 pub(super) struct Resources(Vec<[Drift; 3]>);
@@ -25,9 +19,7 @@ impl Resources {
     pub(super) fn new(nodes: usize, options: &Options) -> Resources {
         let mut allowed = RESOURCES;
         if options.shipped_settings {
-            // These buffers fill up slowly. A node that serves a backup keeps its own change log and a copy of each node's.
-            let memory = CACHE_KIB + (1 + nodes as u64) * CHANGE_LOG_KIB;
-            for ((_, growth), buffers) in allowed.iter_mut().zip([memory, 0, SEGMENTS_KIB]) {
+            for ((_, growth), buffers) in allowed.iter_mut().zip(DEFAULT_BUFFERS) {
                 *growth += buffers;
             }
         }
