@@ -126,6 +126,23 @@ impl<T: Default> Entries<T> {
         }
     }
 
+    /// Removes the entries of each pattern below the offset that `limit` returns for it. Unlike the entries that did not fit,
+    /// they can be added again.
+    pub(super) fn trim(&mut self, mut limit: impl FnMut(&mut T) -> u64) {
+        let mut lowest = u64::MAX;
+        for history in self.patterns.values_mut() {
+            let limit = limit(&mut history.state);
+            history.keys = history.keys.split_off(&limit);
+            history.added_from = history.added_from.map(|from| from.max(limit));
+            lowest = history.keys.first_key_value().map_or(lowest, |(offset, _)| lowest.min(*offset));
+        }
+        let removed = self.arrivals.iter().take_while(|(offset, _, _)| *offset < lowest).count();
+        for (_, _, bytes) in self.arrivals.drain(..removed) {
+            self.bytes = self.bytes.saturating_sub(bytes);
+        }
+        self.arrivals.shrink_to_fit();
+    }
+
     /// Returns the lowest offset for which [`Self::since`] succeeds.
     pub(super) fn start(&self, pattern: &KeyPattern) -> Option<u64> {
         self.patterns.covering(pattern).filter_map(History::start).min()

@@ -56,6 +56,10 @@ impl<V> PatternMap<V> {
         };
     }
 
+    pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut V> {
+        self.prefixes.values_mut().chain(self.keys.values_mut())
+    }
+
     pub(super) fn retain(&mut self, mut keep: impl FnMut(KeyPattern, &mut V) -> bool) {
         self.prefixes.retain(|prefix, value| keep(KeyPattern::Prefix(prefix.clone()), value));
         self.keys.retain(|key, value| keep(KeyPattern::Key(key.clone()), value));

@@ -61,10 +61,12 @@ pub(super) struct Source {
 
 #[derive(Debug, Default)]
 struct Subscription {
-    /// The lowest offset of a request that has its response. The node cannot provide more for that offset.
+    /// From this offset on, the copy has all entries that the node could provide.
     served_from: Option<u64>,
     /// The offset of the request in flight.
     requested_from: Option<u64>,
+    /// The lowest offset that a request has needed since the last sweep, or else the end of the copy at that sweep.
+    needed_from: u64,
     last_needed: Time,
 }
 
@@ -143,6 +145,7 @@ impl Source {
         }
         let subscription = self.entries.track(pattern, None);
         subscription.last_needed = now;
+        subscription.needed_from = subscription.needed_from.min(from);
         if subscription.served_from.is_some_and(|served| served <= from) {
             return true;
         }
@@ -186,7 +189,8 @@ impl Source {
         self.session.on_tick();
     }
 
-    /// Ends the subscriptions that no request needs.
+    /// Ends the subscriptions that no request needs, and removes the entries that all requests have read. A later request for
+    /// such entries subscribes again.
     fn sweep(&mut self, now: Time) {
         self.last_sweep = now;
         self.entries.retain(|pattern, subscription, _| {
@@ -197,6 +201,13 @@ impl Source {
                 self.session.push(LogRequest::Unsubscribe(pattern.clone()));
             }
             false
+        });
+        self.entries.trim(|subscription| {
+            let needed_from = std::mem::replace(&mut subscription.needed_from, self.end.offset);
+            // The response in flight declares the entries that precede it complete.
+            let limit = if subscription.requested_from.is_some() { 0 } else { needed_from };
+            subscription.served_from = subscription.served_from.map(|served| served.max(limit));
+            limit
         });
     }
 

@@ -225,6 +225,14 @@ impl Harness {
         self.response()
     }
 
+    /// Repeats a request, so that its subscriptions stay in use.
+    fn poll_for_two_minutes(&mut self, after: &Changes) {
+        for _ in 0..12 {
+            self.advance(Duration::from_secs(10));
+            self.changes(Some(after));
+        }
+    }
+
     fn adopt(&mut self, layout: Layout) {
         let previous = self.view.clone();
         self.view = previous.clone().with_layouts(Arc::new(LiveLayouts::single(layout.into())));
@@ -554,6 +562,48 @@ fn older_cursor_gets_its_entries_after_a_newer_one_has_subscribed() {
     written.iter().for_each(|text| harness.write(1, text));
     harness.replace_follower();
     harness.changes(None);
+    let mut found = Vec::new();
+    while found.is_empty() || last.extent == ChangesExtent::Oldest {
+        last = harness.changes(Some(&last));
+        assert_ne!(last.keys, []);
+        found.append(&mut last.keys);
+    }
+    assert!(found.into_iter().eq(written.iter().map(|text| key(text))));
+}
+
+#[test]
+fn copy_keeps_entries_only_while_a_watch_has_yet_to_read_them() {
+    for has_slow_watch in [true, false] {
+        let mut harness = Harness::new();
+        let start = harness.changes(None);
+        harness.write(1, "a1");
+        let current = harness.changes(Some(&start));
+        harness.poll_for_two_minutes(if has_slow_watch { &start } else { &current });
+        harness.messages = 0;
+        assert_eq!(harness.changes(Some(&start)).keys, [key("a1")]);
+        assert_eq!(harness.messages == 0, has_slow_watch);
+    }
+}
+
+#[test]
+fn copy_keeps_the_entries_of_a_subscription_that_is_in_flight() {
+    let mut harness = Harness::new();
+    let mut last = harness.changes(None);
+    let written: Vec<_> = (0..500).map(|number| format!("a{number:0900}")).collect();
+    written.iter().for_each(|text| harness.write(1, text));
+    harness.replace_follower();
+    let current = harness.changes(None);
+
+    // Only the first of the two batches arrives.
+    harness.silent = vec![1];
+    harness.start(Some(&last), Wait::No);
+    for (_, message) in [(); 2].into_iter().flat_map(|()| harness.logs[1].on_tick(&harness.view)).collect::<Vec<_>>() {
+        harness.run(|follower, cx| follower.on_message(cx, NodeId(2), message));
+    }
+    harness.poll_for_two_minutes(&current);
+    harness.silent.clear();
+    harness.advance(Duration::from_secs(1));
+
     let mut found = Vec::new();
     while found.is_empty() || last.extent == ChangesExtent::Oldest {
         last = harness.changes(Some(&last));
