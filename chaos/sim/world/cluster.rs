@@ -358,7 +358,7 @@ impl World {
             Effect::Bootstrapped { shard, revision, version } => {
                 target.send_control(cx, ControlInput::Bootstrapped { shard, revision, version });
             }
-            Effect::Durable { partition, sequence } => {
+            Effect::Durable { partition, sequence, .. } => {
                 if let Some(driver) = target.driver_mut() {
                     driver.appended().get_or_insert_default().add(partition, sequence);
                 }

@@ -256,7 +256,11 @@ impl Shard {
         let loaded = match response {
             StoreResponse::Appended { location, sequence } => {
                 if let Some(commit) = self.store.on_appended(&mut self.cx, id, location, sequence) {
-                    self.cx.push(Effect::Durable { partition: commit.partition, sequence });
+                    self.cx.push(Effect::Durable {
+                        partition: commit.partition,
+                        sequence,
+                        superseded: commit.superseded,
+                    });
                     self.on_commit(&commit);
                 }
                 return;

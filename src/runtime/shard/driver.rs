@@ -331,7 +331,12 @@ impl ShardDriver {
             Effect::Bootstrapped { shard, revision, version } => {
                 control.report(ControlInput::Bootstrapped { shard, revision, version });
             }
-            Effect::Durable { partition, sequence } => self.durable.push((partition, sequence)),
+            Effect::Durable { partition, sequence, superseded } => {
+                self.durable.push((partition, sequence));
+                if let Some(location) = superseded {
+                    self.storage.evict(location);
+                }
+            }
             Effect::Closed { shard, version } => control.report(ControlInput::Closed { shard, version }),
             Effect::ResyncStarted { shard, rollback } => {
                 control.report(ControlInput::Runs(RunInput::ResyncStarted { shard, rollback }));

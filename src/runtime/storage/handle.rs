@@ -106,6 +106,11 @@ impl StorageHandle {
         self.listings.begin(id, query, partitions);
     }
 
+    /// Removes a record from the record cache.
+    pub(crate) fn evict(&mut self, location: RecordLocation) {
+        self.reads.evict(location);
+    }
+
     /// Keeps the record cache `bytes` below its configured size, as far as possible.
     pub(crate) fn shrink_cache_by(&mut self, bytes: u64) {
         self.reads.shrink_cache_by(bytes);

@@ -74,6 +74,11 @@ impl ReadPool {
         })
     }
 
+    /// Removes a record from the record cache.
+    pub(crate) fn evict(&mut self, location: RecordLocation) {
+        self.cache.remove(location);
+    }
+
     /// Keeps the record cache `bytes` below its configured size, as far as possible.
     pub(crate) fn shrink_cache_by(&mut self, bytes: u64) {
         self.cache.shrink_by(bytes);

@@ -1,8 +1,8 @@
 //! An in-memory cache of frequently read records. A hit avoids a system call and a checksum.
 //!
 //! Records are keyed by their location in the log. The data at a location never changes, and a process never reuses a
-//! segment number, so no invalidation is needed. A superseded or relocated record is simply no longer requested and
-//! gets evicted.
+//! segment number, so correctness needs no invalidation. A superseded record is removed to save memory. A relocated
+//! one is no longer requested and gets evicted.
 
 use crate::telemetry::metrics::{Lookup, Metrics};
 use dunlin_core::node::NodeConfig;
@@ -147,6 +147,13 @@ impl RecordCache {
         }
         records.insert((location.segment, location.offset), CachedRecord::of(bytes, record));
         self.report_size();
+    }
+
+    /// Removes the record at a location if it is cached.
+    pub(crate) fn remove(&mut self, location: RecordLocation) {
+        if self.records.as_mut().is_some_and(|records| records.remove(&(location.segment, location.offset)).is_some()) {
+            self.report_size();
+        }
     }
 
     fn report_size(&mut self) {

@@ -1,4 +1,4 @@
-//! The sibling limit and the hint storage limit on real nodes.
+//! The sibling limit, the hint storage limit and the size of the record cache on real nodes.
 
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
 use crate::support::process::wait_for;
@@ -34,6 +34,21 @@ fn write_beyond_the_sibling_limit_is_rejected() {
     assert_eq!(all.json().unwrap()["siblings"].as_array().unwrap().len(), MAX_SIBLINGS);
     assert_eq!(node.send(Request::put(b"k", "settled").context(all.context().unwrap())).status, 204);
     assert_eq!(node.send(Request::get(b"k")).body, "settled");
+}
+
+#[test]
+fn overwritten_values_leave_the_record_cache() {
+    const VALUE_BYTES: usize = 10_000;
+    let (_cluster, nodes) = nodes(["a"], &[]);
+    let node = &nodes["a"];
+    for letter in 'a'..='e' {
+        let value = letter.to_string().repeat(VALUE_BYTES);
+        assert!(node.send(Request::put(b"k", value.clone())).status.is_success());
+        assert_eq!(node.send(Request::get(b"k")).body, value);
+    }
+    let metrics = String::from_utf8(node.send(Request::raw(Method::GET, "/metrics")).body.to_vec()).unwrap();
+    let cached = metrics.lines().find_map(|line| line.strip_prefix("dunlin_cache_bytes ")).unwrap();
+    assert!((VALUE_BYTES..2 * VALUE_BYTES).contains(&cached.parse().unwrap()), "{cached}");
 }
 
 /// With a limit of one byte, the first hint uses up the whole budget.

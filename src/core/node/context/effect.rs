@@ -36,6 +36,8 @@ pub enum Effect {
         partition: PartitionId,
         /// The record's position in the log.
         sequence: Sequence,
+        /// The key's previous record, which no later read needs. The driver can remove it from its cache.
+        superseded: Option<RecordLocation>,
     },
     /// Reads a record. The driver completes it with exactly one `Input::Store`, in any order.
     Read {

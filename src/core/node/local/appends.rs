@@ -57,7 +57,7 @@ impl Appends {
         let partition = record.partition;
         let replica = replicas.get_or_create(partition);
         let data_hash = replica.table().hash;
-        replica.commit(cx, &record, location);
+        let superseded = replica.commit(cx, &record, location);
         let changes_data = replica.table().hash != data_hash;
         replicas.mark_changed(partition);
         let change = match record.body {
@@ -88,7 +88,7 @@ impl Appends {
             }
             Body::Join { .. } | Body::Abort { .. } | Body::Vote(_) => Change::Metadata,
         };
-        Some(Commit { partition, change, completion, changes_data })
+        Some(Commit { partition, change, completion, changes_data, superseded })
     }
 
     /// Discards the pending state, and returns the appends from `id` on (failed-append rule).

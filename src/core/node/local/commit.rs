@@ -5,7 +5,7 @@ use crate::replication::{HandoffId, RequestId, WriteId};
 use dunlin_model::base::{Key, NodeId};
 use dunlin_model::causal::{Actor, Object};
 use dunlin_model::ring::PartitionId;
-use dunlin_store::Sequence;
+use dunlin_store::{RecordLocation, Sequence};
 
 /// A record has become durable and visible to readers.
 ///
@@ -17,6 +17,8 @@ pub(crate) struct Commit {
     pub(crate) completion: Completion,
     /// Whether the record has changed the partition's data hash.
     pub(super) changes_data: bool,
+    /// The previous record of the same key.
+    pub(crate) superseded: Option<RecordLocation>,
 }
 
 impl Commit {

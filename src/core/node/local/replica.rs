@@ -339,13 +339,17 @@ impl Replica {
         }
     }
 
-    /// Applies the oldest record in flight to the durable state.
-    pub(super) fn commit(&mut self, cx: &Context, record: &Record, location: RecordLocation) {
+    /// Applies the oldest record in flight to the durable state. Returns the location of the key's previous record.
+    pub(super) fn commit(&mut self, cx: &Context, record: &Record, location: RecordLocation) -> Option<RecordLocation> {
         self.appends = self.appends.saturating_sub(1);
         self.clock_hash.take();
+        let mut superseded = None;
         match &record.body {
             Body::Object { key, object, .. } => {
-                self.pending_keys.commit(key, |previous| self.table.apply(record, location, previous));
+                self.pending_keys.commit(key, |previous| {
+                    superseded = previous.location;
+                    self.table.apply(record, location, previous)
+                });
                 self.readable.update_fingerprint(&self.table, || self.clock_hash());
                 if let [version] = object.versions.as_slice() {
                     let meta = VersionMeta::of(version);
@@ -361,6 +365,7 @@ impl Replica {
         }
         self.table.forget_recent(cx.config.recent_dots);
         self.versions.truncate(cx.config.cached_versions);
+        superseded
     }
 
     fn commit_metadata(&mut self, record: &Record, location: RecordLocation) {
