@@ -1,6 +1,7 @@
 //! Runs a future on a single-threaded Tokio runtime.
 
 use dunlin_host::process::SHUTDOWN_TIMEOUT;
+use dunlin_host::process::allocator::release_unused;
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::io;
@@ -16,7 +17,7 @@ pub fn block_on<F: Future>(future: F) -> io::Result<F::Output> {
 
 /// Not generic, so that Tokio's scheduler is compiled once.
 fn run(future: Pin<&mut dyn Future<Output = ()>>) -> io::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().on_thread_park(release_unused).build()?;
     runtime.block_on(future);
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     Ok(())

@@ -3,7 +3,6 @@
 #[macro_use]
 pub(super) mod escape;
 
-pub(super) mod allocator;
 pub(super) mod block_on;
 pub(super) mod consistency;
 pub(super) mod exit;

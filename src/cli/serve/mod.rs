@@ -7,13 +7,13 @@ mod overrides;
 mod pid_file;
 mod setup;
 
-use crate::process::allocator::purge_without_delay;
 use crate::process::block_on::{block_on, cannot_start};
 use crate::process::exit::usage;
 use crate::process::optimization;
 use crate::process::shutdown::{Parent, Signals, ignore_hangups, requests};
 use anyhow::{Result, anyhow};
 use dunlin_host::data_dir::disk::RealDisk;
+use dunlin_host::process::allocator::purge_without_delay;
 use dunlin_host::process::wall_clock::WallClock;
 use dunlin_host::settings::{Settings, Sources};
 #[cfg(feature = "otlp")]

@@ -1,6 +1,7 @@
 //! Process-level facilities used throughout the runtime: fatal errors, timers and operating system resources.
 
 pub mod aligned_timer;
+pub mod allocator;
 pub mod error;
 pub mod listener;
 pub mod log_throttle;

@@ -6,6 +6,7 @@
 use crate::storage::backend::NodeDisk;
 use crate::storage::flusher::FlushRequest;
 use dunlin_core::node::{Input, Sharding};
+use dunlin_host::process::allocator::release_unused;
 use dunlin_store::{Log, RecordRef};
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, sync_channel};
@@ -116,6 +117,7 @@ impl MaintenanceHandle {
     }
 
     pub(crate) fn wait(&self, how_long: Duration) -> Result<(), Stopped> {
+        release_unused();
         match self.stop.recv_timeout(how_long) {
             Err(RecvTimeoutError::Timeout) => Ok(()),
             Ok(()) | Err(RecvTimeoutError::Disconnected) => Err(Stopped),

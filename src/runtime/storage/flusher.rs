@@ -11,6 +11,7 @@ use crate::memory::MemoryBudget;
 use crate::telemetry::metrics::Metrics;
 use dunlin_core::node::StoreResponse;
 use dunlin_core::usage::UsageCache;
+use dunlin_host::process::allocator::release_unused;
 use dunlin_model::causal::Actor;
 use dunlin_store::{AppendError, DiskError, KeySnapshot, Log, PendingRecord, Record};
 use std::collections::{BTreeSet, VecDeque};
@@ -235,6 +236,7 @@ impl Flusher {
                 Err(RecvTimeoutError::Disconnected) => return Err(Exit::Stopped),
             }
         }
+        release_unused();
         self.requests.recv().map_err(|_| Exit::Stopped)
     }
 

@@ -10,6 +10,7 @@ use super::backend::NodeDisk;
 use super::flusher::{FlushRequest, SharedSnapshot};
 use crate::fairness::lock;
 use dunlin_core::usage::UsageCache;
+use dunlin_host::process::allocator::{RELEASE_INTERVAL, release_unused};
 use dunlin_model::base::Tenant;
 use dunlin_model::filter::{IndexDefinition, Lookup};
 use dunlin_model::policy::Namespaces;
@@ -108,9 +109,15 @@ impl Queue {
 
     /// Waits for a request. Returns `None` once the queue is closed.
     fn pop(&self) -> Option<Request> {
-        let state =
-            self.changed.wait_while(lock(&self.state), |state| !state.is_closed && self.next_tenant(state).is_none());
-        let mut state = state.unwrap_or_else(PoisonError::into_inner);
+        let is_idle = |state: &mut QueueState| !state.is_closed && self.next_tenant(state).is_none();
+        release_unused();
+        let woken = self.changed.wait_timeout_while(lock(&self.state), RELEASE_INTERVAL, is_idle);
+        let (mut state, wait) = woken.unwrap_or_else(PoisonError::into_inner);
+        if wait.timed_out() {
+            drop(state);
+            release_unused();
+            state = self.changed.wait_while(lock(&self.state), is_idle).unwrap_or_else(PoisonError::into_inner);
+        }
         if state.is_closed {
             return None;
         }

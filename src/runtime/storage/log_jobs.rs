@@ -1,6 +1,7 @@
 //! A thread that creates and seals segments, so that the flusher can keep writing batches.
 
 use super::backend::NodeDisk;
+use dunlin_host::process::allocator::release_and_recv;
 use dunlin_store::{AppendError, Job, Log};
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 
@@ -21,7 +22,7 @@ impl LogJobs {
         let (handed_out, jobs) = channel::<Job<NodeDisk>>();
         let (finished, done) = channel();
         std::thread::Builder::new().name("log-jobs".into()).spawn(move || {
-            while let Ok(mut job) = jobs.recv() {
+            while let Ok(mut job) = release_and_recv(&jobs) {
                 run(&mut job);
                 if finished.send(job).is_err() {
                     return;

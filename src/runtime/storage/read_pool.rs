@@ -3,6 +3,7 @@
 use super::backend::NodeDisk;
 use super::record_cache::RecordCache;
 use dunlin_core::node::{ReadKind, StoreResponse};
+use dunlin_host::process::allocator::release_unused;
 use dunlin_model::causal::bytes_of_all;
 use dunlin_store::{ReadError, Reader, Record, RecordLocation};
 use std::collections::{BTreeMap, BTreeSet};
@@ -158,6 +159,7 @@ fn run(
     sender: &UnboundedSender<(Request, StoreResponse)>,
 ) {
     loop {
+        release_unused();
         // One thread waits on the channel while the others wait on the mutex.
         let next = waiting.lock().unwrap_or_else(PoisonError::into_inner).recv();
         let Ok(request) = next else { return };

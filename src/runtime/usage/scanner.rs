@@ -4,6 +4,7 @@ use crate::cluster::clock::ClusterClock;
 use crate::storage::flusher::FlushRequest;
 use crate::storage::listing_pool::{NodeFinder, key_snapshot};
 use dunlin_core::usage::UsageScan;
+use dunlin_host::process::allocator::release_and_recv;
 use dunlin_store::ListError;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -50,7 +51,7 @@ impl Scanner {
 fn run(requests: &Receiver<Job>, finder: &NodeFinder, flusher: &Sender<FlushRequest>, clock: &ClusterClock) {
     let mut jobs = VecDeque::<Job>::new();
     let mut busy_until = Instant::now();
-    while let Some(mut job) = jobs.pop_front().or_else(|| requests.recv().ok()) {
+    while let Some(mut job) = jobs.pop_front().or_else(|| release_and_recv(requests).ok()) {
         for new in requests.try_iter().take(MAX_SCANS.saturating_sub(jobs.len() + 1)) {
             if new.id != job.id && jobs.iter().all(|other| other.id != new.id) {
                 jobs.push_back(new);
