@@ -4,7 +4,7 @@ use super::pattern_map::PatternMap;
 use crate::replication::KeyPattern;
 use dunlin_model::base::Key;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Maximum size of the entries of a change log in bytes. It holds about 100,000 short keys.
 pub(super) const MAX_LOG_BYTES: usize = 4 << 20;
@@ -114,9 +114,25 @@ impl<T: Default> Entries<T> {
         let bytes = entry_bytes(key) + (copies - 1) * size_of::<Key>();
         self.arrivals.push_back((offset, key.clone(), bytes));
         self.bytes += bytes;
+        self.discard_excess();
+    }
+
+    /// Discards entries in the order of their arrival, but those of each pattern in the order of their offsets.
+    fn discard_excess(&mut self) {
+        let mut postponements = self.arrivals.len();
         while self.bytes > self.max_bytes
             && let Some((offset, key, bytes)) = self.arrivals.pop_front()
         {
+            // An old cursor adds entries below the existing ones. Discarding a higher one would invalidate recent cursors.
+            let has_lower = |history: &History<T>| {
+                history.keys.first_key_value().is_some_and(|(first, _)| *first < offset)
+                    && history.keys.contains_key(&offset)
+            };
+            if postponements > 0 && self.patterns.matching(&key).any(has_lower) {
+                postponements -= 1;
+                self.arrivals.push_back((offset, key, bytes));
+                continue;
+            }
             self.bytes = self.bytes.saturating_sub(bytes);
             self.patterns.update_matching(&key, |history| {
                 if history.keys.remove(&offset).is_some() {
@@ -126,21 +142,24 @@ impl<T: Default> Entries<T> {
         }
     }
 
-    /// Removes the entries of each pattern below the offset that `limit` returns for it. Unlike the entries that did not fit,
-    /// they can be added again.
-    pub(super) fn trim(&mut self, mut limit: impl FnMut(&mut T) -> u64) {
-        let mut lowest = u64::MAX;
+    /// Removes the entries of each pattern below the offset that `limit` returns for it. The last argument of `limit` is the
+    /// offset of the pattern's `kept`-th newest entry, or 0. Unlike discarded entries, the removed ones can be added again.
+    pub(super) fn trim(&mut self, kept: usize, mut limit: impl FnMut(&mut T, u64) -> u64) {
+        let mut highest = 0;
         for history in self.patterns.values_mut() {
-            let limit = limit(&mut history.state);
+            let newest_from = history.keys.keys().nth_back(kept.saturating_sub(1)).copied().unwrap_or(0);
+            let limit = limit(&mut history.state, newest_from);
             history.keys = history.keys.split_off(&limit);
             history.added_from = history.added_from.map(|from| from.max(limit));
-            lowest = history.keys.first_key_value().map_or(lowest, |(offset, _)| lowest.min(*offset));
+            highest = highest.max(limit);
         }
-        let removed = self.arrivals.iter().take_while(|(offset, _, _)| *offset < lowest).count();
-        for (_, _, bytes) in self.arrivals.drain(..removed) {
-            self.bytes = self.bytes.saturating_sub(bytes);
+        let mut remaining = BTreeSet::new();
+        for history in self.patterns.values_mut() {
+            remaining.extend(history.keys.range(..highest).map(|(offset, _)| *offset));
         }
+        self.arrivals.retain(|(offset, _, _)| *offset >= highest || remaining.contains(offset));
         self.arrivals.shrink_to_fit();
+        self.bytes = self.arrivals.iter().map(|(_, _, bytes)| bytes).sum();
     }
 
     /// Returns the lowest offset for which [`Self::since`] succeeds.

@@ -12,6 +12,10 @@ use std::time::Duration;
 /// The follower ends a subscription, or a whole session, when no request has needed it for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The number of entries of a pattern that stay after all requests have read them. In the node's log, busier patterns displace
+/// the entries of a quiet one.
+pub(super) const KEPT_ENTRIES: usize = 1_000;
+
 /// Time between two requests that keep a session from expiring.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(240);
 
@@ -189,7 +193,7 @@ impl Source {
         self.session.on_tick();
     }
 
-    /// Ends the subscriptions that no request needs, and removes the entries that all requests have read. A later request for
+    /// Ends the subscriptions that no request needs, and removes old entries that all requests have read. A later request for
     /// such entries subscribes again.
     fn sweep(&mut self, now: Time) {
         self.last_sweep = now;
@@ -202,10 +206,10 @@ impl Source {
             }
             false
         });
-        self.entries.trim(|subscription| {
+        self.entries.trim(KEPT_ENTRIES, |subscription, kept_from| {
             let needed_from = std::mem::replace(&mut subscription.needed_from, self.end.offset);
             // The response in flight declares the entries that precede it complete.
-            let limit = if subscription.requested_from.is_some() { 0 } else { needed_from };
+            let limit = if subscription.requested_from.is_some() { 0 } else { needed_from.min(kept_from) };
             subscription.served_from = subscription.served_from.map(|served| served.max(limit));
             limit
         });

@@ -2,6 +2,7 @@
 
 use super::entries::MAX_LOG_BYTES;
 use super::recording::TICK_INTERVAL;
+use super::source::KEPT_ENTRIES;
 use super::{ChangeLog, Follower, FollowerContext, WatchCursor, WatchIo, WatchRequest, changed_keys};
 use crate::control::{LayoutReplicator, LayoutState, LayoutTimings, LiveLayouts, PeerState, View};
 use crate::node::Effect;
@@ -223,6 +224,25 @@ impl Harness {
     fn changes(&mut self, after: Option<&Changes>) -> Changes {
         self.start(after, Wait::No);
         self.response()
+    }
+
+    /// Writes `count` keys that end in a number of `digits` digits on the second node, and returns them.
+    fn write_numbered(&mut self, count: usize, digits: usize) -> Vec<Key> {
+        let texts: Vec<_> = (0..count).map(|number| format!("a{number:0digits$}")).collect();
+        texts.iter().for_each(|text| self.write(1, text));
+        texts.iter().map(|text| key(text)).collect()
+    }
+
+    /// Returns the keys of all responses until the watch has caught up.
+    fn all_keys_after(&mut self, mut last: Changes) -> Vec<Key> {
+        let mut found = Vec::new();
+        loop {
+            last = self.changes(Some(&last));
+            found.append(&mut last.keys);
+            if last.extent != ChangesExtent::Oldest {
+                return found;
+            }
+        }
     }
 
     /// Repeats a request, so that its subscriptions stay in use.
@@ -572,45 +592,72 @@ fn older_cursor_gets_its_entries_after_a_newer_one_has_subscribed() {
 }
 
 #[test]
-fn copy_keeps_entries_only_while_a_watch_has_yet_to_read_them() {
+fn copy_keeps_old_entries_only_while_a_watch_has_yet_to_read_them() {
     for has_slow_watch in [true, false] {
         let mut harness = Harness::new();
         let start = harness.changes(None);
-        harness.write(1, "a1");
-        let current = harness.changes(Some(&start));
+        let written = harness.write_numbered(KEPT_ENTRIES + 1, 4);
+        let current = harness.changes(None);
         harness.poll_for_two_minutes(if has_slow_watch { &start } else { &current });
         harness.messages = 0;
-        assert_eq!(harness.changes(Some(&start)).keys, [key("a1")]);
+        assert!(harness.all_keys_after(start) == written);
         assert_eq!(harness.messages == 0, has_slow_watch);
     }
 }
 
 #[test]
+fn copy_keeps_the_entries_of_a_quiet_prefix_that_the_logs_have_discarded() {
+    let mut harness = Harness { prefix: "b", ..Harness::new() };
+    harness.changes(None);
+    harness.prefix = "a";
+    let start = harness.changes(None);
+    (1..3).for_each(|node| harness.write(node, "a1"));
+    let current = harness.changes(None);
+    // Only the logs still record the other prefix.
+    harness.replace_follower();
+    harness.changes(Some(&start));
+    harness.overflow("b");
+    harness.poll_for_two_minutes(&current);
+    assert_eq!(harness.changes(Some(&start)).keys, [key("a1")]);
+}
+
+#[test]
+fn entries_for_an_old_cursor_do_not_displace_those_of_a_recent_one() {
+    let mut harness = Harness::new();
+    let old = harness.changes(None);
+    harness.overflow("a");
+    let recent = harness.changes(None);
+    (1..3).for_each(|node| harness.write(node, "a1"));
+    harness.replace_follower();
+    harness.changes(Some(&recent));
+    assert_eq!(harness.changes(Some(&old)).extent, ChangesExtent::Unknown);
+    let long = "a".repeat(1_000);
+    for _ in 0..3 {
+        (1..3).for_each(|node| harness.write(node, &long));
+    }
+    assert_eq!(harness.changes(Some(&recent)).keys, [key("a1"), key(&long)]);
+}
+
+#[test]
 fn copy_keeps_the_entries_of_a_subscription_that_is_in_flight() {
     let mut harness = Harness::new();
-    let mut last = harness.changes(None);
-    let written: Vec<_> = (0..500).map(|number| format!("a{number:0900}")).collect();
-    written.iter().for_each(|text| harness.write(1, text));
+    let start = harness.changes(None);
+    let written = harness.write_numbered(3 * KEPT_ENTRIES, 100);
     harness.replace_follower();
     let current = harness.changes(None);
 
     // Only the first of the two batches arrives.
     harness.silent = vec![1];
-    harness.start(Some(&last), Wait::No);
-    for (_, message) in [(); 2].into_iter().flat_map(|()| harness.logs[1].on_tick(&harness.view)).collect::<Vec<_>>() {
-        harness.run(|follower, cx| follower.on_message(cx, NodeId(2), message));
+    harness.start(Some(&start), Wait::No);
+    for _ in 0..2 {
+        for (_, message) in harness.logs[1].on_tick(&harness.view) {
+            harness.run(|follower, cx| follower.on_message(cx, NodeId(2), message));
+        }
     }
     harness.poll_for_two_minutes(&current);
     harness.silent.clear();
     harness.advance(Duration::from_secs(1));
-
-    let mut found = Vec::new();
-    while found.is_empty() || last.extent == ChangesExtent::Oldest {
-        last = harness.changes(Some(&last));
-        assert_ne!(last.keys, []);
-        found.append(&mut last.keys);
-    }
-    assert!(found.into_iter().eq(written.iter().map(|text| key(text))));
+    assert!(harness.all_keys_after(start) == written);
 }
 
 #[test]
