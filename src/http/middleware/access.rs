@@ -14,7 +14,7 @@ use base64::engine::general_purpose::STANDARD;
 use dunlin_api::header::CLUSTER;
 use dunlin_api::{Code, Role};
 use dunlin_model::base::Tenant;
-use dunlin_runtime::auth::{Caller, Credentials, SCOPED_TOKEN_PREFIX};
+use dunlin_runtime::auth::{AccessDenied, Caller, Credentials, SCOPED_TOKEN_PREFIX};
 use dunlin_runtime::fairness::set_tenant;
 use dunlin_runtime::service::AccessAdmin;
 use hyper::StatusCode;
@@ -46,14 +46,26 @@ async fn decide(state: &HttpState, endpoint: &Endpoint, head: &Parts, peer: &Pee
         return (Caller::Unauthenticated, Err(Problem::transient(Code::NotReady, detail)));
     }
     match authenticate(state, head, peer).await {
-        Ok(Caller::Unauthenticated) if endpoint.scope == Scope::CredentialsInBody => (Caller::Unauthenticated, Ok(())),
-        Ok(caller) if endpoint.scope != Scope::AllKeys && caller.has_role(endpoint.role) => (caller, Ok(())),
         Ok(caller) => {
-            let allowed = caller.authorize(endpoint.role, b"").map_err(Problem::from);
+            let allowed = authorize(state, endpoint, head, &caller).map_err(Problem::from);
             (caller, allowed)
         }
         Err(problem) => (Caller::Unauthenticated, Err(problem)),
     }
+}
+
+fn authorize(state: &HttpState, endpoint: &Endpoint, head: &Parts, caller: &Caller) -> Result<(), AccessDenied> {
+    if matches!(caller, Caller::Unauthenticated) && endpoint.scope == Scope::CredentialsInBody {
+        return Ok(());
+    }
+    if endpoint.scope == Scope::AllKeys || !caller.has_role(endpoint.role) {
+        caller.authorize(endpoint.role, b"")?;
+    }
+    // The credentials may have been revoked while this node was down, and an admin's change reaches all nodes.
+    if endpoint.role == Role::Admin && !head.method.is_safe() && matches!(caller, Caller::Authenticated(_)) {
+        state.service.authenticator().authorize_policy_change(caller)?;
+    }
+    Ok(())
 }
 
 /// Rejects a request that names another cluster. This node may have taken over the address of one of its nodes.

@@ -47,9 +47,9 @@ pub enum AccessDenied {
     /// The node cannot decide until it has received the current users and tokens from a peer.
     #[error("the node is starting and has not synchronized users and tokens yet; retry")]
     NotSynchronized,
-    /// The node serves under its saved policies, and the request would change them.
+    /// The node serves under its saved policies, and the request would change them or the cluster.
     #[error(
-        "this node has not synchronized users, tokens and namespaces since it started, so they cannot be changed here; \
+        "this node has not synchronized users, tokens and namespaces since it started, so it refuses this change; \
          start more nodes, or authenticate with the admin-token file in this node's data directory"
     )]
     SavedRules,

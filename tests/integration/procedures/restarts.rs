@@ -85,6 +85,8 @@ fn lone_restarted_node_enforces_its_saved_users_and_revocations() {
     let create = [&["token", "create", "--role", "admin"], &root[..]].concat();
     fails(&create, "admin-token");
     fails(&[&["namespace", "set", "k", "--ttl", "1s"], &root[..]].concat(), "admin-token");
+    fails(&[&["cluster", "pause"], &root[..]].concat(), "admin-token");
+    fails(&[&["cluster", "replicas", "1"], &root[..]].concat(), "admin-token");
     let _peer = cluster.serve("b", &[]);
     wait_for("the node to synchronize", || (run(&create).0 == Some(0)).then_some(()));
 }
