@@ -12,29 +12,52 @@ pub(super) const MAX_LOG_BYTES: usize = 4 << 20;
 /// The size that a pattern counts toward limits in addition to its length, in bytes.
 const PATTERN_OVERHEAD_BYTES: usize = 200;
 
+/// The offsets of a pattern are moved to a smaller allocation when this many times their number would fit.
+const MAX_CAPACITY_FACTOR: usize = 4;
+
 /// The entries of a set of patterns. The owner keeps a `T` with each pattern.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Entries<T> {
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(from = "SavedEntries<T>", into = "SavedEntries<T>")]
+pub(super) struct Entries<T: Clone + Default> {
     patterns: PatternMap<History<T>>,
     pattern_bytes: usize,
-    /// The offset, the key and the counted size of each entry, in the order of their arrival.
-    arrivals: VecDeque<(u64, Key, usize)>,
-    bytes: usize,
+    /// The offset and the key of each entry, in ascending order.
+    keys: VecDeque<(u64, Key)>,
+    key_bytes: usize,
+    /// The number of offsets of all patterns.
+    references: usize,
     max_bytes: usize,
 }
 
 /// The entries of one pattern.
-#[derive(Debug, Serialize, Deserialize)]
-struct History<T> {
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct History<T, Offsets = VecDeque<u64>> {
     /// The offset from which all entries were added, if one is known.
     added_from: Option<u64>,
     /// The offset after the last discarded entry, or 0. Entries of other patterns do not raise it.
     discarded_to: u64,
-    keys: BTreeMap<u64, Key>,
+    /// In ascending order.
+    offsets: Offsets,
     state: T,
 }
 
-impl<T> History<T> {
+/// The format of [`Entries`] in the file `change-log`, which release 0.2.0 also reads and writes.
+#[derive(Serialize, Deserialize)]
+struct SavedEntries<T> {
+    patterns: PatternMap<History<T, BTreeMap<u64, Key>>>,
+    pattern_bytes: usize,
+    /// The offset, the key and the counted size of each entry, in ascending order.
+    keys: Vec<(u64, Key, usize)>,
+    bytes: usize,
+    max_bytes: usize,
+}
+
+impl<T, Offsets> History<T, Offsets> {
+    fn map<New>(self, convert: impl FnOnce(Offsets) -> New) -> History<T, New> {
+        let History { added_from, discarded_to, offsets, state } = self;
+        History { added_from, discarded_to, offsets: convert(offsets), state }
+    }
+
     fn start(&self) -> Option<u64> {
         Some(self.added_from?.max(self.discarded_to))
     }
@@ -49,9 +72,35 @@ fn pattern_bytes(pattern: &KeyPattern) -> usize {
     PATTERN_OVERHEAD_BYTES + pattern.as_bytes().len()
 }
 
-impl<T: Default> Entries<T> {
+/// Returns the key of the entry at `offset`.
+fn key_at(keys: &VecDeque<(u64, Key)>, offset: u64) -> Option<&Key> {
+    let index = keys.binary_search_by_key(&offset, |(offset, _)| *offset).ok()?;
+    keys.get(index).map(|(_, key)| key)
+}
+
+impl<T: Clone + Default> From<Entries<T>> for SavedEntries<T> {
+    fn from(Entries { patterns, pattern_bytes, keys, key_bytes, max_bytes, .. }: Entries<T>) -> Self {
+        let entry = |offset| Some((offset, key_at(&keys, offset)?.clone()));
+        let patterns = patterns.map(|history| history.map(|offsets| offsets.into_iter().filter_map(entry).collect()));
+        let keys = keys.iter().map(|(offset, key)| (*offset, key.clone(), entry_bytes(key))).collect();
+        SavedEntries { patterns, pattern_bytes, keys, bytes: key_bytes, max_bytes }
+    }
+}
+
+impl<T: Clone + Default> From<SavedEntries<T>> for Entries<T> {
+    fn from(SavedEntries { patterns, pattern_bytes, keys, max_bytes, .. }: SavedEntries<T>) -> Self {
+        let patterns = patterns.map(|history| history.map(|keys| keys.into_keys().collect()));
+        let keys = keys.into_iter().map(|(offset, key, _)| (offset, key)).collect();
+        let mut entries = Entries { patterns, pattern_bytes, keys, ..Entries::new(max_bytes) };
+        entries.recount();
+        entries
+    }
+}
+
+impl<T: Clone + Default> Entries<T> {
     pub(super) fn new(max_bytes: usize) -> Self {
-        Entries { patterns: PatternMap::default(), pattern_bytes: 0, arrivals: VecDeque::new(), bytes: 0, max_bytes }
+        let patterns = PatternMap::default();
+        Entries { patterns, pattern_bytes: 0, keys: VecDeque::new(), key_bytes: 0, references: 0, max_bytes }
     }
 
     /// Changes the limit, with effect from the next entry.
@@ -82,7 +131,7 @@ impl<T: Default> Entries<T> {
     pub(super) fn track(&mut self, pattern: &KeyPattern, from: Option<u64>) -> &mut T {
         let history = self.patterns.get_or_insert_with(pattern, || {
             self.pattern_bytes += pattern_bytes(pattern);
-            History { added_from: None, discarded_to: 0, keys: BTreeMap::new(), state: T::default() }
+            History { added_from: None, discarded_to: 0, offsets: VecDeque::new(), state: T::default() }
         });
         history.added_from = history.added_from.into_iter().chain(from).min();
         &mut history.state
@@ -95,48 +144,58 @@ impl<T: Default> Entries<T> {
             let is_kept = keep(&pattern, &mut history.state, history.discarded_to);
             if !is_kept {
                 self.pattern_bytes = self.pattern_bytes.saturating_sub(pattern_bytes(&pattern));
+                self.references = self.references.saturating_sub(history.offsets.len());
             }
             is_kept
         });
     }
 
-    /// Adds an entry to the matching patterns that lack it, and discards the oldest entries that no longer fit.
-    pub(super) fn push(&mut self, offset: u64, key: &Key) {
-        let mut copies = 0;
-        self.patterns.update_matching(key, |history| {
-            if history.keys.insert(offset, key.clone()).is_none() {
-                copies += 1;
+    /// Adds entries to the matching patterns that lack them, and discards the lowest offsets that no longer fit. Each call
+    /// moves the existing entries above the lowest new one, so pass old entries together.
+    pub(super) fn extend<'a>(&mut self, entries: impl IntoIterator<Item = (u64, &'a Key)>) {
+        let mut late = BTreeMap::new();
+        for (offset, key) in entries {
+            let before = self.references;
+            self.patterns.update_matching(key, |history| {
+                if let Err(index) = history.offsets.binary_search(&offset) {
+                    history.offsets.insert(index, offset);
+                    self.references += 1;
+                }
+            });
+            if self.references == before {
+                continue;
             }
-        });
-        if copies == 0 {
-            return;
+            if self.keys.back().is_none_or(|(last, _)| *last < offset) {
+                self.key_bytes += entry_bytes(key);
+                self.keys.push_back((offset, key.clone()));
+            } else if key_at(&self.keys, offset).is_none() {
+                late.insert(offset, key.clone());
+            }
         }
-        let bytes = entry_bytes(key) + (copies - 1) * size_of::<Key>();
-        self.arrivals.push_back((offset, key.clone(), bytes));
-        self.bytes += bytes;
+        if let Some((lowest, _)) = late.first_key_value() {
+            self.key_bytes += late.values().map(entry_bytes).sum::<usize>();
+            let mut moved = Vec::from(self.keys.split_off(self.keys.partition_point(|(offset, _)| offset < lowest)));
+            moved.extend(late);
+            moved.sort_by_key(|(offset, _)| *offset);
+            self.keys.extend(moved);
+        }
         self.discard_excess();
     }
 
-    /// Discards entries in the order of their arrival, but those of each pattern in the order of their offsets.
     fn discard_excess(&mut self) {
-        let mut postponements = self.arrivals.len();
-        while self.bytes > self.max_bytes
-            && let Some((offset, key, bytes)) = self.arrivals.pop_front()
+        // Each further pattern of an entry counts with the size of an offset.
+        while self.key_bytes + self.references.saturating_sub(self.keys.len()) * size_of::<u64>() > self.max_bytes
+            && let Some((offset, key)) = self.keys.pop_front()
         {
-            // An old cursor adds entries below the existing ones. Discarding a higher one would invalidate recent cursors.
-            let has_lower = |history: &History<T>| {
-                history.keys.first_key_value().is_some_and(|(first, _)| *first < offset)
-                    && history.keys.contains_key(&offset)
-            };
-            if postponements > 0 && self.patterns.matching(&key).any(has_lower) {
-                postponements -= 1;
-                self.arrivals.push_back((offset, key, bytes));
-                continue;
-            }
-            self.bytes = self.bytes.saturating_sub(bytes);
+            self.key_bytes = self.key_bytes.saturating_sub(entry_bytes(&key));
             self.patterns.update_matching(&key, |history| {
-                if history.keys.remove(&offset).is_some() {
+                if history.offsets.front() == Some(&offset) {
+                    history.offsets.pop_front();
                     history.discarded_to = history.discarded_to.max(offset.saturating_add(1));
+                    self.references = self.references.saturating_sub(1);
+                    if history.offsets.len() < history.offsets.capacity() / MAX_CAPACITY_FACTOR {
+                        history.offsets.shrink_to_fit();
+                    }
                 }
             });
         }
@@ -147,19 +206,23 @@ impl<T: Default> Entries<T> {
     pub(super) fn trim(&mut self, kept: usize, mut limit: impl FnMut(&mut T, u64) -> u64) {
         let mut highest = 0;
         for history in self.patterns.values_mut() {
-            let newest_from = history.keys.keys().nth_back(kept.saturating_sub(1)).copied().unwrap_or(0);
-            let limit = limit(&mut history.state, newest_from);
-            history.keys = history.keys.split_off(&limit);
+            let kept_from = history.offsets.iter().nth_back(kept.saturating_sub(1)).copied().unwrap_or(0);
+            let limit = limit(&mut history.state, kept_from);
+            history.offsets.retain(|offset| *offset >= limit);
+            history.offsets.shrink_to_fit();
             history.added_from = history.added_from.map(|from| from.max(limit));
             highest = highest.max(limit);
         }
-        let mut remaining = BTreeSet::new();
-        for history in self.patterns.values_mut() {
-            remaining.extend(history.keys.range(..highest).map(|(offset, _)| *offset));
-        }
-        self.arrivals.retain(|(offset, _, _)| *offset >= highest || remaining.contains(offset));
-        self.arrivals.shrink_to_fit();
-        self.bytes = self.arrivals.iter().map(|(_, _, bytes)| bytes).sum();
+        let offsets = self.patterns.values_mut().flat_map(|history| &history.offsets);
+        let remaining: BTreeSet<u64> = offsets.copied().filter(|offset| *offset < highest).collect();
+        self.keys.retain(|(offset, _)| *offset >= highest || remaining.contains(offset));
+        self.keys.shrink_to_fit();
+        self.recount();
+    }
+
+    fn recount(&mut self) {
+        self.key_bytes = self.keys.iter().map(|(_, key)| entry_bytes(key)).sum();
+        self.references = self.patterns.values_mut().map(|history| history.offsets.len()).sum();
     }
 
     /// Returns the lowest offset for which [`Self::since`] succeeds.
@@ -179,7 +242,68 @@ impl<T: Default> Entries<T> {
         offset: u64,
     ) -> Option<impl Iterator<Item = (u64, &'a Key)>> {
         let is_complete = |history: &&History<T>| history.start().is_some_and(|start| start <= offset);
-        let entries = self.patterns.covering(pattern).find(is_complete)?.keys.range(offset..);
-        Some(entries.map(|(offset, key)| (*offset, key)).filter(|(_, key)| pattern.matches(key)))
+        let offsets = &self.patterns.covering(pattern).find(is_complete)?.offsets;
+        let unread = offsets.range(offsets.partition_point(|other| *other < offset)..);
+        let entries = unread.filter_map(|offset| Some((*offset, key_at(&self.keys, *offset)?)));
+        Some(entries.filter(|(_, key)| pattern.matches(key)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dunlin_model::base::Random;
+
+    fn prefix(text: &'static str) -> KeyPattern {
+        KeyPattern::Prefix(text.into())
+    }
+
+    #[test]
+    fn saved_format_is_that_of_the_previous_release() {
+        let key = Key::new("ab").unwrap();
+        let history = (Some(3), 0, BTreeMap::from([(5, &key)]), 7);
+        let patterns = (BTreeMap::from([(bytes::Bytes::from("a"), history)]), BTreeMap::<u8, u8>::new());
+        let saved = rmp_serde::to_vec(&(patterns, 201, [(5, &key, 26)].as_slice(), 26, 1_000)).unwrap();
+
+        let entries: Entries<u8> = rmp_serde::from_slice(&saved).unwrap();
+        assert_eq!(Vec::from_iter(entries.since(&prefix("a"), 3).unwrap()), [(5, &key)]);
+        assert_eq!(rmp_serde::to_vec(&entries).unwrap(), saved);
+    }
+
+    /// Each step copies a random range of one pattern again, as a subscription does, or trims the patterns.
+    #[test]
+    fn pattern_has_every_entry_from_its_start_on() {
+        let patterns = ["", "a", "ab", "b"].map(prefix);
+        for seed in 0..100 {
+            let mut random = Random::from_seed(seed);
+            let mut entries = Entries::<()>::new(1_000);
+            let mut log = Vec::new();
+            for _ in 0..50 {
+                for _ in 0..random.below(4) {
+                    let key = Key::new(["a", "ab", "b", "c"][random.below(4) as usize]).unwrap();
+                    entries.extend([(log.len() as u64, &key)]);
+                    log.push(key);
+                }
+                let since = |pattern, from| {
+                    let all = (0..).zip(&log).skip(from as usize);
+                    Vec::from_iter(all.filter(|(_, key)| KeyPattern::matches(pattern, key)))
+                };
+                let from = random.below(log.len() as u64 + 1);
+                if let Some(pattern) = patterns.get(random.below(5) as usize) {
+                    entries.track(pattern, Some(from));
+                    entries.extend(since(pattern, from));
+                } else {
+                    entries.trim(2, |(), kept_from| from.min(kept_from));
+                }
+                for pattern in &patterns {
+                    let Some(start) = entries.start(pattern) else { continue };
+                    assert_eq!(Vec::from_iter(entries.since(pattern, start).unwrap()), since(pattern, start));
+                }
+                let counted = (entries.key_bytes, entries.references);
+                entries.recount();
+                assert_eq!((entries.key_bytes, entries.references), counted);
+                assert!(entries.key_bytes <= 1_000);
+            }
+        }
     }
 }

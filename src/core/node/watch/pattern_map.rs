@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 
 /// A value for each of a set of patterns.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct PatternMap<V> {
     prefixes: BTreeMap<Bytes, V>,
     keys: BTreeMap<Bytes, V>,
@@ -54,6 +54,12 @@ impl<V> PatternMap<V> {
             KeyPattern::Prefix(prefix) => self.prefixes.remove(prefix),
             KeyPattern::Key(key) => self.keys.remove(key),
         };
+    }
+
+    pub(super) fn map<New>(self, convert: impl Fn(V) -> New) -> PatternMap<New> {
+        let map =
+            |values: BTreeMap<Bytes, V>| values.into_iter().map(|(bytes, value)| (bytes, convert(value))).collect();
+        PatternMap { prefixes: map(self.prefixes), keys: map(self.keys) }
     }
 
     pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut V> {

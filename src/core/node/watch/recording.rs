@@ -56,7 +56,7 @@ pub(super) struct Recording {
 }
 
 /// The use of one pattern.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 struct Interest {
     /// Includes ended sessions until the next sweep.
     #[serde(skip)]
@@ -112,7 +112,7 @@ impl Recording {
     pub(super) fn record(&mut self, key: &Key) -> Outgoing {
         let first = self.end;
         self.end.offset += 1;
-        self.entries.push(first.offset, key);
+        self.entries.extend([(first.offset, key)]);
         let mut outgoing = Outgoing::new();
         let sessions: BTreeSet<_> = self.entries.matching(key).flat_map(|interest| &interest.sessions).collect();
         for id in sessions {

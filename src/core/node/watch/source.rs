@@ -63,7 +63,7 @@ pub(super) struct Source {
     last_renewal: Time,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 struct Subscription {
     /// From this offset on, the copy has all entries that the node could provide.
     served_from: Option<u64>,
@@ -223,10 +223,14 @@ impl Source {
         let updates = self.session.receive(batch)?;
         self.end.log = log;
         self.last_responsive = now;
+        let mut entries = Vec::new();
         for update in &updates {
             match update {
                 LogUpdate::Predecessors(logs) => self.predecessors.clone_from(logs),
-                LogUpdate::Entry(offset, key) => self.push(*offset, key),
+                LogUpdate::Entry(offset, key) => {
+                    entries.push((*offset, key));
+                    self.end.offset = self.end.offset.max(offset.saturating_add(1));
+                }
                 LogUpdate::Subscribed { pattern, start, end } => {
                     let requested = self.entries.state_mut(pattern)?.requested_from.take()?;
                     self.entries.track(pattern, Some(*start)).served_from = Some(requested.min(*start));
@@ -235,17 +239,13 @@ impl Source {
                 LogUpdate::End(end) => self.on_response(*end),
             }
         }
+        self.entries.extend(entries);
         Some(updates)
     }
 
     fn on_response(&mut self, end: u64) {
         self.awaited = self.awaited.saturating_sub(1);
         self.end.offset = self.end.offset.max(end);
-    }
-
-    fn push(&mut self, offset: u64, key: &Key) {
-        self.entries.push(offset, key);
-        self.end.offset = self.end.offset.max(offset.saturating_add(1));
     }
 
     /// Returns up to `limit` keys of `patterns` from `position` on, and advances it past them. If entries are missing, marks
