@@ -178,6 +178,9 @@ impl Recording {
                 if let Some(batch) = session.take_due() {
                     outgoing.push((*node, WatchMessage::Updates(self.end.log, batch)));
                 }
+            } else {
+                // The node may never return. If it does, it subscribes again and gets the entries from the log.
+                session.drop_backlog();
             }
         }
         outgoing

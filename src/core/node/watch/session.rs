@@ -7,6 +7,9 @@ use std::collections::VecDeque;
 /// The size of the items after which a message ends, in bytes.
 pub(super) const MAX_MESSAGE_BYTES: usize = 256 << 10;
 
+/// The number of items for which a queue keeps its memory after a backlog.
+const IDLE_CAPACITY: usize = 256;
+
 /// An item of a session.
 pub(super) trait Item: Clone {
     /// Maximum size of the unacknowledged items in bytes. Beyond it they are dropped, which the other end detects.
@@ -89,6 +92,13 @@ impl<T: Item> Session<T> {
         self.queue.push_back(item);
     }
 
+    /// Drops all items but the last if they exceed one message. The other end detects that when it receives the last one.
+    pub(super) fn drop_backlog(&mut self) {
+        if self.queued_bytes > MAX_MESSAGE_BYTES {
+            self.remove_before(self.first + self.queue.len() as u64 - 1);
+        }
+    }
+
     /// Returns the new items of `batch`, or `None` if the other end has dropped some. The session must then end.
     pub(super) fn receive<U>(&mut self, mut batch: SessionBatch<U>) -> Option<Vec<U>> {
         let known = self.received.checked_sub(batch.first)?.min(batch.items.len() as u64);
@@ -135,6 +145,9 @@ impl<T: Item> Session<T> {
             self.first += 1;
             self.queued_bytes -= item.bytes();
             self.in_flight = self.in_flight.saturating_sub(1);
+        }
+        if self.queue.len() < IDLE_CAPACITY {
+            self.queue.shrink_to(IDLE_CAPACITY);
         }
     }
 }

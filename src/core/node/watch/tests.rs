@@ -684,6 +684,23 @@ fn entries_that_a_session_has_dropped_are_a_gap() {
 }
 
 #[test]
+fn follower_that_was_down_copies_a_long_queue_from_the_log_instead() {
+    let mut harness = Harness::new();
+    let start = harness.changes(None);
+    harness.silent = vec![1];
+    let written = harness.write_numbered(500, 900);
+    let without_follower = View { me: NodeId(2), ..harness.view.clone() };
+    assert_eq!(harness.logs[1].on_tick(&without_follower), []);
+
+    let resent: Vec<_> = (0..2).flat_map(|_| harness.logs[1].on_tick(&harness.view)).collect();
+    let [(_, WatchMessage::Updates(_, batch)), ..] = resent.as_slice() else { panic!("{resent:?}") };
+    assert_eq!(batch.items.len(), 1);
+    harness.silent.clear();
+    harness.advance(Duration::from_secs(1));
+    assert!(harness.all_keys_after(start) == written);
+}
+
+#[test]
 fn changes_between_two_subscriptions_are_a_gap() {
     let mut harness = Harness::new();
     harness.long_poll("k", None);
