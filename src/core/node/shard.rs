@@ -271,7 +271,11 @@ impl Shard {
         };
         match loaded {
             Some(Loaded::Read(read)) => self.on_local_read(read),
-            Some(Loaded::Updates(updates)) => self.on_updates_loaded(updates),
+            Some(Loaded::Updates(updates)) => {
+                // If this read has ended a stall, the writes that waited for it must not be refused.
+                self.cx.observe_disk(self.store.oldest_append(), self.store.loads().oldest());
+                self.on_updates_loaded(updates);
+            }
             Some(Loaded::Hint(hint)) => self.handoff.on_hint_loaded(&mut self.cx, &mut self.store, hint),
             None => {}
         }

@@ -180,6 +180,19 @@ fn stalled_node_forwards_writes_until_its_disk_recovers() {
 }
 
 #[test]
+fn write_continues_when_its_read_ends_a_stall() {
+    let (mut scene, [a, ..]) = isolated();
+    written(scene.run(a, sibling("1")));
+    scene.hold_reads(a);
+    let request = scene.command(a, sibling("2").with(|own| own.timeout_ms = 10_000));
+    scene.wait(3_000);
+    assert_eq!(scene.event_count(a, NodeEvent::DiskStalled), 1);
+    scene.read(a);
+    scene.flush(a);
+    written(scene.outcome(request).unwrap());
+}
+
+#[test]
 fn full_replica_fetches_deletes_but_no_values() {
     let mut scene = Scene::of(3);
     let [a, _, full] = scene.primaries();
