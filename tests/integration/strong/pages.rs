@@ -3,19 +3,12 @@
 use super::fixture::*;
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
 use crate::support::process::{runtime, wait_for};
-use crate::support::requests::{expect, set_namespace, status_and_code};
-use dunlin_client::{Method, Request, RequestError, Response, RetryPolicy};
+use crate::support::requests::{expect, set_namespace};
+use dunlin_client::{Method, Request, RequestError, RetryPolicy};
 use serde_json::{Value, json};
 use std::time::Duration;
 
 const ACCOUNTS: usize = 6;
-
-/// Expects 200. On a busy machine, contention can exhaust the time or the attempts of a request. The request then has no
-/// effect, and is repeated as a client would.
-fn send_until_served(node: &Node, request: &Request) -> Response {
-    let is_served = |response: &Response| response.status != 503 || status_and_code(response).1 != "overloaded";
-    expect(200, wait_for("the request to be served", || Some(node.send(request.clone())).filter(is_served)))
-}
 
 /// Each transaction moves 1 between two accounts, and renames the writer's guard. That of the first writer stays within
 /// the partition key.
@@ -31,19 +24,19 @@ fn transfer(node: &Node, writer: usize, round: usize) {
     if writer > 0 {
         operations.push(json!({"op": "increment", "key": format!("bank/a{round}/{writer}")}));
     }
-    send_until_served(node, &post("/txn", &json!({"then": operations})));
+    expect(200, node.send(post("/txn", &json!({"then": operations}))));
 }
 
 fn check_snapshots(node: &Node) {
     let ordered = post("/query", &json!({"prefix": "bank/b/", "order_by": "", "values": true}));
     for request in [list("bank/b/").query("values", "true"), ordered] {
-        let page = send_until_served(node, &request).json().unwrap();
+        let page = expect(200, node.send(request)).json().unwrap();
         let items = page["items"].as_array().unwrap();
         let sum: i64 = items.iter().map(|item| item["value"].as_str().unwrap().parse::<i64>().unwrap()).sum();
         // A very slow machine may end the page early.
         assert!(!page["next"].is_null() || (items.len(), sum) == (ACCOUNTS + 3, 0), "{page}");
     }
-    let counted = send_until_served(node, &list("bank/b/").query("count", "true")).json().unwrap();
+    let counted = expect(200, node.send(list("bank/b/").query("count", "true"))).json().unwrap();
     assert!(!counted["next"].is_null() || counted["count"] == ACCOUNTS + 3, "{counted}");
 }
 
