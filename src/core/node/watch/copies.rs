@@ -199,7 +199,11 @@ impl Copies {
         owners: &ScopeNodes<'_>,
         request: &Request,
     ) -> Result<Unusable, Failure> {
-        let offsets = request.command().after.as_ref().map(|after| owners.offsets_in(after)).unwrap_or_default();
+        // The positions of other owners would select the wrong entries, up to whole logs.
+        let offsets = match &request.command().after {
+            Some(after) if self.has_same_owners(owners, after, cx.view.layout().version) => owners.offsets_in(after),
+            _ => BTreeMap::new(),
+        };
         let mut unusable = Unusable::default();
         let mut is_starting = false;
         let mut has_silent = false;
@@ -264,6 +268,13 @@ impl Copies {
     /// Returns whether `after` has the positions of the nodes of `scope`, and they have owned the keys ever since
     /// (ownership rule).
     fn is_comparable(&self, scope: &ScopeNodes<'_>, after: &Positions, layout: u64) -> bool {
+        after.scope == *scope.scope()
+            && after.nodes.len() == scope.nodes().len()
+            && self.has_same_owners(scope, after, layout)
+    }
+
+    /// Returns whether the partitions of `scope` are known to have kept their owners since `after` was issued.
+    fn has_same_owners(&self, scope: &ScopeNodes<'_>, after: &Positions, layout: u64) -> bool {
         let since = match scope.scope() {
             WatchScope::Cluster => &self.owners_since,
             WatchScope::Partitions(partitions) => {
@@ -271,9 +282,7 @@ impl Copies {
                 partitions.keys().filter_map(since).max().unwrap_or(&self.owners_since)
             }
         };
-        after.scope == *scope.scope()
-            && after.nodes.len() == scope.nodes().len()
-            && (*since..=layout).contains(&after.layout)
+        (*since..=layout).contains(&after.layout)
     }
 
     /// Adds the keys after the positions of `changes`, and advances the positions. Returns the nodes with a gap.

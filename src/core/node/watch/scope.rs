@@ -106,6 +106,10 @@ impl<'a> ScopeNodes<'a> {
             }
             _ => return BTreeMap::new(),
         };
+        // A node has been fenced since, so the positions no longer line up.
+        if nodes.len() != after.nodes.len() {
+            return BTreeMap::new();
+        }
         let known = nodes.iter().zip(&after.nodes).filter(|(_, position)| position.next.log != 0);
         known.map(|(node, position)| (*node, position.next.offset)).collect()
     }

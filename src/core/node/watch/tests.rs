@@ -315,6 +315,32 @@ fn only_a_layout_with_other_owners_invalidates_positions() {
 }
 
 #[test]
+fn positions_of_other_nodes_copy_no_entries() {
+    for is_fenced in [false, true] {
+        let mut harness = Harness::with_layout(layout(4));
+        harness.changes(None);
+        harness.write_numbered(1_000, 1_000);
+        let cursor = harness.changes(None);
+        // The second node takes the place of the first, whose log is empty.
+        let smaller = layout(4).change(nodes(4).split_off(1), 3).unwrap();
+        if is_fenced {
+            let mut layouts = LiveLayouts::single(layout(4).into());
+            layouts.versions.push(smaller.declaring_dead([NodeId(1)]).unwrap().forced().into());
+            harness.view = harness.view.with_layouts(layouts.into());
+        } else {
+            harness.adopt(smaller);
+        }
+        let messages = [None, Some(&cursor)].map(|after| {
+            harness.replace_follower();
+            harness.messages = 0;
+            assert_eq!(harness.changes(after).extent, ChangesExtent::Unknown);
+            harness.messages
+        });
+        assert_eq!(messages[0], messages[1], "is_fenced: {is_fenced}");
+    }
+}
+
+#[test]
 fn waiting_watch_gets_a_cursor_of_a_new_layout_that_outlasts_a_restart() {
     let mut harness = Harness::new();
     let start = harness.changes(None);
