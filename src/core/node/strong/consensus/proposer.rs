@@ -210,10 +210,11 @@ impl Proposer {
             let waiting = self.queue.iter().chain(self.in_doubt.iter().map(|(_, proposal, _)| proposal));
             self.io = self.io.for_batch(waiting.map(|each| (each.caller.into(), || each.step.keys_to_load())));
             let began = self.io.now().time;
-            if self.open_without_round().await {
+            // Without the boxes, the idle proposer of each partition would keep the memory of these futures.
+            if self.open_without_round().boxed().await {
                 continue;
             }
-            if let Err(failure) = self.run_round().await {
+            if let Err(failure) = self.run_round().boxed().await {
                 self.register = None;
                 self.maintenance = Maintenance::None;
                 self.responders.clear();
