@@ -123,6 +123,38 @@ impl Keyspace {
     }
 }
 
+/// A key in a form that is cheap to keep: an internal key lacks its 1024 bytes of padding. It has the size of a [`Key`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CompactKey(CompactRepr);
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum CompactRepr {
+    Whole(Key),
+    /// The bytes after the padding.
+    Internal(Box<[u8]>),
+}
+
+impl CompactKey {
+    /// Returns the compact form of `key`.
+    #[inline]
+    pub fn new(key: &Key) -> Self {
+        if let Repr::Long(bytes) = &key.0
+            && let Some(rest) = bytes.strip_prefix(PADDING)
+        {
+            return Self(CompactRepr::Internal(rest.into()));
+        }
+        Self(CompactRepr::Whole(key.clone()))
+    }
+
+    /// Reverses [`Self::new`].
+    pub fn to_key(&self) -> Key {
+        match &self.0 {
+            CompactRepr::Whole(key) => key.clone(),
+            CompactRepr::Internal(rest) => Key(Repr::Long([PADDING, rest].concat().into())),
+        }
+    }
+}
+
 /// Why bytes are not a valid key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
@@ -396,6 +428,16 @@ mod tests {
         assert_eq!(rmp_serde::to_vec(&placed).unwrap(), encoded);
         assert_eq!(rmp_serde::from_slice::<Key>(encoded).unwrap(), placed);
         assert!(rmp_serde::from_slice::<Key>(b"\x92\xc4\x03a/b\xcd\xff\x01").is_err());
+    }
+
+    #[test]
+    fn compact_key_omits_the_padding_and_restores_every_kind_of_key() {
+        let chunk = Keyspace::Uploads.key(b"name");
+        assert_eq!(CompactKey::new(&chunk).0, CompactRepr::Internal(b"\x01name".as_slice().into()));
+        let placed = Key::from_parts(PADDING, PartitionKey::new(1, 10)).unwrap();
+        for key in [chunk, placed, Key::new(PADDING).unwrap(), Key::new("short").unwrap()] {
+            assert_eq!(CompactKey::new(&key).to_key(), key);
+        }
     }
 
     #[test]

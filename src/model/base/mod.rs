@@ -20,7 +20,7 @@ mod version;
 pub use caller_name::{Grantee, MalformedName, ScopedName};
 pub use id::{ClusterId, IdError, NodeId};
 pub use id_map::IdMap;
-pub use key::{Key, KeyError, Keyspace, PartitionKey};
+pub use key::{CompactKey, Key, KeyError, Keyspace, PartitionKey};
 pub use majority::majority;
 pub use node_map::{NodeMap, Nodes};
 pub use prefix::{KeyPrefix, PrefixError, PrefixMap};

@@ -1,6 +1,6 @@
 //! Maps recent dots to their keys, so that anti-entropy can find the keys that a peer lacks.
 
-use dunlin_model::base::Key;
+use dunlin_model::base::{CompactKey, Key};
 use dunlin_model::causal::Dot;
 use std::collections::VecDeque;
 
@@ -15,13 +15,13 @@ const MAX_RECENT_DOTS: usize = 128;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RecentDots {
     /// Oldest first.
-    dots: VecDeque<(Dot, Key)>,
+    dots: VecDeque<(Dot, CompactKey)>,
 }
 
 impl RecentDots {
     /// Returns the key that `dot` belongs to, if the dot is still in the buffer.
-    pub fn key_of(&self, dot: Dot) -> Option<&Key> {
-        self.dots.iter().rev().find(|(other, _)| *other == dot).map(|(_, key)| key)
+    pub fn key_of(&self, dot: Dot) -> Option<Key> {
+        self.dots.iter().rev().find(|(other, _)| *other == dot).map(|(_, key)| key.to_key())
     }
 
     /// Returns the number of dots.
@@ -36,7 +36,7 @@ impl RecentDots {
 
     /// Prefetches both ends of the buffer, which the next insertion modifies, into the CPU cache.
     pub fn prefetch(&self) {
-        let counter = |(dot, _): &(Dot, Key)| dot.counter;
+        let counter = |(dot, _): &(Dot, CompactKey)| dot.counter;
         std::hint::black_box((self.dots.front().map(counter), self.dots.back().map(counter)));
     }
 
@@ -44,13 +44,13 @@ impl RecentDots {
     pub(super) fn push(&mut self, dot: Dot, key: &Key) {
         // Evict first, or a full buffer would double its capacity.
         self.truncate(MAX_RECENT_DOTS - 1);
-        self.dots.push_back((dot, key.clone()));
+        self.dots.push_back((dot, CompactKey::new(key)));
     }
 
     /// Adds a dot that is older than all others, unless the buffer is full.
     pub(super) fn add_oldest(&mut self, dot: Dot, key: &Key) {
         if self.dots.len() < MAX_RECENT_DOTS {
-            self.dots.push_front((dot, key.clone()));
+            self.dots.push_front((dot, CompactKey::new(key)));
         }
     }
 
@@ -76,7 +76,7 @@ mod tests {
     }
 
     fn known(recent: &RecentDots) -> Vec<u64> {
-        (0..1_000).filter(|counter| recent.key_of(dot(*counter)) == Some(&key(*counter))).collect()
+        (0..1_000).filter(|counter| recent.key_of(dot(*counter)) == Some(key(*counter))).collect()
     }
 
     #[test]
@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn full_buffer_does_not_grow() {
-        assert_eq!(size_of::<(Dot, Key)>(), 40);
+        assert_eq!(size_of::<(Dot, CompactKey)>(), 40);
         let mut recent = RecentDots::default();
         (1..10_000).for_each(|counter| recent.push(dot(counter), &key(counter)));
         assert_eq!((recent.len(), recent.dots.capacity()), (MAX_RECENT_DOTS, MAX_RECENT_DOTS));

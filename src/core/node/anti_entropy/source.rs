@@ -185,7 +185,7 @@ impl Page {
             };
             let bytes = table.index.candidates(key.hash64()).map(|location| u64::from(location.length)).sum();
             cost += transfer_cost(1, bytes);
-            self.requested.entry(key.clone()).or_default().insert(dot);
+            self.requested.entry(key).or_default().insert(dot);
         }
         for key in self.requested.keys().cloned().collect::<Vec<_>>() {
             match store.read(cx, partition, &key, ReadTag::Pull(id)) {
