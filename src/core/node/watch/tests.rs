@@ -322,13 +322,13 @@ fn positions_of_other_nodes_copy_no_entries() {
         harness.write_numbered(1_000, 1_000);
         let cursor = harness.changes(None);
         // The second node takes the place of the first, whose log is empty.
-        let smaller = layout(4).change(nodes(4).split_off(1), 3).unwrap();
+        let replaced = layout(4).change(nodes(5).split_off(1), 3).unwrap();
         if is_fenced {
             let mut layouts = LiveLayouts::single(layout(4).into());
-            layouts.versions.push(smaller.declaring_dead([NodeId(1)]).unwrap().forced().into());
+            layouts.versions.push(replaced.declaring_dead([NodeId(1)]).unwrap().forced().into());
             harness.view = harness.view.with_layouts(layouts.into());
         } else {
-            harness.adopt(smaller);
+            harness.adopt(replaced);
         }
         let messages = [None, Some(&cursor)].map(|after| {
             harness.replace_follower();
