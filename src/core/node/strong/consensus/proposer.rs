@@ -122,7 +122,7 @@ struct Proposer {
 /// Starts the proposer of a partition. It runs for as long as the shard exists.
 pub(crate) fn spawn(io: &Io, partition: PartitionId, config: NodeConfig) -> ProposerHandle {
     let (sender, inputs) = unbounded();
-    let proposer = Proposer {
+    let mut proposer = Proposer {
         io: io.clone(),
         partition,
         config,
@@ -142,7 +142,8 @@ pub(crate) fn spawn(io: &Io, partition: PartitionId, config: NodeConfig) -> Prop
         maintenance: Maintenance::None,
         backoff: Backoff::default(),
     };
-    io.spawn(proposer.run());
+    // The task's memory stays allocated while it is idle. An `async fn` that takes `self` would store the proposer twice.
+    io.spawn(async move { proposer.run().await });
     ProposerHandle(sender)
 }
 
@@ -187,7 +188,7 @@ impl ProposerHandle {
 }
 
 impl Proposer {
-    async fn run(mut self) {
+    async fn run(&mut self) {
         loop {
             while let Some(Some(input)) = self.inputs.next().now_or_never() {
                 self.receive(input);
@@ -210,11 +211,10 @@ impl Proposer {
             let waiting = self.queue.iter().chain(self.in_doubt.iter().map(|(_, proposal, _)| proposal));
             self.io = self.io.for_batch(waiting.map(|each| (each.caller.into(), || each.step.keys_to_load())));
             let began = self.io.now().time;
-            // Without the boxes, the idle proposer of each partition would keep the memory of these futures.
-            if self.open_without_round().boxed().await {
+            if self.open_without_round().await {
                 continue;
             }
-            if let Err(failure) = self.run_round().boxed().await {
+            if let Err(failure) = self.run_round().await {
                 self.register = None;
                 self.maintenance = Maintenance::None;
                 self.responders.clear();
@@ -406,7 +406,8 @@ impl Proposer {
             return Ok(register);
         }
         self.holds.cancel_all();
-        let register = Arc::new(self.prepare().await?);
+        // The box keeps this rare phase out of the task's memory.
+        let register = Arc::new(self.prepare().boxed().await?);
         let head = &register.head;
         let (ballot, voters) = &self.unchanged_since;
         if (head.generation(), &head.voters) != (ballot.generation, voters) {
