@@ -77,7 +77,8 @@ impl MemoryMonitor {
         self.task = JoinSet::new();
         let usage = Arc::clone(&self.usage);
         self.task.spawn(async move {
-            while let Some(now) = Usage::of(process) {
+            let mut sampler = Sampler::new(process);
+            while let Some(now) = sampler.sample() {
                 {
                     let mut usage = usage.lock().unwrap_or_else(PoisonError::into_inner);
                     *usage = Usage { peak_bytes: usage.peak_bytes.max(now.peak_bytes), ..now };
@@ -93,14 +94,33 @@ impl MemoryMonitor {
     }
 }
 
-impl Usage {
-    /// Reads the usage of a process. Returns `None` if the process has exited.
-    fn of(process: u32) -> Option<Usage> {
-        let process = platform().process(process)?;
-        // The code of a debug binary is several times larger than that of a release binary, so it is not counted.
-        let code_bytes = process.resident_bytes.saturating_sub(process.anonymous_bytes);
-        let peak_bytes = process.peak_resident_bytes.saturating_sub(code_bytes);
-        Some(Usage { peak_bytes, last_bytes: process.anonymous_bytes })
+/// Reads the usage of one process repeatedly.
+///
+/// The code of a debug binary is several times larger than that of a release binary, so it is not counted. The kernel's
+/// peak includes the code, and the kernel can evict code at any time, so each sample covers only the time since the last.
+struct Sampler {
+    process: u32,
+    /// The resident code at the previous sample.
+    code_bytes: u64,
+}
+
+impl Sampler {
+    fn new(process: u32) -> Sampler {
+        Sampler { process, code_bytes: 0 }
+    }
+
+    /// Returns `None` if the process has exited.
+    fn sample(&mut self) -> Option<Usage> {
+        let process = platform().process(self.process)?;
+        // This resets the peak (see proc_pid_clear_refs(5)). If it fails, later samples can only be too high.
+        let _ = std::fs::write(format!("/proc/{}/clear_refs", self.process), "5");
+        Some(self.without_code(process.peak_resident_bytes, process.resident_bytes, process.anonymous_bytes))
+    }
+
+    fn without_code(&mut self, peak_bytes: u64, resident_bytes: u64, anonymous_bytes: u64) -> Usage {
+        let previous = std::mem::replace(&mut self.code_bytes, resident_bytes.saturating_sub(anonymous_bytes));
+        let peak_bytes = peak_bytes.saturating_sub(previous.max(self.code_bytes));
+        Usage { peak_bytes: peak_bytes.max(anonymous_bytes), last_bytes: anonymous_bytes }
     }
 }
 
@@ -110,15 +130,23 @@ mod tests {
 
     #[test]
     fn usage_is_in_bytes_and_absent_after_exit() {
-        let usage = Usage::of(std::process::id()).unwrap();
+        let usage = Sampler::new(std::process::id()).sample().unwrap();
         assert!(usage.peak_bytes >= usage.last_bytes && usage.last_bytes > 1 << 16, "{usage:?}");
 
         let mut child = std::process::Command::new("true").spawn().unwrap();
         // The child stays a zombie until `wait`, so this loop ends only if a zombie has no usage.
-        while Usage::of(child.id()).is_some() {
+        while Sampler::new(child.id()).sample().is_some() {
             std::thread::yield_now();
         }
         child.wait().unwrap();
+    }
+
+    #[test]
+    fn evicted_code_neither_raises_the_peak_nor_hides_a_later_one() {
+        let mut sampler = Sampler::new(0);
+        assert_eq!(sampler.without_code(95, 90, 60).peak_bytes, 65);
+        assert_eq!(sampler.without_code(90, 80, 60).peak_bytes, 60);
+        assert_eq!(sampler.without_code(88, 80, 60).peak_bytes, 68);
     }
 
     #[tokio::test]
