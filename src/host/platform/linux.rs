@@ -97,6 +97,11 @@ impl Platform for Linux {
         })
     }
 
+    fn reset_peak_memory(&self, pid: u32) -> io::Result<()> {
+        // See proc_pid_clear_refs(5).
+        std::fs::write(format!("/proc/{pid}/clear_refs"), "5")
+    }
+
     fn memory_limit(&self) -> Option<u64> {
         let mut limits = Vec::new();
         for group in Process::myself().ok()?.cgroups().ok()?.0 {

@@ -78,6 +78,12 @@ pub trait Platform: Sync {
         portable::process(pid)
     }
 
+    /// Lowers [`ProcessInfo::peak_resident_bytes`] of a process to its resident memory. Fails if the process has exited or
+    /// belongs to another user.
+    fn reset_peak_memory(&self, _pid: u32) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Lists the processes that this process can inspect.
     fn process_table(&self) -> Vec<ProcessIds> {
         portable::process_table().unwrap_or_default()

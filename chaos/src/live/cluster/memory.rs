@@ -112,8 +112,8 @@ impl Sampler {
     /// Returns `None` if the process has exited.
     fn sample(&mut self) -> Option<Usage> {
         let process = platform().process(self.process)?;
-        // This resets the peak (see proc_pid_clear_refs(5)). If it fails, later samples can only be too high.
-        let _ = std::fs::write(format!("/proc/{}/clear_refs", self.process), "5");
+        // If this fails, later samples can only be too high.
+        let _ = platform().reset_peak_memory(self.process);
         Some(self.without_code(process.peak_resident_bytes, process.resident_bytes, process.anonymous_bytes))
     }
 
