@@ -10,8 +10,15 @@ use std::time::Duration;
 
 const ACCOUNTS: usize = 6;
 
+/// Sends a request that contends with transactions. On a slow machine it can time out, and is then sent again.
+#[track_caller]
+fn send_contended(node: &Node, request: &Request) -> Value {
+    let send = || Some(node.send(request.clone())).filter(|response| !matches!(response.status.as_u16(), 503 | 504));
+    expect(200, wait_for("a contended request to finish", send)).json().unwrap()
+}
+
 /// Each transaction moves 1 between two accounts, and renames the writer's guard. That of the first writer stays within
-/// the partition key.
+/// the partition key. The sum and the number of keys stay the same if a transaction is applied twice, or late.
 fn transfer(node: &Node, writer: usize, round: usize) {
     let account = |number: usize| format!("bank/b/{}", (writer + round + number) % ACCOUNTS);
     let guard = |round: usize| format!("bank/b/{}/{writer}", round % 2 * 9);
@@ -24,19 +31,19 @@ fn transfer(node: &Node, writer: usize, round: usize) {
     if writer > 0 {
         operations.push(json!({"op": "increment", "key": format!("bank/a{round}/{writer}")}));
     }
-    expect(200, node.send(post("/txn", &json!({"then": operations}))));
+    send_contended(node, &post("/txn", &json!({"then": operations})));
 }
 
 fn check_snapshots(node: &Node) {
     let ordered = post("/query", &json!({"prefix": "bank/b/", "order_by": "", "values": true}));
     for request in [list("bank/b/").query("values", "true"), ordered] {
-        let page = expect(200, node.send(request)).json().unwrap();
+        let page = send_contended(node, &request);
         let items = page["items"].as_array().unwrap();
         let sum: i64 = items.iter().map(|item| item["value"].as_str().unwrap().parse::<i64>().unwrap()).sum();
         // A very slow machine may end the page early.
         assert!(!page["next"].is_null() || (items.len(), sum) == (ACCOUNTS + 3, 0), "{page}");
     }
-    let counted = expect(200, node.send(list("bank/b/").query("count", "true"))).json().unwrap();
+    let counted = send_contended(node, &list("bank/b/").query("count", "true"));
     assert!(!counted["next"].is_null() || counted["count"] == ACCOUNTS + 3, "{counted}");
 }
 
