@@ -3,9 +3,10 @@
 use dunlin_host::platform::{NATIVE, Platform, Portable, ProcessInfo};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::File;
-use std::io::{ErrorKind, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::FileExt;
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 const PLATFORMS: [&dyn Platform; 2] = [NATIVE, &Portable];
@@ -62,7 +63,7 @@ fn process_is_described_until_it_exits() {
         assert!(own.peak_resident_bytes >= own.resident_bytes && own.resident_bytes > 1 << 20, "{own:?}");
         assert!(own.anonymous_bytes > 0 && !own.is_stopped, "{own:?}");
 
-        let mut child = std::process::Command::new("sleep").arg("600").spawn().unwrap();
+        let mut child = Command::new("sleep").arg("600").spawn().unwrap();
         let (pid, id) = (Pid::from_child(&child), child.id());
         let wait_until = |condition: fn(Option<ProcessInfo>) -> bool| {
             let started = Instant::now();
@@ -78,6 +79,23 @@ fn process_is_described_until_it_exits() {
         wait_until(|process| process.is_none());
         child.wait().unwrap();
     }
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "only Linux records the peak")]
+fn peak_memory_outlasts_the_allocation_until_it_is_reset() {
+    const BYTES: u64 = 40_000_000;
+    let script = format!("printf -v text %{BYTES}s; unset text; echo; read");
+    let mut child =
+        Command::new("bash").args(["-c", &script]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    child.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+    let before = NATIVE.process(child.id()).unwrap();
+    NATIVE.reset_peak_memory(child.id()).unwrap();
+    let after = NATIVE.process(child.id()).unwrap();
+    // This closes the child's input, which ends it.
+    child.wait().unwrap();
+    assert!(before.peak_resident_bytes > before.resident_bytes + BYTES / 2, "{before:?}");
+    assert!(after.peak_resident_bytes < after.resident_bytes + BYTES / 2, "{after:?}");
 }
 
 #[test]
