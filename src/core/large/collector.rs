@@ -1,10 +1,13 @@
 //! Deletes the chunks and records that no version and no open upload needs (chunk-collection rule).
 //!
-//! The first primary that is up collects the uploads of a partition. It keeps nothing on disk, so a restart only delays it.
+//! The first primary that is up collects the uploads of a partition. It records the start of each grace period in the
+//! cluster, so that restarts and layout changes cannot postpone the collection indefinitely.
 
 use super::completion::Completions;
 use super::entry::{Entry, UploadSettings, partition_bounds, upload_prefix};
-use super::objects::{self, Attempts, ObjectStore, UploadError, apply, decode, newest, read, write};
+use super::objects::{
+    self, Attempts, CollectionDuty, ObjectStore, UploadError, apply, decode, encode, newest, read, write,
+};
 use crate::replication::{Command, Condition, Failure, Operation, Quorum};
 use bytes::Bytes;
 use dunlin_model::base::limits::MAX_TIMEOUT_MS;
@@ -102,7 +105,7 @@ impl Usage {
 
     fn keeps(&self, entry: Entry) -> bool {
         match entry {
-            Entry::Open | Entry::Activity | Entry::Part(_) | Entry::OverQuota => false,
+            Entry::Open | Entry::Activity | Entry::Part(_) | Entry::OverQuota | Entry::Grace => false,
             Entry::Completion => self.completion,
             Entry::Chunk { part, .. } => self.parts.contains(&part),
         }
@@ -257,8 +260,12 @@ impl<S: ObjectStore> Collector<S> {
         // The hash differs if the completion has come into doubt, which needs the longer delay.
         let hash = usage.hash() ^ u64::from(is_in_doubt) << 1;
         if waiting.is_none_or(|waiting| waiting.usage != hash) {
-            let delay = if is_in_doubt { self.grace.max(IN_DOUBT_DELAY) } else { self.grace };
-            return Ok(Progress::Waiting(Waiting { usage: hash, until: store.now().time + delay }));
+            let grace = self.remaining_grace(id, hash, duty).await?;
+            // Safety depends on this delay, so it must not be shortened by a time that a wall clock has recorded.
+            let delay = if is_in_doubt { grace.max(IN_DOUBT_DELAY) } else { grace };
+            if !delay.is_zero() {
+                return Ok(Progress::Waiting(Waiting { usage: hash, until: store.now().time + delay }));
+            }
         }
         let is_confirmed = self.final_usage(id, Quorum::All).await? == usage;
         if !is_confirmed
@@ -267,6 +274,31 @@ impl<S: ObjectStore> Collector<S> {
             return Ok(Progress::Nothing);
         }
         delete_unused(store, id, &usage).await.map(Progress::Deleted)
+    }
+
+    /// Returns the rest of the grace period that began when a collector first found the [`Usage`] with this `hash`.
+    /// Starts the period if there is none.
+    async fn remaining_grace(&self, id: UploadId, hash: u64, duty: CollectionDuty) -> Result<Duration, UploadError> {
+        if self.grace.is_zero() {
+            return Ok(Duration::ZERO);
+        }
+        let key = Entry::Grace.key(id);
+        let state = read(&self.store, Attempts::Few, key.clone(), Quorum::Majority).await?;
+        let now = self.store.now().wall;
+        let recorded: Option<(u64, WallTime)> = newest(&state).map(decode).transpose()?;
+        // A time in the future comes from a wrong clock, and is replaced.
+        if let Some((recorded_hash, started_at)) = recorded
+            && recorded_hash == hash
+            && let Some(elapsed_ms) = now.0.checked_sub(started_at.0)
+        {
+            return Ok(self.grace.saturating_sub(Duration::from_millis(elapsed_ms)));
+        }
+        // A full node would refuse the record, which must not prevent the collection.
+        if !duty.needs_space {
+            let record = write(key, Some(encode(&(hash, now))), Some(state.context), Quorum::Majority);
+            apply(&self.store, Attempts::Few, record).await?;
+        }
+        Ok(self.grace)
     }
 
     /// Returns the parts and records that the versions on a majority of the replicas need.

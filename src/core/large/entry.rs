@@ -30,6 +30,9 @@ pub enum Entry {
     },
     /// Marks an upload that has exceeded a quota in order to replace a value. Requires cluster version 4.
     OverQuota,
+    /// Holds the time at which a collector found garbage, and a hash of the objects that were still in use. Release 0.2.0
+    /// ignores it.
+    Grace,
 }
 
 /// What is fixed when an upload begins.
@@ -76,6 +79,7 @@ const COMPLETION: u8 = 2;
 const PART: u8 = 3;
 const CHUNK: u8 = 4;
 const OVER_QUOTA: u8 = 5;
+const GRACE: u8 = 6;
 
 impl Entry {
     /// Returns the key of this entry of `upload`.
@@ -85,6 +89,7 @@ impl Entry {
             Entry::Activity => vec![ACTIVITY],
             Entry::Completion => vec![COMPLETION],
             Entry::OverQuota => vec![OVER_QUOTA],
+            Entry::Grace => vec![GRACE],
             Entry::Part(number) => [&[PART][..], &number.to_be_bytes()].concat(),
             Entry::Chunk { part, index } => [&[CHUNK][..], &part.to_be_bytes(), &index.to_be_bytes()].concat(),
         };
@@ -104,6 +109,7 @@ impl Entry {
             [ACTIVITY] => Entry::Activity,
             [COMPLETION] => Entry::Completion,
             [OVER_QUOTA] => Entry::OverQuota,
+            [GRACE] => Entry::Grace,
             [PART, high, low] => Entry::Part(u16::from_be_bytes([*high, *low])),
             [CHUNK, rest @ ..] => {
                 let (part, index) = rest.split_first_chunk()?;
@@ -213,6 +219,7 @@ mod tests {
             chunk(1, 256),
             chunk(2, 0),
             Entry::OverQuota,
+            Entry::Grace,
         ];
         assert!(entries.map(|entry| entry.key(upload)).is_sorted());
         let partitioning = Partitioning::new(Partitioning::MAX_COUNT).unwrap();

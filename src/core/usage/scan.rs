@@ -229,7 +229,7 @@ fn add_entry<D: Disk>(totals: &mut Totals, finder: &KeyFinder<D>, entry: &Newest
                 upload.unfinished_completion = versions.iter().find_map(RetainedCompletion::of);
             }
         }
-        Entry::Part(_) | Entry::Chunk { .. } | Entry::OverQuota => {}
+        Entry::Part(_) | Entry::Chunk { .. } | Entry::OverQuota | Entry::Grace => {}
     }
 }
 

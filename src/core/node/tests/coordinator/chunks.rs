@@ -1,9 +1,9 @@
 //! The replica's part in large values.
 
-use crate::large::{CollectionDuty, Entry, ObjectStore, Upload, UploadError, UploadSettings};
+use crate::large::{CollectionDuty, Collector, Entry, ObjectStore, PassScope, Upload, UploadError, UploadSettings};
 use crate::node::NodeEvent;
 use crate::node::tests::scene::{CommandExt, Packet, Scene, delete, failure, get, put, written};
-use crate::replication::{Command, ListCommand, Message, Operation, Options, Outcome, Quorum, Sloppiness};
+use crate::replication::{Command, Condition, ListCommand, Message, Operation, Options, Outcome, Quorum, Sloppiness};
 use dunlin_model::base::{Key, NodeId, Now, Time, WallTime};
 use dunlin_model::causal::{ChunkList, DotSet, UploadId};
 use futures_util::FutureExt;
@@ -113,11 +113,12 @@ impl ObjectStore for SceneStore {
     async fn sleep(&self, _: Duration) {}
 
     fn now(&self) -> Now {
-        Now { time: Time(0), wall: WallTime(0) }
+        Now { time: Time(0), wall: self.0.lock().unwrap().wall_clock() }
     }
 
     fn random(&self) -> u64 {
-        1
+        // The collector combines part ids with flags in the low bits.
+        1 << 32
     }
 
     fn replicas(&self) -> usize {
@@ -133,25 +134,65 @@ impl ObjectStore for SceneStore {
     }
 
     fn collection_duty(&self, _: &Key) -> Option<CollectionDuty> {
-        None
+        Some(CollectionDuty { stable_layout: Some(1), needs_space: false })
+    }
+}
+
+fn settings() -> UploadSettings {
+    UploadSettings {
+        key: Key::new("k").unwrap(),
+        attributes: Default::default(),
+        chunk_bytes: 1.try_into().unwrap(),
+        idle_ms: 1_000,
+        retention_ms: 0,
+        owner: Default::default(),
     }
 }
 
 #[test]
 fn missing_part_is_in_doubt_once_another_request_has_completed_the_upload() {
-    let settings = UploadSettings {
-        key: Key::new("k").unwrap(),
-        attributes: Default::default(),
-        chunk_bytes: 1.try_into().unwrap(),
-        idle_ms: 1_000,
-        retention_ms: 1_000,
-        owner: Default::default(),
-    };
+    let settings = UploadSettings { retention_ms: 1_000, ..settings() };
     let requests = async {
         let upload = Upload::begin(SceneStore(Arc::new(Mutex::new(Scene::of(3)))), settings).await.unwrap();
         assert_eq!(upload.consecutive_parts().await, Err(UploadError::PartMissing(1)));
         written(upload.complete(put("k", "value")).await.unwrap());
         assert_eq!(upload.consecutive_parts().await, Err(UploadError::InDoubt));
+    };
+    requests.now_or_never().unwrap();
+}
+
+#[test]
+fn grace_period_continues_at_a_new_collector_and_restarts_when_the_value_is_deleted() {
+    const GRACE_MS: u64 = 600_000;
+    let store = SceneStore(Arc::new(Mutex::new(Scene::of(3))));
+    let start = store.now().wall;
+    // Each pass has a new collector, as after a restart or a layout change.
+    let pass_at = async |elapsed_ms| {
+        store.0.lock().unwrap().set_wall_clock(WallTime(start.0 + elapsed_ms));
+        let pass = Collector::new(store.clone(), Duration::from_millis(GRACE_MS)).pass(&PassScope::Cluster).await;
+        assert_eq!(pass.failed, 0);
+        pass
+    };
+    let requests = async {
+        let upload = Upload::begin(store.clone(), settings()).await.unwrap();
+        let mut writer = upload.writer(Quorum::All);
+        for chunk in ["a", "b"] {
+            writer.write(chunk.into(), ()).await.unwrap();
+        }
+        let content = upload.join(vec![writer.finish().await.unwrap()], Default::default()).await.unwrap();
+        let operation = Operation::Write { content: Some(content), seen: None, condition: Condition::Always };
+        written(upload.complete(Command { operation, ..put("k", "") }).await.unwrap());
+        // This pass starts a grace period for the open record, which the value does not need.
+        assert_eq!(pass_at(0).await.waiting, 1);
+
+        written(store.execute(delete("k")).await);
+        for elapsed_ms in [GRACE_MS, 2 * GRACE_MS - 1] {
+            let pass = pass_at(elapsed_ms).await;
+            assert_eq!((pass.waiting, pass.deleted), (1, 0));
+        }
+        // The two chunks, the completion record and the grace record.
+        assert_eq!(pass_at(2 * GRACE_MS).await.deleted, 4);
+        assert_eq!(pass_at(2 * GRACE_MS).await.uploads, 0);
     };
     requests.now_or_never().unwrap();
 }
