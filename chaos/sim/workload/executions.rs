@@ -1,6 +1,6 @@
 //! Observes when coordinators execute plain writes. Even without a response, that bounds what a write supersedes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dunlin_core::node::{Effect, Input};
@@ -16,8 +16,8 @@ use crate::oracle::{Oracle, WriteId, write_of};
 #[derive(Debug, Default)]
 pub(super) struct Executions {
     open: Vec<OpenDelete>,
-    /// The deletes that a forwarded request may carry, by its sender and id.
-    forwarded: BTreeMap<(NodeId, u64), Vec<WriteId>>,
+    /// The deletes that a forwarded request may carry, by its sender and id. Duplicates would multiply with each forward.
+    forwarded: BTreeMap<(NodeId, u64), BTreeSet<WriteId>>,
     /// The highest dot counter in any record so far. Only the coordinator of a write appends a higher one.
     counters: BTreeMap<(PartitionId, Actor), u64>,
 }
@@ -35,7 +35,7 @@ impl Executions {
     /// Must be called before `node` handles `input`. `write` is the write of a client's request.
     pub(super) fn on_input(&mut self, now: Time, node: NodeId, input: &Input, write: Option<WriteId>) {
         let (command, writes) = match input {
-            Input::Command { command, .. } if is_plain_delete(command) => (command, Vec::from_iter(write)),
+            Input::Command { command, .. } if is_plain_delete(command) => (command, BTreeSet::from_iter(write)),
             Input::Message { from, message: Message::Forward { request, command, .. } } => {
                 (command, self.forwarded.get(&(*from, *request)).cloned().unwrap_or_default())
             }
@@ -88,7 +88,7 @@ impl Executions {
         true
     }
 
-    fn deletes_of(&self, node: NodeId, key: &Key) -> Vec<WriteId> {
+    fn deletes_of(&self, node: NodeId, key: &Key) -> BTreeSet<WriteId> {
         self.open.iter().filter(|open| open.node == node && open.key == *key).map(|open| open.write).collect()
     }
 }
