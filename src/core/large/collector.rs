@@ -11,7 +11,7 @@ use super::objects::{
 use crate::replication::{Command, Condition, Failure, Operation, Quorum};
 use bytes::Bytes;
 use dunlin_model::base::limits::MAX_TIMEOUT_MS;
-use dunlin_model::base::{Key, Keyspace, Time, WallTime, successor};
+use dunlin_model::base::{ClusterVersion, Key, Keyspace, Time, WallTime, successor};
 use dunlin_model::causal::{Filled, UploadId};
 use dunlin_model::ring::{PartitionId, Partitioning};
 use dunlin_store::KeyQuery;
@@ -71,8 +71,9 @@ pub struct Pass {
 /// A closed upload with garbage.
 #[derive(Debug, Clone, Copy)]
 struct Waiting {
-    /// The hash of the [`Usage`] that was found. If it changes, the grace period starts again.
-    usage: u64,
+    /// The hash of the [`Usage`] that was found, or `None` if the upload had only its open record. If it changes, the
+    /// grace period starts again.
+    usage: Option<u64>,
     until: Time,
 }
 
@@ -239,7 +240,7 @@ impl<S: ObjectStore> Collector<S> {
         if completions.key().is_none() {
             // The open record may have been listed before a majority had it, and the upload may be just beginning.
             if entries == [Entry::Open] && waiting.is_none() {
-                return Ok(Progress::Waiting(Waiting { usage: 0, until: store.now().time }));
+                return Ok(Progress::Waiting(Waiting { usage: None, until: store.now().time }));
             }
             return discard(store, id).await.map(Progress::Deleted);
         }
@@ -259,18 +260,20 @@ impl<S: ObjectStore> Collector<S> {
         let is_in_doubt = completions.key().is_some() && completions.result().is_none();
         // The hash differs if the completion has come into doubt, which needs the longer delay.
         let hash = usage.hash() ^ u64::from(is_in_doubt) << 1;
-        if waiting.is_none_or(|waiting| waiting.usage != hash) {
+        if waiting.is_none_or(|waiting| waiting.usage != Some(hash)) {
             let grace = self.remaining_grace(id, hash, duty).await?;
             // Safety depends on this delay, so it must not be shortened by a time that a wall clock has recorded.
             let delay = if is_in_doubt { grace.max(IN_DOUBT_DELAY) } else { grace };
             if !delay.is_zero() {
-                return Ok(Progress::Waiting(Waiting { usage: hash, until: store.now().time + delay }));
+                return Ok(Progress::Waiting(Waiting { usage: Some(hash), until: store.now().time + delay }));
             }
         }
-        let is_confirmed = self.final_usage(id, Quorum::All).await? == usage;
-        if !is_confirmed
-            || store.collection_duty(&Entry::Open.key(id)).and_then(|duty| duty.stable_layout) != Some(layout)
-        {
+        if self.final_usage(id, Quorum::All).await? != usage {
+            // A version that only a minority had can be read from now on, so the recorded period began too early.
+            objects::delete_all(store, &[Entry::Grace.key(id)]).await?;
+            return Ok(Progress::Nothing);
+        }
+        if store.collection_duty(&Entry::Open.key(id)).and_then(|duty| duty.stable_layout) != Some(layout) {
             return Ok(Progress::Nothing);
         }
         delete_unused(store, id, &usage).await.map(Progress::Deleted)
@@ -279,8 +282,9 @@ impl<S: ObjectStore> Collector<S> {
     /// Returns the rest of the grace period that began when a collector first found the [`Usage`] with this `hash`.
     /// Starts the period if there is none.
     async fn remaining_grace(&self, id: UploadId, hash: u64, duty: CollectionDuty) -> Result<Duration, UploadError> {
-        if self.grace.is_zero() {
-            return Ok(Duration::ZERO);
+        // Release 0.2.0 would never delete the record.
+        if self.grace.is_zero() || duty.cluster_version < ClusterVersion::V4 {
+            return Ok(self.grace);
         }
         let key = Entry::Grace.key(id);
         let state = read(&self.store, Attempts::Few, key.clone(), Quorum::Majority).await?;

@@ -7,7 +7,7 @@ use crate::service::CoreHandle;
 use dunlin_api::{Consistency, MemberState};
 use dunlin_core::large::{CollectionDuty, Entry, ObjectStore, PassScope};
 use dunlin_core::replication::{Command, ListCommand, Operation, Outcome};
-use dunlin_model::base::{Key, Now};
+use dunlin_model::base::{ClusterVersion, Key, Now};
 use dunlin_model::ring::{PartitionId, Partitioning};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -150,7 +150,8 @@ impl ObjectStore for ClusterStore {
         let primaries = status.preferred(&status.rows.get(status.partition_of(key)?)?.primaries);
         let stable_layout =
             (status.live_layouts == 1 && primaries.iter().all(|node| node.up)).then_some(status.layout_version);
-        let duty = CollectionDuty { stable_layout, needs_space: self.needs_space() };
+        let cluster_version = ClusterVersion(status.cluster_version);
+        let duty = CollectionDuty { stable_layout, needs_space: self.needs_space(), cluster_version };
         let first_up = primaries.iter().find(|node| node.up)?;
         (first_up.id == status.node.id || self.is_reclaiming()).then_some(duty)
     }

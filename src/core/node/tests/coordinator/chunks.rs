@@ -1,14 +1,18 @@
 //! The replica's part in large values.
 
-use crate::large::{CollectionDuty, Collector, Entry, ObjectStore, PassScope, Upload, UploadError, UploadSettings};
+use crate::large::{
+    CollectionDuty, Collector, Entry, ObjectStore, Pass, PassScope, Upload, UploadError, UploadSettings,
+};
 use crate::node::NodeEvent;
 use crate::node::tests::scene::{CommandExt, Packet, Scene, delete, failure, get, put, written};
 use crate::replication::{Command, Condition, ListCommand, Message, Operation, Options, Outcome, Quorum, Sloppiness};
-use dunlin_model::base::{Key, NodeId, Now, Time, WallTime};
+use dunlin_model::base::{ClusterVersion, Key, NodeId, Now, Time, WallTime};
 use dunlin_model::causal::{ChunkList, DotSet, UploadId};
 use futures_util::FutureExt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+
+const GRACE_MS: u64 = 600_000;
 
 fn upload() -> UploadId {
     UploadId::new(&Key::new("k").unwrap(), [1, 2])
@@ -91,17 +95,44 @@ fn chunk_read_is_hedged_only_without_progress() {
 
 /// The first primary of a scene. Its futures are always ready.
 #[derive(Clone)]
-struct SceneStore(Arc<Mutex<Scene>>);
+struct SceneStore {
+    scene: Arc<Mutex<Scene>>,
+    cluster_version: ClusterVersion,
+    /// Whether only reads of all replicas find the key "k", as if a minority had it.
+    has_stale_majority: bool,
+}
+
+impl SceneStore {
+    fn new() -> SceneStore {
+        let scene = Arc::new(Mutex::new(Scene::of(3)));
+        SceneStore { scene, cluster_version: ClusterVersion::V4, has_stale_majority: false }
+    }
+
+    fn advance_wall_clock(&self, ms: u64) {
+        let wall = WallTime(self.now().wall.0 + ms);
+        self.scene.lock().unwrap().set_wall_clock(wall);
+    }
+
+    /// Runs a pass with a new collector, as after a restart or a layout change.
+    async fn pass(&self) -> Pass {
+        let pass = Collector::new(self.clone(), Duration::from_millis(GRACE_MS)).pass(&PassScope::Cluster).await;
+        assert_eq!(pass.failed, 0);
+        pass
+    }
+}
 
 impl ObjectStore for SceneStore {
-    async fn execute(&self, command: Command) -> Outcome {
-        let mut scene = self.0.lock().unwrap();
+    async fn execute(&self, mut command: Command) -> Outcome {
+        if self.has_stale_majority && command.key.as_bytes() == b"k" && command.options.r == Quorum::Majority {
+            command.key = Key::new("absent").unwrap();
+        }
+        let mut scene = self.scene.lock().unwrap();
         let [node, ..] = scene.primaries();
         scene.run(node, command)
     }
 
     async fn list(&self, command: ListCommand) -> Outcome {
-        let mut scene = self.0.lock().unwrap();
+        let mut scene = self.scene.lock().unwrap();
         let nodes = scene.primaries();
         let request = scene.list_command(nodes[0], command);
         scene.settle();
@@ -113,7 +144,7 @@ impl ObjectStore for SceneStore {
     async fn sleep(&self, _: Duration) {}
 
     fn now(&self) -> Now {
-        Now { time: Time(0), wall: self.0.lock().unwrap().wall_clock() }
+        Now { time: Time(0), wall: self.scene.lock().unwrap().wall_clock() }
     }
 
     fn random(&self) -> u64 {
@@ -134,7 +165,7 @@ impl ObjectStore for SceneStore {
     }
 
     fn collection_duty(&self, _: &Key) -> Option<CollectionDuty> {
-        Some(CollectionDuty { stable_layout: Some(1), needs_space: false })
+        Some(CollectionDuty { stable_layout: Some(1), needs_space: false, cluster_version: self.cluster_version })
     }
 }
 
@@ -153,7 +184,7 @@ fn settings() -> UploadSettings {
 fn missing_part_is_in_doubt_once_another_request_has_completed_the_upload() {
     let settings = UploadSettings { retention_ms: 1_000, ..settings() };
     let requests = async {
-        let upload = Upload::begin(SceneStore(Arc::new(Mutex::new(Scene::of(3)))), settings).await.unwrap();
+        let upload = Upload::begin(SceneStore::new(), settings).await.unwrap();
         assert_eq!(upload.consecutive_parts().await, Err(UploadError::PartMissing(1)));
         written(upload.complete(put("k", "value")).await.unwrap());
         assert_eq!(upload.consecutive_parts().await, Err(UploadError::InDoubt));
@@ -161,38 +192,83 @@ fn missing_part_is_in_doubt_once_another_request_has_completed_the_upload() {
     requests.now_or_never().unwrap();
 }
 
+async fn complete_with_two_chunks(upload: Upload<SceneStore>) {
+    let mut writer = upload.writer(Quorum::All);
+    for chunk in ["a", "b"] {
+        writer.write(chunk.into(), ()).await.unwrap();
+    }
+    let content = upload.join(vec![writer.finish().await.unwrap()], Default::default()).await.unwrap();
+    let operation = Operation::Write { content: Some(content), seen: None, condition: Condition::Always };
+    written(upload.complete(Command { operation, ..put("k", "") }).await.unwrap());
+}
+
 #[test]
 fn grace_period_continues_at_a_new_collector_and_restarts_when_the_value_is_deleted() {
-    const GRACE_MS: u64 = 600_000;
-    let store = SceneStore(Arc::new(Mutex::new(Scene::of(3))));
-    let start = store.now().wall;
-    // Each pass has a new collector, as after a restart or a layout change.
-    let pass_at = async |elapsed_ms| {
-        store.0.lock().unwrap().set_wall_clock(WallTime(start.0 + elapsed_ms));
-        let pass = Collector::new(store.clone(), Duration::from_millis(GRACE_MS)).pass(&PassScope::Cluster).await;
-        assert_eq!(pass.failed, 0);
-        pass
-    };
+    let store = SceneStore::new();
     let requests = async {
-        let upload = Upload::begin(store.clone(), settings()).await.unwrap();
-        let mut writer = upload.writer(Quorum::All);
-        for chunk in ["a", "b"] {
-            writer.write(chunk.into(), ()).await.unwrap();
-        }
-        let content = upload.join(vec![writer.finish().await.unwrap()], Default::default()).await.unwrap();
-        let operation = Operation::Write { content: Some(content), seen: None, condition: Condition::Always };
-        written(upload.complete(Command { operation, ..put("k", "") }).await.unwrap());
+        complete_with_two_chunks(Upload::begin(store.clone(), settings()).await.unwrap()).await;
         // This pass starts a grace period for the open record, which the value does not need.
-        assert_eq!(pass_at(0).await.waiting, 1);
+        assert_eq!(store.pass().await.waiting, 1);
 
         written(store.execute(delete("k")).await);
-        for elapsed_ms in [GRACE_MS, 2 * GRACE_MS - 1] {
-            let pass = pass_at(elapsed_ms).await;
+        for ms in [GRACE_MS, GRACE_MS - 1] {
+            store.advance_wall_clock(ms);
+            let pass = store.pass().await;
             assert_eq!((pass.waiting, pass.deleted), (1, 0));
         }
+        store.advance_wall_clock(1);
         // The two chunks, the completion record and the grace record.
-        assert_eq!(pass_at(2 * GRACE_MS).await.deleted, 4);
-        assert_eq!(pass_at(2 * GRACE_MS).await.uploads, 0);
+        assert_eq!(store.pass().await.deleted, 4);
+        assert_eq!(store.pass().await.uploads, 0);
     };
     requests.now_or_never().unwrap();
+}
+
+#[test]
+fn value_that_is_written_and_deleted_between_two_passes_has_a_grace_period() {
+    let store = SceneStore::new();
+    let requests = async {
+        let upload = Upload::begin(store.clone(), settings()).await.unwrap();
+        // The upload then appears closed, as it does while a majority lacks its open record.
+        store.advance_wall_clock(2 * settings().idle_ms);
+        let mut collector = Collector::new(store.clone(), Duration::from_millis(GRACE_MS));
+        assert_eq!(collector.pass(&PassScope::Cluster).await.waiting, 1);
+
+        complete_with_two_chunks(upload).await;
+        written(store.execute(delete("k")).await);
+        let pass = collector.pass(&PassScope::Cluster).await;
+        assert_eq!((pass.waiting, pass.deleted), (1, 0));
+    };
+    requests.now_or_never().unwrap();
+}
+
+#[test]
+fn grace_period_restarts_after_a_version_was_found_on_a_minority() {
+    let store = SceneStore::new();
+    let stale = SceneStore { has_stale_majority: true, ..store.clone() };
+    let requests = async {
+        complete_with_two_chunks(Upload::begin(store.clone(), settings()).await.unwrap()).await;
+        assert_eq!(stale.pass().await.waiting, 1);
+        store.advance_wall_clock(GRACE_MS);
+        let pass = stale.pass().await;
+        assert_eq!((pass.waiting, pass.deleted), (0, 0));
+
+        written(store.execute(delete("k")).await);
+        let pass = store.pass().await;
+        assert_eq!((pass.waiting, pass.deleted), (1, 0));
+    };
+    requests.now_or_never().unwrap();
+}
+
+#[test]
+fn grace_record_is_not_written_under_cluster_version_3() {
+    let store = SceneStore { cluster_version: ClusterVersion::V3, ..SceneStore::new() };
+    let requests = async {
+        complete_with_two_chunks(Upload::begin(store.clone(), settings()).await.unwrap()).await;
+        written(store.execute(delete("k")).await);
+        assert_eq!(store.pass().await.waiting, 1);
+    };
+    requests.now_or_never().unwrap();
+    // The two chunks and the completion record.
+    assert_eq!(store.scene.lock().unwrap().report(NodeId(1)).internal_keys, 3);
 }
