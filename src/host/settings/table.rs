@@ -217,7 +217,7 @@ settings! {
         max_listings: u32 = "16", Bounds::between(1, 10_000);
         "Raise it if many clients list keys at once and there is enough memory."
         /// The size of the log of changed keys for watches and backups, and of each copy that this node keeps of such a
-        /// log. With its index, a log takes about twice as much memory.
+        /// log. With its index, a log takes about a third more memory.
         change_log_bytes: Size = "4MiB", Bounds::between(64 << 10, 4 << 20);
         "Lower it to save memory. Slow watchers are then reset sooner, and backups under load may fail."
         /// The time limit for a client to send the request headers. It is also the idle timeout between requests.

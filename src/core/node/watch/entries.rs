@@ -1,5 +1,6 @@
 //! The newest entries of a change log, indexed by the patterns that they match.
 
+use super::key_queue::KeyQueue;
 use super::pattern_map::PatternMap;
 use crate::replication::KeyPattern;
 use dunlin_model::base::Key;
@@ -8,6 +9,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Maximum size of the entries of a change log in bytes. It holds about 100,000 short keys.
 pub(super) const MAX_LOG_BYTES: usize = 4 << 20;
+
+/// The size that an entry counts toward limits in addition to its key, in bytes: its slot, and its offset in one pattern.
+const ENTRY_OVERHEAD_BYTES: usize = 24;
 
 /// The size that a pattern counts toward limits in addition to its length, in bytes.
 const PATTERN_OVERHEAD_BYTES: usize = 200;
@@ -21,9 +25,7 @@ const MAX_CAPACITY_FACTOR: usize = 4;
 pub(super) struct Entries<T: Clone + Default> {
     patterns: PatternMap<History<T>>,
     pattern_bytes: usize,
-    /// The offset and the key of each entry, in ascending order.
-    keys: VecDeque<(u64, Key)>,
-    key_bytes: usize,
+    keys: KeyQueue,
     /// The number of offsets of all patterns.
     references: usize,
     max_bytes: usize,
@@ -65,25 +67,21 @@ impl<T, Offsets> History<T, Offsets> {
 
 /// Returns the size that an entry counts toward limits, in bytes.
 pub(super) fn entry_bytes(key: &Key) -> usize {
-    size_of::<Key>() + key.as_bytes().len()
+    ENTRY_OVERHEAD_BYTES + key.as_bytes().len()
 }
 
 fn pattern_bytes(pattern: &KeyPattern) -> usize {
     PATTERN_OVERHEAD_BYTES + pattern.as_bytes().len()
 }
 
-/// Returns the key of the entry at `offset`.
-fn key_at(keys: &VecDeque<(u64, Key)>, offset: u64) -> Option<&Key> {
-    let index = keys.binary_search_by_key(&offset, |(offset, _)| *offset).ok()?;
-    keys.get(index).map(|(_, key)| key)
-}
-
 impl<T: Clone + Default> From<Entries<T>> for SavedEntries<T> {
-    fn from(Entries { patterns, pattern_bytes, keys, key_bytes, max_bytes, .. }: Entries<T>) -> Self {
-        let entry = |offset| Some((offset, key_at(&keys, offset)?.clone()));
+    fn from(entries: Entries<T>) -> Self {
+        let bytes = entries.entry_bytes();
+        let Entries { patterns, pattern_bytes, keys, max_bytes, .. } = entries;
+        let entry = |offset| Some((offset, keys.get(offset)?));
         let patterns = patterns.map(|history| history.map(|offsets| offsets.into_iter().filter_map(entry).collect()));
-        let keys = keys.iter().map(|(offset, key)| (*offset, key.clone(), entry_bytes(key))).collect();
-        SavedEntries { patterns, pattern_bytes, keys, bytes: key_bytes, max_bytes }
+        let keys = keys.iter().map(|(offset, key)| (offset, key.clone(), entry_bytes(&key))).collect();
+        SavedEntries { patterns, pattern_bytes, keys, bytes, max_bytes }
     }
 }
 
@@ -100,7 +98,7 @@ impl<T: Clone + Default> From<SavedEntries<T>> for Entries<T> {
 impl<T: Clone + Default> Entries<T> {
     pub(super) fn new(max_bytes: usize) -> Self {
         let patterns = PatternMap::default();
-        Entries { patterns, pattern_bytes: 0, keys: VecDeque::new(), key_bytes: 0, references: 0, max_bytes }
+        Entries { patterns, pattern_bytes: 0, keys: KeyQueue::default(), references: 0, max_bytes }
     }
 
     /// Changes the limit, with effect from the next entry.
@@ -165,29 +163,33 @@ impl<T: Clone + Default> Entries<T> {
             if self.references == before {
                 continue;
             }
-            if self.keys.back().is_none_or(|(last, _)| *last < offset) {
-                self.key_bytes += entry_bytes(key);
-                self.keys.push_back((offset, key.clone()));
-            } else if key_at(&self.keys, offset).is_none() {
+            if self.keys.last_offset().is_none_or(|last| last < offset) {
+                self.keys.push(offset, key);
+            } else if self.keys.get(offset).is_none() {
                 late.insert(offset, key.clone());
             }
         }
         if let Some((lowest, _)) = late.first_key_value() {
-            self.key_bytes += late.values().map(entry_bytes).sum::<usize>();
-            let mut moved = Vec::from(self.keys.split_off(self.keys.partition_point(|(offset, _)| offset < lowest)));
+            let mut moved = self.keys.split_off(*lowest);
             moved.extend(late);
             moved.sort_by_key(|(offset, _)| *offset);
-            self.keys.extend(moved);
+            for (offset, key) in moved {
+                self.keys.push(offset, &key);
+            }
         }
         self.discard_excess();
     }
 
+    /// Returns the sum of [`entry_bytes`] for all entries.
+    fn entry_bytes(&self) -> usize {
+        self.keys.len() * ENTRY_OVERHEAD_BYTES + self.keys.key_bytes()
+    }
+
     fn discard_excess(&mut self) {
         // Each further pattern of an entry counts with the size of an offset.
-        while self.key_bytes + self.references.saturating_sub(self.keys.len()) * size_of::<u64>() > self.max_bytes
-            && let Some((offset, key)) = self.keys.pop_front()
+        while self.entry_bytes() + self.references.saturating_sub(self.keys.len()) * size_of::<u64>() > self.max_bytes
+            && let Some((offset, key)) = self.keys.pop()
         {
-            self.key_bytes = self.key_bytes.saturating_sub(entry_bytes(&key));
             self.patterns.update_matching(&key, |history| {
                 if history.offsets.front() == Some(&offset) {
                     history.offsets.pop_front();
@@ -215,13 +217,11 @@ impl<T: Clone + Default> Entries<T> {
         }
         let offsets = self.patterns.values_mut().flat_map(|history| &history.offsets);
         let remaining: BTreeSet<u64> = offsets.copied().filter(|offset| *offset < highest).collect();
-        self.keys.retain(|(offset, _)| *offset >= highest || remaining.contains(offset));
-        self.keys.shrink_to_fit();
+        self.keys.retain(|offset| offset >= highest || remaining.contains(&offset));
         self.recount();
     }
 
     fn recount(&mut self) {
-        self.key_bytes = self.keys.iter().map(|(_, key)| entry_bytes(key)).sum();
         self.references = self.patterns.values_mut().map(|history| history.offsets.len()).sum();
     }
 
@@ -240,12 +240,11 @@ impl<T: Clone + Default> Entries<T> {
         &'a self,
         pattern: &'a KeyPattern,
         offset: u64,
-    ) -> Option<impl Iterator<Item = (u64, &'a Key)>> {
+    ) -> Option<impl Iterator<Item = (u64, Key)>> {
         let is_complete = |history: &&History<T>| history.start().is_some_and(|start| start <= offset);
         let offsets = &self.patterns.covering(pattern).find(is_complete)?.offsets;
         let unread = offsets.range(offsets.partition_point(|other| *other < offset)..);
-        let entries = unread.filter_map(|offset| Some((*offset, key_at(&self.keys, *offset)?)));
-        Some(entries.filter(|(_, key)| pattern.matches(key)))
+        Some(unread.filter_map(|offset| Some((*offset, self.keys.get_if(*offset, |key| pattern.matches_bytes(key))?))))
     }
 }
 
@@ -266,7 +265,7 @@ mod tests {
         let saved = rmp_serde::to_vec(&(patterns, 201, [(5, &key, 26)].as_slice(), 26, 1_000)).unwrap();
 
         let entries: Entries<u8> = rmp_serde::from_slice(&saved).unwrap();
-        assert_eq!(Vec::from_iter(entries.since(&prefix("a"), 3).unwrap()), [(5, &key)]);
+        assert_eq!(Vec::from_iter(entries.since(&prefix("a"), 3).unwrap()), [(5, key)]);
         assert_eq!(rmp_serde::to_vec(&entries).unwrap(), saved);
     }
 
@@ -297,12 +296,15 @@ mod tests {
                 }
                 for pattern in &patterns {
                     let Some(start) = entries.start(pattern) else { continue };
-                    assert_eq!(Vec::from_iter(entries.since(pattern, start).unwrap()), since(pattern, start));
+                    let expected =
+                        Vec::from_iter(since(pattern, start).into_iter().map(|(offset, key)| (offset, key.clone())));
+                    assert_eq!(Vec::from_iter(entries.since(pattern, start).unwrap()), expected);
                 }
-                let counted = (entries.key_bytes, entries.references);
+                let counted = entries.references;
                 entries.recount();
-                assert_eq!((entries.key_bytes, entries.references), counted);
-                assert!(entries.key_bytes <= 1_000);
+                assert_eq!(entries.references, counted);
+                assert_eq!(entries.entry_bytes(), entries.keys.iter().map(|(_, key)| entry_bytes(&key)).sum::<usize>());
+                assert!(entries.entry_bytes() <= 1_000);
             }
         }
     }

@@ -3,6 +3,7 @@
 //! | File | Responsibility |
 //! |---|---|
 //! | `pattern_map` | Finds the prefixes and keys that match a key |
+//! | `key_queue` | Stores the keys of a log compactly |
 //! | `entries` | The newest changed keys of a set of patterns |
 //! | `session` | Delivers subscriptions and entries between two nodes, in order and once |
 //! | `recording` | The watched keys that have changed in this node's store, and the sessions of their followers |
@@ -20,6 +21,7 @@ mod copies;
 mod cursor;
 mod entries;
 mod follower;
+mod key_queue;
 mod pattern_map;
 mod recording;
 mod requests;

@@ -198,7 +198,7 @@ impl Recording {
         let oldest = self.entries.own_start(&pattern).unwrap_or(end).min(searched_start);
         let start = from.max(oldest).min(end);
         for (offset, key) in self.entries.since(&pattern, start).into_iter().flatten() {
-            subscriber.session.push(LogUpdate::Entry(offset, key.clone()));
+            subscriber.session.push(LogUpdate::Entry(offset, key));
         }
         subscriber.session.push(LogUpdate::Subscribed { pattern, start, end });
     }

@@ -264,6 +264,6 @@ impl Source {
         // A cursor from another node can be ahead of this copy.
         let next = found.keys().nth(limit).copied().unwrap_or(offset.max(self.end.offset));
         position.next = LogPosition { log: self.end.log, offset: next };
-        Some(found.into_values().take(limit).cloned().collect())
+        Some(found.into_values().take(limit).collect())
     }
 }

@@ -72,9 +72,14 @@ impl KeyPattern {
 
     /// Returns whether the pattern includes `key`.
     pub fn matches(&self, key: &Key) -> bool {
+        self.matches_bytes(key.as_bytes())
+    }
+
+    /// Like [`Self::matches`], for the bytes of a key.
+    pub(crate) fn matches_bytes(&self, key: &[u8]) -> bool {
         match self {
-            KeyPattern::Prefix(prefix) => key.as_bytes().starts_with(prefix),
-            KeyPattern::Key(bytes) => key.as_bytes() == bytes,
+            KeyPattern::Prefix(prefix) => key.starts_with(prefix),
+            KeyPattern::Key(bytes) => key == bytes,
         }
     }
 }
