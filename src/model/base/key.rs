@@ -146,6 +146,17 @@ impl CompactKey {
         Self(CompactRepr::Whole(key.clone()))
     }
 
+    /// Returns whether this is the compact form of `key`.
+    #[inline]
+    pub fn is(&self, key: &Key) -> bool {
+        match &self.0 {
+            CompactRepr::Whole(own) => own == key,
+            CompactRepr::Internal(rest) => {
+                key.partition_key().is_none() && key.as_bytes().strip_prefix(PADDING) == Some(rest)
+            }
+        }
+    }
+
     /// Reverses [`Self::new`].
     pub fn to_key(&self) -> Key {
         match &self.0 {

@@ -366,7 +366,7 @@ fn cached_outline(replica: &Replica, key: &Key, tag: ReadTag) -> Option<Outline>
             .filter(|version| known.live_hash == live_hash([version.meta.dot].into_iter()))?,
         _ => return None,
     };
-    Some(replica.durable_outline(version))
+    Some(replica.durable_outline(key, version))
 }
 
 fn durable_state(replica: &Replica, key: Key, object: Object, tag: ReadTag) -> Found {

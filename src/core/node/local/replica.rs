@@ -249,8 +249,8 @@ impl Replica {
     }
 
     /// Returns the durable state, without its value, of a key whose version is cached.
-    pub(super) fn durable_outline(&self, cached: &CachedVersion) -> Outline {
-        let mut context = self.fill_durable(self.residual_of(&cached.key)).context;
+    pub(super) fn durable_outline(&self, key: &Key, cached: &CachedVersion) -> Outline {
+        let mut context = self.fill_durable(self.residual_of(key)).context;
         context.insert(cached.meta.dot);
         Outline { versions: [Version { dot: cached.meta.dot, content: () }].into(), context }
     }
@@ -353,7 +353,7 @@ impl Replica {
                 self.readable.update_fingerprint(&self.table, || self.clock_hash());
                 if let [version] = object.versions.as_slice() {
                     let meta = VersionMeta::of(version);
-                    self.versions.insert(key.hash64(), CachedVersion { key: key.clone(), location, meta });
+                    self.versions.insert(key, key.hash64(), CachedVersion { location, meta });
                 }
             }
             _ => self.commit_metadata(record, location),

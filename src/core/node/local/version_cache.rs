@@ -1,6 +1,6 @@
 //! Caches the version metadata of recently written keys, to avoid disk reads.
 
-use dunlin_model::base::{HybridTime, Key, WallTime};
+use dunlin_model::base::{CompactKey, HybridTime, Key, WallTime};
 use dunlin_model::causal::{Dot, Version};
 use dunlin_store::RecordLocation;
 use smallvec::SmallVec;
@@ -22,7 +22,7 @@ const TAGS_PER_LINE: usize = 32;
 pub(super) struct VersionCache {
     /// The low bits of each entry's key hash. A lookup scans all of them, so they are stored densely and inline.
     tags: SmallVec<[u16; MAX_ENTRIES]>,
-    entries: Vec<CachedVersion>,
+    entries: Vec<(CompactKey, CachedVersion)>,
     last_evicted: usize,
 }
 
@@ -37,7 +37,6 @@ pub(crate) struct VersionMeta {
 
 #[derive(Debug, Clone)]
 pub(super) struct CachedVersion {
-    pub(super) key: Key,
     pub(super) location: RecordLocation,
     pub(super) meta: VersionMeta,
 }
@@ -57,15 +56,15 @@ impl VersionMeta {
 impl VersionCache {
     /// Returns the entry for `key`, whose hash is `hash`.
     pub(super) fn get(&self, key: &Key, hash: u64) -> Option<&CachedVersion> {
-        self.entries.get(self.find(key, hash)?)
+        self.entries.get(self.find(key, hash)?).map(|(_, version)| version)
     }
 
     /// Inserts or replaces the entry for a key whose hash is `hash`.
-    pub(super) fn insert(&mut self, hash: u64, version: CachedVersion) {
-        let existing = self.find(&version.key, hash);
+    pub(super) fn insert(&mut self, key: &Key, hash: u64, version: CachedVersion) {
+        let existing = self.find(key, hash);
         if existing.is_none() && self.entries.len() < MAX_ENTRIES {
             self.tags.push(hash as u16);
-            return self.entries.push(version);
+            return self.entries.push((CompactKey::new(key), version));
         }
         let at = existing.unwrap_or_else(|| {
             self.last_evicted = (self.last_evicted + 1) % MAX_ENTRIES;
@@ -73,7 +72,7 @@ impl VersionCache {
         });
         if let (Some(tag), Some(entry)) = (self.tags.get_mut(at), self.entries.get_mut(at)) {
             *tag = hash as u16;
-            *entry = version;
+            *entry = (CompactKey::new(key), version);
         }
     }
 
@@ -90,11 +89,11 @@ impl VersionCache {
     /// Loads the first entry that matches `hash` into the CPU cache.
     pub(super) fn prefetch_key(&self, hash: u64) {
         let entry = self.position(hash, |_| true).and_then(|at| self.entries.get(at));
-        black_box(entry.map(|entry| (entry.location, entry.meta.written_at)));
+        black_box(entry.map(|(_, version)| (version.location, version.meta.written_at)));
     }
 
     fn find(&self, key: &Key, hash: u64) -> Option<usize> {
-        self.position(hash, |at| self.entries.get(at).is_some_and(|entry| entry.key == *key))
+        self.position(hash, |at| self.entries.get(at).is_some_and(|(own, _)| own.is(key)))
     }
 
     /// Returns the first position whose tag matches `hash` and that `is_wanted` accepts.
@@ -115,11 +114,17 @@ impl VersionCache {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use dunlin_model::base::Keyspace;
     use dunlin_model::causal::Actor;
+
+    /// Every other key is internal.
+    fn key(number: u64) -> Key {
+        let name = number.to_be_bytes();
+        if number.is_multiple_of(2) { Key::new(name).unwrap() } else { Keyspace::Idempotency.key(&name) }
+    }
 
     fn entry(number: u64) -> CachedVersion {
         CachedVersion {
-            key: Key::new(number.to_be_bytes()).unwrap(),
             location: RecordLocation { segment: 1, offset: number as u32 * 8, length: 8 },
             meta: VersionMeta {
                 dot: Dot { actor: Actor(1), counter: number },
@@ -131,17 +136,17 @@ mod tests {
 
     #[test]
     fn cache_returns_the_newest_entry_and_evicts_old_keys() {
-        assert_eq!(size_of::<CachedVersion>(), 72);
+        assert_eq!(size_of::<(CompactKey, CachedVersion)>(), 72);
         let mut cache = VersionCache::default();
         // All entries have the same tag, so lookups must compare keys.
-        let found = |cache: &VersionCache, number| cache.get(&entry(number).key, 7).map(|entry| entry.meta.dot.counter);
+        let found = |cache: &VersionCache, number| cache.get(&key(number), 7).map(|entry| entry.meta.dot.counter);
         for number in 0..MAX_ENTRIES as u64 {
-            cache.insert(7, entry(number));
+            cache.insert(&key(number), 7, entry(number));
         }
-        cache.insert(7, CachedVersion { key: entry(3).key, ..entry(1000) });
+        cache.insert(&key(3), 7, entry(1000));
         assert_eq!((found(&cache, 3), found(&cache, 4), cache.entries.len()), (Some(1000), Some(4), MAX_ENTRIES));
         for number in 0..MAX_ENTRIES as u64 {
-            cache.insert(7, entry(5000 + number));
+            cache.insert(&key(5000 + number), 7, entry(5000 + number));
         }
         assert!((0..MAX_ENTRIES as u64).all(|number| found(&cache, number).is_none()));
         assert!((0..MAX_ENTRIES as u64).all(|number| found(&cache, 5000 + number) == Some(5000 + number)));
