@@ -1,11 +1,12 @@
 //! Runs a future on a single-threaded Tokio runtime.
 
 use dunlin_host::process::SHUTDOWN_TIMEOUT;
-use dunlin_host::process::allocator::release_unused;
+use dunlin_host::process::allocator::{RELEASE_INTERVAL, release_unused};
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::io;
 use std::pin::{Pin, pin};
+use tokio::runtime::{Builder, Runtime};
 
 /// Runs `future` to completion on this thread, then waits a bounded time for the remaining blocking tasks. Fails if the
 /// runtime cannot be created.
@@ -15,9 +16,19 @@ pub fn block_on<F: Future>(future: F) -> io::Result<F::Output> {
     Ok(output.expect("the future has completed"))
 }
 
+/// Creates a single-threaded runtime whose idle threads return their free memory to the system.
+pub fn runtime() -> io::Result<Runtime> {
+    // The threads for blocking tasks have no hook before they wait, but free their pages when they exit.
+    Builder::new_current_thread()
+        .enable_all()
+        .on_thread_park(release_unused)
+        .thread_keep_alive(RELEASE_INTERVAL)
+        .build()
+}
+
 /// Not generic, so that Tokio's scheduler is compiled once.
 fn run(future: Pin<&mut dyn Future<Output = ()>>) -> io::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().on_thread_park(release_unused).build()?;
+    let runtime = runtime()?;
     runtime.block_on(future);
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     Ok(())

@@ -75,7 +75,7 @@ fn bind_detector(
     tls: &TlsFiles,
 ) -> Result<(Runtime, DetectorEndpoint), ServeError> {
     let address = settings.membership_address().ok_or_else(ServeError::no_membership_port)?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = dunlin_runtime::executor::runtime();
     let runtime = runtime.map_err(|error| ServeError::Failed(format!("cannot start the control thread: {error}")))?;
     let bound = {
         let _entered = runtime.enter();
