@@ -162,11 +162,12 @@ impl Encoder {
         &self.buffer
     }
 
-    /// Returns a copy of [`Self::frame`], and frees the buffer if it is large.
+    /// Returns [`Self::frame`]. A buffer that is too large to keep is returned itself, and a smaller one is copied.
     pub(super) fn take_frame(&mut self) -> Bytes {
-        let frame = Bytes::copy_from_slice(&self.buffer);
-        self.shrink();
-        frame
+        if self.buffer.capacity() > RETAINED_BUFFER_BYTES {
+            return std::mem::take(&mut self.buffer).into();
+        }
+        Bytes::copy_from_slice(&self.buffer)
     }
 
     fn shrink(&mut self) {

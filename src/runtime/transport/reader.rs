@@ -146,6 +146,10 @@ impl StreamReader {
                 return End::Incompatible;
             }
             let (mut messages, bytes, malformed) = drain(&mut decoder);
+            // Bulk streams are idle most of the time, and there is one from each peer.
+            if preamble.kind == StreamKind::Bulk && decoder.is_empty() {
+                decoder = Decoder::new(self.max_frame_bytes);
+            }
             if preamble.kind == StreamKind::Foreground || decoder.is_empty() {
                 backlog_since = None;
             } else if backlog_since.get_or_insert_with(Instant::now).elapsed() >= BULK_PROGRESS_INTERVAL {
