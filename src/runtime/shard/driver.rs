@@ -453,6 +453,11 @@ impl ShardDriver {
                 let _ = response.send(live.collect());
             }
             MaintenanceRequest::Notify(input, response) => {
+                if let Input::Relocated(relocations) = &*input {
+                    for relocation in relocations.iter() {
+                        self.storage.evict(relocation.from);
+                    }
+                }
                 self.turn(&mut vec![*input]);
                 let _ = response.send(());
             }

@@ -1,8 +1,7 @@
 //! An in-memory cache of frequently read records. A hit avoids a system call and a checksum.
 //!
 //! Records are keyed by their location in the log. The data at a location never changes, and a process never reuses a
-//! segment number, so correctness needs no invalidation. A superseded record is removed to save memory. A relocated
-//! one is no longer requested and gets evicted.
+//! segment number, so correctness needs no invalidation. Superseded and relocated records are removed to save memory.
 
 use crate::telemetry::metrics::{Lookup, Metrics};
 use dunlin_core::node::NodeConfig;
