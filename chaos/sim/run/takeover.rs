@@ -138,6 +138,7 @@ fn diverge(simulation: &mut Simulation, lost: &[usize]) {
 
 /// Forces the change. The lost nodes return during or after it, and a survivor may crash.
 fn take_over(simulation: &mut Simulation, survivors: &[usize], lost: &[usize]) {
+    simulation.world.clients.on_takeover(simulation.world.cx.config());
     let is_adopted = |simulation: &mut Simulation| {
         force_layout(&mut simulation.world, survivors[0], lost);
         survivors.iter().all(|node| !simulation.world.nodes[*node].metadata.layouts().newest().fenced.is_empty())

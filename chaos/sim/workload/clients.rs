@@ -290,7 +290,6 @@ impl Clients {
         }
         let Some(strong) = &mut self.strong else { return };
         let mut recoverable = BTreeMap::new();
-        let mut accepted = BTreeMap::new();
         for index in strong.keys_in_use() {
             let key = strong_key(cx.config(), index);
             let values = self.accepted.recoverable(&key, &SurvivingStates::read(nodes, &key));
@@ -299,9 +298,15 @@ impl Clients {
                 _ => "takeover: strong key has several possible values",
             });
             recoverable.insert(index, values);
-            accepted.insert(index, self.accepted.of(&key));
         }
-        strong.on_majority_lost(MajorityLoss { at: cx.now(), recoverable }, accepted);
+        strong.on_majority_lost(MajorityLoss { at: cx.now(), recoverable });
+    }
+
+    /// Records the attempts of strong writes so far. Lost nodes that keep running can choose further ones after the loss.
+    pub(crate) fn on_takeover(&mut self, config: &RunConfig) {
+        let Some(strong) = &mut self.strong else { return };
+        let accepted = strong.keys_in_use().map(|index| (index, self.accepted.of(&strong_key(config, index))));
+        strong.on_takeover(accepted.collect());
     }
 
     pub(crate) fn cluster_restores(&self) -> usize {

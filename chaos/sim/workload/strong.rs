@@ -146,9 +146,13 @@ impl StrongClients {
         std::mem::take(&mut self.continuing).into_values().for_each(|job| self.give_up(job, Time::default()));
     }
 
-    pub(super) fn on_majority_lost(&mut self, loss: MajorityLoss, accepted: AcceptedRevisions) {
-        self.keys.on_majority_lost(loss, accepted);
+    pub(super) fn on_majority_lost(&mut self, loss: MajorityLoss) {
+        self.keys.on_majority_lost(loss);
         self.keeps_records = false;
+    }
+
+    pub(super) fn on_takeover(&mut self, accepted: AcceptedRevisions) {
+        self.keys.on_takeover(accepted);
     }
 
     /// Returns the next request of `client`, which goes to a node at cluster version `version`.
@@ -444,7 +448,7 @@ impl StrongClients {
             (Job::Get(key), _) => observed.reads.push((key, self.keys.value_read(key, outcome))),
             (Job::Write(key, _, expected), Outcome::PreconditionFailed { live_hash }) => {
                 let found = self.keys.with_live_hash(key, *live_hash);
-                if found.is_some() && found == expected {
+                if found.is_some_and(|value| !self.keys.is_renumbered(value)) && found == expected {
                     self.keys.fail(format!("a condition on key {key} failed although its value was {found:?}"));
                 }
                 observed.reads.extend(found.map(|value| (key, value)));
@@ -457,7 +461,9 @@ impl StrongClients {
                 let (reads, writes) = results.split_at(job.keys.len());
                 observed.reads =
                     job.keys.iter().zip(reads).map(|(k, read)| (*k, self.keys.value_read(*k, read))).collect();
-                if *succeeded != job.comparisons.iter().all(|comparison| observed.reads.contains(comparison)) {
+                let values_match = job.comparisons.iter().all(|comparison| observed.reads.contains(comparison));
+                let may_fail = job.comparisons.iter().any(|(_, value)| self.keys.is_renumbered(*value));
+                if *succeeded != values_match && (*succeeded || !may_fail) {
                     self.keys.fail(format!("{:?} chose the wrong branch for {observed:?}", job.comparisons));
                 }
                 for ((key, value), write) in (if *succeeded { job.then } else { job.otherwise }).into_iter().zip(writes)

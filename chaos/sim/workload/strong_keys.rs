@@ -43,8 +43,12 @@ pub(super) struct StrongKeys {
     /// The prefix of each exclusive transaction that later committed, and the times between which it held it.
     exclusive: Vec<(&'static str, Time, Time)>,
     majority_loss: Option<MajorityLoss>,
-    /// Empty until a majority is lost.
-    accepted_before_loss: AcceptedRevisions,
+    /// The last value that a client had sent when a majority was lost.
+    last_value_before_loss: u64,
+    /// Empty until a layout change is forced.
+    accepted_before_takeover: AcceptedRevisions,
+    /// The values that have continued with the revision of another attempt.
+    renumbered: BTreeSet<u64>,
     violations: Vec<Violation>,
 }
 
@@ -64,7 +68,9 @@ impl StrongKeys {
             latest,
             exclusive,
             majority_loss: None,
-            accepted_before_loss: AcceptedRevisions::new(),
+            last_value_before_loss: 0,
+            accepted_before_takeover: AcceptedRevisions::new(),
+            renumbered: BTreeSet::new(),
             violations,
         }
     }
@@ -78,9 +84,18 @@ impl StrongKeys {
         self.restores += 1;
     }
 
-    pub(super) fn on_majority_lost(&mut self, loss: MajorityLoss, accepted: AcceptedRevisions) {
+    pub(super) fn on_majority_lost(&mut self, loss: MajorityLoss) {
         self.majority_loss = Some(loss);
-        self.accepted_before_loss = accepted;
+        self.last_value_before_loss = self.last_value;
+    }
+
+    pub(super) fn on_takeover(&mut self, accepted: AcceptedRevisions) {
+        self.accepted_before_takeover = accepted;
+    }
+
+    /// Returns whether `value` has had two revisions, so that a condition on one of them may fail although it is current.
+    pub(super) fn is_renumbered(&self, value: ValueId) -> bool {
+        value.is_some_and(|value| self.renumbered.contains(&value))
     }
 
     pub(super) fn pick(&self, random: &mut Random) -> usize {
@@ -150,12 +165,17 @@ impl StrongKeys {
 
     fn note_revision(&mut self, key: usize, value: ValueId, revision: u64) {
         self.latest.insert(key, value);
-        let before = value.and_then(|value| self.revisions.insert((key, value), revision));
+        let Some(id) = value else { return };
+        let Some(before) = self.revisions.insert((key, id), revision).filter(|before| *before != revision) else {
+            return;
+        };
         // A write gets another revision when it is proposed again. The survivors may have only an earlier attempt.
-        let attempts = self.accepted_before_loss.get(&key);
+        let attempts = self.accepted_before_takeover.get(&key);
         let is_attempt = |revision| attempts.is_some_and(|attempts| attempts.contains(&(revision, value)));
-        if before.is_some_and(|before| before != revision && !(is_attempt(before) && is_attempt(revision))) {
-            self.fail(format!("value {value:?} of key {key} has the revisions {before:?} and {revision}"));
+        if id <= self.last_value_before_loss && is_attempt(before) && is_attempt(revision) {
+            self.renumbered.insert(id);
+        } else {
+            self.fail(format!("value {id} of key {key} has the revisions {before} and {revision}"));
         }
     }
 
@@ -211,24 +231,26 @@ pub(super) fn hash_of(revision: u64) -> u64 {
 mod tests {
     use super::*;
 
-    /// Returns whether value 10 may have revision 4 and then `revision`, if a majority is lost with these attempts.
-    fn may_change_to(revision: u64, attempts: Option<&[(u64, ValueId)]>) -> bool {
+    /// Returns whether value 10 may have revision 4 and then `revision`, if a majority is lost after the value `last_sent`.
+    fn may_change_to(revision: u64, last_sent: Option<u64>) -> bool {
         let mut keys = StrongKeys::new(&RunConfig::draw(&mut Random::from_seed(1)), 1, 0.0, 0);
-        keys.note_revision(0, Some(10), 4);
-        if let Some(attempts) = attempts {
-            let loss = MajorityLoss { at: Time(1), recoverable: BTreeMap::new() };
-            keys.on_majority_lost(loss, [(0, attempts.iter().copied().collect())].into());
+        if let Some(last_sent) = last_sent {
+            keys.last_value = last_sent;
+            keys.on_majority_lost(MajorityLoss { at: Time(1), recoverable: BTreeMap::new() });
         }
+        keys.note_revision(0, Some(10), 4);
+        keys.on_takeover([(0, [(2, Some(9)), (3, Some(10)), (4, Some(10))].into())].into());
         keys.note_revision(0, Some(10), revision);
+        assert_eq!(keys.is_renumbered(Some(10)), keys.violations.is_empty());
         keys.violations.is_empty()
     }
 
     #[test]
     fn revision_of_a_value_changes_only_to_another_attempt_after_a_majority_is_lost() {
-        let attempts = [(2, Some(9)), (3, Some(10)), (4, Some(10))];
-        assert!(may_change_to(3, Some(&attempts)));
+        assert!(may_change_to(3, Some(10)));
         assert!(!may_change_to(3, None));
-        assert!(!may_change_to(2, Some(&attempts)), "another value had this revision");
-        assert!(!may_change_to(5, Some(&attempts)));
+        assert!(!may_change_to(3, Some(9)), "the write was sent after the loss");
+        assert!(!may_change_to(2, Some(10)), "another value had this revision");
+        assert!(!may_change_to(5, Some(10)));
     }
 }
