@@ -227,6 +227,10 @@ impl StatusBuilder {
         if !self.members.credentials_synced {
             reasons.push("users and tokens are not synchronized yet".into());
         }
+        // After a crash, only the saved settings show that this node's secret is older than a damaged one.
+        if self.members.settings.get(view.me).is_none() {
+            reasons.push("the node has not published its settings yet".into());
+        }
         if let Err(conflict) = self.members.check_secret() {
             reasons.push(conflict.to_string());
         }
@@ -344,8 +348,17 @@ fn member_status(member: &Member, view: &View, snapshot: &ClusterSnapshot) -> Me
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cluster::node_settings::NodeSettings;
+    use crate::cluster::settings::ClusterSettings;
     use dunlin_core::control::{LayoutReplicator, LayoutTimings};
-    use dunlin_model::base::Random;
+    use dunlin_model::base::{Random, WallTime};
+    use dunlin_model::policy::Policies;
+
+    fn view() -> Arc<View> {
+        let state = serde_json::from_str(include_str!("../../../../tests/golden/layouts-1.json")).unwrap();
+        let replicator = LayoutReplicator::new(NodeId(1), LayoutTimings::default(), state, Random::from_seed(1));
+        Arc::new(View::initial(NodeId(1), &replicator))
+    }
 
     #[test]
     fn only_a_node_that_stays_unreachable_is_logged_and_only_once() {
@@ -370,9 +383,7 @@ mod tests {
 
     #[test]
     fn transfer_stalled_for_a_minute_makes_the_node_not_ready() {
-        let state = serde_json::from_str(include_str!("../../../../tests/golden/layouts-1.json")).unwrap();
-        let replicator = LayoutReplicator::new(NodeId(1), LayoutTimings::default(), state, Random::from_seed(1));
-        let view = Arc::new(View::initial(NodeId(1), &replicator));
+        let view = view();
         let alarms = |seconds| {
             let node =
                 dunlin_core::node::NodeStatus { transfer_idle: Duration::from_secs(seconds), ..Default::default() };
@@ -380,5 +391,23 @@ mod tests {
             status.reasons.iter().any(|reason| reason.starts_with("bootstrapping has made no progress"))
         };
         assert_eq!([0, 59, 60].map(alarms), [false, false, true]);
+    }
+
+    #[test]
+    fn node_is_not_ready_until_it_has_published_its_settings() {
+        let view = view();
+        let waits_after_settings_of = |node| {
+            let mut policies = Policies::default();
+            for (name, value) in ClusterSettings::default().changes(node, &NodeSettings::default(), 1) {
+                policies.write(WallTime(1), node, &name, value).unwrap();
+            }
+            let settings = Arc::new(ClusterSettings::of(&policies));
+            let mut builder = StatusBuilder::new(&view, "a");
+            builder.replace_snapshot(Arc::new(ClusterSnapshot { settings, ..ClusterSnapshot::initial(view.clone()) }));
+            let status = builder.status(&view, &Default::default(), Arc::default());
+            status.reasons.iter().any(|reason| reason.contains("has not published its settings"))
+        };
+        assert!(waits_after_settings_of(NodeId(2)));
+        assert!(!waits_after_settings_of(view.me));
     }
 }
