@@ -8,6 +8,7 @@ use dunlin_core::replication::{Explain, Quorum, Sloppiness};
 use dunlin_model::base::limits::MAX_TIMEOUT_MS;
 use dunlin_runtime::service::{MAX_TTL_MS, RequestOptions, Selection, Ttl};
 use dunlin_runtime::watch::MAX_WAIT_MS;
+use hyper::header::CONTENT_LENGTH;
 use std::time::Duration;
 
 /// The parsed query of a key or batch request.
@@ -80,6 +81,8 @@ pub(crate) fn explain_bare_timeout(query: &str, response: &mut Response) {
     {
         problem.details.detail += &format!("; timeout={number} is in milliseconds, so write {number}s for seconds");
         *response.body_mut() = to_json(&problem.details).into();
+        // The router has set the length of the old body, at which hyper would truncate the new one.
+        response.headers_mut().remove(CONTENT_LENGTH);
     }
 }
 

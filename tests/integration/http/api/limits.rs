@@ -179,6 +179,20 @@ fn post_with_an_unknown_outcome_names_its_key() {
 }
 
 #[test]
+fn error_that_names_the_unit_of_a_timeout_arrives_whole() {
+    // Requests for one key bypass the router, which sets `Content-Length` on its responses.
+    for path in ["/kv/a?timeout=1", "/kv?timeout=1"] {
+        runtime().block_on(async {
+            let (api, stop, served) = start(HttpLimits::default(), VALUE_LIMIT, false).await;
+            let detail = api.get(path).await.problem().unwrap().detail;
+            assert!(detail.ends_with("write 1s for seconds"), "{path}: {detail}");
+            drop(stop);
+            served.await.unwrap();
+        });
+    }
+}
+
+#[test]
 fn cross_thread_wakeups_work_until_the_last_connection_closes() {
     runtime().block_on(async {
         let (api, stop, served) = start(HttpLimits::default(), VALUE_LIMIT, true).await;
