@@ -46,8 +46,9 @@ pub struct ClusterStatus {
     pub transfers: Vec<TransferStatus>,
     /// Seconds since a pending bootstrap transfer last made progress.
     pub transfer_idle_seconds: u64,
-    /// The number of this node's partitions in which it does not vote on strong keys. If it stays above 0 while all nodes
-    /// are up, those partitions have lost most of their voters and need a forced recovery.
+    /// The number of this node's partitions in which it does not vote on strong keys. If it stays above 0 while all
+    /// nodes are up and no layout change is in progress, those partitions have lost most of their voters and need a
+    /// forced recovery.
     pub missing_votes: usize,
     /// The memory use of this node's store in in-memory mode, otherwise null.
     #[schema(required)]

@@ -117,6 +117,11 @@ impl LiveLayouts {
         self.settled >= self.newest().version
     }
 
+    /// Returns the newest live version that all active members have acknowledged.
+    pub(crate) fn settled_version(&self) -> u64 {
+        self.settled.max(self.oldest().version)
+    }
+
     /// Returns the actor GC layout, if it is settled and the only live version.
     pub fn gc_layout(&self) -> Option<&Arc<Layout>> {
         let alone = self.versions.len() == 1 && self.ending.is_empty();

@@ -110,6 +110,34 @@ fn owner_that_rejects_after_the_quorum_has_accepted_becomes_a_voter() {
     assert_eq!(scene.status(c).missing_votes, 0);
 }
 
+/// An operator who sees no missing votes may replace the next disk, which would leave the register without a quorum.
+#[test]
+fn votes_count_as_missing_until_a_leaving_owner_is_replaced() {
+    let mut scene = Scene::of(4);
+    let ([a, b, leaving], [arriving], first) = (scene.primaries(), scene.fallbacks(), scene.first_layout());
+    let strong = Arc::new(first.with_strong_prefix(&KeyPrefix::new(b"s/")).unwrap());
+    start_generation(&mut scene, a, &first, &strong);
+    finish_generation(&mut scene, &strong);
+    let after = Arc::new(scene.next_layout(&strong, &[a, b, arriving]));
+    let missing_votes_at = |scene: &mut Scene, settled: &Layout| {
+        let versions = vec![Arc::clone(&strong), Arc::clone(&after)];
+        let layouts = LiveLayouts { versions, settled: settled.version, ..LiveLayouts::single(Arc::clone(&strong)) };
+        [a, b, leaving, arriving].map(|node| {
+            scene.set_layouts(node, layouts.clone());
+            scene.flush(node);
+            scene.status(node).missing_votes
+        })
+    };
+    assert_eq!(missing_votes_at(&mut scene, &strong), [0, 0, 0, 0]);
+    scene.wipe(leaving);
+    assert_eq!(missing_votes_at(&mut scene, &strong), [0, 0, 1, 0]);
+    assert_eq!(missing_votes_at(&mut scene, &after), [0, 0, 1, 1]);
+
+    propose(&mut scene, a, Step::Enroll);
+    scene.settle();
+    assert_eq!(missing_votes_at(&mut scene, &after), [0, 0, 0, 0]);
+}
+
 /// A recovery can list a lost revision as pending again. Dropping it would leave a permanent gap in the clocks.
 #[test]
 fn proposer_does_not_trust_what_it_stored_in_an_earlier_generation() {

@@ -260,16 +260,28 @@ fn report<T: Default>(vote: &RegisterVote, detail: impl FnOnce(&Register) -> T) 
     }
 }
 
-/// Returns whether this node owns a partition in all live layouts without being one of its voters.
-/// In in-memory mode, any live layout counts, because a restart loses the votes in arriving and leaving partitions too.
+/// Returns whether a partition's register may depend on a vote that this node does not have.
+///
+/// During a layout change, an arriving owner can be a voter once its layout is settled. A leaving owner counts until
+/// the newest owners have replaced it. In in-memory mode every owner counts, because the rebuild rule needs them all.
 pub(crate) fn is_vote_missing(cx: &Context, store: &LocalStore, partition: PartitionId) -> bool {
     let me = cx.me.node;
     let layouts = &cx.view.layouts;
-    if layouts.newest().strong_generation().is_none()
-        || store.get(partition).is_some_and(|found| found.table().vote.is_voter(me, layouts.newest()))
-    {
+    let newest = layouts.newest();
+    let vote = store.get(partition).map(|replica| &replica.table().vote);
+    if newest.strong_generation().is_none() || vote.is_some_and(|vote| vote.is_voter(me, newest)) {
         return false;
     }
-    let in_all = layouts.versions.iter().all(|layout| layout.is_primary(partition, me));
-    in_all || (cx.config.durability == Durability::Memory && layouts.is_replica(partition, me))
+    if cx.config.durability == Durability::Memory {
+        return layouts.is_replica(partition, me);
+    }
+    let mut settled = layouts.versions.iter().filter(|layout| layout.version <= layouts.settled_version());
+    let is_replaced = |register: &Register| {
+        let voters = &register.head.voters;
+        register.voters_chosen
+            && !voters.contains_key(&me)
+            && newest.primaries(partition).iter().all(|owner| voters.contains_key(owner))
+    };
+    settled.any(|layout| layout.is_primary(partition, me))
+        && !vote.and_then(|vote| vote.accepted.as_deref()).is_some_and(is_replaced)
 }

@@ -48,9 +48,8 @@ pub(super) fn next_voters(
 ///
 /// A node discards its id when it gains or loses a partition. It has done so once it has acknowledged that layout.
 pub(super) fn has_lasting_voter_id(layouts: &LiveLayouts, partition: PartitionId, node: NodeId) -> bool {
-    let acknowledged = layouts.settled.max(layouts.oldest().version);
     layouts.newest().is_primary(partition, node)
-        && layouts.owned_since(partition, node).is_some_and(|since| since <= acknowledged)
+        && layouts.owned_since(partition, node).is_some_and(|since| since <= layouts.settled_version())
 }
 
 /// Returns whether an in-memory cluster replaces a register that has no quorum among `voters`, the current voter ids of
