@@ -17,7 +17,7 @@ from playwright.sync_api import Page, sync_playwright
 from commands import CLIENT, HERE, run
 
 # Keyv's test suite depends on sqlite3, whose install script would compile it.
-INSTALL = ("npm", "install", "--ignore-scripts", "--prefer-offline", "--no-package-lock", "--no-audit", "--no-fund")
+INSTALL = ("npm", "install", "--ignore-scripts", "--prefer-offline", "--no-save", "--no-audit", "--no-fund")
 
 
 @pytest.fixture(scope="session")
@@ -29,7 +29,7 @@ def project() -> Path:
         shutil.rmtree(stale, ignore_errors=True)
     run(CLIENT, *INSTALL)
     archive = run(CLIENT, "npm", "pack", "--pack-destination", str(directory)).split()[-1]
-    run(directory, *INSTALL, "--no-save", f"./{archive}")
+    run(directory, *INSTALL, f"./{archive}")
     return directory
 
 
