@@ -44,10 +44,11 @@ figures:
 book:
     .ci/book
 
-# Format the code and run clippy
+# Format the code, and run the linters and type checkers (needs Python and Node.js)
 [group("check")]
 lint:
     cargo fmt --all && cargo clippy --workspace --all-targets --all-features -- -D warnings
+    .ci/lint --format
 
 # Run every check that a change must pass
 [group("check")]
@@ -70,7 +71,7 @@ test *args:
 sweeps *args:
     DUNLIN_EXHAUSTIVE=1 cargo test --profile sim -p dunlin-sim --test simulation -- --include-ignored {{args}}
 
-# Test the release binary from outside: conformance, openapi, python-client, console, example, recipes, walkthrough (needs Python)
+# Test the release binary from outside: conformance, openapi, python-client, typescript, console, example, recipes, walkthrough (needs Python)
 [group("test")]
 black-box *suites:
     cargo build --release && tests/black_box.sh {{suites}}

@@ -7,11 +7,11 @@ updates:
       minor:
         update-types: [minor, patch]
   - package-ecosystem: pip
-    directory: /clients/python
+    directories: [/.ci/linters, /clients/python]
     schedule: {interval: monthly}
     versioning-strategy: increase-if-necessary
   - package-ecosystem: npm
-    directory: /clients/typescript
+    directories: [/.ci/linters, /clients/typescript, /tests/typescript]
     schedule: {interval: monthly}
   - package-ecosystem: github-actions
     directory: /

@@ -110,26 +110,20 @@ run() (
         ;;
     python-client)
         cd clients/python
-        "$tools/ruff" check --quiet . ../../tests/dev_cluster.py
-        "$tools/mypy"
         "$tools/python" -m pytest --quiet
         ;;
     console)
         prepare_browser
-        "$tools/ruff" check --quiet tests/console
         "$tools/python" -m pytest --quiet tests/console
         ;;
     example)
         prepare_npm
         prepare_browser
-        "$tools/ruff" check --quiet tests/example
-        (cd docs/examples/shopping-list && "$tools/ruff" check --quiet --config ../../../clients/python/pyproject.toml)
         "$tools/python" -m pytest --quiet tests/example
         ;;
     proxies)
         prepare_browser
         prepare_proxies
-        "$tools/ruff" check --quiet tests/proxies
         "$tools/python" -m pytest --quiet tests/proxies
         ;;
     recipes)
@@ -148,7 +142,6 @@ run() (
         prepare_npm
         [ "$(node --print 'parseInt(process.versions.node)')" -ge 20 ] || { echo "install Node.js 20 or later" >&2; exit 1; }
         prepare_browser
-        "$tools/ruff" check --quiet tests/typescript
         "$tools/python" -m pytest --quiet tests/typescript
         ;;
     upgrade)
@@ -156,12 +149,10 @@ run() (
         old_client=${DUNLIN_OLD_SOURCE:?set it to the source tree of the previous release}/clients/python/src
         # Otherwise Python would import the current client.
         [ -d "$old_client/dunlin" ] || { echo "$old_client has no Python client" >&2; exit 1; }
-        "$tools/ruff" check --quiet tests/upgrade
         PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 PYTHONPATH=$old_client "$tools/python" -m pytest --quiet tests/upgrade
         ;;
     traces)
         install 'ddapm-test-agent>=1.69,<2'
-        "$tools/ruff" check --quiet tests/traces
         "$tools/python" -m pytest --quiet tests/traces
         ;;
     walkthrough)

@@ -28,9 +28,11 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
+      - uses: actions/setup-node@v4
+        with: {node-version: 20}
       - uses: Swatinem/rust-cache@v2
       # The cache keeps only Cargo's files, so it would restore incomplete Python and npm packages.
-      - run: rm -rf target/python target/shopping-list
+      - run: rm -rf target/lint target/python target/shopping-list target/typescript
       - run: sudo apt-get update && sudo apt-get install --yes nginx haproxy prometheus
       - run: .ci/run
 

@@ -49,4 +49,5 @@ def run_example(example: str, cluster: Cluster, capsys: pytest.CaptureFixture[st
 def test_examples_pass_mypy(tmp_path: Path) -> None:
     for number, example in enumerate(EXAMPLES):
         (tmp_path / f"example_{number}.py").write_text(example)
-    subprocess.run([sys.executable, "-m", "mypy", tmp_path], cwd=Path(__file__).parents[1], check=True)
+    command = [sys.executable, "-m", "mypy", "--config-file=../../.ci/linters/pyproject.toml", str(tmp_path)]
+    subprocess.run(command, cwd=Path(__file__).parents[1], check=True)
