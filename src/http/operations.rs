@@ -37,7 +37,7 @@ impl Operations {
     /// Adds the operations to the counts of `caller`.
     pub(crate) fn count_for(&self, caller: &Caller, service: &KeyValueService) {
         for (name, count) in &self.counts {
-            service.core().callers().add(caller, name, *count);
+            service.core().callers().add(caller.unscoped_name(), name, *count);
         }
     }
 

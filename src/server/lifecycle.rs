@@ -34,7 +34,6 @@ use dunlin_model::ring::Partitioning;
 use dunlin_runtime::auth::{
     ADMIN_TOKEN_FILE, Authenticator, NamespaceCompression, create_authenticator, write_admin_token,
 };
-use dunlin_runtime::cluster::backups::BackupRecords;
 use dunlin_runtime::cluster::clock::ClusterClock;
 use dunlin_runtime::cluster::control_handle::{ControlHandle, control_channel};
 use dunlin_runtime::cluster::node_settings::{NodeSettings, read_secret};
@@ -44,6 +43,7 @@ use dunlin_runtime::executor::polled_when_woken;
 use dunlin_runtime::history::ClusterHistory;
 use dunlin_runtime::maintenance::unknown_files;
 use dunlin_runtime::memory::fit_settings;
+use dunlin_runtime::service::BackupRecords;
 use dunlin_runtime::service::{AccessAdmin, KeyValueService, ServiceConfig, TokenSecrets};
 use dunlin_runtime::shard::builder::{DriverParts, Drivers};
 use dunlin_runtime::shard::driver::DriverExit;

@@ -24,7 +24,7 @@ use dunlin_model::filter::{Patch, PatchFormat};
 use dunlin_runtime::auth::Caller;
 use dunlin_runtime::service::{
     Counters, GetRequest, Operation, OperationReply, PreparedPut, ReadResponse, Reply, ServiceError, Transactions, Ttl,
-    WriteRequest, WriteResponse, stored_header,
+    WriteRequest, WriteResponse, check_idempotent, stored_header,
 };
 use dunlin_runtime::watch::get_when_changed;
 use hyper::body::{Body, Incoming};
@@ -91,7 +91,7 @@ async fn write_once(
     let KeyQuery { options, ttl, resets_counter, .. } = KeyQuery::parse(&endpoint, head.uri.query())?;
     // A caller without access must not use the body budget.
     caller.authorize_key(Role::Write, &key)?;
-    state.service.core().consistency().check_idempotent([&key])?;
+    check_idempotent(state.service.core().consistency(), [&key])?;
     if headers::in_transaction(options, &head.headers)?.transaction.is_some() {
         return Err(Problem::not_idempotent(idempotency::IN_TRANSACTION));
     }

@@ -55,7 +55,7 @@ impl<'a> LoggedRequest<'a> {
         // The audit log has the denied requests. A failed health check describes the node, and not the request.
         let is_exempt = role == Some(Role::Public) || response.is_some_and(|response| is_denied(response.status()));
         if !is_exempt && matches!(role, Some(Role::Read | Role::Write)) {
-            self.state.service.core().callers().add(&entry.caller, operation, 1);
+            self.state.service.core().callers().add(entry.caller.unscoped_name(), operation, 1);
         }
         let failure = entry.failure();
         let has_delays = || !self.state.service.core().delays().since(self.started).is_empty();

@@ -4,17 +4,12 @@
 //! without losing access, and quotas can tell its writes from all others.
 
 use super::credential::Credential;
+use crate::cluster::restores::{RESTORE_POLICY, policy_of_restore, restore_markers};
 use dunlin_api::{RestoreMarker, Timestamp, UnfinishedRestore};
 use dunlin_model::base::{Grantee, KeyPrefix};
 use dunlin_model::policy::Policies;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-
-/// The name of the one marker that all restores share under cluster version 3. It holds the id of a backup.
-pub(crate) const RESTORE_POLICY: &str = "restore";
-
-/// The name prefix of the markers.
-const MARKER: &str = "restore/";
 
 /// The id of a restore's token is this prefix followed by the id of the restore.
 pub(super) const RESTORE_TOKEN: &str = "restore-";
@@ -44,10 +39,8 @@ pub struct Restores {
 impl Restores {
     pub(crate) fn of(policies: &Policies) -> Restores {
         let mut markers = BTreeMap::new();
-        for (name, text) in policies.with_prefix(MARKER) {
-            if let Some(id) = name.strip_prefix(MARKER)
-                && let Ok(marker) = serde_json::from_str::<StoredMarker>(text)
-            {
+        for (id, text) in restore_markers(policies) {
+            if let Ok(marker) = serde_json::from_str::<StoredMarker>(text) {
                 markers.insert(id.to_owned(), marker);
             }
         }
@@ -107,10 +100,6 @@ impl Restores {
         all
     }
 
-    pub(crate) fn ids(&self) -> Vec<String> {
-        self.shared.iter().chain(self.markers.keys()).cloned().collect()
-    }
-
     /// Returns the id in the shared marker. That restore has no token.
     pub(crate) fn shared(&self) -> Option<&str> {
         self.shared.as_deref()
@@ -129,9 +118,4 @@ impl Restores {
         let Credential::Token(id) = credential else { return None };
         self.markers.get_key_value(id.strip_prefix(RESTORE_TOKEN)?)
     }
-}
-
-/// Returns the name of the policy that stores the marker of a restore.
-pub(crate) fn policy_of_restore(id: &str) -> String {
-    format!("{MARKER}{id}")
 }

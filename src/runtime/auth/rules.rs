@@ -1,7 +1,8 @@
 //! The users, tokens and namespaces parsed from the cluster's policies.
 
 use super::password::PasswordHash;
-use super::restores::{RESTORE_POLICY, RESTORE_TOKEN, Restores, policy_of_restore};
+use super::restores::{RESTORE_TOKEN, Restores};
+use crate::cluster::restores::{RESTORE_POLICY, policy_of_restore};
 use dunlin_api::{Grant, Role};
 use dunlin_host::tls::client_certificate::ClientCertificate;
 use dunlin_host::tls::inspect::is_signed_by;

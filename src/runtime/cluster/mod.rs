@@ -10,6 +10,7 @@ pub mod control_handle;
 pub mod node_settings;
 pub mod peer_requests;
 pub mod reports;
+pub mod restores;
 pub mod settings;
 pub mod snapshot;
 pub(crate) mod uuids;

@@ -4,11 +4,12 @@ use super::attributes::MAX_TTL_MS;
 use super::consistency::ConsistencyMap;
 use crate::auth::{
     AUTHENTICATION_DISABLED, AccessRules, Authenticator, BearerToken, Certificate, Credential, MAX_PASSWORD_BYTES,
-    PasswordHash, RESTORE_POLICY, StoredCredentials, Token, policies_of_certificate, policy_of_removed_user,
-    policy_of_restore, policy_of_token, policy_of_user,
+    PasswordHash, StoredCredentials, Token, policies_of_certificate, policy_of_removed_user, policy_of_token,
+    policy_of_user,
 };
 use crate::cluster::clock::ClusterClock;
 use crate::cluster::control_handle::ControlHandle;
+use crate::cluster::restores::{RESTORE_POLICY, policy_of_restore};
 use dunlin_api::{Consistency, Grant, NewToken, RestoreMarker, Role, TokenRequest, UserRequest};
 use dunlin_host::tls::client_certificate::ClientCertificate;
 use dunlin_model::base::WallTime;

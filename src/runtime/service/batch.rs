@@ -3,6 +3,7 @@
 use super::counters::Counters;
 use super::error::{ServiceError, failed};
 use super::key_value::KeyValueService;
+use super::mode::check_idempotent;
 use super::request::{Operation, RequestOptions, Update};
 use super::response::{OperationReply, Reply};
 use super::transactions::Transactions;
@@ -42,7 +43,7 @@ impl<'a> BatchExecutor<'a> {
         operations: &[Operation],
     ) -> Result<Self, ServiceError> {
         let writes = operations.iter().filter(|operation| !matches!(operation, Operation::Get(_)));
-        self.service.core().consistency().check_idempotent(writes.map(Operation::key))?;
+        check_idempotent(self.service.core().consistency(), writes.map(Operation::key))?;
         Ok(BatchExecutor { idempotency: Some((key, options)), ..self })
     }
 

@@ -1,16 +1,10 @@
-//! Which keys are strong, are counters or have partition keys, and how a request reaches them.
+//! Which keys are strong, are counters or have partition keys.
 
-use super::core_handle::CoreHandle;
-use super::error::{ServiceError, failed};
-use super::request::RequestOptions;
-use crate::auth::Caller;
 use arc_swap::ArcSwap;
 use dunlin_api::Consistency;
 use dunlin_core::control::LiveLayouts;
-use dunlin_core::replication::{
-    Command, Failure, InteractiveOperation, InteractiveRequest, Outcome, StrongCommand, StrongOperation, TransactionId,
-};
-use dunlin_model::base::{ClusterVersion, Key, KeyPrefix, PartitionKey, WallTime};
+use dunlin_core::replication::Failure;
+use dunlin_model::base::{ClusterVersion, Key, KeyPrefix, PartitionKey};
 use dunlin_model::policy::{Namespace, Quorum};
 use dunlin_model::ring::{CounterKeys, PartitionId, PartitionKeys, PartitionRule, Partitioning};
 use std::sync::Arc;
@@ -47,9 +41,11 @@ struct Prefixes {
 
 /// The properties that a key has from the schemas of its prefixes.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct KeySchema {
-    consistency: Consistency,
-    pub(super) is_counter: bool,
+pub struct KeySchema {
+    /// Whether the key is strong or eventual.
+    pub consistency: Consistency,
+    /// Whether the key is a convergent counter.
+    pub is_counter: bool,
 }
 
 fn covers(prefixes: &[KeyPrefix], key: &[u8]) -> bool {
@@ -82,26 +78,18 @@ impl ConsistencyMap {
         }));
     }
 
-    /// Fails unless a request for `keys` can have an idempotency key.
-    pub fn check_idempotent<'k>(&self, keys: impl IntoIterator<Item = &'k Key>) -> Result<(), ServiceError> {
-        if keys.into_iter().any(|key| self.of(key.as_bytes()) == Consistency::Eventual) {
-            let reason = "it needs strong keys; to apply another write at most once, use If-Match or If-None-Match";
-            return Err(ServiceError::IdempotencyUnsupported(reason));
-        }
-        if self.prefixes.load().cluster_version < ClusterVersion::V4 {
-            return Err(ServiceError::IdempotencyUnsupported(
-                "it needs cluster version 4; run `dunlin cluster upgrade`",
-            ));
-        }
-        Ok(())
+    /// Returns the cluster version of the newest layout.
+    pub fn cluster_version(&self) -> ClusterVersion {
+        self.prefixes.load().cluster_version
     }
 
-    pub(super) fn partitioning(&self) -> Partitioning {
+    /// Returns how keys map to partitions.
+    pub fn partitioning(&self) -> Partitioning {
         self.prefixes.load().partitioning
     }
 
     /// Limits a configured quorum to the number of replicas, which a forced change can lower.
-    pub(super) fn limit(&self, quorum: Quorum) -> Quorum {
+    pub fn limit(&self, quorum: Quorum) -> Quorum {
         let Quorum::Count(2..) = quorum else { return quorum };
         self.prefixes.load().replicas.map_or(quorum, |replicas| quorum.limited_to(replicas))
     }
@@ -124,10 +112,15 @@ impl ConsistencyMap {
     }
 
     /// Like [`Self::place`], and also returns the schema of the key.
-    pub(super) fn resolve(&self, key: Key) -> (Key, KeySchema) {
+    pub fn resolve(&self, key: Key) -> (Key, KeySchema) {
         let prefixes = self.prefixes.load();
         let schema = self.schema(&prefixes, key.as_bytes());
         (prefixes.partition_keys.place(key, prefixes.partitioning), schema)
+    }
+
+    /// Returns the schema of `key`.
+    pub fn schema_of(&self, key: &[u8]) -> KeySchema {
+        self.schema(&self.prefixes.load(), key)
     }
 
     fn schema(&self, prefixes: &Prefixes, key: &[u8]) -> KeySchema {
@@ -141,7 +134,7 @@ impl ConsistencyMap {
     }
 
     /// Returns the partition key that all keys which start with `prefix` share, if there is one.
-    pub(crate) fn partition_key_of(&self, prefix: &[u8]) -> Option<PartitionKey> {
+    pub fn partition_key_of(&self, prefix: &[u8]) -> Option<PartitionKey> {
         let prefixes = self.prefixes.load();
         prefixes.partition_keys.of(prefix, prefixes.partitioning)
     }
@@ -193,7 +186,7 @@ impl ConsistencyMap {
     ///
     /// Nodes learn at slightly different times that a switch has ended. Waiting makes a new namespace usable through
     /// every node as soon as one node reports it.
-    pub(super) async fn await_switch(&self, keys: &[&[u8]], timeout_ms: u64) -> Result<u64, Failure> {
+    pub async fn await_switch(&self, keys: &[&[u8]], timeout_ms: u64) -> Result<u64, Failure> {
         let is_switching =
             || keys.iter().any(|key| !covers(&self.prefixes.load().usable, key) && self.of(key) == Consistency::Strong);
         if !is_switching() {
@@ -207,102 +200,5 @@ impl ConsistencyMap {
             }
         }
         Err(Failure::NotReady)
-    }
-}
-
-/// Returns the time at which the front end evaluates expiry. For a strong key only the core does, because this node's
-/// clock could hide a value that another node still returns (strong-expiry rule).
-pub(super) fn expiry_time(consistency: Consistency, now: WallTime) -> WallTime {
-    match consistency {
-        Consistency::Eventual => now,
-        Consistency::Strong => WallTime(0),
-    }
-}
-
-/// An interactive transaction, and the caller that uses it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Session {
-    id: TransactionId,
-    user: String,
-}
-
-impl Session {
-    pub(super) fn new(id: TransactionId, caller: &Caller) -> Session {
-        Session { id, user: caller.name().to_owned() }
-    }
-
-    pub(super) async fn run(&self, core: &CoreHandle, operation: InteractiveOperation, timeout_ms: u64) -> Outcome {
-        core.execute_strong(StrongCommand::new(self.operation(operation), timeout_ms)).await
-    }
-
-    /// Addresses an operation to this transaction.
-    pub(super) fn operation(&self, operation: InteractiveOperation) -> StrongOperation {
-        StrongOperation::Continue(InteractiveRequest { id: self.id, user: Some(self.user.clone()), operation })
-    }
-}
-
-/// How a request for one key is executed.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Mode {
-    Eventual,
-    Strong,
-    Transaction(Session),
-}
-
-impl Mode {
-    /// Fails if the request has an option that does not apply to its key.
-    pub(super) fn of(
-        core: &CoreHandle,
-        caller: &Caller,
-        key: &Key,
-        options: &RequestOptions,
-    ) -> Result<Mode, ServiceError> {
-        let map = core.consistency();
-        Mode::with_schema(map.schema(&map.prefixes.load(), key.as_bytes()), caller, options)
-    }
-
-    /// Like [`Self::of`], for a key whose schema is known.
-    #[inline]
-    pub(super) fn with_schema(
-        schema: KeySchema,
-        caller: &Caller,
-        options: &RequestOptions,
-    ) -> Result<Mode, ServiceError> {
-        let mode = match (options.transaction, schema.consistency) {
-            (Some(_), _) if schema.is_counter => return Err(ServiceError::CounterInTransaction),
-            (Some(id), _) => Mode::Transaction(Session::new(id, caller)),
-            (None, Consistency::Strong) => Mode::Strong,
-            (None, Consistency::Eventual) => return Ok(Mode::Eventual),
-        };
-        options.check_strong()?;
-        Ok(mode)
-    }
-
-    pub(super) fn consistency(&self) -> Consistency {
-        match self {
-            Mode::Eventual => Consistency::Eventual,
-            Mode::Strong | Mode::Transaction(_) => Consistency::Strong,
-        }
-    }
-
-    /// Executes a command for a strong key.
-    pub(super) async fn execute(&self, core: &CoreHandle, mut command: Box<Command>) -> Outcome {
-        let switched = core.consistency().await_switch(&[command.key.as_bytes()], command.options.timeout_ms).await;
-        command.options.timeout_ms = match switched {
-            Ok(timeout_ms) => timeout_ms,
-            Err(failure) => return Outcome::Failed(failure),
-        };
-        let Mode::Transaction(session) = self else { return core.execute(command).await };
-        let Command { key, operation, options } = *command;
-        let operation = session.operation(InteractiveOperation::Key(key, operation));
-        core.execute_strong(StrongCommand { operation, timeout_ms: options.timeout_ms, explain: options.explain }).await
-    }
-}
-
-/// Returns the error for an outcome that is not the success that a request expects.
-pub(super) fn unexpected(outcome: Outcome, core: &CoreHandle) -> ServiceError {
-    match outcome {
-        Outcome::Failed(failure) => failed(failure, core, None),
-        _ => ServiceError::UnexpectedOutcome { in_doubt: false },
     }
 }

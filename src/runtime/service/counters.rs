@@ -1,9 +1,9 @@
 //! Increments and resets of convergent counters. Reads and deletes take the path of all eventual keys.
 
 use super::attributes::{Ttl, ValueAttributes};
-use super::consistency::Mode;
 use super::error::{ServiceError, failed};
 use super::key_value::KeyValueService;
+use super::mode::Mode;
 use super::preconditions::Preconditions;
 use super::request::{RequestOptions, WriteRequest};
 use super::response::{IncrementResponse, Reply, WriteResponse};

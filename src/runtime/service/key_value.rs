@@ -1,10 +1,10 @@
 //! Get, put, patch, delete and list.
 
 use super::attributes::{Ttl, ValueAttributes, content_patch};
-use super::consistency::{Mode, expiry_time};
 use super::core_handle::CoreHandle;
 use super::error::{ServiceError, failed};
 use super::listing::{Listing, ListingNode, ListingPermits};
+use super::mode::{Mode, expiry_time};
 use super::preconditions::{EntityTags, Preconditions, WriteConditions, WriteKind};
 use super::request::{GetRequest, ListRequest, RequestOptions, WriteRequest, listing_defaults};
 use super::response::{Acks, ConditionMode, ReadResponse, ReadStatus, Reply, WriteResponse};

@@ -1,9 +1,9 @@
 //! Drives the listings of [`dunlin_core::listing`], and limits their concurrency and their time.
 
-use super::consistency::expiry_time;
 use super::core_handle::CoreHandle;
 use super::error::{ServiceError, failed};
 use super::key_value::ServiceConfig;
+use super::mode::expiry_time;
 use crate::auth::{Authenticator, TokenSecrets};
 use crate::cluster::clock::ClusterClock;
 use crate::cluster::uuids::{UuidGenerator, latest_predecessor, successor};

@@ -12,6 +12,7 @@
 
 mod access_admin;
 mod attributes;
+mod backups;
 mod batch;
 mod consistency;
 mod core_handle;
@@ -19,6 +20,7 @@ mod counters;
 mod error;
 mod key_value;
 mod listing;
+mod mode;
 mod preconditions;
 mod request;
 mod response;
@@ -32,6 +34,7 @@ pub use attributes::{
     MAX_STORED_HEADER_BYTES, MAX_TTL_MS, StoredHeaders, Ttl, ValueAttributes, stored_header, stored_headers,
     user_metadata,
 };
+pub use backups::BackupRecords;
 pub use batch::BatchExecutor;
 pub use consistency::ConsistencyMap;
 pub use core_handle::{ClientRequest, CoreHandle, CoreRequest, REQUEST_QUEUE_CAPACITY};
@@ -41,6 +44,7 @@ pub use dunlin_core::replication::{KeyView, Sibling};
 pub use error::ServiceError;
 pub use key_value::{KeyValueService, PreparedPut, ServiceConfig};
 pub use listing::{Listing, Plan};
+pub use mode::check_idempotent;
 pub use preconditions::{EntityTags, Preconditions};
 pub use request::{GetRequest, ListRequest, Operation, RequestOptions, Selection, Update, WriteRequest};
 pub use response::{

@@ -2,10 +2,10 @@
 
 use super::Ttl;
 use super::attributes::content_patch;
-use super::consistency::{Mode, Session, unexpected};
 use super::counters::{Counters, MAX_COUNTER_BYTES};
 use super::error::{ServiceError, failed};
 use super::key_value::KeyValueService;
+use super::mode::{Mode, Session, check_idempotent, unexpected};
 use super::preconditions::{Preconditions, WriteKind};
 use super::request::{Operation, RequestOptions, Update};
 use super::response::{ConditionMode, OperationReply, ReadResponse, Reply, WriteResponse};
@@ -166,7 +166,7 @@ impl<'a> Transactions<'a> {
     async fn run_once(&self, mut transaction: Transaction) -> Result<Outcome, ServiceError> {
         if let Some(key) = self.idempotency_key {
             let schemas = self.service.core().consistency();
-            schemas.check_idempotent(transaction.client_keys())?;
+            check_idempotent(schemas, transaction.client_keys())?;
             transaction.make_idempotent(key, schemas.partitioning());
             if transaction.client_keys().into_iter().any(|key| self.service.quotas().applies(self.caller, key)) {
                 transaction.limit_record();
@@ -307,7 +307,7 @@ impl<'a> Transactions<'a> {
     /// Continues one of the caller's transactions, and returns its new depth. At depth 0 it has ended.
     pub async fn step(&self, id: TransactionId, step: TransactionStep) -> Result<usize, ServiceError> {
         if self.idempotency_key.is_some() {
-            self.service.core().consistency().check_idempotent([])?;
+            check_idempotent(self.service.core().consistency(), [])?;
         }
         let charges = if step == TransactionStep::Commit { self.charge_commit(id).await? } else { Vec::new() };
         let operation = match step {

@@ -1,7 +1,6 @@
 //! Counts the operations of each caller. Each operation has its own ranking, so readers cannot displace a caller that
 //! deletes.
 
-use crate::auth::Caller;
 use crate::fairness::lock;
 use dunlin_api::BusyCaller;
 use rustc_hash::FxHashMap;
@@ -76,9 +75,10 @@ fn highest(callers: FxHashMap<String, u64>, limit: usize) -> impl Iterator<Item 
 pub struct CallerCounter(ThreadLocal<Mutex<Tally>>);
 
 impl CallerCounter {
-    /// Counts operations. Those of a scoped token count for its creator, which can create any number of them.
-    pub fn add(&self, caller: &Caller, operation: &str, count: u64) {
-        lock(self.0.get_or_default()).add(operation, caller.unscoped_name(), count);
+    /// Counts operations of the caller with this name. For a scoped token, pass the name of its creator, which can create
+    /// any number of them.
+    pub fn add(&self, caller: &str, operation: &str, count: u64) {
+        lock(self.0.get_or_default()).add(operation, caller, count);
     }
 
     /// Returns the busiest callers since the last call.
@@ -143,8 +143,8 @@ mod tests {
     #[test]
     fn counts_of_all_threads_are_reported_once() {
         let counter = CallerCounter::default();
-        counter.add(&Caller::Unrestricted, "put", 1);
-        std::thread::scope(|scope| scope.spawn(|| counter.add(&Caller::Unrestricted, "put", 2)).join().unwrap());
+        counter.add("anonymous", "put", 1);
+        std::thread::scope(|scope| scope.spawn(|| counter.add("anonymous", "put", 2)).join().unwrap());
         assert_eq!(counter.take(), [busy("put", "anonymous", 3)]);
         assert!(counter.take().is_empty());
     }

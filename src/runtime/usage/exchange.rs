@@ -1,7 +1,7 @@
 //! Drives the quota protocol of the core with the transport, the scanner and a timer.
 
 use super::scanner::Scanner;
-use crate::auth::Restores;
+use crate::cluster::restores::restore_ids;
 use crate::cluster::snapshot::ClusterSnapshot;
 use crate::fairness::lock;
 use crate::transport::Transport;
@@ -180,8 +180,8 @@ async fn run(exchange: Weak<UsageExchange>, mut cluster: watch::Receiver<Arc<Clu
             exchange.handle(QuotaInput::View(Arc::clone(&snapshot.view)));
         }
         // The writes of a restore are not charged.
-        let restores = Restores::of(&snapshot.policies).ids();
-        if previous.replace(snapshot).is_some_and(|previous| Restores::of(&previous.policies).ids() != restores) {
+        let restores = restore_ids(&snapshot.policies);
+        if previous.replace(snapshot).is_some_and(|previous| restore_ids(&previous.policies) != restores) {
             exchange.handle(QuotaInput::Invalidate);
         }
         let delay = exchange.tick();

@@ -1,9 +1,9 @@
 //! Builds the [`ClusterStatus`] and decides whether the node is ready for clients.
 
 use super::vote_readiness::VoteReadiness;
-use crate::auth::Restores;
 use crate::cluster::availability::unavailable;
 use crate::cluster::backups::last_backups;
+use crate::cluster::restores::restore_ids;
 use crate::cluster::snapshot::ClusterSnapshot;
 use crate::telemetry::progress::{ProgressTracker, time_left};
 use dunlin_api::{
@@ -158,7 +158,7 @@ impl StatusBuilder {
             setting_differences: self.setting_differences.clone(),
             limited_quorums: self.limited_quorums.clone(),
             layout_blocked,
-            unfinished_restores: Restores::of(&self.members.policies).ids(),
+            unfinished_restores: restore_ids(&self.members.policies),
             last_backups: last_backups(&self.members.policies),
             certificate_problems: Vec::new(),
             outliers: Default::default(),
