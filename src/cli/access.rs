@@ -16,7 +16,7 @@ use dunlin_api::{
 use dunlin_client::{Method, escaped};
 use dunlin_host::settings::parse_duration;
 use dunlin_model::policy::{BlindWrites, Conflicts, DefaultTtl, KeyPrefix};
-use dunlin_runtime::auth::BearerToken;
+use dunlin_service::auth::BearerToken;
 use dunlin_store::Compression;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};

@@ -4,7 +4,7 @@ use super::peer::Peer;
 use super::protocol::path::percent_decoded;
 use super::protocol::response::Response;
 use dunlin_host::settings::Durability;
-use dunlin_runtime::auth::{BearerToken, Caller};
+use dunlin_service::auth::{BearerToken, Caller};
 use hyper::{Method, StatusCode};
 use serde_json::Value;
 use std::borrow::Cow;

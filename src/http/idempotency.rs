@@ -5,7 +5,7 @@ use crate::protocol::problem::Problem;
 use crate::protocol::request_headers::RareHeaders;
 use dunlin_api::header::{CONTEXT, IDEMPOTENCY_KEY, META_PREFIX, STORED, TTL};
 use dunlin_core::replication::IdempotencyKey;
-use dunlin_runtime::auth::Caller;
+use dunlin_service::auth::Caller;
 use hyper::Method;
 use hyper::header::{CONTENT_TYPE, HeaderName, IF_MATCH, IF_NONE_MATCH};
 use hyper::http::request::Parts;

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  socket --> server --+--> /kv/<key> ---------+--> middleware --> kv --> service --> core
-//!                      +--> routing (axum) ----+              +--> routes of dunlin-server
+//!                      +--> routing (axum) ----+              +--> admin, console, docs
 //! ```
 //!
 //! - `server`: accepts connections and dispatches requests.
@@ -10,15 +10,19 @@
 //! - `routing`: builds the axum router from a list of routes.
 //! - `middleware`: authentication, authorization and cross-site checks.
 //! - `kv`, `uploads`, `watch`, `compat`: the handlers of the data routes.
+//! - `admin`, `console`, `docs`: the routes for operators, the web console and the API documentation.
 //! - `scoped_tokens`: the route that creates scoped tokens.
 //! - `streaming`: large values and byte ranges in request and response bodies.
 //! - `protocol`: parsing of paths, queries and bodies, and construction of responses.
 //!
 //! Status codes are exact about writes: 503 means that nothing was written, and 504 means that the outcome is unknown.
 
+mod admin;
 pub mod audit;
 mod compat;
 mod connections;
+mod console;
+mod docs;
 mod idempotency;
 mod kv;
 mod limits;
@@ -41,6 +45,6 @@ pub use limits::{HttpLimits, MAX_BATCH_BYTES, MAX_HEADER_BYTES, MAX_HEADERS};
 #[cfg(feature = "otlp")]
 pub use middleware::traces::Traces;
 pub use protocol::body_budget::BodyBudget;
-pub use server::{AssignedConnection, MAX_ASSIGNED_CONNECTIONS, routes, serve, serve_assigned, serve_stream};
+pub use server::{AssignedConnection, MAX_ASSIGNED_CONNECTIONS, api, serve, serve_assigned, serve_stream};
 pub use state::HttpState;
 pub use tls::{HttpTls, HttpTlsFiles};

@@ -1,8 +1,8 @@
 //! The operations inside a batch or a transaction, for the request log and the counts by caller.
 
 use dunlin_api::{BatchResult, Role};
-use dunlin_runtime::auth::Caller;
-use dunlin_runtime::service::{KeyValueService, Operation, Update};
+use dunlin_service::auth::Caller;
+use dunlin_service::kv::{KeyValueService, Operation, Update};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 

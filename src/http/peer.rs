@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use dunlin_host::tls::client_certificate::ClientCertificate;
-use dunlin_runtime::auth::LoginOrigin;
+use dunlin_service::auth::LoginOrigin;
 
 /// The properties of a connection that all its requests share.
 #[derive(Debug, Clone, Default)]

@@ -10,18 +10,15 @@
 //! decisions: it passes inputs to the core and executes the effects that the core returns. `dunlin-server` starts
 //! everything. See docs/internals/runtime.md.
 
-pub mod auth;
 pub mod cluster;
 pub mod executor;
 pub mod fairness;
+pub mod handle;
 pub mod history;
-pub mod large;
 pub mod maintenance;
 pub mod memory;
-pub mod service;
 pub mod shard;
 pub mod storage;
 pub mod telemetry;
 pub mod transport;
 pub mod usage;
-pub mod watch;

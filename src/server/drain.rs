@@ -5,7 +5,7 @@ use dunlin_core::replication::{Outcome, StrongCommand, StrongOperation, StrongOu
 use dunlin_http::HttpState;
 use dunlin_model::base::limits::MAX_TIMEOUT_MS;
 use dunlin_runtime::cluster::peer_requests::PeerRequests;
-use dunlin_runtime::service::KeyValueService;
+use dunlin_service::kv::KeyValueService;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::sync::mpsc;

@@ -3,12 +3,7 @@
 use super::control::settings_check::secret_conflict;
 use super::control::task::{ControlContext, LEAVE_GRACE};
 use super::control::thread::{ControlThread, entropy};
-use super::join::JoinServer;
-use super::prefixes::PrefixAdmin;
-use crate::admission::{AdmissionService, AdmissionTask, revocation};
 use crate::drain::{drain_on_request, finish_peer_requests};
-use crate::layouts::service::LayoutService;
-use crate::routes::api;
 use crate::shard_threads::{ShardThreads, ShardWork, Started};
 use dunlin_api::{Grant, Role, TokenRequest};
 use dunlin_core::control::{LayoutReplicator, LayoutTimings, StoreCheck, View};
@@ -25,15 +20,12 @@ use dunlin_host::tls::admission::PeerAdmission;
 use dunlin_host::tls::certificates::{Authority, TlsFiles};
 use dunlin_host::tls::inspect::key_hash;
 use dunlin_host::tls::watcher::CertificateWatcher;
-use dunlin_http::{HttpLimits, HttpState, HttpTls, MAX_ASSIGNED_CONNECTIONS};
+use dunlin_http::{HttpLimits, HttpState, HttpTls, MAX_ASSIGNED_CONNECTIONS, api};
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin_model::base::{ClusterId, NodeId, NodeVersions, VersionRange};
 use dunlin_model::causal::{Actor, TokenSecret};
 use dunlin_model::policy::{KeyPrefix, PeerRules};
 use dunlin_model::ring::Partitioning;
-use dunlin_runtime::auth::{
-    ADMIN_TOKEN_FILE, Authenticator, NamespaceCompression, create_authenticator, write_admin_token,
-};
 use dunlin_runtime::cluster::clock::ClusterClock;
 use dunlin_runtime::cluster::control_handle::{ControlHandle, control_channel};
 use dunlin_runtime::cluster::node_settings::{NodeSettings, read_secret};
@@ -43,8 +35,6 @@ use dunlin_runtime::executor::polled_when_woken;
 use dunlin_runtime::history::ClusterHistory;
 use dunlin_runtime::maintenance::unknown_files;
 use dunlin_runtime::memory::fit_settings;
-use dunlin_runtime::service::BackupRecords;
-use dunlin_runtime::service::{AccessAdmin, KeyValueService, ServiceConfig, TokenSecrets};
 use dunlin_runtime::shard::builder::{DriverParts, Drivers};
 use dunlin_runtime::shard::driver::DriverExit;
 use dunlin_runtime::storage::backend::{NodeDisk, open_disk, open_store};
@@ -52,6 +42,15 @@ use dunlin_runtime::telemetry::metrics::Metrics;
 use dunlin_runtime::transport::detector::DetectorCertificates;
 use dunlin_runtime::transport::limits::max_frame_bytes;
 use dunlin_runtime::transport::{JOIN_PROTOCOL, Received, Transport, TransportConfig};
+use dunlin_service::admission::{AdmissionService, AdmissionTask, revocation};
+use dunlin_service::auth::{
+    ADMIN_TOKEN_FILE, Authenticator, NamespaceCompression, TokenSecrets, create_authenticator, write_admin_token,
+};
+use dunlin_service::join::JoinServer;
+use dunlin_service::kv::{KeyValueService, ServiceConfig};
+use dunlin_service::layouts::service::LayoutService;
+use dunlin_service::policies::{AccessAdmin, BackupRecords};
+use dunlin_service::prefixes::PrefixAdmin;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::SocketAddr;

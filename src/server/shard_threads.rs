@@ -3,10 +3,9 @@
 //! Each thread has its own async runtime with a driver and a share of the client connections. These drivers exit before
 //! the first shard's driver, which closes the log after their last appends.
 
-use crate::routes::api;
 use dunlin_host::process::SHUTDOWN_TIMEOUT;
 use dunlin_host::process::error::ServeError;
-use dunlin_http::{AssignedConnection, HttpState};
+use dunlin_http::{AssignedConnection, HttpState, api};
 use dunlin_runtime::executor::block_on;
 use dunlin_runtime::shard::driver::{DriverExit, ShardDriver};
 use std::convert::Infallible;

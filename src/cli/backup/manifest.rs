@@ -3,10 +3,9 @@
 use crate::data::session::Session;
 use anyhow::{Result, anyhow};
 use dunlin_client::{Method, Request};
-use dunlin_model::policy::KeyPrefix;
-use dunlin_model::policy::{self, Quorum};
+use dunlin_model::policy::{self, KeyPrefix, Quorum};
 use dunlin_model::ring::PartitionRule;
-use dunlin_runtime::auth::StoredCredentials;
+use dunlin_service::auth::StoredCredentials;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};

@@ -8,8 +8,8 @@ use dunlin_api::{
 };
 use dunlin_client::{Method, Request, escaped};
 use dunlin_model::base::{ClusterVersion, KeyPrefix};
-use dunlin_runtime::auth::BearerToken;
 use dunlin_runtime::maintenance::restore::Existing;
+use dunlin_service::auth::BearerToken;
 use std::convert::Infallible;
 use std::time::Duration;
 

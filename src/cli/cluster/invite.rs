@@ -14,7 +14,7 @@ use dunlin_host::settings::{HostPort, duration_text, parse_duration};
 use dunlin_host::tls::certificates::Authority;
 use dunlin_model::base::NodeId;
 use dunlin_model::ring::Layout;
-use dunlin_server::join::TicketIssuer;
+use dunlin_service::join::TicketIssuer;
 use serde_json::json;
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -17,7 +17,7 @@ use dunlin_api::{Item, Timestamp};
 use dunlin_client::{Method, Request};
 use dunlin_core::backup::{Consistency, Journal};
 use dunlin_model::base::{KeyPrefix, WallTime};
-use dunlin_runtime::auth::StoredCredentials;
+use dunlin_service::auth::StoredCredentials;
 use futures_util::{StreamExt, stream};
 use serde_json::Value;
 use std::collections::BTreeSet;

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use dunlin_api::header;
 use dunlin_client::{Request, Response, StatusCode};
 use dunlin_model::base::limits::MAX_SIBLINGS;
-use dunlin_runtime::service::{MAX_TTL_MS, StoredHeaders, ValueAttributes};
+use dunlin_service::kv::{MAX_TTL_MS, StoredHeaders, ValueAttributes};
 use hyper::header::{CONTENT_TYPE, HeaderName, IF_MATCH, IF_NONE_MATCH};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Instant, SystemTime};

@@ -13,7 +13,7 @@ use dunlin_host::settings::{Durability, HostPort, Settings, ShardCount, Sources}
 use dunlin_model::base::NodeId;
 use dunlin_model::policy::{PeerRules, Policies};
 use dunlin_model::ring::Partitioning;
-use dunlin_runtime::auth::ADMIN_TOKEN_FILE;
+use dunlin_service::auth::ADMIN_TOKEN_FILE;
 use std::fs::{self, DirBuilder};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::os::unix::fs::DirBuilderExt;

@@ -9,7 +9,7 @@ use crate::protocol::response::Response;
 use crate::routing::{ApiRequest, BODY_ERRORS, KEY_ERRORS, Route};
 use dunlin_api::{Code, CompatMember, CompatResponse, Role};
 use dunlin_model::base::Key;
-use dunlin_runtime::service::{
+use dunlin_service::kv::{
     EntityTags, GetRequest, ListDetail, ListRequest, Preconditions, RequestOptions, Selection, ServiceError,
     ValueAttributes, WriteRequest,
 };

@@ -10,7 +10,7 @@ use crate::routing::ApiRequest;
 use bytes::Bytes;
 use dunlin_api::{Code, Role};
 use dunlin_model::base::Key;
-use dunlin_runtime::auth::{Caller, Credentials};
+use dunlin_service::auth::{Caller, Credentials};
 use serde::Deserialize;
 use utoipa::ToSchema;
 

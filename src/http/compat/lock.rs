@@ -11,7 +11,7 @@ use crate::protocol::response::Response;
 use crate::routing::ApiRequest;
 use dunlin_api::{Code, CompatResponse, Consistency};
 use dunlin_model::base::Key;
-use dunlin_runtime::service::{GetRequest, Preconditions, RequestOptions, Selection, ServiceError, WriteRequest};
+use dunlin_service::kv::{GetRequest, Preconditions, RequestOptions, Selection, ServiceError, WriteRequest};
 use hyper::StatusCode;
 use serde::Deserialize;
 use utoipa::ToSchema;

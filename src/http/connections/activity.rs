@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use dunlin_model::base::{Shares, Tenant};
-use dunlin_runtime::auth::Caller;
+use dunlin_service::auth::Caller;
 use tokio::time::Instant;
 
 /// A connection that has been idle for less than this may be about to send a request.

@@ -2,7 +2,7 @@
 
 use super::activity::{Activity, Eviction, Stage, per_tenant, sort_for_shedding};
 use dunlin_model::base::Tenant;
-use dunlin_runtime::auth::Caller;
+use dunlin_service::auth::Caller;
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::net::IpAddr;

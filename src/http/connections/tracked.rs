@@ -3,8 +3,8 @@
 use super::activity::Stage;
 use super::table::Connection;
 use bytes::Bytes;
-use dunlin_runtime::auth::Caller;
 use dunlin_runtime::fairness::set_tenant;
+use dunlin_service::auth::Caller;
 use hyper::body::{Body, Frame, SizeHint};
 use std::io::{self, IoSlice};
 use std::pin::Pin;

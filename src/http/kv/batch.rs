@@ -18,7 +18,7 @@ use dunlin_core::replication::TransactionError;
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin_model::filter::{Patch, PatchFormat, quote_patches};
 use dunlin_runtime::fairness::{FairSemaphore, Permit};
-use dunlin_runtime::service::{
+use dunlin_service::kv::{
     BatchExecutor, GetRequest, KeyValueService, Operation, OperationReply, Preconditions, RequestOptions, Selection,
     ServiceError, StoredHeaders, Ttl, Update, ValueAttributes, WriteRequest,
 };

@@ -4,7 +4,7 @@ use crate::protocol::response::{self, Response};
 use dunlin_api::header::EXPLAIN;
 use dunlin_api::{Call, ClusterStatus, ExplainHeader};
 use dunlin_core::replication::{CallKind, CallResult, Explanation, ReplicaCall};
-use dunlin_runtime::service::KeyValueService;
+use dunlin_service::kv::KeyValueService;
 
 /// Sets the header if there is an explanation.
 pub(super) fn set(response: &mut Response, explanation: Option<Explanation>, service: &KeyValueService) {

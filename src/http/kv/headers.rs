@@ -8,7 +8,7 @@ use dunlin_api::header::{CONTEXT, META_PREFIX, STORED, TRANSACTION, TTL};
 use dunlin_core::replication::TransactionId;
 use dunlin_model::base::WallTime;
 use dunlin_model::filter::PatchFormat;
-use dunlin_runtime::service::{
+use dunlin_service::kv::{
     AttributeError, EntityTags, MAX_CONTENT_TYPE_BYTES, MAX_METADATA_BYTES, Preconditions, RequestOptions,
     StoredHeaders, Ttl, ValueAttributes,
 };

@@ -10,7 +10,7 @@ use axum::response::IntoResponse;
 use dunlin_api::header::{ACKS, CONDITION, CONTEXT, EXPIRES_AT, HINTED, META_PREFIX, REVISION, SIBLINGS};
 use dunlin_api::{BatchResult, Timestamp};
 use dunlin_model::causal::Content;
-use dunlin_runtime::service::{
+use dunlin_service::kv::{
     Acks, ConditionMode, DEFAULT_CONTENT_TYPE, IncrementResponse, ServiceError, WriteResponse, stored_headers,
     user_metadata,
 };

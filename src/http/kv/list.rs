@@ -16,7 +16,7 @@ use bytes::Bytes;
 use dunlin_api::header::NEXT;
 use dunlin_api::{Code, Count, Folder, Page, Query, text_or_base64};
 use dunlin_model::base::Direction;
-use dunlin_runtime::service::{ListPage, Listing, ServiceError};
+use dunlin_service::kv::{ListPage, Listing, ServiceError};
 use futures_util::{Stream, stream};
 use hyper::header::{CONTENT_LENGTH, HeaderValue};
 use hyper::{Method, StatusCode};

@@ -13,7 +13,7 @@ use dunlin_model::base::limits::MAX_KEY_BYTES;
 use dunlin_model::base::varint::{put_varint, take_bytes, take_varint};
 use dunlin_model::base::{Direction, successor};
 use dunlin_model::filter::{Filter, JsonText, Pointer};
-use dunlin_runtime::service::{ListDetail, ListRequest, RequestOptions};
+use dunlin_service::kv::{ListDetail, ListRequest, RequestOptions};
 use serde_json::Value;
 use std::sync::Arc;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};

@@ -1,4 +1,4 @@
-//! The key-value endpoints. They translate between HTTP and the types of [`service`](dunlin_runtime::service).
+//! The key-value endpoints. They translate between HTTP and the types of [`service`](dunlin_service::kv).
 
 mod batch;
 mod explain;

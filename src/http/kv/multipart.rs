@@ -1,7 +1,7 @@
 //! The `multipart/mixed` encoding of siblings (RFC 2046).
 
 use dunlin_api::Timestamp;
-use dunlin_runtime::service::{Sibling, stored_headers, user_metadata};
+use dunlin_service::kv::{Sibling, stored_headers, user_metadata};
 
 /// Encodes one part per sibling. Returns the content type, which includes the boundary, and the body.
 pub(super) fn encode(siblings: &[&Sibling], boundary_seed: u64) -> (String, Vec<u8>) {

@@ -6,8 +6,8 @@ use crate::protocol::response::{Response, to_json};
 use dunlin_api::{Limit, TimeToLive};
 use dunlin_core::replication::{Explain, Quorum, Sloppiness};
 use dunlin_model::base::limits::MAX_TIMEOUT_MS;
-use dunlin_runtime::service::{MAX_TTL_MS, RequestOptions, Selection, Ttl};
-use dunlin_runtime::watch::MAX_WAIT_MS;
+use dunlin_service::kv::{MAX_TTL_MS, RequestOptions, Selection, Ttl};
+use dunlin_service::watch::MAX_WAIT_MS;
 use hyper::header::CONTENT_LENGTH;
 use std::time::Duration;
 

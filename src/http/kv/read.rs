@@ -7,7 +7,7 @@ use crate::protocol::problem::Problem;
 use crate::protocol::response::to_json;
 use crate::protocol::values::{ValueEncoding, siblings_of};
 use dunlin_api::{Code, SIBLINGS_JSON, Siblings, Timestamp};
-use dunlin_runtime::service::{KeyValueService, ReadResponse, ReadStatus, Reply, Selection, Sibling};
+use dunlin_service::kv::{KeyValueService, ReadResponse, ReadStatus, Reply, Selection, Sibling};
 use hyper::StatusCode;
 
 /// Maximum total size of the values in a 409 response, in bytes. It is small because clients read an error body in full

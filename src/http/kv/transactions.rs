@@ -16,7 +16,7 @@ use dunlin_api::{
 use dunlin_core::replication::{OpenTransaction, OtherWriters, TransactionId};
 use dunlin_model::base::KeyPrefix;
 use dunlin_model::base::limits::MAX_KEY_BYTES;
-use dunlin_runtime::service::{TransactionStep, Transactions};
+use dunlin_service::kv::{TransactionStep, Transactions};
 use hyper::StatusCode;
 use hyper::header::{CONTENT_LENGTH, LOCATION, TRANSFER_ENCODING};
 use serde_json::json;

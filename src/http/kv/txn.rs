@@ -17,7 +17,7 @@ use axum::response::IntoResponse;
 use dunlin_api::{BatchOperation, BatchResult, Code, MAX_BATCH_OPERATIONS, Txn, TxnComparison, TxnResults};
 use dunlin_core::replication::Comparison;
 use dunlin_model::base::Key;
-use dunlin_runtime::service::{
+use dunlin_service::kv::{
     Counters, IncrementResponse, KeyValueService, Operation, OperationReply, Reply, RequestOptions, ServiceError,
     TransactionRequest, TransactionResponse, Transactions, Update,
 };

@@ -21,12 +21,12 @@ use dunlin_api::header::{CONSISTENCY, IDEMPOTENCY_KEY, TYPE};
 use dunlin_api::{Code, Consistency, GeneratedKey, Role, Siblings, text_or_base64};
 use dunlin_model::base::Key;
 use dunlin_model::filter::{Patch, PatchFormat};
-use dunlin_runtime::auth::Caller;
-use dunlin_runtime::service::{
+use dunlin_service::auth::Caller;
+use dunlin_service::kv::{
     Counters, GetRequest, Operation, OperationReply, PreparedPut, ReadResponse, Reply, ServiceError, Transactions, Ttl,
     WriteRequest, WriteResponse, check_idempotent, stored_header,
 };
-use dunlin_runtime::watch::get_when_changed;
+use dunlin_service::watch::get_when_changed;
 use hyper::body::{Body, Incoming};
 use hyper::header::{CONTENT_TYPE, HeaderValue, IF_MODIFIED_SINCE, LOCATION, RANGE};
 use hyper::http::request::Parts;

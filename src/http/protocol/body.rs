@@ -8,7 +8,7 @@ use crate::connections::{Stage, current_caller, current_is_shed, in_stage};
 use bytes::{Bytes, BytesMut};
 use dunlin_api::Code;
 use dunlin_runtime::fairness::Permit;
-use dunlin_runtime::service::{KeyValueService, ServiceError};
+use dunlin_service::kv::{KeyValueService, ServiceError};
 use futures_util::FutureExt;
 use futures_util::future::poll_immediate;
 use http_body_util::BodyExt;

@@ -2,9 +2,9 @@
 
 use super::response::{self, Response};
 use dunlin_model::causal::Content;
-use dunlin_runtime::auth::Caller;
 use dunlin_runtime::cluster::clock::ClusterClock;
-use dunlin_runtime::service::stored_header;
+use dunlin_service::auth::Caller;
+use dunlin_service::kv::stored_header;
 use hyper::header::{AUTHORIZATION, CACHE_CONTROL, VARY};
 use hyper::{HeaderMap, StatusCode};
 

@@ -3,7 +3,7 @@
 use super::path::percent_decoded;
 use super::problem::Problem;
 use dunlin_api::{Code, Role};
-use dunlin_runtime::auth::BearerToken;
+use dunlin_service::auth::BearerToken;
 use hyper::header::HeaderName;
 use hyper::http::request::Parts;
 

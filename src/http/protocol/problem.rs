@@ -11,9 +11,10 @@ use dunlin_model::base::limits::{
 };
 use dunlin_model::filter::{PatchError, PatchFormat};
 use dunlin_model::policy::PolicyError;
-use dunlin_runtime::auth::{AccessDenied, AuthError};
-use dunlin_runtime::service::{AccessError, HeaderError, ServiceError};
-use dunlin_runtime::usage::QuotaError;
+use dunlin_service::auth::{AccessDenied, AuthError};
+use dunlin_service::kv::{HeaderError, ServiceError};
+use dunlin_service::policies::AccessError;
+use dunlin_service::usage::QuotaError;
 use hyper::StatusCode;
 use hyper::header::{ACCEPT_ENCODING, HeaderName, RETRY_AFTER, WWW_AUTHENTICATE};
 use serde_json::{Value, json};

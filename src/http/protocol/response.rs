@@ -2,7 +2,7 @@
 
 use axum::body::Body;
 pub use axum::response::Response;
-use dunlin_runtime::service::DEFAULT_CONTENT_TYPE;
+use dunlin_service::kv::DEFAULT_CONTENT_TYPE;
 use hyper::StatusCode;
 use hyper::header::{
     CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, VARY,

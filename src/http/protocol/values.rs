@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use dunlin_api::{Item, Sibling, Siblings, Timestamp, text_or_base64};
 use dunlin_model::base::Key;
 use dunlin_model::causal::{Actor, Content};
-use dunlin_runtime::service::{self, ListedValues, stored_headers, user_metadata};
+use dunlin_service::kv::{self, ListedValues, stored_headers, user_metadata};
 use std::collections::BTreeMap;
 
 /// The name of the node that uses each actor.
@@ -42,7 +42,7 @@ fn object_of<'a>(entries: impl Iterator<Item = (&'a str, &'a str)>) -> Option<BT
     if object.is_empty() { None } else { Some(object) }
 }
 
-fn sibling_of(sibling: &service::Sibling, encoding: ValueEncoding, nodes: &NodeNames) -> Sibling {
+fn sibling_of(sibling: &kv::Sibling, encoding: ValueEncoding, nodes: &NodeNames) -> Sibling {
     let content = &sibling.content;
     let encoding = if content.is_chunked() { ValueEncoding::Omitted } else { encoding };
     let (value, value_b64) = match encoding {
@@ -69,8 +69,8 @@ fn sibling_of(sibling: &service::Sibling, encoding: ValueEncoding, nodes: &NodeN
 pub(crate) fn siblings_of(
     key: &Key,
     context: String,
-    all: &[service::Sibling],
-    included: &[&service::Sibling],
+    all: &[kv::Sibling],
+    included: &[&kv::Sibling],
     encoding: ValueEncoding,
     nodes: &NodeNames,
 ) -> Siblings {
@@ -84,11 +84,11 @@ pub(crate) fn siblings_of(
 }
 
 /// Returns the item for an event of a watch, which has the expiry time also without values.
-pub(crate) fn item_with_expiry(item: service::ListItem, nodes: &NodeNames) -> Item {
+pub(crate) fn item_with_expiry(item: kv::ListItem, nodes: &NodeNames) -> Item {
     Item { expires_at: item.expires_at.map(Timestamp), ..item_of(item, nodes) }
 }
 
-pub(crate) fn item_of(item: service::ListItem, nodes: &NodeNames) -> Item {
+pub(crate) fn item_of(item: kv::ListItem, nodes: &NodeNames) -> Item {
     let (context, siblings, newest_wins) = match item.values {
         Some(ListedValues { context, siblings, newest_wins }) => (Some(context), siblings, newest_wins),
         None => (None, Vec::new(), false),

@@ -6,7 +6,7 @@ use crate::state::HttpState;
 use axum::extract::FromRequestParts;
 use dunlin_api::Code;
 use dunlin_model::filter::without_byte_order_mark;
-use dunlin_runtime::auth::{Caller, LoginOrigin};
+use dunlin_service::auth::{Caller, LoginOrigin};
 use hyper::body::Incoming;
 use hyper::http::request::Parts;
 use std::sync::Arc;

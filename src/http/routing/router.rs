@@ -16,7 +16,7 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::IntoResponse;
 use axum::{Extension, Router};
 use dunlin_api::{Code, Role};
-use dunlin_runtime::auth::Caller;
+use dunlin_service::auth::Caller;
 use hyper::header::ALLOW;
 use hyper::http::request::Parts;
 use std::sync::Arc;

@@ -12,7 +12,7 @@ use dunlin_api::{Code, Prefixes, Role, ScopedToken, ScopedTokenRequest, Timestam
 use dunlin_core::replication::MAX_WATCHED_PREFIXES;
 use dunlin_model::base::limits::MAX_KEY_BYTES;
 use dunlin_model::base::{ClusterVersion, WallTime};
-use dunlin_runtime::auth::Delegation;
+use dunlin_service::auth::Delegation;
 use hyper::StatusCode;
 use hyper::header::CACHE_CONTROL;
 use serde_json::json;

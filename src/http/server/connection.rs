@@ -8,7 +8,7 @@ use crate::routing::Api;
 use crate::state::HttpState;
 use crate::tls::HttpTls;
 use dunlin_host::tls::client_certificate::ClientCertificate;
-use dunlin_runtime::auth::LoginOrigin;
+use dunlin_service::auth::LoginOrigin;
 use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use hyper::server::conn::http1;

@@ -11,9 +11,9 @@ use crate::protocol::endpoint::Endpoint;
 use crate::protocol::problem::Problem;
 use crate::protocol::request_headers::RareHeaders;
 use crate::protocol::response::{self, Response};
-use crate::routing::{Api, Route, SharedBody};
+use crate::routing::{Api, SharedBody};
 use crate::state::HttpState;
-use crate::{compat, connections, kv, scoped_tokens, uploads, watch};
+use crate::{connections, kv, watch};
 use axum::response::IntoResponse;
 use dunlin_api::Role;
 use hyper::body::{Body, Incoming};
@@ -22,19 +22,6 @@ use hyper::http::request::Parts;
 use hyper::{Request, StatusCode};
 use std::sync::Arc;
 use std::time::Instant;
-
-/// Returns the routes that read and write keys, and the one that delegates access to them.
-pub fn routes() -> Vec<Route> {
-    let groups = [
-        kv::routes(),
-        kv::transaction_routes(),
-        uploads::routes(),
-        watch::routes(),
-        compat::routes(),
-        scoped_tokens::routes(),
-    ];
-    groups.into_iter().flatten().collect()
-}
 
 #[cfg(not(feature = "otlp"))]
 pub(super) use self::respond as handle;

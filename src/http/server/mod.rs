@@ -4,8 +4,9 @@ mod connection;
 mod dispatch;
 mod listener;
 mod request_log;
+mod routes;
 mod wake_queue;
 
 pub use connection::serve_stream;
-pub use dispatch::routes;
 pub use listener::{AssignedConnection, MAX_ASSIGNED_CONNECTIONS, serve, serve_assigned};
+pub use routes::api;

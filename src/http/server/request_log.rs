@@ -13,7 +13,7 @@ use crate::{connections, kv};
 use dunlin_api::{MemberState, Role};
 use dunlin_core::node::WaitTarget;
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
-use dunlin_runtime::auth::Caller;
+use dunlin_service::auth::Caller;
 use hyper::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
 use hyper::http::request::Parts;
 use std::sync::PoisonError;

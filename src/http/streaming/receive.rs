@@ -7,8 +7,8 @@ use dunlin_api::Code;
 use dunlin_model::base::Key;
 use dunlin_model::causal::Part;
 use dunlin_runtime::cluster::reports::ReportExchange;
-use dunlin_runtime::large::{CHUNK_BYTES, ChunkWriter, StreamedUpload};
-use dunlin_runtime::service::{PreparedPut, Reply, ServiceError, ValueAttributes, WriteResponse};
+use dunlin_service::kv::{PreparedPut, Reply, ServiceError, ValueAttributes, WriteResponse};
+use dunlin_service::large::{CHUNK_BYTES, ChunkWriter, StreamedUpload};
 use hyper::HeaderMap;
 use hyper::body::{Body, Incoming};
 

@@ -9,7 +9,7 @@ use axum::body::Body;
 use axum::response::IntoResponse;
 use dunlin_api::Code;
 use dunlin_model::causal::Content;
-use dunlin_runtime::service::ReadResponse;
+use dunlin_service::kv::ReadResponse;
 use futures_util::stream;
 use hyper::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, IF_RANGE, RANGE};
 use hyper::http::request::Parts;

@@ -10,8 +10,8 @@ use dunlin_api::{Code, PartInfo, UploadBegun, UploadInfo, UploadRequest, text_or
 use dunlin_core::large::{Upload, UploadError};
 use dunlin_model::base::limits::MAX_UPLOAD_PARTS;
 use dunlin_model::causal::UploadId;
-use dunlin_runtime::large::ClusterStore;
-use dunlin_runtime::service::{StoredHeaders, ValueAttributes, WriteRequest};
+use dunlin_service::kv::{StoredHeaders, ValueAttributes, WriteRequest};
+use dunlin_service::large::ClusterStore;
 use hyper::StatusCode;
 use hyper::header::LOCATION;
 use serde_json::json;

@@ -7,7 +7,7 @@ use crate::protocol::values::{NodeNames, item_with_expiry};
 use crate::state::HttpState;
 use bytes::Bytes;
 use dunlin_api::{DeletedKey, text_or_base64};
-use dunlin_runtime::watch::{Event, EventStream};
+use dunlin_service::watch::{Event, EventStream};
 use futures_util::{Stream, StreamExt, stream};
 use serde_json::json;
 use std::convert::Infallible;

@@ -1,6 +1,5 @@
 //! `GET /watch`: the changes of prefixes as Server-Sent Events.
 
-mod commits;
 mod events;
 mod route;
 

@@ -12,8 +12,8 @@ use dunlin_api::{ChangedKeys, Code, Role};
 use dunlin_core::node::{WatchCursor, WatchStart, changed_keys};
 use dunlin_core::replication::{MAX_WATCHED_PREFIXES, WatchedPrefixes};
 use dunlin_model::base::limits::MAX_KEY_BYTES;
-use dunlin_runtime::service::{ListDetail, ServiceError};
-use dunlin_runtime::watch::{EventStream, StreamRequest};
+use dunlin_service::kv::{ListDetail, ServiceError};
+use dunlin_service::watch::{EventStream, StreamRequest};
 use hyper::StatusCode;
 use hyper::header::{ACCEPT, CACHE_CONTROL, HeaderName};
 use hyper::http::request::Parts;
@@ -65,9 +65,7 @@ const fn query(name: &'static str, kind: Kind, example: &'static str, descriptio
 pub(crate) fn routes() -> Vec<Route> {
     [Route::new(WATCH, routes!(watch_keys)), Route::new(CHANGES, routes!(list_changes))]
         .map(|route| route.errors(&[&[Code::ParameterInvalid, Code::TooFewReplicas]]))
-        .into_iter()
-        .chain(super::commits::routes())
-        .collect()
+        .into()
 }
 
 /// Watch keys

@@ -35,7 +35,7 @@ impl ClusterClock {
     }
 
     /// Like [`Self::now`], but uses the local clock only while it is within `tolerance_ms` of the estimate.
-    pub(super) fn now_within(&self, tolerance_ms: u64) -> WallTime {
+    pub fn now_within(&self, tolerance_ms: u64) -> WallTime {
         self.estimate.load().correct_beyond(tolerance_ms, self.uncorrected()).wall
     }
 

@@ -138,7 +138,7 @@ impl ControlHandle {
     }
 
     /// Like [`Self::set_policies`], for any kind of edit.
-    pub(crate) async fn edit_policies(&self, edits: Vec<(String, PolicyEdit)>) -> Option<Result<(), PolicyError>> {
+    pub async fn edit_policies(&self, edits: Vec<(String, PolicyEdit)>) -> Option<Result<(), PolicyError>> {
         let (response, receiver) = oneshot::channel();
         self.messages.send(ControlRequest::EditPolicies { edits, response }).await.ok()?;
         receiver.await.ok()

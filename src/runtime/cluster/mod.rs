@@ -13,4 +13,3 @@ pub mod reports;
 pub mod restores;
 pub mod settings;
 pub mod snapshot;
-pub(crate) mod uuids;

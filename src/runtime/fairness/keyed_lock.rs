@@ -8,10 +8,11 @@ use tokio::sync::OwnedMutexGuard;
 
 /// In front of a shared queue, it allows one waiter per key. The queue then serves the keys in rotation.
 #[derive(Debug, Default)]
-pub(crate) struct KeyedLock<K>(Mutex<HashMap<K, Weak<tokio::sync::Mutex<()>>>>);
+pub struct KeyedLock<K>(Mutex<HashMap<K, Weak<tokio::sync::Mutex<()>>>>);
 
 impl<K: Hash + Eq> KeyedLock<K> {
-    pub(crate) async fn lock(&self, key: K) -> OwnedMutexGuard<()> {
+    /// Waits for the lock of `key`.
+    pub async fn lock(&self, key: K) -> OwnedMutexGuard<()> {
         self.mutex_of(key).lock_owned().await
     }
 

@@ -9,7 +9,7 @@ mod semaphore;
 mod task;
 
 pub(crate) use coalescer::Coalescer;
-pub(crate) use keyed_lock::KeyedLock;
+pub use keyed_lock::KeyedLock;
 pub use pacer::Pacer;
 pub use semaphore::{FairSemaphore, Permit};
 pub(crate) use task::TaskTimer;
@@ -18,6 +18,6 @@ pub use task::{as_tenant, current_tenant, set_tenant};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Locks a mutex. It cannot be poisoned in production, where a panic ends the process.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

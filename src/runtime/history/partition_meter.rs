@@ -1,7 +1,7 @@
 //! Summarizes the sizes and requests of partitions on this node.
 
 use super::outliers::{PartitionSummary, large_partitions};
-use crate::service::CoreHandle;
+use crate::handle::CoreHandle;
 use crate::usage::UsageExchange;
 use dunlin_api::{ClusterStatus, LargePartition};
 use dunlin_core::usage::{LargestPartitionKeys, UsageScan};

@@ -7,7 +7,7 @@ use super::samples::{self, INTERVAL_MS, Samples};
 use crate::cluster::clock::ClusterClock;
 use crate::cluster::reports::ReportExchange;
 use crate::cluster::snapshot::ClusterSnapshot;
-use crate::service::CoreHandle;
+use crate::handle::CoreHandle;
 use crate::shard::builder::Drivers;
 use crate::telemetry::callers::CallerWindow;
 use crate::telemetry::metrics::{LATENCY_BUCKETS, Metrics};

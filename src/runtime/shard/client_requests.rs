@@ -2,7 +2,7 @@
 
 use super::request_cost::{RecordSizes, RequestCosts};
 use super::request_queue::{RequestQueue, shed};
-use crate::service::{ClientRequest, CoreRequest};
+use crate::handle::{ClientRequest, CoreRequest};
 use crate::transport::limits::{IDLE_TIMEOUT, KEEP_ALIVE};
 use crate::usage::SharedCharges;
 use dunlin_core::node::Input;

@@ -1,7 +1,7 @@
 //! Load shedding: queues or sheds client requests while a shard is at its concurrency limit.
 
 use super::concurrency_limiter::{Claim, ConcurrencyLimiter};
-use crate::service::CoreRequest;
+use crate::handle::CoreRequest;
 use dunlin_core::replication::{Failure, Outcome};
 use dunlin_model::base::{Tenant, Time};
 use std::collections::BTreeMap;
@@ -170,7 +170,7 @@ pub(super) fn shed((_, client_tx, ..): CoreRequest) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::service::ClientRequest;
+    use crate::handle::ClientRequest;
     use crate::usage::SharedCharges;
     use dunlin_core::replication::{Command, Operation, Options};
     use dunlin_model::base::Key;

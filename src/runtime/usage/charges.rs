@@ -21,7 +21,7 @@ impl SharedCharges {
 }
 
 /// Runs `write`, and attaches `charges` to each request that it submits to the core.
-pub(crate) fn with_charges<F: Future>(charges: Vec<Charge>, write: F) -> impl Future<Output = F::Output> {
+pub fn with_charges<F: Future>(charges: Vec<Charge>, write: F) -> impl Future<Output = F::Output> {
     let shared = if charges.is_empty() { None } else { Some(Arc::new(charges)) };
     CHARGES.scope(SharedCharges { _charges: shared }, write)
 }

@@ -19,7 +19,7 @@ use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{Instant, sleep};
 
 /// The bytes under each prefix.
-pub(super) type Usage = BTreeMap<KeyPrefix, u64>;
+pub type Usage = BTreeMap<KeyPrefix, u64>;
 
 /// Exchanges measurements and allowances with the other members. Any thread may call it.
 pub struct UsageExchange {
@@ -41,7 +41,7 @@ struct State {
 
 /// Bytes that were charged to a namespace. Drop it when the write has ended.
 #[derive(Debug)]
-pub(crate) struct Charge {
+pub struct Charge {
     exchange: Arc<UsageExchange>,
     prefix: KeyPrefix,
     id: u64,
@@ -70,7 +70,7 @@ impl UsageExchange {
     }
 
     /// Returns the uploads that are open in this node's store, or none if it cannot be read now.
-    pub(crate) async fn local_uploads(&self) -> Vec<OpenUpload> {
+    pub async fn local_uploads(&self) -> Vec<OpenUpload> {
         self.scan_locally(UsageScan::of_uploads()).await.map(|scan| scan.uploads).unwrap_or_default()
     }
 
@@ -82,7 +82,7 @@ impl UsageExchange {
     }
 
     /// Starts to measure this node's [`local_share`] of each prefix. The channel closes if the scan fails.
-    pub(super) fn measure_locally(&self, prefixes: Vec<KeyPrefix>) -> oneshot::Receiver<Usage> {
+    pub fn measure_locally(&self, prefixes: Vec<KeyPrefix>) -> oneshot::Receiver<Usage> {
         let (sender, finished) = oneshot::channel();
         let view = Arc::clone(&self.cluster.borrow().view);
         self.scanner.submit(rand::random(), UsageScan::of_prefixes(&prefixes), move |scan| {
@@ -92,7 +92,7 @@ impl UsageExchange {
     }
 
     /// Starts to measure each prefix on all nodes. The previous measurement must have finished.
-    pub(super) fn measure_cluster(self: &Arc<Self>, prefixes: Vec<KeyPrefix>) -> oneshot::Receiver<Usage> {
+    pub fn measure_cluster(self: &Arc<Self>, prefixes: Vec<KeyPrefix>) -> oneshot::Receiver<Usage> {
         let (sender, finished) = oneshot::channel();
         let mut state = lock(&self.state);
         state.listing = Some(sender);
@@ -101,7 +101,7 @@ impl UsageExchange {
     }
 
     /// Waits until a write of `bytes` is charged to a namespace. Returns `None` if it is refused. Cancel-safe.
-    pub(super) async fn charge(self: &Arc<Self>, prefix: &KeyPrefix, limit: u64, bytes: u64) -> Option<Charge> {
+    pub async fn charge(self: &Arc<Self>, prefix: &KeyPrefix, limit: u64, bytes: u64) -> Option<Charge> {
         let (sender, decision) = oneshot::channel();
         let charge = {
             let mut state = lock(&self.state);
@@ -115,12 +115,12 @@ impl UsageExchange {
     }
 
     /// See [`QuotaNode::known_usage`].
-    pub(super) fn known_usage(&self, prefix: &KeyPrefix) -> u64 {
+    pub fn known_usage(&self, prefix: &KeyPrefix) -> u64 {
         lock(&self.state).node.known_usage(prefix)
     }
 
     /// Passes an input to the protocol, and performs the effects.
-    pub(crate) fn handle(self: &Arc<Self>, input: QuotaInput) {
+    pub fn handle(self: &Arc<Self>, input: QuotaInput) {
         self.handle_locked(lock(&self.state), input);
     }
 

@@ -1,14 +1,9 @@
-//! The usage and the quotas of namespaces (docs/internals/quotas.md).
+//! Drives the core's protocol for the usage and the quotas of namespaces (docs/internals/quotas.md).
 
 mod charges;
-mod display;
 mod exchange;
-mod quotas;
 mod scanner;
 
-pub use charges::SharedCharges;
-pub(crate) use charges::with_charges;
-pub(crate) use exchange::Charge;
-pub use exchange::UsageExchange;
-pub use quotas::{QuotaError, Quotas, UsageScope};
+pub use charges::{SharedCharges, with_charges};
+pub use exchange::{Charge, Usage, UsageExchange};
 pub(crate) use scanner::Scanner;

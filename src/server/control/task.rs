@@ -22,7 +22,6 @@ use dunlin_host::process::log_throttle::LogThrottle;
 use dunlin_host::settings::{Durability, Settings};
 use dunlin_model::base::{NodeId, Time, VersionError, VersionRange};
 use dunlin_model::policy::Policies;
-use dunlin_runtime::auth::Authenticator;
 use dunlin_runtime::cluster::clock::ClusterClock;
 use dunlin_runtime::cluster::control_handle::{ControlInbox, ControlRequest};
 use dunlin_runtime::cluster::node_settings::NodeSettings;
@@ -31,6 +30,7 @@ use dunlin_runtime::cluster::snapshot::{ClusterSnapshot, Lifecycle, update_track
 use dunlin_runtime::telemetry::metrics::Metrics;
 use dunlin_runtime::transport::detector::DetectorEndpoint;
 use dunlin_runtime::transport::{Duplicate, Transport};
+use dunlin_service::auth::Authenticator;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,9 +1,7 @@
 //! The joining node: generates an identity, requests admission and saves the response.
 
 use super::client::{JoinClient, JoinClientError};
-use super::message::{Admission, JoinRequest, JoinResponse};
 use super::saved_settings::UnsavedSettings;
-use super::ticket::Ticket;
 use dunlin_host::data_dir::identity::{self, write_durably};
 use dunlin_host::data_dir::join_files::{
     AUTHORITY_FILE, AUTHORITY_KEY_FILE, CERTIFICATE_FILE, JOINING_FILE, KEY_FILE, SECRET_FILES, SETTINGS_FILE,
@@ -17,6 +15,8 @@ use dunlin_model::base::{NodeId, VersionRange};
 use dunlin_model::ring::Layout;
 use dunlin_runtime::cluster::node_settings::NodeSettings;
 use dunlin_runtime::cluster::settings::{ClusterSettings, DirectoryUse};
+use dunlin_service::join::message::{Admission, JoinRequest, JoinResponse};
+use dunlin_service::join::ticket::Ticket;
 use rcgen::{CertificateParams, KeyPair};
 use serde_bytes::ByteBuf;
 use std::fs;
@@ -307,10 +307,17 @@ impl Candidate {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::join::ticket::Invitation;
-    use crate::join::ticket::tests::{CLUSTER, invitation};
     use dunlin_host::settings::Sources;
     use dunlin_host::tls::certificates::Authority;
+    use dunlin_model::base::ClusterId;
+    use dunlin_service::join::ticket::{Invitation, unix_seconds};
+
+    const CLUSTER: ClusterId = ClusterId(0xc1);
+
+    fn invitation(number: u64) -> Invitation {
+        let expires = unix_seconds() + 600;
+        Invitation { number, cluster: CLUSTER, issuer: NodeId(7), name: "d".into(), zone: "east".into(), expires }
+    }
 
     fn ticket(invitation: Invitation) -> String {
         let authority = Authority::generate(CLUSTER).unwrap();

@@ -1,12 +1,14 @@
 //! The joining node's side of the join protocol.
 
-use super::message::{ExchangeError, JOIN_TIMEOUT, JoinRequest, JoinResponse, MAX_RESPONSE_BYTES, decode, encode};
 use super::pinned_verifier::PinnedVerifier;
-use super::ticket::Ticket;
 use dunlin_host::tls::certificates::{node_name, provider};
 use dunlin_runtime::transport::{
     DialError, DualStackEndpoint, JOIN_PROTOCOL, NO_SUCH_PROTOCOL, alert_of, dial, join_transport_config,
 };
+use dunlin_service::join::message::{
+    ExchangeError, JOIN_TIMEOUT, JoinRequest, JoinResponse, MAX_RESPONSE_BYTES, decode, encode,
+};
+use dunlin_service::join::ticket::Ticket;
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ClientConfig, Connection, EndpointConfig, VarInt};
 use rustls::client::Resumption;

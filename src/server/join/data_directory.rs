@@ -1,10 +1,10 @@
 //! Chooses and locks the data directory of a node that creates or joins its cluster.
 
-use super::ticket::Ticket;
 use dunlin_host::data_dir::identity::{create_data_dir, is_founder};
 use dunlin_host::data_dir::join_files::{PROCESS_LOCK_FILE, load_joined_settings};
 use dunlin_host::process::error::ServeError;
 use dunlin_host::settings::{Settings, Sources};
+use dunlin_service::join::ticket::Ticket;
 use dunlin_state::table::REMOVED;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;

@@ -14,21 +14,11 @@ mod candidate;
 mod client;
 mod data_directory;
 mod founder;
-mod invite;
-mod message;
 mod pinned_verifier;
 mod saved_settings;
-mod server;
-mod ticket;
-mod used_tickets;
 
 pub use candidate::{Candidate, Prepared, prepare};
-pub use dunlin_host::data_dir::join_files::load_joined_settings;
-pub use ticket::{Invitation, Ticket, TicketError};
-
 pub use data_directory::{DEFAULT_DIRECTORY, DirectoryLock};
+pub use dunlin_host::data_dir::join_files::load_joined_settings;
 pub use founder::Founder;
-pub(crate) use invite::InviteError;
-pub use invite::TicketIssuer;
 pub use saved_settings::{UnsavedSettings, save_peer_address};
-pub(super) use server::JoinServer;

@@ -11,8 +11,8 @@ use dunlin_host::process::wall_clock::system_wall_clock;
 use dunlin_http::{HttpLimits, HttpTls, HttpTlsFiles, serve};
 use dunlin_model::base::{NodeId, WallTime};
 use dunlin_model::policy::Policies;
-use dunlin_runtime::auth::{AnonymousAccess, Authenticator, BearerToken};
-use dunlin_runtime::service::CoreHandle;
+use dunlin_runtime::handle::CoreHandle;
+use dunlin_service::auth::{AnonymousAccess, Authenticator, BearerToken};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -54,7 +54,7 @@ fn with_server(access: HttpAccess, limits: HttpLimits, test: impl AsyncFnOnce(So
         let (stop, stopped) = oneshot::channel::<()>();
         let served = tokio::spawn(serve(
             listener,
-            dunlin_server::api(),
+            dunlin_http::api(),
             state,
             Vec::new(),
             Box::pin(async { drop(stopped.await) }),
@@ -107,7 +107,7 @@ fn starting_node_tells_a_resumed_event_source_to_reconnect() {
 
 #[test]
 fn every_route_requires_its_role() {
-    let routes = dunlin_server::api().permissions();
+    let routes = dunlin_http::api().permissions();
     assert!(routes.len() > 25 && routes.iter().any(|(_, _, role)| *role == Role::Admin));
     for granted in Role::GRANTABLE {
         let (authenticator, token) = authenticator(&format!(r#"[{{"role":"{}"}}]"#, granted.name()));

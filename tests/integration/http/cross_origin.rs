@@ -59,7 +59,7 @@ fn only_a_listed_origin_may_write_and_read_responses() {
 
     add_user(&cluster);
     allowed(401, from(APP, Method::GET, "/kv/k"));
-    for (_, path, _) in dunlin_server::api().permissions() {
+    for (_, path, _) in dunlin_http::api().permissions() {
         let response = allowed(204, preflight(APP, &path.replace(['{', '}'], "")));
         assert_eq!(response.header("access-control-allow-methods"), Some("PUT"));
         assert_eq!(response.header("access-control-allow-headers"), Some("authorization,dunlin-meta-a"));

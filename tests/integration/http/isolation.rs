@@ -73,7 +73,7 @@ fn status(stream: &mut BufReader<TcpStream>) -> u16 {
 fn no_route_accepts_a_body_that_arrives_after_the_revocation() {
     let ((_cluster, root), mut refused) = (start(&[]), 0);
     for (method, path, _) in
-        dunlin_server::api().permissions().iter().filter(|(method, ..)| !["GET", "HEAD"].contains(method))
+        dunlin_http::api().permissions().iter().filter(|(method, ..)| !["GET", "HEAD"].contains(method))
     {
         let eve = root.other();
         let mut stream = eve.open(method, &path.replace(['{', '}'], ""), 2);

@@ -34,7 +34,7 @@ fn user_with_a_prefix_reaches_only_the_classified_routes() {
     let eve = run(&cluster, &admin, &["token", "create", "--role", "write:eve/"]);
     let client =
         BlockingClient::of(Client::with_security(&cluster.urls, Security::default().token(&eve).unwrap()).unwrap());
-    for (method, path, role) in dunlin_server::api().permissions() {
+    for (method, path, role) in dunlin_http::api().permissions() {
         let is_in = |list: &str| list.split(' ').any(|listed| listed == path);
         if is_in(WITH_OWN_DATA) {
             assert!(*role >= Role::Read, "{method} {path}");

@@ -22,6 +22,7 @@ const LAYERS: &[&[&str]] = &[
     &["src/core/node", "src/core/usage"],
     &["src/host"],
     &["src/runtime"],
+    &["src/service"],
     &["src/http"],
     &["src/server"],
     &["src/cli"],

@@ -6,13 +6,19 @@ use prometheus_client::registry::Registry;
 
 /// Clones update the same metrics.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct LargeValueMetrics {
-    pub(crate) received_bytes: Counter,
-    pub(crate) sent_bytes: Counter,
-    pub(crate) incomplete_reads: Counter,
-    pub(crate) collected_objects: Counter,
-    pub(crate) collection_failures: Counter,
-    pub(crate) uploads_awaiting_collection: Gauge,
+pub struct LargeValueMetrics {
+    /// Bytes received from clients.
+    pub received_bytes: Counter,
+    /// Bytes read for clients.
+    pub sent_bytes: Counter,
+    /// Reads of a value that lacks a chunk.
+    pub incomplete_reads: Counter,
+    /// Unused chunks and upload records that were deleted.
+    pub collected_objects: Counter,
+    /// Failed attempts to collect chunks.
+    pub collection_failures: Counter,
+    /// Uploads whose unused objects wait for the grace period.
+    pub uploads_awaiting_collection: Gauge,
 }
 
 impl LargeValueMetrics {

@@ -27,7 +27,7 @@ use dunlin_model::policy::Namespaces;
 use dunlin_store::IndexStatus;
 use errors::ErrorMetrics;
 use find::FindMetrics;
-pub(crate) use large_values::LargeValueMetrics;
+pub use large_values::LargeValueMetrics;
 use memory::MemoryMetrics;
 use namespaces::NamespaceMetrics;
 use partitions::PartitionMetrics;
@@ -316,11 +316,13 @@ impl Metrics {
         self.peers.observe(counters);
     }
 
-    pub(crate) fn large_values(&self) -> &LargeValueMetrics {
+    /// Returns the metrics of large values.
+    pub fn large_values(&self) -> &LargeValueMetrics {
         &self.large_values
     }
 
-    pub(crate) fn disk_free_bytes(&self) -> u64 {
+    /// Returns the last measurement of the free space.
+    pub fn disk_free_bytes(&self) -> u64 {
         self.disk_free_bytes.get().unsigned_abs()
     }
 

@@ -5,7 +5,7 @@ use dunlin_api::{Grant, Role};
 use dunlin_model::base::{KeyPrefix, WallTime};
 use dunlin_model::causal::TokenSecret;
 use dunlin_model::policy::Policies;
-use dunlin_runtime::auth::{AnonymousAccess, Authenticator, Caller, Credential, Delegation};
+use dunlin_service::auth::{AnonymousAccess, Authenticator, Caller, Credential, Delegation};
 
 /// Checks that only the exact text of a signed token is accepted, and that a token for any prefix has just that grant.
 pub const SCOPED_TOKEN: Target = Target { name: "scoped_token", check, seeds };
@@ -40,6 +40,6 @@ fn check(bytes: &[u8]) {
 }
 
 fn seeds() -> Vec<(String, Vec<u8>)> {
-    let claims = SIGNED.trim_start_matches(dunlin_runtime::auth::SCOPED_TOKEN_PREFIX);
+    let claims = SIGNED.trim_start_matches(dunlin_service::auth::SCOPED_TOKEN_PREFIX);
     vec![("signed".into(), SIGNED.into()), ("claims".into(), claims.into())]
 }

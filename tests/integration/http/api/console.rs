@@ -30,7 +30,7 @@ fn root_sends_browsers_to_the_console_and_gives_other_clients_an_index() {
 
 #[test]
 fn every_console_file_is_served_under_a_strict_policy() {
-    let assets = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/server/routes/console/assets");
+    let assets = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/http/console/assets");
     let mut files = files_in(&assets);
     files.retain(|path| !path.ends_with("README.md") && !path.ends_with("update.sh"));
     assert!(files.len() > 20);

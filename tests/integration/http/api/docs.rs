@@ -14,7 +14,7 @@ fn with_document(test: impl FnOnce(Value)) {
 fn every_route_is_documented_under_a_unique_operation_id() {
     with_document(|document| {
         let mut ids = BTreeSet::new();
-        for (method, path, _) in dunlin_server::api().permissions() {
+        for (method, path, _) in dunlin_http::api().permissions() {
             let operation = &document["paths"][path][method.to_lowercase()];
             assert!(ids.insert(operation["operationId"].as_str().unwrap()), "{method} {path}");
             assert!(operation["summary"].is_string() && operation["tags"][0].is_string(), "{method} {path}");

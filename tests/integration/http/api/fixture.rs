@@ -13,8 +13,8 @@ use dunlin_http::{BodyBudget, HttpLimits, HttpState, serve};
 use dunlin_model::base::NodeId;
 use dunlin_model::causal::Actor;
 use dunlin_model::policy::Policies;
-use dunlin_runtime::auth::{AnonymousAccess, Authenticator};
-use dunlin_runtime::service::{CoreHandle, CoreRequest};
+use dunlin_runtime::handle::{CoreHandle, CoreRequest};
+use dunlin_service::auth::{AnonymousAccess, Authenticator};
 use hyper::header::HeaderName;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -169,7 +169,7 @@ pub(crate) async fn start(
     let (stop, stopped) = oneshot::channel::<()>();
     let served = tokio::spawn(serve(
         listener,
-        dunlin_server::api(),
+        dunlin_http::api(),
         Arc::clone(&state),
         Vec::new(),
         Box::pin(async { drop(stopped.await) }),

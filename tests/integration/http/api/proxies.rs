@@ -44,7 +44,7 @@ async fn send_to_host(api: &Api, method: &str, path: &str, host: &str) -> String
 fn node_without_users_rejects_a_foreign_host_on_every_route_but_the_probes() {
     with_api(async |api| {
         let routes =
-            dunlin_server::api().permissions().iter().map(|(method, path, _)| (*method, path.replace(['{', '}'], "")));
+            dunlin_http::api().permissions().iter().map(|(method, path, _)| (*method, path.replace(['{', '}'], "")));
         for (method, path) in routes.chain([("GET", "/unknown".into()), ("TRACE", "/kv/k".into())]) {
             let response = send_to_host(&api, method, &path, "attacker.example:8101").await;
             let expected = if ["/livez", "/readyz"].contains(&path.as_str()) { "200" } else { "403" };

@@ -9,8 +9,8 @@ use dunlin_host::process::wall_clock::WallClock;
 use dunlin_http::{HttpLimits, HttpState, serve_stream};
 use dunlin_model::base::WallTime;
 use dunlin_model::policy::Policies;
-use dunlin_runtime::auth::{AnonymousAccess, Authenticator};
-use dunlin_runtime::service::CoreHandle;
+use dunlin_runtime::handle::CoreHandle;
+use dunlin_service::auth::{AnonymousAccess, Authenticator};
 use dunlin_store::KeyQuery;
 use fake_core::{FakeCore, http_state};
 use std::mem::take;
@@ -118,7 +118,7 @@ impl Node {
             tokio::join!(
                 sending,
                 reader.read_to_end(&mut received),
-                serve_stream(server, dunlin_server::api(), &self.state)
+                serve_stream(server, dunlin_http::api(), &self.state)
             )
         };
         let ended = self.runtime.block_on(async { tokio::time::timeout(TIMEOUT, served).await });

@@ -1,0 +1,205 @@
+//! `/admin/credentials`, `/admin/backups`, `/admin/restores` and `/admin/restore`: the parts of a cluster backup that the other endpoints do not cover.
+
+use super::access::{name, parse_json, policy_admin};
+use crate::audit::{with_change, without_audit};
+use crate::protocol::problem::Problem;
+use crate::protocol::response::{self, Response};
+use crate::routing::ApiRequest;
+use dunlin_api::{BackupKind, BackupRequest, Code, RestoreMarker, RestoreRequest, RestoreStatus};
+use dunlin_model::base::ClusterVersion;
+use dunlin_model::policy::MAX_DOCUMENT_BYTES;
+use dunlin_service::auth::StoredCredentials;
+use dunlin_service::policies::{AccessError, BackupRecords};
+use hyper::header::{CACHE_CONTROL, ETAG};
+use hyper::{Method, StatusCode};
+use serde_json::{Value, json};
+
+/// Large enough for a full policy document.
+const MAX_CREDENTIALS_BYTES: usize = MAX_DOCUMENT_BYTES;
+
+const MAX_REQUEST_BYTES: usize = 4 << 10;
+
+/// Export all users and tokens
+///
+/// The response contains the hashes of passwords and token secrets. The request is recorded in the audit log.
+/// A HEAD request is not, and its `ETag` shows whether they have changed.
+#[utoipa::path(get, path = "/admin/credentials", tag = "access", responses(
+    (status = 200, description = "All users and tokens in their stored form", body = StoredCredentials),
+))]
+pub(super) async fn export_credentials(request: ApiRequest) -> Response {
+    let credentials = StoredCredentials::of(&request.state.service.authenticator().rules());
+    let mut response = response::json(StatusCode::OK, &credentials);
+    response::set(&mut response, CACHE_CONTROL, "no-store");
+    if request.head.method == Method::HEAD {
+        let hash = blake3::hash(json!(credentials).to_string().as_bytes());
+        response::set(&mut response, ETAG, format!("\"{hash}\""));
+        return response;
+    }
+    with_change(response, json!({"exported": "credentials"}))
+}
+
+/// Import users and tokens
+///
+/// Adds or replaces the given users and tokens in one atomic change, and keeps all others. Tokens that have expired,
+/// or that this cluster has revoked, are left out.
+#[utoipa::path(
+    post, path = "/admin/credentials", tag = "access",
+    request_body(content = StoredCredentials, example = json!({"users": {}, "tokens": {}})),
+    responses((status = 204, description = "The change is durable, and in force on all responsive nodes")),
+)]
+pub(super) async fn import_credentials(request: ApiRequest) -> Result<Response, Problem> {
+    let admin = policy_admin(&request)?;
+    let body = request.read_trusted_body(MAX_CREDENTIALS_BYTES).await?;
+    let credentials: StoredCredentials = parse_json(&body.value)?;
+    let change = describe(&credentials);
+    admin.import_credentials(credentials, request.caller.credential()).await?;
+    Ok(with_change(response::empty(StatusCode::NO_CONTENT), change))
+}
+
+/// Record a completed backup
+///
+/// The status and the metrics report the time of the last backup of each kind and prefix. Needs cluster version 4.
+#[utoipa::path(
+    post, path = "/admin/backups", tag = "access",
+    request_body(content = BackupRequest, example = json!({"kind": "file", "prefix": ""})),
+    responses((status = 204, description = "The record is durable on this node, and spreads to the others")),
+)]
+pub(super) async fn record_backup(request: ApiRequest) -> Result<Response, Problem> {
+    let records = request.state.admin_service::<BackupRecords>()?;
+    let body = request.read_body(MAX_REQUEST_BYTES).await?;
+    let backup: BackupRequest = parse_json(&body.value)?;
+    check_cluster_version(&request)?;
+    let result = records.record(&backup, request.state.service.now()).await;
+    result.ok_or(AccessError::ShuttingDown)?.map_err(AccessError::Policy)?;
+    let response = response::empty(StatusCode::NO_CONTENT);
+    Ok(match backup.kind {
+        BackupKind::File => with_change(response, json!({"backup": backup})),
+        BackupKind::RestorePoint => without_audit(response),
+    })
+}
+
+/// Remove the record of a backup
+///
+/// Ends the alert for backups that were stopped on purpose. The backups themselves are not changed.
+#[utoipa::path(
+    post, path = "/admin/backups/forget", tag = "access",
+    request_body(content = BackupRequest, example = json!({"kind": "restore_point", "prefix": ""})),
+    responses((status = 204, description = "The record is removed, or did not exist")),
+)]
+pub(super) async fn forget_backup(request: ApiRequest) -> Result<Response, Problem> {
+    let records = request.state.admin_service::<BackupRecords>()?;
+    let body = request.read_body(MAX_REQUEST_BYTES).await?;
+    let backup: BackupRequest = parse_json(&body.value)?;
+    records.forget(&backup).await.ok_or(AccessError::ShuttingDown)?.map_err(AccessError::Policy)?;
+    Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"backup": backup})))
+}
+
+/// Record a restore
+///
+/// Until the restore is ended, the status reports it, and `dunlin_restore-<restore>_<secret>` is an admin token to which
+/// quotas do not apply. Needs cluster version 4.
+#[utoipa::path(
+    put, path = "/admin/restores/{restore}", tag = "access",
+    params(("restore" = String, Path, description = "The id of the restore", example = "9d2e5b7c01a4f368")),
+    request_body(content = RestoreMarker, example = json!({"prefix": "a/", "forced": false, "token_hash": "0".repeat(64)})),
+    responses((status = 204, description = "The change is durable, and in force on all responsive nodes")),
+)]
+pub(super) async fn set_restore(request: ApiRequest) -> Result<Response, Problem> {
+    let admin = policy_admin(&request)?;
+    let id = name(&request)?;
+    let body = request.read_body(MAX_REQUEST_BYTES).await?;
+    let marker: RestoreMarker = parse_json(&body.value)?;
+    let invalid = |detail: &'static str| Problem::new(Code::ParameterInvalid, detail);
+    check_cluster_version(&request)?;
+    if id.is_empty() || !id.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') {
+        return Err(invalid("the id of a restore must consist of ASCII letters, digits and hyphens"));
+    }
+    if blake3::Hash::from_hex(&marker.token_hash).is_err() {
+        return Err(invalid("token_hash must be 64 hexadecimal digits"));
+    }
+    admin.set_restore(&id, marker, request.caller.credential()).await?;
+    Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"restore": id})))
+}
+
+/// End a restore
+///
+/// Completes or abandons the restore, and revokes its token. Everything that it has written is kept.
+#[utoipa::path(
+    delete, path = "/admin/restores/{restore}", tag = "access",
+    params(("restore" = String, Path, description = "The id of the restore", example = "9d2e5b7c01a4f368")),
+    responses((status = 204, description = "The restore has ended")),
+)]
+pub(super) async fn remove_restore(request: ApiRequest) -> Result<Response, Problem> {
+    let admin = policy_admin(&request)?;
+    let id = name(&request)?;
+    admin.remove_restore(&id).await?;
+    Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"restore": id, "ended": true})))
+}
+
+/// List the unfinished restores
+#[utoipa::path(get, path = "/admin/restore", tag = "access", responses(
+    (status = 200, description = "The restores that have started but not completed", body = RestoreStatus),
+))]
+pub(super) async fn get_restore(request: ApiRequest) -> Response {
+    let restores = request.state.service.authenticator().rules().restores.list();
+    let backup = restores.first().map(|restore| restore.id.clone());
+    response::json(StatusCode::OK, &RestoreStatus { backup, restores })
+}
+
+/// Start a restore under cluster version 3
+///
+/// Only records the id of the backup, so that `dunlin restore` can recognize an interrupted restore. Later cluster
+/// versions refuse this.
+#[utoipa::path(
+    put, path = "/admin/restore", tag = "access",
+    request_body(content = RestoreRequest, example = json!({"backup": "4f1c9a7be2d05836"})),
+    responses((status = 204, description = "The id is durable on this node")),
+)]
+pub(super) async fn start_restore(request: ApiRequest) -> Result<Response, Problem> {
+    let admin = policy_admin(&request)?;
+    let body = request.read_body(MAX_REQUEST_BYTES).await?;
+    let RestoreRequest { backup } = parse_json(&body.value)?;
+    if cluster_version(&request) >= ClusterVersion::V4 {
+        // Release 0.2.0 starts its restores here. It would omit the settings that keep a namespace from inheriting a TTL.
+        let detail = "this cluster has version 4, so a restore needs the `dunlin` command of release 0.3.0 or later";
+        return Err(Problem::new(Code::ParameterInvalid, detail));
+    }
+    let change = json!({"restore": backup});
+    admin.start_restore(backup).await?;
+    Ok(with_change(response::empty(StatusCode::NO_CONTENT), change))
+}
+
+/// Complete a restore under cluster version 3
+///
+/// Like `POST /admin/credentials`, and clears the id from `PUT /admin/restore` in the same change.
+#[utoipa::path(
+    post, path = "/admin/restore/complete", tag = "access",
+    request_body(content = StoredCredentials, example = json!({"users": {}, "tokens": {}})),
+    responses((status = 204, description = "The change is durable, and in force on all responsive nodes")),
+)]
+pub(super) async fn complete_restore(request: ApiRequest) -> Result<Response, Problem> {
+    let admin = policy_admin(&request)?;
+    let body = request.read_trusted_body(MAX_CREDENTIALS_BYTES).await?;
+    let credentials: StoredCredentials = parse_json(&body.value)?;
+    let change = describe(&credentials);
+    admin.complete_restore(credentials).await?;
+    Ok(with_change(response::empty(StatusCode::NO_CONTENT), change))
+}
+
+fn cluster_version(request: &ApiRequest) -> ClusterVersion {
+    ClusterVersion(request.state.service.core().status().cluster_version)
+}
+
+fn check_cluster_version(request: &ApiRequest) -> Result<(), Problem> {
+    if cluster_version(request) < ClusterVersion::V4 {
+        return Err(Problem::new(Code::ParameterInvalid, "this needs cluster version 4; run `dunlin cluster upgrade`"));
+    }
+    Ok(())
+}
+
+/// Describes restored credentials for the audit log.
+fn describe(credentials: &StoredCredentials) -> Value {
+    let users: Vec<_> = credentials.users.keys().collect();
+    let tokens: Vec<_> = credentials.tokens.keys().collect();
+    json!({"restored": {"users": users, "tokens": tokens}})
+}

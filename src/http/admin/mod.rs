@@ -1,0 +1,14 @@
+//! The endpoints for operators: health, metrics and cluster state, layout changes, and access control.
+
+mod access;
+mod admission;
+mod backup;
+mod commits;
+mod layout;
+mod metrics;
+mod namespaces;
+mod routes;
+mod status;
+mod strong;
+
+pub(super) use routes::routes;

@@ -1,0 +1,408 @@
+//! The channel between the request handlers and the shard drivers.
+
+use super::consistency::ConsistencyMap;
+use crate::fairness::{Coalescer, TaskTimer, current_tenant};
+use crate::telemetry::callers::CallerCounter;
+use crate::telemetry::delays::Delays;
+use crate::telemetry::request_sampler::RequestSampler;
+use crate::usage::SharedCharges;
+use bytes::Bytes;
+use dunlin_api::ClusterStatus;
+use dunlin_core::listing::RegisterScan;
+use dunlin_core::node::{ClientActivity, Input, Sharding};
+use dunlin_core::replication::{
+    ChangesCommand, Command, Failure, InteractiveOperation, ListCommand, Operation, Options, Outcome, Quorum,
+    StrongCommand, StrongOperation, StrongOutcome,
+};
+use dunlin_model::base::{Key, Tenant};
+use dunlin_model::causal::Version;
+use futures_util::future::BoxFuture;
+use std::collections::BTreeSet;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::Instant;
+
+/// Capacity of each shard's request queue, which the driver empties in every iteration. When the queue is full,
+/// requests fail with `Overloaded`.
+pub const REQUEST_QUEUE_CAPACITY: usize = 16_384;
+
+/// How long to wait for an outcome beyond the request's own timeout. The core enforces that timeout itself, so this
+/// matters only if the driver thread hangs.
+const RESPONSE_GRACE: Duration = Duration::from_secs(2);
+
+/// A listing waits for the request of another listing for at most its timeout divided by this number.
+const COALESCING_DIVISOR: u64 = 10;
+
+/// A request for the core.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ClientRequest {
+    /// A read or write of one key.
+    Command(Box<Command>),
+    /// A request for one page of keys.
+    List(Box<ListCommand>),
+    /// A request that involves several strong keys.
+    Strong(Box<StrongCommand>),
+    /// A watch's request for the keys that have changed.
+    Changes(Box<ChangesCommand>),
+}
+
+/// A request, the channel for its outcome, its tenant, and the quota charges to keep until it has ended.
+pub type CoreRequest = (ClientRequest, oneshot::Sender<Outcome>, Tenant, SharedCharges);
+
+/// The requests for pending and locked keys that listings share.
+type UnstoredKeys = Coalescer<(Tenant, RegisterScan, Bytes), Vec<Key>>;
+
+/// Submits requests to the shards and provides the cluster status. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct CoreHandle {
+    /// The request queue of each shard.
+    commands: Arc<[mpsc::Sender<CoreRequest>]>,
+    sharding: Sharding,
+    status: watch::Receiver<Arc<ClusterStatus>>,
+    consistency: ConsistencyMap,
+    unstored_keys: Arc<UnstoredKeys>,
+    activity: ClientActivity,
+    sampler: Arc<RequestSampler>,
+    callers: Arc<CallerCounter>,
+    delays: Arc<Delays>,
+}
+
+impl CoreHandle {
+    /// Creates a handle for a node with one shard.
+    pub fn new(commands: mpsc::Sender<CoreRequest>, status: watch::Receiver<Arc<ClusterStatus>>) -> CoreHandle {
+        CoreHandle::sharded(vec![commands], Sharding::one(), status)
+    }
+
+    /// Creates a handle with one queue per shard, in shard order.
+    pub fn sharded(
+        commands: Vec<mpsc::Sender<CoreRequest>>,
+        sharding: Sharding,
+        status: watch::Receiver<Arc<ClusterStatus>>,
+    ) -> CoreHandle {
+        CoreHandle {
+            commands: commands.into(),
+            sharding,
+            status,
+            consistency: ConsistencyMap::default(),
+            unstored_keys: Arc::default(),
+            activity: ClientActivity::default(),
+            sampler: Arc::default(),
+            callers: Arc::default(),
+            delays: Arc::default(),
+        }
+    }
+
+    /// Sets the record of the requests that the shards receive.
+    pub(crate) fn with_activity(self, activity: ClientActivity) -> CoreHandle {
+        CoreHandle { activity, ..self }
+    }
+
+    /// Returns the record of the requests that the shards receive.
+    pub fn activity(&self) -> &ClientActivity {
+        &self.activity
+    }
+
+    /// Returns the number of shards.
+    pub fn shards(&self) -> usize {
+        self.sharding.shards()
+    }
+
+    pub(crate) fn sampler(&self) -> &RequestSampler {
+        &self.sampler
+    }
+
+    /// Returns the counts of operations by caller.
+    pub fn callers(&self) -> &CallerCounter {
+        &self.callers
+    }
+
+    pub(crate) fn with_delays(self, delays: Arc<Delays>) -> CoreHandle {
+        CoreHandle { delays, ..self }
+    }
+
+    /// Returns the record of the peers and the disk that have delayed the shards.
+    pub fn delays(&self) -> &Delays {
+        &self.delays
+    }
+
+    /// Sets the map of strong keys. Without it, all keys count as eventual.
+    pub fn with_consistency(self, consistency: ConsistencyMap) -> CoreHandle {
+        CoreHandle { consistency, ..self }
+    }
+
+    /// Returns the map of strong keys.
+    pub fn consistency(&self) -> &ConsistencyMap {
+        &self.consistency
+    }
+
+    /// Returns the latest cluster status. This takes a lock that all threads share, so avoid it on the hot path.
+    pub fn status(&self) -> Arc<ClusterStatus> {
+        self.status.borrow().clone()
+    }
+
+    /// Fetches one page of keys. The outcome is [`Outcome::Listed`] or a failure.
+    pub async fn list(&self, mut command: ListCommand) -> Outcome {
+        command.query.tenant = current_tenant();
+        self.submit(self.any_shard(), command.options, ClientRequest::List(command.into()), Self::read_lost).await
+    }
+
+    /// Fetches the keys that have changed. The outcome is [`Outcome::Changes`] or a failure.
+    pub async fn changes(&self, command: ChangesCommand) -> Outcome {
+        let options = Options { timeout_ms: command.timeout_ms, ..Options::default() };
+        self.submit(0, options, ClientRequest::Changes(command.into()), |_, _| Failure::NotReady).await
+    }
+
+    /// Reads the committed versions of a key, whose space a write to a full namespace can reuse. Returns none if the read
+    /// fails, so that the refusal stands. The future is boxed to keep this rare path out of the future of every write.
+    pub fn replaceable_versions(&self, key: &Key, options: Options) -> BoxFuture<'_, Vec<Version>> {
+        let command = Command { key: key.clone(), operation: Operation::Get, options };
+        Box::pin(async move {
+            match self.execute(command).await.split_explanation() {
+                (Outcome::Read(read), _) => read.state.versions.to_vec(),
+                _ => Vec::new(),
+            }
+        })
+    }
+
+    /// Executes a request that involves several strong keys. Fails like [`Self::execute`].
+    pub async fn execute_strong(&self, command: StrongCommand) -> Outcome {
+        let lost = match command.operation {
+            StrongOperation::Execute(_) | StrongOperation::Continue(_) => Self::write_lost,
+            StrongOperation::Begin { .. }
+            | StrongOperation::ListOpen
+            | StrongOperation::ListLocal
+            | StrongOperation::CountCommits
+            | StrongOperation::PauseCommits(_)
+            | StrongOperation::Snapshot(..)
+            | StrongOperation::SummarizeUnstored { .. }
+            | StrongOperation::ListUnstored { .. } => Self::read_lost,
+        };
+        let options = Options { timeout_ms: command.timeout_ms, ..Options::default() };
+        let shard = self.sharding.preferred_for(&command.operation).unwrap_or_else(|| self.any_shard());
+        self.submit(shard, options, ClientRequest::Strong(command.into()), lost).await
+    }
+
+    /// Executes a command. Fails with `Overloaded` if the queue is full and with `NotReady` if it is closed; in both
+    /// cases nothing was written. A write that the driver accepts but never completes fails with `OutcomeUnknown`.
+    pub fn execute(&self, command: impl Into<Box<Command>>) -> impl Future<Output = Outcome> {
+        let command: Box<Command> = command.into();
+        let lost = match command.operation {
+            Operation::Get => Self::read_lost,
+            Operation::Write { .. } | Operation::Counter(_) | Operation::Patch(..) => Self::write_lost,
+        };
+        self.submit(self.sharding.of_key(&command.key), command.options, ClientRequest::Command(command), lost)
+    }
+
+    /// Returns the strong keys with `prefix` that are pending or locked. This visits every partition, so concurrent
+    /// listings share a request.
+    pub async fn unstored_keys(
+        &self,
+        scan: RegisterScan,
+        prefix: &Bytes,
+        timeout_ms: u64,
+    ) -> Result<Vec<Key>, Outcome> {
+        let read = async {
+            let operation = scan.operation(prefix.clone());
+            match self.execute_strong(StrongCommand::new(operation, timeout_ms)).await {
+                Outcome::Strong(StrongOutcome::Keys(keys)) => Ok(keys),
+                other => Err(other),
+            }
+        };
+        let max_wait = Duration::from_millis(timeout_ms / COALESCING_DIVISOR);
+        self.unstored_keys.run((current_tenant().user(), scan, prefix.clone()), max_wait, read).await
+    }
+
+    /// Selects a shard for a request that any shard can coordinate.
+    fn any_shard(&self) -> usize {
+        rand::random::<u32>() as usize % self.sharding.shards()
+    }
+
+    async fn submit(
+        &self,
+        shard: usize,
+        options: Options,
+        request: ClientRequest,
+        lost: fn(&Self, &Options) -> Failure,
+    ) -> Outcome {
+        // The core validates only the quorum that the operation uses, so both are checked here. The check is skipped
+        // until the first status is published (0 replicas).
+        let impossible = |quorum| matches!(quorum, Quorum::Count(n) if (1..n.into()).contains(&self.replicas()));
+        if matches!(request, ClientRequest::Command(_)) && (impossible(options.r) || impossible(options.w)) {
+            return Outcome::Failed(Failure::QuorumTooLarge { replicas: self.replicas() });
+        }
+        if RequestSampler::is_due() {
+            self.sample(&request);
+        }
+        let deadline = Instant::now() + (Duration::from_millis(options.timeout_ms) + RESPONSE_GRACE);
+        let (sender, mut receiver) = oneshot::channel();
+        let Some(commands) = self.commands.get(shard) else { return Outcome::Failed(Failure::NotReady) };
+        match commands.try_send((request, sender, current_tenant(), SharedCharges::current())) {
+            Ok(()) => {}
+            Err(TrySendError::Full(_)) => return Outcome::Failed(Failure::Overloaded),
+            Err(TrySendError::Closed(_)) => return Outcome::Failed(Failure::NotReady),
+        }
+        let mut timer = TaskTimer::acquire(deadline);
+        let outcome = poll_fn(|context| match Pin::new(&mut receiver).poll(context) {
+            Poll::Ready(Ok(outcome)) => Poll::Ready(outcome),
+            Poll::Pending if timer.poll_until(deadline, context).is_pending() => Poll::Pending,
+            _ => Poll::Ready(Outcome::Failed(lost(self, &options))),
+        })
+        .await;
+        timer.release();
+        outcome
+    }
+
+    /// Counts a request once in each partition of its keys. A listing of all partitions counts in none.
+    fn sample(&self, request: &ClientRequest) {
+        let mut partitions = BTreeSet::new();
+        for key in self.keys_of(request) {
+            let partition = self.sharding.partitioning().of(&key);
+            let name = match key.partition_key() {
+                Some(partition_key) => partition_key.bytes_in(key.as_bytes()),
+                None if key.is_internal() => &[],
+                None => key.as_bytes(),
+            };
+            if partitions.insert(partition) {
+                self.sampler.record(partition, name);
+            }
+        }
+    }
+
+    /// Returns the keys of a request, or the prefix of a listing if it is within one partition key.
+    fn keys_of(&self, request: &ClientRequest) -> Vec<Key> {
+        match request {
+            ClientRequest::Command(command) => vec![command.key.clone()],
+            ClientRequest::List(command) => {
+                let prefix = Key::new(&command.query.prefix).map(|prefix| self.consistency.place(prefix));
+                prefix.into_iter().filter(|prefix| prefix.partition_key().is_some()).collect()
+            }
+            ClientRequest::Strong(command) => match &command.operation {
+                StrongOperation::Execute(transaction) => transaction.keys().into_iter().cloned().collect(),
+                StrongOperation::Continue(request) => match &request.operation {
+                    InteractiveOperation::Key(key, _) | InteractiveOperation::Apply(key, _) => vec![key.clone()],
+                    _ => Vec::new(),
+                },
+                _ => Vec::new(),
+            },
+            ClientRequest::Changes(_) => Vec::new(),
+        }
+    }
+
+    fn replicas(&self) -> usize {
+        self.status.borrow().replicas
+    }
+
+    fn read_lost(&self, options: &Options) -> Failure {
+        let replicas = self.replicas();
+        Failure::ReadTimeout { required: options.r.of(replicas).unwrap_or(replicas), responses: 0 }
+    }
+
+    fn write_lost(&self, options: &Options) -> Failure {
+        let replicas = self.replicas();
+        Failure::OutcomeUnknown { required: options.w.of(replicas).unwrap_or(replicas), acks: 0, coordinator: None }
+    }
+}
+
+impl ClientRequest {
+    /// Returns the timeout of the request in milliseconds.
+    pub fn timeout_ms_mut(&mut self) -> &mut u64 {
+        match self {
+            ClientRequest::Command(command) => &mut command.options.timeout_ms,
+            ClientRequest::List(command) => &mut command.options.timeout_ms,
+            ClientRequest::Strong(command) => &mut command.timeout_ms,
+            ClientRequest::Changes(command) => &mut command.timeout_ms,
+        }
+    }
+
+    /// Converts the request into a core input. The core's response carries the id `request`.
+    pub fn into_input(self, request: u64) -> Input {
+        match self {
+            ClientRequest::Command(command) => Input::Command { request, command },
+            ClientRequest::List(command) => Input::List { request, command },
+            ClientRequest::Strong(command) => Input::Strong { request, command },
+            ClientRequest::Changes(command) => Input::Changes { request, command },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dunlin_core::replication::{Condition, Options};
+    use dunlin_model::base::Key;
+
+    fn delete() -> Command {
+        let operation = Operation::Write { content: None, seen: None, condition: Condition::Always };
+        Command { key: Key::new("k").unwrap(), operation, options: Options::default() }
+    }
+
+    fn handle() -> (CoreHandle, mpsc::Receiver<CoreRequest>) {
+        let (commands, requests) = mpsc::channel(1);
+        let status = ClusterStatus { replicas: 3, ..ClusterStatus::default() };
+        let (_, status) = watch::channel(Arc::new(status));
+        (CoreHandle::new(commands, status), requests)
+    }
+
+    fn run<F: Future>(future: F) -> F::Output {
+        tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(future)
+    }
+
+    #[test]
+    fn full_queue_is_overloaded_and_closed_queue_is_not_ready() {
+        run(async {
+            let (core, mut requests) = handle();
+            core.commands[0]
+                .try_send((
+                    ClientRequest::Command(delete().into()),
+                    oneshot::channel().0,
+                    Tenant::SYSTEM,
+                    SharedCharges::default(),
+                ))
+                .unwrap();
+            assert_eq!(core.execute(delete()).await, Outcome::Failed(Failure::Overloaded));
+            requests.close();
+            assert_eq!(core.execute(delete()).await, Outcome::Failed(Failure::NotReady));
+        });
+    }
+
+    #[test]
+    fn write_dropped_by_the_driver_has_an_unknown_outcome() {
+        run(async {
+            let (core, mut requests) = handle();
+            let (outcome, ()) = tokio::join!(core.execute(delete()), async { drop(requests.recv().await) });
+            assert_eq!(outcome, Outcome::Failed(Failure::OutcomeUnknown { required: 2, acks: 0, coordinator: None }));
+        });
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn hung_driver_fails_a_request_at_its_own_deadline() {
+        let (core, mut requests) = handle();
+        let command = |timeout_ms| Command { options: Options { timeout_ms, ..Options::default() }, ..delete() };
+        let client = async {
+            for earlier_timeout_ms in [1_000, 60_000, 5_000] {
+                tokio::join!(biased; core.execute(command(earlier_timeout_ms)), async { drop(requests.recv().await) });
+                let started = Instant::now();
+                let outcome = core.execute(command(5_000)).await;
+                assert!(matches!(outcome, Outcome::Failed(Failure::OutcomeUnknown { .. })));
+                assert_eq!(started.elapsed().as_secs(), 5 + RESPONSE_GRACE.as_secs());
+                drop(requests.recv().await);
+            }
+        };
+        crate::fairness::as_tenant(Tenant::SYSTEM, client).await;
+    }
+
+    #[test]
+    fn read_dropped_by_the_driver_is_a_timeout() {
+        run(async {
+            let (core, mut requests) = handle();
+            let command = Command { operation: Operation::Get, ..delete() };
+            let (outcome, ()) = tokio::join!(core.execute(command), async { drop(requests.recv().await) });
+            assert_eq!(outcome, Outcome::Failed(Failure::ReadTimeout { required: 2, responses: 0 }));
+        });
+    }
+}

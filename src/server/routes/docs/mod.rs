@@ -1,5 +1,0 @@
-//! The OpenAPI document, Swagger UI and ReDoc. All assets are embedded in the binary, so the pages work offline.
-
-mod pages;
-
-pub(super) use pages::routes;

@@ -1,0 +1,121 @@
+//! The markers of unfinished cluster restores.
+//!
+//! Each marker is also an admin token. A restore can therefore install the access rules of the backup before its keys
+//! without losing access, and quotas can tell its writes from all others.
+
+use super::credential::Credential;
+use dunlin_api::{RestoreMarker, Timestamp, UnfinishedRestore};
+use dunlin_model::base::{Grantee, KeyPrefix};
+use dunlin_model::policy::Policies;
+use dunlin_runtime::cluster::restores::{RESTORE_POLICY, policy_of_restore, restore_markers};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The id of a restore's token is this prefix followed by the id of the restore.
+pub(super) const RESTORE_TOKEN: &str = "restore-";
+
+/// The value of a marker.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct StoredMarker {
+    prefix: KeyPrefix,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    started_at: Option<Timestamp>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    restore_point: Option<Timestamp>,
+    forced: bool,
+    token_hash: String,
+    /// The credential that has started the restore, unless the restore itself ends it. The restore's token is valid
+    /// only while that credential is an admin's.
+    creator: Option<String>,
+}
+
+/// The restores that are running or were interrupted.
+#[derive(Debug, Default)]
+pub struct Restores {
+    markers: BTreeMap<String, StoredMarker>,
+    shared: Option<String>,
+}
+
+impl Restores {
+    pub(crate) fn of(policies: &Policies) -> Restores {
+        let mut markers = BTreeMap::new();
+        for (id, text) in restore_markers(policies) {
+            if let Ok(marker) = serde_json::from_str::<StoredMarker>(text) {
+                markers.insert(id.to_owned(), marker);
+            }
+        }
+        Restores { markers, shared: policies.get(RESTORE_POLICY).map(str::to_owned) }
+    }
+
+    /// Returns the value to store for a request of `caller`. A restore that continues with its own token keeps its creator.
+    pub(crate) fn new_marker(&self, request: RestoreMarker, caller: &Credential) -> StoredMarker {
+        let creator = match self.marker_of(caller) {
+            Some((_, marker)) => marker.creator.clone(),
+            None if *caller == Credential::Anonymous => None,
+            None => Some(caller.to_string()),
+        };
+        StoredMarker {
+            prefix: request.prefix,
+            started_at: request.started_at,
+            restore_point: request.restore_point,
+            forced: request.forced,
+            token_hash: request.token_hash,
+            creator,
+        }
+    }
+
+    /// Returns the credential on which the restore token `credential` depends.
+    pub(super) fn creator_of(&self, credential: &Credential) -> Option<Credential> {
+        self.marker_of(credential)?.1.creator.as_deref().map(Credential::from_recorded)
+    }
+
+    /// If `caller` is a restore that `user` has started, returns its policy name and a marker without that dependency.
+    pub(crate) fn without_creator(&self, caller: &Credential, user: &str) -> Option<(String, StoredMarker)> {
+        let (id, marker) = self.marker_of(caller)?;
+        let is_creator = self.creator_of(caller)?.grantee() == Some(Grantee::User(user.into()));
+        is_creator.then(|| (policy_of_restore(id), StoredMarker { creator: None, ..marker.clone() }))
+    }
+
+    /// Describes all restores. One with the shared marker comes first, and may write any key.
+    pub fn list(&self) -> Vec<UnfinishedRestore> {
+        let mut all = Vec::new();
+        if let Some(id) = &self.shared {
+            all.push(UnfinishedRestore {
+                id: id.clone(),
+                prefix: KeyPrefix::default(),
+                started_at: None,
+                restore_point: None,
+                forced: false,
+            });
+        }
+        for (id, marker) in &self.markers {
+            all.push(UnfinishedRestore {
+                id: id.clone(),
+                prefix: marker.prefix.clone(),
+                started_at: marker.started_at,
+                restore_point: marker.restore_point,
+                forced: marker.forced,
+            });
+        }
+        all
+    }
+
+    /// Returns the id in the shared marker. That restore has no token.
+    pub(crate) fn shared(&self) -> Option<&str> {
+        self.shared.as_deref()
+    }
+
+    /// Returns whether `credential` is the token of one of these restores.
+    pub(crate) fn has_token(&self, credential: &Credential) -> bool {
+        self.marker_of(credential).is_some()
+    }
+
+    pub(super) fn token_hash(&self, credential: &Credential) -> Option<blake3::Hash> {
+        blake3::Hash::from_hex(&self.marker_of(credential)?.1.token_hash).ok()
+    }
+
+    fn marker_of(&self, credential: &Credential) -> Option<(&String, &StoredMarker)> {
+        let Credential::Token(id) = credential else { return None };
+        self.markers.get_key_value(id.strip_prefix(RESTORE_TOKEN)?)
+    }
+}

@@ -1,0 +1,97 @@
+//! Discards the uploads of revoked credentials, and idle uploads whose quota is needed.
+
+use super::store::ClusterStore;
+use crate::auth::{ACCESS_CHECK_INTERVAL, Authenticator, Credential};
+use crate::usage::Quotas;
+use dunlin_core::large::{Entry, ObjectStore, Upload, UploadError};
+use dunlin_core::usage::OpenUpload;
+use dunlin_model::base::{Key, KeyPrefix};
+use dunlin_runtime::usage::UsageExchange;
+use futures_util::stream::{self, StreamExt};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Number of uploads that are checked at once.
+const CONCURRENCY: usize = 8;
+
+/// In a full namespace, an upload is discarded after this many milliseconds without data. Its client may be gone, and no
+/// other client can see or abort it.
+const MAX_IDLE_MS_WHEN_FULL: u64 = 10_000;
+
+/// The same for a namespace that has room, but not for a write of another key. That write may never fit.
+const MAX_IDLE_MS_AFTER_REFUSAL: u64 = 600_000;
+
+/// The signs that the space of idle uploads is needed.
+struct Demand {
+    /// The namespaces that were full at the last two checks. A large write fills one briefly before it is refused.
+    full: BTreeSet<KeyPrefix>,
+    refusals: BTreeMap<Key, KeyPrefix>,
+}
+
+impl Demand {
+    fn max_idle_ms(&self, key: &Key) -> Option<u64> {
+        let covers = |prefix: &KeyPrefix| key.as_bytes().starts_with(prefix.as_bytes());
+        if self.full.iter().any(covers) || self.refusals.contains_key(key) {
+            return Some(MAX_IDLE_MS_WHEN_FULL);
+        }
+        self.refusals.values().any(covers).then_some(MAX_IDLE_MS_AFTER_REFUSAL)
+    }
+
+    /// A restore may exceed the quota, so its idle uploads are discarded only if a client cannot write.
+    fn max_idle_ms_of_restore(&self, key: &Key) -> Option<u64> {
+        let is_refusing = self.refusals.values().any(|prefix| key.as_bytes().starts_with(prefix.as_bytes()));
+        is_refusing.then_some(MAX_IDLE_MS_WHEN_FULL)
+    }
+}
+
+/// The task that checks the open uploads in this node's store.
+pub(super) struct AbandonedUploads {
+    pub(super) store: ClusterStore,
+    pub(super) authenticator: Arc<Authenticator>,
+    pub(super) quotas: Arc<Quotas>,
+}
+
+impl AbandonedUploads {
+    /// Never returns.
+    pub(super) async fn run(self, usage: Arc<UsageExchange>) {
+        let mut were_full = BTreeSet::new();
+        loop {
+            tokio::time::sleep(ACCESS_CHECK_INTERVAL).await;
+            let (internal_keys, _) = self.store.collection_triggers();
+            let uploads = if internal_keys > 0 { usage.local_uploads().await } else { Vec::new() };
+            let collected = uploads.iter().filter(|upload| self.is_collector_of(upload));
+            let keys: Vec<_> = collected.map(|upload| &upload.settings.key).collect();
+            let full = self.quotas.full_namespaces(&keys).await;
+            let demand = Demand { full: &full & &were_full, refusals: self.quotas.take_refusals() };
+            were_full = full;
+            stream::iter(uploads).for_each_concurrent(CONCURRENCY, |upload| self.check(upload, &demand)).await;
+        }
+    }
+
+    fn is_collector_of(&self, upload: &OpenUpload) -> bool {
+        self.store.collection_duty(&Entry::Open.key(upload.id)).is_some()
+    }
+
+    async fn check(&self, upload: OpenUpload, demand: &Demand) {
+        // After a failure, the next check finds the upload again, or the collector finds it closed.
+        if let Err(error) = self.discard_if_abandoned(&upload, demand).await {
+            tracing::debug!(%error, "cannot discard an abandoned upload");
+        }
+    }
+
+    async fn discard_if_abandoned(&self, open: &OpenUpload, demand: &Demand) -> Result<(), UploadError> {
+        let key = &open.settings.key;
+        let is_revoked = self.authenticator.is_revoked(&open.settings.owner, key, self.store.now().wall)
+            && self.is_collector_of(open);
+        let owner = Credential::from_recorded(&open.settings.owner.credential);
+        let is_restore = self.authenticator.rules().restores.has_token(&owner);
+        let max_idle_ms = if is_restore { demand.max_idle_ms_of_restore(key) } else { demand.max_idle_ms(key) };
+        if is_revoked || max_idle_ms.is_some() {
+            let upload = Upload::open(self.store.clone(), open.id).await?;
+            if is_revoked || Some(upload.idle_ms().await?) > max_idle_ms {
+                upload.discard().await?;
+            }
+        }
+        Ok(())
+    }
+}

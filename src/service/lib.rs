@@ -1,0 +1,19 @@
+//! The request policy of a node: what a request may do, and which commands of the core carry it out.
+//!
+//! ```text
+//!   HTTP routes --> kv, large, watch ----------------------> CoreHandle ----> shards
+//!               --> policies, layouts, prefixes, admission --> ControlHandle --> control thread
+//! ```
+//!
+//! The services have typed requests and errors, and do not depend on HTTP.
+
+pub mod admission;
+pub mod auth;
+pub mod join;
+pub mod kv;
+pub mod large;
+pub mod layouts;
+pub mod policies;
+pub mod prefixes;
+pub mod usage;
+pub mod watch;

@@ -1,0 +1,594 @@
+//! Creates, changes and removes users, tokens and namespaces.
+
+use crate::auth::{
+    AUTHENTICATION_DISABLED, AccessRules, Authenticator, BearerToken, Certificate, Credential, MAX_PASSWORD_BYTES,
+    PasswordHash, StoredCredentials, Token, policies_of_certificate, policy_of_removed_user, policy_of_token,
+    policy_of_user,
+};
+use crate::kv::MAX_TTL_MS;
+use dunlin_api::{Consistency, Grant, NewToken, RestoreMarker, Role, TokenRequest, UserRequest};
+use dunlin_host::tls::client_certificate::ClientCertificate;
+use dunlin_model::base::WallTime;
+use dunlin_model::filter::Pointer;
+use dunlin_model::policy::{
+    AUTHENTICATION_ENTRY, INHERITS_FIELD, KeyPrefix, Namespace, PolicyEdit, PolicyError, namespace_entry_name,
+};
+use dunlin_runtime::cluster::clock::ClusterClock;
+use dunlin_runtime::cluster::control_handle::ControlHandle;
+use dunlin_runtime::cluster::restores::{RESTORE_POLICY, policy_of_restore};
+use dunlin_runtime::handle::ConsistencyMap;
+use serde::Serialize;
+use serde_json::{Map, Value, json};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Mutex, MutexGuard, Semaphore};
+
+/// Maximum number of indexes per namespace. Each one reads every record of the namespace once more.
+const MAX_INDEXES: usize = 12;
+
+/// Maximum length of a user name in bytes.
+const MAX_USER_NAME_BYTES: usize = 128;
+
+/// Maximum number of grants per user or token. Every request scans them.
+const MAX_GRANTS: usize = 64;
+
+/// How long an expired token stays listed. This lets an operator see why it is rejected, and tolerates clock skew.
+const EXPIRED_TOKEN_RETENTION: Duration = Duration::from_secs(24 * 3600);
+
+/// Interval between sweeps for expired tokens.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Maximum number of expired entries that one change removes.
+const MAX_EXPIRIES_PER_CHANGE: usize = 1000;
+
+/// Maximum number of times that a refused change removes expired entries to make room. Enough to remove all of them.
+const MAX_EVICTIONS: usize = 32;
+
+/// Maximum number of removed users that are recorded, so that a new user of that name rejects their certificates.
+const MAX_REMOVED_USERS: usize = 4096;
+
+/// Limits on the unrevoked certificates that are recorded at their first use, in total and per user. They keep clients
+/// from filling the policy document.
+const MAX_CERTIFICATES: usize = 1024;
+const MAX_CERTIFICATES_PER_USER: usize = 64;
+
+/// Maximum length of a token's note in bytes.
+const MAX_NOTE_BYTES: usize = 200;
+
+/// Changes the cluster's access policies. When a call succeeds, a majority of the nodes has saved the change, and it is in
+/// force on all responsive nodes. After [`PolicyError::NotDurable`], it is in force at least on this node.
+#[derive(Debug)]
+pub struct AccessAdmin {
+    /// Held from a check of the rules until the change that depends on it is in force on this node.
+    checking: Mutex<()>,
+    clock: ClusterClock,
+    control: ControlHandle,
+    authenticator: Arc<Authenticator>,
+}
+
+type Edits = Vec<(String, PolicyEdit)>;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Lifetime {
+    Permanent,
+    Expiring,
+}
+
+/// The reason that a change to the access policies failed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum AccessError {
+    /// The user, token or namespace does not exist.
+    #[error("{0} does not exist")]
+    NotFound(String),
+    /// The request is invalid.
+    #[error("{0}")]
+    Invalid(String),
+    /// The change would leave users or tokens without any admin.
+    #[error("{0} is the only admin; create another admin first, or remove all other users and tokens before this one")]
+    LastAdmin(String),
+    /// The change exceeds a limit of the policy document.
+    #[error(transparent)]
+    Policy(#[from] PolicyError),
+    /// The node is shutting down.
+    #[error("the node is shutting down; retry on another node")]
+    ShuttingDown,
+}
+
+impl AccessAdmin {
+    /// Creates the service, which changes policies through `control`.
+    pub fn new(control: ControlHandle, authenticator: Arc<Authenticator>, clock: ClusterClock) -> AccessAdmin {
+        AccessAdmin { checking: Mutex::new(()), clock, control, authenticator }
+    }
+
+    /// Checks the limits of a namespace's settings.
+    pub fn check_namespace(namespace: &Namespace) -> Result<(), AccessError> {
+        if namespace.default_ttl_ms().is_some_and(|ttl_ms| !(1..=MAX_TTL_MS).contains(&ttl_ms)) {
+            return Err(AccessError::Invalid(format!(
+                "ttl_ms must be between 1 and {MAX_TTL_MS}, or \"none\" if values should not expire"
+            )));
+        }
+        let indexes = namespace.indexes.as_deref().unwrap_or_default();
+        if indexes.len() > MAX_INDEXES {
+            return Err(AccessError::Invalid(format!("indexes: a namespace may have at most {MAX_INDEXES}")));
+        }
+        for (position, field) in indexes.iter().enumerate() {
+            let invalid = |reason: String| AccessError::Invalid(format!("indexes[{position}]: {reason}"));
+            Pointer::try_from(field.clone()).map_err(|error| invalid(error.to_string()))?;
+            if indexes.iter().take(position).any(|earlier| earlier == field) {
+                return Err(invalid(format!("{field:?} is listed twice")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Changes or removes the settings for the keys with `prefix`. The caller must have checked the result with
+    /// [`Self::check_namespace`].
+    pub async fn edit_namespace(&self, prefix: &KeyPrefix, edit: PolicyEdit) -> Result<(), AccessError> {
+        self.apply(vec![(namespace_entry_name(prefix), edit)]).await
+    }
+
+    /// Fails unless the namespace has settings, or was removed recently.
+    pub fn check_namespace_exists(&self, prefix: &KeyPrefix) -> Result<(), AccessError> {
+        self.check_exists(&namespace_entry_name(prefix), || format!("namespace {prefix:?}"))
+    }
+
+    /// Lets the namespaces under `prefix` that are from before cluster version 4 inherit from now on. They get the
+    /// `defaults` in place of the settings that they would inherit at present.
+    pub async fn convert_namespaces(
+        &self,
+        prefix: &KeyPrefix,
+        defaults: &Namespace,
+        schemas: &ConsistencyMap,
+    ) -> Result<(), AccessError> {
+        let checking = self.checking.lock().await;
+        let rules = Arc::clone(&self.authenticator.rules());
+        let mut edits = Edits::new();
+        for inner in rules.namespaces.unconverted() {
+            if inner.as_bytes().starts_with(prefix.as_bytes()) {
+                let mut fields =
+                    schemas.applicable(inner.as_bytes(), rules.namespaces.overrides(inner, defaults)).fields();
+                // Release 0.2.0 did not record whether an inherited consistency was also requested.
+                if schemas.of(inner.as_bytes()) == Consistency::Strong {
+                    fields.insert("consistency".into(), json!(Consistency::Strong));
+                }
+                fields.insert(INHERITS_FIELD.into(), true.into());
+                edits.push((namespace_entry_name(inner), PolicyEdit::Update(fields)));
+            }
+        }
+        if edits.is_empty() {
+            return Ok(());
+        }
+        match self.apply_checked(checking, edits).await {
+            // The change that follows must apply without a majority too, and reports this itself.
+            Err(AccessError::Policy(PolicyError::NotDurable { .. })) => Ok(()),
+            result => result,
+        }
+    }
+
+    /// Creates or updates a user.
+    pub async fn set_user(&self, name: &str, request: UserRequest) -> Result<(), AccessError> {
+        check_user_name(name)?;
+        if self.authenticator.rules().users.contains_key(name) {
+            return self.update_user(name, request).await;
+        }
+        if request.grants.is_none() {
+            let reason = format!("user {name:?} does not exist, and a new user needs grants: [{{\"role\": ...}}]");
+            return Err(AccessError::Invalid(reason));
+        }
+        self.write_user(name, request, PolicyEdit::Upsert).await
+    }
+
+    /// Changes the given fields of a user. Fails if the user does not exist, or is removed first.
+    pub async fn update_user(&self, name: &str, request: UserRequest) -> Result<(), AccessError> {
+        match self.write_user(name, request, PolicyEdit::Update).await {
+            Err(AccessError::Policy(PolicyError::Removed)) => Err(AccessError::NotFound(format!("user {name:?}"))),
+            result => result,
+        }
+    }
+
+    async fn write_user(
+        &self,
+        name: &str,
+        request: UserRequest,
+        edit: fn(Map<String, Value>) -> PolicyEdit,
+    ) -> Result<(), AccessError> {
+        let mut fields = Map::new();
+        if let Some(password) = request.password {
+            let current = self.authenticator.rules().users.get(name).and_then(|user| user.password.clone());
+            fields.insert("password".into(), json!(hash_password(password, current).await?));
+        }
+        let checking = self.checking.lock().await;
+        if let Some(grants) = request.grants {
+            self.check_grants(&policy_of_user(name), &grants, Lifetime::Permanent)?;
+            fields.insert("grants".into(), json!(grants));
+        }
+        if let Some(removed_at) = self.authenticator.rules().user_removed_at(name) {
+            fields.insert("certificates_from".into(), json!(removed_at));
+        }
+        self.apply_checked(checking, self.with_authentication_on(vec![(policy_of_user(name), edit(fields))])).await
+    }
+
+    /// Removes a user, and revokes its recorded certificates.
+    pub async fn remove_user(&self, name: &str) -> Result<(), AccessError> {
+        let checking = self.checking.lock().await;
+        let policy = policy_of_user(name);
+        self.check_exists(&policy, || format!("user {name:?}"))?;
+        self.check_last_admin(&policy, name)?;
+        let mut edits = self.certificate_revocations(|_, certificate| certificate.user == name)?;
+        for oldest in self.authenticator.rules().removed_user_policies().into_iter().skip(MAX_REMOVED_USERS - 1) {
+            edits.push((oldest.to_owned(), PolicyEdit::Expire));
+        }
+        edits.push((policy, PolicyEdit::Remove));
+        edits.push((policy_of_removed_user(name), PolicyEdit::Set(String::new())));
+        self.apply_checked(checking, self.with_authentication_kept(edits)).await
+    }
+
+    /// Turns authentication on. Without an admin, only the admin token of a node can then create one.
+    pub async fn enable_authentication(&self) -> Result<(), AccessError> {
+        self.apply(switch(AUTHENTICATION_ENTRY, AUTHENTICATION_DISABLED)).await
+    }
+
+    /// Turns authentication off, until it is enabled or a user or token is written. Users and tokens are kept.
+    pub async fn disable_authentication(&self) -> Result<(), AccessError> {
+        let checking = self.checking.lock().await;
+        self.apply_checked(checking, switch(AUTHENTICATION_DISABLED, AUTHENTICATION_ENTRY)).await
+    }
+
+    /// Adds the edits that save that authentication is on, unless that is already saved.
+    fn with_authentication_on(&self, mut edits: Edits) -> Edits {
+        let rules = self.authenticator.rules();
+        if !rules.has_policy(AUTHENTICATION_ENTRY) || rules.has_policy(AUTHENTICATION_DISABLED) {
+            edits.extend(switch(AUTHENTICATION_ENTRY, AUTHENTICATION_DISABLED));
+        }
+        edits
+    }
+
+    /// Keeps `removals` from turning authentication off if only a user or token has turned it on.
+    fn with_authentication_kept(&self, removals: Edits) -> Edits {
+        if self.authenticator.rules().requires_authentication {
+            self.with_authentication_on(removals)
+        } else {
+            removals
+        }
+    }
+
+    /// Records a client certificate that has authenticated a request, unless it is known or a limit has been reached.
+    pub async fn record_certificate(&self, used: &ClientCertificate) -> Result<(), AccessError> {
+        let is_needed = || {
+            let rules = self.authenticator.rules();
+            let valid = || rules.certificates.values().filter(|stored| !stored.revoked);
+            !rules.certificates.contains_key(&used.fingerprint)
+                && valid().count() < MAX_CERTIFICATES
+                && valid().filter(|stored| stored.user == used.user).count() < MAX_CERTIFICATES_PER_USER
+        };
+        if !is_needed() {
+            return Ok(());
+        }
+        let _checking = self.checking.lock().await;
+        // The client's request must not wait for other nodes.
+        if is_needed() {
+            self.apply_locally(certificate_entries(&used.fingerprint, &used.into())?).await
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Stores a client certificate. A revoked one stays revoked.
+    pub async fn register_certificate(&self, fingerprint: &str, certificate: &Certificate) -> Result<(), AccessError> {
+        self.apply(certificate_entries(fingerprint, certificate)?).await
+    }
+
+    /// Revokes a stored client certificate.
+    pub async fn revoke_certificate(&self, fingerprint: &str) -> Result<(), AccessError> {
+        if !self.authenticator.rules().certificates.contains_key(fingerprint) {
+            return Err(AccessError::NotFound(format!("certificate {fingerprint:?}")));
+        }
+        self.apply(self.certificate_revocations(|id, _| id == fingerprint)?).await
+    }
+
+    fn certificate_revocations(&self, matches: impl Fn(&str, &Certificate) -> bool) -> Result<Edits, AccessError> {
+        let mut entries = Vec::new();
+        for (id, stored) in self.authenticator.rules().certificates.iter().filter(|(id, stored)| matches(id, stored)) {
+            entries.extend(certificate_entries(id, &Certificate { revoked: true, ..stored.clone() })?);
+        }
+        Ok(entries)
+    }
+
+    /// Creates a token. Its lifetime starts now. A token that is not durable yet is returned with that error, because it
+    /// may be the only credential of the cluster.
+    pub async fn create_token(
+        &self,
+        request: TokenRequest,
+        created_by: Option<String>,
+    ) -> Result<(NewToken, Option<PolicyError>), AccessError> {
+        let TokenRequest { grants, ttl_ms, note } = request;
+        if note.len() > MAX_NOTE_BYTES {
+            return Err(AccessError::Invalid(format!("the note must be at most {MAX_NOTE_BYTES} bytes")));
+        }
+        let token = BearerToken::generate();
+        let lifetime = if ttl_ms.is_none() { Lifetime::Permanent } else { Lifetime::Expiring };
+        self.check_grants(&policy_of_token(token.id()), &grants, lifetime)?;
+        let now = self.clock.now();
+        let expires_at = ttl_ms.map(|ttl_ms| WallTime(now.0.saturating_add(ttl_ms)));
+        let stored =
+            Token { hash: token.hash().to_hex().to_string(), grants, created_at: now, created_by, expires_at, note };
+        let edits = vec![(policy_of_token(token.id()), PolicyEdit::Set(to_text(&stored)?))];
+        let created = NewToken { id: token.id().into(), token: token.reveal() };
+        match self.apply(self.with_authentication_on(edits)).await {
+            Ok(()) => Ok((created, None)),
+            Err(AccessError::Policy(error @ PolicyError::NotDurable { .. })) => Ok((created, Some(error))),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Revokes a token.
+    pub async fn revoke_token(&self, id: &str) -> Result<(), AccessError> {
+        let checking = self.checking.lock().await;
+        let policy = policy_of_token(id);
+        if policy == AUTHENTICATION_ENTRY || !self.authenticator.rules().has_had_policy(&policy) {
+            return Err(AccessError::NotFound(format!("token {id:?}")));
+        }
+        self.check_last_admin(&policy, id)?;
+        self.apply_checked(checking, self.with_authentication_kept(vec![(policy, PolicyEdit::Remove)])).await
+    }
+
+    /// Records a restore until [`Self::remove_restore`].
+    pub async fn set_restore(&self, id: &str, marker: RestoreMarker, caller: &Credential) -> Result<(), AccessError> {
+        let marker = self.authenticator.rules().restores.new_marker(marker, caller);
+        self.apply(vec![(policy_of_restore(id), PolicyEdit::Set(to_text(&marker)?))]).await
+    }
+
+    /// Ends a restore, whether or not it has written all keys.
+    pub async fn remove_restore(&self, id: &str) -> Result<(), AccessError> {
+        let mut edits = vec![(policy_of_restore(id), PolicyEdit::Remove)];
+        if self.authenticator.rules().restores.shared() == Some(id) {
+            edits.push((RESTORE_POLICY.to_owned(), PolicyEdit::Remove));
+        } else {
+            self.check_exists(&policy_of_restore(id), || format!("restore {id:?}"))?;
+        }
+        self.apply(edits).await
+    }
+
+    /// Writes the id of a backup to the marker that restores share under cluster version 3.
+    pub async fn start_restore(&self, backup: String) -> Result<(), AccessError> {
+        self.apply(vec![(RESTORE_POLICY.into(), PolicyEdit::Set(backup))]).await
+    }
+
+    /// Like [`Self::import_credentials`], and removes the shared marker in the same change.
+    pub async fn complete_restore(&self, credentials: StoredCredentials) -> Result<(), AccessError> {
+        self.write_credentials(credentials, vec![(RESTORE_POLICY.to_owned(), PolicyEdit::Remove)]).await
+    }
+
+    /// Adds or replaces credentials in one atomic change. Other users and tokens are kept. Tokens that have expired, or
+    /// that this cluster has revoked, are left out.
+    pub async fn import_credentials(&self, new: StoredCredentials, caller: &Credential) -> Result<(), AccessError> {
+        let rules = Arc::clone(&self.authenticator.rules());
+        let mut edits = Edits::new();
+        // A restore must be able to continue after it has replaced its own creator.
+        for (name, _) in new.users.iter().filter(|(name, user)| rules.users.get(*name) != Some(user)) {
+            if let Some((policy, marker)) = rules.restores.without_creator(caller, name) {
+                edits.push((policy, PolicyEdit::Set(to_text(&marker)?)));
+            }
+        }
+        self.write_credentials(new, edits).await
+    }
+
+    async fn write_credentials(&self, credentials: StoredCredentials, mut edits: Edits) -> Result<(), AccessError> {
+        let checking = self.checking.lock().await;
+        let before = Arc::clone(&self.authenticator.rules());
+        if credentials.enables_authentication() {
+            edits = self.with_authentication_on(edits);
+        }
+        let mut after = AccessRules::default();
+        after.users.clone_from(&before.users);
+        after.tokens.clone_from(&before.tokens);
+        for (name, mut user) in credentials.users {
+            check_user_name(&name)?;
+            // The certificates of a user that was removed after the backup stay invalid.
+            let current = before.users.get(&name).and_then(|current| current.certificates_from);
+            user.certificates_from = user.certificates_from.max(current).max(before.user_removed_at(&name));
+            // Concurrent changes can leave a user without grants.
+            if !user.grants.is_empty() {
+                check_grant_list(&user.grants)?;
+            }
+            edits.push((policy_of_user(&name), PolicyEdit::Set(to_text(&user)?)));
+            after.users.insert(name, user);
+        }
+        let now = self.clock.confirmed_now();
+        for (id, token) in credentials.tokens {
+            check_grant_list(&token.grants)?;
+            let has_expired = token.expires_at.zip(now).is_some_and(|(at, now)| at <= now);
+            if !has_expired && !before.has_revoked_token(&id) {
+                edits.push((policy_of_token(&id), PolicyEdit::Set(to_text(&token)?)));
+                after.tokens.insert(id.into(), Arc::new(token));
+            }
+        }
+        if (after.users != before.users || after.tokens != before.tokens) && !after.has_other_admin("") {
+            return Err(AccessError::Invalid("the cluster would have no admin; create an admin user first".into()));
+        }
+        for (id, certificate) in &credentials.certificates {
+            edits.extend(certificate_entries(id, certificate)?);
+        }
+        self.apply_checked(checking, edits).await
+    }
+
+    /// Periodically removes tokens and certificates that expired more than a day ago, and ends an abandoned restore.
+    /// Never returns. Every node runs this; a removal by one node replicates to the others.
+    pub async fn sweep_expired(&self) {
+        let mut due = tokio::time::interval(SWEEP_INTERVAL);
+        due.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            due.tick().await;
+            if let Err(error) = self.remove_expired(EXPIRED_TOKEN_RETENTION).await {
+                tracing::debug!(%error, "failed to remove expired tokens and certificates");
+            }
+            if let Err(error) = self.end_abandoned_restore().await {
+                tracing::debug!(%error, "failed to end an abandoned restore");
+            }
+        }
+    }
+
+    /// The shared marker exempts admins from quotas, and lets its backup overwrite keys, so it must not last forever.
+    async fn end_abandoned_restore(&self) -> Result<(), AccessError> {
+        let Some(now) = self.clock.confirmed_now() else { return Ok(()) };
+        let is_abandoned = self.authenticator.rules().has_abandoned_restore(now);
+        if is_abandoned {
+            self.submit(vec![(RESTORE_POLICY.to_owned(), PolicyEdit::Expire)]).await?;
+            tracing::warn!("a restore was not completed; quotas apply to admins again, and repeating it needs --force");
+        }
+        Ok(())
+    }
+
+    /// Removes the oldest tokens and certificates that expired more than `retention` ago. Returns whether there were any.
+    async fn remove_expired(&self, retention: Duration) -> Result<bool, AccessError> {
+        let Some(now) = self.clock.confirmed_now() else { return Ok(false) };
+        let retention_ms = u64::try_from(retention.as_millis()).unwrap_or(u64::MAX);
+        let mut expired = self.authenticator.rules().expired_policies(WallTime(now.0.saturating_sub(retention_ms)));
+        if expired.is_empty() {
+            return Ok(false);
+        }
+        expired.truncate(MAX_EXPIRIES_PER_CHANGE);
+        let removals = expired.into_iter().map(|name| (name, PolicyEdit::Expire)).collect();
+        self.submit(self.with_authentication_kept(removals)).await?;
+        Ok(true)
+    }
+
+    /// Validates the grants. The first user or token must be a permanent admin, because creating it ends anonymous
+    /// access.
+    fn check_grants(&self, policy: &str, grants: &[Grant], lifetime: Lifetime) -> Result<(), AccessError> {
+        let invalid = |reason: &str| Err(AccessError::Invalid(reason.into()));
+        check_grant_list(grants)?;
+        let is_admin = grants.iter().any(|grant| grant.role == Role::Admin);
+        if (is_admin && lifetime == Lifetime::Permanent) || self.authenticator.rules().has_other_admin(policy) {
+            return Ok(());
+        }
+        if is_admin {
+            return invalid(
+                "the cluster has no permanent admin and this token expires; first create an admin user or a \
+                 non-expiring admin token",
+            );
+        }
+        invalid("the cluster would have no admin; create an admin user or token first")
+    }
+
+    fn check_last_admin(&self, policy: &str, name: &str) -> Result<(), AccessError> {
+        let rules = self.authenticator.rules();
+        let now = self.clock.now();
+        let valid_tokens = rules.tokens.values().filter(|token| token.expires_at.is_none_or(|at| now < at));
+        let is_last_admin = !rules.has_other_admin(policy) && rules.has_other_admin("");
+        if is_last_admin && rules.users.len() + valid_tokens.count() > 1 {
+            return Err(AccessError::LastAdmin(name.into()));
+        }
+        Ok(())
+    }
+
+    /// Accepts an entry that was removed, so that a client can repeat a removal until it is durable.
+    fn check_exists(&self, policy: &str, describe: impl FnOnce() -> String) -> Result<(), AccessError> {
+        if self.authenticator.rules().has_had_policy(policy) { Ok(()) } else { Err(AccessError::NotFound(describe())) }
+    }
+
+    /// Makes all edits or none, and waits for the other nodes.
+    async fn apply(&self, edits: Edits) -> Result<(), AccessError> {
+        let names = names_in(&edits);
+        self.apply_locally(edits).await?;
+        self.confirm(names).await
+    }
+
+    /// Like [`Self::apply`], but releases `checking` before the wait, so that unreachable nodes do not delay the next change.
+    async fn apply_checked(&self, checking: MutexGuard<'_, ()>, edits: Edits) -> Result<(), AccessError> {
+        let names = names_in(&edits);
+        self.apply_locally(edits).await?;
+        drop(checking);
+        self.confirm(names).await
+    }
+
+    async fn confirm(&self, names: Vec<String>) -> Result<(), AccessError> {
+        Ok(self.control.confirm_policies(names).await.ok_or(AccessError::ShuttingDown)??)
+    }
+
+    /// Makes all edits or none on this node. If they exceed a limit, expired entries make room.
+    async fn apply_locally(&self, edits: Edits) -> Result<(), AccessError> {
+        for _ in 0..MAX_EVICTIONS {
+            match self.submit(edits.clone()).await {
+                Err(AccessError::Policy(error)) if error.exceeded_limit().is_some() => {}
+                result => return result,
+            }
+            if !self.remove_expired(Duration::ZERO).await? {
+                break;
+            }
+        }
+        // A concurrent request may have made room.
+        self.submit(edits).await
+    }
+
+    async fn submit(&self, edits: Edits) -> Result<(), AccessError> {
+        Ok(self.control.edit_policies(edits).await.ok_or(AccessError::ShuttingDown)??)
+    }
+}
+
+fn names_in(edits: &Edits) -> Vec<String> {
+    edits.iter().map(|(name, _)| name.clone()).collect()
+}
+
+/// Returns the edits that replace the policy `off` by the policy `on`.
+fn switch(on: &str, off: &str) -> Edits {
+    vec![(off.to_owned(), PolicyEdit::Remove), (on.to_owned(), PolicyEdit::Set("true".into()))]
+}
+
+fn to_text(value: &impl Serialize) -> Result<String, AccessError> {
+    serde_json::to_string(value).map_err(|error| AccessError::Invalid(error.to_string()))
+}
+
+/// Returns the policy changes that store `certificate`.
+fn certificate_entries(fingerprint: &str, certificate: &Certificate) -> Result<Edits, AccessError> {
+    check_user_name(&certificate.user)?;
+    let hash = blake3::Hash::from_hex(fingerprint)
+        .map_err(|_| AccessError::Invalid("a fingerprint must be 64 hexadecimal digits".into()))?;
+    let [recorded, revoked] = policies_of_certificate(&hash.to_hex());
+    let store = PolicyEdit::Set(to_text(certificate)?);
+    Ok(if certificate.revoked {
+        vec![(recorded, PolicyEdit::Remove), (revoked, store)]
+    } else {
+        vec![(recorded, store)]
+    })
+}
+
+fn check_grant_list(grants: &[Grant]) -> Result<(), AccessError> {
+    if !(1..=MAX_GRANTS).contains(&grants.len()) {
+        let given = grants.len();
+        return Err(AccessError::Invalid(format!(
+            "between 1 and {MAX_GRANTS} grants are required, but {given} were given"
+        )));
+    }
+    if !grants.iter().all(Grant::is_valid) {
+        return Err(AccessError::Invalid(
+            "the admin role applies to the whole cluster and cannot have a prefix".into(),
+        ));
+    }
+    Ok(())
+}
+
+fn check_user_name(name: &str) -> Result<(), AccessError> {
+    let printable = !name.contains(|c: char| c == ':' || c.is_control());
+    if (1..=MAX_USER_NAME_BYTES).contains(&name.len()) && printable {
+        return Ok(());
+    }
+    let allowed =
+        format!("a user name must be 1 to {MAX_USER_NAME_BYTES} bytes long, without colons or control characters");
+    Err(AccessError::Invalid(allowed))
+}
+
+/// Keeps `current` if it is the hash of the same password, because a new hash ends the work of the old one.
+async fn hash_password(password: String, current: Option<PasswordHash>) -> Result<PasswordHash, AccessError> {
+    /// Each hash takes 19 MiB, so they are computed one at a time.
+    static HASHING: Semaphore = Semaphore::const_new(1);
+    let permit = HASHING.acquire().await;
+    let hash = move || {
+        // Hashing continues if the client disconnects, so the permit is held by this closure.
+        let _permit = permit;
+        current.filter(|current| current.verify(password.as_bytes())).or_else(|| PasswordHash::of(password.as_bytes()))
+    };
+    let hashed = tokio::task::spawn_blocking(hash).await;
+    let allowed = || AccessError::Invalid(format!("a password must be 1 to {MAX_PASSWORD_BYTES} bytes long"));
+    hashed.ok().flatten().ok_or_else(allowed)
+}

@@ -1,0 +1,77 @@
+//! Records the time of the last backup of each kind and prefix.
+
+use dunlin_api::BackupRequest;
+use dunlin_model::base::WallTime;
+use dunlin_model::policy::{Policies, PolicyEdit, PolicyError};
+use dunlin_runtime::cluster::backups::{entry_name, last_backups};
+use dunlin_runtime::cluster::control_handle::ControlHandle;
+use dunlin_runtime::cluster::snapshot::ClusterSnapshot;
+use std::cmp::Reverse;
+use std::sync::Arc;
+use tokio::sync::watch;
+
+/// Maximum number of records per kind. A further prefix displaces the oldest record, but never that of all keys.
+const MAX_RECORDS: usize = 32;
+
+/// Changes the records on this node, without waiting until they reach the others.
+#[derive(Debug)]
+pub struct BackupRecords {
+    control: ControlHandle,
+    cluster: watch::Receiver<Arc<ClusterSnapshot>>,
+}
+
+impl BackupRecords {
+    /// Creates the service, which changes policies through `control`.
+    pub fn new(control: ControlHandle, cluster: watch::Receiver<Arc<ClusterSnapshot>>) -> BackupRecords {
+        BackupRecords { control, cluster }
+    }
+
+    /// Records that a backup has completed at `now`. Returns `None` if the control thread has exited.
+    pub async fn record(&self, backup: &BackupRequest, now: WallTime) -> Option<Result<(), PolicyError>> {
+        let edits = edits_to_record(&self.cluster.borrow().policies, backup, now);
+        self.control.edit_policies(edits).await
+    }
+
+    /// Removes a record if it exists. Returns `None` if the control thread has exited.
+    pub async fn forget(&self, backup: &BackupRequest) -> Option<Result<(), PolicyError>> {
+        self.control.edit_policies(vec![(entry_name(backup.kind, &backup.prefix), PolicyEdit::Remove)]).await
+    }
+}
+
+fn edits_to_record(policies: &Policies, backup: &BackupRequest, now: WallTime) -> Vec<(String, PolicyEdit)> {
+    let mut others = last_backups(policies);
+    others.retain(|other| other.kind == backup.kind && other.prefix != backup.prefix);
+    others.sort_by_key(|other| Reverse((other.prefix.is_empty(), other.recorded_at.0)));
+    let mut edits = vec![(entry_name(backup.kind, &backup.prefix), PolicyEdit::Set(now.0.to_string()))];
+    for oldest in others.iter().skip(MAX_RECORDS - 1) {
+        edits.push((entry_name(oldest.kind, &oldest.prefix), PolicyEdit::Expire));
+    }
+    edits
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dunlin_api::BackupKind;
+    use dunlin_model::base::{KeyPrefix, NodeId};
+
+    #[test]
+    fn backups_of_prefixes_displace_only_each_other() {
+        let mut policies = Policies::default();
+        let mut record = |kind, prefix: &str, time| {
+            let backup = BackupRequest { kind, prefix: KeyPrefix::new(prefix) };
+            let edits = edits_to_record(&policies, &backup, WallTime(time));
+            policies = policies.edited(WallTime(time), NodeId(1), &edits).unwrap();
+        };
+        record(BackupKind::RestorePoint, "a %/", 1);
+        record(BackupKind::File, "", 2);
+        record(BackupKind::File, "", 3);
+        for time in 10..100_u64 {
+            record(BackupKind::File, &time.to_string(), time);
+        }
+        let backups = last_backups(&policies);
+        let times: Vec<u64> = backups.iter().map(|backup| backup.recorded_at.0.0).collect();
+        assert_eq!(times, [vec![3], Vec::from_iter(69..100), vec![1]].concat());
+        assert_eq!(backups.last().unwrap().prefix, KeyPrefix::new("a %/"));
+    }
+}
