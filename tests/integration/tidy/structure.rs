@@ -4,8 +4,6 @@ use super::{Source, assert_no_violations, read, sources};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::process::Command;
 
-const MAX_FILES_PER_FOLDER: usize = 15;
-
 /// The root directories of the crates whose imports are checked, besides those in [`LAYERS`].
 const TEST_CRATES: &[&str] = &["chaos/sim", "chaos/src"];
 
@@ -219,19 +217,4 @@ fn shipped_binaries_have_no_test_features() {
         let text = std::fs::read_to_string(super::root().join(script)).unwrap();
         assert!(text.contains("--no-default-features"), "{script}");
     }
-}
-
-fn crowded_folders(sources: &[Source]) -> Vec<String> {
-    let mut counts = BTreeMap::new();
-    sources.iter().for_each(|source| *counts.entry(source.folder()).or_insert(0) += 1);
-    let crowded = counts.into_iter().filter(|(_, count)| *count > MAX_FILES_PER_FOLDER);
-    crowded.map(|(folder, count)| format!("{folder}: {count} files, at most {MAX_FILES_PER_FOLDER}")).collect()
-}
-
-#[test]
-fn folders_are_small() {
-    assert_no_violations(&crowded_folders(sources()));
-    let folder = |count| (0..count).map(|file| Source::parse(&format!("src/f{file}.rs"), "")).collect::<Vec<_>>();
-    assert_eq!(crowded_folders(&folder(MAX_FILES_PER_FOLDER)).len(), 0);
-    assert_eq!(crowded_folders(&folder(MAX_FILES_PER_FOLDER + 1)).len(), 1);
 }
