@@ -15,7 +15,6 @@ mod bench;
 mod certs;
 mod cluster;
 mod completion;
-mod continuous;
 mod data;
 mod dev;
 mod inspect;
@@ -135,9 +134,9 @@ pub fn run(words: impl IntoIterator<Item = OsString>, clock: WallClock) -> ExitC
         },
         Command::Watch(watch) => watch.run(),
         Command::Inspect(inspect) => inspect.run(),
-        Command::Backup(backup) if backup.follow => continuous::follow(&backup),
+        Command::Backup(backup) if backup.follow => backup::continuous::follow(&backup),
         Command::Backup(backup) => backup.run(),
-        Command::Restore(restore) => continuous::restore(&restore),
+        Command::Restore(restore) => backup::continuous::restore(&restore),
         Command::Bench(bench) => bench.run(),
         Command::Completion(completion) => completion.run(),
         Command::Man(man) => man.run(),

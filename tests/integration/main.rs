@@ -2,9 +2,10 @@
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may fail by panicking")]
 
+mod admission;
 mod clock_skew;
 mod cluster;
-mod compat;
+mod commands;
 mod concurrency;
 mod configs;
 mod deployment;

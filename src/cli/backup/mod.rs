@@ -3,6 +3,7 @@
 //! A cluster backup is one file, written and restored through the HTTP API. A node backup is a copy of a data directory.
 
 pub(super) mod archive;
+pub(super) mod continuous;
 mod create;
 pub(super) mod manifest;
 pub(super) mod marker;

@@ -18,7 +18,6 @@ mod actor_gc;
 mod cluster_time;
 mod layouts;
 mod owners;
-mod paxos;
 mod plane;
 mod policies;
 mod progress;

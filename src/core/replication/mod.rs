@@ -14,7 +14,7 @@ mod layout_message;
 mod listing_tally;
 mod message;
 mod policy_message;
-mod quota;
+mod quota_message;
 mod read_tally;
 mod run_message;
 mod strong_message;
@@ -40,7 +40,7 @@ pub use message::{
     WriteId,
 };
 pub use policy_message::PolicyMessage;
-pub use quota::{AllowanceRequest, AllowanceResponse, MeasurePurpose, QuotaMessage};
+pub use quota_message::{AllowanceRequest, AllowanceResponse, MeasurePurpose, QuotaMessage};
 pub use read_tally::ReadTally;
 pub use run_message::{DiskPosition, Run, RunReport};
 pub use strong_message::{

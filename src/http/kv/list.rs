@@ -1,11 +1,11 @@
 //! `GET /kv` and `POST /query`: one page of keys as JSON, or a stream of all keys as NDJSON.
 
+use super::conditions::invalid_at;
 use super::headers;
 use super::list_query::{ListQuery, encode_cursor};
 use super::parameters::QUERY;
 use super::query::KeyQuery;
 use crate::protocol::accept::{Accept, NDJSON};
-use crate::protocol::conditions::invalid_at;
 use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
 use crate::protocol::values::item_of;

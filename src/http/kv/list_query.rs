@@ -1,8 +1,8 @@
 //! Parsing of the query of a listing, and the cursor format.
 
+use super::conditions::{Conditions, invalid_at};
 use super::parameters::LIST;
 use super::query::{digits, invalid_value, set_option};
-use crate::protocol::conditions::{Conditions, invalid_at};
 use crate::protocol::problem::Problem;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};

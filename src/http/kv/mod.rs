@@ -1,6 +1,7 @@
 //! The key-value endpoints. They translate between HTTP and the types of [`service`](dunlin_service::kv).
 
 mod batch;
+mod conditions;
 mod explain;
 mod headers;
 mod key_response;

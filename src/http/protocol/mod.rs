@@ -4,7 +4,6 @@ pub mod accept;
 pub(super) mod body;
 pub(super) mod body_budget;
 pub(super) mod caching;
-pub(super) mod conditions;
 pub(super) mod digest;
 pub mod endpoint;
 pub(super) mod last_modified;

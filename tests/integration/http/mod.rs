@@ -4,6 +4,7 @@ mod access;
 mod api;
 mod attributes;
 mod client_certificates;
+mod compat;
 mod cross_origin;
 mod hanging_clients;
 mod host_names;

@@ -1,6 +1,6 @@
 //! The saved state of authentication, concurrent changes of users and namespaces, and the limit on tokens.
 
-use super::commands::{fails, path, succeeds};
+use crate::support::commands::{fails, path, succeeds};
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair, make_strong, single_node};
 use crate::support::process::wait_for;
 use crate::support::requests::{expect, expect_problem, with_header};

@@ -1,6 +1,6 @@
 //! `dunlin backup` of a whole cluster, and `dunlin restore`.
 
-use super::commands::{contents, fails, path, run, send, set_namespace, succeeds, write_samples};
+use crate::support::commands::{contents, fails, path, run, send, set_namespace, succeeds, write_samples};
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair, single_node};
 use crate::support::process::{dunlin, open_terminal, wait_for};
 use crate::support::requests::with_header;

@@ -3,7 +3,7 @@
 //! With `DUNLIN_GOLDEN=vN`, the test first replaces `node`, `node.json` and `backup` in that version's golden directory.
 //! It writes them with the binary `DUNLIN_BINARY`, or with the current one.
 
-use super::commands::{send, set_namespace, succeeds, write_siblings};
+use crate::support::commands::{send, set_namespace, succeeds, write_siblings};
 use crate::support::manual_cluster::{Node, free_port_pair, make_strong, single_node};
 use crate::support::process::{dunlin, status_and_last_line, wait_for};
 use crate::support::requests::{expect, keys, revision, with_header};

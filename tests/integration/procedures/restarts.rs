@@ -1,6 +1,6 @@
 //! A restart does not make a node forget what it needs to serve or to finish its work.
 
-use super::commands::{fails, path, run, send, succeeds};
+use crate::support::commands::{fails, path, run, send, succeeds};
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair, single_node};
 use crate::support::process::wait_for;
 use dunlin_client::{Method, Request};

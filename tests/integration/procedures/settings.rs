@@ -1,6 +1,6 @@
 //! Settings that must agree between nodes, and the operations that depend on them.
 
-use super::commands::{fails, path, send, set_namespace, succeeds};
+use crate::support::commands::{fails, path, send, set_namespace, succeeds};
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair, make_strong};
 use crate::support::process::wait_for;
 use dunlin_client::{Method, Request};

@@ -1,5 +1,6 @@
 //! Fixtures shared by the integration tests.
 
+pub(crate) mod commands;
 pub(crate) mod declared;
 pub(crate) mod dev_cluster;
 pub(crate) mod fake_core;

@@ -23,6 +23,7 @@ mod freshness;
 mod gossip;
 mod input;
 mod live;
+mod paxos;
 mod proposer;
 mod replicator;
 mod state;

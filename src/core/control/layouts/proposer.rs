@@ -20,7 +20,7 @@ use super::context::Context;
 use super::durable::Deferred;
 use super::effect::{ApplyError, LayoutEffect};
 use super::live::{LiveLayouts, MAX_LIVE_LAYOUTS};
-use crate::control::paxos::Vote;
+use super::paxos::Vote;
 use crate::replication::{Ballot, LayoutMessage, VoterCoverage};
 use dunlin_model::base::{NodeId, Time};
 use dunlin_model::register::revision_at;

@@ -1,8 +1,8 @@
 //! The persisted layout state of a node.
 
 use super::live::{MAX_LIVE_LAYOUTS, TransferMode, active_members, members};
+use super::paxos::Acceptor;
 use super::trackers::Trackers;
-use crate::control::paxos::Acceptor;
 use crate::replication::LayoutTracker;
 use dunlin_model::base::{NodeId, WallTime};
 use dunlin_model::ring::{Layout, MAX_NODES};

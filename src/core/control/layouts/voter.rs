@@ -1,7 +1,7 @@
 //! Handles Paxos requests for the next layout. The acceptor itself is part of the persisted layout state.
 
 use super::context::Context;
-use crate::control::paxos::Vote;
+use super::paxos::Vote;
 use crate::replication::{Ballot, LayoutMessage, VoterCoverage};
 use dunlin_model::base::NodeId;
 use dunlin_model::ring::Layout;

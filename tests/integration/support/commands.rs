@@ -1,4 +1,4 @@
-//! Runs `dunlin` commands, and fills and reads clusters, for the tests in this folder.
+//! Runs `dunlin` commands, and fills and reads clusters.
 
 use crate::support::manual_cluster::{Cluster, Node};
 use crate::support::process::dunlin;
@@ -8,14 +8,14 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// Runs a command. Returns its exit status, and its standard output followed by its standard error.
-pub(super) fn run(arguments: &[&str]) -> (Option<i32>, String) {
+pub(crate) fn run(arguments: &[&str]) -> (Option<i32>, String) {
     let output = dunlin().args(arguments).output().unwrap();
     (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
 }
 
 /// Runs a command that must succeed, and returns its output.
 #[track_caller]
-pub(super) fn succeeds(arguments: &[&str]) -> String {
+pub(crate) fn succeeds(arguments: &[&str]) -> String {
     let (status, output) = run(arguments);
     assert_eq!(status, Some(0), "{arguments:?}: {output}");
     output
@@ -23,35 +23,35 @@ pub(super) fn succeeds(arguments: &[&str]) -> String {
 
 /// Runs a command that must fail with a message that contains `reason`, and returns its output.
 #[track_caller]
-pub(super) fn fails(arguments: &[&str], reason: &str) -> String {
+pub(crate) fn fails(arguments: &[&str], reason: &str) -> String {
     let (status, output) = run(arguments);
     assert!(status != Some(0) && output.contains(reason), "{arguments:?}: {status:?}: {output}");
     output
 }
 
 /// Returns the path of `name` in the cluster's temporary directory.
-pub(super) fn path(cluster: &Cluster, name: &str) -> String {
+pub(crate) fn path(cluster: &Cluster, name: &str) -> String {
     cluster.path(name).to_str().unwrap().to_owned()
 }
 
 #[track_caller]
-pub(super) fn send(node: &Node, request: Request) {
+pub(crate) fn send(node: &Node, request: Request) {
     let response = node.send(request);
     assert!(response.status.is_success(), "{response:?}");
 }
 
-pub(super) fn set_namespace(node: &Node, prefix: &str, settings: &str) {
+pub(crate) fn set_namespace(node: &Node, prefix: &str, settings: &str) {
     send(node, Request::raw(Method::PUT, format!("/admin/namespaces/{prefix}")).body(settings.to_owned()));
 }
 
 /// Adds `count` siblings to a key that has no value.
-pub(super) fn write_siblings(node: &Node, key: &[u8], count: usize, value: impl Fn(usize) -> String) {
+pub(crate) fn write_siblings(node: &Node, key: &[u8], count: usize, value: impl Fn(usize) -> String) {
     let context = node.send(Request::get(key)).context().unwrap().to_owned();
     (0..count).for_each(|number| send(node, Request::put(key, value(number)).context(&context)));
 }
 
 /// Writes five kinds of key under `prefix`.
-pub(super) fn write_samples(node: &Node, prefix: &str) {
+pub(crate) fn write_samples(node: &Node, prefix: &str) {
     let key = |name: &[u8]| [prefix.as_bytes(), name].concat();
     send(node, Request::put(&key(b"plain"), "value"));
     send(node, Request::put(&key(b"empty"), ""));
@@ -64,7 +64,7 @@ pub(super) fn write_samples(node: &Node, prefix: &str) {
 
 /// Returns the standard output of an export that must succeed.
 #[track_caller]
-pub(super) fn exported(arguments: &[&str]) -> String {
+pub(crate) fn exported(arguments: &[&str]) -> String {
     let output = dunlin().arg("export").args(arguments).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
@@ -72,7 +72,7 @@ pub(super) fn exported(arguments: &[&str]) -> String {
 
 /// Exports a cluster. Returns the values of each key, newest first, without the modification time and with the expiry time
 /// replaced by the number of days left.
-pub(super) fn contents(connection: &[&str]) -> BTreeMap<String, Value> {
+pub(crate) fn contents(connection: &[&str]) -> BTreeMap<String, Value> {
     let lines = exported(connection);
     let entry = |line: &str| {
         let mut line: Value = serde_json::from_str(line).unwrap();

@@ -1,6 +1,6 @@
 //! The logs and the status name the cause whenever a certificate keeps a node out, and the remedies work.
 
-use super::commands::{path, succeeds};
+use crate::support::commands::{path, succeeds};
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
 use crate::support::process::{dunlin, wait_for};
 use dunlin_client::Request;

@@ -1,6 +1,6 @@
 //! Parsing of the `where` list of a query.
 
-use super::problem::Problem;
+use crate::protocol::problem::Problem;
 use dunlin_api::Code;
 use dunlin_model::filter::{JsonText, MAX_CONDITIONS, MAX_OPERAND_DEPTH, Operator, Pointer, ValueCondition};
 use serde_json::Value;

@@ -1,6 +1,6 @@
 //! Commands and the Rust client with another cluster, another server or a faulty proxy at one of their URLs.
 
-use super::commands::{fails, path, run, send, succeeds};
+use crate::support::commands::{fails, path, run, send, succeeds};
 use crate::support::manual_cluster::single_node;
 use crate::support::process::runtime;
 use dunlin_client::{

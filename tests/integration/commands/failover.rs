@@ -1,6 +1,6 @@
 //! Commands with several URLs, the first of which fails.
 
-use super::commands::{fails, path, succeeds};
+use crate::support::commands::{fails, path, succeeds};
 use crate::support::manual_cluster::{Node, single_node};
 use crate::support::requests::expect;
 use dunlin_client::Request;

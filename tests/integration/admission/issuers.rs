@@ -1,6 +1,6 @@
 //! Tickets and certificates after the cluster has lost or replaced its first CA.
 
-use super::commands::{fails, path, succeeds};
+use crate::support::commands::{fails, path, succeeds};
 use crate::support::manual_cluster::{Cluster, free_port_pair};
 use crate::support::process::wait_for;
 use serde_json::json;

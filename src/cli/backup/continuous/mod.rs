@@ -31,14 +31,14 @@ use anyhow::Result;
 use std::path::Path;
 
 /// Runs `dunlin backup --follow`.
-pub(super) fn follow(options: &Backup) -> Result<()> {
+pub(crate) fn follow(options: &Backup) -> Result<()> {
     let keys = master_keys(load_keys(options.encryption_key_file.as_slice())?);
     let session = options.cluster.session().map_err(usage)?;
     block_on(follow::follow(options, session, keys)).map_err(|error| cannot_start(&error))?
 }
 
 /// Runs `dunlin restore`, for a continuous backup or any other.
-pub(super) fn restore(options: &Restore) -> Result<()> {
+pub(crate) fn restore(options: &Restore) -> Result<()> {
     let directory = match &options.backup {
         Some(path) if is_continuous_backup(path)? => path,
         _ => return options.run(),

@@ -1,6 +1,6 @@
 //! Exports, JSON lines, CSV and directories import into any namespace and over any existing values.
 
-use super::commands::{
+use crate::support::commands::{
     contents, exported, fails, path, run, send, set_namespace, succeeds, write_samples, write_siblings,
 };
 use crate::support::guide::run_examples;

@@ -1,6 +1,6 @@
 //! Commands for keys, namespaces and users, in scripts and at a terminal.
 
-use super::commands::{exported, fails, send, set_namespace, succeeds, write_samples};
+use crate::support::commands::{exported, fails, send, set_namespace, succeeds, write_samples};
 use crate::support::manual_cluster::{Node, make_strong, single_node};
 use crate::support::process::{dunlin, open_terminal};
 use crate::support::requests::expect;
@@ -157,7 +157,7 @@ fn quorum_options_work_on_a_prefix_with_strong_keys() {
     let (cluster, node) = single_node(&[]);
     assert!(make_strong(&node, "p/strong/").status.is_success());
     let url = node.url();
-    let file = super::commands::path(&cluster, "backup");
+    let file = crate::support::commands::path(&cluster, "backup");
     for r in ["1", "all"] {
         for key in ["p/a", "p/strong/b", "p/z"] {
             send(&node, Request::put(key.as_bytes(), "v"));

@@ -1,0 +1,8 @@
+//! The commands that read and write keys, against real nodes.
+
+mod bench;
+mod everyday;
+mod failover;
+mod import;
+mod listing;
+mod origin;
