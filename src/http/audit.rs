@@ -33,7 +33,7 @@ pub(super) struct AuditLog {
 pub(super) struct Change(Value);
 
 /// Attaches a description of the change for the audit log. `change` must not contain secrets.
-pub fn with_change(mut response: Response, change: Value) -> Response {
+pub(crate) fn with_change(mut response: Response, change: Value) -> Response {
     response.extensions_mut().insert(Change(change));
     response
 }
@@ -43,7 +43,7 @@ pub fn with_change(mut response: Response, change: Value) -> Response {
 pub(super) struct Unaudited;
 
 /// Keeps a periodic admin request, which changes neither data nor permissions, from flooding the audit log.
-pub fn without_audit(mut response: Response) -> Response {
+pub(crate) fn without_audit(mut response: Response) -> Response {
     response.extensions_mut().insert(Unaudited);
     response
 }

@@ -18,7 +18,7 @@
 //! Status codes are exact about writes: 503 means that nothing was written, and 504 means that the outcome is unknown.
 
 mod admin;
-pub mod audit;
+mod audit;
 mod compat;
 mod connections;
 mod console;
@@ -30,8 +30,8 @@ mod log_limit;
 mod middleware;
 mod operations;
 mod peer;
-pub mod protocol;
-pub mod routing;
+mod protocol;
+mod routing;
 mod scoped_tokens;
 mod server;
 mod state;
@@ -45,6 +45,7 @@ pub use limits::{HttpLimits, MAX_BATCH_BYTES, MAX_HEADER_BYTES, MAX_HEADERS};
 #[cfg(feature = "otlp")]
 pub use middleware::traces::Traces;
 pub use protocol::body_budget::BodyBudget;
+pub use routing::Api;
 pub use server::{AssignedConnection, MAX_ASSIGNED_CONNECTIONS, api, serve, serve_assigned, serve_stream};
 pub use state::HttpState;
 pub use tls::{HttpTls, HttpTlsFiles};

@@ -13,12 +13,12 @@ use dunlin_api::Code;
 use dunlin_host::settings::{AllowedOrigin, Durability, HostPattern};
 use dunlin_model::base::ClusterId;
 use dunlin_runtime::fairness::FairSemaphore;
+use dunlin_service::AdminServices;
 use dunlin_service::kv::KeyValueService;
 use dunlin_service::large::LargeValues;
 use dunlin_service::watch::NodeIo;
 use hyper::HeaderMap;
 use hyper::body::Incoming;
-use hyper::http::Extensions;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use thread_local::ThreadLocal;
@@ -39,8 +39,8 @@ pub struct HttpState {
     pub limits: HttpLimits,
     /// Bounds the memory for request bodies.
     pub bodies: BodyBudget,
-    /// The services of the routes that other crates define, each in an `Arc`. See [`HttpState::admin_service`].
-    pub admin_services: Extensions,
+    /// The services for operators, or `None` for a server that is not part of a cluster.
+    pub admin: Option<AdminServices>,
     /// The server certificate, or `None` for plain HTTP.
     pub tls: Option<Arc<HttpTls>>,
     /// The host names that are accepted without credentials, besides IP addresses and the names in the certificate.
@@ -75,7 +75,7 @@ impl HttpState {
             service,
             limits,
             bodies: BodyBudget::new(body_bytes),
-            admin_services: Extensions::new(),
+            admin: None,
             tls: None,
             batch_values: FairSemaphore::new(limits.max_buffered_response_bytes),
             audit: AuditLog::default(),
@@ -87,10 +87,9 @@ impl HttpState {
         }
     }
 
-    /// Returns the service of type `T`. Fails with 503 if it is not in `admin_services`.
-    pub fn admin_service<T: Send + Sync + 'static>(&self) -> Result<&T, Problem> {
-        let service = self.admin_services.get::<Arc<T>>().map(Arc::as_ref);
-        service.ok_or_else(|| Problem::transient(Code::NotReady, "this server is not part of a cluster"))
+    /// Returns the services for operators. Fails with 503 if the server has none.
+    pub(super) fn admin(&self) -> Result<&AdminServices, Problem> {
+        self.admin.as_ref().ok_or_else(|| Problem::transient(Code::NotReady, "this server is not part of a cluster"))
     }
 
     pub(super) fn templates(&self) -> &HeaderTemplates {

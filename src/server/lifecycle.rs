@@ -20,7 +20,7 @@ use dunlin_host::tls::admission::PeerAdmission;
 use dunlin_host::tls::certificates::{Authority, TlsFiles};
 use dunlin_host::tls::inspect::key_hash;
 use dunlin_host::tls::watcher::CertificateWatcher;
-use dunlin_http::{HttpLimits, HttpState, HttpTls, MAX_ASSIGNED_CONNECTIONS, api};
+use dunlin_http::{HttpLimits, HttpState, HttpTls, MAX_ASSIGNED_CONNECTIONS};
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin_model::base::{ClusterId, NodeId, NodeVersions, VersionRange};
 use dunlin_model::causal::{Actor, TokenSecret};
@@ -42,6 +42,7 @@ use dunlin_runtime::telemetry::metrics::Metrics;
 use dunlin_runtime::transport::detector::DetectorCertificates;
 use dunlin_runtime::transport::limits::max_frame_bytes;
 use dunlin_runtime::transport::{JOIN_PROTOCOL, Received, Transport, TransportConfig};
+use dunlin_service::AdminServices;
 use dunlin_service::admission::{AdmissionService, AdmissionTask, revocation};
 use dunlin_service::auth::{
     ADMIN_TOKEN_FILE, Authenticator, NamespaceCompression, TokenSecrets, create_authenticator, write_admin_token,
@@ -129,10 +130,16 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: mpsc::Receiver<
     let access = AccessAdmin::new(control.clone(), Arc::clone(&authenticator), clock.clone());
     secure_remote_access(&settings, &identity, &authenticator, &access).await?;
     state.tls = http_tls;
-    add_cluster_services(&mut state, access, control, cluster, &drivers, &settings, &identity);
-    state.admin_services.insert(admission);
-    state.admin_services.insert(history);
-    state.admin_services.insert(issuer);
+    state.admin = Some(AdminServices {
+        access,
+        admission,
+        backups: BackupRecords::new(control.clone(), cluster.clone()),
+        history,
+        issuer,
+        prefixes: PrefixAdmin::new(control.clone(), cluster.clone(), &settings),
+        layouts: LayoutService::new(control, cluster, &drivers, &settings, &identity.directory),
+        reports: Arc::clone(&drivers.reports),
+    });
     log_serving(&settings, identity.node, http_address);
     serve_unless_refused(shutdown, refused, drivers, http, Arc::new(state), lifecycle, thread).await
 }
@@ -147,24 +154,6 @@ fn open_data_directory(settings: &Settings) -> Result<Arc<NodeDisk>, ServeError>
     let disk = open_disk(settings)?;
     unknown_files::report(&disk);
     Ok(disk)
-}
-
-/// Adds the services with which the admin routes change policies and layouts, and query the other nodes.
-fn add_cluster_services(
-    state: &mut HttpState,
-    access: AccessAdmin,
-    control: ControlHandle,
-    cluster: watch::Receiver<Arc<ClusterSnapshot>>,
-    drivers: &Drivers,
-    settings: &Settings,
-    identity: &NodeIdentity,
-) {
-    let services = &mut state.admin_services;
-    services.insert(Arc::new(access));
-    services.insert(Arc::new(BackupRecords::new(control.clone(), cluster.clone())));
-    services.insert(Arc::new(PrefixAdmin::new(control.clone(), cluster.clone(), settings)));
-    services.insert(Arc::new(LayoutService::new(control, cluster, drivers, settings, &identity.directory)));
-    services.insert(Arc::clone(&drivers.reports));
 }
 
 /// Loads the peer certificates, with the saved rules for admitting peers.
@@ -255,7 +244,7 @@ async fn serve_unless_refused(
         tokio::select! {
             () = drain_on_request(shutdown, &state) => {}
             error = refused => refusal = Some(error),
-            Some(error) = async { Some(state.admin_service::<PrefixAdmin>().ok()?.run(&state.service).await) } => refusal = Some(error),
+            Some(error) = async { Some(state.admin.as_ref()?.prefixes.run(&state.service).await) } => refusal = Some(error),
         }
     };
     serve_until(stop, drivers, http, Arc::clone(&state), lifecycle, control).await?;
@@ -338,7 +327,7 @@ async fn serve_until(
     // Dropping the sender is the stop signal.
     let stopping = Box::pin(async { drop(stopping.await) });
     let mut served = tokio::spawn(async move {
-        dunlin_http::serve(http, api(), state, senders, stopping).await;
+        dunlin_http::serve(http, state, senders, stopping).await;
         drop(serving);
     });
     let leaving = lifecycle.clone();

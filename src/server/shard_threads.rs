@@ -5,7 +5,7 @@
 
 use dunlin_host::process::SHUTDOWN_TIMEOUT;
 use dunlin_host::process::error::ServeError;
-use dunlin_http::{AssignedConnection, HttpState, api};
+use dunlin_http::{AssignedConnection, HttpState};
 use dunlin_runtime::executor::block_on;
 use dunlin_runtime::shard::driver::{DriverExit, ShardDriver};
 use std::convert::Infallible;
@@ -104,7 +104,7 @@ async fn serve(
 ) {
     let Signals { mut stop, running, serving, failed } = signals;
     let mut served = tokio::spawn(async move {
-        dunlin_http::serve_assigned(connections, api(), state).await;
+        dunlin_http::serve_assigned(connections, state).await;
         drop(serving);
     });
     let ended = driver.run(Box::pin(async move {

@@ -7,6 +7,7 @@
 //!
 //! The services have typed requests and errors, and do not depend on HTTP.
 
+mod admin;
 pub mod admission;
 pub mod auth;
 pub mod join;
@@ -17,3 +18,5 @@ pub mod policies;
 pub mod prefixes;
 pub mod usage;
 pub mod watch;
+
+pub use admin::AdminServices;

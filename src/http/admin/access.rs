@@ -226,7 +226,7 @@ pub(super) async fn revoke_certificate(request: ApiRequest) -> Result<Response, 
 /// Returns the service for a request that changes users, tokens or namespaces.
 pub(super) fn policy_admin(request: &ApiRequest) -> Result<&AccessAdmin, Problem> {
     request.state.service.authenticator().authorize_policy_change(&request.caller)?;
-    request.state.admin_service()
+    Ok(&request.state.admin()?.access)
 }
 
 /// Parses a JSON body. The error does not quote the offending value, which could be a password.

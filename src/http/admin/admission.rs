@@ -7,7 +7,6 @@ use crate::protocol::response::{self, Response};
 use crate::routing::ApiRequest;
 use dunlin_api::{Authorities, Code, RevokedNodes, Rotated, Tickets};
 use dunlin_service::admission::{AdmissionError, AdmissionService};
-use dunlin_service::join::JoinServer;
 use hyper::StatusCode;
 use serde_json::json;
 
@@ -16,7 +15,7 @@ use serde_json::json;
     (status = 200, description = "The tickets that can still be used, without their secrets", body = Tickets),
 ))]
 pub(super) async fn list_tickets(request: ApiRequest) -> Result<Response, Problem> {
-    let tickets = request.state.admin_service::<AdmissionService>()?.tickets(request.state.service.now());
+    let tickets = request.state.admin()?.admission.tickets(request.state.service.now());
     Ok(response::json(StatusCode::OK, &Tickets { tickets }))
 }
 
@@ -39,7 +38,7 @@ pub(super) async fn revoke_ticket(request: ApiRequest) -> Result<Response, Probl
     (status = 200, description = "The nodes that were removed, declared dead or revoked", body = RevokedNodes),
 ))]
 pub(super) async fn list_revoked_nodes(request: ApiRequest) -> Result<Response, Problem> {
-    let nodes = request.state.admin_service::<AdmissionService>()?.revoked_nodes();
+    let nodes = request.state.admin()?.admission.revoked_nodes();
     Ok(response::json(StatusCode::OK, &RevokedNodes { nodes }))
 }
 
@@ -74,7 +73,7 @@ pub(super) async fn readmit_node(request: ApiRequest) -> Result<Response, Proble
     (status = 200, description = "The CAs whose new peer certificates the cluster accepts", body = Authorities),
 ))]
 pub(super) async fn list_authorities(request: ApiRequest) -> Result<Response, Problem> {
-    Ok(response::json(StatusCode::OK, &request.state.admin_service::<JoinServer>()?.accepted_authorities()?))
+    Ok(response::json(StatusCode::OK, &request.state.admin()?.issuer.accepted_authorities()?))
 }
 
 /// Rotate the certificate authority and the context token secret
@@ -91,7 +90,7 @@ pub(super) async fn rotate_secrets(request: ApiRequest) -> Result<Response, Prob
 
 fn for_change(request: &ApiRequest) -> Result<&AdmissionService, Problem> {
     request.state.service.authenticator().authorize_policy_change(&request.caller)?;
-    request.state.admin_service()
+    Ok(&request.state.admin()?.admission)
 }
 
 impl From<AdmissionError> for Problem {

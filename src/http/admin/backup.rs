@@ -9,7 +9,7 @@ use dunlin_api::{BackupKind, BackupRequest, Code, RestoreMarker, RestoreRequest,
 use dunlin_model::base::ClusterVersion;
 use dunlin_model::policy::MAX_DOCUMENT_BYTES;
 use dunlin_service::auth::StoredCredentials;
-use dunlin_service::policies::{AccessError, BackupRecords};
+use dunlin_service::policies::AccessError;
 use hyper::header::{CACHE_CONTROL, ETAG};
 use hyper::{Method, StatusCode};
 use serde_json::{Value, json};
@@ -65,7 +65,7 @@ pub(super) async fn import_credentials(request: ApiRequest) -> Result<Response, 
     responses((status = 204, description = "The record is durable on this node, and spreads to the others")),
 )]
 pub(super) async fn record_backup(request: ApiRequest) -> Result<Response, Problem> {
-    let records = request.state.admin_service::<BackupRecords>()?;
+    let records = &request.state.admin()?.backups;
     let body = request.read_body(MAX_REQUEST_BYTES).await?;
     let backup: BackupRequest = parse_json(&body.value)?;
     check_cluster_version(&request)?;
@@ -87,7 +87,7 @@ pub(super) async fn record_backup(request: ApiRequest) -> Result<Response, Probl
     responses((status = 204, description = "The record is removed, or did not exist")),
 )]
 pub(super) async fn forget_backup(request: ApiRequest) -> Result<Response, Problem> {
-    let records = request.state.admin_service::<BackupRecords>()?;
+    let records = &request.state.admin()?.backups;
     let body = request.read_body(MAX_REQUEST_BYTES).await?;
     let backup: BackupRequest = parse_json(&body.value)?;
     records.forget(&backup).await.ok_or(AccessError::ShuttingDown)?.map_err(AccessError::Policy)?;

@@ -11,7 +11,7 @@ use dunlin_api::{
 use dunlin_core::control::{ApplyError, TransferMode};
 use dunlin_model::policy::AfterRemoval;
 use dunlin_model::ring::{ChangeError, ChangePlan};
-use dunlin_service::join::{InviteError, JoinServer};
+use dunlin_service::join::InviteError;
 use dunlin_service::layouts::checks::{Force, Obstacle};
 use dunlin_service::layouts::error::LayoutServiceError;
 use dunlin_service::layouts::service::LayoutService;
@@ -51,11 +51,7 @@ const FORCE: Parameter = Parameter {
 pub(super) async fn create_ticket(request: ApiRequest) -> Result<Response, Problem> {
     let wanted: TicketRequest = serde_json::from_slice(&request.read_body(MAX_BODY_BYTES).await?.value)
         .map_err(|error| Problem::new(Code::RequestMalformed, format!("invalid ticket request: {error}")))?;
-    let ticket = request
-        .state
-        .admin_service::<JoinServer>()?
-        .invite(&wanted, &request.caller, request.state.service.now())
-        .await?;
+    let ticket = request.state.admin()?.issuer.invite(&wanted, &request.caller, request.state.service.now()).await?;
     let mut response = response::json(StatusCode::CREATED, &ticket);
     response::set(&mut response, CACHE_CONTROL, "no-store");
     Ok(with_change(response, json!({"ticket": ticket.id, "invited": wanted})))
@@ -194,7 +190,7 @@ async fn set_transfers(request: &ApiRequest, transfers: TransferMode) -> Result<
 }
 
 fn layouts(request: &ApiRequest) -> Result<&LayoutService, Problem> {
-    request.state.admin_service()
+    Ok(&request.state.admin()?.layouts)
 }
 
 impl From<InviteError> for Problem {

@@ -16,7 +16,7 @@ use dunlin_model::policy::{DefaultTtl, INHERITS_FIELD, KeyPrefix, Namespace, Pol
 use dunlin_model::ring::{KeySchema, Layout, PartitionRuleError};
 use dunlin_service::kv::KeyValueService;
 use dunlin_service::policies::AccessAdmin;
-use dunlin_service::prefixes::{PrefixAdmin, PrefixAdminError, Switch};
+use dunlin_service::prefixes::{PrefixAdminError, Switch};
 use dunlin_service::usage::UsageScope;
 use hyper::StatusCode;
 use serde_json::{Value, json};
@@ -133,9 +133,9 @@ pub(super) async fn update_namespace(request: ApiRequest) -> Result<Response, Pr
 )]
 pub(super) async fn remove_namespace(request: ApiRequest) -> Result<Response, Problem> {
     let switch = Switch::removal(prefix(&request)?);
-    let layout = request.state.admin_service::<PrefixAdmin>()?.layout();
+    let layout = request.state.admin()?.prefixes.layout();
     if switch.is_in(&layout) {
-        request.state.admin_service::<AccessAdmin>()?.check_namespace_exists(&switch.prefix)?;
+        request.state.admin()?.access.check_namespace_exists(&switch.prefix)?;
     }
     let change = json!({"namespace": switch.prefix, "removed": true});
     execute(&request, layout.cluster_version, switch).await?;
@@ -155,7 +155,7 @@ async fn patch_namespace(request: &ApiRequest, mut patch: NamespacePatch) -> Res
     let mut change = patch.0.clone();
     change.retain(|name, _| SCHEMA_FIELDS.contains(&name.as_str()));
     let switch = take_schema(prefix.clone(), &mut patch)?;
-    let layout = request.state.admin_service::<PrefixAdmin>()?.layout();
+    let layout = request.state.admin()?.prefixes.layout();
     let version = layout.cluster_version;
     let schema = effective_schema(&layout, &switch)?;
     check_settings(service, &layout, &prefix, schema, &patch)?;
@@ -179,7 +179,7 @@ async fn execute(request: &ApiRequest, version: ClusterVersion, switch: Switch) 
     if version >= ClusterVersion::V4 {
         access.convert_namespaces(&switch.prefix, &node_defaults(service), service.core().consistency()).await?;
     }
-    request.state.admin_service::<PrefixAdmin>()?.switch(service, &switch).await?;
+    request.state.admin()?.prefixes.switch(service, &switch).await?;
     // The settings are already in force if this request has changed the schema, but another request may have done that.
     if let Some(edit) = switch.settings {
         access.edit_namespace(&switch.prefix, edit).await?;

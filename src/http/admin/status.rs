@@ -9,9 +9,6 @@ use dunlin_api::{
     CallerInfo, ClusterEvents, ClusterStatus, Code, History, KeyGrant, KeyPlacement, Live, NodeReports, Partitions,
     Ready, Ring, RingPartition, Role, Timestamp, text_or_base64,
 };
-use dunlin_runtime::cluster::reports::ReportExchange;
-use dunlin_runtime::history::ClusterHistory;
-use dunlin_service::admission::AdmissionService;
 use hyper::StatusCode;
 use hyper::header::RETRY_AFTER;
 
@@ -70,13 +67,13 @@ pub(super) async fn get_cluster(request: ApiRequest) -> Response {
         status.unfinished_restores.clear();
         status.last_backups.clear();
         status.outliers = Default::default();
-    } else if let Ok(admission) = request.state.admin_service::<AdmissionService>() {
-        status.certificate_problems = admission.certificate_problems();
+    } else if let Some(admin) = &request.state.admin {
+        status.certificate_problems = admin.admission.certificate_problems();
     }
     if request.caller.authorize(Role::Admin, b"").is_err() {
         status.outliers.redact();
-    } else if let Ok(history) = request.state.admin_service::<ClusterHistory>() {
-        status.busiest_callers = history.busiest_callers();
+    } else if let Some(admin) = &request.state.admin {
+        status.busiest_callers = admin.history.busiest_callers();
         for busy in &mut status.busiest_callers {
             busy.note = service.authenticator().rules().note_of(&busy.caller);
         }
@@ -87,8 +84,8 @@ pub(super) async fn get_cluster(request: ApiRequest) -> Response {
 /// Returns this node's status, completed with the outliers that all nodes have reported.
 pub(super) fn status_with_outliers(request: &ApiRequest) -> ClusterStatus {
     let mut status = ClusterStatus::clone(&request.state.service.core().status());
-    if let Ok(history) = request.state.admin_service::<ClusterHistory>() {
-        status.outliers = history.outliers(status.partitions);
+    if let Some(admin) = &request.state.admin {
+        status.outliers = admin.history.outliers(status.partitions);
     }
     status
 }
@@ -101,7 +98,7 @@ pub(super) fn status_with_outliers(request: &ApiRequest) -> ClusterStatus {
     (status = 200, description = "One report for each node that responded", body = NodeReports),
 ))]
 pub(super) async fn get_node_reports(request: ApiRequest) -> Result<Response, Problem> {
-    let reports: &ReportExchange = request.state.admin_service()?;
+    let reports = &request.state.admin()?.reports;
     Ok(response::json(StatusCode::OK, &*reports.collect().await))
 }
 
@@ -122,7 +119,7 @@ pub(super) async fn get_history(request: ApiRequest) -> Result<Response, Problem
         node = Some(member.ok_or_else(|| Problem::new(Code::NotFound, "no member has this name or id"))?.id);
         Ok(())
     })?;
-    let history: &ClusterHistory = request.state.admin_service()?;
+    let history = &request.state.admin()?.history;
     Ok(response::json(StatusCode::OK, &history.samples(node)))
 }
 
@@ -131,7 +128,7 @@ pub(super) async fn get_history(request: ApiRequest) -> Result<Response, Problem
     (status = 200, description = "The last 256 events, such as failures, restarts and layout changes", body = ClusterEvents),
 ))]
 pub(super) async fn get_events(request: ApiRequest) -> Result<Response, Problem> {
-    let history: &ClusterHistory = request.state.admin_service()?;
+    let history = &request.state.admin()?.history;
     Ok(response::json(StatusCode::OK, &history.events()))
 }
 

@@ -39,7 +39,7 @@ pub(super) fn invalid(name: &str, detail: String) -> Problem {
 }
 
 fn admin(request: &ApiRequest) -> Result<&PrefixAdmin, Problem> {
-    request.state.admin_service()
+    Ok(&request.state.admin()?.prefixes)
 }
 
 impl From<PrefixAdminError> for Problem {

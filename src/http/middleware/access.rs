@@ -16,7 +16,6 @@ use dunlin_api::{Code, Role};
 use dunlin_model::base::Tenant;
 use dunlin_runtime::fairness::set_tenant;
 use dunlin_service::auth::{AccessDenied, Caller, Credentials, SCOPED_TOKEN_PREFIX};
-use dunlin_service::policies::AccessAdmin;
 use hyper::StatusCode;
 use hyper::header::{AUTHORIZATION, CACHE_CONTROL, HOST, HeaderValue, ORIGIN, REFERRER_POLICY, WWW_AUTHENTICATE};
 use hyper::http::request::Parts;
@@ -175,8 +174,8 @@ async fn authenticate(state: &HttpState, head: &Parts, peer: &Peer) -> Result<Ca
     if let (Some(certificate), Caller::Authenticated(_)) = (credentials.certificate, &caller)
         && authenticator.authorize_policy_change(&caller).is_ok()
         && peer.certificate_used.set(()).is_ok()
-        && let Ok(admin) = state.admin_service::<AccessAdmin>()
-        && let Err(error) = Box::pin(admin.record_certificate(certificate)).await
+        && let Some(admin) = &state.admin
+        && let Err(error) = Box::pin(admin.access.record_certificate(certificate)).await
     {
         tracing::debug!(%error, "failed to record a client certificate");
     }

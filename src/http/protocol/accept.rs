@@ -25,13 +25,13 @@ pub(crate) enum Format {
 
 /// The media ranges of the `Accept` header, each with its quality value in thousandths.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Accept {
+pub(crate) struct Accept {
     ranges: Vec<(String, u32)>,
 }
 
 impl Accept {
     /// Parses the header. If it is absent or has no valid range, every type is acceptable.
-    pub fn parse(headers: &HeaderMap) -> Accept {
+    pub(crate) fn parse(headers: &HeaderMap) -> Accept {
         // Fast path: curl and most libraries send `*/*`, which is equivalent to no header.
         if !headers.has(ACCEPT) || headers.get_all(ACCEPT).iter().all(|line| line == "*/*") {
             return Accept::default();
@@ -55,12 +55,12 @@ impl Accept {
     }
 
     /// Returns whether `media_type` is listed explicitly, with a nonzero quality.
-    pub fn names(&self, media_type: &str) -> bool {
+    pub(crate) fn names(&self, media_type: &str) -> bool {
         self.ranges.iter().any(|(range, weight)| range == media_type && *weight > 0)
     }
 
     /// Returns whether `content_type` is listed explicitly, and `default` has no higher quality.
-    pub fn prefers(&self, content_type: &str, default: &str) -> bool {
+    pub(crate) fn prefers(&self, content_type: &str, default: &str) -> bool {
         self.names(&essence(content_type)) && self.quality(content_type) >= self.quality(default)
     }
 

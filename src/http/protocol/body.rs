@@ -47,7 +47,7 @@ pub(crate) struct BodyLimits<'a> {
 
 /// A complete body. It holds its share of the [`BodyBudget`] until it is dropped.
 #[derive(Debug)]
-pub struct Received {
+pub(crate) struct Received {
     pub value: Bytes,
     _permit: Permit,
 }

@@ -8,7 +8,7 @@ use hyper::header::HeaderName;
 use hyper::http::request::Parts;
 
 /// The query parameter that carries a scoped token (RFC 6750, section 2.3). Every endpoint accepts it.
-pub const ACCESS_TOKEN: &str = "access_token";
+pub(crate) const ACCESS_TOKEN: &str = "access_token";
 
 /// The access rule, metrics label and parameters of a route.
 #[derive(Debug, Clone, Copy)]
@@ -104,7 +104,7 @@ pub enum Example {
 }
 
 /// The raw key in a path. It includes any slashes.
-pub const KEY: Parameter = Parameter {
+pub(crate) const KEY: Parameter = Parameter {
     name: "key",
     location: Location::Path,
     kind: Kind::Key,

@@ -19,7 +19,7 @@ pub(crate) fn key_path(key: &[u8]) -> String {
 }
 
 /// Percent-decodes `raw` once into a key. Nothing is normalized: `+`, `//` and `..` are ordinary characters.
-pub fn decode_key(raw: &str) -> Result<Key, Problem> {
+pub(crate) fn decode_key(raw: &str) -> Result<Key, Problem> {
     if !raw.contains('%') {
         return parse_key(raw);
     }
@@ -40,7 +40,7 @@ pub(crate) fn parse_key(bytes: impl AsRef<[u8]>) -> Result<Key, Problem> {
 
 /// Decodes percent escapes (RFC 3986, section 2.1). Returns `None` for a malformed escape, which the `percent-encoding`
 /// crate would pass through.
-pub fn percent_decoded(raw: &str) -> Option<Vec<u8>> {
+pub(crate) fn percent_decoded(raw: &str) -> Option<Vec<u8>> {
     let mut bytes = Vec::with_capacity(raw.len());
     let mut rest = raw.as_bytes();
     while let Some((first, after)) = rest.split_first() {

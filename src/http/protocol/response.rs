@@ -1,7 +1,7 @@
 //! Response constructors.
 
 use axum::body::Body;
-pub use axum::response::Response;
+pub(crate) use axum::response::Response;
 use dunlin_service::kv::DEFAULT_CONTENT_TYPE;
 use hyper::StatusCode;
 use hyper::header::{
@@ -11,18 +11,18 @@ use hyper::header::{
 use serde::Serialize;
 
 /// The `Retry-After` value in seconds. One second is the shortest delay that the header can express.
-pub const RETRY_AFTER_SECONDS: HeaderValue = HeaderValue::from_static("1");
+pub(crate) const RETRY_AFTER_SECONDS: HeaderValue = HeaderValue::from_static("1");
 
 /// Room for the headers of a GET of a strong key with a TTL. It avoids growing the map, and most hash collisions.
 const TYPICAL_HEADERS: usize = 16;
 
 /// Returns a response without a body.
-pub fn empty(status: StatusCode) -> Response {
+pub(crate) fn empty(status: StatusCode) -> Response {
     new(status, Body::empty())
 }
 
 /// Returns a response with a body. A content type that is not a valid header value is replaced by the default type.
-pub fn with_body(status: StatusCode, content_type: &str, body: impl Into<Body>) -> Response {
+pub(crate) fn with_body(status: StatusCode, content_type: &str, body: impl Into<Body>) -> Response {
     let mut response = new(status, body.into());
     response.headers_mut().insert(CONTENT_TYPE, content_type_value(content_type));
     response
@@ -35,7 +35,7 @@ pub(crate) fn content_type_value(content_type: &str) -> HeaderValue {
 }
 
 /// Returns an `application/json` response.
-pub fn json(status: StatusCode, value: &impl Serialize) -> Response {
+pub(crate) fn json(status: StatusCode, value: &impl Serialize) -> Response {
     with_body(status, "application/json", to_json(value))
 }
 
@@ -45,7 +45,7 @@ pub(crate) fn to_json(value: &impl Serialize) -> Vec<u8> {
 }
 
 /// Sets a header, unless `value` is not a valid header value.
-pub fn set(response: &mut Response, name: HeaderName, value: impl TryInto<HeaderValue>) {
+pub(crate) fn set(response: &mut Response, name: HeaderName, value: impl TryInto<HeaderValue>) {
     if let Ok(value) = value.try_into() {
         response.headers_mut().insert(name, value);
     }
@@ -85,7 +85,7 @@ fn is_media(content_type: &str) -> bool {
 }
 
 /// Makes caches revalidate a negotiated response. Otherwise they may infer a lifetime from `Last-Modified`.
-pub fn set_revalidate(response: &mut Response) {
+pub(crate) fn set_revalidate(response: &mut Response) {
     let headers = response.headers_mut();
     headers.insert(VARY, const { HeaderValue::from_static("accept") });
     headers.insert(CACHE_CONTROL, const { HeaderValue::from_static("no-cache") });

@@ -7,7 +7,7 @@ mod request;
 mod route;
 mod router;
 
-pub use request::ApiRequest;
+pub(crate) use request::ApiRequest;
 pub(super) use request::SharedBody;
-pub use route::{BODY_ERRORS, KEY_ERRORS, ResponseHeader, Route};
+pub(crate) use route::{BODY_ERRORS, KEY_ERRORS, ResponseHeader, Route};
 pub use router::Api;

@@ -23,7 +23,7 @@ pub(crate) type SharedBody = Arc<Mutex<Incoming>>;
 /// Handlers must read the body with [`ApiRequest::read_body`], which enforces the size, time and memory limits. The body that
 /// axum's own extractors see is empty.
 #[derive(Debug, Clone)]
-pub struct ApiRequest {
+pub(crate) struct ApiRequest {
     /// The node's services and limits.
     pub state: Arc<HttpState>,
     /// The sender of the request.
@@ -39,12 +39,12 @@ pub struct ApiRequest {
 impl ApiRequest {
     /// Returns the part of the path from the `{name}` parameter to its end, still percent-encoded. axum's `Path` extractor is
     /// unsuitable because it requires UTF-8 and accepts malformed escapes.
-    pub fn raw_path_parameter(&self) -> &str {
+    pub(crate) fn raw_path_parameter(&self) -> &str {
         self.head.uri.path().get(self.prefix_len..).unwrap_or_default()
     }
 
     /// Reads the whole JSON body, which must not exceed `max_bytes`. A byte-order mark is removed.
-    pub async fn read_body(&self, max_bytes: usize) -> Result<Received, Problem> {
+    pub(crate) async fn read_body(&self, max_bytes: usize) -> Result<Received, Problem> {
         let body = self.read_trusted_body(max_bytes).await?;
         if body.value.len() > MAX_JSON_ELEMENTS && count_elements(&body.value) > MAX_JSON_ELEMENTS {
             let detail = format!("a JSON body may have at most {MAX_JSON_ELEMENTS} elements");
@@ -54,7 +54,7 @@ impl ApiRequest {
     }
 
     /// Like [`Self::read_body`], without a limit on the number of JSON elements. Only for the requests of admins.
-    pub async fn read_trusted_body(&self, max_bytes: usize) -> Result<Received, Problem> {
+    pub(crate) async fn read_trusted_body(&self, max_bytes: usize) -> Result<Received, Problem> {
         let mut body = self.state.read_body(&self.head.headers, &mut *self.body.lock().await, max_bytes).await?;
         body.value = body.value.slice_ref(without_byte_order_mark(&body.value));
         Ok(body)

@@ -7,10 +7,10 @@ use utoipa::openapi::{HttpMethod, RefOr, Schema, path::Operation};
 use utoipa_axum::router::UtoipaMethodRouter;
 
 /// The errors of a route that has a key in its path.
-pub const KEY_ERRORS: &[Code] = &[Code::KeyEmpty, Code::KeyEncoding, Code::KeyTooLong];
+pub(crate) const KEY_ERRORS: &[Code] = &[Code::KeyEmpty, Code::KeyEncoding, Code::KeyTooLong];
 
 /// The errors of a route that reads a request body.
-pub const BODY_ERRORS: &[Code] =
+pub(crate) const BODY_ERRORS: &[Code] =
     &[Code::LengthRequired, Code::ValueTooLarge, Code::RequestTimeout, Code::RequestMalformed, Code::Overloaded];
 
 /// One method on one path. A GET route also serves HEAD.

@@ -4,7 +4,6 @@ use super::dispatch;
 use crate::connections::{Connection, ConnectionTable, Eviction, Stage, TrackedBody, TrackedStream, on_connection};
 use crate::limits::{MAX_HEADER_BYTES, MAX_HEADERS};
 use crate::peer::Peer;
-use crate::routing::Api;
 use crate::state::HttpState;
 use crate::tls::HttpTls;
 use dunlin_host::tls::client_certificate::ClientCertificate;
@@ -64,7 +63,7 @@ enum Interruption {
 
 /// Serves plain HTTP on an arbitrary stream until either side closes it. The stream does not count toward
 /// `max_connections`.
-pub async fn serve_stream<S: AsyncRead + AsyncWrite + Unpin>(stream: S, api: &Api, state: &Arc<HttpState>) {
+pub async fn serve_stream<S: AsyncRead + AsyncWrite + Unpin>(stream: S, state: &Arc<HttpState>) {
     let Some(connection) = ConnectionTable::new(1, state.limits.max_buffered_response_bytes).register(None).await
     else {
         return;
@@ -72,15 +71,13 @@ pub async fn serve_stream<S: AsyncRead + AsyncWrite + Unpin>(stream: S, api: &Ap
     let peer = Peer { connected_while_closing: state.is_closing(), ..Peer::default() };
     // The sender must stay alive, because dropping it signals shutdown.
     let (_running, stopped) = watch::channel(false);
-    serve_requests(with_write_timeout(stream, state.limits.write_timeout), &peer, &connection, api, state, stopped)
-        .await;
+    serve_requests(with_write_timeout(stream, state.limits.write_timeout), &peer, &connection, state, stopped).await;
 }
 
 /// Serves an accepted socket until either side closes it, it is shed, or the server stops.
 pub(super) async fn serve_socket(
     mut socket: TcpStream,
     connection: &Arc<Connection>,
-    api: &Api,
     state: &Arc<HttpState>,
     stopped: watch::Receiver<bool>,
 ) {
@@ -100,10 +97,10 @@ pub(super) async fn serve_socket(
     };
     let stream = with_write_timeout(&mut socket, state.limits.write_timeout);
     let ending = match &state.tls {
-        None => serve_requests(stream, &peer, connection, api, state, stopped).await,
+        None => serve_requests(stream, &peer, connection, state, stopped).await,
         Some(tls) => match tls_handshake(stream, tls, connection, state).await {
             Some((stream, certificate)) => {
-                serve_requests(stream, &Peer { certificate, ..peer }, connection, api, state, stopped).await
+                serve_requests(stream, &Peer { certificate, ..peer }, connection, state, stopped).await
             }
             None => Ending::BetweenResponses,
         },
@@ -152,13 +149,12 @@ async fn serve_requests<S: AsyncRead + AsyncWrite + Unpin>(
     mut stream: S,
     peer: &Peer,
     connection: &Arc<Connection>,
-    api: &Api,
     state: &Arc<HttpState>,
     mut stopped: watch::Receiver<bool>,
 ) -> Ending {
     let service = service_fn(|request| async {
         connection.on_request(&request);
-        let response = dispatch::handle(api, state, request, peer).await;
+        let response = dispatch::handle(state, request, peer).await;
         Ok::<_, Infallible>(response.map(|body| TrackedBody::new(body, Arc::clone(connection))))
     });
     let until_closed = async {

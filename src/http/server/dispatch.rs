@@ -1,6 +1,7 @@
 //! Takes one request to its handler, and does the work that follows every response.
 
 use super::request_log::LoggedRequest;
+use super::routes::api;
 use crate::audit::{AuditEntry, Change, Unaudited, is_denied};
 #[cfg(feature = "otlp")]
 use crate::middleware::traces;
@@ -11,7 +12,7 @@ use crate::protocol::endpoint::Endpoint;
 use crate::protocol::problem::Problem;
 use crate::protocol::request_headers::RareHeaders;
 use crate::protocol::response::{self, Response};
-use crate::routing::{Api, SharedBody};
+use crate::routing::SharedBody;
 use crate::state::HttpState;
 use crate::{connections, kv, watch};
 use axum::response::IntoResponse;
@@ -28,12 +29,12 @@ pub(super) use self::respond as handle;
 
 /// Runs [`respond`] in a trace span.
 #[cfg(feature = "otlp")]
-pub(super) async fn handle(api: &Api, state: &Arc<HttpState>, request: Request<Incoming>, peer: &Peer) -> Response {
-    traces::traced(state.name.as_str(), request, async |request| respond(api, state, request, peer).await).await
+pub(super) async fn handle(state: &Arc<HttpState>, request: Request<Incoming>, peer: &Peer) -> Response {
+    traces::traced(state.name.as_str(), request, async |request| respond(state, request, peer).await).await
 }
 
 /// Handles one request. Errors are returned as responses.
-pub(super) async fn respond(api: &Api, state: &Arc<HttpState>, request: Request<Incoming>, peer: &Peer) -> Response {
+pub(super) async fn respond(state: &Arc<HttpState>, request: Request<Incoming>, peer: &Peer) -> Response {
     let started = Instant::now();
     let (mut head, mut body) = request.into_parts();
     cors::mark_request(&state.allowed_origins, &mut head, peer);
@@ -44,9 +45,9 @@ pub(super) async fn respond(api: &Api, state: &Arc<HttpState>, request: Request<
         drain(&head, &mut body, problem.status()).await;
         (problem.into_response(), None)
     } else if let Some(raw_key) = head.uri.path().strip_prefix("/kv/") {
-        dispatch_key(api, state, peer, &head, raw_key, body).await
+        dispatch_key(state, peer, &head, raw_key, body).await
     } else {
-        Box::pin(dispatch_routed(api, state, peer, &head, body)).await
+        Box::pin(dispatch_routed(state, peer, &head, body)).await
     };
     if let Some(query) = head.uri.query() {
         kv::explain_bare_timeout(query, &mut response);
@@ -76,7 +77,6 @@ pub(super) async fn respond(api: &Api, state: &Arc<HttpState>, request: Request<
 }
 
 async fn dispatch_key(
-    api: &Api,
     state: &HttpState,
     peer: &Peer,
     head: &Parts,
@@ -92,21 +92,20 @@ async fn dispatch_key(
             };
             (result.into_response(), Some(endpoint))
         }
-        None => (api.no_route(state, peer, head), None),
+        None => (api().no_route(state, peer, head), None),
     };
     drain(head, &mut body, response.status()).await;
     (response, endpoint)
 }
 
 async fn dispatch_routed(
-    api: &Api,
     state: &Arc<HttpState>,
     peer: &Peer,
     head: &Parts,
     body: Incoming,
 ) -> (Response, Option<Endpoint>) {
     let body = SharedBody::new(body.into());
-    let (response, endpoint) = api.call(state, peer, head, Arc::clone(&body)).await;
+    let (response, endpoint) = api().call(state, peer, head, Arc::clone(&body)).await;
     drain(head, &mut *body.lock().await, response.status()).await;
     (response, endpoint)
 }

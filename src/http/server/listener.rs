@@ -10,7 +10,6 @@
 use super::connection::{refuse, serve_socket};
 use super::wake_queue::WakeQueue;
 use crate::connections::{Connection, ConnectionTable};
-use crate::routing::Api;
 use crate::state::HttpState;
 use dunlin_host::platform::platform;
 use dunlin_host::process::aligned_timer::next_tick;
@@ -21,7 +20,6 @@ use dunlin_model::base::Tenant;
 use dunlin_runtime::fairness::{Pacer, as_tenant};
 use dunlin_service::auth::ACCESS_CHECK_INTERVAL;
 use dunlin_service::kv::abort_revoked_transactions;
-use dunlin_service::policies::AccessAdmin;
 use dunlin_store::DiskErrorKind;
 use futures_util::future::BoxFuture;
 use socket2::SockRef;
@@ -54,7 +52,6 @@ const MAX_UNSENT_BYTES: u32 = 128 << 10;
 /// error.
 pub fn serve(
     listener: TcpListener,
-    api: &'static Api,
     state: Arc<HttpState>,
     others: Vec<mpsc::Sender<AssignedConnection>>,
     mut shutdown: BoxFuture<'static, ()>,
@@ -65,7 +62,7 @@ pub fn serve(
         let mut acceptor =
             Acceptor { table: new_table(&state), others, next_thread: 0, warnings: LogThrottle::default() };
         let maintenance = tokio::spawn(run_maintenance(Arc::clone(&state), Arc::clone(&acceptor.table)));
-        let mut connections = Connections::new(api, Arc::clone(&state));
+        let mut connections = Connections::new(Arc::clone(&state));
         loop {
             tokio::select! {
                 () = &mut shutdown => break,
@@ -186,8 +183,8 @@ async fn run_maintenance(state: Arc<HttpState>, table: Arc<ConnectionTable>) {
         }
     };
     let sweep_tokens = async {
-        if let Ok(access) = state.admin_service::<AccessAdmin>() {
-            access.sweep_expired().await;
+        if let Some(admin) = &state.admin {
+            admin.access.sweep_expired().await;
         }
     };
     let service = &state.service;
@@ -207,11 +204,10 @@ async fn run_maintenance(state: Arc<HttpState>, table: Arc<ConnectionTable>) {
 /// shutdown timeout for requests in progress.
 pub fn serve_assigned(
     mut assigned: mpsc::Receiver<AssignedConnection>,
-    api: &'static Api,
     state: Arc<HttpState>,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let mut connections = Connections::new(api, state);
+        let mut connections = Connections::new(state);
         loop {
             tokio::select! {
                 () = connections.join_next() => {}
@@ -249,7 +245,6 @@ async fn assign(stream: TcpStream, connection: Arc<Connection>, other: &mpsc::Se
 
 /// The open connections of one thread.
 struct Connections {
-    api: &'static Api,
     state: Arc<HttpState>,
     open: JoinSet<()>,
     stop: watch::Sender<bool>,
@@ -260,12 +255,11 @@ struct Connections {
 }
 
 impl Connections {
-    fn new(api: &'static Api, state: Arc<HttpState>) -> Connections {
+    fn new(state: Arc<HttpState>) -> Connections {
         let wakes = WakeQueue::new();
         let mut waking = JoinSet::new();
         waking.spawn(Arc::clone(&wakes).run());
         Connections {
-            api,
             state,
             open: JoinSet::new(),
             stop: watch::Sender::new(false),
@@ -279,13 +273,12 @@ impl Connections {
         let state = Arc::clone(&self.state);
         let stopped = self.stop.subscribe();
         let wakes = Arc::clone(&self.wakes);
-        let api = self.api;
         let pacer = Arc::clone(&self.pacer);
         self.open.spawn(async move {
             // The socket is closed before `connection` frees its place.
             let tenant = if state.service.authenticator().is_open() { Tenant::SYSTEM } else { Tenant::CONNECTING };
             let address = stream.peer_addr().ok().map(|address| address.ip());
-            let served = pin!(serve_socket(stream, &connection, api, &state, stopped));
+            let served = pin!(serve_socket(stream, &connection, &state, stopped));
             wakes.drive(pin!(as_tenant(tenant, pacer.run(address, served)))).await;
         });
     }

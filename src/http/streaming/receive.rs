@@ -6,7 +6,6 @@ use crate::state::HttpState;
 use dunlin_api::Code;
 use dunlin_model::base::Key;
 use dunlin_model::causal::Part;
-use dunlin_runtime::cluster::reports::ReportExchange;
 use dunlin_service::kv::{PreparedPut, Reply, ServiceError, ValueAttributes, WriteResponse};
 use dunlin_service::large::{CHUNK_BYTES, ChunkWriter, StreamedUpload};
 use hyper::HeaderMap;
@@ -65,11 +64,11 @@ async fn pieces<'a>(
 
 /// Refuses a body of `bytes` that does not fit on a majority of the replicas of `key`, before any of it is stored.
 async fn check_space(state: &HttpState, key: &Key, bytes: u64) -> Result<(), Problem> {
-    let Ok(reports) = state.admin_service::<ReportExchange>() else { return Ok(()) };
+    let Some(admin) = &state.admin else { return Ok(()) };
     if bytes < MIN_CHECKED_BYTES {
         return Ok(());
     }
-    let reports = reports.collect().await;
+    let reports = admin.reports.collect().await;
     let status = state.service.core().status();
     let Some(row) = status.partition_of(key).and_then(|partition| status.rows.get(partition)) else { return Ok(()) };
     let replicas = row.primaries.iter().filter_map(|node| reports.of(*node));

@@ -19,6 +19,7 @@ use tokio::sync::watch;
 const AUTHORITY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Reads and changes the cluster's [`PeerRules`].
+#[derive(Debug)]
 pub struct AdmissionService {
     pub(crate) control: ControlHandle,
     /// The snapshots of the control thread.

@@ -52,13 +52,7 @@ fn with_server(access: HttpAccess, limits: HttpLimits, test: impl AsyncFnOnce(So
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let (stop, stopped) = oneshot::channel::<()>();
-        let served = tokio::spawn(serve(
-            listener,
-            dunlin_http::api(),
-            state,
-            Vec::new(),
-            Box::pin(async { drop(stopped.await) }),
-        ));
+        let served = tokio::spawn(serve(listener, state, Vec::new(), Box::pin(async { drop(stopped.await) })));
         test(address).await;
         drop(stop);
         served.await.unwrap();

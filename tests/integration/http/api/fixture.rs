@@ -167,13 +167,7 @@ pub(crate) async fn start(
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let (stop, stopped) = oneshot::channel::<()>();
-    let served = tokio::spawn(serve(
-        listener,
-        dunlin_http::api(),
-        Arc::clone(&state),
-        Vec::new(),
-        Box::pin(async { drop(stopped.await) }),
-    ));
+    let served = tokio::spawn(serve(listener, Arc::clone(&state), Vec::new(), Box::pin(async { drop(stopped.await) })));
     let client = Client::new([format!("http://{address}")]).unwrap();
     (Api { client, address, core, status, state }, stop, served)
 }

@@ -114,13 +114,8 @@ impl Node {
             self.settle().await;
             let _ = writer.shutdown().await;
         };
-        let served = async {
-            tokio::join!(
-                sending,
-                reader.read_to_end(&mut received),
-                serve_stream(server, dunlin_http::api(), &self.state)
-            )
-        };
+        let served =
+            async { tokio::join!(sending, reader.read_to_end(&mut received), serve_stream(server, &self.state)) };
         let ended = self.runtime.block_on(async { tokio::time::timeout(TIMEOUT, served).await });
         assert!(ended.is_ok(), "the connection hung");
         let core = &mut *self.core();
