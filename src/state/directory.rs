@@ -2,10 +2,8 @@
 
 use crate::copies::{self, Reading, replace_files};
 use crate::damage::{Damage, Defect, StateError};
-use crate::previous_release;
-use crate::table::{Backup, FILES, FileSpec, Kind, Loss, NODE, state_files};
-use crate::trailer::{Catalog, Owner, Trailer};
-use dunlin_model::base::{ClusterVersion, VersionRange};
+use crate::table::{Backup, FILES, FileSpec, Kind, Loss, NODE, implied_files, state_files};
+use crate::trailer::{Catalog, Owner, Trailer, WRITTEN_UNDER};
 use dunlin_store::{Disk, DiskErrorKind};
 use serde_json::json;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -34,7 +32,6 @@ pub struct StateDirectory<D> {
 #[derive(Debug)]
 struct Metadata {
     owner: Option<Owner>,
-    version: ClusterVersion,
     generation: u64,
     catalog: Catalog,
 }
@@ -52,7 +49,7 @@ impl Metadata {
 
 impl<D: Disk> StateDirectory<D> {
     /// Reads all trailers, and changes nothing. The node that most copies name is the owner, and its newest copy has the
-    /// catalog.
+    /// catalog. Without any valid copy, the remaining files show which ones are lost.
     pub fn open(disk: Arc<D>) -> Result<Self, StateError> {
         let mut trailers = Vec::new();
         for spec in state_files() {
@@ -63,14 +60,15 @@ impl<D: Disk> StateDirectory<D> {
             }
         }
         let owners = || trailers.iter().map(|trailer| trailer.owner);
-        let most_named = owners().max_by_key(|owner| owners().filter(|other| other == owner).count());
-        let owner = previous_release::owner(&copies::read(&*disk, &NODE)?).or(most_named);
+        let owner = owners().max_by_key(|owner| owners().filter(|other| other == owner).count());
         trailers.retain(|trailer| Some(trailer.owner) == owner);
-        let version = trailers.iter().map(|trailer| trailer.written_under).max();
-        let version = version.unwrap_or(VersionRange::SUPPORTED.oldest);
         let metadata = match trailers.into_iter().max_by_key(|trailer| trailer.generation) {
-            Some(Trailer { generation, catalog, .. }) => Metadata { owner, version, generation, catalog },
-            None => Metadata { owner, version, generation: 0, catalog: previous_release::catalog(&disk.list()?) },
+            Some(Trailer { generation, catalog, .. }) => Metadata { owner, generation, catalog },
+            None => {
+                let names = disk.list()?;
+                let implied = implied_files(|file| names.iter().any(|name| name.0 == file));
+                Metadata { owner, generation: 0, catalog: implied.into_iter().map(|name| (name.into(), 0)).collect() }
+            }
         };
         Ok(Self { disk, metadata: Mutex::new(metadata) })
     }
@@ -88,13 +86,13 @@ impl<D: Disk> StateDirectory<D> {
 
     /// Gives the directory an owner. Deletes the state files of any other owner, which an interrupted attempt to create a
     /// cluster leaves behind.
-    pub fn initialize(&self, owner: Owner, version: ClusterVersion) -> Result<(), StateError> {
+    pub fn initialize(&self, owner: Owner) -> Result<(), StateError> {
         let mut metadata = self.lock();
         if metadata.owner != Some(owner) {
             if metadata.owner.is_some() {
                 state_files().try_for_each(|spec| copies::remove(self.disk(), spec))?;
             }
-            *metadata = Metadata { owner: Some(owner), version, generation: 0, catalog: Catalog::new() };
+            *metadata = Metadata { owner: Some(owner), generation: 0, catalog: Catalog::new() };
         }
         self.write(&mut metadata, &NODE, &json!({ "owner": owner }).to_string())
     }
@@ -129,7 +127,14 @@ impl<D: Disk> StateDirectory<D> {
     /// Gives each file two equal copies again, and resets lost files where the table allows it. After an error, continues
     /// with the other files and returns the first error.
     pub fn repair(&self) -> Result<(), StateError> {
-        self.repair_all(&mut self.lock())
+        let metadata = &mut *self.lock();
+        // The catalog must list only durable files, and a process may have crashed between a rename and its sync.
+        self.disk.sync_dir()?;
+        let mut result = Ok(());
+        for spec in state_files() {
+            result = result.and(self.repair_file(metadata, spec));
+        }
+        result.and(self.save_catalog(metadata))
     }
 
     /// Makes the catalog list exactly those plain files that exist now.
@@ -144,20 +149,6 @@ impl<D: Disk> StateDirectory<D> {
             }
         }
         self.save_catalog(&mut metadata)
-    }
-
-    /// Converts the files to the formats of `version`, if that is higher than the directory's. Call it before saving a layout
-    /// with that version. It can be repeated after an error.
-    pub fn raise_version(&self, version: ClusterVersion) -> Result<(), StateError> {
-        let mut metadata = self.lock();
-        let before = metadata.version;
-        if version <= before {
-            return Ok(());
-        }
-        // One trailer with the new version applies to all files, so each needs a copy that is valid under both versions.
-        self.repair_all(&mut metadata)?;
-        metadata.version = version;
-        self.repair_all(&mut metadata).inspect_err(|_| metadata.version = before)
     }
 
     pub(crate) fn load(&self, spec: &'static FileSpec) -> Result<Option<String>, StateError> {
@@ -194,16 +185,6 @@ impl<D: Disk> StateDirectory<D> {
         Ok(copies::remove(self.disk(), spec)?)
     }
 
-    fn repair_all(&self, metadata: &mut Metadata) -> Result<(), StateError> {
-        // The catalog must list only durable files, and a process may have crashed between a rename and its sync.
-        self.disk.sync_dir()?;
-        let mut result = Ok(());
-        for spec in state_files() {
-            result = result.and(self.repair_file(metadata, spec));
-        }
-        result.and(self.save_catalog(metadata))
-    }
-
     fn repair_file(&self, metadata: &mut Metadata, spec: &'static FileSpec) -> Result<(), StateError> {
         let reading = self.read(metadata, spec)?;
         if reading.check_conclusive(spec).is_err() {
@@ -236,9 +217,7 @@ impl<D: Disk> StateDirectory<D> {
 
     fn read(&self, metadata: &Metadata, spec: &FileSpec) -> Result<Reading, StateError> {
         let copies = copies::read(self.disk(), spec)?;
-        let mut reading = Reading::new(spec, &copies, metadata.owner, &metadata.catalog);
-        previous_release::accept_old_formats(metadata.version, spec, &copies, &mut reading);
-        Ok(reading)
+        Ok(Reading::new(spec, &copies, metadata.owner, &metadata.catalog))
     }
 
     fn write(&self, metadata: &mut Metadata, spec: &FileSpec, value: &str) -> Result<(), StateError> {
@@ -246,14 +225,13 @@ impl<D: Disk> StateDirectory<D> {
         let trailer = Trailer {
             name: spec.name.into(),
             owner: metadata.owner.ok_or(StateError::NoOwner)?,
-            written_under: metadata.version,
+            written_under: WRITTEN_UNDER,
             generation: metadata.generation,
             catalog: metadata.catalog.clone(),
         };
         let text = trailer.encode(value).map_err(|error| StateError::Invalid(spec.name, error))?;
-        let old = previous_release::first_copy(metadata.version, spec, value);
         let [first, second] = spec.copies();
-        replace_files(self.disk(), &[(&second, text.as_bytes()), (&first, old.as_deref().unwrap_or(text.as_bytes()))])?;
+        replace_files(self.disk(), &[(&second, text.as_bytes()), (&first, text.as_bytes())])?;
         metadata.record(spec, trailer.generation);
         Ok(())
     }

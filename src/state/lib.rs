@@ -7,7 +7,6 @@ mod copies;
 mod damage;
 mod directory;
 mod file;
-mod previous_release;
 pub mod table;
 #[cfg(test)]
 mod tests;
@@ -17,4 +16,4 @@ pub use copies::replace_files;
 pub use damage::{Damage, Defect, StateError};
 pub use directory::{Scope, StateDirectory};
 pub use file::{Contents, StateFile};
-pub use trailer::Owner;
+pub use trailer::{Owner, without_checksum};

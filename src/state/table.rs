@@ -182,6 +182,18 @@ pub fn state_files() -> impl Iterator<Item = &'static FileSpec> {
     FILES.iter().filter(|spec| spec.is_state_file())
 }
 
+/// Returns the files that must exist beside those that `has` accepts, because a node creates them earlier.
+pub(crate) fn implied_files(has: impl Fn(&str) -> bool) -> Vec<&'static str> {
+    let mut implied = Vec::new();
+    if [POLICIES.name, LAYOUTS.name, RUNS.name, SETTINGS_FILE, ADMIN_TOKEN_FILE].into_iter().any(&has) {
+        implied.extend([NODE.name, LAYOUT.name]);
+    }
+    if has(SETTINGS_FILE) {
+        implied.extend([AUTHORITY_FILE, CERTIFICATE_FILE, KEY_FILE, SECRET_FILES[0]]);
+    }
+    implied
+}
+
 /// Returns the row for the name of a file, of its second copy, or of a temporary file.
 pub fn find(name: &str) -> Option<&'static FileSpec> {
     let name = name.strip_suffix(".new").unwrap_or(name);

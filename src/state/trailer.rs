@@ -9,6 +9,9 @@ use xxhash_rust::xxh3::xxh3_64;
 /// The format version of all state files.
 pub(crate) const FORMAT: u32 = 1;
 
+/// The cluster version whose formats the values have.
+pub(crate) const WRITTEN_UNDER: ClusterVersion = ClusterVersion::V4;
+
 const FORMAT_MEMBER: &str = r#","format":"#;
 const TRAILER_MEMBER: &str = r#","state_file":"#;
 const CHECKSUM_MEMBER: &str = r#","checksum":"#;
@@ -31,7 +34,6 @@ pub struct Owner {
 pub(crate) struct Trailer {
     pub(crate) name: String,
     pub(crate) owner: Owner,
-    /// The cluster version that the directory had.
     pub(crate) written_under: ClusterVersion,
     /// Counts the writes of all state files in the directory.
     pub(crate) generation: u64,
@@ -62,7 +64,7 @@ impl Trailer {
 }
 
 /// Returns the text that the checksum covers, or `None` if the checksum is missing or wrong.
-pub(crate) fn without_checksum(text: &str) -> Option<&str> {
+pub fn without_checksum(text: &str) -> Option<&str> {
     let (covered, rest) = text.rsplit_once(CHECKSUM_MEMBER)?;
     (rest.trim_end() == ending(covered)).then_some(covered)
 }

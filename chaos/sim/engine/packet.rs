@@ -2,8 +2,8 @@
 
 use crate::config::Encoding;
 use dunlin_core::replication::{
-    AntiEntropyMessage, ListMessage, Message, PolicyMessage, PullRequest, PullResponse, ReadRequest, ReplicateRequest,
-    RequestId, StrongMessage, StrongRequest, TimeMessage, WatchMessage,
+    AntiEntropyMessage, ListMessage, Message, PullRequest, PullResponse, ReadRequest, ReplicateRequest, RequestId,
+    StrongMessage, WatchMessage,
 };
 use dunlin_model::base::ClusterVersion;
 use std::rc::Rc;
@@ -19,27 +19,11 @@ pub(crate) enum Packet {
 impl Packet {
     /// Wraps a message. Fails if encoding and decoding do not reproduce it.
     pub(crate) fn pack(message: Message, encoding: Encoding, version: ClusterVersion) -> Result<Packet, String> {
-        // An older binary cannot decode these messages, whichever version the sender uses.
-        let version = match message {
-            Message::Policy(PolicyMessage::Replicate { .. } | PolicyMessage::Acknowledge { .. }) => {
-                version.max(ClusterVersion::V4)
-            }
-            Message::List(ListMessage::Response { page: Some(ref page), .. }) if !page.skipped.is_empty() => {
-                version.max(ClusterVersion::V4)
-            }
-            Message::Strong(StrongMessage::Request(
-                _,
-                StrongRequest::ProposeOnce { .. } | StrongRequest::PauseCommits(_),
-            ))
-            | Message::Time(TimeMessage::Lag { .. })
-            | Message::ConsentPrefetch { .. } => version.max(ClusterVersion::V4),
-            _ => version,
-        };
         if encoding == Encoding::Direct {
             return Ok(Packet::Direct(Rc::new(message), version));
         }
         let mut bytes = Vec::new();
-        message.encode(version, &mut bytes).map_err(|error| format!("cannot encode {message:?}: {error}"))?;
+        message.encode(&mut bytes).map_err(|error| format!("cannot encode {message:?}: {error}"))?;
         let packet = Packet::Encoded(bytes.into(), version);
         match packet.unpack(version)? {
             back if back == message => Ok(packet),
@@ -146,12 +130,12 @@ mod tests {
     #[test]
     fn truncated_encoding_is_reported() {
         let message = Message::AntiEntropy(AntiEntropyMessage::ClockQuery { session: 7, clocks: Vec::new() });
-        let Ok(Packet::Encoded(bytes, _)) = Packet::pack(message.clone(), Encoding::Wire, ClusterVersion::V3) else {
+        let Ok(Packet::Encoded(bytes, _)) = Packet::pack(message.clone(), Encoding::Wire, ClusterVersion::V4) else {
             panic!("expected an encoded packet")
         };
-        assert_eq!(Packet::Encoded(bytes.clone(), ClusterVersion::V3).unpack(ClusterVersion::V3), Ok(message));
+        assert_eq!(Packet::Encoded(bytes.clone(), ClusterVersion::V4).unpack(ClusterVersion::V4), Ok(message));
         assert!(
-            Packet::Encoded(bytes[..bytes.len() - 1].into(), ClusterVersion::V3).unpack(ClusterVersion::V3).is_err()
+            Packet::Encoded(bytes[..bytes.len() - 1].into(), ClusterVersion::V4).unpack(ClusterVersion::V4).is_err()
         );
     }
 }

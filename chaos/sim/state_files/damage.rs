@@ -3,7 +3,7 @@
 use super::sample::{Checked, Directory, OWNER, Values, check_recovery, file, load_all, open, value};
 use crate::crash::Coverage;
 use crate::disk::SimDisk;
-use dunlin_model::base::{NodeId, Random, VersionRange};
+use dunlin_model::base::{NodeId, Random};
 use dunlin_state::table::{self, FileSpec, Kind, Loss, state_files};
 use dunlin_state::{Owner, Scope, StateError, replace_files};
 
@@ -18,7 +18,7 @@ enum Fault {
     Unreadable,
 }
 
-/// Flips bits in each file under the newest cluster version, and truncates, deletes, reverts and swaps it. Returns the number
+/// Flips bits in each file, and truncates, deletes, reverts and swaps it. Returns the number
 /// of damaged directories, or the first violation.
 pub fn damage(seed: u64, coverage: Coverage) -> Result<u64, String> {
     damage_all(&mut Random::from_seed(seed), coverage).map_err(|what| format!("seed {seed}: {what}"))
@@ -61,7 +61,7 @@ fn damage_all(random: &mut Random, coverage: Coverage) -> Checked<u64> {
 /// Returns a directory in which each file was saved `rounds` times.
 fn written(owner: Owner, rounds: u8) -> Result<Directory, StateError> {
     let directory = open(SimDisk::default())?;
-    directory.initialize(owner, VersionRange::SUPPORTED.newest)?;
+    directory.initialize(owner)?;
     for number in 1..=rounds {
         for spec in state_files() {
             file(spec).save(&directory, &value(spec, number))?;

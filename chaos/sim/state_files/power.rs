@@ -2,7 +2,7 @@
 
 use super::sample::{Checked, Directory, OWNER, Values, check_recovery, file, load_all, open, value};
 use crate::disk::SimDisk;
-use dunlin_model::base::{ClusterVersion, Random, VersionRange};
+use dunlin_model::base::Random;
 use dunlin_state::StateError;
 use dunlin_state::table::{self, FileSpec, Kind, state_files};
 use std::collections::BTreeSet;
@@ -15,51 +15,46 @@ const SPACE_STEP_BYTES: usize = 150;
 
 #[derive(Debug, Clone, Copy)]
 enum Step {
-    Initialize(ClusterVersion),
+    Initialize,
     Save(&'static FileSpec, u8),
     Remove(&'static FileSpec),
     /// Deletes the second copy, and repairs the directory.
     Repair(&'static FileSpec),
-    Raise(ClusterVersion),
 }
 
-/// Interrupts every `every`th step of a workload that starts under each cluster version. Returns the number of distinct crash
-/// states, or the first violation.
+/// Interrupts every `every`th step of a workload. Returns the number of distinct crash states, or the first violation.
 pub fn interrupt(seed: u64, every: usize) -> Result<u64, String> {
     let mut random = Random::from_seed(seed);
     let mut states = 0;
-    for version in VersionRange::SUPPORTED.iter() {
-        let directory = open(SimDisk::default()).map_err(|error| error.to_string())?;
-        let mut before = Values::new();
-        for (number, step) in script(version).into_iter().enumerate() {
-            let after = step.apply(before.clone());
-            if number.is_multiple_of(every) {
-                states += check_step(directory.disk(), step, [&before, &after], &mut random)
-                    .map_err(|what| format!("cluster version {version}, {step:?} (seed {seed}): {what}"))?;
-            }
-            step.run(&directory).map_err(|error| error.to_string())?;
-            before = after;
+    let directory = open(SimDisk::default()).map_err(|error| error.to_string())?;
+    let mut before = Values::new();
+    for (number, step) in script().into_iter().enumerate() {
+        let after = step.apply(before.clone());
+        if number.is_multiple_of(every) {
+            states += check_step(directory.disk(), step, [&before, &after], &mut random)
+                .map_err(|what| format!("{step:?} (seed {seed}): {what}"))?;
         }
+        step.run(&directory).map_err(|error| error.to_string())?;
+        before = after;
     }
     Ok(states)
 }
 
-fn script(version: ClusterVersion) -> Vec<Step> {
-    let mut steps = vec![Step::Initialize(version)];
+fn script() -> Vec<Step> {
+    let mut steps = vec![Step::Initialize];
     for spec in state_files() {
         steps.extend([Step::Save(spec, 1), Step::Save(spec, 2), Step::Repair(spec)]);
         if spec.kind == Kind::Removable {
             steps.extend([Step::Remove(spec), Step::Save(spec, 3)]);
         }
     }
-    steps.push(Step::Raise(VersionRange::SUPPORTED.newest));
     steps
 }
 
 impl Step {
     fn run(self, directory: &Directory) -> Result<(), StateError> {
         match self {
-            Step::Initialize(version) => directory.initialize(OWNER, version),
+            Step::Initialize => directory.initialize(OWNER),
             Step::Save(spec, number) => file(spec).save(directory, &value(spec, number)),
             Step::Remove(spec) => file(spec).remove(directory),
             Step::Repair(spec) => {
@@ -67,16 +62,15 @@ impl Step {
                 directory.disk().lose_file(&second);
                 directory.repair()
             }
-            Step::Raise(version) => directory.raise_version(version),
         }
     }
 
     fn apply(self, mut values: Values) -> Values {
         match self {
-            Step::Initialize(_) => values.insert(table::NODE.name, value(&table::NODE, 0)),
+            Step::Initialize => values.insert(table::NODE.name, value(&table::NODE, 0)),
             Step::Save(spec, number) => values.insert(spec.name, value(spec, number)),
             Step::Remove(spec) => values.remove(spec.name),
-            Step::Repair(_) | Step::Raise(_) => None,
+            Step::Repair(_) => None,
         };
         values
     }

@@ -27,18 +27,9 @@ pub(super) fn file(spec: &'static FileSpec) -> StateFile<Value> {
     StateFile::new(spec)
 }
 
-/// Returns a value that the formats of all cluster versions can hold.
 pub(super) fn value(spec: &FileSpec, number: u8) -> Value {
     let number = if spec.kind == Kind::Constant { 0 } else { number };
-    match *spec {
-        table::NODE => json!({ "owner": OWNER }),
-        table::ENDPOINT_SECRET => json!({ "secret": vec![number; 72] }),
-        table::INCARNATION => json!({ "incarnation": number }),
-        table::SCRUB_POSITION => json!({ "segment": number }),
-        table::REMOVED => json!({ "reporter": number }),
-        table::ADDRESSES => json!({ "moved": { "7": format!("host:{number}") } }),
-        _ => json!({ "entries": [number] }),
-    }
+    if *spec == table::NODE { json!({ "owner": OWNER }) } else { json!({ "entries": [number] }) }
 }
 
 pub(super) fn load_all(directory: &Directory) -> Result<Values, StateError> {

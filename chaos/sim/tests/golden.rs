@@ -18,7 +18,9 @@ fn golden(directory: &str) -> (BTreeMap<String, Vec<u8>>, String) {
 
 #[test]
 fn store_of_every_earlier_version_opens_with_all_keys_clocks_and_hints() {
-    for directory in VersionRange::SUPPORTED.iter().map(|version| format!("v{version}")).chain(["upgraded".into()]) {
+    for directory in
+        (3..=VersionRange::SUPPORTED.newest.0).map(|version| format!("v{version}")).chain(["upgraded".into()])
+    {
         let (files, expected) = golden(&directory);
         assert_eq!(read(&files).unwrap(), expected, "{directory}");
         assert!(expected.starts_with("actor 0000000000000007, SameActor, found ["), "{directory}: {expected}");

@@ -144,7 +144,7 @@ impl Clients {
         let Some(node) = cx.random().pick(&running) else { return cx.after(RETRY_DELAY, Event::Client { client }) };
         let request = self.next_request();
         let next = match self.strong.as_mut().filter(|_| client >= cx.config().clients) {
-            Some(strong) => strong.next(client, request, node.versions().current, cx.now()),
+            Some(strong) => strong.next(client, request, cx.now()),
             None => {
                 let zone = node.view().and_then(|view| view.zone().parse().ok());
                 match self.counters.next(cx, self.workload.oracle_mut(), client, zone, request) {

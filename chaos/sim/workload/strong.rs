@@ -9,7 +9,7 @@ use dunlin_core::replication::{
     KeyOperation, ListCommand, Operation, Options, OtherWriters, Outcome, StrongCommand, StrongOperation,
     StrongOutcome, Transaction, TransactionError, TransactionId,
 };
-use dunlin_model::base::{ClusterVersion, Key, KeyPrefix, Random, Time};
+use dunlin_model::base::{Key, KeyPrefix, Random, Time};
 use dunlin_model::ring::Partitioning;
 use dunlin_store::{KeyQuery, PageEnd};
 use std::collections::BTreeMap;
@@ -155,8 +155,8 @@ impl StrongClients {
         self.keys.on_takeover(accepted);
     }
 
-    /// Returns the next request of `client`, which goes to a node at cluster version `version`.
-    pub(super) fn next(&mut self, client: usize, request: u64, version: ClusterVersion, now: Time) -> ClientRequest {
+    /// Returns the next request of `client`.
+    pub(super) fn next(&mut self, client: usize, request: u64, now: Time) -> ClientRequest {
         self.remaining = self.remaining.saturating_sub(1);
         let (job, mut next) = match self.continuing.remove(&client) {
             Some(Job::Interactive(mut transaction)) => {
@@ -180,9 +180,7 @@ impl StrongClients {
                 };
                 (job, ClientRequest::List(ListCommand { query, options: Options::default() }))
             }
-            None if self.keeps_records && version >= ClusterVersion::V4 && request.is_multiple_of(3) => {
-                self.start_idempotent_job(request, now)
-            }
+            None if self.keeps_records && request.is_multiple_of(3) => self.start_idempotent_job(request, now),
             None => self.start_job(),
         };
         match &mut next {

@@ -463,7 +463,6 @@ impl Control {
 
     fn run_policies(&mut self, now: Now, input: PolicyInput, effects: &mut Vec<ControlEffect>) {
         let mut from_policies = std::mem::take(&mut self.from_policies);
-        self.policies.set_cluster_version(self.view.layouts.newest().cluster_version);
         self.policies.handle(now, input, &mut from_policies);
         let replicas = || PolicyReplicas::new(&self.view.layouts, self.detector.members());
         self.policies.advance_confirmations(now.time, replicas, &mut from_policies);

@@ -5,7 +5,7 @@
 
 use super::view::View;
 use crate::replication::TimeMessage;
-use dunlin_model::base::{ClusterVersion, NodeId, Time};
+use dunlin_model::base::{NodeId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -73,8 +73,7 @@ impl SlowNodes {
     /// Records an input of the control plane, whose deadline was `due`. Returns a report to send, and its receivers.
     pub(super) fn on_input(&mut self, now: Time, due: Time, view: &View) -> Option<(Vec<NodeId>, TimeMessage)> {
         let due = due.max(self.last_input.replace(now)?);
-        let is_enabled = || view.layouts.newest().cluster_version >= ClusterVersion::V4;
-        if now.since(due) >= MIN_LATENESS && is_enabled() && view.layout().node(view.me).is_some() {
+        if now.since(due) >= MIN_LATENESS && view.layout().node(view.me).is_some() {
             self.measurement.get_or_insert(Measurement { start: due, lateness: Duration::ZERO }).lateness +=
                 now.since(due);
         }
@@ -160,10 +159,10 @@ mod tests {
     }
 
     impl Cluster {
-        fn new(count: u64, cluster_version: ClusterVersion) -> Self {
+        fn new(count: u64) -> Self {
             let members = (1..=count).map(LayoutNode::numbered).collect();
             let layout = Layout::first(ClusterId(1), Partitioning::new(16).unwrap(), 1, members).unwrap();
-            let layout = Arc::new(Layout { cluster_version, ..layout });
+            let layout = Arc::new(layout);
             let ids = || (1..=count).map(NodeId);
             let node = |me: NodeId| {
                 let state = LayoutState::new(Arc::clone(&layout));
@@ -202,7 +201,7 @@ mod tests {
     fn throttled_minority_is_slow_within_seconds_and_until_it_has_recovered() {
         for (nodes, slow) in [(2, vec![1]), (3, vec![1]), (5, vec![1, 2]), (12, vec![1, 2])] {
             for period_ms in [50, 100, 500, 1_000] {
-                let mut cluster = Cluster::new(nodes, ClusterVersion::V4);
+                let mut cluster = Cluster::new(nodes);
                 for seconds in [5, 20] {
                     assert_eq!(cluster.run(seconds, slow.len(), period_ms), slow, "{nodes} nodes, {period_ms} ms");
                 }
@@ -215,7 +214,7 @@ mod tests {
 
     #[test]
     fn node_that_is_slow_again_with_its_roles_loses_them_for_longer() {
-        let mut cluster = Cluster::new(3, ClusterVersion::V4);
+        let mut cluster = Cluster::new(3);
         for seconds in [15, 30, 60] {
             assert_eq!(cluster.run(5, 1, 100), [1]);
             assert_eq!(cluster.run(seconds - 2, 0, 1), [1]);
@@ -226,24 +225,22 @@ mod tests {
     #[test]
     fn single_pause_and_uniform_overload_make_no_node_slow() {
         for nodes in [1, 2, 3, 5, 12] {
-            let mut cluster = Cluster::new(nodes, ClusterVersion::V4);
+            let mut cluster = Cluster::new(nodes);
             assert!(cluster.run(10, 1, 10_000).is_empty() && cluster.run(5, 0, 1).is_empty());
             assert!(cluster.run(10, nodes as usize, 100).is_empty() && cluster.run(5, 0, 1).is_empty());
         }
     }
 
     #[test]
-    fn nothing_is_sent_without_lag_or_before_cluster_version_4() {
-        for (version, throttled) in [(ClusterVersion::V4, 0), (ClusterVersion::V3, 1)] {
-            let mut cluster = Cluster::new(3, version);
-            assert!(cluster.run(10, throttled, 100).is_empty());
-            assert_eq!(cluster.messages, 0);
-        }
+    fn nothing_is_sent_without_lag() {
+        let mut cluster = Cluster::new(3);
+        assert!(cluster.run(10, 0, 100).is_empty());
+        assert_eq!(cluster.messages, 0);
     }
 
     #[test]
     fn restarted_peer_is_not_slow() {
-        let mut cluster = Cluster::new(3, ClusterVersion::V4);
+        let mut cluster = Cluster::new(3);
         assert_eq!(cluster.run(5, 1, 100), [1]);
         let (node, view) = &mut cluster.nodes[1];
         view.peers.insert(NodeId(1), PeerState::Up { boot_id: 2 });

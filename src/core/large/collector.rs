@@ -11,7 +11,7 @@ use super::objects::{
 use crate::replication::{Command, Condition, Failure, Operation, Quorum};
 use bytes::Bytes;
 use dunlin_model::base::limits::MAX_TIMEOUT_MS;
-use dunlin_model::base::{ClusterVersion, Key, Keyspace, Time, WallTime, successor};
+use dunlin_model::base::{Key, Keyspace, Time, WallTime, successor};
 use dunlin_model::causal::{Filled, UploadId};
 use dunlin_model::ring::{PartitionId, Partitioning};
 use dunlin_store::KeyQuery;
@@ -282,8 +282,7 @@ impl<S: ObjectStore> Collector<S> {
     /// Returns the rest of the grace period that began when a collector first found the [`Usage`] with this `hash`.
     /// Starts the period if there is none.
     async fn remaining_grace(&self, id: UploadId, hash: u64, duty: CollectionDuty) -> Result<Duration, UploadError> {
-        // Release 0.2.0 would never delete the record.
-        if self.grace.is_zero() || duty.cluster_version < ClusterVersion::V4 {
+        if self.grace.is_zero() {
             return Ok(self.grace);
         }
         let key = Entry::Grace.key(id);

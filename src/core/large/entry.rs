@@ -28,10 +28,9 @@ pub enum Entry {
         /// The position within the part, from 0.
         index: u32,
     },
-    /// Marks an upload that has exceeded a quota in order to replace a value. Requires cluster version 4.
+    /// Marks an upload that has exceeded a quota in order to replace a value.
     OverQuota,
-    /// Holds the time at which a collector found garbage, and a hash of the objects that were still in use. Release 0.2.0
-    /// ignores it.
+    /// Holds the time at which a collector found garbage, and a hash of the objects that were still in use.
     Grace,
 }
 

@@ -6,7 +6,7 @@ use crate::replication::{
 };
 use bytes::Bytes;
 use dunlin_model::base::limits::MAX_UPLOAD_PARTS;
-use dunlin_model::base::{ClusterVersion, Key, Now, successor};
+use dunlin_model::base::{Key, Now, successor};
 use dunlin_model::causal::{DotSet, Filled, UploadId, Version};
 use dunlin_store::{KeyPage, KeyQuery};
 use futures_util::future::try_join_all;
@@ -61,8 +61,6 @@ pub struct CollectionDuty {
     pub stable_layout: Option<u64>,
     /// Whether a node refuses puts for lack of space.
     pub needs_space: bool,
-    /// The cluster version, which decides which records may be written.
-    pub cluster_version: ClusterVersion,
 }
 
 /// Why a request for an upload or a chunk failed.

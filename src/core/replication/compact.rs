@@ -1,4 +1,4 @@
-//! The encoding of the usual messages of reads and writes from cluster version 4 on.
+//! The encoding of the usual messages of reads and writes.
 //!
 //! ```text
 //! | tag | kind of request | request number | form | numbers and dot sets | key and value in MessagePack |

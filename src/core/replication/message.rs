@@ -4,7 +4,7 @@ use super::{
     AntiEntropyMessage, Command, LayoutMessage, Outcome, PolicyMessage, QuotaMessage, RunReport, StrongMessage,
     WatchMessage, compact,
 };
-use dunlin_model::base::{ClusterVersion, Key, NodeId, WallTime};
+use dunlin_model::base::{Key, NodeId, WallTime};
 use dunlin_model::causal::{Actor, DotSet, Filled, Outline};
 use dunlin_model::register::Stamp;
 use dunlin_model::ring::PartitionId;
@@ -120,7 +120,7 @@ pub enum Message {
         /// sender if it has just coordinated a conditional write or a plain delete there.
         coordinators: BTreeSet<NodeId>,
     },
-    /// Precedes a forwarded conditional write, so that the receiver requests its consents. Requires cluster version 4.
+    /// Precedes a forwarded conditional write, so that the receiver requests its consents.
     ConsentPrefetch {
         /// The partition of the write.
         partition: PartitionId,
@@ -151,17 +151,17 @@ impl Message {
     /// Maximum nesting depth of an encoded message. Valid messages reach about ten.
     const MAX_DEPTH: usize = 32;
 
-    /// Appends the message to `buffer` in the wire encoding of a cluster version.
+    /// Appends the message to `buffer` in its wire encoding.
     ///
     /// A message is a MessagePack map from the name of its variant to its fields. The four messages of quorum reads and writes are a
-    /// one-byte tag followed by the fields. From cluster version 4 on, their usual forms have a compact encoding.
-    pub fn encode(&self, version: ClusterVersion, buffer: &mut Vec<u8>) -> Result<(), rmp_serde::encode::Error> {
+    /// one-byte tag followed by the fields. Their usual forms have a compact encoding.
+    pub fn encode(&self, buffer: &mut Vec<u8>) -> Result<(), rmp_serde::encode::Error> {
         fn tagged(buffer: &mut Vec<u8>, tag: u8, fields: impl Serialize) -> Result<(), rmp_serde::encode::Error> {
             buffer.push(tag);
             rmp_serde::encode::write(buffer, &fields)
         }
         let start = buffer.len();
-        if version >= ClusterVersion::V4 && compact::encode(self, buffer).is_some() {
+        if compact::encode(self, buffer).is_some() {
             return Ok(());
         }
         buffer.truncate(start);
@@ -174,8 +174,7 @@ impl Message {
         }
     }
 
-    /// Reverses [`Message::encode`] for any supported version, because nodes do not switch at the same time. Fails
-    /// if the message is malformed or nested too deeply.
+    /// Reverses [`Message::encode`]. Fails if the message is malformed or nested too deeply.
     pub fn decode(bytes: &[u8]) -> Result<Message, rmp_serde::decode::Error> {
         match bytes.split_first() {
             Some((&compact::COMPACT, fields)) => {
@@ -242,7 +241,7 @@ pub enum TimeMessage {
         /// The sender's estimate of the cluster time, if it has one.
         cluster: Option<WallTime>,
     },
-    /// Reports that the sender's timers are late (slow-node rule). Requires cluster version 4.
+    /// Reports that the sender's timers are late (slow-node rule).
     Lag {
         /// The share of the last measurement by which they were late.
         percent: u8,

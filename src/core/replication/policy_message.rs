@@ -17,7 +17,7 @@ pub enum PolicyMessage {
     Request,
     /// The whole document of a sender that has not completed its initial sync, so it may be outdated.
     UnsyncedDocument(Arc<Policies>),
-    /// Like `Delta`, but the receiver responds with `Acknowledge`. Requires cluster version 4.
+    /// Like `Delta`, but the receiver responds with `Acknowledge`.
     Replicate {
         /// A random id, which is the same if the message is repeated.
         id: u64,

@@ -83,7 +83,7 @@ pub enum StrongRequest {
     },
     /// Moves the key with this hash to a group, unless it is in an older one.
     JoinGroup(u64, KeyGroup),
-    /// Like `Propose`, but the register applies only one of the copies with this id. Needs cluster version 4.
+    /// Like `Propose`, but the register applies only one of the copies with this id.
     ProposeOnce {
         /// The id of the step.
         id: StepId,
@@ -96,7 +96,7 @@ pub enum StrongRequest {
         /// Whether the response should be [`StrongResponse::Explained`].
         explain: Explain,
     },
-    /// Starts or ends the pause of commits on all shards. Needs cluster version 4.
+    /// Starts or ends the pause of commits on all shards.
     PauseCommits(CommitPause),
 }
 

@@ -81,9 +81,9 @@ pub enum StrongOperation {
     },
     /// One part of a snapshot of the keys with this prefix, which must share a partition key.
     Snapshot(Bytes, SnapshotOperation),
-    /// Reads the commit counts of all partitions. The outcome is [`StrongOutcome::Commits`]. Needs cluster version 4.
+    /// Reads the commit counts of all partitions. The outcome is [`StrongOutcome::Commits`].
     CountCommits,
-    /// Asks all nodes to delay the commits that change several keys, or to continue. Needs cluster version 4.
+    /// Asks all nodes to delay the commits that change several keys, or to continue.
     PauseCommits(CommitPause),
 }
 
@@ -148,7 +148,7 @@ pub struct Transaction {
     pub then: Vec<(Key, KeyOperation)>,
     /// Executed in order if any comparison is false.
     pub otherwise: Vec<(Key, KeyOperation)>,
-    /// Makes the transaction safe to repeat. Requires cluster version 4.
+    /// Makes the transaction safe to repeat.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub idempotency: Option<Box<Idempotency>>,
 }
@@ -268,8 +268,7 @@ pub enum InteractiveOperation {
         /// The prefixes that the user may write now. A buffered write of any other key ends the transaction with
         /// [`TransactionError::Forbidden`].
         writable: Vec<KeyPrefix>,
-        /// Whether the commit writes an idempotency record, so that any node can determine its outcome. Requires cluster
-        /// version 4.
+        /// Whether the commit writes an idempotency record, so that any node can determine its outcome.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         is_recorded: bool,
     },
@@ -278,7 +277,7 @@ pub enum InteractiveOperation {
     /// Returns the size of each new value that a commit would store, as [`StrongOutcome::Sizes`].
     ListSizes,
     /// Like `ListSizes`, before a recorded commit. If the node of the transaction has failed, the outcome is that of the
-    /// commit. Requires cluster version 4.
+    /// commit.
     ListSizesOrFence,
 }
 

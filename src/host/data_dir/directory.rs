@@ -2,7 +2,6 @@
 
 use super::disk::RealDisk;
 use crate::process::error::ServeError;
-use dunlin_model::base::ClusterVersion;
 use dunlin_state::table::Loss;
 use dunlin_state::{Contents, Damage, Owner, Scope, StateDirectory, StateError, StateFile};
 use std::path::Path;
@@ -32,8 +31,8 @@ impl DataDir {
     }
 
     /// See [`StateDirectory::initialize`].
-    pub fn initialize(&self, owner: Owner, version: ClusterVersion) -> Result<(), ServeError> {
-        self.0.initialize(owner, version).map_err(|error| self.error(&error))
+    pub fn initialize(&self, owner: Owner) -> Result<(), ServeError> {
+        self.0.initialize(owner).map_err(|error| self.error(&error))
     }
 
     /// See [`StateFile::load`].
@@ -91,7 +90,7 @@ impl DataDir {
         use dunlin_model::base::{ClusterId, NodeId};
         let home = tempfile::tempdir().unwrap();
         let directory = DataDir::open(home.path()).unwrap();
-        directory.initialize(Owner { node: NodeId(1), cluster: ClusterId(2) }, ClusterVersion::V4).unwrap();
+        directory.initialize(Owner { node: NodeId(1), cluster: ClusterId(2) }).unwrap();
         (home, directory)
     }
 }

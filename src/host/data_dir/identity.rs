@@ -9,7 +9,7 @@ use super::removal::load_removal;
 use crate::process::error::ServeError;
 use crate::settings::Settings;
 use dunlin_core::control::{LayoutState, Removal};
-use dunlin_model::base::{ClusterId, ClusterVersion, NodeId, VersionRange, WallTime};
+use dunlin_model::base::{ClusterId, NodeId, VersionRange, WallTime};
 use dunlin_model::policy::Policies;
 use dunlin_model::ring::Layout;
 use dunlin_state::{Owner, StateFile, replace_files, table};
@@ -94,8 +94,7 @@ impl NodeIdentity {
             return Err(lost_only_replica(settings, directory.path()));
         }
         bind_to_node(directory, node, &layout)?;
-        let files = directory.files();
-        if let Err(error) = files.repair().and_then(|()| files.raise_version(layout.cluster_version)) {
+        if let Err(error) = directory.files().repair() {
             match directory.error(&error) {
                 // After an I/O error, a later sync can succeed although the files are not durable (fsync rule).
                 error @ ServeError::Failed(_) => return Err(error),
@@ -141,6 +140,13 @@ pub fn check_cluster_version(settings: &Settings) -> Result<(), ServeError> {
     let Ok((layouts, first)) = found else { return Ok(()) };
     let version = layouts.newest().cluster_version;
     let may_be_outdated = layouts.is_recovering() || (first.is_some() && !directory.join(GENESIS_FILE).exists());
+    if first.is_some() && !may_be_outdated && version < supported.oldest {
+        return Err(ServeError::Refused(format!(
+            "{}: an older release has created this node, which has never started. If other nodes of its cluster have \
+             run, delete the file {GENESIS_FILE}. Otherwise run `dunlin cluster init` again",
+            directory.display()
+        )));
+    }
     let checked = if may_be_outdated { supported.check_at_least(version) } else { supported.check(version) };
     checked.map_err(|error| ServeError::Refused(format!("{}: {error}", directory.display())))
 }
@@ -153,7 +159,7 @@ pub fn load_node_id(directory: &Path) -> Result<Option<(NodeId, ClusterId)>, Ser
 /// Initializes the directory for a node that has just created or joined the cluster with this `layout`.
 pub fn save_identity(directory: &Path, node: NodeId, layout: &Layout) -> Result<(), ServeError> {
     let directory = DataDir::open(directory)?;
-    directory.initialize(Owner { node, cluster: layout.cluster }, layout.cluster_version)?;
+    directory.initialize(Owner { node, cluster: layout.cluster })?;
     directory.save(&LAYOUT, layout)
 }
 
@@ -183,29 +189,7 @@ pub fn create_data_dir(directory: &Path) -> Result<(), ServeError> {
 /// after validation.
 fn layouts(settings: &Settings, directory: &DataDir) -> Result<(LayoutState, Option<Layout>), ServeError> {
     let Some(initial) = directory.load(&LAYOUT)? else { return configured_layouts(settings) };
-    if let Some(layouts) = load_layouts(directory)? {
-        return Ok((layouts, None));
-    }
-    let is_member = directory.owner()?.is_some_and(|owner| initial.node(owner.node).is_some());
-    if is_member && initial.cluster_version == ClusterVersion::V3 {
-        compare_with_original(settings, &initial)?;
-    }
-    Ok((LayoutState::new(Arc::new(initial)), None))
-}
-
-/// Release 0.2.0 has copied `cluster.layout_file` without a checksum, so only that file can show damage to the copy.
-fn compare_with_original(settings: &Settings, copy: &Layout) -> Result<(), ServeError> {
-    // A node that has joined has no such file, and `dunlin certs issue` can replace it with a later layout.
-    let Ok((_, Some(original))) = configured_layouts(settings) else { return Ok(()) };
-    if original.cluster != copy.cluster || original.version > copy.version || original == *copy {
-        return Ok(());
-    }
-    Err(ServeError::Refused(format!(
-        "{} differs from {}, from which it was copied, so one of them is corrupt or was edited. Replace the file that \
-         differs from that of the other nodes",
-        settings.node.data_dir.join(table::LAYOUT.name).display(),
-        settings.cluster.layout_file.display()
-    )))
+    Ok((load_layouts(directory)?.unwrap_or_else(|| LayoutState::new(Arc::new(initial))), None))
 }
 
 fn configured_layouts(settings: &Settings) -> Result<(LayoutState, Option<Layout>), ServeError> {
@@ -267,7 +251,7 @@ fn bind_to_node(directory: &DataDir, node: NodeId, layout: &Layout) -> Result<()
             directory.path().display(),
             String::from(owner)
         ))),
-        None => directory.initialize(expected, layout.cluster_version),
+        None => directory.initialize(expected),
     }
 }
 

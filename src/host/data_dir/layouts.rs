@@ -76,12 +76,9 @@ impl LayoutWriter {
         }
         let id = SnapshotId { snapshot_id: self.snapshot.as_ref().map(|(id, _)| *id) };
         let directory = self.directory.clone();
-        let attempt = move || {
-            directory.files().raise_version(state.newest().cluster_version).map_err(|error| directory.error(&error))?;
-            match &progress {
-                Some(progress) => directory.save(&PROGRESS, &WithId { id, body: progress.clone() }),
-                None => directory.save(&SNAPSHOT, &WithId { id, body: state.clone() }),
-            }
+        let attempt = move || match &progress {
+            Some(progress) => directory.save(&PROGRESS, &WithId { id, body: progress.clone() }),
+            None => directory.save(&SNAPSHOT, &WithId { id, body: state.clone() }),
         };
         async move { retry_while_full("layouts", attempt, &stall).await }
     }
@@ -157,7 +154,7 @@ mod tests {
     const GOLDEN: &str = include_str!("../../../tests/golden/layouts-1.json");
 
     /// Progress since [`GOLDEN`].
-    const GOLDEN_PROGRESS: &str = include_str!("../../../tests/golden/v3/layout-progress.json");
+    const GOLDEN_PROGRESS: &str = include_str!("../../../tests/golden/v4/layout-progress.json");
 
     fn parse(text: &str) -> serde_json::Result<LayoutState> {
         WithId::from_json(text).map(|file| file.body)

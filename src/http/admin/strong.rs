@@ -48,7 +48,7 @@ impl From<PrefixAdminError> for Problem {
         let detail = error.to_string();
         match error {
             Error::NotEmpty(_) => Problem::new(Code::NamespaceNotEmpty, detail),
-            Error::NotDurable | Error::PeerNotDurable(_) | Error::NothingToRecover | Error::UpgradeRequired => {
+            Error::NotDurable | Error::PeerNotDurable(_) | Error::NothingToRecover => {
                 Problem::new(Code::ParameterInvalid, detail)
             }
             Error::PartitionRule(_) => invalid("partition_segments", detail),

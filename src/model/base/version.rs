@@ -3,9 +3,6 @@
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The release that raises a cluster to the oldest version of [`VersionRange::SUPPORTED`].
-const PREVIOUS_RELEASE: &str = "0.2.0";
-
 /// A set of message and file formats. The layout names the version in effect, which never decreases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ClusterVersion(pub u8);
@@ -13,10 +10,10 @@ pub struct ClusterVersion(pub u8);
 impl ClusterVersion {
     /// The version of a layout that names none. A cluster keeps its first layout and its records when its version rises.
     pub const FIRST: Self = Self(1);
-    /// The formats of release 0.2.0.
-    pub const V3: Self = Self(3);
-    /// The formats of release 0.3.0: acknowledged policy changes, inherited settings, schema changes and state files.
+    /// The formats of release 0.3.0.
     pub const V4: Self = Self(4);
+    /// The formats of release 0.4.0.
+    pub const V5: Self = Self(5);
 }
 
 impl Default for ClusterVersion {
@@ -36,7 +33,7 @@ pub struct VersionRange {
 
 impl VersionRange {
     /// The range of this binary.
-    pub const SUPPORTED: Self = Self { oldest: ClusterVersion::V3, newest: ClusterVersion::V4 };
+    pub const SUPPORTED: Self = Self { oldest: ClusterVersion::V4, newest: ClusterVersion::V5 };
 
     /// Returns the versions in ascending order.
     pub fn iter(self) -> impl Iterator<Item = ClusterVersion> {
@@ -114,10 +111,10 @@ pub enum VersionError {
         /// The version of the cluster.
         version: ClusterVersion,
     },
-    /// The cluster needs an intermediate upgrade.
+    /// The cluster is too old for a rolling upgrade.
     #[error(
-        "this binary is too new: the cluster version is {version}, and it supports {supported}. First install release \
-         {PREVIOUS_RELEASE} on all nodes, and run `dunlin cluster upgrade`"
+        "this binary is too new: the cluster version is {version}, and it supports {supported}. Stop all nodes, and \
+         run `dunlin migrate` on each"
     )]
     TooNew {
         /// The range of the binary.

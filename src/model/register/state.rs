@@ -31,7 +31,7 @@ pub struct Register {
     pub prefix_locks: BTreeMap<Attempt, PrefixLock>,
     /// The records of the transactions that are decided in this partition.
     pub records: BTreeMap<Attempt, TransactionRecord>,
-    /// The encoded [`super::Receipts`] of recent steps, which only proposers decode. Empty before cluster version 4.
+    /// The encoded [`super::Receipts`] of recent steps, which only proposers decode.
     #[serde(default, skip_serializing_if = "Bytes::is_empty")]
     pub receipts: Bytes,
 }

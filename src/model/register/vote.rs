@@ -40,7 +40,7 @@ pub struct RegisterHead {
     pub revision: u64,
     /// A quorum is a majority of these voters.
     pub voters: BTreeMap<NodeId, VoterId>,
-    /// The number of commits that have changed several keys (commit-count rule). Always 0 before cluster version 4.
+    /// The number of commits that have changed several keys (commit-count rule).
     #[serde(default, skip_serializing_if = "is_zero")]
     pub commits: u64,
 }

@@ -181,11 +181,6 @@ pub enum LayoutError {
     /// A prefix of counters is invalid.
     #[error(transparent)]
     Counters(#[from] CounterKeysError),
-    /// The cluster version has no format for a [`SchemaChange`].
-    #[error(
-        "changing the consistency, type or partition keys of a namespace needs cluster version 4; upgrade all nodes, and run `dunlin cluster upgrade`"
-    )]
-    UpgradeRequired,
     /// Two virtual nodes have the same position on the hash ring. This is extremely unlikely with random ids.
     #[error("two nodes collide on the hash ring; give one of them another id")]
     RingCollision,
@@ -403,9 +398,6 @@ impl Layout {
         }
         if self.strong.prefixes.len() > MAX_STRONG_PREFIXES {
             return Err(LayoutError::TooManyStrongPrefixes);
-        }
-        if self.schema_change.is_some() && self.cluster_version < ClusterVersion::V4 {
-            return Err(LayoutError::UpgradeRequired);
         }
         self.partition_keys.validate()?;
         self.counters.validate(&self.strong)?;

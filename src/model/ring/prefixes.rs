@@ -3,7 +3,8 @@
 use super::{Layout, LayoutError, PartitionId, Partitioning};
 use crate::base::limits::{MAX_COUNTER_PREFIXES, MAX_PARTITION_RULES, MAX_PARTITION_SEGMENTS};
 use crate::base::{Key, KeyPrefix, PartitionKey};
-use serde::{Deserialize, Serialize};
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Deserializer, Serialize};
 use utoipa::ToSchema;
 use xxhash_rust::xxh3::Xxh3;
 
@@ -79,9 +80,10 @@ pub enum CounterKeysError {
 pub struct PartitionKeys {
     /// The rules in effect. Their prefixes do not overlap.
     rules: Vec<PartitionRule>,
-    /// The rule for which a node of release 0.2.0 has frozen a prefix. Later releases only cancel it.
-    #[schema(required)]
-    pending: Option<PendingRule>,
+    /// Keeps the position of the next field. Layouts of cluster version 3 may have a value here, which is ignored.
+    #[serde(deserialize_with = "ignore")]
+    #[schema(required, value_type = Option<Object>)]
+    pending: (),
     /// New revisions are above this one (revision-floor rule). It is 0 until strong keys have moved or become eventual.
     #[serde(default)]
     revision_floor: u64,
@@ -97,13 +99,8 @@ pub struct PartitionRule {
     pub segments: u8,
 }
 
-/// The form of a [`SchemaChange`] in cluster version 3.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-struct PendingRule {
-    /// The rule.
-    rule: PartitionRule,
-    /// Whether the layout that activates the rule also makes its prefix strong.
-    becomes_strong: bool,
+fn ignore<'de, D: Deserializer<'de>>(deserializer: D) -> Result<(), D::Error> {
+    IgnoredAny::deserialize(deserializer).map(drop)
 }
 
 /// Why a namespace cannot have partition keys.
@@ -185,7 +182,6 @@ impl SchemaChange {
     pub fn cancel(layout: &Layout) -> Result<Layout, LayoutError> {
         let mut next = layout.returning_to(layout)?;
         next.schema_change = None;
-        next.partition_keys.pending = None;
         Ok(next)
     }
 
@@ -209,10 +205,7 @@ impl SchemaChange {
 
     /// Returns the prefix that accepts no writes under `layout`.
     pub fn frozen_prefix(layout: &Layout) -> Option<&KeyPrefix> {
-        match Self::pending(layout) {
-            Some(change) => Some(&change.prefix),
-            None => layout.partition_keys.pending.as_ref().map(|pending| &pending.rule.prefix),
-        }
+        Self::pending(layout).map(|change| &change.prefix)
     }
 
     /// Returns the policy entries that every node must merge before it acknowledges `layout`, in JSON.
@@ -352,7 +345,7 @@ impl PartitionKeys {
 
     pub(super) fn validate(&self) -> Result<(), PartitionRuleError> {
         let mut checked = Vec::new();
-        for rule in self.rules.iter().chain(self.pending.iter().map(|pending| &pending.rule)) {
+        for rule in &self.rules {
             rule.check(&checked)?;
             checked.push(rule.clone());
         }
@@ -364,10 +357,6 @@ impl PartitionKeys {
         for rule in &self.rules {
             rule.hash(hash);
         }
-        if let Some(pending) = &self.pending {
-            pending.rule.hash(hash);
-            hash.update(&[u8::from(pending.becomes_strong)]);
-        }
         if self.revision_floor > 0 {
             hash.update(&self.revision_floor.to_le_bytes());
         }
@@ -377,7 +366,7 @@ impl PartitionKeys {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::{ClusterVersion, Keyspace};
+    use crate::base::Keyspace;
     use crate::ring::layout::testing::{layout, nodes};
 
     fn rule(prefix: &str, segments: u8) -> PartitionRule {
@@ -406,15 +395,6 @@ mod tests {
         assert_eq!((eventual.strong_generation(), eventual.partition_keys.revision_floor()), (Some(0), 200));
         let moved = change(&change(&eventual, STRONG, 300), KeySchema { partition_segments: Some(1), ..STRONG }, 50);
         assert_eq!(moved.partition_keys.revision_floor(), 200 + FLOOR_MARGIN);
-    }
-
-    #[test]
-    fn freeze_of_version_3_is_cancelled_and_no_other_begins() {
-        let mut old = Layout { cluster_version: ClusterVersion::V3, ..layout(4, 1, nodes(1)) };
-        assert_eq!(with_rule(&old, rule("a/", 1)), Err(LayoutError::UpgradeRequired));
-        old.partition_keys.pending = Some(PendingRule { rule: rule("a/", 1), becomes_strong: true });
-        assert!(old.is_frozen(&Key::new("a/b").unwrap()));
-        assert_eq!(SchemaChange::apply(&old, 0).unwrap().partition_keys, PartitionKeys::default());
     }
 
     #[test]

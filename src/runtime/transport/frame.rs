@@ -125,26 +125,16 @@ impl StreamKind {
 
 impl Encoder {
     /// Encodes a message as a frame with its header. Fails if the body exceeds `max_frame_bytes`.
-    pub fn encode(
-        &mut self,
-        message: &Message,
-        version: ClusterVersion,
-        max_frame_bytes: usize,
-    ) -> Result<Bytes, FrameError> {
-        self.write(message, version, max_frame_bytes)?;
+    pub fn encode(&mut self, message: &Message, max_frame_bytes: usize) -> Result<Bytes, FrameError> {
+        self.write(message, max_frame_bytes)?;
         Ok(self.take_frame())
     }
 
     /// Like [`Self::encode`], but leaves the frame in the encoder's buffer.
-    pub(super) fn write(
-        &mut self,
-        message: &Message,
-        version: ClusterVersion,
-        max_frame_bytes: usize,
-    ) -> Result<(), FrameError> {
+    pub(super) fn write(&mut self, message: &Message, max_frame_bytes: usize) -> Result<(), FrameError> {
         self.buffer.clear();
         self.buffer.extend_from_slice(&[0; FRAME_HEADER_BYTES]);
-        message.encode(version, &mut self.buffer).map_err(|error| FrameError::Body(error.to_string()))?;
+        message.encode(&mut self.buffer).map_err(|error| FrameError::Body(error.to_string()))?;
         let length = self.buffer.len() - FRAME_HEADER_BYTES;
         let header = u32::try_from(length).ok().filter(|_| length <= max_frame_bytes);
         let Some(header) = header else {

@@ -207,7 +207,7 @@ impl Transport {
             self.counters.dropped_full.add(1);
             return None;
         }
-        match encoder.write(message, self.versions.get().written(), self.max_frame_bytes) {
+        match encoder.write(message, self.max_frame_bytes) {
             Ok(()) => Some(Priority::of(message, encoder.frame().len())),
             Err(error) => {
                 tracing::error!(%error, "cannot encode a message; dropping it");

@@ -168,8 +168,7 @@ impl StreamReader {
 
     fn send_progress(&self, to: NodeId) {
         if let Some(peer) = (self.find_peer)(to)
-            && let Ok(frame) =
-                Encoder::default().encode(&Message::BulkProgress, self.versions.get().written(), self.max_frame_bytes)
+            && let Ok(frame) = Encoder::default().encode(&Message::BulkProgress, self.max_frame_bytes)
         {
             peer.queue(Priority::Foreground).push(Frames::one(frame));
         }

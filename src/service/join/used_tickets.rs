@@ -136,14 +136,13 @@ pub(super) mod tests {
     use super::*;
     use crate::join::ticket::tests::{CLUSTER, invitation};
     use crate::join::ticket::unix_seconds;
-    use dunlin_model::base::ClusterVersion;
     use dunlin_state::Owner;
     use std::fs;
     use std::path::Path;
 
     pub(crate) fn open(directory: &Path) -> UsedTickets {
         let directory = DataDir::open(directory).unwrap();
-        directory.initialize(Owner { node: NodeId(1), cluster: CLUSTER }, ClusterVersion::V4).unwrap();
+        directory.initialize(Owner { node: NodeId(1), cluster: CLUSTER }).unwrap();
         UsedTickets::open(&directory).unwrap()
     }
 

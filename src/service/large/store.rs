@@ -4,7 +4,7 @@ use super::pacing::{ChunkLatency, MAX_PERMITS, OtherTraffic};
 use dunlin_api::{Consistency, MemberState};
 use dunlin_core::large::{CollectionDuty, Entry, ObjectStore, PassScope};
 use dunlin_core::replication::{Command, ListCommand, Operation, Outcome};
-use dunlin_model::base::{ClusterVersion, Key, Now};
+use dunlin_model::base::{Key, Now};
 use dunlin_model::ring::{PartitionId, Partitioning};
 use dunlin_runtime::cluster::clock::ClusterClock;
 use dunlin_runtime::fairness::lock;
@@ -150,8 +150,7 @@ impl ObjectStore for ClusterStore {
         let primaries = status.preferred(&status.rows.get(status.partition_of(key)?)?.primaries);
         let stable_layout =
             (status.live_layouts == 1 && primaries.iter().all(|node| node.up)).then_some(status.layout_version);
-        let cluster_version = ClusterVersion(status.cluster_version);
-        let duty = CollectionDuty { stable_layout, needs_space: self.needs_space(), cluster_version };
+        let duty = CollectionDuty { stable_layout, needs_space: self.needs_space() };
         let first_up = primaries.iter().find(|node| node.up)?;
         (first_up.id == status.node.id || self.is_reclaiming()).then_some(duty)
     }

@@ -143,7 +143,6 @@ impl PrefixAdmin {
                 Err(
                     error @ (PrefixAdminError::NotEmpty(_)
                     | PrefixAdminError::NotDurable
-                    | PrefixAdminError::UpgradeRequired
                     | PrefixAdminError::Counters(_)),
                 ) => {
                     return ServeError::Refused(format!("cluster.consistency = strong: {error}"));

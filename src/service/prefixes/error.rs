@@ -21,9 +21,6 @@ pub enum PrefixAdminError {
     /// This longer prefix would lose the consistency or type that was requested for it. Nothing was changed.
     #[error("the namespace {0:?} would lose the consistency or type that was set for it; remove that namespace first")]
     RequestedInside(KeyPrefix),
-    /// The cluster version is too low. Nothing was changed.
-    #[error("{}", LayoutError::UpgradeRequired)]
-    UpgradeRequired,
     /// The other settings of the request exceed a limit. Nothing was changed.
     #[error(transparent)]
     Policy(#[from] PolicyError),
@@ -70,7 +67,6 @@ impl From<LayoutError> for PrefixAdminError {
         match error {
             LayoutError::PartitionRule(error) => Self::PartitionRule(error),
             LayoutError::Counters(error) => Self::Counters(error),
-            LayoutError::UpgradeRequired => Self::UpgradeRequired,
             error => LayoutServiceError::Apply(error.into()).into(),
         }
     }

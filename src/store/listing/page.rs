@@ -26,7 +26,7 @@ pub struct KeyPage {
     /// The strong revisions that the page reflects, if it is from one replica of one partition and has requested copies.
     pub revisions: DotSet,
     /// The first keys whose values the query could not examine, in any order. They may be beyond `reach`, and their values
-    /// may have been overwritten. Peers receive them from cluster version 4 on.
+    /// may have been overwritten.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub skipped: Vec<Key>,
 }

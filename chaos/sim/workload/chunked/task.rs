@@ -182,8 +182,7 @@ impl ObjectStore for SimStore {
         let up: Vec<_> =
             layout.primaries(layout.partitioning.of(key)).iter().filter(|node| view.is_up(**node)).collect();
         let stable_layout = (view.layouts.versions.len() == 1 && up.len() == layout.copies()).then_some(layout.version);
-        let cluster_version = view.layouts.newest().cluster_version;
-        let duty = CollectionDuty { stable_layout, needs_space: !view.full.is_empty(), cluster_version };
+        let duty = CollectionDuty { stable_layout, needs_space: !view.full.is_empty() };
         (up.first() == Some(&&view.me)).then_some(duty)
     }
 }

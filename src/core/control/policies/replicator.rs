@@ -3,7 +3,7 @@
 use super::confirmation::{Confirmation, PolicyReplicas};
 use super::initial_sync::{InitialSync, document_of};
 use crate::replication::PolicyMessage;
-use dunlin_model::base::{ClusterVersion, NodeId, Now, Random, Time};
+use dunlin_model::base::{NodeId, Now, Random, Time};
 use dunlin_model::policy::{PeerRules, Policies, PolicyEdit, PolicyEntries, PolicyError, entries_of_layout};
 use dunlin_model::ring::Layout;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,7 +29,6 @@ const MAX_CONFIRMATIONS: usize = 4096;
 pub struct PolicyReplicator {
     me: NodeId,
     random: Random,
-    cluster_version: ClusterVersion,
     /// The working copy, which may not be durable yet.
     state: Arc<Policies>,
     /// The durable copy. Only this copy is sent.
@@ -138,7 +137,6 @@ impl PolicyReplicator {
         Self {
             me,
             random,
-            cluster_version: ClusterVersion::V3,
             state: Arc::clone(&saved),
             saved_hash: saved.hash(),
             saved,
@@ -159,11 +157,6 @@ impl PolicyReplicator {
     pub fn with_initial_sync(mut self, nodes: impl IntoIterator<Item = NodeId>) -> Self {
         self.initial_sync = InitialSync::with(self.me, nodes);
         self
-    }
-
-    /// Selects the format of later messages.
-    pub(crate) fn set_cluster_version(&mut self, version: ClusterVersion) {
-        self.cluster_version = version;
     }
 
     /// Merges the entries that take effect with `layout`, at the next input. They have fixed versions, so a node that
@@ -277,13 +270,7 @@ impl PolicyReplicator {
                 return true;
             }
             let entries = confirmation.entries().clone();
-            if self.cluster_version >= ClusterVersion::V4 {
-                send(to, PolicyMessage::Replicate { id, entries }, effects);
-            } else {
-                // The peer's whole document serves as its acknowledgement.
-                send(to.clone(), PolicyMessage::Delta(entries), effects);
-                send(to, PolicyMessage::Request, effects);
-            }
+            send(to, PolicyMessage::Replicate { id, entries }, effects);
             true
         });
     }
@@ -292,15 +279,6 @@ impl PolicyReplicator {
     fn screen(&mut self, now: Time, from: NodeId, message: PolicyMessage, effects: &mut Vec<PolicyEffect>) {
         if self.state.get(&PeerRules::revocation_name(from)).is_some() {
             return;
-        }
-        if self.cluster_version < ClusterVersion::V4
-            && let Some(theirs) = document_of(&message)
-        {
-            for confirmation in self.confirmations.values_mut() {
-                if theirs.contains(confirmation.entries()) {
-                    confirmation.on_saved(from);
-                }
-            }
         }
         let has_new_entries = || match &message {
             PolicyMessage::Delta(entries) | PolicyMessage::Replicate { entries, .. } => !self.state.contains(entries),

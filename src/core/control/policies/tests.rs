@@ -2,7 +2,7 @@
 
 use super::{PolicyEffect, PolicyInput, PolicyReplicas, PolicyReplicator};
 use crate::replication::PolicyMessage;
-use dunlin_model::base::{ClusterVersion, NodeId, Now, Random, Time, WallTime};
+use dunlin_model::base::{NodeId, Now, Random, Time, WallTime};
 use dunlin_model::policy::{Policies, PolicyEdit, PolicyError};
 use std::collections::{BTreeSet, VecDeque};
 
@@ -95,8 +95,7 @@ impl Cluster {
     }
 
     /// Writes an entry at node 0. Returns the result of its confirmation, and the seconds that it took.
-    fn confirmed_write(&mut self, version: ClusterVersion, value: &str) -> (Result<(), PolicyError>, u64) {
-        self.replicators[0].set_cluster_version(version);
+    fn confirmed_write(&mut self, value: &str) -> (Result<(), PolicyError>, u64) {
         self.write(0, "a", Some(value));
         let request = self.written.len();
         self.input(0, PolicyInput::Confirm { request: request as u64, names: vec!["a".into()] });
@@ -278,15 +277,13 @@ fn several_entries_are_written_together_or_not_at_all() {
 
 #[test]
 fn change_waits_for_a_majority_and_briefly_for_all_other_nodes() {
-    for version in [ClusterVersion::V3, ClusterVersion::V4] {
-        let mut cluster = Cluster::new(3, 0.0);
-        assert_eq!(cluster.confirmed_write(version, "1").0, Ok(()));
-        cluster.frozen.push(2);
-        assert_eq!(cluster.confirmed_write(version, "2"), (Ok(()), 2));
-        cluster.frozen.push(1);
-        assert_eq!(cluster.confirmed_write(version, "3"), (Err(PolicyError::NotDurable { acks: 1, required: 2 }), 5));
-        assert_eq!(cluster.values("a"), [Some("3"), Some("2"), Some("1")]);
-    }
+    let mut cluster = Cluster::new(3, 0.0);
+    assert_eq!(cluster.confirmed_write("1").0, Ok(()));
+    cluster.frozen.push(2);
+    assert_eq!(cluster.confirmed_write("2"), (Ok(()), 2));
+    cluster.frozen.push(1);
+    assert_eq!(cluster.confirmed_write("3"), (Err(PolicyError::NotDurable { acks: 1, required: 2 }), 5));
+    assert_eq!(cluster.values("a"), [Some("3"), Some("2"), Some("1")]);
 }
 
 #[test]
@@ -294,8 +291,8 @@ fn node_with_a_full_disk_applies_a_change_but_does_not_count_toward_the_majority
     let mut cluster = Cluster::new(3, 0.0);
     cluster.full = vec![1, 2];
     let not_durable = PolicyError::NotDurable { acks: 1, required: 2 };
-    assert_eq!(cluster.confirmed_write(ClusterVersion::V4, "1"), (Err(not_durable), 2));
+    assert_eq!(cluster.confirmed_write("1"), (Err(not_durable), 2));
     assert_eq!(cluster.values("a"), [Some("1"); 3]);
     cluster.full.pop();
-    assert_eq!(cluster.confirmed_write(ClusterVersion::V4, "2"), (Ok(()), 0));
+    assert_eq!(cluster.confirmed_write("2"), (Ok(()), 0));
 }

@@ -5,7 +5,7 @@
 
 use crate::node::context::{Awaited, Context, CoordinatorTimer, Origin};
 use crate::replication::{Command, Forwarding, Message};
-use dunlin_model::base::{ClusterVersion, NodeId, Time, majority};
+use dunlin_model::base::{NodeId, Time, majority};
 use dunlin_model::ring::PartitionId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -104,8 +104,7 @@ impl Consents {
         consent.is_granted = true;
         let me = cx.me.node;
         let others = || coordinators.iter().copied().filter(move |peer| *peer != me);
-        // The grants of release 0.2.0 never name their sender.
-        if others().next().is_some() || self.has_other_coordinators() || !has_version_4(cx) {
+        if others().next().is_some() || self.has_other_coordinators() {
             self.contexts_stale_until = cx.now.time + STALE_CONTEXTS_PERIOD;
         }
         // A node that has just started may not be connected to the previous coordinator yet.
@@ -239,14 +238,9 @@ pub(super) fn request_prefetch(cx: &mut Context, partition: PartitionId) {
     if !cx.view.round_trips.is_empty()
         && let Some(first) = first_primary(cx, partition)
         && cx.view.is_remote(first)
-        && has_version_4(cx)
     {
         cx.send(&[first], Message::ConsentPrefetch { partition });
     }
-}
-
-fn has_version_4(cx: &Context) -> bool {
-    cx.view.layouts.newest().cluster_version >= ClusterVersion::V4
 }
 
 impl Consent {

@@ -9,7 +9,7 @@ use crate::replication::{
     Assignment, Failure, ListCommand, ListMessage, ListingTally, MAX_PAGE_KEYS, Message, Options, Outcome, Quorum,
     ReadRepair, Sloppiness, Uncovered,
 };
-use dunlin_model::base::{ClusterVersion, NodeId, Nodes, Now, Random, Time};
+use dunlin_model::base::{NodeId, Nodes, Now, Random, Time};
 use dunlin_model::causal::Actor;
 use dunlin_model::ring::PartitionId;
 use dunlin_store::{CopyRequest, KeyCopy, KeyPage, KeyQuery};
@@ -502,17 +502,12 @@ impl Listings {
         &mut self,
         cx: &mut ListingContext<'_>,
         requester: Requester,
-        mut page: Option<KeyPage>,
+        page: Option<KeyPage>,
         refused: Vec<PartitionId>,
     ) {
         match requester {
             Requester::Local { request } => self.on_page(cx, request, page, refused),
             Requester::Peer { node, request } => {
-                if let Some(page) = &mut page
-                    && cx.view.layouts.newest().cluster_version < ClusterVersion::V4
-                {
-                    page.skipped.clear();
-                }
                 cx.send(node, ListMessage::Response { request, page: page.map(Box::new), refused });
             }
         }

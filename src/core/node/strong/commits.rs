@@ -5,13 +5,12 @@ use super::consensus::read::{are_commits_chosen, read_all_registers};
 use super::consensus::request::Request;
 use crate::replication::{CommitPause, Failure, Outcome, Step, StrongOutcome, StrongRequest};
 use bytes::Bytes;
-use dunlin_model::base::{ClusterVersion, NodeId};
+use dunlin_model::base::NodeId;
 use futures_util::future::join_all;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Returns the sum of the commit counts of all registers, offset by a hash of their generations.
 pub(super) async fn count(request: &Request) -> Result<Outcome, Failure> {
-    check_version(request)?;
     if request.io().view().layouts.newest().strong_generation().is_none() {
         return Ok(Outcome::Strong(StrongOutcome::Commits(Some(0))));
     }
@@ -36,18 +35,9 @@ pub(super) async fn count(request: &Request) -> Result<Outcome, Failure> {
 }
 
 /// Sends `pause` to all nodes. Only speed depends on its arrival, so the responses are not awaited.
-pub(super) fn pause(request: &Request, pause: CommitPause) -> Result<Outcome, Failure> {
-    check_version(request)?;
+pub(super) fn pause(request: &Request, pause: CommitPause) -> Outcome {
     let view = request.io().view();
     let nodes: Vec<NodeId> = view.peers.keys().copied().chain([view.me]).collect();
     request.io().call(&nodes, StrongRequest::PauseCommits(pause), request.deadline());
-    Ok(Outcome::Strong(StrongOutcome::Commits(None)))
-}
-
-/// Fails unless all proposers count commits.
-fn check_version(request: &Request) -> Result<(), Failure> {
-    if request.io().view().layouts.oldest().cluster_version < ClusterVersion::V4 {
-        return Err(Failure::NotReady);
-    }
-    Ok(())
+    Outcome::Strong(StrongOutcome::Commits(None))
 }

@@ -138,7 +138,7 @@ impl Strong {
                     Ok(open_transactions::list_all(&request).await)
                 }
                 StrongOperation::CountCommits => commits::count(&request).await,
-                StrongOperation::PauseCommits(pause) => commits::pause(&request, pause),
+                StrongOperation::PauseCommits(pause) => Ok(commits::pause(&request, pause)),
                 StrongOperation::ListLocal => Ok(Outcome::Strong(StrongOutcome::Open(transactions.table.list()))),
                 StrongOperation::Snapshot(prefix, operation) => {
                     listing::execute(&request, prefix, operation).await.map(Outcome::Strong)

@@ -43,7 +43,7 @@ struct History<T, Offsets = VecDeque<u64>> {
     state: T,
 }
 
-/// The format of [`Entries`] in the file `change-log`, which release 0.2.0 also reads and writes.
+/// The format of [`Entries`] in the file `change-log`, which a rolling upgrade carries from one release to the next.
 #[derive(Serialize, Deserialize)]
 struct SavedEntries<T> {
     patterns: PatternMap<History<T, BTreeMap<u64, Key>>>,

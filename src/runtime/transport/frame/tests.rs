@@ -33,7 +33,7 @@ fn fed(decoder: &mut Decoder, bytes: &[u8]) {
 #[test]
 fn message_round_trips_when_fed_byte_by_byte() {
     let (message, mut decoder) = (replicate(b"value"), Decoder::new(1 << 20));
-    let frame = Encoder::default().encode(&message, ClusterVersion::V3, 1 << 20).unwrap();
+    let frame = Encoder::default().encode(&message, 1 << 20).unwrap();
     for byte in &frame {
         assert_eq!(decoder.next_message(), Ok(None));
         fed(&mut decoder, &[*byte]);
@@ -44,7 +44,7 @@ fn message_round_trips_when_fed_byte_by_byte() {
 
 #[test]
 fn complete_frames_are_counted_up_to_a_limit() {
-    let frame = Encoder::default().encode(&replicate(b"value"), ClusterVersion::V3, 1 << 20).unwrap();
+    let frame = Encoder::default().encode(&replicate(b"value"), 1 << 20).unwrap();
     let mut decoder = Decoder::new(1 << 20);
     for (byte, here) in frame.repeat(3).into_iter().zip(1..) {
         fed(&mut decoder, &[byte]);
@@ -57,7 +57,7 @@ fn complete_frames_are_counted_up_to_a_limit() {
 #[test]
 fn decoder_frees_its_buffer_after_a_large_frame() {
     let message = replicate(&vec![0; RETAINED_BUFFER_BYTES]);
-    let frame = Encoder::default().encode(&message, ClusterVersion::V3, usize::MAX).unwrap();
+    let frame = Encoder::default().encode(&message, usize::MAX).unwrap();
     let mut decoder = Decoder::new(frame.len());
     for piece in frame.chunks(READ_BYTES) {
         fed(&mut decoder, piece);
@@ -69,8 +69,7 @@ fn decoder_frees_its_buffer_after_a_large_frame() {
 
 #[test]
 fn values_are_encoded_as_binary() {
-    let frame =
-        |length| Encoder::default().encode(&replicate(&vec![0xff; length]), ClusterVersion::V3, 1 << 20).unwrap();
+    let frame = |length| Encoder::default().encode(&replicate(&vec![0xff; length]), 1 << 20).unwrap();
     assert_eq!(frame(2000).len() - frame(1000).len(), 1000);
     assert!(frame(1000).windows(3).any(|bytes| bytes == [0xc5, 0x03, 0xe8]), "bin 16 of 1000 bytes");
 }
@@ -88,9 +87,9 @@ fn invalid_length_is_rejected_from_the_header() {
 #[test]
 fn oversized_message_is_not_encoded() {
     let mut encoder = Encoder::default();
-    let exact = encoder.encode(&replicate(&[0; 500]), ClusterVersion::V3, 1 << 20).unwrap().len() - FRAME_HEADER_BYTES;
-    assert!(encoder.encode(&replicate(&[0; 500]), ClusterVersion::V3, exact).is_ok());
-    assert!(matches!(encoder.encode(&replicate(&[0; 501]), ClusterVersion::V3, exact), Err(FrameError::Length { .. })));
+    let exact = encoder.encode(&replicate(&[0; 500]), 1 << 20).unwrap().len() - FRAME_HEADER_BYTES;
+    assert!(encoder.encode(&replicate(&[0; 500]), exact).is_ok());
+    assert!(matches!(encoder.encode(&replicate(&[0; 501]), exact), Err(FrameError::Length { .. })));
 }
 
 #[test]

@@ -5,7 +5,6 @@ use crate::support::memory::within;
 use crate::support::messages::messages;
 use bytes::BufMut;
 use dunlin_core::replication::Message;
-use dunlin_model::base::VersionRange;
 use dunlin_runtime::transport::limits::READ_BYTES;
 use dunlin_runtime::transport::{Decoder, Encoder, FrameError};
 
@@ -38,9 +37,7 @@ fn check_stream(stream: &[u8]) {
         "decoding depends on how the stream is split"
     );
     for message in messages {
-        let frame = Encoder::default()
-            .encode(&message, VersionRange::SUPPORTED.newest, usize::MAX)
-            .expect("a decoded message must be encodable");
+        let frame = Encoder::default().encode(&message, usize::MAX).expect("a decoded message must be encodable");
         assert_eq!(read(frame.chunks(READ_BYTES)), (vec![message], None));
     }
 }
@@ -74,7 +71,7 @@ fn framed(body: &[u8]) -> Vec<u8> {
 fn seeds() -> Vec<(String, Vec<u8>)> {
     let encode = |message: &Message| {
         let mut body = Vec::new();
-        message.encode(VersionRange::SUPPORTED.newest, &mut body).unwrap();
+        message.encode(&mut body).unwrap();
         body
     };
     let bodies: Vec<Vec<u8>> = messages().iter().map(encode).collect();

@@ -179,7 +179,7 @@ fn assert_golden(version: ClusterVersion, name: &str, encodings: impl IntoIterat
 fn messages_and_records_of_every_version_match_their_golden_files() {
     for version in VersionRange::SUPPORTED.iter() {
         let frame = |(number, message)| {
-            let frame = Encoder::default().encode(&message, version, usize::MAX).unwrap();
+            let frame = Encoder::default().encode(&message, usize::MAX).unwrap();
             let mut decoder = Decoder::new(frame.len());
             decoder.read_buffer().put_slice(&frame);
             assert_eq!(decoder.next_message().unwrap().unwrap().0, message);
@@ -192,9 +192,7 @@ fn messages_and_records_of_every_version_match_their_golden_files() {
         assert_golden(version, "pages", hostile::page_messages().into_iter().enumerate().map(frame));
         assert_golden(version, "patches", hostile::patch_messages().into_iter().enumerate().map(frame));
         assert_golden(version, "records", hostile::segments(version));
-        if version >= ClusterVersion::V4 {
-            assert_golden(version, "metadata", hostile::metadata_messages().into_iter().enumerate().map(frame));
-        }
+        assert_golden(version, "metadata", hostile::metadata_messages().into_iter().enumerate().map(frame));
     }
 }
 

@@ -4,7 +4,7 @@ use super::evaluate::{check_condition, evaluate_once, has_expired, record_bytes,
 use crate::replication::{
     Condition, NewContent, Outcome, RecordStep, Step, StepResult, Transaction, TransactionError, WriteResult,
 };
-use dunlin_model::base::{ClusterVersion, Key, KeyPrefix, Shares, WallTime};
+use dunlin_model::base::{Key, KeyPrefix, Shares, WallTime};
 use dunlin_model::causal::{DotSet, Version};
 use dunlin_model::register::{
     Attempt, Decision, KeyChange, KeyLock, MAX_RESULT_BYTES, PrefixLock, Receipt, Receipts, Register, StepId,
@@ -32,7 +32,6 @@ pub(super) struct Edit {
     wall: WallTime,
     /// The revision floor of the newest layout.
     revision_floor: u64,
-    cluster_version: ClusterVersion,
     /// Decoded for the first step that has an id.
     receipts: Option<Receipts>,
     /// Counts toward [`MAX_RECORDED_BYTES`].
@@ -54,7 +53,6 @@ impl Edit {
             loaded: BTreeMap::new(),
             wall,
             revision_floor: layout.partition_keys.revision_floor(),
-            cluster_version: layout.cluster_version,
             receipts: None,
             recorded_bytes: 0,
         }
@@ -285,7 +283,7 @@ impl Edit {
     }
 
     fn count_commit<'a>(&mut self, changed: impl Iterator<Item = &'a Key>) {
-        if self.cluster_version >= ClusterVersion::V4 && are_several(changed) {
+        if are_several(changed) {
             self.register.head.commits = self.register.head.commits.wrapping_add(1);
         }
     }

@@ -11,7 +11,7 @@ use crate::node::context::{Awaited, Context, Liveness, NodeEvent, Origin, Peers,
 use crate::node::local::StrongCaller;
 use crate::replication::{Explain, Message, Outcome, StrongMessage, StrongRequest, StrongResponse};
 use bytes::Bytes;
-use dunlin_model::base::{ClusterVersion, Key, NodeId, NodeMap, Nodes, Now, Random, Time};
+use dunlin_model::base::{Key, NodeId, NodeMap, Nodes, Now, Random, Time};
 use dunlin_model::register::{StepId, revision_at};
 use dunlin_model::ring::PartitionId;
 use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
@@ -351,17 +351,14 @@ impl Io {
         }
     }
 
-    /// Returns the id for a new step, or `None` if the cluster version has no receipts.
-    pub(crate) fn open_step(&self, partition: PartitionId) -> Option<OpenStep<'_>> {
+    /// Returns the id for a new step.
+    pub(crate) fn open_step(&self, partition: PartitionId) -> OpenStep<'_> {
         let environment = &mut *self.lock();
-        if environment.view.layouts.newest().cluster_version < ClusterVersion::V4 {
-            return None;
-        }
         let number = environment.last_step.saturating_add(1).max(revision_at(environment.now.wall));
         environment.last_step = number;
         environment.open_steps.insert((partition, number));
-        let (_, first_open) = *environment.open_steps.range((partition, 0)..).next()?;
-        Some(OpenStep { io: self, partition, id: StepId { sender: environment.sender, number, first_open } })
+        let first_open = environment.open_steps.range((partition, 0)..).next().map_or(number, |(_, first)| *first);
+        OpenStep { io: self, partition, id: StepId { sender: environment.sender, number, first_open } }
     }
 
     /// Makes the numbers of all further steps exceed `number`.

@@ -176,7 +176,7 @@ impl Request {
     /// If that owner fails or becomes unresponsive, the next one gets a copy of the step (at-most-once rule).
     pub(crate) async fn step(&self, partition: PartitionId, step: Step) -> Result<StepResult, Failure> {
         for _ in 0..MAX_STEP_IDS {
-            let open = if step.is_repeatable() { None } else { self.io.open_step(partition) };
+            let open = if step.is_repeatable() { None } else { Some(self.io.open_step(partition)) };
             match self.send_copies(partition, &step, open.as_ref().map(OpenStep::id)).await {
                 Ok(StepResult::Expired(horizon)) => self.io.skip_steps(horizon),
                 Err(Failure::OutcomeUnknown { required, .. }) if step.is_repeatable() => {

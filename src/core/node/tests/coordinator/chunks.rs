@@ -6,7 +6,7 @@ use crate::large::{
 use crate::node::NodeEvent;
 use crate::node::tests::scene::{CommandExt, Packet, Scene, delete, failure, get, put, written};
 use crate::replication::{Command, Condition, ListCommand, Message, Operation, Options, Outcome, Quorum, Sloppiness};
-use dunlin_model::base::{ClusterVersion, Key, NodeId, Now, Time, WallTime};
+use dunlin_model::base::{Key, NodeId, Now, Time, WallTime};
 use dunlin_model::causal::{ChunkList, DotSet, UploadId};
 use futures_util::FutureExt;
 use std::sync::{Arc, Mutex};
@@ -97,7 +97,6 @@ fn chunk_read_is_hedged_only_without_progress() {
 #[derive(Clone)]
 struct SceneStore {
     scene: Arc<Mutex<Scene>>,
-    cluster_version: ClusterVersion,
     /// Whether only reads of all replicas find the key "k", as if a minority had it.
     has_stale_majority: bool,
 }
@@ -105,7 +104,7 @@ struct SceneStore {
 impl SceneStore {
     fn new() -> SceneStore {
         let scene = Arc::new(Mutex::new(Scene::of(3)));
-        SceneStore { scene, cluster_version: ClusterVersion::V4, has_stale_majority: false }
+        SceneStore { scene, has_stale_majority: false }
     }
 
     fn advance_wall_clock(&self, ms: u64) {
@@ -165,7 +164,7 @@ impl ObjectStore for SceneStore {
     }
 
     fn collection_duty(&self, _: &Key) -> Option<CollectionDuty> {
-        Some(CollectionDuty { stable_layout: Some(1), needs_space: false, cluster_version: self.cluster_version })
+        Some(CollectionDuty { stable_layout: Some(1), needs_space: false })
     }
 }
 
@@ -258,17 +257,4 @@ fn grace_period_restarts_after_a_version_was_found_on_a_minority() {
         assert_eq!((pass.waiting, pass.deleted), (1, 0));
     };
     requests.now_or_never().unwrap();
-}
-
-#[test]
-fn grace_record_is_not_written_under_cluster_version_3() {
-    let store = SceneStore { cluster_version: ClusterVersion::V3, ..SceneStore::new() };
-    let requests = async {
-        complete_with_two_chunks(Upload::begin(store.clone(), settings()).await.unwrap()).await;
-        written(store.execute(delete("k")).await);
-        assert_eq!(store.pass().await.waiting, 1);
-    };
-    requests.now_or_never().unwrap();
-    // The two chunks and the completion record.
-    assert_eq!(store.scene.lock().unwrap().report(NodeId(1)).internal_keys, 3);
 }
