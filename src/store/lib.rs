@@ -43,13 +43,14 @@ mod segment;
 
 pub use backup::{BackupError, BackupSummary, Linked, back_up};
 pub use cipher::{ArchiveCipher, Encryption, SecretKey};
-pub use codec::{CodecOptions, Compression, CompressionChoice, CompressionRules, PackedRecord};
+pub use codec::{CodecOptions, Compression, CompressionChoice, CompressionRules, PackedRecord, RawFrame, RawReader};
 pub use compaction::{
     Compaction, CompactionError, CompactionOptions, DEFAULT_LIVE_FRACTION, MAX_COMPACTION_KEY_FILES, Progress,
     RecordRef,
 };
 pub use disk::reserve::{DiskSpace, Reserve};
 pub use disk::{Disk, DiskError, DiskErrorKind, FileName};
+pub use format::envelope::{Envelope, decode as decode_envelope};
 pub use format::error::{OpenError, ReadError};
 pub use format::finding::{Finding, FindingKind};
 pub use format::location::{LostRecord, RecordLocation, RecordOwner, Relocation, Sequence};

@@ -21,6 +21,7 @@ use crate::process::block_on::{block_on, cannot_start};
 use crate::process::exit::usage;
 use crate::process::shutdown::Signals;
 use crate::process::stdout::OutputFormat;
+use crate::serve::migrate::check_directory;
 use anyhow::{Result, anyhow, bail};
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use dunlin_host::process::open_files::OpenFiles;
@@ -264,6 +265,7 @@ impl Restore {
             return Err(usage("--prefix and --keys-only need a cluster backup, but this is a backup of one node"));
         }
         OpenFiles::raise();
+        check_directory(path)?;
         verify_node(path, encryption).map_err(|error| invalid(path, &error))?;
         if self.check {
             return self.format.print(&json!({"directory": path.to_string_lossy()}), "the backup is intact\n");

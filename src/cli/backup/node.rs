@@ -1,6 +1,7 @@
 //! Backs up the data directory of one node.
 
 use crate::process::stdout::OutputFormat;
+use crate::serve::migrate::check_directory;
 use anyhow::{Result, anyhow};
 use dunlin_host::process::open_files::OpenFiles;
 use dunlin_runtime::maintenance::backup::back_up;
@@ -10,6 +11,7 @@ use std::path::Path;
 
 /// Backs up the data directory `data` into the directory `to`.
 pub(super) fn back_up_node(data: &Path, to: &Path, format: OutputFormat) -> Result<()> {
+    check_directory(data)?;
     // Without hard links, every source file stays open until it has been copied.
     OpenFiles::raise();
     let done = back_up(data, to).map_err(|error| backup_failed(data, to, &error))?;

@@ -3,6 +3,7 @@
 use crate::cluster::{
     AUTHORITY_FILE, DATA_DIRECTORY, NODE_FILE, Plan, PlannedNode, ShardingFile, create, replace_file,
 };
+use crate::serve::migrate::check_cluster;
 use anyhow::{Result, anyhow, bail};
 use dunlin_api::Consistency;
 use dunlin_host::data_dir::disk::RealDisk;
@@ -172,6 +173,8 @@ impl DevDirectory {
         if (0..found).any(|index| RealDisk::is_locked(&self.node_directory(index).join(DATA_DIRECTORY))) {
             bail!("the cluster in {directory} is already running; stop it, or choose another directory");
         }
+        let directories = (0..found).map(|index| self.node_directory(index));
+        check_cluster(directories.map(|node| (node.join(NODE_FILE), node.join(DATA_DIRECTORY))))?;
         Ok(found)
     }
 

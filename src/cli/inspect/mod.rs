@@ -4,6 +4,7 @@ mod as_json;
 
 use crate::process::exit::usage;
 use crate::process::stdout::OutputFormat;
+use crate::serve::migrate::check_directory;
 use anyhow::{Result, anyhow};
 use dunlin_host::data_dir::DataDir;
 use dunlin_host::data_dir::disk::RealDisk;
@@ -41,6 +42,7 @@ impl Inspect {
         let failed = |error: &dyn fmt::Display| anyhow!("{}: {error}", self.dir.display());
         let encryption = encryption(&self.encryption_key_file, key_variable().as_deref());
         let encryption = encryption.map_err(usage)?;
+        check_directory(&self.dir)?;
         let report = inspect(&self.dir, encryption.as_ref(), depth)?;
         self.format.print(&as_json::as_json(&report), &report.to_string())?;
         match depth {

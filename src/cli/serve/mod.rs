@@ -3,6 +3,7 @@
 mod addresses;
 mod log_writer;
 mod logging;
+pub(crate) mod migrate;
 mod overrides;
 mod pid_file;
 mod setup;
@@ -22,7 +23,7 @@ use dunlin_runtime::storage::backend::prepare_to_start;
 use overrides::Overrides;
 use pid_file::PidFile;
 use setup::Setup;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Run a node
 ///
@@ -65,10 +66,8 @@ impl Serve {
         if self.memory {
             self.overrides.0.push(("storage-durability".into(), "memory".into()));
         }
-        let sources = match &self.config {
-            Some(file) => Sources::of_process(file, self.overrides.0).map_err(usage)?,
-            None => Sources::without_file(self.overrides.0),
-        };
+        let sources = sources(self.config.as_deref(), self.overrides)?;
+        migrate::check_node(&sources, self.join.as_deref())?;
         let mut setup = Setup::new(sources.clone(), self.join.as_deref())?;
         let settings = setup.settings()?;
         logging::start(&settings.log).map_err(|error| anyhow!("cannot start the log output: {error}"))?;
@@ -92,6 +91,13 @@ impl Serve {
             traces.shutdown();
         }
         served
+    }
+}
+
+fn sources(config: Option<&Path>, Overrides(flags): Overrides) -> Result<Sources> {
+    match config {
+        Some(file) => Sources::of_process(file, flags).map_err(usage),
+        None => Ok(Sources::without_file(flags)),
     }
 }
 

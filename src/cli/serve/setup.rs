@@ -34,7 +34,7 @@ enum Step {
 impl Setup {
     /// Chooses, locks and inspects the data directory.
     pub(super) fn new(mut sources: Sources, ticket: Option<&str>) -> Result<Setup> {
-        let has_directory = sources.is_set("node.data_dir") || !sources.file.as_os_str().is_empty();
+        let has_directory = has_directory(&sources);
         if !has_directory {
             sources.defaults.push(("node.data_dir", DEFAULT_DIRECTORY.into()));
         }
@@ -172,14 +172,19 @@ impl Setup {
     }
 }
 
+/// Returns whether the sources choose the data directory. A configuration file has a default for it.
+pub(super) fn has_directory(sources: &Sources) -> bool {
+    sources.is_set("node.data_dir") || !sources.file.as_os_str().is_empty()
+}
+
 fn read(sources: &Sources) -> Result<Settings> {
     sources.read().map_err(|error| invalid_settings(&error))
 }
 
-fn saved_settings(directory: &Path) -> Result<Option<(PathBuf, String)>> {
+pub(super) fn saved_settings(directory: &Path) -> Result<Option<(PathBuf, String)>> {
     load_joined_settings(directory).map_err(|error| anyhow!("{error}"))
 }
 
-fn invalid_settings(error: &SettingsError) -> anyhow::Error {
+pub(super) fn invalid_settings(error: &SettingsError) -> anyhow::Error {
     usage(format!("invalid settings:\n{error}"))
 }

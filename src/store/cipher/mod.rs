@@ -23,7 +23,7 @@ pub(crate) use data_key::{CipherPosition, DataKey};
 pub(crate) use file::intact_keys;
 pub(crate) use ring::{DataKeys, SegmentKey};
 pub use secret::SecretKey;
-pub(crate) use votes::{decrypt_votes, encrypt_votes};
+pub(crate) use votes::{decrypt_votes, encrypt_votes, plain_votes};
 
 /// The keys for encrypting a data directory.
 #[derive(Debug, Clone)]

@@ -24,12 +24,20 @@ pub(crate) fn encrypt_votes(votes: &Votes, sequence: Sequence, key: &SegmentKey)
 
 /// Reverses [`encrypt_votes`]. Fails if the data key is missing or wrong.
 pub(crate) fn decrypt_votes(stored: &StoredVotes, sequence: Sequence, keys: &DataKeys) -> Result<Votes, OpenError> {
-    let plain = match stored.data_key {
-        _ if stored.bytes.is_empty() => return Ok(Votes::new()),
+    if stored.bytes.is_empty() {
+        return Ok(Votes::new());
+    }
+    plain_votes(stored, sequence, keys)
+        .and_then(|plain| rmp_serde::from_slice(&plain).ok())
+        .ok_or(OpenError::CorruptKeys)
+}
+
+/// Returns the serialized votes, or `None` if the data key is missing or wrong.
+pub(crate) fn plain_votes(stored: &StoredVotes, sequence: Sequence, keys: &DataKeys) -> Option<Vec<u8>> {
+    match stored.data_key {
         0 => Some(stored.bytes.clone()),
-        number => keys.get(number).and_then(|key| key.decrypt_part(position(sequence), &stored.bytes)),
-    };
-    plain.and_then(|plain| rmp_serde::from_slice(&plain).ok()).ok_or(OpenError::CorruptKeys)
+        number => keys.get(number)?.decrypt_part(position(sequence), &stored.bytes),
+    }
 }
 
 /// The associated data separates votes from key files, and GCM-SIV tolerates a nonce that repeats after a restore.

@@ -7,6 +7,7 @@ mod block;
 mod compression;
 mod general;
 mod packed;
+mod raw;
 mod rules;
 #[cfg(test)]
 mod tests;
@@ -15,6 +16,7 @@ mod zstd;
 pub use compression::Compression;
 pub(crate) use compression::Encoding;
 pub use packed::PackedRecord;
+pub use raw::{RawFrame, RawReader};
 pub use rules::{CompressionChoice, CompressionRules};
 
 use crate::cipher::{CipherPosition, DataKeys, SegmentKey};

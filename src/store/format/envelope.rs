@@ -11,11 +11,13 @@ const CHECKSUM_AT: usize = 16;
 
 /// The contents of a file with a valid checksum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Envelope<'a> {
-    pub(crate) format: u32,
+pub struct Envelope<'a> {
+    /// The format version of the payload.
+    pub format: u32,
     /// The file's checksum. Distinguishes it from other valid files of the same name.
-    pub(crate) checksum: u32,
-    pub(crate) payload: &'a [u8],
+    pub checksum: u32,
+    /// The bytes after the header.
+    pub payload: &'a [u8],
 }
 
 /// Wraps `payload`, which must be shorter than 4 GiB, in an envelope.
@@ -31,7 +33,7 @@ pub(crate) fn encode(magic: &[u8; 8], format: u32, payload: &[u8]) -> Vec<u8> {
 }
 
 /// Verifies and parses an envelope. Returns `None` if it is corrupt or has a different magic number.
-pub(crate) fn decode<'a>(magic: &[u8; 8], bytes: &'a [u8]) -> Option<Envelope<'a>> {
+pub fn decode<'a>(magic: &[u8; 8], bytes: &'a [u8]) -> Option<Envelope<'a>> {
     let (header, payload) = bytes.split_at_checked(ENVELOPE_BYTES)?;
     let checksum = crc32c::crc32c_append(crc32c::crc32c(header.get(..CHECKSUM_AT)?), payload);
     let intact = header.starts_with(magic)

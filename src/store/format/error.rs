@@ -20,11 +20,8 @@ pub enum OpenError {
         /// The format version found in the file.
         format: u32,
     },
-    /// The directory was written by a pre-release version whose format is no longer supported.
-    #[error(
-        "the data directory has a pre-release format that this version cannot read; export the data with the \
-         version that wrote it and import it into a new cluster"
-    )]
+    /// The directory has the format from before cluster version 1, which only the migration reads.
+    #[error("the data directory has a pre-release format; run `dunlin migrate`")]
     PreReleaseFormat,
     /// The directory is encrypted, but no master key was given.
     #[error("the data directory is encrypted; set storage.encryption_key_file")]

@@ -20,7 +20,7 @@ pub enum AppendError {
 
 impl AppendError {
     /// Converts the error for callers that report only I/O errors.
-    pub(crate) fn into_disk_error(self) -> DiskError {
+    pub fn into_disk_error(self) -> DiskError {
         match self {
             AppendError::Poisoned(error) => error,
             AppendError::Full => DiskError {

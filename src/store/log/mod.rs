@@ -25,7 +25,7 @@ mod seal;
 mod tests;
 pub(crate) mod writer;
 
-use crate::format::manifest::Shutdown;
+use crate::format::manifest::{DirectoryKind, Shutdown};
 use crate::segment::frame::EncodedRecord;
 use crate::{
     Compaction, CompactionError, CompactionOptions, CorruptRecords, Disk, DiskError, Durability, KeySnapshot, Record,
@@ -107,6 +107,12 @@ impl<D: Disk> Log<D> {
         self.run_jobs().map_err(AppendError::into_disk_error)?;
         self.writer.allocator().discard_spare(self.directory.disk());
         self.manifest.update(self.directory.disk(), self.writer.last(), |next| next.shutdown = Shutdown::Clean)
+    }
+
+    /// Like [`Log::close`], but leaves a backup: a node that opens it treats its contents as restored.
+    pub fn close_as_backup(mut self) -> Result<(), DiskError> {
+        self.manifest.update(self.directory.disk(), self.writer.durable(), |next| next.kind = DirectoryKind::Backup)?;
+        self.close()
     }
 
     /// Saves the node's change log, encrypted like the records. The next run finds it in [`crate::Recovered::change_log`]

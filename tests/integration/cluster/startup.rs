@@ -104,7 +104,7 @@ fn binary_outside_the_cluster_version_is_refused_and_changes_nothing() {
     };
     for (version, remedy) in [
         (200, "Install a release that supports cluster version 200"),
-        (2, "release 0.2.0 on all nodes, and run `dunlin cluster upgrade`"),
+        (2, "For this node, run: dunlin migrate --config "),
     ] {
         let mut layout: Layout = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
         layout.cluster_version = ClusterVersion(version);

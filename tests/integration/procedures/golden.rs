@@ -8,9 +8,9 @@ use crate::support::manual_cluster::{Node, free_port_pair, make_strong, single_n
 use crate::support::process::{dunlin, status_and_last_line, wait_for};
 use crate::support::requests::{expect, keys, revision, with_header};
 use dunlin_client::{Method, Request, Response};
-use dunlin_host::data_dir::identity::load_node_id;
 use dunlin_host::tls::certificates::Authority;
 use dunlin_model::base::VersionRange;
+use dunlin_state::Owner;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -30,7 +30,7 @@ const DOCUMENTS: usize = 4;
 const PARTITIONED: [&str; 2] = ["user/1/general", "user/1/packed"];
 
 #[test]
-fn backups_of_all_versions_and_directories_of_supported_ones_are_readable() {
+fn backups_and_directories_of_all_versions_are_readable() {
     if let Ok(version) = env::var("DUNLIN_GOLDEN") {
         create(&golden(&version));
     }
@@ -38,7 +38,8 @@ fn backups_of_all_versions_and_directories_of_supported_ones_are_readable() {
         eprintln!("checking cluster version {version}");
         let golden = golden(&format!("v{version}"));
         let saved = read_json(&golden.join("node.json"));
-        if version >= VersionRange::SUPPORTED.oldest.0 {
+        // The migration tests have the directories of the first versions.
+        if version >= 3 {
             check_data_directory(&golden.join("node"), version.into(), &saved);
         }
         let (_cluster, node) = single_node(&[]);
@@ -54,7 +55,7 @@ fn upgraded_directory_with_the_files_of_version_1_is_readable() {
 
 #[test]
 fn directory_of_an_unsupported_version_is_refused_unchanged() {
-    for version in 1..VersionRange::SUPPORTED.oldest.0 {
+    for version in 1..=2 {
         let directory = tempfile::tempdir().unwrap();
         let data = directory.path();
         unpack(&golden("upgraded/node"), &read_json(&golden("upgraded/node.json"))["lengths"], data);
@@ -73,9 +74,7 @@ fn directory_of_an_unsupported_version_is_refused_unchanged() {
         let before = files();
         let (status, message) = status_and_last_line(serve_command(dunlin(), data).output().unwrap());
         assert_eq!(status, Some(2), "{message}");
-        for part in [&format!("cluster version is {version}"), "release 0.2.0", "`dunlin cluster upgrade`"] {
-            assert!(message.contains(part), "{message}");
-        }
+        assert!(message.contains(&format!("dunlin migrate --node-data-dir {}", data.display())), "{message}");
         assert!(files() == before, "the directory has changed");
     }
 }
@@ -88,6 +87,8 @@ fn golden(path: &str) -> PathBuf {
 fn check_data_directory(golden: &Path, version: u64, saved: &Value) {
     let directory = tempfile::tempdir().unwrap();
     unpack(golden, &saved["lengths"], directory.path());
+    succeeds(&["migrate", "--node-data-dir", directory.path().to_str().unwrap()]);
+    let version = version.max(VersionRange::SUPPORTED.oldest.0.into());
     let node = serve(dunlin(), directory.path());
     assert_eq!(get_json(&node, "/cluster")["cluster_version"], version);
     check_contents(&node, saved);
@@ -252,7 +253,9 @@ fn unpack(golden: &Path, lengths: &Value, data: &Path) {
         bytes.resize(length.as_u64().unwrap() as usize, 0);
         fs::write(data.join(name), bytes).unwrap();
     }
-    let (node, cluster) = load_node_id(data).unwrap().unwrap();
+    let owner = fs::read_to_string(data.join("node")).unwrap();
+    let owner = serde_json::from_str(&owner).map_or(owner.trim().into(), |file: Value| file["owner"].clone());
+    let Owner { node, cluster } = serde_json::from_value(owner).unwrap();
     let authority = Authority::generate(cluster).unwrap();
     let issued = authority.issue(node).unwrap();
     fs::write(data.join("ca.pem"), authority.certificate_pem()).unwrap();

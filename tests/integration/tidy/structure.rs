@@ -19,7 +19,7 @@ const LAYERS: &[&[&str]] = &[
     &["src/core/control", "src/core/large", "src/core/listing", "src/core/backup"],
     &["src/core/node", "src/core/usage"],
     &["src/host"],
-    &["src/runtime"],
+    &["src/runtime", "src/migrate"],
     &["src/service"],
     &["src/http"],
     &["src/server"],
@@ -188,6 +188,13 @@ fn client_does_not_depend_on_the_storage_engine() {
             assert!(dependency.starts_with("api") || dependency.starts_with("model"), "{name} uses {dependency}");
         }
     }
+}
+
+#[test]
+fn only_the_command_line_depends_on_the_migration() {
+    let mut manifests = super::files(&["toml"]);
+    manifests.retain(|path| read(path).lines().any(|line| line.starts_with("dunlin-migrate.")));
+    assert_eq!(manifests, ["src/cli/Cargo.toml"]);
 }
 
 /// Returns the packages that Cargo builds for the target platform, each with its features.
