@@ -1,8 +1,8 @@
 //! The reasons that a migration fails.
 
+use dunlin_host::data_dir::state_files::StateError;
 use dunlin_model::policy::PolicyError;
 use dunlin_model::ring::PartitionId;
-use dunlin_state::StateError;
 use dunlin_store::{AppendError, DiskError, OpenError};
 
 /// A failed migration. It has lost nothing, and can be repeated.

@@ -1,9 +1,9 @@
 //! Converts settings files from before release 0.1.0, whose settings have since been renamed or removed.
 
 use crate::files;
+use dunlin_host::data_dir::state_files::replace_files;
+use dunlin_host::data_dir::state_files::table::SETTINGS_FILE;
 use dunlin_model::base::NodeId;
-use dunlin_state::replace_files;
-use dunlin_state::table::SETTINGS_FILE;
 use dunlin_store::{Disk, DiskError};
 use toml::de::DeTable;
 

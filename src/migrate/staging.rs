@@ -4,7 +4,7 @@
 //! From that point on, the installation only deletes and renames files, so it needs no space and can be repeated.
 
 use crate::files;
-use dunlin_state::{replace_files, table};
+use dunlin_host::data_dir::state_files::{replace_files, table};
 use dunlin_store::{Disk, DiskError, FileName};
 use std::sync::Arc;
 

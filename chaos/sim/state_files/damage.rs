@@ -3,9 +3,9 @@
 use super::sample::{Checked, Directory, OWNER, Values, check_recovery, file, load_all, open, value};
 use crate::crash::Coverage;
 use crate::disk::SimDisk;
+use dunlin_host::data_dir::state_files::table::{self, FileSpec, Kind, Loss, state_files};
+use dunlin_host::data_dir::state_files::{Owner, Scope, StateError, replace_files};
 use dunlin_model::base::{NodeId, Random};
-use dunlin_state::table::{self, FileSpec, Kind, Loss, state_files};
-use dunlin_state::{Owner, Scope, StateError, replace_files};
 
 #[derive(Debug)]
 enum Fault {

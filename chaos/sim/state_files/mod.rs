@@ -1,4 +1,4 @@
-//! Crash and corruption testing of every file in [`dunlin_state::table`].
+//! Crash and corruption testing of every file in [`dunlin_host::data_dir::state_files::table`].
 
 mod damage;
 mod power;

@@ -2,9 +2,9 @@
 
 use super::sample::{Checked, Directory, OWNER, Values, check_recovery, file, load_all, open, value};
 use crate::disk::SimDisk;
+use dunlin_host::data_dir::state_files::StateError;
+use dunlin_host::data_dir::state_files::table::{self, FileSpec, Kind, state_files};
 use dunlin_model::base::Random;
-use dunlin_state::StateError;
-use dunlin_state::table::{self, FileSpec, Kind, state_files};
 use std::collections::BTreeSet;
 
 /// The number of random outcomes of the unsynced changes at each call.

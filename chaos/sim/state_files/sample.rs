@@ -1,9 +1,9 @@
 //! Sample values of the state files, and the check that a repair keeps them.
 
 use crate::disk::SimDisk;
+use dunlin_host::data_dir::state_files::table::{self, FileSpec, Kind, state_files};
+use dunlin_host::data_dir::state_files::{Owner, Scope, StateDirectory, StateError, StateFile};
 use dunlin_model::base::{ClusterId, NodeId};
-use dunlin_state::table::{self, FileSpec, Kind, state_files};
-use dunlin_state::{Owner, Scope, StateDirectory, StateError, StateFile};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::error::Error;

@@ -8,8 +8,8 @@ use crate::serve::migrate::check_directory;
 use anyhow::{Result, anyhow};
 use dunlin_host::data_dir::DataDir;
 use dunlin_host::data_dir::disk::RealDisk;
+use dunlin_host::data_dir::state_files::{Damage, Scope, table};
 use dunlin_runtime::storage::encryption::{KEY_VARIABLE, encryption, key_variable};
-use dunlin_state::{Damage, Scope, table};
 use dunlin_store::{
     Closed, Encryption, Finding, FindingKind, Inconsistency, InspectDepth, InspectedSealed, InspectedSegment,
     Inspection, LockedFiles, OpenOutcome, RotationReason, Sequence, inspect as inspect_plain, inspect_encrypted,

@@ -1,9 +1,9 @@
 //! The state files of a data directory on the real file system.
 
 use super::disk::RealDisk;
+use super::state_files::table::Loss;
+use super::state_files::{Contents, Damage, Owner, Scope, StateDirectory, StateError, StateFile};
 use crate::process::error::ServeError;
-use dunlin_state::table::Loss;
-use dunlin_state::{Contents, Damage, Owner, Scope, StateDirectory, StateError, StateFile};
 use std::path::Path;
 use std::sync::Arc;
 

@@ -1,10 +1,10 @@
 //! The files that creating or joining a cluster with `dunlin serve` puts in the data directory.
 
-use dunlin_state::table::{self, Backup, Kind};
+use super::state_files::table::{self, Backup, Kind};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-pub use dunlin_state::table::{
+pub use super::state_files::table::{
     AUTHORITY_FILE, AUTHORITY_KEY_FILE, CERTIFICATE_FILE, FOUNDING_FILE, JOINING_FILE, KEY_FILE, PROCESS_LOCK_FILE,
     SECRET_FILES, SETTINGS_FILE,
 };

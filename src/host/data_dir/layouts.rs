@@ -5,9 +5,9 @@
 
 use super::directory::DataDir;
 use super::identity::{NodeIdentity, PriorMembership};
+use super::state_files::{Contents, StateFile, table};
 use crate::process::error::ServeError;
 use dunlin_core::control::{DiskLoss, LayoutProgress, LayoutState};
-use dunlin_state::{Contents, StateFile, table};
 use dunlin_store::{OpenOutcome, Recovered};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

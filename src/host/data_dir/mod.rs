@@ -1,5 +1,5 @@
 //! The files in the data directory that do not belong to the store: node identity, layouts, policies, runs and join
-//! credentials. [`dunlin_state::table`] lists them.
+//! credentials. [`state_files::table`] lists them.
 
 mod directory;
 pub mod disk;
@@ -10,7 +10,8 @@ pub mod layouts;
 pub mod policies;
 pub mod removal;
 pub mod runs;
+pub mod state_files;
 pub mod storage_mode;
 
 pub use directory::DataDir;
-pub use dunlin_state::table::{ADMIN_TOKEN_FILE, IN_MEMORY_FILE};
+pub use state_files::table::{ADMIN_TOKEN_FILE, IN_MEMORY_FILE};

@@ -2,12 +2,12 @@
 
 use super::directory::DataDir;
 use super::identity::{GENESIS_FILE, has_store};
+use super::state_files::{Contents, StateError, StateFile, table};
 use crate::process::error::ServeError;
 use crate::process::log_throttle::LogThrottle;
 use dunlin_core::control::PolicyInput;
 use dunlin_model::base::{NodeId, WallTime};
 use dunlin_model::policy::{AUTHENTICATION_ENTRY, Policies};
-use dunlin_state::{Contents, StateError, StateFile, table};
 use dunlin_store::DiskErrorKind;
 use serde::{Deserialize, Serialize};
 use std::path::Path;

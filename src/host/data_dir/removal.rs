@@ -1,10 +1,10 @@
 //! The file `removed`, which exists while this node knows that it was removed from its cluster (removal rule).
 
 use super::directory::DataDir;
+use super::state_files::{StateError, StateFile, table};
 use crate::process::error::ServeError;
 use dunlin_core::control::Removal;
 use dunlin_model::base::NodeId;
-use dunlin_state::{StateError, StateFile, table};
 use dunlin_store::{Disk, FileName};
 use serde::{Deserialize, Serialize};
 

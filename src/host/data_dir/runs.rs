@@ -3,9 +3,9 @@
 use super::directory::DataDir;
 use super::identity::NodeIdentity;
 use super::layouts::{PersistStall, layouts_after_recovery, retry_while_full};
+use super::state_files::{StateFile, table};
 use crate::process::error::ServeError;
 use dunlin_core::control::{LayoutState, RunHistory};
-use dunlin_state::{StateFile, table};
 use dunlin_store::{Disk, Opened};
 use serde::{Deserialize, Serialize};
 

@@ -2,9 +2,9 @@
 
 use super::IN_MEMORY_FILE;
 use super::identity::{GENESIS_FILE, NodeIdentity, write_durably};
+use super::state_files::table;
 use crate::process::error::ServeError;
 use dunlin_model::causal::Actor;
-use dunlin_state::table;
 use dunlin_store::{FileName, InitialState, is_segment_file, is_store_file};
 use std::fs::{self, File};
 use std::path::Path;

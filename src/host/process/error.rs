@@ -1,6 +1,6 @@
 //! Errors that prevent a node from starting or make it stop.
 
-use dunlin_state::StateError;
+use crate::data_dir::state_files::StateError;
 use dunlin_store::{DiskErrorKind, OpenError, ReadError};
 use rustix::io::Errno;
 use std::fmt::Display;

@@ -4,8 +4,8 @@
 //! kept the old format in the first copy, which release 0.2.0 may have replaced or deleted since.
 
 use crate::{MigrateError, files};
-use dunlin_state::table::{FileSpec, Kind, LAYOUT_PROGRESS, LAYOUTS, Loss, POLICIES};
-use dunlin_state::without_checksum;
+use dunlin_host::data_dir::state_files::table::{FileSpec, Kind, LAYOUT_PROGRESS, LAYOUTS, Loss, POLICIES};
+use dunlin_host::data_dir::state_files::without_checksum;
 use dunlin_store::Disk;
 
 /// The files whose two copies every release with checksums has written together.

@@ -3,10 +3,10 @@
 use super::copies::load;
 use crate::{MigrateError, Options};
 use dunlin_host::data_dir::policies::{PolicyHistory, SavedPolicies};
+use dunlin_host::data_dir::state_files::Contents;
+use dunlin_host::data_dir::state_files::table::POLICIES;
 use dunlin_model::base::{ClusterVersion, NodeId};
 use dunlin_model::policy::{PeerRules, Policies, Revocation};
-use dunlin_state::Contents;
-use dunlin_state::table::POLICIES;
 use dunlin_store::Disk;
 use serde_json::json;
 

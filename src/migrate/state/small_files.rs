@@ -4,9 +4,11 @@
 
 use super::copies::{Text, load};
 use crate::MigrateError;
+use dunlin_host::data_dir::state_files::Owner;
+use dunlin_host::data_dir::state_files::table::{
+    ADDRESSES, FileSpec, NODE, REMOVED, RUNS, STAGED_CHANGES, USED_TICKETS,
+};
 use dunlin_model::base::NodeId;
-use dunlin_state::Owner;
-use dunlin_state::table::{ADDRESSES, FileSpec, NODE, REMOVED, RUNS, STAGED_CHANGES, USED_TICKETS};
 use dunlin_store::Disk;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;

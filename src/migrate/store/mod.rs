@@ -12,8 +12,8 @@ mod votes;
 mod writer;
 
 use crate::{MigrateError, Options};
+use dunlin_host::data_dir::state_files::replace_files;
 use dunlin_model::base::ClusterVersion;
-use dunlin_state::replace_files;
 use dunlin_store::{Body, Compression, Disk, FileName, RawReader, is_store_file};
 use log::OldLog;
 use manifest::Manifest;

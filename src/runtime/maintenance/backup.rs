@@ -1,9 +1,9 @@
 //! Backs up the data directory of a running or stopped node. See docs/guide/backup.md.
 
 use dunlin_host::data_dir::disk::RealDisk;
+use dunlin_host::data_dir::state_files::table::{Backup, FILES, FileSpec};
 use dunlin_host::data_dir::{DataDir, IN_MEMORY_FILE};
 use dunlin_host::process::error::kind_of;
-use dunlin_state::table::{Backup, FILES, FileSpec};
 use dunlin_store::{BackupError, BackupSummary, DiskError, DiskErrorKind, FileName, Linked};
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind};

@@ -7,7 +7,7 @@ use crate::storage::backend::NodeDisk;
 use crate::telemetry::metrics::Metrics;
 use dunlin_core::node::Input;
 use dunlin_host::data_dir::DataDir;
-use dunlin_state::{StateFile, table};
+use dunlin_host::data_dir::state_files::{StateFile, table};
 use dunlin_store::{CorruptRecords, LostRecord, Reader, RecordRef, ScrubProgress, SegmentScrub};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

@@ -2,7 +2,7 @@
 
 use crate::storage::backend::NodeDisk;
 use crate::storage::ballast;
-use dunlin_state::table;
+use dunlin_host::data_dir::state_files::table;
 use dunlin_store::{Disk, FileName, is_store_file};
 
 /// Maximum number of file names in the log line.

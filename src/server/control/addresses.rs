@@ -4,10 +4,10 @@
 
 use dunlin_core::membership::MemberTable;
 use dunlin_host::data_dir::DataDir;
+use dunlin_host::data_dir::state_files::{StateFile, table};
 use dunlin_model::base::NodeId;
 use dunlin_model::ring::Layout;
 use dunlin_runtime::cluster::snapshot::ClusterSnapshot;
-use dunlin_state::{StateFile, table};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;

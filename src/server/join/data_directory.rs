@@ -2,10 +2,10 @@
 
 use dunlin_host::data_dir::identity::{create_data_dir, is_founder};
 use dunlin_host::data_dir::join_files::{PROCESS_LOCK_FILE, load_joined_settings};
+use dunlin_host::data_dir::state_files::table::REMOVED;
 use dunlin_host::process::error::ServeError;
 use dunlin_host::settings::{Settings, Sources};
 use dunlin_service::join::ticket::Ticket;
-use dunlin_state::table::REMOVED;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use std::fs::{File, OpenOptions};

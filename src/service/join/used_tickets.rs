@@ -2,9 +2,9 @@
 
 use super::ticket::Invitation;
 use dunlin_host::data_dir::DataDir;
+use dunlin_host::data_dir::state_files::{StateFile, table};
 use dunlin_host::process::error::ServeError;
 use dunlin_model::base::NodeId;
-use dunlin_state::{StateFile, table};
 use serde::{Deserialize, Serialize};
 
 const FILE: StateFile<Saved> = StateFile::new(&table::USED_TICKETS);
@@ -136,7 +136,7 @@ pub(super) mod tests {
     use super::*;
     use crate::join::ticket::tests::{CLUSTER, invitation};
     use crate::join::ticket::unix_seconds;
-    use dunlin_state::Owner;
+    use dunlin_host::data_dir::state_files::Owner;
     use std::fs;
     use std::path::Path;
 

@@ -2,10 +2,10 @@
 
 use arc_swap::ArcSwapOption;
 use dunlin_host::data_dir::DataDir;
+use dunlin_host::data_dir::state_files::{StateFile, table};
 use dunlin_host::process::error::ServeError;
 use dunlin_model::base::NodeId;
 use dunlin_model::ring::{Change, Departure, Layout, StagedChanges};
-use dunlin_state::{StateFile, table};
 use serde::{Deserialize, Serialize};
 use std::sync::{Arc, Mutex, PoisonError};
 

@@ -4,7 +4,7 @@ use crate::support::manual_cluster::{Cluster, Node, free_port_pair, single_node}
 use crate::support::process::{dunlin, wait_for};
 use crate::support::requests::{expect, set_namespace};
 use dunlin_client::Request;
-use dunlin_state::table::{self, FileSpec};
+use dunlin_host::data_dir::state_files::table::{self, FileSpec};
 use dunlin_store::{FileName, is_store_file};
 use serde_json::{Value, json};
 use std::fs;

@@ -8,9 +8,9 @@ use crate::support::manual_cluster::{Node, free_port_pair, make_strong, single_n
 use crate::support::process::{dunlin, status_and_last_line, wait_for};
 use crate::support::requests::{expect, keys, revision, with_header};
 use dunlin_client::{Method, Request, Response};
+use dunlin_host::data_dir::state_files::Owner;
 use dunlin_host::tls::certificates::Authority;
 use dunlin_model::base::VersionRange;
-use dunlin_state::Owner;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

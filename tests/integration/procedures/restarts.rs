@@ -5,7 +5,7 @@ use crate::support::manual_cluster::{Cluster, Node, free_port_pair, single_node}
 use crate::support::process::wait_for;
 use dunlin_client::{Method, Request};
 use dunlin_host::data_dir::DataDir;
-use dunlin_state::{StateFile, table};
+use dunlin_host::data_dir::state_files::{StateFile, table};
 use serde_json::{Value, json};
 use std::fs;
 use std::io::{Read, Write};

@@ -37,7 +37,10 @@ fn banned_references(source: &Source, banned: &[&str], reason: &str) -> Vec<Stri
 }
 
 fn core_is_sans_io(source: &Source) -> Vec<String> {
-    if !["src/core/", "src/model/", "src/state/", "src/store/"].iter().any(|root| source.path.starts_with(root)) {
+    if !["src/core/", "src/model/", "src/host/data_dir/state_files/", "src/store/"]
+        .iter()
+        .any(|root| source.path.starts_with(root))
+    {
         return Vec::new();
     }
     let reason = "the core is deterministic and performs no I/O; the driver passes in time, randomness and results";

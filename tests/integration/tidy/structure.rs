@@ -15,7 +15,7 @@ const LAYERS: &[&[&str]] = &[
     &["src/model/register", "src/model/policy"],
     &["src/api", "src/core/membership"],
     &["src/client", "src/store"],
-    &["src/bench", "src/core/replication", "src/state"],
+    &["src/bench", "src/core/replication"],
     &["src/core/control", "src/core/large", "src/core/listing", "src/core/backup"],
     &["src/core/node", "src/core/usage"],
     &["src/host"],

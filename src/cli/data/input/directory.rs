@@ -5,7 +5,7 @@ use super::record::{Location, NewValue, Record, RecordError};
 use super::template::KeyTemplate;
 use dunlin_host::data_dir::identity::load_node_id;
 use dunlin_host::data_dir::join_files::AUTHORITY_FILE;
-use dunlin_state::table;
+use dunlin_host::data_dir::state_files::table;
 use rustix::fs::{Mode, OFlags, openat};
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read, Seek};

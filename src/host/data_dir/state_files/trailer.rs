@@ -1,23 +1,23 @@
 //! The encoding of one copy: the members of the value's JSON object, followed by `format`, `state_file` and `checksum`.
 
-use crate::damage::Defect;
+use super::damage::Defect;
 use dunlin_model::base::{ClusterId, ClusterVersion, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The format version of all state files.
-pub(crate) const FORMAT: u32 = 1;
+pub(super) const FORMAT: u32 = 1;
 
 /// The cluster version whose formats the values have.
-pub(crate) const WRITTEN_UNDER: ClusterVersion = ClusterVersion::V4;
+pub(super) const WRITTEN_UNDER: ClusterVersion = ClusterVersion::V4;
 
 const FORMAT_MEMBER: &str = r#","format":"#;
 const TRAILER_MEMBER: &str = r#","state_file":"#;
 const CHECKSUM_MEMBER: &str = r#","checksum":"#;
 
 /// The names of the files that must exist, each with the lowest generation that is not outdated.
-pub(crate) type Catalog = BTreeMap<String, u64>;
+pub(super) type Catalog = BTreeMap<String, u64>;
 
 /// The node that a data directory belongs to. Serialized as both ids in hexadecimal, separated by a space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -31,19 +31,19 @@ pub struct Owner {
 
 /// The metadata in each copy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Trailer {
-    pub(crate) name: String,
-    pub(crate) owner: Owner,
-    pub(crate) written_under: ClusterVersion,
+pub(super) struct Trailer {
+    pub(super) name: String,
+    pub(super) owner: Owner,
+    pub(super) written_under: ClusterVersion,
     /// Counts the writes of all state files in the directory.
-    pub(crate) generation: u64,
+    pub(super) generation: u64,
     /// The files that were durable before this write.
-    pub(crate) catalog: Catalog,
+    pub(super) catalog: Catalog,
 }
 
 impl Trailer {
     /// Appends the trailer to `value`. Fails unless that is a JSON object with at least one member.
-    pub(crate) fn encode(&self, value: &str) -> serde_json::Result<String> {
+    pub(super) fn encode(&self, value: &str) -> serde_json::Result<String> {
         let Some(members) = value.strip_suffix('}').filter(|members| *members != "{") else {
             return Err(serde::ser::Error::custom("expected an object with at least one member"));
         };
@@ -52,7 +52,7 @@ impl Trailer {
     }
 
     /// Verifies a copy, and returns its trailer and its value.
-    pub(crate) fn decode(bytes: &[u8]) -> Result<(Trailer, String), Defect> {
+    pub(super) fn decode(bytes: &[u8]) -> Result<(Trailer, String), Defect> {
         let covered = str::from_utf8(bytes).ok().and_then(without_checksum).ok_or(Defect::Corrupt)?;
         let (rest, trailer) = covered.rsplit_once(TRAILER_MEMBER).ok_or(Defect::Corrupt)?;
         let (members, format) = rest.rsplit_once(FORMAT_MEMBER).ok_or(Defect::Corrupt)?;
@@ -70,7 +70,7 @@ pub fn without_checksum(text: &str) -> Option<&str> {
 }
 
 /// Returns the checksum as a JSON string, and the closing brace.
-pub(crate) fn ending(covered: &str) -> String {
+pub(super) fn ending(covered: &str) -> String {
     format!("\"{:016x}\"}}", xxh3_64(covered.as_bytes()))
 }
 

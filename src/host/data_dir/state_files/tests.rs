@@ -1,9 +1,9 @@
 //! Tests of single cases. `chaos crash` and `chaos flips` cover the whole table.
 
-use crate::copies::Reading;
-use crate::table::{self};
-use crate::trailer::{Catalog, ending, without_checksum};
-use crate::{Defect, Owner, Scope, StateDirectory, replace_files};
+use super::copies::Reading;
+use super::table::{self};
+use super::trailer::{Catalog, ending, without_checksum};
+use super::{Defect, Owner, Scope, StateDirectory, replace_files};
 use dunlin_model::base::{ClusterId, NodeId};
 use dunlin_store::{Disk, DiskError, DiskErrorKind, FileName, MemoryDisk};
 use std::sync::Arc;

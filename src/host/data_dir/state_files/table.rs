@@ -183,7 +183,7 @@ pub fn state_files() -> impl Iterator<Item = &'static FileSpec> {
 }
 
 /// Returns the files that must exist beside those that `has` accepts, because a node creates them earlier.
-pub(crate) fn implied_files(has: impl Fn(&str) -> bool) -> Vec<&'static str> {
+pub(super) fn implied_files(has: impl Fn(&str) -> bool) -> Vec<&'static str> {
     let mut implied = Vec::new();
     if [POLICIES.name, LAYOUTS.name, RUNS.name, SETTINGS_FILE, ADMIN_TOKEN_FILE].into_iter().any(&has) {
         implied.extend([NODE.name, LAYOUT.name]);

@@ -1,29 +1,29 @@
 //! Reads and replaces the two copies of a state file, and chooses between them.
 
-use crate::damage::{Damage, Defect, StateError};
-use crate::table::{FileSpec, Loss};
-use crate::trailer::{Catalog, Owner, Trailer};
+use super::damage::{Damage, Defect, StateError};
+use super::table::{FileSpec, Loss};
+use super::trailer::{Catalog, Owner, Trailer};
 use dunlin_store::{Disk, DiskError, DiskErrorKind, FileName};
 
 /// A longer file counts as corrupt. The largest file holds the policies, which have at most 14 MiB before escaping.
 const MAX_FILE_BYTES: usize = 256 << 20;
 
 /// The bytes of one copy, or the reason that there are none.
-pub(crate) type RawCopy = Result<Vec<u8>, Defect>;
+pub(super) type RawCopy = Result<Vec<u8>, Defect>;
 
 /// The result of comparing the copies of one file.
-pub(crate) struct Reading {
+pub(super) struct Reading {
     /// The JSON object in the newest usable copy.
-    pub(crate) value: Option<String>,
+    pub(super) value: Option<String>,
     /// The trailer of that copy.
-    pub(crate) trailer: Option<Trailer>,
-    pub(crate) defects: [Option<Defect>; 2],
+    pub(super) trailer: Option<Trailer>,
+    pub(super) defects: [Option<Defect>; 2],
     /// Whether the copies differ. An interrupted write causes that without any defect.
-    pub(crate) copies_differ: bool,
+    pub(super) copies_differ: bool,
 }
 
 impl Reading {
-    pub(crate) fn new(spec: &FileSpec, copies: &[RawCopy; 2], owner: Option<Owner>, catalog: &Catalog) -> Reading {
+    pub(super) fn new(spec: &FileSpec, copies: &[RawCopy; 2], owner: Option<Owner>, catalog: &Catalog) -> Reading {
         let [first, second] = copies;
         let mut reading = Reading { value: None, trailer: None, defects: [None, None], copies_differ: first != second };
         let lowest = catalog.get(spec.name);
@@ -52,7 +52,7 @@ impl Reading {
     }
 
     /// Fails if a copy that this process cannot read is probably intact, and may have the newest value.
-    pub(crate) fn check_conclusive(&self, spec: &FileSpec) -> Result<(), StateError> {
+    pub(super) fn check_conclusive(&self, spec: &FileSpec) -> Result<(), StateError> {
         for (name, defect) in spec.copies().into_iter().zip(&self.defects) {
             match defect {
                 Some(defect @ Defect::UnknownFormat(_)) => return Err(StateError::Unsupported(name, defect.clone())),
@@ -68,7 +68,7 @@ impl Reading {
         Ok(())
     }
 
-    pub(crate) fn damage(&self, spec: &'static FileSpec) -> Option<Damage> {
+    pub(super) fn damage(&self, spec: &'static FileSpec) -> Option<Damage> {
         let copies = spec.copies().into_iter().zip(self.defects.clone());
         let defects = Vec::from_iter(copies.filter_map(|(name, defect)| Some((name, defect?))));
         (!defects.is_empty()).then_some(Damage { spec, defects, is_lost: self.value.is_none() })
@@ -76,7 +76,7 @@ impl Reading {
 }
 
 /// Fails only for lack of file descriptors, which says nothing about the file.
-pub(crate) fn read(disk: &impl Disk, spec: &FileSpec) -> Result<[RawCopy; 2], DiskError> {
+pub(super) fn read(disk: &impl Disk, spec: &FileSpec) -> Result<[RawCopy; 2], DiskError> {
     let [first, second] = spec.copies().map(|name| {
         match disk.open(&FileName(name)).and_then(|file| disk.read_at(&file, 0, MAX_FILE_BYTES)) {
             Ok(bytes) => Ok(Ok(bytes)),
@@ -115,7 +115,7 @@ pub fn replace_files(disk: &impl Disk, files: &[(&str, &[u8])]) -> Result<(), Di
 }
 
 /// Durably deletes the copies that exist.
-pub(crate) fn remove(disk: &impl Disk, spec: &FileSpec) -> Result<(), DiskError> {
+pub(super) fn remove(disk: &impl Disk, spec: &FileSpec) -> Result<(), DiskError> {
     for name in spec.copies() {
         match disk.remove(&FileName(name)) {
             Err(error) if error.kind != DiskErrorKind::NotFound => return Err(error),

@@ -1,9 +1,9 @@
 //! All state files of one data directory.
 
-use crate::copies::{self, Reading, replace_files};
-use crate::damage::{Damage, Defect, StateError};
-use crate::table::{Backup, FILES, FileSpec, Kind, Loss, NODE, implied_files, state_files};
-use crate::trailer::{Catalog, Owner, Trailer, WRITTEN_UNDER};
+use super::copies::{self, Reading, replace_files};
+use super::damage::{Damage, Defect, StateError};
+use super::table::{Backup, FILES, FileSpec, Kind, Loss, NODE, implied_files, state_files};
+use super::trailer::{Catalog, Owner, Trailer, WRITTEN_UNDER};
 use dunlin_store::{Disk, DiskErrorKind};
 use serde_json::json;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -151,7 +151,7 @@ impl<D: Disk> StateDirectory<D> {
         self.save_catalog(&mut metadata)
     }
 
-    pub(crate) fn load(&self, spec: &'static FileSpec) -> Result<Option<String>, StateError> {
+    pub(super) fn load(&self, spec: &'static FileSpec) -> Result<Option<String>, StateError> {
         let reading = self.read(&self.lock(), spec)?;
         reading.check_conclusive(spec)?;
         match reading.damage(spec) {
@@ -162,7 +162,7 @@ impl<D: Disk> StateDirectory<D> {
         }
     }
 
-    pub(crate) fn save(&self, spec: &FileSpec, value: &str) -> Result<(), StateError> {
+    pub(super) fn save(&self, spec: &FileSpec, value: &str) -> Result<(), StateError> {
         let mut metadata = self.lock();
         let listed = metadata.catalog.len();
         self.write(&mut metadata, spec, value)?;
@@ -180,7 +180,7 @@ impl<D: Disk> StateDirectory<D> {
         }
     }
 
-    pub(crate) fn remove(&self, spec: &FileSpec) -> Result<(), StateError> {
+    pub(super) fn remove(&self, spec: &FileSpec) -> Result<(), StateError> {
         let _metadata = self.lock();
         Ok(copies::remove(self.disk(), spec)?)
     }

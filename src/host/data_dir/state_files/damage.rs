@@ -1,7 +1,7 @@
 //! The problems that a file can have.
 
-use crate::table::{FileSpec, Loss};
-use crate::trailer::FORMAT;
+use super::table::{FileSpec, Loss};
+use super::trailer::FORMAT;
 use dunlin_store::DiskError;
 use std::fmt;
 

@@ -1,8 +1,8 @@
 //! A state file with the type of its value.
 
-use crate::damage::StateError;
-use crate::directory::StateDirectory;
-use crate::table::{FileSpec, Loss};
+use super::damage::StateError;
+use super::directory::StateDirectory;
+use super::table::{FileSpec, Loss};
 use dunlin_store::Disk;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
