@@ -8,8 +8,7 @@
 //! Nothing changes before the commit, and a repeated call finishes the installation. Only the command line depends on this
 //! crate, so running nodes have none of its readers.
 
-mod error;
-mod files;
+mod context;
 pub mod settings;
 mod staging;
 mod state;
@@ -17,34 +16,15 @@ mod store;
 #[cfg(test)]
 mod tests;
 
-pub use error::MigrateError;
+pub use context::{MigrateError, Options, TARGET_VERSION};
 
-use dunlin_model::base::{ClusterVersion, NodeId, WallTime};
-use dunlin_store::{Disk, DiskErrorKind, Encryption, OpenError};
+use dunlin_store::{Disk, DiskErrorKind, OpenError};
 use staging::Staging;
 use state::OldState;
 use std::sync::Arc;
 
-/// The cluster version of a migrated directory.
-pub const TARGET_VERSION: ClusterVersion = ClusterVersion::V4;
-
 /// Marks a node backup, or a restore of one, that was interrupted.
 const UNFINISHED_BACKUP: &str = "backup-unfinished";
-
-/// What a migration needs besides the directory.
-#[derive(Debug, Clone)]
-pub struct Options {
-    /// The keys of an encrypted store.
-    pub encryption: Option<Encryption>,
-    /// The size of new segments in bytes.
-    pub segment_bytes: u32,
-    /// The nodes in the former setting `cluster.banned`. They are revoked.
-    pub banned: Vec<NodeId>,
-    /// The hash of the kernel's boot id, which shows whether unsynced records may have been lost.
-    pub boot: u64,
-    /// The time of new policy entries.
-    pub now: WallTime,
-}
 
 /// The result of a migration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! Converts settings files from before release 0.1.0, whose settings have since been renamed or removed.
 
-use crate::files;
+use crate::context::files;
 use dunlin_host::data_dir::state_files::replace_files;
 use dunlin_host::data_dir::state_files::table::SETTINGS_FILE;
 use dunlin_model::base::NodeId;

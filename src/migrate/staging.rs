@@ -3,7 +3,7 @@
 //! The new files are first written under prefixed names. The commit record then lists the old files that have no successor.
 //! From that point on, the installation only deletes and renames files, so it needs no space and can be repeated.
 
-use crate::files;
+use crate::context::files;
 use dunlin_host::data_dir::state_files::{replace_files, table};
 use dunlin_store::{Disk, DiskError, FileName};
 use std::sync::Arc;

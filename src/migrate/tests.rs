@@ -3,11 +3,11 @@
 use super::*;
 use dunlin_core::control::LayoutState;
 use dunlin_host::data_dir::state_files::{Scope, StateDirectory, replace_files};
-use dunlin_model::base::Random;
+use dunlin_model::base::{NodeId, Random, WallTime};
 use dunlin_model::causal::Actor;
 use dunlin_model::policy::{PeerRules, Policies};
 use dunlin_sim::disk::SimDisk;
-use dunlin_store::{CodecOptions, OpenOptions, OpenOutcome, Recovered, RotationReason, SecretKey};
+use dunlin_store::{CodecOptions, Encryption, OpenOptions, OpenOutcome, Recovered, RotationReason, SecretKey};
 use std::fs;
 use std::path::Path;
 use std::process::Command;

@@ -16,6 +16,7 @@ mod guides;
 mod http;
 mod large;
 mod memory;
+mod migration;
 mod outliers;
 mod placement;
 mod procedures;

@@ -3,7 +3,7 @@
 //! Before cluster version 4, only some files had a checksum and a second copy. Release 0.3.0 added both to all others, but
 //! kept the old format in the first copy, which release 0.2.0 may have replaced or deleted since.
 
-use crate::{MigrateError, files};
+use crate::context::{MigrateError, files};
 use dunlin_host::data_dir::state_files::table::{FileSpec, Kind, LAYOUT_PROGRESS, LAYOUTS, Loss, POLICIES};
 use dunlin_host::data_dir::state_files::without_checksum;
 use dunlin_store::Disk;

@@ -5,8 +5,8 @@ mod layouts;
 mod policies;
 mod small_files;
 
+use crate::context::{MigrateError, Options, TARGET_VERSION, files};
 use crate::store::Rewritten;
-use crate::{MigrateError, Options, TARGET_VERSION, files};
 use dunlin_core::control::{LayoutState, RunHistory};
 use dunlin_host::data_dir::policies::SavedPolicies;
 use dunlin_host::data_dir::state_files::table::{self, FileSpec};

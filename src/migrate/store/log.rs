@@ -3,7 +3,7 @@
 use super::manifest::Manifest;
 use super::records::{self, OldRecord};
 use super::segment::{self, Frame, Header, Location};
-use crate::{MigrateError, files};
+use crate::context::{MigrateError, files};
 use dunlin_model::causal::Intervals;
 use dunlin_store::{Compression, Disk, RawReader, Sequence};
 use std::cmp::Reverse;

@@ -1,6 +1,6 @@
 //! The manifest and the checkpoint of cluster version 1 and earlier.
 
-use crate::{MigrateError, files};
+use crate::context::{MigrateError, files};
 use dunlin_model::base::{ClusterVersion, NodeId};
 use dunlin_model::causal::{Actor, DotSet, Intervals};
 use dunlin_model::ring::PartitionId;
