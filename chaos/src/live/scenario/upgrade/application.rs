@@ -57,8 +57,7 @@ impl Application {
         Application { cluster, tracker, successes: RefCell::default(), violations: RefCell::default() }
     }
 
-    /// Runs the clients until `work` has ended and their last operations have finished. With
-    /// [`InDoubt::Retry`], each transfer creates a unique marker key, because cluster version 3 has no idempotency keys.
+    /// Runs the clients until `work` has ended and their last operations have finished.
     pub(super) async fn run_during<T>(
         &self,
         in_doubt: InDoubt,
@@ -114,48 +113,27 @@ impl Application {
                 return Err(format!("the accounts of {role:?} hold {from} and {to} after {count} transfers"));
             }
         }
-        self.cluster.delete_prefix(marker_prefix().as_bytes()).await.map(drop).map_err(|error| error.to_string())
+        Ok(())
     }
 
     async fn perform(&self, role: Role, in_doubt: InDoubt, random: &mut Random) -> Result<(), RequestError> {
         let [from, to] = role.accounts();
-        let marker = (in_doubt == InDoubt::Retry).then(|| format!("{}{}", marker_prefix(), random.u64()));
         let request = match role {
             Role::Read => Request::get(&random_key(random)),
             Role::Write => random_write(random),
             Role::StrongRead => Request::get(Role::OneShotTransfer.accounts()[0].as_bytes()),
             Role::OneShotTransfer => {
                 let then = [(from, -1), (to, 1)].map(|(key, by)| json!({"op": "increment", "key": key, "by": by}));
-                let mut conditions = Vec::new();
-                let mut then = Vec::from(then);
-                if let Some(key) = marker {
-                    conditions.push(json!({"key": key, "exists": false}));
-                    then.push(json!({"op": "put", "key": key, "value": "committed"}));
-                }
-                Request::raw(Method::POST, "/txn").json(&json!({"if": conditions, "then": then}))
+                Request::raw(Method::POST, "/txn").json(&json!({"then": then}))
             }
             Role::InteractiveTransfer => {
                 let transfer = async |transaction: &Transaction| {
-                    if let Some(key) = &marker
-                        && transaction.increment(key.as_bytes(), 1, None).await? > 1
-                    {
-                        return Ok(());
-                    }
                     transaction.increment(from.as_bytes(), -1, None).await?;
                     transaction.increment(to.as_bytes(), 1, None).await.map(drop)
                 };
-                let options = TransactionOptions::default();
-                let result = Transaction::run(&self.cluster, &options, &transfer).await;
-                if marker.is_some() && matches!(result, Err(RequestError::OutcomeUnknown(_))) {
-                    return Transaction::run(&self.cluster, &options, &transfer).await;
-                }
-                return result;
+                return Transaction::run(&self.cluster, &TransactionOptions::default(), &transfer).await;
             }
         };
         self.cluster.with_retry_policy(RetryPolicy { in_doubt, ..RetryPolicy::default() }).send(request).await.map(drop)
     }
-}
-
-fn marker_prefix() -> String {
-    format!("{STRONG_PREFIX}markers/")
 }
