@@ -2,7 +2,7 @@
 # Tests a built `dunlin` binary from outside.
 #
 # Usage: tests/black_box.sh [conformance] [openapi] [python-client] [console] [example] [proxies] [alerts] [typescript] [recipes] [walkthrough]     (default: all)
-#        DUNLIN_OLD_BINARY=FILE DUNLIN_OLD_SOURCE=DIR tests/black_box.sh upgrade
+#        DUNLIN_OLD_BINARY=FILE tests/black_box.sh upgrade
 #        tests/black_box.sh traces     (needs a binary built with `--features otlp`)
 #
 # Needs Python 3 and a package index, and installs its tools in target/python.
@@ -11,7 +11,7 @@
 # The example and typescript suites install npm in the same way. The typescript suite needs Node.js 20 or later.
 # The argument `tools` only installs these programs, and needs no binary.
 # The recipes suite needs ccache and OpenTofu on the PATH, or micromamba to install them.
-# The upgrade suite runs only if named. It needs the binary of the previous release, and its source tree for the Python client.
+# The upgrade suite runs only if named. It needs the binary of the previous release.
 # DUNLIN_BINARY selects the binary (default: target/release/dunlin).
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -146,10 +146,7 @@ run() (
         ;;
     upgrade)
         : "${DUNLIN_OLD_BINARY:?set it to the binary of the previous release}"
-        old_client=${DUNLIN_OLD_SOURCE:?set it to the source tree of the previous release}/clients/python/src
-        # Otherwise Python would import the current client.
-        [ -d "$old_client/dunlin" ] || { echo "$old_client has no Python client" >&2; exit 1; }
-        PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 PYTHONPATH=$old_client "$tools/python" -m pytest --quiet tests/upgrade
+        PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 "$tools/python" -m pytest --quiet tests/upgrade
         ;;
     traces)
         install 'ddapm-test-agent>=1.69,<2'

@@ -16,8 +16,8 @@ defaults:
 env:
   # A million seeds for each run.
   SEED: ${{ github.run_number }}000000
-  # Release 0.2.0, the last one without the newest cluster version.
-  PREVIOUS_RELEASE: f6d5c8d730b6c63c3546346ea5d0f32622c47a17
+  # Release 0.3.0, the last one without the newest cluster version.
+  PREVIOUS_RELEASE: 6f728076bb523b1153fab5333e8ddf009a60d409
 
 jobs:
   # A new security advisory can fail these checks without any change.
@@ -37,7 +37,6 @@ jobs:
           git checkout --detach "$PREVIOUS_RELEASE"
           cargo build --locked --release --bin dunlin
           cp target/release/dunlin target/release/dunlin-old
-          git archive --prefix target/old-source/ HEAD clients/python | tar -x
           git checkout --detach "$GITHUB_SHA"
       - run: cargo build --locked --release --workspace --bins
       - name: List the live scenarios
@@ -46,7 +45,7 @@ jobs:
           scenarios=$(target/release/chaos list | jq -Rnce '[inputs | scan("^live ([^:]+):")[]] | select(length > 0)')
           echo "scenarios=$scenarios" >> "$GITHUB_OUTPUT"
       # An archive preserves the permission to execute.
-      - run: tar -cf binaries.tar target/release/{dunlin,dunlin-old,chaos} target/old-source
+      - run: tar -cf binaries.tar target/release/{dunlin,dunlin-old,chaos}
       - uses: actions/upload-artifact@v4
         with: {name: binaries, path: binaries.tar, retention-days: 7}
 
@@ -118,7 +117,7 @@ jobs:
               cargo test --locked --workspace --features otlp --test integration traces
               DUNLIN_BINARY=$PWD/target/debug/dunlin tests/black_box.sh traces
           - name: upgrade
-            run: DUNLIN_OLD_BINARY=target/release/dunlin-old DUNLIN_OLD_SOURCE=target/old-source tests/black_box.sh upgrade
+            run: DUNLIN_OLD_BINARY=target/release/dunlin-old tests/black_box.sh upgrade
           - name: book
             run: .ci/book
           - name: black-box

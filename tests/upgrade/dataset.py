@@ -1,4 +1,4 @@
-"""Data of every kind that the old release has, written and checked through its client and its commands."""
+"""Data of every kind that the old release has, written and checked through its commands and the Python client."""
 
 from __future__ import annotations
 

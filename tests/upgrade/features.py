@@ -108,8 +108,8 @@ def disable_authentication(cluster: Cluster) -> None:
         assert httpx.get(url + "/kv", trust_env=False).is_success
 
 
-# These are refused until the cluster has the newest version.
-NEW_FEATURES = [partition_keys, counters, removed_schema, token_for_one_key, idempotency_key]
+# These are refused until the cluster has the newest version. Version 5 has no such feature.
+NEW_FEATURES = []
 
 # These work between nodes of both binaries.
 SHARED_FEATURES = [
@@ -122,4 +122,9 @@ SHARED_FEATURES = [
     patch,
     strong_patch,
     scoped_tokens,
+    partition_keys,
+    counters,
+    removed_schema,
+    token_for_one_key,
+    idempotency_key,
 ]

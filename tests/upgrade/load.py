@@ -33,7 +33,7 @@ def under_load(cluster: Cluster, name: str) -> Iterator[None]:
 
     with cluster.client() as db, ThreadPoolExecutor() as pool:
         writes = pool.submit(repeat, write)
-        transfers = pool.submit(repeat, lambda _: db.transact(transfer, marker_prefix="strong/markers/"))
+        transfers = pool.submit(repeat, lambda _: db.transact(transfer))
         try:
             yield
         finally:

@@ -95,7 +95,6 @@ class Cluster:
         return sum(int(line.split()[-1]) for line in metrics.splitlines() if line.startswith("dunlin_hints{"))
 
     def client(self) -> Client:
-        """Returns the old client."""
         return Client(self.urls, token=self.token or None)
 
     def request(self, method: str, path: str, node: int = 0, headers=None, **options) -> httpx.Response:

@@ -9,7 +9,7 @@ import pytest
 from dev_cluster import wait_until
 
 from dataset import Keys, Policies, create_namespaces, secure
-from nodes import NEW, OLD, Cluster, Refused
+from nodes import NEW, OLD, Cluster
 
 
 @dataclass
@@ -58,14 +58,6 @@ def test_cluster_backup_is_restored_by_the_new_binary_and_back(source: Source, t
             source.policies.check(cluster)
             backup = tmp_path / f"{name}.backup"
             cluster.run(binary, "backup --to", backup)
-
-
-def test_old_command_cannot_restore_into_the_new_cluster_version(source: Source, tmp_path: Path) -> None:
-    with Cluster(tmp_path, NEW, size=1) as cluster:
-        cluster.start_all(NEW)
-        with pytest.raises(Refused, match=r"release 0\.3\.0 or later"):
-            cluster.run(OLD, "restore", source.backups / "cluster")
-        assert cluster.run(NEW, "list") == ""
 
 
 def test_export_is_imported(source: Source, tmp_path: Path) -> None:

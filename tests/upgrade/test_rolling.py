@@ -44,6 +44,10 @@ class Rollout:
             pass
 
 
+def cluster_versions(cluster: Cluster) -> set[int]:
+    return {cluster.request("GET", "/cluster", node).json()["cluster_version"] for node in cluster.nodes}
+
+
 def check_features_are_refused(cluster: Cluster) -> None:
     for feature in NEW_FEATURES:
         with pytest.raises(Refused, match="dunlin cluster upgrade"):
@@ -63,6 +67,7 @@ def test_data_survives_upgrade_downgrade_and_new_cluster_version(tmp_path: Path)
         cluster.start_all(OLD)
         secure(cluster)
         create_namespaces(cluster, OLD)
+        (old_version,) = cluster_versions(cluster)
         with cluster.client() as db:
             rollout = Rollout(cluster, db)
             with db.lock("strong/lock", ttl=60) as lock:
@@ -72,7 +77,9 @@ def test_data_survives_upgrade_downgrade_and_new_cluster_version(tmp_path: Path)
                 rollout.restart_all("again", NEW)
                 unfinished = Unfinished(cluster, db, "raise")
                 with under_load(cluster, "raise"):
+                    assert cluster_versions(cluster) == {old_version}
                     cluster.run(NEW, "cluster upgrade")
+                    wait_until(lambda: cluster_versions(cluster) == {old_version + 1})
                     for feature in NEW_FEATURES:
                         feature(cluster)
                 unfinished.finish(cluster, db)
@@ -102,30 +109,3 @@ def test_hints_of_one_binary_are_delivered_by_the_other(tmp_path: Path, before: 
         cluster.kill(0)
         cluster.kill(1)
         assert [db.with_options(r=1).get(key).text for key in keys] == keys
-
-
-def test_upgrade_gives_no_ttl_to_a_prefix_that_had_none(tmp_path: Path) -> None:
-    with Cluster(tmp_path, OLD, size=1) as cluster:
-        cluster.start_all(OLD)
-        cluster.run(OLD, "namespace set s/ --ttl 1h")
-        cluster.run(OLD, "namespace set s/ann/ --max-bytes 100000")
-        cluster.restart(0, NEW)
-        cluster.run(NEW, "cluster upgrade")
-        cluster.run(NEW, "namespace set s/bob/ --max-bytes 100000")
-        with cluster.client() as db:
-            assert db.put("s/ann/key", "value").expires_at is None
-            assert db.put("s/bob/key", "value").expires_at is not None
-
-
-def test_damaged_layout_of_the_old_binary_stops_only_its_own_node(tmp_path: Path) -> None:
-    with Cluster(tmp_path, OLD) as cluster:
-        cluster.start_all(OLD)
-        cluster.stop(2)
-        layout = cluster.directory(2) / "data" / "layout.json"
-        intact = layout.read_text()
-        layout.write_text(intact.replace('"version":1', '"version":3', 1))
-        with pytest.raises(Refused, match="corrupt or was edited"):
-            cluster.run(NEW, "serve --node-http-address 127.0.0.1:0 --config", cluster.directory(2) / "node.toml")
-        layout.write_text(intact)
-        cluster.start(2, NEW)
-        cluster.wait_until_ready()
