@@ -201,22 +201,11 @@ pub struct Certificates {
     pub certificates: Vec<CertificateInfo>,
 }
 
-/// The start of a restore.
-#[derive(Debug, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct RestoreRequest {
-    /// The id of the backup.
-    pub backup: String,
-}
-
-/// The restore in progress.
+/// The unfinished restores.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct RestoreStatus {
-    /// The id of the backup, or null if no restore is in progress.
-    #[schema(required)]
-    pub backup: Option<String>,
-    /// All restores that are running or were interrupted.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    /// All restores that are running or were interrupted. Release 0.3.0 omits an empty list.
+    #[serde(default)]
     pub restores: Vec<UnfinishedRestore>,
 }
 

@@ -120,7 +120,7 @@ impl<W: Write> ArchiveWriter<W> {
         Self::with_format(output, Format::Salted, key, cluster)
     }
 
-    /// Like [`Self::new`], but writes format 2, which release 0.2.0 cannot read.
+    /// Like [`Self::new`], but writes format 2, which has no encryption and can be deduplicated.
     pub(crate) fn deduplicable(output: W, cluster: Option<ClusterId>) -> io::Result<Self> {
         Self::with_format(output, Format::Deduplicable, None, cluster)
     }

@@ -104,8 +104,7 @@ async fn write(
     output: &File,
 ) -> Result<Written> {
     let cluster = session.client().cluster_id();
-    // Inheritance shows that the cluster has version 4. Until then, release 0.2.0 must be able to read the backup.
-    let mut archive = if key.is_none() && manifest.inheritance {
+    let mut archive = if key.is_none() {
         ArchiveWriter::deduplicable(output, cluster)?
     } else {
         ArchiveWriter::new(output, key, cluster)?

@@ -23,7 +23,7 @@ pub(crate) struct Manifest {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cluster_id: Option<String>,
     pub(crate) namespaces: Vec<Namespace>,
-    /// Whether a namespace inherits the settings that it omits. False before cluster version 4.
+    /// Whether a namespace inherits the settings that it omits. False in a backup from before cluster version 4.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) inheritance: bool,
     pub(crate) credentials: StoredCredentials,
@@ -126,9 +126,9 @@ impl Manifest {
         })
     }
 
-    /// Keeps the meaning of the namespaces in a `target` that differs in whether they inherit settings.
-    pub(crate) fn adapt_inheritance(&mut self, target: &Manifest) -> Result<()> {
-        if self.inheritance == target.inheritance {
+    /// Keeps the meaning of the namespaces of a backup without inheritance, by overriding what they would now inherit.
+    pub(crate) fn convert_namespaces(&mut self) -> Result<()> {
+        if self.inheritance {
             return Ok(());
         }
         let mut parsed = Vec::new();
@@ -141,20 +141,13 @@ impl Manifest {
         let defaults =
             policy::Namespace { r: majority, w: majority, sloppy: Some(true), ..policy::Namespace::defaults() };
         for namespace in &mut self.namespaces {
-            let mut added = if target.inheritance {
-                all.overrides(&namespace.prefix, &defaults)
-            } else {
-                all.effective(namespace.prefix.as_bytes()).cloned().unwrap_or_default()
-            };
+            let mut added = all.overrides(&namespace.prefix, &defaults);
             if namespace.is_strong() {
                 added = added.for_strong_keys();
             } else if namespace.is_counter() {
                 added = added.for_counters();
             }
             namespace.settings.extend(added.fields());
-            if !target.inheritance && added.default_ttl_ms().is_none() {
-                namespace.settings.remove("ttl_ms");
-            }
         }
         Ok(())
     }
@@ -257,18 +250,16 @@ mod tests {
     }
 
     #[test]
-    fn namespaces_keep_their_ttl_in_a_cluster_of_another_version() {
+    fn namespaces_keep_their_ttl_whether_or_not_the_backup_has_inheritance() {
         let manifest = |inheritance: bool| -> Manifest {
             let namespaces = json!([{"prefix": "s/", "ttl_ms": 5}, {"prefix": "s/a/"}]);
             let credentials = StoredCredentials::default();
             let fields = json!({"created_at": "", "namespaces": namespaces, "credentials": credentials, "inheritance": inheritance});
             serde_json::from_value(fields).unwrap()
         };
-        for (source, target, expected) in
-            [(false, true, json!("none")), (true, false, json!(5)), (true, true, json!(null))]
-        {
-            let mut backup = manifest(source);
-            backup.adapt_inheritance(&manifest(target)).unwrap();
+        for (inheritance, expected) in [(false, json!("none")), (true, json!(null))] {
+            let mut backup = manifest(inheritance);
+            backup.convert_namespaces().unwrap();
             assert_eq!(json!(backup.namespaces)[1]["ttl_ms"], expected);
         }
     }

@@ -5,15 +5,14 @@
 //!    credentials, so the same command can continue after an interruption, even if step 4 has ended the operator's access.
 //! 3. Create the namespaces, because some settings can be given only to an empty namespace. If any is strong, force a
 //!    recovery, which raises the revisions above those of the old cluster, so that fencing tokens stay valid.
-//! 4. Add the users and tokens, so that the keys are never unprotected. Under cluster version 3 this comes last, because
-//!    the marker has no token.
+//! 4. Add the users and tokens, so that the keys are never unprotected.
 //! 5. Import the keys, and remove the marker.
 //!
 //! With a prefix, the steps apply only to its keys and namespaces.
 
 use super::archive::ArchiveReader;
 use super::manifest::{Contents, Manifest, Namespace, fetch_json, send_json};
-use super::marker::{self, Marker, RestoreTimes};
+use super::marker::{self, RestoreTimes};
 use super::removals::Removals;
 use crate::data::entry::{Line, key_bytes};
 use crate::data::import::{Summary, import_lines};
@@ -138,7 +137,7 @@ impl VerifiedBackup {
         if let Some(removals) = &removals {
             target.namespaces.retain(|namespace| !removals.namespaces.contains(&namespace.prefix));
         }
-        manifest.adapt_inheritance(&target)?;
+        manifest.convert_namespaces()?;
         if existing == Existing::Refuse {
             id.check_target(session, &manifest).await?;
         }
@@ -149,10 +148,9 @@ impl VerifiedBackup {
         check_strong_namespaces(&manifest.namespaces, &target.namespaces)?;
         let incomplete =
             |error: anyhow::Error| anyhow!("{error}; the restore is incomplete, so run the same command again");
-        let marker = Marker::create(session, &id.name, &prefix, id.times, existing, &token).await?;
+        marker::create(session, &id.name, &prefix, id.times, existing, &token).await?;
         id.release_claim(session).await.map_err(incomplete)?;
-        let has_token = matches!(marker, Marker::Own);
-        let session = &if has_token { Arc::new(session.with_token(token.reveal())?) } else { Arc::clone(session) };
+        let session = &Arc::new(session.with_token(token.reveal())?);
         if let Some(removals) = removals {
             removals.apply(session).await.map_err(incomplete)?;
         }
@@ -174,30 +172,22 @@ impl VerifiedBackup {
             let confirmation = RecoveryRequest { accept_data_loss: true };
             send_json(session, Method::POST, "/admin/recover", &confirmation).await.map_err(incomplete)?;
         }
-        let credentials = |path: &'static str| {
-            restore_credentials(session, path, manifest.credentials.clone(), &target.credentials, existing)
-        };
-        if has_token && manifest.prefix.is_none() {
-            credentials("/admin/credentials").await.map_err(incomplete)?;
+        if manifest.prefix.is_none() {
+            restore_credentials(session, manifest.credentials, &target.credentials, existing)
+                .await
+                .map_err(incomplete)?;
         }
 
         let progress = ProgressBar::new(line_count).with_finish(ProgressFinish::AndClear);
         let lines = progress.wrap_iter(lines).filter(|line| !line.as_ref().is_ok_and(|line| is_outside(line, &prefix)));
         let mut stderr = Escaped(io::stderr());
-        let imported = tokio::select! {
-            imported = import_lines(session, lines, &mut stderr) => imported,
-            never = marker.keep_renewing(session) => match never {},
-        };
+        let imported = import_lines(session, lines, &mut stderr).await;
         let summary = imported.map_err(|error| incomplete(error.into()))?;
         if summary.has_retryable_failures() {
             return Err(incomplete(anyhow!("{summary}")));
         }
 
-        if has_token {
-            marker::remove(session, &id.name).await.map_err(incomplete)?;
-        } else {
-            credentials("/admin/restore/complete").await.map_err(incomplete)?;
-        }
+        marker::remove(session, &id.name).await.map_err(incomplete)?;
         Ok(summary)
     }
 }
@@ -256,7 +246,7 @@ impl RestoreId {
     /// two that record their claims and then look for others, at least one fails.
     pub(crate) async fn claim(&self, session: &Session, prefix: &[u8], existing: Existing) -> Result<()> {
         let Some(name) = self.claim_name() else { return Ok(()) };
-        Marker::create(session, &name, prefix, self.times, existing, &BearerToken::generate()).await?;
+        marker::create(session, &name, prefix, self.times, existing, &BearerToken::generate()).await?;
         self.check_no_other_restore(session, prefix).await
     }
 
@@ -318,10 +308,9 @@ async fn needs_recovery(
     Ok(true)
 }
 
-/// Adds the `restored` credentials to a cluster that has the `present` ones, with a POST to `path`.
+/// Adds the `restored` credentials to a cluster that has the `present` ones.
 async fn restore_credentials(
     session: &Session,
-    path: &str,
     mut restored: StoredCredentials,
     present: &StoredCredentials,
     existing: Existing,
@@ -333,7 +322,7 @@ async fn restore_credentials(
     let ends_anonymous_access = present.enables_authentication()
         && restored.enables_authentication()
         && !fetch_json::<Authentication>(session, "/admin/auth").await?.enabled;
-    send_json(session, Method::POST, path, &restored).await?;
+    send_json(session, Method::POST, "/admin/credentials", &restored).await?;
     report_access(present, &restored);
     if ends_anonymous_access {
         eprintln!("the cluster now requires authentication; to turn it off again, run `dunlin auth disable`");

@@ -5,8 +5,7 @@ use crate::audit::{with_change, without_audit};
 use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
 use crate::routing::ApiRequest;
-use dunlin_api::{BackupKind, BackupRequest, Code, RestoreMarker, RestoreRequest, RestoreStatus};
-use dunlin_model::base::ClusterVersion;
+use dunlin_api::{BackupKind, BackupRequest, Code, RestoreMarker, RestoreStatus};
 use dunlin_model::policy::MAX_DOCUMENT_BYTES;
 use dunlin_service::auth::StoredCredentials;
 use dunlin_service::policies::AccessError;
@@ -58,7 +57,7 @@ pub(super) async fn import_credentials(request: ApiRequest) -> Result<Response, 
 
 /// Record a completed backup
 ///
-/// The status and the metrics report the time of the last backup of each kind and prefix. Needs cluster version 4.
+/// The status and the metrics report the time of the last backup of each kind and prefix.
 #[utoipa::path(
     post, path = "/admin/backups", tag = "access",
     request_body(content = BackupRequest, example = json!({"kind": "file", "prefix": ""})),
@@ -68,7 +67,6 @@ pub(super) async fn record_backup(request: ApiRequest) -> Result<Response, Probl
     let records = &request.state.admin()?.backups;
     let body = request.read_body(MAX_REQUEST_BYTES).await?;
     let backup: BackupRequest = parse_json(&body.value)?;
-    check_cluster_version(&request)?;
     let result = records.record(&backup, request.state.service.now()).await;
     result.ok_or(AccessError::ShuttingDown)?.map_err(AccessError::Policy)?;
     let response = response::empty(StatusCode::NO_CONTENT);
@@ -97,7 +95,7 @@ pub(super) async fn forget_backup(request: ApiRequest) -> Result<Response, Probl
 /// Record a restore
 ///
 /// Until the restore is ended, the status reports it, and `dunlin_restore-<restore>_<secret>` is an admin token to which
-/// quotas do not apply. Needs cluster version 4.
+/// quotas do not apply.
 #[utoipa::path(
     put, path = "/admin/restores/{restore}", tag = "access",
     params(("restore" = String, Path, description = "The id of the restore", example = "9d2e5b7c01a4f368")),
@@ -110,7 +108,6 @@ pub(super) async fn set_restore(request: ApiRequest) -> Result<Response, Problem
     let body = request.read_body(MAX_REQUEST_BYTES).await?;
     let marker: RestoreMarker = parse_json(&body.value)?;
     let invalid = |detail: &'static str| Problem::new(Code::ParameterInvalid, detail);
-    check_cluster_version(&request)?;
     if id.is_empty() || !id.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') {
         return Err(invalid("the id of a restore must consist of ASCII letters, digits and hyphens"));
     }
@@ -142,59 +139,7 @@ pub(super) async fn remove_restore(request: ApiRequest) -> Result<Response, Prob
 ))]
 pub(super) async fn get_restore(request: ApiRequest) -> Response {
     let restores = request.state.service.authenticator().rules().restores.list();
-    let backup = restores.first().map(|restore| restore.id.clone());
-    response::json(StatusCode::OK, &RestoreStatus { backup, restores })
-}
-
-/// Start a restore under cluster version 3
-///
-/// Only records the id of the backup, so that `dunlin restore` can recognize an interrupted restore. Later cluster
-/// versions refuse this.
-#[utoipa::path(
-    put, path = "/admin/restore", tag = "access",
-    request_body(content = RestoreRequest, example = json!({"backup": "4f1c9a7be2d05836"})),
-    responses((status = 204, description = "The id is durable on this node")),
-)]
-pub(super) async fn start_restore(request: ApiRequest) -> Result<Response, Problem> {
-    let admin = policy_admin(&request)?;
-    let body = request.read_body(MAX_REQUEST_BYTES).await?;
-    let RestoreRequest { backup } = parse_json(&body.value)?;
-    if cluster_version(&request) >= ClusterVersion::V4 {
-        // Release 0.2.0 starts its restores here. It would omit the settings that keep a namespace from inheriting a TTL.
-        let detail = "this cluster has version 4, so a restore needs the `dunlin` command of release 0.3.0 or later";
-        return Err(Problem::new(Code::ParameterInvalid, detail));
-    }
-    let change = json!({"restore": backup});
-    admin.start_restore(backup).await?;
-    Ok(with_change(response::empty(StatusCode::NO_CONTENT), change))
-}
-
-/// Complete a restore under cluster version 3
-///
-/// Like `POST /admin/credentials`, and clears the id from `PUT /admin/restore` in the same change.
-#[utoipa::path(
-    post, path = "/admin/restore/complete", tag = "access",
-    request_body(content = StoredCredentials, example = json!({"users": {}, "tokens": {}})),
-    responses((status = 204, description = "The change is durable, and in force on all responsive nodes")),
-)]
-pub(super) async fn complete_restore(request: ApiRequest) -> Result<Response, Problem> {
-    let admin = policy_admin(&request)?;
-    let body = request.read_trusted_body(MAX_CREDENTIALS_BYTES).await?;
-    let credentials: StoredCredentials = parse_json(&body.value)?;
-    let change = describe(&credentials);
-    admin.complete_restore(credentials).await?;
-    Ok(with_change(response::empty(StatusCode::NO_CONTENT), change))
-}
-
-fn cluster_version(request: &ApiRequest) -> ClusterVersion {
-    ClusterVersion(request.state.service.core().status().cluster_version)
-}
-
-fn check_cluster_version(request: &ApiRequest) -> Result<(), Problem> {
-    if cluster_version(request) < ClusterVersion::V4 {
-        return Err(Problem::new(Code::ParameterInvalid, "this needs cluster version 4; run `dunlin cluster upgrade`"));
-    }
-    Ok(())
+    response::json(StatusCode::OK, &RestoreStatus { restores })
 }
 
 /// Describes restored credentials for the audit log.

@@ -95,8 +95,6 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::new(ADMIN, routes!(backup::set_restore)).errors(&[NAME_ERRORS, BODY_ERRORS, POLICY_ERRORS]),
         Route::new(ADMIN, routes!(backup::remove_restore)).errors(&[NAME_ERRORS, POLICY_ERRORS, &[Code::NotFound]]),
         Route::new(ADMIN, routes!(backup::get_restore)),
-        Route::new(ADMIN, routes!(backup::start_restore)).errors(&[BODY_ERRORS, POLICY_ERRORS]),
-        Route::new(ADMIN, routes!(backup::complete_restore)).errors(&[BODY_ERRORS, POLICY_ERRORS]),
     ];
     routes.extend(commits::routes());
     routes

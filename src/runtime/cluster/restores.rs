@@ -2,9 +2,6 @@
 
 use dunlin_model::policy::Policies;
 
-/// The name of the one marker that all restores share under cluster version 3. It holds the id of a backup.
-pub const RESTORE_POLICY: &str = "restore";
-
 /// The name prefix of the markers.
 const MARKER: &str = "restore/";
 
@@ -19,6 +16,5 @@ pub fn restore_markers(policies: &Policies) -> impl Iterator<Item = (&str, &str)
 }
 
 pub(crate) fn restore_ids(policies: &Policies) -> Vec<String> {
-    let ids = restore_markers(policies).map(|(id, _)| id);
-    policies.get(RESTORE_POLICY).into_iter().chain(ids).map(str::to_owned).collect()
+    restore_markers(policies).map(|(id, _)| id.to_owned()).collect()
 }

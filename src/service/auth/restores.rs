@@ -7,7 +7,7 @@ use super::credential::Credential;
 use dunlin_api::{RestoreMarker, Timestamp, UnfinishedRestore};
 use dunlin_model::base::{Grantee, KeyPrefix};
 use dunlin_model::policy::Policies;
-use dunlin_runtime::cluster::restores::{RESTORE_POLICY, policy_of_restore, restore_markers};
+use dunlin_runtime::cluster::restores::{policy_of_restore, restore_markers};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -33,7 +33,6 @@ pub(crate) struct StoredMarker {
 #[derive(Debug, Default)]
 pub struct Restores {
     markers: BTreeMap<String, StoredMarker>,
-    shared: Option<String>,
 }
 
 impl Restores {
@@ -44,7 +43,7 @@ impl Restores {
                 markers.insert(id.to_owned(), marker);
             }
         }
-        Restores { markers, shared: policies.get(RESTORE_POLICY).map(str::to_owned) }
+        Restores { markers }
     }
 
     /// Returns the value to store for a request of `caller`. A restore that continues with its own token keeps its creator.
@@ -76,18 +75,9 @@ impl Restores {
         is_creator.then(|| (policy_of_restore(id), StoredMarker { creator: None, ..marker.clone() }))
     }
 
-    /// Describes all restores. One with the shared marker comes first, and may write any key.
+    /// Describes all restores.
     pub fn list(&self) -> Vec<UnfinishedRestore> {
         let mut all = Vec::new();
-        if let Some(id) = &self.shared {
-            all.push(UnfinishedRestore {
-                id: id.clone(),
-                prefix: KeyPrefix::default(),
-                started_at: None,
-                restore_point: None,
-                forced: false,
-            });
-        }
         for (id, marker) in &self.markers {
             all.push(UnfinishedRestore {
                 id: id.clone(),
@@ -98,11 +88,6 @@ impl Restores {
             });
         }
         all
-    }
-
-    /// Returns the id in the shared marker. That restore has no token.
-    pub(crate) fn shared(&self) -> Option<&str> {
-        self.shared.as_deref()
     }
 
     /// Returns whether `credential` is the token of one of these restores.

@@ -10,7 +10,7 @@ use dunlin_model::policy::{
     AUTHENTICATION_ENTRY, KeyPrefix, Namespaces, PeerRules, Policies, PolicyEntry, PolicyVersion, REVOKED_CERTIFICATE,
     parse_namespaces,
 };
-use dunlin_runtime::cluster::restores::{RESTORE_POLICY, policy_of_restore};
+use dunlin_runtime::cluster::restores::policy_of_restore;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -29,9 +29,6 @@ const REMOVED_USER: &str = "removed-user/";
 
 /// The name of the policy that turns authentication off, until a user or token is written.
 pub(crate) const AUTHENTICATION_DISABLED: &str = "authentication-disabled";
-
-/// A restore that has not written the shared marker for this long is abandoned. `dunlin restore` writes it every ten minutes.
-const RESTORE_TIMEOUT_MS: u64 = 3_600_000;
 
 /// An immutable snapshot of the access rules.
 #[derive(Debug, Default)]
@@ -242,12 +239,6 @@ impl AccessRules {
             || self.tokens.iter().any(|(id, token)| is_permanent_admin(token) && policy_of_token(id) != except)
     }
 
-    /// Returns whether the shared marker of restores exists, and has not been renewed for an hour.
-    pub(crate) fn has_abandoned_restore(&self, now: WallTime) -> bool {
-        let Some(renewal) = self.policies.version(RESTORE_POLICY) else { return false };
-        self.restores.shared().is_some() && now.0.saturating_sub(renewal.time.wall().0) > RESTORE_TIMEOUT_MS
-    }
-
     /// Returns the policy names of the tokens and certificates that expired before `before`, oldest first.
     pub(crate) fn expired_policies(&self, before: WallTime) -> Vec<String> {
         let mut expired = Vec::new();
@@ -359,18 +350,6 @@ mod tests {
         let rules = AccessRules::of(&policies(&[("namespace/a", r#"{"ttl_ms":5,"from_later":1}"#), ("future/x", "?")]));
         assert!(!rules.requires_authentication);
         assert_eq!(rules.namespaces.effective(b"ab").unwrap().default_ttl_ms(), Some(5));
-    }
-
-    #[test]
-    fn restore_is_abandoned_unless_it_is_renewed_or_completed() {
-        let started = policies(&[(RESTORE_POLICY, "id")]);
-        let later = WallTime(2 * RESTORE_TIMEOUT_MS);
-        assert!(AccessRules::of(&started).has_abandoned_restore(later));
-        for (time, value) in [(later.0 - 1000, Some("id".to_owned())), (2, None)] {
-            let mut changed = started.clone();
-            changed.write(WallTime(time), NodeId(1), RESTORE_POLICY, value).unwrap();
-            assert!(!AccessRules::of(&changed).has_abandoned_restore(later));
-        }
     }
 
     #[test]

@@ -15,7 +15,7 @@ use dunlin_model::policy::{
 };
 use dunlin_runtime::cluster::clock::ClusterClock;
 use dunlin_runtime::cluster::control_handle::ControlHandle;
-use dunlin_runtime::cluster::restores::{RESTORE_POLICY, policy_of_restore};
+use dunlin_runtime::cluster::restores::policy_of_restore;
 use dunlin_runtime::handle::ConsistencyMap;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
@@ -340,23 +340,9 @@ impl AccessAdmin {
 
     /// Ends a restore, whether or not it has written all keys.
     pub async fn remove_restore(&self, id: &str) -> Result<(), AccessError> {
-        let mut edits = vec![(policy_of_restore(id), PolicyEdit::Remove)];
-        if self.authenticator.rules().restores.shared() == Some(id) {
-            edits.push((RESTORE_POLICY.to_owned(), PolicyEdit::Remove));
-        } else {
-            self.check_exists(&policy_of_restore(id), || format!("restore {id:?}"))?;
-        }
-        self.apply(edits).await
-    }
-
-    /// Writes the id of a backup to the marker that restores share under cluster version 3.
-    pub async fn start_restore(&self, backup: String) -> Result<(), AccessError> {
-        self.apply(vec![(RESTORE_POLICY.into(), PolicyEdit::Set(backup))]).await
-    }
-
-    /// Like [`Self::import_credentials`], and removes the shared marker in the same change.
-    pub async fn complete_restore(&self, credentials: StoredCredentials) -> Result<(), AccessError> {
-        self.write_credentials(credentials, vec![(RESTORE_POLICY.to_owned(), PolicyEdit::Remove)]).await
+        let policy = policy_of_restore(id);
+        self.check_exists(&policy, || format!("restore {id:?}"))?;
+        self.apply(vec![(policy, PolicyEdit::Remove)]).await
     }
 
     /// Adds or replaces credentials in one atomic change. Other users and tokens are kept. Tokens that have expired, or
@@ -412,7 +398,7 @@ impl AccessAdmin {
         self.apply_checked(checking, edits).await
     }
 
-    /// Periodically removes tokens and certificates that expired more than a day ago, and ends an abandoned restore.
+    /// Periodically removes tokens and certificates that expired more than a day ago.
     /// Never returns. Every node runs this; a removal by one node replicates to the others.
     pub async fn sweep_expired(&self) {
         let mut due = tokio::time::interval(SWEEP_INTERVAL);
@@ -422,21 +408,7 @@ impl AccessAdmin {
             if let Err(error) = self.remove_expired(EXPIRED_TOKEN_RETENTION).await {
                 tracing::debug!(%error, "failed to remove expired tokens and certificates");
             }
-            if let Err(error) = self.end_abandoned_restore().await {
-                tracing::debug!(%error, "failed to end an abandoned restore");
-            }
         }
-    }
-
-    /// The shared marker exempts admins from quotas, and lets its backup overwrite keys, so it must not last forever.
-    async fn end_abandoned_restore(&self) -> Result<(), AccessError> {
-        let Some(now) = self.clock.confirmed_now() else { return Ok(()) };
-        let is_abandoned = self.authenticator.rules().has_abandoned_restore(now);
-        if is_abandoned {
-            self.submit(vec![(RESTORE_POLICY.to_owned(), PolicyEdit::Expire)]).await?;
-            tracing::warn!("a restore was not completed; quotas apply to admins again, and repeating it needs --force");
-        }
-        Ok(())
     }
 
     /// Removes the oldest tokens and certificates that expired more than `retention` ago. Returns whether there were any.

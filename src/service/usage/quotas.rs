@@ -2,7 +2,6 @@
 
 use super::display::DisplayedUsage;
 use crate::auth::{Authenticator, Caller};
-use dunlin_api::Role;
 use dunlin_core::usage::QuotaInput;
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin_model::base::{Key, KeyPrefix};
@@ -143,11 +142,11 @@ impl Quotas {
         std::mem::take(&mut *self.refusals.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Returns the namespaces of `keys` that would refuse any write. Returns none during a restore without a token.
+    /// Returns the namespaces of `keys` that would refuse any write.
     pub(crate) async fn full_namespaces(&self, keys: &[&Key]) -> BTreeSet<KeyPrefix> {
         let mut full = BTreeSet::new();
         let rules = Arc::clone(&self.authenticator.rules());
-        let Some(exchange) = self.exchange.as_ref().filter(|_| rules.restores.shared().is_none()) else {
+        let Some(exchange) = &self.exchange else {
             return BTreeSet::new();
         };
         let mut limits = BTreeMap::new();
@@ -193,10 +192,7 @@ impl Quotas {
         let rules = self.authenticator.rules();
         let mut totals = BTreeMap::new();
         // A backup can hold more than the quota, and must still be restored completely.
-        if !rules.has_quotas
-            || rules.restores.has_token(caller.credential())
-            || (rules.restores.shared().is_some() && caller.has_role(Role::Admin))
-        {
+        if !rules.has_quotas || rules.restores.has_token(caller.credential()) {
             return totals;
         }
         for (key, bytes) in writes {

@@ -312,12 +312,6 @@ fn every_example_succeeds_and_every_response_matches_the_document() {
         if (operation.method, operation.path) == ("patch", "/kv/{key}") {
             assert!(explorer.send(Request::put(b"greeting", "{}")).status.is_success());
         }
-        // Only cluster version 3 accepts this request.
-        if (operation.method, operation.path) == ("put", "/admin/restore") {
-            let refused = expect(400, explorer.send(operation.example("")));
-            assert_eq!(check_response(&explorer.document, operation.spec, &refused), [""; 0]);
-            continue;
-        }
         let request_for = |token: &str| match operation.path.starts_with("/transactions/") {
             true => operation.example(&explorer.begin("")),
             false if operation.path.starts_with("/uploads/") => operation.example(&explorer.begin_upload()),

@@ -106,7 +106,7 @@ fn authentication_stays_on_until_it_is_disabled() {
         assert_eq!(admin.node.send(Request::get(b"k")).status, status, "after {command}");
     }
     let removed = json!({"users": {"root": {"grants": [{"role": "admin"}]}}, "tokens": {}});
-    expect(204, admin.send(Request::raw(Method::POST, "/admin/restore/complete").json(&removed)));
+    expect(204, admin.send(Request::raw(Method::POST, "/admin/credentials").json(&removed)));
     let stored = admin.send(Request::raw(Method::GET, "/admin/credentials")).json().unwrap();
     assert!(stored["users"]["root"]["certificates_from"].is_u64(), "old certificates must stay invalid: {stored}");
 
@@ -255,7 +255,7 @@ fn expired_tokens_make_room_and_live_tokens_block_nothing_else() {
     let token = json!({"hash": "0".repeat(64), "grants": grants, "created_at": 1});
     let mut tokens = Map::from_iter((0..limit).map(|number| (format!("{number:016x}"), token.clone())));
     tokens["0000000000000000"]["expires_at"] = json!(2);
-    let restore = Request::raw(Method::POST, "/admin/restore/complete").json(&json!({"users": {}, "tokens": tokens}));
+    let restore = Request::raw(Method::POST, "/admin/credentials").json(&json!({"users": {}, "tokens": tokens}));
     expect(204, admin.send(restore));
 
     admin.run("token create --role read --expires 1ms");

@@ -145,7 +145,7 @@ fn restore_to_a_time_refuses_while_an_overlapping_one_is_unfinished() {
     succeeds(&restore("app/p"));
     succeeds(&["restore", "--abandon", "other", "--url", &url]);
     succeeds(&restore("app/"));
-    assert_eq!(node.get_json("/admin/restore"), serde_json::json!({"backup": null}));
+    assert_eq!(node.get_json("/admin/restore"), serde_json::json!({"restores": []}));
     fails(&restore(""), "--keys-only");
     succeeds(&["restore", &directory, "--keys-only", "--force", "--yes", "--url", &url]);
 }

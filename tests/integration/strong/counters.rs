@@ -182,7 +182,7 @@ fn restore_completes_without_the_values_that_counters_cannot_hold() {
     let report = run(&new, &["restore", file]).unwrap_err();
     assert!(report.contains("3 failed") && report.contains("Everything else was restored"), "{report}");
     assert_eq!(new.send(get("c/number")).body, "7");
-    assert!(new.get_json("/admin/restore")["backup"].is_null());
+    assert_eq!(new.get_json("/admin/restore")["restores"], json!([]));
 
     expect(200, set(&node, "s/", &json!({"consistency": "strong"})));
     expect(200, set(&new, "s/a/", &counter_type()));

@@ -18,7 +18,7 @@ use anyhow::{Result, anyhow, ensure};
 use dunlin_api::{BackupKind, ClusterStatus};
 use dunlin_client::{Method, Request, StatusCode};
 use dunlin_core::backup::{ContinuousBackup, ContinuousError};
-use dunlin_model::base::{ClusterVersion, KeyPrefix};
+use dunlin_model::base::KeyPrefix;
 use dunlin_store::SecretKey;
 use rustix::fs::FlockOperation;
 use std::convert::Infallible;
@@ -55,10 +55,7 @@ struct Follower<'a> {
 pub(super) async fn follow(options: &Backup, session: Session, keys: Vec<SecretKey>) -> Result<()> {
     let prefix = KeyPrefix::new(options.prefix.as_deref().unwrap_or_default().as_bytes());
     session.fetch(Request::raw(Method::GET, "/admin/restore")).await?;
-    let ClusterStatus { cluster_version, members, .. } = fetch_json(&session, "/cluster").await?;
-    if ClusterVersion(cluster_version) < ClusterVersion::V4 {
-        return Err(usage("--follow needs cluster version 4; upgrade all nodes, and run `dunlin cluster upgrade`"));
-    }
+    let ClusterStatus { members, .. } = fetch_json(&session, "/cluster").await?;
     if prefix.as_bytes().contains(&b'*') && !has_keys(&session, prefix.as_bytes()).await? {
         return Err(usage("no key has this prefix; a prefix has no wildcards, so omit the *"));
     }
