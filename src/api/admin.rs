@@ -101,8 +101,7 @@ pub struct Namespaces {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(value_type = BTreeMap<String, u64>)]
     pub used_bytes: BTreeMap<KeyPrefix, u64>,
-    /// Whether a namespace inherits the settings that it omits. False before cluster version 4.
-    #[serde(default)]
+    /// Always true: a namespace inherits the settings that it omits. `dunlin backup` records this in the backup.
     pub inheritance: bool,
 }
 

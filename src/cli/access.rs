@@ -271,8 +271,7 @@ impl NamespaceCommand {
 impl SetNamespace {
     fn run(self) -> Result<()> {
         let Self { prefix, admin, .. } = &self;
-        let Namespaces { namespaces, used_bytes, inheritance } =
-            admin.request(Method::GET, "/admin/namespaces", None)?;
+        let Namespaces { namespaces, used_bytes, .. } = admin.request(Method::GET, "/admin/namespaces", None)?;
         let own = namespaces.iter().find(|other| other.prefix == *prefix);
         let before = own.map(|own| own.settings.clone()).unwrap_or_default();
         let changes = self.patch()?;
@@ -290,12 +289,6 @@ impl SetNamespace {
             for index in before.indexes.iter().flat_map(|all| all.iter()).filter(|old| !self.indexes.contains(old)) {
                 eprintln!("removed the index {index:?}, because --index names all indexes");
             }
-        }
-        let is_nested = namespaces.iter().any(|outer| prefix.as_bytes().starts_with(outer.prefix.as_bytes()));
-        if !inheritance && own.is_none() && is_nested {
-            eprintln!(
-                "warning: a namespace that is created before `dunlin cluster upgrade` inherits no TTL, quorums or conflict settings"
-            );
         }
         admin.show(&set, &namespace_table(&json!({"namespaces": [set], "used_bytes": used_bytes})))
     }

@@ -16,7 +16,7 @@ const MAX_RETRY_AFTER: Duration = Duration::from_secs(3600);
 /// How long the client relies on an idempotency key. The cluster remembers it for at least twice as long.
 const MAX_REPEAT_TIME: Duration = Duration::from_secs(300);
 
-/// How long the refusal of an idempotency key is remembered. An upgrade or a change of the namespace can end it.
+/// How long the refusal of an idempotency key is remembered. A change of the namespace can end it.
 const REFUSAL_TIME: Duration = Duration::from_secs(10);
 
 /// The number of keys whose refusal is remembered.

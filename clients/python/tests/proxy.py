@@ -38,7 +38,7 @@ class Proxy:
 
 
 def refuse_idempotency_keys(url: str, respond: Callable[[Call], Reply]) -> Callable[[Call], Reply]:
-    """Makes the node at `url` refuse the header, as with cluster version 3. Other requests go to `respond`."""
+    """Makes the node at `url` refuse the header, as it does for eventual keys. Other requests go to `respond`."""
 
     def refuse(call: Call) -> Reply:
         if "idempotency-key" in call.headers:

@@ -134,7 +134,7 @@ impl Transaction {
     /// the keys of the earlier runs at one instant, so a `body` that only reads the same keys does not conflict again.
     ///
     /// The transaction takes effect at most once. Fails with [`RequestError::OutcomeUnknown`] if it may have committed.
-    /// From cluster version 4 on, the failure of a minority of the nodes does not cause that error.
+    /// The failure of a minority of the nodes does not cause that error.
     pub async fn run<T, E: From<RequestError>>(
         cluster: &Cluster,
         options: &TransactionOptions,

@@ -23,7 +23,7 @@ pub(super) fn routes() -> [Route; 3] {
 
 /// Identify the commits so far
 ///
-/// `dunlin backup --follow` compares the ids from before and after it has read the changed keys. Needs cluster version 4.
+/// `dunlin backup --follow` compares the ids from before and after it has read the changed keys.
 #[utoipa::path(get, path = "/admin/commits", tag = "kv", responses(
     (status = 200, description = "The id", body = Commits),
 ))]
@@ -34,7 +34,7 @@ async fn identify_commits(request: ApiRequest) -> Result<Response, Problem> {
 
 /// Pause commits
 ///
-/// For three seconds, transactions that write several keys wait for up to half of their timeouts. Needs cluster version 4.
+/// For three seconds, transactions that write several keys wait for up to half of their timeouts.
 #[utoipa::path(put, path = "/admin/commits/pause", tag = "kv", responses(
     (status = 204, description = "The request was sent to all nodes"),
 ))]
@@ -45,7 +45,7 @@ async fn pause_commits(request: ApiRequest) -> Result<Response, Problem> {
 
 /// Resume commits
 ///
-/// Ends a pause early. Needs cluster version 4.
+/// Ends a pause early.
 #[utoipa::path(delete, path = "/admin/commits/pause", tag = "kv", responses(
     (status = 204, description = "The request was sent to all nodes"),
 ))]

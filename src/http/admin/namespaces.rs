@@ -11,8 +11,7 @@ use dunlin_api::{
     Namespaces, ValueType,
 };
 use dunlin_core::replication::{Failure, Options, Sloppiness};
-use dunlin_model::base::ClusterVersion;
-use dunlin_model::policy::{DefaultTtl, INHERITS_FIELD, KeyPrefix, Namespace, PolicyEdit};
+use dunlin_model::policy::{INHERITS_FIELD, KeyPrefix, Namespace, PolicyEdit};
 use dunlin_model::ring::{KeySchema, Layout, PartitionRuleError};
 use dunlin_service::kv::KeyValueService;
 use dunlin_service::policies::AccessAdmin;
@@ -35,11 +34,10 @@ const SCHEMA_FIELDS: [&str; 3] = ["consistency", "partition_segments", "type"];
 pub(super) async fn list_namespaces(request: ApiRequest) -> Response {
     let service = &request.state.service;
     let used_bytes = service.namespace_usage(UsageScope::Cluster).await;
-    let version = ClusterVersion(service.core().status().cluster_version);
     let mut prefixes = BTreeSet::from_iter(service.core().consistency().prefixes());
     prefixes.extend(service.authenticator().rules().namespaces.iter().map(|(prefix, _)| prefix.clone()));
-    let namespaces = prefixes.into_iter().map(|prefix| describe(service, version, prefix)).collect();
-    response::json(StatusCode::OK, &Namespaces { namespaces, used_bytes, inheritance: version >= ClusterVersion::V4 })
+    let namespaces = prefixes.into_iter().map(|prefix| describe(service, prefix)).collect();
+    response::json(StatusCode::OK, &Namespaces { namespaces, used_bytes, inheritance: true })
 }
 
 /// Get the effective settings of a key
@@ -138,7 +136,7 @@ pub(super) async fn remove_namespace(request: ApiRequest) -> Result<Response, Pr
         request.state.admin()?.access.check_namespace_exists(&switch.prefix)?;
     }
     let change = json!({"namespace": switch.prefix, "removed": true});
-    execute(&request, layout.cluster_version, switch).await?;
+    execute(&request, switch).await?;
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), change))
 }
 
@@ -156,29 +154,21 @@ async fn patch_namespace(request: &ApiRequest, mut patch: NamespacePatch) -> Res
     change.retain(|name, _| SCHEMA_FIELDS.contains(&name.as_str()));
     let switch = take_schema(prefix.clone(), &mut patch)?;
     let layout = request.state.admin()?.prefixes.layout();
-    let version = layout.cluster_version;
     let schema = effective_schema(&layout, &switch)?;
     check_settings(service, &layout, &prefix, schema, &patch)?;
-    if version >= ClusterVersion::V4 {
-        patch.0.insert(INHERITS_FIELD.into(), true.into());
-        // The layout does not record the request for a schema that a shorter prefix already provides.
-        patch.0.extend(change.clone());
-    } else if patch.0.get("ttl_ms") == Some(&json!(DefaultTtl::Unlimited)) {
-        // Older nodes cannot parse this value, and need not, because nothing is inherited.
-        patch.0.insert("ttl_ms".into(), Value::Null);
-    }
-    execute(request, version, Switch { settings: Some(PolicyEdit::Upsert(patch.0)), ..switch }).await?;
-    let info = describe(service, version, prefix);
+    patch.0.insert(INHERITS_FIELD.into(), true.into());
+    // The layout does not record the request for a schema that a shorter prefix already provides.
+    patch.0.extend(change.clone());
+    execute(request, Switch { settings: Some(PolicyEdit::Upsert(patch.0)), ..switch }).await?;
+    let info = describe(service, prefix);
     change.extend([("namespace".into(), json!(info.prefix)), ("rules".into(), json!(info.settings))]);
     Ok(with_change(response::json(StatusCode::OK, &info), change.into()))
 }
 
-async fn execute(request: &ApiRequest, version: ClusterVersion, switch: Switch) -> Result<(), Problem> {
+async fn execute(request: &ApiRequest, switch: Switch) -> Result<(), Problem> {
     let service = &request.state.service;
     let access = policy_admin(request)?;
-    if version >= ClusterVersion::V4 {
-        access.convert_namespaces(&switch.prefix, &node_defaults(service), service.core().consistency()).await?;
-    }
+    access.convert_namespaces(&switch.prefix, &node_defaults(service), service.core().consistency()).await?;
     request.state.admin()?.prefixes.switch(service, &switch).await?;
     // The settings are already in force if this request has changed the schema, but another request may have done that.
     if let Some(edit) = switch.settings {
@@ -279,12 +269,12 @@ fn check_applicable(prefix: &KeyPrefix, schema: KeySchema, settings: Namespace) 
     }
 }
 
-/// Returns the settings that would create the same namespace in a new cluster of this `version`.
-fn describe(service: &KeyValueService, version: ClusterVersion, prefix: KeyPrefix) -> NamespaceInfo {
+/// Returns the settings that would create the same namespace in a new cluster.
+fn describe(service: &KeyValueService, prefix: KeyPrefix) -> NamespaceInfo {
     let schemas = service.core().consistency();
     let rules = service.authenticator().rules();
     let mut settings = rules.namespaces.get(&prefix).cloned().unwrap_or_default();
-    if version >= ClusterVersion::V4 && rules.namespaces.unconverted().contains(&prefix) {
+    if rules.namespaces.unconverted().contains(&prefix) {
         settings = settings.or(&rules.namespaces.overrides(&prefix, &node_defaults(service)));
     }
     let rule = schemas.partition_rules().into_iter().find(|rule| rule.prefix == prefix);

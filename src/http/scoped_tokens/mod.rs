@@ -10,8 +10,8 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use dunlin_api::{Code, Prefixes, Role, ScopedToken, ScopedTokenRequest, Timestamp, bytes_of};
 use dunlin_core::replication::MAX_WATCHED_PREFIXES;
+use dunlin_model::base::WallTime;
 use dunlin_model::base::limits::MAX_KEY_BYTES;
-use dunlin_model::base::{ClusterVersion, WallTime};
 use dunlin_service::auth::Delegation;
 use hyper::StatusCode;
 use hyper::header::CACHE_CONTROL;
@@ -57,10 +57,6 @@ async fn create_scoped_token(request: ApiRequest) -> Result<Response, Problem> {
         return Err(Problem::invalid_parameter("role", "cannot be given to a scoped token", &["read", "write"]));
     }
     let service = &request.state.service;
-    if key.is_some() && ClusterVersion(service.core().status().cluster_version) < ClusterVersion::V4 {
-        let reason = "needs cluster version 4; upgrade all nodes, and run `dunlin cluster upgrade`";
-        return Err(Problem::invalid_parameter("key", reason, &["prefix"]));
-    }
     let expires_at = WallTime(service.now().0.saturating_add(kv::lifetime_ms(ttl, MAX_TTL_MS)?));
     let token = service.create_scoped_token(&request.caller, Delegation { role, prefixes, expires_at, key })?;
     let mut response = response::json(StatusCode::CREATED, &ScopedToken { token, expires_at: Timestamp(expires_at) });

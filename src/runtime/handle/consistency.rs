@@ -4,7 +4,7 @@ use arc_swap::ArcSwap;
 use dunlin_api::Consistency;
 use dunlin_core::control::LiveLayouts;
 use dunlin_core::replication::Failure;
-use dunlin_model::base::{ClusterVersion, Key, KeyPrefix, PartitionKey};
+use dunlin_model::base::{Key, KeyPrefix, PartitionKey};
 use dunlin_model::policy::{Namespace, Quorum};
 use dunlin_model::ring::{CounterKeys, PartitionId, PartitionKeys, PartitionRule, Partitioning};
 use std::sync::Arc;
@@ -34,7 +34,6 @@ struct Prefixes {
     partition_keys: PartitionKeys,
     partitioning: Partitioning,
     counters: CounterKeys,
-    cluster_version: ClusterVersion,
     /// The lowest number of replicas in any live layout.
     replicas: Option<usize>,
 }
@@ -73,14 +72,8 @@ impl ConsistencyMap {
             partition_keys: newest.partition_keys.clone(),
             partitioning: newest.partitioning,
             counters: newest.counters.clone(),
-            cluster_version: newest.cluster_version,
             replicas: layouts.versions.iter().map(|layout| layout.copies()).min(),
         }));
-    }
-
-    /// Returns the cluster version of the newest layout.
-    pub fn cluster_version(&self) -> ClusterVersion {
-        self.prefixes.load().cluster_version
     }
 
     /// Returns how keys map to partitions.

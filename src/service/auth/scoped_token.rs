@@ -22,8 +22,7 @@ pub struct Delegation {
     pub prefixes: Vec<Bytes>,
     /// The time from which the token is rejected.
     pub expires_at: WallTime,
-    /// The only key for which the token has the role. Needs cluster version 4. `prefixes` is then empty, so a binary
-    /// that does not know this field grants nothing.
+    /// The only key for which the token has the role. `prefixes` is then empty.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<Bytes>,
 }

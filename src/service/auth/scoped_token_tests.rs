@@ -186,12 +186,3 @@ fn token_for_a_key_covers_no_prefix_and_follows_the_grants_of_its_creator() {
         assert_eq!(cluster.node().confirm(&holder, NOW).is_ok(), can_write);
     }
 }
-
-#[test]
-fn delegation_of_a_key_is_invalid_in_the_format_of_cluster_version_3() {
-    let is_valid = |delegation: Delegation| {
-        rmp_serde::from_slice::<(Role, Vec<bytes::Bytes>, WallTime)>(&rmp_serde::to_vec(&delegation).unwrap()).is_ok()
-    };
-    assert!(!is_valid(delegation_of_key("a/1")));
-    assert!(is_valid(Delegation { key: None, ..delegation_of_key("a/1") }));
-}

@@ -7,7 +7,7 @@ use dunlin_api::Consistency;
 use dunlin_core::replication::{
     Command, InteractiveOperation, InteractiveRequest, Outcome, StrongCommand, StrongOperation, TransactionId,
 };
-use dunlin_model::base::{ClusterVersion, Key, WallTime};
+use dunlin_model::base::{Key, WallTime};
 use dunlin_runtime::handle::{ConsistencyMap, CoreHandle, KeySchema};
 
 /// Fails unless a request for `keys` can have an idempotency key.
@@ -18,9 +18,6 @@ pub fn check_idempotent<'k>(
     if keys.into_iter().any(|key| schemas.of(key.as_bytes()) == Consistency::Eventual) {
         let reason = "it needs strong keys; to apply another write at most once, use If-Match or If-None-Match";
         return Err(ServiceError::IdempotencyUnsupported(reason));
-    }
-    if schemas.cluster_version() < ClusterVersion::V4 {
-        return Err(ServiceError::IdempotencyUnsupported("it needs cluster version 4; run `dunlin cluster upgrade`"));
     }
     Ok(())
 }

@@ -307,9 +307,6 @@ impl<'a> Transactions<'a> {
 
     /// Continues one of the caller's transactions, and returns its new depth. At depth 0 it has ended.
     pub async fn step(&self, id: TransactionId, step: TransactionStep) -> Result<usize, ServiceError> {
-        if self.idempotency_key.is_some() {
-            check_idempotent(self.service.core().consistency(), [])?;
-        }
         let charges = if step == TransactionStep::Commit { self.charge_commit(id).await? } else { Vec::new() };
         let operation = match step {
             TransactionStep::Validate => InteractiveOperation::Validate,

@@ -7,7 +7,7 @@ use crate::usage::{QuotaError, Quotas};
 use dunlin_core::large::{Upload, UploadError, UploadState};
 use dunlin_core::replication::Options;
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
-use dunlin_model::base::{ClusterVersion, Key, KeyPrefix};
+use dunlin_model::base::{Key, KeyPrefix};
 use dunlin_model::causal::UploadId;
 use dunlin_runtime::fairness::lock;
 use dunlin_runtime::handle::CoreHandle;
@@ -46,9 +46,6 @@ impl UploadQuotas {
 
     /// Returns the bytes by which an upload of `key` may exceed a quota, or `None` if the key has no large value.
     pub(super) async fn max_excess(&self, key: &Key) -> Option<u64> {
-        if self.core.status().cluster_version < ClusterVersion::V4.0 {
-            return None;
-        }
         let versions = self.core.replaceable_versions(key, Options::default()).await;
         let bytes = versions.iter().filter_map(|old| Some(old.content.chunks.as_ref()?.size())).max()?;
         Some(bytes + (bytes / OVERHEAD_DIVISOR).max(MAX_INLINE_VALUE_BYTES as u64))
