@@ -16,11 +16,8 @@ groups:
           summary: no node can be scraped
           description: All nodes are down, are missing from service discovery, or reject the token of Prometheus.
 
-      # Release 0.2.0 has only the second metric, in which a stopped node looks like a removed one.
       - alert: DunlinNodeMissing
-        expr: |
-          (max(dunlin_layout_nodes) or max(sum without (state) (dunlin_members{state!="left"})))
-            - count(up{job="dunlin"}) > 0
+        expr: max(dunlin_layout_nodes) - count(up{job="dunlin"}) > 0
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -62,13 +59,10 @@ groups:
           description: GET /readyz on the node lists the reasons.
 
       # Each operation has its own ratio, so that many reads do not hide failing writes. The window is shorter than
-      # `for`, so that one burst of errors does not page. Release 0.2.0 has only the second metric.
+      # `for`, so that one burst of errors does not page.
       - alert: DunlinRequestsFail
         expr: |
-          (
-            sum by (operation) (rate(dunlin_server_errors_total{code!="quota_exceeded"}[3m]))
-              or sum by (operation) (rate(dunlin_http_requests_total{status=~"5..", status!="507"}[3m]))
-          ) / sum by (operation) (
+          sum by (operation) (rate(dunlin_server_errors_total{code!="quota_exceeded"}[3m])) / sum by (operation) (
             rate(dunlin_http_requests_total{operation!~"admin|changes|cluster|commits|health|metrics|other"}[3m])
               or rate(dunlin_batch_operations_total[3m])
           ) > 0.01

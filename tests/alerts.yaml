@@ -152,17 +152,6 @@ tests:
         exp_samples:
           - {labels: '{alertname="DunlinQuotaNearlyFull", severity="warning"}', value: 1}
 
-  - name: requests fail on release 0.2.0
-    interval: 1m
-    input_series:
-      - {series: 'up{job="dunlin", instance="a"}', values: 1x30}
-      - {series: 'dunlin_http_requests_total{operation="get", status="503"}', values: 0+60x30}
-    promql_expr_test:
-      - expr: *firing
-        eval_time: 7m
-        exp_samples:
-          - {labels: '{alertname="DunlinRequestsFail", severity="critical"}', value: 1}
-
   - name: requests fail for two minutes
     interval: 1m
     input_series:

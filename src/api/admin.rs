@@ -532,10 +532,8 @@ pub struct ChangedKeys {
     /// The `Last-Event-ID` of the next request.
     pub id: String,
     /// Whether the keys include all changes of every replica.
-    #[serde(default)]
     pub all_replicas: bool,
     /// The prefixes of the strong keys, in base64.
-    #[serde(default)]
     pub strong_prefixes_b64: Vec<String>,
 }
 

@@ -16,7 +16,6 @@ pub struct ClusterStatus {
     /// This node.
     pub node: NodeStatus,
     /// The id of the cluster, as in the `Dunlin-Cluster` header.
-    #[serde(default)]
     pub cluster_id: String,
     /// All known members, including this node. A node of the layout that has not been heard from since this node
     /// started is down, and has no incarnation, HTTP address or version.
@@ -54,25 +53,19 @@ pub struct ClusterStatus {
     #[schema(required)]
     pub memory: Option<MemoryStatus>,
     /// Whether a write, `fsync` or read on this node has been hanging for two seconds or more.
-    #[serde(default)]
     pub disk_stalled: bool,
     /// Whether `local_quorum` is a default of this node or of a namespace. Clients should then stay in one zone.
-    #[serde(default)]
     pub local_quorum_default: bool,
     /// The names of the nodes that refuse puts for lack of disk space or memory.
-    #[serde(default)]
     pub full_nodes: Vec<String>,
     /// The names of the nodes that lack CPU time, so that others coordinate in their place.
-    #[serde(default)]
     pub slow_nodes: Vec<String>,
     /// The keys that this node knows to be unavailable.
-    #[serde(default)]
     pub unavailable: Vec<Unavailable>,
     /// The unreachable nodes that a layout change in progress waits for, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub layout_blocked: Option<Blocked>,
     /// The settings that should be equal on all nodes, but are not.
-    #[serde(default)]
     pub setting_differences: Vec<SettingDifference>,
     /// A warning for each default quorum of a namespace or node that exceeds the replicas. Requests use all replicas instead.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -84,13 +77,10 @@ pub struct ClusterStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub last_backups: Vec<LastBackup>,
     /// The certificates that keep a node from connecting, or soon will.
-    #[serde(default)]
     pub certificate_problems: Vec<CertificateProblem>,
     /// The partitions of the cluster that are far larger or busier than the rest.
-    #[serde(default)]
     pub outliers: PartitionOutliers,
     /// Up to 5 callers for each operation, the busiest first, over all nodes and the last 15 minutes. Only admins get them.
-    #[serde(default)]
     pub busiest_callers: Vec<BusyCaller>,
     /// Whether the node is ready to serve clients.
     pub ready: bool,

@@ -246,7 +246,7 @@ def test_default_quorum_affects_only_eventual_keys(cluster: Cluster, key: str, d
         results: Any = db.batch([Put(key, "5"), Put("eventual/" + key, ""), Increment(key), Get(key)])
         assert (results[2], results[3].text) == (6, "6")
         assert results[1].acks >= (3 if "w" in default else 2)
-        with db.lock(key + "/lock", ttl=60), db.transaction(marker_prefix="strong/marks/"):
+        with db.lock(key + "/lock", ttl=60), db.transaction():
             for _ in range(2):
                 db.update(key, lambda values: values[0].text + "0")
         assert db.increment(key) == 601

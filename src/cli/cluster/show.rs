@@ -287,7 +287,9 @@ mod tests {
         let id = "0000000000000001";
         let status = json!({
             "node": {"id": id, "name": "a"}, "layout_version": 1, "partitions": 8, "replicas": 3, "ready": false,
-            "cluster_version": 1,
+            "cluster_version": 1, "cluster_id": id, "disk_stalled": false, "local_quorum_default": false, "full_nodes": [],
+            "unavailable": [], "setting_differences": [], "certificate_problems": [], "busiest_callers": [],
+            "outliers": api::PartitionOutliers::default(),
             "reasons": ["1 of 3 nodes can be reached"], "partitions_bootstrapping": [1, 2],
             "hints": [{"target": id, "name": "b", "count": 4, "bytes": 99, "drained_per_second": 2, "seconds_left": 2},
                       {"target": id, "name": "c", "count": 1, "bytes": 9, "drained_per_second": 0, "seconds_left": null}],

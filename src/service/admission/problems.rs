@@ -116,11 +116,7 @@ fn describe_refusal(verifier: &str, node: &str, cause: Cause) -> CertificateProb
         ),
         Cause::Rules(Rejection::ReplacedAuthority) => (
             format!("a CA rotation has replaced the authority that signed it, and its key is not recorded for {node}"),
-            format!(
-                "restore the previous certificate and key of {node} and restart it, or {}. If only {verifier} refuses it, \
-                 that node has missed a rotation by release 0.2.0: run `dunlin cluster rotate` first, and finally {append}",
-                reissue(node)
-            ),
+            format!("restore the previous certificate and key of {node} and restart it, or {}", reissue(node)),
         ),
         Cause::Rules(Rejection::MissedRotation) => (
             format!("{verifier} has missed the CA rotation that generated its authority"),

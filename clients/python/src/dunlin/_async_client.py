@@ -490,7 +490,7 @@ class AsyncClient(Connection):
 
     @asynccontextmanager
     async def transaction(
-        self, *, ttl: Ttl | None = None, exclusive: str | bytes | None = None, marker_prefix: str | bytes | None = None
+        self, *, ttl: Ttl | None = None, exclusive: str | bytes | None = None
     ) -> AsyncIterator[AsyncClient]:
         """Runs a block as a transaction on strong keys, which commits at its end. An exception discards its writes.
 
@@ -503,7 +503,6 @@ class AsyncClient(Connection):
 
         ttl: how long the transaction survives without a request. The default is 30 seconds.
         exclusive: a key prefix that is read-only for all other clients until the block ends.
-        marker_prefix: deprecated and ignored, because the commit has an idempotency key.
         """
         level = Transaction(self._operations)
         try:
@@ -518,7 +517,6 @@ class AsyncClient(Connection):
         *,
         ttl: Ttl | None = None,
         exclusive: str | bytes | None = None,
-        marker_prefix: str | bytes | None = None,
     ) -> T:
         """Calls `body` in a transaction and returns its result. After a conflict, calls it again in a new transaction.
 

@@ -491,7 +491,7 @@ class Client(Connection):
 
     @contextmanager
     def transaction(
-        self, *, ttl: Ttl | None = None, exclusive: str | bytes | None = None, marker_prefix: str | bytes | None = None
+        self, *, ttl: Ttl | None = None, exclusive: str | bytes | None = None
     ) -> Iterator[Client]:
         """Runs a block as a transaction on strong keys, which commits at its end. An exception discards its writes.
 
@@ -504,7 +504,6 @@ class Client(Connection):
 
         ttl: how long the transaction survives without a request. The default is 30 seconds.
         exclusive: a key prefix that is read-only for all other clients until the block ends.
-        marker_prefix: deprecated and ignored, because the commit has an idempotency key.
         """
         level = Transaction(self._operations)
         try:
@@ -519,7 +518,6 @@ class Client(Connection):
         *,
         ttl: Ttl | None = None,
         exclusive: str | bytes | None = None,
-        marker_prefix: str | bytes | None = None,
     ) -> T:
         """Calls `body` in a transaction and returns its result. After a conflict, calls it again in a new transaction.
 
