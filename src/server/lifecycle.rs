@@ -49,9 +49,7 @@ use dunlin_service::auth::{
 };
 use dunlin_service::join::JoinServer;
 use dunlin_service::kv::{KeyValueService, ServiceConfig};
-use dunlin_service::layouts::service::LayoutService;
-use dunlin_service::policies::{AccessAdmin, BackupRecords};
-use dunlin_service::prefixes::PrefixAdmin;
+use dunlin_service::policies::AccessAdmin;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::SocketAddr;
@@ -125,21 +123,13 @@ pub async fn run(settings: Settings, clock: WallClock, shutdown: mpsc::Receiver<
         store,
         metrics: Arc::clone(&metrics),
     })?;
-    let history = ClusterHistory::start(&drivers, cluster.clone(), clock.clone(), Arc::clone(&metrics));
+    let history = ClusterHistory::start(&drivers, cluster, clock.clone(), Arc::clone(&metrics));
     let mut state = http_state(&settings, identity.layout.cluster, secrets, &clock, &drivers, metrics, &authenticator);
-    let access = AccessAdmin::new(control.clone(), Arc::clone(&authenticator), clock.clone());
+    let access = AccessAdmin::new(control, Arc::clone(&authenticator), clock.clone());
     secure_remote_access(&settings, &identity, &authenticator, &access).await?;
     state.tls = http_tls;
-    state.admin = Some(AdminServices {
-        access,
-        admission,
-        backups: BackupRecords::new(control.clone(), cluster.clone()),
-        history,
-        issuer,
-        prefixes: PrefixAdmin::new(control.clone(), cluster.clone(), &settings),
-        layouts: LayoutService::new(control, cluster, &drivers, &settings, &identity.directory),
-        reports: Arc::clone(&drivers.reports),
-    });
+    state.admin =
+        Some(AdminServices::new(&settings, &identity.directory, &drivers, access, admission, history, issuer));
     log_serving(&settings, identity.node, http_address);
     serve_unless_refused(shutdown, refused, drivers, http, Arc::new(state), lifecycle, thread).await
 }

@@ -5,8 +5,11 @@ use crate::join::JoinServer;
 use crate::layouts::service::LayoutService;
 use crate::policies::{AccessAdmin, BackupRecords};
 use crate::prefixes::PrefixAdmin;
+use dunlin_host::data_dir::DataDir;
+use dunlin_host::settings::Settings;
 use dunlin_runtime::cluster::reports::ReportExchange;
 use dunlin_runtime::history::ClusterHistory;
+use dunlin_runtime::shard::builder::Drivers;
 use std::sync::Arc;
 
 /// The services behind the routes for operators.
@@ -28,4 +31,29 @@ pub struct AdminServices {
     pub prefixes: PrefixAdmin,
     /// Queries the other nodes.
     pub reports: Arc<ReportExchange>,
+}
+
+impl AdminServices {
+    /// Adds the remaining services to those that a node already needs while it starts.
+    pub fn new(
+        settings: &Settings,
+        directory: &DataDir,
+        drivers: &Drivers,
+        access: AccessAdmin,
+        admission: Arc<AdmissionService>,
+        history: Arc<ClusterHistory>,
+        issuer: Arc<JoinServer>,
+    ) -> AdminServices {
+        let AdmissionService { control, cluster, .. } = &*admission;
+        AdminServices {
+            backups: BackupRecords::new(control.clone(), cluster.clone()),
+            layouts: LayoutService::new(control.clone(), cluster.clone(), drivers, settings, directory),
+            prefixes: PrefixAdmin::new(control.clone(), cluster.clone(), settings),
+            reports: Arc::clone(&drivers.reports),
+            access,
+            admission,
+            history,
+            issuer,
+        }
+    }
 }

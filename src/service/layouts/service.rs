@@ -55,7 +55,7 @@ pub struct LayoutService {
 
 impl LayoutService {
     /// Creates the service and loads the staged changes.
-    pub fn new(
+    pub(crate) fn new(
         control: ControlHandle,
         members: watch::Receiver<Arc<ClusterSnapshot>>,
         drivers: &Drivers,

@@ -22,7 +22,7 @@ pub struct BackupRecords {
 
 impl BackupRecords {
     /// Creates the service, which changes policies through `control`.
-    pub fn new(control: ControlHandle, cluster: watch::Receiver<Arc<ClusterSnapshot>>) -> BackupRecords {
+    pub(crate) fn new(control: ControlHandle, cluster: watch::Receiver<Arc<ClusterSnapshot>>) -> BackupRecords {
         BackupRecords { control, cluster }
     }
 

@@ -50,7 +50,11 @@ pub struct PrefixAdmin {
 
 impl PrefixAdmin {
     /// Creates the service, which proposes layouts through `control`.
-    pub fn new(control: ControlHandle, cluster: watch::Receiver<Arc<ClusterSnapshot>>, settings: &Settings) -> Self {
+    pub(crate) fn new(
+        control: ControlHandle,
+        cluster: watch::Receiver<Arc<ClusterSnapshot>>,
+        settings: &Settings,
+    ) -> Self {
         Self { control, cluster, durability: settings.storage.durability, configured: settings.cluster.consistency }
     }
 
