@@ -46,7 +46,8 @@ pub fn is_needed<D: Disk>(disk: &D) -> bool {
 
 /// Locks the directory and converts it, if that is needed. After any error or crash, the call can be repeated.
 pub fn migrate<D: Disk>(disk: &Arc<D>, options: &Options) -> Result<Outcome, MigrateError> {
-    if !is_needed(&**disk) {
+    // The directory may have been migrated without the configuration file that has the bans.
+    if !is_needed(&**disk) && !state::lacks_revocations(&**disk, &options.banned) {
         return Ok(Outcome::Unchanged);
     }
     disk.lock().map_err(|error| match error.kind {

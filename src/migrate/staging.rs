@@ -19,7 +19,7 @@ pub(crate) struct Staging<D>(Arc<D>);
 
 /// Returns whether the directory has an unfinished installation.
 pub(crate) fn is_committed<D: Disk>(disk: &D) -> bool {
-    disk.open(&FileName(COMMIT_RECORD.into())).is_ok()
+    disk.list().is_ok_and(|names| names.iter().any(|name| name.0 == COMMIT_RECORD))
 }
 
 impl<D: Disk> Staging<D> {

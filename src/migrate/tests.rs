@@ -244,3 +244,15 @@ fn banned_node_is_revoked() {
     let policies: Policies = serde_json::from_str(&text(&disk, "policies.json")).unwrap();
     assert!(PeerRules::of(&policies).refuses(NodeId(5)));
 }
+
+#[test]
+fn bans_are_revoked_after_a_migration_that_did_not_know_them() {
+    let (original, options) = recorded("dc0f71df");
+    let (first, _) = migrated(&original, &options);
+    let options = Options { banned: vec![NodeId(7)], ..options };
+    let (second, outcome) = migrated(&first, &options);
+    assert_eq!(outcome.unwrap(), Outcome::Migrated);
+    assert!(text(&second, "policies.json").contains(&PeerRules::revocation_name(NodeId(7))));
+    assert_eq!(text(&second, "layouts.json"), text(&first, "layouts.json"));
+    assert_eq!(migrated(&second, &options).1.unwrap(), Outcome::Unchanged);
+}

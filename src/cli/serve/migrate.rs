@@ -2,7 +2,7 @@
 
 use super::overrides::Overrides;
 use super::setup::{has_directory, invalid_settings, saved_settings};
-use crate::cluster::replace_file;
+use crate::cluster::{DATA_DIRECTORY, NODE_FILE, replace_file};
 use crate::process::exit::usage;
 use anyhow::{Context, Result, anyhow};
 use dunlin_host::data_dir::disk::RealDisk;
@@ -27,7 +27,7 @@ const BANNED_VARIABLE: &str = "DUNLIN_CLUSTER_BANNED";
 
 /// Convert the data directory of a release that is too old for a rolling upgrade
 ///
-/// Stop all nodes of the cluster, run this command on each with the options that `dunlin serve` gets, and start them again.
+/// Stop all nodes of the cluster, run this command on each with the settings that `dunlin serve` gets, and start them again.
 /// The old release cannot use the directory afterwards. If the command is interrupted or the disk is full, repeat it.
 ///
 /// Exit status: 0 the directory is converted or needs no conversion, 1 a disk operation failed, 2 any other failure.
@@ -56,6 +56,14 @@ impl Migrate {
         if !directory.is_dir() {
             let directory = directory.display();
             return Err(usage(format!("{directory} is not a directory; pass the node's --config or --node-data-dir")));
+        }
+        let config_inside = directory.join(NODE_FILE);
+        if config_inside.is_file() && directory.join(DATA_DIRECTORY).is_dir() {
+            let option = option("config", config_inside);
+            return Err(usage(format!(
+                "{} is not a data directory. Run: dunlin migrate {option}",
+                directory.display()
+            )));
         }
         // All segments of an old store stay open while it is copied.
         OpenFiles::raise();
@@ -93,8 +101,8 @@ pub(super) fn check_node(sources: &Sources, ticket: Option<&str>) -> Result<()> 
     let needed = sources.flags.iter().filter(|(name, _)| name == "node-data-dir" || name.starts_with("storage-"));
     words.extend(needed.map(|(name, value)| option(name, value)));
     Err(usage(format!(
-        "{} is from a release that is too old for a rolling upgrade. Stop all nodes of the cluster, and migrate each. For this \
-         node, run: dunlin migrate {}",
+        "{} is from a release that is too old for a rolling upgrade. Either upgrade one release at a time, each with its `dunlin \
+         cluster upgrade`, or stop all nodes of the cluster and migrate each. For this node, run: dunlin migrate {}",
         directory.display(),
         words.join(" ")
     )))
@@ -105,8 +113,11 @@ pub(crate) fn check_directory(directory: &Path) -> Result<()> {
     if !is_old(directory) {
         return Ok(());
     }
-    let option = option("node-data-dir", directory);
-    Err(usage(format!("{} is from an older release. First run: dunlin migrate {option}", directory.display())))
+    Err(usage(format!(
+        "{} is from an older release. Use that release, or convert the directory after you have copied it: dunlin migrate {}",
+        directory.display(),
+        option("node-data-dir", directory)
+    )))
 }
 
 /// Fails with the commands to run if any of these stopped nodes needs a migration. Each is a configuration file and a data
@@ -162,7 +173,7 @@ fn failed(directory: &Path, error: &MigrateError) -> anyhow::Error {
             DiskErrorKind::Full => anyhow!(
                 "{message}. Nothing is lost. Free some space, up to the size of this directory, and repeat the command"
             ),
-            DiskErrorKind::Refused => anyhow!("{message}. Run the command as the node's user"),
+            DiskErrorKind::Refused => anyhow!("{message}. Run the command as the node's user, or as root"),
             _ => anyhow!(message),
         },
         _ => usage(message),
@@ -199,7 +210,7 @@ fn save_config(file: &Path, config: &Converted) -> Result<()> {
     let changes = config.changes.join("\n  ");
     let file = file.display();
     save().with_context(|| {
-        format!("the directory is migrated, but {file} cannot be replaced. Make these changes in it:\n  {changes}")
+        format!("the directory is migrated, but {file} cannot be replaced. Edit it so that it has these changes:\n  {changes}")
     })?;
     eprintln!("changed {file}:\n  {changes}");
     Ok(())
@@ -208,7 +219,7 @@ fn save_config(file: &Path, config: &Converted) -> Result<()> {
 fn report(directory: &Path, outcome: Outcome) {
     let directory = directory.display();
     if outcome == Outcome::Unchanged {
-        return eprintln!("{directory} needs no migration");
+        return eprintln!("{directory} has no data of an older release, and needs no migration");
     }
     if outcome == Outcome::MigratedWithCorruption {
         eprintln!("warning: some records were corrupt. The node copies them from the other replicas, if there are any");

@@ -11,7 +11,8 @@ use dunlin_core::control::{LayoutState, RunHistory};
 use dunlin_host::data_dir::policies::SavedPolicies;
 use dunlin_host::data_dir::state_files::table::{self, FileSpec};
 use dunlin_host::data_dir::state_files::{Owner, StateDirectory, StateError, StateFile};
-use dunlin_model::base::ClusterVersion;
+use dunlin_model::base::{ClusterVersion, NodeId};
+use dunlin_model::policy::PeerRules;
 use dunlin_model::ring::Layout;
 use dunlin_store::{Disk, FileName};
 use serde_json::{Map, Value, json};
@@ -37,6 +38,12 @@ pub(crate) fn is_old(disk: &impl Disk) -> bool {
     // A node that has lost its disk starts from the cluster's first layout, and gets the current ones from its peers.
     let is_outdated = |state: &LayoutState| state.newest().cluster_version < TARGET_VERSION && !state.is_recovering();
     layouts::read(disk).is_ok_and(|(_, state)| is_outdated(&state))
+}
+
+/// Returns whether the policies of a migrated directory do not revoke all `banned` nodes.
+pub(crate) fn lacks_revocations(disk: &impl Disk, banned: &[NodeId]) -> bool {
+    let Ok(Some(saved)) = policies::read(disk, TARGET_VERSION) else { return false };
+    banned.iter().any(|node| saved.policies.get(&PeerRules::revocation_name(*node)).is_none())
 }
 
 /// Returns whether `name` is a copy of a state file, or a temporary one.

@@ -80,6 +80,12 @@ impl NodeVersions {
         self.written().max(peer.written()) <= self.supported.newest.min(peer.supported.newest)
     }
 
+    /// Returns whether `peer` writes a version that is too old for this binary. Its own binary may support both, so neither
+    /// node has to exit. It needs a migration, and would mistake the renumbered layouts of a migrated node for its own lost state.
+    pub fn is_ahead_of(self, peer: NodeVersions) -> bool {
+        peer.written() < self.supported.oldest
+    }
+
     /// Fails if `peer` shows that this node has the wrong binary. Of two incompatible nodes, at least one has.
     pub fn check_against(self, peer: NodeVersions) -> Result<(), VersionError> {
         self.supported.check_at_least(peer.current)?;
@@ -155,6 +161,13 @@ mod tests {
     fn wiped_node_is_too_new_only_if_a_peer_cannot_have_been_upgraded() {
         assert!(node(2, 3, 1).is_compatible_with(node(1, 2, 2)));
         assert!(matches!(node(2, 3, 1).check_against(node(1, 1, 1)), Err(VersionError::TooNew { .. })));
+    }
+
+    #[test]
+    fn migrated_node_is_ahead_of_the_previous_release_until_that_is_upgraded() {
+        let migrated = node(4, 5, 4);
+        assert!(migrated.is_ahead_of(node(3, 4, 3)));
+        assert!(!migrated.is_ahead_of(node(3, 4, 4)) && !migrated.is_ahead_of(node(4, 5, 3)));
     }
 
     #[test]

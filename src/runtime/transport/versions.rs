@@ -37,6 +37,6 @@ impl Versions {
         if let Err(error) = own.check_against(peer) {
             self.error.send_replace(Some(error));
         }
-        own.is_compatible_with(peer)
+        own.is_compatible_with(peer) && !own.is_ahead_of(peer)
     }
 }
