@@ -206,11 +206,7 @@ impl Cluster {
         let batch = parameters.iter().fold(Request::raw(Method::POST, "/batch"), add);
         let strong_batch =
             parameters.iter().filter(|(name, _)| *name == "timeout").fold(Request::raw(Method::POST, "/batch"), add);
-        let mut list = parameters.iter().filter(|(name, _)| *name != "w").fold(Request::raw(Method::GET, "/kv"), add);
-        // A sloppy listing can come from one stale replica, and the keys that it omits would remain.
-        if !parameters.iter().any(|(name, _)| *name == "sloppy") {
-            list = list.query("sloppy", "false");
-        }
+        let list = parameters.iter().filter(|(name, _)| *name != "w").fold(Request::raw(Method::GET, "/kv"), add);
         let list = list.query_bytes("prefix", prefix).query("limit", &MAX_BATCH_OPERATIONS.to_string());
         let attempt_timeout = self.retry.attempt_timeout.saturating_mul(DELETE_BATCH_TIMEOUTS);
         let retry_for = self.retry.retry_for.saturating_mul(DELETE_BATCH_TIMEOUTS);

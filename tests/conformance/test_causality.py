@@ -123,14 +123,10 @@ def test_selected_sibling_is_the_only_one_that_the_context_covers(node: Node, ke
     node.request("GET", key + "?sibling=none").problem(404, "not_found")
 
 
-def test_equal_siblings_are_merged(node: Node, key: str) -> None:
+def test_equal_values_of_writes_with_a_context_are_a_conflict(node: Node, key: str) -> None:
     node.write_siblings(key, "same", "same")
-    assert node.request("GET", key).body == b"same"
-    # Values with different content types are not equal.
-    absent = node.request("GET", key + "/typed").context
-    node.put(key + "/typed", "same", dunlin_context=absent, content_type="text/plain")
-    node.put(key + "/typed", "same", dunlin_context=absent, content_type="text/html")
-    assert node.request("GET", key + "/typed").status == 409
+    assert node.request("GET", key).status == 409
+    assert [sibling["value"] for sibling in envelope(node, key)["siblings"]] == ["same", "same"]
 
 
 def test_equal_values_of_conditional_writes_are_a_conflict(node: Node, key: str) -> None:

@@ -1,7 +1,7 @@
 //! Durability: a successful request reached its quorum, and a strict request counted no hints.
 
 use super::violation::{Property, Violation};
-use dunlin_core::replication::{Command, Operation, Outcome, Quorum, Sloppiness};
+use dunlin_core::replication::{Command, Operation, Outcome, Overlap, Quorum, Sloppiness};
 use dunlin_model::base::Key;
 use std::collections::BTreeMap;
 
@@ -19,6 +19,8 @@ struct OpenCommand {
     /// R or W. The outcome does not tell which one applies, because a patch returns its value like a read.
     quorum: Quorum,
     sloppiness: Sloppiness,
+    /// Whether this is a read that half of the replicas can serve.
+    may_use_half: bool,
     /// The largest number of fenced members in any view since the command was sent.
     fenced: usize,
 }
@@ -28,7 +30,9 @@ impl QuorumChecker {
     pub fn sent(&mut self, request: u64, Command { key, operation, options }: &Command) {
         let quorum = if matches!(operation, Operation::Get) { options.r } else { options.w };
         let fenced = self.fenced.values().copied().max().unwrap_or(0);
-        self.open.insert(request, OpenCommand { key: key.clone(), quorum, sloppiness: options.sloppiness, fenced });
+        let may_use_half = *operation == Operation::Get && options.overlap == Overlap::Majority;
+        let command = OpenCommand { key: key.clone(), quorum, sloppiness: options.sloppiness, may_use_half, fenced };
+        self.open.insert(request, command);
     }
 
     /// Records how many members of the live layouts are fenced in the view of `node`.
@@ -47,7 +51,11 @@ impl QuorumChecker {
     pub fn responded(&mut self, request: u64, outcome: &Outcome, is_strong: impl Fn(&Key) -> bool) -> Vec<Violation> {
         match self.open.remove(&request) {
             Some(command) if !is_strong(&command.key) => {
-                check_quorum(outcome, command.quorum, command.sloppiness, command.fenced)
+                let quorum = match outcome {
+                    Outcome::Read(read) if command.may_use_half => Quorum::Count(read.replicas.div_ceil(2) as u8),
+                    _ => command.quorum,
+                };
+                check_quorum(outcome, quorum, command.sloppiness, command.fenced)
             }
             _ => Vec::new(),
         }

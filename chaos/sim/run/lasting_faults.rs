@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dunlin_core::replication::{Command, Condition, Failure, NewContent, Operation, Options, Outcome, Sloppiness};
+use dunlin_core::replication::{Command, Condition, Failure, NewContent, Operation, Options, Outcome};
 use dunlin_model::base::NodeId;
 use dunlin_model::policy::Quorum;
 use dunlin_model::register::revision_at;
 use dunlin_store::Durability;
 
-use super::probes::{call, check_progress, command, key, list};
+use super::probes::{call, check_progress, command, key};
 use super::simulation::Simulation;
 use crate::checkers::Property;
 use crate::faults::choose_survivors;
@@ -28,8 +28,7 @@ const MAX_FILLERS: usize = 2_000;
 /// The number of refused puts after which the cluster counts as full.
 const REFUSALS: usize = 20;
 
-/// The number of times that the values are deleted, and the time for which hints may arrive after each.
-const MAX_DELETE_PASSES: usize = 8;
+/// The time for which hints may arrive after the values are deleted.
 const HANDOFF_TIME: Duration = Duration::from_secs(20);
 
 /// The time within which all replicas of a healthy cluster store a strong write.
@@ -92,22 +91,15 @@ pub(super) fn full_disks(simulation: &mut Simulation) {
     let world = &mut simulation.world;
     world.cx.count(if refusals == REFUSALS { "progress: disks filled" } else { "progress: disks not filled" });
     world.cx.random().pick(&nodes).into_iter().for_each(|node| world.crash(*node));
-    // A delete misses a sloppy put that exists only as hints, so the client deletes until no key is listed.
-    for _ in 0..MAX_DELETE_PASSES {
-        for number in 0..fillers {
-            let is_deleted = |simulation: &mut Simulation| {
-                matches!(call(simulation, &nodes, write(number, None)), Some(Outcome::Written(_)))
-            };
-            if !simulation.wait_until(REPAIR_TIMEOUT, is_deleted) {
-                return simulation.world.cx.fail(Property::Availability, "a delete keeps failing on full disks".into());
-            }
+    for number in 0..fillers {
+        let is_deleted = |simulation: &mut Simulation| {
+            matches!(call(simulation, &nodes, write(number, None)), Some(Outcome::Written(_)))
+        };
+        if !simulation.wait_until(REPAIR_TIMEOUT, is_deleted) {
+            return simulation.world.cx.fail(Property::Availability, "a delete keeps failing on full disks".into());
         }
-        simulation.run_for(HANDOFF_TIME);
-        if matches!(call(simulation, &nodes, list("filler/")), Some(Outcome::Listed(page)) if page.keys.is_empty()) {
-            break;
-        }
-        simulation.world.cx.count("progress: keys left after deletes");
     }
+    simulation.run_for(HANDOFF_TIME);
     check_progress(simulation, &nodes, "after deleting the data that filled the disks");
 }
 
@@ -125,7 +117,7 @@ pub(super) fn lost_majority(simulation: &mut Simulation) {
     for key in &keys {
         let operation =
             Operation::Write { content: Some(NewContent::default()), seen: None, condition: Condition::Always };
-        let options = Options { w: Quorum::All, sloppiness: Sloppiness::Strict, ..Options::default() };
+        let options = Options { w: Quorum::All, ..Options::default() };
         let put = Command { key: key.clone(), operation, options };
         let is_written = |simulation: &mut Simulation| {
             matches!(call(simulation, &lost, ClientRequest::Command(put.clone())), Some(Outcome::Written(_)))

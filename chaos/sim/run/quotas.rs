@@ -7,7 +7,7 @@ use crate::engine::Verbosity;
 use crate::machine::DunlinMachine;
 use crate::workload::{ClientRequest, PROBE_PREFIX};
 use dunlin_core::control::{ControlInput, PolicyInput};
-use dunlin_core::replication::{Command, Condition, Failure, NewContent, Operation, Options, Outcome, Sloppiness};
+use dunlin_core::replication::{Command, Condition, Failure, NewContent, Operation, Options, Outcome};
 use dunlin_model::base::{Key, KeyPrefix, Random};
 use dunlin_model::policy::{PolicyEdit, namespace_entry_name};
 use std::time::Duration;
@@ -147,9 +147,5 @@ fn put(number: usize) -> ClientRequest {
     let key = numbered_key(number);
     let content = NewContent { value: vec![b'x'; WRITE_BYTES - key.as_bytes().len()].into(), ..NewContent::default() };
     let operation = Operation::Write { content: Some(content), seen: None, condition: Condition::Always };
-    ClientRequest::Command(Command {
-        key,
-        operation,
-        options: Options { sloppiness: Sloppiness::Strict, ..Options::default() },
-    })
+    ClientRequest::Command(Command { key, operation, options: Options::default() })
 }

@@ -11,7 +11,7 @@ use crate::node::{Death, SimNode};
 use crate::oracle::{WriteId, WriteKind, write_of};
 use crate::run::{CHECK_INTERVAL, Report, STARTUP_TIME, Simulation};
 use crate::workload::{RESPONSE_MARGIN, Workload};
-use dunlin_core::replication::{Command, Options, Outcome, Quorum, Sloppiness};
+use dunlin_core::replication::{Command, Options, Outcome, Overlap, Quorum, Sloppiness};
 use dunlin_model::base::{Key, NodeId, Random, Time};
 use dunlin_model::ring::{Layout, LayoutNode};
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,6 +31,8 @@ struct Runner<'a> {
     simulation: Simulation,
     /// The index of each named client.
     clients: BTreeMap<&'a str, usize>,
+    /// The clients that use sloppy quorums.
+    sloppy: BTreeSet<&'a str>,
     /// The name of the value of each put.
     values: BTreeMap<WriteId, &'a str>,
 }
@@ -39,7 +41,8 @@ pub(super) fn run(scenario: &Scenario, seed: u64, verbosity: Verbosity) -> Repor
     let mut random = Random::from_seed(seed);
     let config = config(scenario, &mut random);
     let simulation = Simulation::new(config, random, &DunlinMachine::build, verbosity);
-    let mut runner = Runner { scenario, simulation, clients: BTreeMap::new(), values: BTreeMap::new() };
+    let mut runner =
+        Runner { scenario, simulation, clients: BTreeMap::new(), sloppy: BTreeSet::new(), values: BTreeMap::new() };
     if let Err(detail) = runner.run() {
         runner.simulation.world.cx.fail(Property::Scenario, detail);
     }
@@ -107,6 +110,9 @@ impl<'a> Runner<'a> {
         match step {
             Step::Cluster { .. } | Step::Spare(_) | Step::Placement { .. } => {}
             Step::Request { client, key, node, action } => return self.request(client, key, *node, action),
+            Step::Sloppy(client) => {
+                self.sloppy.insert(client);
+            }
             Step::Crash(nodes) => {
                 for node in nodes.iter() {
                     world.kill(*node);
@@ -167,17 +173,19 @@ impl<'a> Runner<'a> {
             return Err(format!("node {} is down", letter(node)));
         }
         let key = self.key_index(key);
+        let overlap =
+            if matches!(action, Action::Read(_) | Action::RejectedRead) { Overlap::Majority } else { Overlap::Unknown };
+        let mut options = Options { overlap, ..Options::default() };
+        if self.sloppy.contains(client) {
+            options.sloppiness = Sloppiness::Sloppy;
+        }
         let next = self.clients.len();
         let client = *self.clients.entry(client).or_insert(next);
         let kind = match action {
-            Action::Read(_) | Action::StrictRead(_) => None,
+            Action::Read(_) | Action::RejectedRead => None,
             Action::Delete => Some(WriteKind::Delete),
             Action::Write(_) | Action::RejectedWrite(_) => Some(WriteKind::Put),
         };
-        let mut options = Options::default();
-        if matches!(action, Action::StrictRead(_)) {
-            options.sloppiness = Sloppiness::Strict;
-        }
         let mut write = None;
         let response = self.call(node, |workload, request, now| {
             let command = workload.scripted_request(client, key, kind, options, request, now);
@@ -188,7 +196,8 @@ impl<'a> Runner<'a> {
             self.values.insert(write, value);
         }
         match (action, &response) {
-            (Action::Read(expected) | Action::StrictRead(expected), _) => self.check_read(expected, response),
+            (Action::Read(expected), _) => self.check_read(expected, response),
+            (Action::RejectedRead, Some(Outcome::Failed(_))) => Ok(()),
             (Action::Write(_) | Action::Delete, Some(Outcome::Written(_))) => Ok(()),
             (Action::RejectedWrite(_), Some(Outcome::Failed(failure))) if failure.nothing_written() => Ok(()),
             _ => Err(format!("the response is {response:?}")),

@@ -11,7 +11,8 @@ const EXAMPLES: &[&str] = &[
     "Ann cannot write red to apple at a.",
     "Ann deletes apple at a.",
     "Ann reads apple at a and sees red and green.",
-    "Ann strictly reads apple at a and sees red.",
+    "Ann cannot read apple at a.",
+    "Ann uses sloppy quorums.",
     "b and c crash.",
     "b and c restart.",
     "b loses its disk.",
@@ -44,6 +45,7 @@ pub(super) enum Step {
     Spare(Vec<usize>),
     Placement { key: String, nodes: Vec<usize> },
     Request { client: String, key: String, node: usize, action: Action },
+    Sloppy(String),
     Crash(Vec<usize>),
     Restart(Vec<usize>),
     DiskLost(usize),
@@ -69,8 +71,8 @@ pub(super) enum Action {
     Delete,
     /// A read that must return exactly these values.
     Read(Vec<String>),
-    /// Like `Read`, with a strict quorum.
-    StrictRead(Vec<String>),
+    /// A read that must fail.
+    RejectedRead,
 }
 
 impl Step {
@@ -95,9 +97,8 @@ impl Step {
             [client, "reads", key, "at", node, "and", "sees", values @ ..] => {
                 request(client, key, node, Action::Read(values_of(values, "nothing")))?
             }
-            [client, "strictly", "reads", key, "at", node, "and", "sees", values @ ..] => {
-                request(client, key, node, Action::StrictRead(values_of(values, "nothing")))?
-            }
+            [client, "cannot", "read", key, "at", node] => request(client, key, node, Action::RejectedRead)?,
+            [client, "uses", "sloppy", "quorums"] => Step::Sloppy(name(client)),
             ["The", "cluster", "is", "backed", "up"] => Step::BackUp,
             ["The", "cluster", "is", "restored"] => Step::Restore,
             [nodes @ .., "crash" | "crashes"] => Step::Crash(nodes_of(nodes)?),

@@ -3,7 +3,7 @@
 use crate::engine::Mailbox;
 use bytes::Bytes;
 use dunlin_core::node::{WatchIo, WatchRequest};
-use dunlin_core::replication::{Command, ListCommand, MAX_PAGE_KEYS, Operation, Options, Outcome, Sloppiness};
+use dunlin_core::replication::{Command, ListCommand, MAX_PAGE_KEYS, Operation, Options, Outcome};
 use dunlin_model::causal::{DotSet, is_deleted};
 use dunlin_store::KeyQuery;
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ pub(super) async fn read_store(io: &impl WatchIo, prefixes: &[&'static str]) -> 
 /// Returns the live dots of all keys with `prefix` by an ordinary listing and ordinary reads, or `None` if one of
 /// these requests fails.
 async fn read_prefix(io: &impl WatchIo, prefix: Bytes) -> Option<BTreeMap<Bytes, DotSet>> {
-    let options = Options { sloppiness: Sloppiness::Strict, ..Options::default() };
+    let options = Options::default();
     let mut store = BTreeMap::new();
     let mut next = Some(Bytes::new());
     while let Some(from) = next {

@@ -10,7 +10,7 @@ use crate::node::{Nodes, SimNode};
 use bytes::Bytes;
 use dunlin_core::listing::{ListingIo, ListingMode};
 use dunlin_core::node::{Input, WatchRequest};
-use dunlin_core::replication::{Failure, Outcome, Sloppiness};
+use dunlin_core::replication::{Failure, Options, Outcome, Overlap, Sloppiness};
 use dunlin_model::base::{Direction, Random, Time};
 use dunlin_model::filter::Filter;
 use dunlin_store::KeyQuery;
@@ -166,7 +166,7 @@ impl BulkReaders {
             query.filter = Some(Filter { value: Some(value.clone()), conditions: Vec::new() }.into());
         }
         let replicas = config.replicas.min(config.nodes);
-        let options = draw_options(config, replicas, &mut self.random);
+        let options = Options { overlap: Overlap::Unknown, ..draw_options(config, replicas, &mut self.random) };
         // The quorum is either the client's choice or the node's default.
         let mode = ListingMode::of_quorum(self.cluster.pick(&[Some(options.r), None]));
         let mut reads = 0;

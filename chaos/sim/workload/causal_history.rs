@@ -5,8 +5,8 @@
 
 use crate::checkers::{Lineage, Superseded, covers};
 use crate::oracle::WriteId;
-use dunlin_model::base::WallTime;
 use dunlin_model::causal::{Dot, DotSet, Outline, Version, WriteMode};
+use dunlin_model::policy::Conflicts;
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -167,7 +167,7 @@ impl CausalHistory {
 }
 
 fn wins_race(winner: &Version, loser: &Version) -> bool {
-    winner.content.wins_race_with(&loser.content) || winner.expires_with(loser, WallTime(u64::MAX))
+    Conflicts::Auto.overwrites(winner, loser)
 }
 
 /// The state of a key in a coordinator's replication message.

@@ -13,7 +13,8 @@ use crate::config::{RunConfig, eventual_key, pick};
 use crate::engine::Context;
 use crate::oracle::{Increments, Oracle, Seen, Write, WriteId, WriteKind, WriteSet, WriteStatus};
 use dunlin_core::replication::{
-    Command, Condition, CounterOperation, Failure, KeyView, Operation, Options, Outcome, Quorum, Sibling, Sloppiness,
+    Command, Condition, CounterOperation, Failure, KeyView, Operation, Options, Outcome, Overlap, Quorum, Sibling,
+    Sloppiness,
 };
 use dunlin_model::base::{Key, Random, Time, WallTime};
 use dunlin_model::causal::{Counter, Filled};
@@ -115,7 +116,8 @@ impl CounterClients {
         }
         let config = cx.config();
         let key = config.keys + self.random.below(config.counters as u64) as usize;
-        let mut options = draw_options(config, config.replicas, &mut self.random);
+        let mut options =
+            Options { overlap: Overlap::Unknown, ..draw_options(config, config.replicas, &mut self.random) };
         if self.random.chance(self.counters[&key].single_replica) {
             options = Options { r: Quorum::Count(1), w: Quorum::Count(1), sloppiness: Sloppiness::Sloppy, ..options };
         }

@@ -3,7 +3,7 @@
 use super::causal_history::{CausalHistory, Learned, Link, Replicated};
 use super::copies::eventual;
 use super::pages::{PageRequest, Pages};
-use super::quorums::{draw_options, size, zone_of};
+use super::quorums::{draw_options, read_quorum, read_size, size, zone_of};
 use crate::checkers::{
     Lineage, ObservedPage, ObservedRead, Property, Superseded, Violation, check_accurate_errors, check_available,
     check_integrity, check_listing, check_one_winner, check_resurrected, check_siblings, check_stale, covers,
@@ -11,8 +11,8 @@ use crate::checkers::{
 use crate::config::{RunConfig, eventual_key};
 use crate::oracle::{Oracle, Seen, Write, WriteId, WriteKind, WriteSet, WriteStatus, value_of, write_of};
 use dunlin_core::replication::{
-    Command, Condition, Explain, ListCommand, NewContent, Operation, Options, Outcome, Quorum, ReadRepair, ReadResult,
-    Sloppiness, WriteResult,
+    Command, Condition, Explain, ListCommand, NewContent, Operation, Options, Outcome, Overlap, Quorum, ReadRepair,
+    ReadResult, Sloppiness, WriteResult,
 };
 use dunlin_model::base::{Key, Random, Time};
 use dunlin_model::causal::{Dot, DotSet, Filled, Outline, Version};
@@ -49,6 +49,7 @@ pub(super) const FINAL_OPTIONS: Options = Options {
     timeout_ms: 5_000,
     explain: Explain::No,
     read_repair: ReadRepair::Background,
+    overlap: Overlap::Unknown,
 };
 
 /// A client's token, together with the writes that it covers according to the oracle.
@@ -150,8 +151,11 @@ impl Workload {
         }
         let key = self.draw_key();
         let explain = if request.is_multiple_of(EXPLAINED) { Explain::Yes } else { Explain::No };
-        let options = Options { explain, ..draw_options(&self.config, self.replicas, &mut self.random) };
+        let mut options = Options { explain, ..draw_options(&self.config, self.replicas, &mut self.random) };
         let is_read = self.random.chance(self.config.reads);
+        if !is_read {
+            options.overlap = Overlap::Unknown;
+        }
         let mut pending = PendingRequest { zone, ..self.pending_request(client, key, &options, now) };
         let operation = if is_read { Operation::Get } else { self.write(&mut pending) };
         self.open.insert(request, pending);
@@ -213,10 +217,9 @@ impl Workload {
     }
 
     fn pending_request(&self, client: usize, key: usize, options: &Options, begun: Time) -> PendingRequest {
-        let count = |quorum| size(&self.config, self.replicas, quorum);
         let strict = options.sloppiness == Sloppiness::Strict;
-        let copies = count(options.w);
-        let reads = count(options.r);
+        let copies = size(&self.config, self.replicas, options.w);
+        let reads = read_size(&self.config, self.replicas, options);
         let quorums = [options.w, options.r];
         PendingRequest { client, key, write: None, copies, reads, quorums, zone: None, strict, begun }
     }
@@ -493,9 +496,7 @@ impl Workload {
             other if self.config.is_fault_free() => return check_available(&other).into_iter().collect(),
             _ => return Vec::new(),
         };
-        // A sloppy listing may use one node of a static shard.
-        let is_relaxed = self.config.replica_groups && pending.options.sloppiness == Sloppiness::Sloppy;
-        let reads = if is_relaxed { 1 } else { size(&self.config, self.replicas, pending.options.r) };
+        let reads = read_size(&self.config, self.replicas, &pending.options);
         check_listing(
             &self.oracle,
             &self.keys,
@@ -503,7 +504,7 @@ impl Workload {
                 query: &pending.query,
                 page: &page,
                 reads,
-                zone: zone_of(pending.options.r, pending.zone),
+                zone: zone_of(read_quorum(&pending.options), pending.zone),
                 begun: pending.begun,
                 ended: now,
             },

@@ -22,6 +22,6 @@ pub(crate) use clients::{Clients, PROBE_PREFIX, RESPONSE_MARGIN};
 pub(crate) use generator::{ClientRequest, Workload};
 pub(crate) use strong_keys::STRONG_PREFIX;
 pub(crate) use table::{
-    FIRST_GROUP, TABLE_PREFIX, Table, check_random_listing, draw_key, overwrite, resolve_unknown_puts, strict,
+    FIRST_GROUP, TABLE_PREFIX, Table, check_random_listing, draw_key, overwrite, resolve_unknown_puts,
     write_random_change,
 };

@@ -1,6 +1,6 @@
 //! Draws the options of requests, and translates their quorums for the oracle.
 
-use dunlin_core::replication::{Options, Quorum, Sloppiness};
+use dunlin_core::replication::{Options, Overlap, Quorum, Sloppiness};
 use dunlin_model::base::Random;
 
 use crate::config::RunConfig;
@@ -18,7 +18,27 @@ pub(super) fn draw_options(config: &RunConfig, replicas: usize, random: &mut Ran
         Some(3) => Quorum::LocalMajority,
         Some(_) => Quorum::Count(random.between(1, replicas as u64) as u8),
     };
-    Options { r: quorum(), w: quorum(), sloppiness, timeout_ms, ..Options::default() }
+    let r = quorum();
+    let w = quorum();
+    let overlap = match (r, w) {
+        (Quorum::Majority, Quorum::Majority) => Overlap::Majority,
+        (Quorum::Majority, Quorum::LocalMajority) => Overlap::LocalMajority,
+        _ => Overlap::Unknown,
+    };
+    Options { r, w, sloppiness, timeout_ms, overlap, ..Options::default() }
+}
+
+/// Returns the size of the quorum of a read or listing for the oracle.
+pub(super) fn read_size(config: &RunConfig, replicas: usize, options: &Options) -> usize {
+    if options.overlap == Overlap::Majority && !config.changes_replicas() {
+        return replicas.div_ceil(2);
+    }
+    size(config, replicas, options.r)
+}
+
+/// Returns the quorum whose local writes a read or listing must see, if it is a local one.
+pub(super) fn read_quorum(options: &Options) -> Quorum {
+    if options.overlap == Overlap::LocalMajority { Quorum::LocalMajority } else { options.r }
 }
 
 /// Returns the size of a quorum for the oracle. A local quorum can be as small as 1.

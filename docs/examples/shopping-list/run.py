@@ -89,7 +89,7 @@ def configure(node, admin_token):
     """Creates the namespaces, and returns a token for the backend."""
     admin = partial(call, node, admin_token)
     # With this `r`, a watch falls back to one replica while there is no majority. The page's writes set their own.
-    settings = {"partition_segments": 1, "r": "1"}
+    settings = {"partition_segments": 1, "r": "1", "sloppy": True}
     admin("PUT", "/admin/namespaces/lists/", {**settings, "conflicts": "newest"})
     admin("PUT", "/admin/namespaces/quantities/", {**settings, "type": "counter"})
     # The first token turns authentication on, and must be an admin's.

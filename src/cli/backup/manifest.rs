@@ -139,7 +139,7 @@ impl Manifest {
         // A backup does not record the default quorums of the nodes.
         let majority = Some(Quorum::Majority);
         let defaults =
-            policy::Namespace { r: majority, w: majority, sloppy: Some(true), ..policy::Namespace::defaults() };
+            policy::Namespace { r: majority, w: majority, sloppy: Some(false), ..policy::Namespace::defaults() };
         for namespace in &mut self.namespaces {
             let mut added = all.overrides(&namespace.prefix, &defaults);
             if namespace.is_strong() {

@@ -25,6 +25,8 @@ pub(crate) struct Plan {
     pub(crate) durability: Durability,
     /// The static shards, or none for automatic placement.
     pub(crate) groups: Vec<ReplicaGroup>,
+    /// Whether quorums are sloppy by default.
+    sloppy: bool,
 }
 
 /// A node of a new cluster.
@@ -60,21 +62,25 @@ impl Plan {
             durability: Durability::default(),
             consistency,
             groups: Vec::new(),
+            sloppy: false,
         }
     }
 
     /// Divides the nodes into the shards of `file`, which lists them in the same order.
     pub(crate) fn set_shards(&mut self, file: &ShardingFile) {
         self.replicas = file.replicas();
+        self.sloppy = file.sloppy;
         self.groups = file.groups(self.nodes.iter().map(|node| node.id));
     }
 
-    fn consistency_setting(&self) -> Option<(&'static str, String)> {
-        (self.consistency == Consistency::Strong).then(|| ("cluster.consistency", "strong".into()))
-    }
-
-    fn durability_setting(&self) -> Option<(&'static str, String)> {
-        (self.durability == Durability::Memory).then(|| ("storage.durability", "memory".into()))
+    /// Returns the (setting, value) pairs of the modes that differ from the defaults.
+    fn mode_settings(&self) -> impl Iterator<Item = (&'static str, String)> {
+        let modes = [
+            (self.consistency == Consistency::Strong, "cluster.consistency", "strong"),
+            (self.durability == Durability::Memory, "storage.durability", "memory"),
+            (self.sloppy, "defaults.sloppy", "true"),
+        ];
+        modes.into_iter().filter(|(is_set, ..)| *is_set).map(|(_, name, value)| (name, value.into()))
     }
 
     /// Returns the (setting, value) pairs for a configuration file that all nodes share.
@@ -86,8 +92,7 @@ impl Plan {
             ("tls.authority_key", AUTHORITY_KEY_FILE.into()),
             ("tls.self_issued", "true".into()),
         ];
-        settings.extend(self.consistency_setting());
-        settings.extend(self.durability_setting());
+        settings.extend(self.mode_settings());
         let first = self.nodes.first();
         settings.extend(first.map(|node| ("node.peer_address", format!("0.0.0.0:{}", node.address.port()))));
         if first.is_some_and(|node| !node.https_names.is_empty()) {
@@ -134,8 +139,7 @@ impl PlannedNode {
             ("cluster.replicas", plan.replicas.to_string()),
             ("membership.address", self.membership_listener.to_string()),
         ];
-        settings.extend(plan.consistency_setting());
-        settings.extend(plan.durability_setting());
+        settings.extend(plan.mode_settings());
         if plan.issuer.as_ref() == Some(&self.name) {
             settings.push(("tls.authority_key", AUTHORITY_KEY_FILE.into()));
         }

@@ -14,6 +14,8 @@ use toml::Spanned;
 #[derive(Debug)]
 pub struct ShardingFile {
     shards: Vec<Shard>,
+    /// The value of `defaults.sloppy` in a new cluster.
+    pub(crate) sloppy: bool,
 }
 
 #[derive(Debug)]
@@ -35,6 +37,8 @@ pub(crate) struct ShardNode {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct FileSyntax {
+    #[serde(default)]
+    sloppy: bool,
     #[serde(default)]
     shard: Vec<ShardSyntax>,
 }
@@ -75,7 +79,7 @@ impl ShardingFile {
         if shards.is_empty() {
             return Err(parser.error(0, "the file has no [[shard]] table"));
         }
-        Ok(Self { shards })
+        Ok(Self { shards, sloppy: file.sloppy })
     }
 
     /// Returns all nodes in the order of the file.
@@ -105,15 +109,18 @@ impl ShardingFile {
             1 => {
                 "Each shard has one node, so its keys are unavailable while that node is down and are lost with its disk."
             }
+            2 if self.sloppy => {
+                "Each shard has two nodes. While one is down, the shard serves sloppy reads and writes, but no strong \
+                 keys, conditional writes or large values. With three nodes, a shard serves all requests while one is down."
+            }
             2 => {
-                "Each shard has two nodes. While one is down, the shard serves sloppy reads and writes (the default) \
-                 and requests with r=1 or w=1, but no strong keys, conditional writes or large values. With three \
-                 nodes, a shard serves all requests while one is down."
+                "Each shard has two nodes. While one is down, the shard serves reads, and writes with sloppy=true or w=1, \
+                 but no strong keys, conditional writes or large values. With three nodes, a shard serves all requests while one is down."
             }
             nodes => return format!("Each shard has {nodes} nodes, and serves all requests while a majority is up."),
         };
         let has_no_fallback = self.shards.len() == 1 && self.replicas() == 2;
-        let fallback = " Sloppy requests need a node of another shard, and this cluster has only one shard.";
+        let fallback = " Sloppy writes need a node of another shard, and this cluster has only one shard.";
         format!("{size}{}", if has_no_fallback { fallback } else { "" })
     }
 }

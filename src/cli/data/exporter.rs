@@ -21,12 +21,12 @@ pub(crate) const BATCH_KEYS: usize = 128;
 
 /// The read quorum of an export or backup. The node's default does not apply, because it may be too low to see every
 /// acknowledged write.
-#[derive(Debug, Clone, Args)]
+#[derive(Debug, Clone, Args, Default)]
 pub(crate) struct ReadQuorum {
     /// Read quorum: 1..N, one, quorum, local_quorum or all. With 1, a lone surviving node can be read, but writes that it missed are
-    /// left out
-    #[arg(long, default_value = "quorum")]
-    r: String,
+    /// left out [default: quorum, or that of a stricter namespace]
+    #[arg(long)]
+    r: Option<String>,
 }
 
 /// Why an export ended early.
@@ -50,13 +50,8 @@ pub(crate) struct Exporter<'a> {
 #[derive(Clone, Copy)]
 pub(crate) struct KeyReader<'a> {
     session: &'a Session,
-    quorum: [(&'a str, &'a str); 2],
-}
-
-impl Default for ReadQuorum {
-    fn default() -> Self {
-        ReadQuorum { r: "quorum".into() }
-    }
+    /// The quorum that the user chose.
+    r: Option<&'a str>,
 }
 
 /// The outcome of reading a large value.
@@ -155,7 +150,7 @@ impl<'a> Exporter<'a> {
         let context = item.context.as_deref().unwrap_or_default();
         let request = self.reader.session.with_timeout(Request::get(key)).header(IF_MATCH, &format!("\"{context}\""));
         // Strong keys, which have a revision, take no quorum.
-        let quorum = self.reader.quorum.into_iter().filter(|_| item.revision.is_none());
+        let quorum = self.reader.quorum().into_iter().filter(|_| item.revision.is_none());
         let sibling = (!version.id.is_empty()).then_some(("sibling", version.id.as_str()));
         quorum.chain(sibling).fold(request, |request, (name, value)| request.query(name, value))
     }
@@ -193,14 +188,20 @@ impl<'a> Exporter<'a> {
 
 impl<'a> KeyReader<'a> {
     pub(crate) fn new(session: &'a Session, quorum: &'a ReadQuorum) -> KeyReader<'a> {
+        KeyReader { session, r: quorum.r.as_deref() }
+    }
+
+    /// Returns the parameters of a request for single keys.
+    fn quorum(&self) -> [(&'a str, &'a str); 2] {
         // A restarted node without peers serves only sloppy reads.
-        let sloppy = if matches!(quorum.r.as_str(), "1" | "one") { "true" } else { "false" };
-        KeyReader { session, quorum: [("r", quorum.r.as_str()), ("sloppy", sloppy)] }
+        let sloppy = if matches!(self.r, Some("1" | "one")) { "true" } else { "false" };
+        [("r", self.r.unwrap_or("quorum")), ("sloppy", sloppy)]
     }
 
     pub(crate) fn pages(&self, range: &RangeArgs) -> Pages<'a> {
-        let [r, sloppy] = self.quorum;
-        Pages::new(self.session, range, &[("values", "true"), r, sloppy])
+        let [r, sloppy] = self.quorum();
+        let parameters = [("values", "true"), sloppy].into_iter().chain(self.r.and(Some(r)));
+        Pages::new(self.session, range, &Vec::from_iter(parameters))
     }
 
     /// Returns the item of each of up to [`BATCH_KEYS`] keys, or `None` for a key without a value.
@@ -208,7 +209,7 @@ impl<'a> KeyReader<'a> {
         let ops = keys.iter().map(|key| text_or_base64(key)).map(|(key, key_b64)| BatchOperation::Get { key, key_b64 });
         let mut request = Request::raw(Method::POST, "/batch").read_only().json(&json!({"ops": Vec::from_iter(ops)}));
         if consistency == Consistency::Eventual {
-            for (name, value) in self.quorum {
+            for (name, value) in self.quorum() {
                 request = request.query(name, value);
             }
         }

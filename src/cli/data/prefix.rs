@@ -14,11 +14,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// Returns the number of keys with `prefix`, according to the read quorum among `parameters`.
 pub(super) async fn count(session: &Session, prefix: &[u8], parameters: &[(&str, &str)]) -> Result<u64> {
     let progress = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
-    let mut quorum = Vec::from_iter(parameters.iter().copied().filter(|(name, _)| matches!(*name, "r" | "sloppy")));
-    // A sloppy listing can come from one stale replica, and a count of 0 ends the command.
-    if !quorum.iter().any(|(name, _)| *name == "sloppy") {
-        quorum.push(("sloppy", "false"));
-    }
+    let quorum = Vec::from_iter(parameters.iter().copied().filter(|(name, _)| matches!(*name, "r" | "sloppy")));
     let mut pages = Pages::new(session, &RangeArgs::starting_with(prefix), &quorum);
     let mut count = 0;
     while let Some(items) = pages.next(usize::MAX).await? {

@@ -39,8 +39,8 @@ pub use layouts::{
     ApplyError, Confirmation, DiskLoss, LayoutEffect, LayoutEvent, LayoutFreshness, LayoutInput, LayoutProgress,
     LayoutReplicator, LayoutState, LayoutStateError, LayoutTimings, LiveLayouts, MAX_LIVE_LAYOUTS, TransferMode,
 };
-pub(crate) use owners::Ownership;
 pub use owners::{OwnerTable, Owners};
+pub(crate) use owners::{Ownership, ReadQuorum};
 pub use plane::{Control, ControlEffect, ControlInput};
 pub use policies::{PolicyEffect, PolicyInput, PolicyReplicator, RESPONSIVE_TIME};
 pub use runs::{AppendedRecords, ModeConflict, Removal, RunHistory, RunInput, StoreCheck};

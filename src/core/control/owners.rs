@@ -1,12 +1,21 @@
 //! The effective owners and quorums of each partition under the live layouts. See docs/internals/layout-changes.md.
 
 use super::layouts::LiveLayouts;
-use crate::replication::{Failure, Quorum, TallyRow};
+use crate::replication::{Failure, Options, Overlap, Quorum, TallyRow};
 use dunlin_model::base::{NodeId, Nodes, majority};
 use dunlin_model::ring::{Layout, PartitionId};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
+
+/// The responses that a read or listing needs.
+pub(crate) struct ReadQuorum {
+    /// The primaries that count.
+    pub(crate) members: Nodes,
+    pub(crate) required: usize,
+    /// The number of members that suffice if the others fail. See [`Overlap::Majority`].
+    pub(crate) minimum: usize,
+}
 
 /// The [`Owners`] of all partitions. They do not depend on which peers are up, so all views of one revision of the
 /// layouts share one table.
@@ -188,6 +197,30 @@ impl Owners {
     /// Returns the size of a majority of `members`, which must be owners, limited to those that are not fenced.
     pub fn majority_size(&self, members: &[NodeId]) -> usize {
         majority(members.len()).min(self.count_unfenced(members))
+    }
+
+    /// Returns how many of `members`, which must be owners, always include a copy of a write to their majority.
+    pub(crate) fn overlap_size(&self, members: &[NodeId]) -> usize {
+        if self.count_unfenced(members) < members.len() {
+            return self.majority_size(members);
+        }
+        members.len().div_ceil(2)
+    }
+
+    /// Returns the quorum of a read or listing that a node in `zone` has received. Fails like [`Self::quorum_size`].
+    pub(crate) fn read_quorum(&self, options: &Options, zone: &str) -> Result<ReadQuorum, Failure> {
+        let members = self.quorum_members(options.r, zone);
+        let mut required = self.quorum_size(&members, options.r)?;
+        if options.overlap == Overlap::LocalMajority {
+            let local = self.quorum_size(&self.quorum_members(Quorum::LocalMajority, zone), Quorum::LocalMajority)?;
+            let unfenced = self.count_unfenced(&members);
+            required = required.max(unfenced.saturating_sub(local.saturating_sub(1)));
+        }
+        let minimum = match (options.overlap, options.r) {
+            (Overlap::Majority, Quorum::Majority) => self.overlap_size(&members),
+            _ => required,
+        };
+        Ok(ReadQuorum { members, required: required.max(1), minimum: minimum.max(1) })
     }
 
     /// Returns the members and the size of a write's quorum in one live version. Fails like [`Self::quorum_size`].

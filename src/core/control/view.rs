@@ -4,7 +4,7 @@ use super::cluster_time::ClusterTime;
 use super::layouts::{Confirmation, LayoutFreshness, LayoutReplicator, LiveLayouts};
 use super::owners::{OwnerTable, Owners};
 use super::runs::StoreCheck;
-use crate::replication::Sloppiness;
+use crate::replication::{Options, Overlap, Sloppiness};
 use dunlin_model::base::{NodeId, majority};
 use dunlin_model::policy::{Namespaces, Policies, parse_namespaces};
 use dunlin_model::ring::{Layout, LayoutNode, PartitionId};
@@ -174,8 +174,10 @@ impl View {
     /// A node that may have been rolled back serves no strict read (rollback rule). A node that may have been declared
     /// dead must not serve one alone. With a larger quorum, a peer takes part and rejects a dead coordinator. With
     /// N = 1 no other copy exists that could be newer.
-    pub(crate) fn trusts_own_copy(&self, required: usize, sloppiness: Sloppiness) -> bool {
-        let may_be_stale = self.layout().copies() == 1 || sloppiness == Sloppiness::Sloppy;
+    pub(crate) fn trusts_own_copy(&self, required: usize, options: &Options) -> bool {
+        let may_be_stale = self.layout().copies() == 1
+            || options.sloppiness == Sloppiness::Sloppy
+            || options.overlap == Overlap::Waived;
         match self.store_check {
             StoreCheck::Confirmed => self.confirmation == Confirmation::Confirmed || required > 1 || may_be_stale,
             StoreCheck::Unconfirmed => may_be_stale,

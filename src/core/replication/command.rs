@@ -1,13 +1,14 @@
 //! Client requests and their outcomes.
 
-use super::{Changes, Explain, Explanation, StrongOutcome, TransactionError};
+use super::{Changes, Explanation, Options, Positions, StrongOutcome, TransactionError, Wait, WatchedKeys};
 use bytes::Bytes;
 use dunlin_model::base::{HybridTime, Key, NodeId, WallTime};
 use dunlin_model::causal::{ChunkList, Content, DotSet, Filled, WriteMode, bytes_of, has_value};
 use dunlin_model::filter::{Patch, PatchError};
-use dunlin_model::policy::{Namespace, Quorum};
+use dunlin_model::policy::Quorum;
 use dunlin_store::{KeyPage, KeyQuery};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// A client request for one key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -276,80 +277,20 @@ impl Condition {
     }
 }
 
-/// Whether fallbacks count toward a quorum in place of unreachable primaries.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Sloppiness {
-    /// Fallbacks count. For a write, a durable hint is a copy.
-    Sloppy,
-    /// Only primaries count.
-    Strict,
-}
-
-impl Sloppiness {
-    /// Returns whether fallbacks count toward `quorum`. They never count toward a local one, whose reads would then
-    /// miss its writes.
-    #[must_use]
-    pub fn of(self, quorum: Quorum) -> Sloppiness {
-        if quorum == Quorum::LocalMajority { Sloppiness::Strict } else { self }
-    }
-}
-
-/// When a read stores its result on the replicas that lacked it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
-pub enum ReadRepair {
-    /// After the response.
-    #[default]
-    Background,
-    /// Before the response, so that no later read of a strict majority returns an older state. The read queries all
-    /// primaries that are up.
-    Blocking,
-    /// Never, because the read queries only this primary. It needs a quorum of one.
-    SingleReplica(NodeId),
-}
-
-/// Per-request settings.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Options {
-    /// The read quorum. It also selects the replicas from which a plain write reads its context (plain-write rule).
-    pub r: Quorum,
-    /// The number of durable copies that a write waits for.
-    pub w: Quorum,
-    /// Whether fallbacks count toward the quorums.
-    pub sloppiness: Sloppiness,
-    /// The request timeout in milliseconds.
+/// A request for the keys that have changed on any replica.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ChangesCommand {
+    /// The keys of interest.
+    pub keys: WatchedKeys,
+    /// The positions of the previous response, or `None` to start at the present.
+    pub after: Option<Positions>,
+    /// Whether to wait for a change. If none occurs before the timeout, the response has no keys.
+    pub wait: Wait,
+    /// The timeout in milliseconds, of which at most 20 seconds are used. The request fails if a watched partition then lacks a majority of its owners.
     pub timeout_ms: u64,
-    /// Whether to return an [`Explanation`] with the outcome.
-    #[serde(default, skip_serializing_if = "Explain::is_no")]
-    pub explain: Explain,
-    /// When a read repairs stale replicas. It is not sent, because reads are never forwarded.
-    #[serde(skip)]
-    pub read_repair: ReadRepair,
-}
-
-impl Options {
-    /// Returns these options with the defaults that `namespace` sets applied on top.
-    pub fn with_namespace(self, namespace: &Namespace) -> Options {
-        let sloppiness = namespace.sloppy.map(|sloppy| if sloppy { Sloppiness::Sloppy } else { Sloppiness::Strict });
-        Options {
-            r: namespace.r.unwrap_or(self.r),
-            w: namespace.w.unwrap_or(self.w),
-            sloppiness: sloppiness.unwrap_or(self.sloppiness),
-            ..self
-        }
-    }
-}
-
-impl Default for Options {
-    fn default() -> Self {
-        Self {
-            r: Quorum::Majority,
-            w: Quorum::Majority,
-            sloppiness: Sloppiness::Sloppy,
-            timeout_ms: 2_000,
-            explain: Explain::No,
-            read_repair: ReadRepair::Background,
-        }
-    }
+    /// The options of a GET under each prefix. If such a GET needs no majority, neither does a request for the eventual keys
+    /// of partition keys (single-replica rule). A prefix without an entry always requires a majority.
+    pub get_options: BTreeMap<Bytes, Options>,
 }
 
 /// The result of a command. Every command gets exactly one.
@@ -373,7 +314,7 @@ pub enum Outcome {
     Explained(Box<Outcome>, Explanation),
     /// The result of a [`super::StrongCommand`].
     Strong(StrongOutcome),
-    /// The result of a [`super::ChangesCommand`].
+    /// The result of a [`ChangesCommand`].
     Changes(Changes),
     /// The increment of a convergent counter is durable on a quorum.
     Incremented {
@@ -511,14 +452,5 @@ mod tests {
                 assert_eq!(rmp_serde::from_slice::<NewExpiry>(&rmp_serde::to_vec(&expiry).unwrap()).unwrap(), expiry);
             }
         }
-    }
-
-    #[test]
-    fn namespace_overrides_only_the_options_that_it_sets() {
-        let defaults = Options::default();
-        assert_eq!(defaults.with_namespace(&Namespace::default()), defaults);
-        let strict = Namespace { w: Some(Quorum::All), sloppy: Some(false), ..Namespace::default() };
-        let expected = Options { w: Quorum::All, sloppiness: Sloppiness::Strict, ..defaults };
-        assert_eq!(defaults.with_namespace(&strict), expected);
     }
 }

@@ -2,19 +2,18 @@
 
 use dunlin_model::base::{HybridTime, Key, WallTime};
 use dunlin_model::causal::{Actor, Content, Counter, Dot, DotSet, Filled, Token, TokenSecret, Version, is_deleted};
-use dunlin_model::policy::{Conflicts, Namespace};
+use dunlin_model::policy::Namespace;
 use dunlin_store::is_opaque;
 use smallvec::SmallVec;
 use std::sync::Arc;
 
-/// One value as a client sees it. Versions with equal value, content type and metadata are merged into one sibling;
-/// they typically result from a retry. Conditional writes are never merged, because they may be two increments of a
-/// counter or two holders of a lock.
+/// One value as a client sees it. Plain writes with equal value, content type and metadata are merged into one sibling;
+/// they typically result from a retry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sibling {
     /// The dot of the newest merged version. It is the id of the sibling.
     pub dot: Dot,
-    /// The content of the newest merged version, with the latest expiry time and the strictest mode of all of them.
+    /// The content of the newest merged version, with the latest expiry time of all of them.
     pub content: Arc<Content>,
     /// The dots of all merged versions.
     pub dots: SmallVec<[Dot; 1]>,
@@ -58,7 +57,7 @@ impl KeyView {
         let conflicts = namespace.conflicts.unwrap_or_default();
         // The loser of a race expires with the winner (race rule).
         let has_lost = |loser: &Version| {
-            conflicts != Conflicts::Siblings && state.versions.iter().any(|winner| winner.expires_with(loser, now))
+            state.versions.iter().any(|winner| winner.content.has_expired(now) && conflicts.overwrites(winner, loser))
         };
         for version @ Version { dot, content } in &state.versions {
             if !content.is_counter() && !content.has_expired(now) && !has_lost(version) {
@@ -162,9 +161,7 @@ impl Sibling {
     fn merge(self, other: Sibling) -> Sibling {
         let (mut newer, older) = if self.recency() >= other.recency() { (self, other) } else { (other, self) };
         let expires_at = newer.content.expires_at.zip(older.content.expires_at).map(|(a, b)| a.max(b));
-        let content = Arc::make_mut(&mut newer.content);
-        content.expires_at = expires_at;
-        content.mode = content.mode.max(older.content.mode);
+        Arc::make_mut(&mut newer.content).expires_at = expires_at;
         newer.dots.extend(older.dots);
         newer
     }
@@ -213,11 +210,11 @@ mod tests {
     }
 
     #[test]
-    fn merged_sibling_is_plain_only_if_all_its_versions_are() {
+    fn equal_values_merge_only_if_both_are_plain() {
         let mut oldest = version(1, "a", None);
         Arc::make_mut(&mut oldest.content).mode = WriteMode::WithContext;
         let view = view(vec![oldest, version(2, "a", None), version(3, "b", None)]);
-        assert_eq!((view.values.len(), view.newest_wins), (2, false));
+        assert_eq!((view.values.len(), view.newest_wins), (3, false));
     }
 
     #[test]

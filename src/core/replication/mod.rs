@@ -13,6 +13,7 @@ mod key_view;
 mod layout_message;
 mod listing_tally;
 mod message;
+mod options;
 mod policy_message;
 mod quota_message;
 mod read_tally;
@@ -26,8 +27,8 @@ pub use anti_entropy_message::{
     AntiEntropyMessage, ClockEntry, ClockNeed, ClockReport, PullRequest, PullResponse, PulledObject,
 };
 pub use command::{
-    Command, Condition, ContentPatch, CounterOperation, Failure, IfAbsent, ListCommand, NewContent, NewExpiry,
-    Operation, Options, Outcome, ReadRepair, ReadResult, Sloppiness, WriteResult,
+    ChangesCommand, Command, Condition, ContentPatch, CounterOperation, Failure, IfAbsent, ListCommand, NewContent,
+    NewExpiry, Operation, Outcome, ReadResult, WriteResult,
 };
 pub use dunlin_model::policy::Quorum;
 pub use explanation::{CallKind, CallResult, CallRound, Explain, Explanation, ReplicaCall};
@@ -39,6 +40,7 @@ pub use message::{
     ReadReply, ReadRequest, Refusal, ReplicateRequest, ReportMessage, RequestId, StoreReply, TimeMessage, Want,
     WriteId,
 };
+pub use options::{Options, Overlap, ReadRepair, Sloppiness};
 pub use policy_message::PolicyMessage;
 pub use quota_message::{AllowanceRequest, AllowanceResponse, MeasurePurpose, QuotaMessage};
 pub use read_tally::ReadTally;
@@ -54,8 +56,7 @@ pub use transaction::{
     Transaction, TransactionError, TransactionId,
 };
 pub use watch::{
-    Changes, ChangesCommand, ChangesExtent, GetQuorum, KeyPattern, LogPosition, LogRequest, LogUpdate,
-    MAX_WATCHED_PREFIXES, NodePosition, Positions, SessionBatch, Wait, WatchMessage, WatchScope, WatchedKeys,
-    WatchedPrefixes,
+    Changes, ChangesExtent, KeyPattern, LogPosition, LogRequest, LogUpdate, MAX_WATCHED_PREFIXES, NodePosition,
+    Positions, SessionBatch, Wait, WatchMessage, WatchScope, WatchedKeys, WatchedPrefixes,
 };
 pub use write_tally::{CopyKind, TallyRow, UnconfirmedCopy, WriteTally};

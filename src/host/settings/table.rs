@@ -102,8 +102,8 @@ settings! {
         w: Quorum = "quorum", Bounds::between(1, MAX_REPLICAS as u64);
         "With one, losing a single disk can lose writes. With all, every replica must be up."
         /// Whether fallback nodes may replace unreachable replicas in a quorum (sloppy quorum).
-        sloppy: Sloppiness = "true", Bounds::NONE;
-        "Set it to false to fail requests instead of counting fallback nodes."
+        sloppy: Sloppiness = "false", Bounds::NONE;
+        "Set it to true to serve keys that lack a majority. Reads can then miss acknowledged writes, and deleted keys can return."
         /// The request timeout.
         timeout: Duration = "2s", Bounds::between(1, MAX_TIMEOUT_MS);
         "Raise it for distant clients or large values."

@@ -117,8 +117,8 @@ const W: Parameter = query("w", Kind::Quorum, Value("all"), "Write quorum: the n
 const SLOPPY: Parameter = query(
     "sloppy",
     Kind::Boolean,
-    Value("false"),
-    "Whether fallback nodes may replace unreachable replicas in the quorum",
+    Value("true"),
+    "Whether fallback nodes may replace unreachable replicas in the quorum. Reads can then miss acknowledged writes.",
 );
 const TIMEOUT: Parameter =
     query("timeout", Kind::Duration, Value("2s"), "Timeout from 1ms to 60s. A bare number is in milliseconds.");

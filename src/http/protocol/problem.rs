@@ -264,7 +264,9 @@ impl From<Failure> for Problem {
         match failure {
             Failure::TooFewReplicas { required, reachable } => {
                 let detail = format!(
-                    "only {reachable} of {required} required replicas are reachable within the timeout; {SAFE_TO_RETRY}"
+                    "only {reachable} of {required} required replicas are reachable within the timeout; {SAFE_TO_RETRY}; \
+                     with sloppy=true, eventual keys stay readable and writable without a majority, but reads can then \
+                     miss acknowledged writes, and deleted keys can return"
                 );
                 Problem::transient(Code::TooFewReplicas, detail).with(|details| {
                     details.required = Some(required);

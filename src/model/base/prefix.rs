@@ -110,6 +110,13 @@ impl<T> PrefixMap<T> {
             .map(|(prefix, value, _)| (prefix, value))
     }
 
+    /// Returns the entries whose prefixes start with `prefix`, in order.
+    pub fn within<'a>(&'a self, prefix: &'a [u8]) -> impl Iterator<Item = (&'a KeyPrefix, &'a T)> {
+        let first = self.entries.partition_point(|(other, _, _)| other.as_bytes() < prefix);
+        let entries = self.entries.iter().skip(first).map(|(other, value, _)| (other, value));
+        entries.take_while(move |(other, _)| other.as_bytes().starts_with(prefix))
+    }
+
     /// Returns all entries, sorted by prefix.
     pub fn iter(&self) -> impl Iterator<Item = (&KeyPrefix, &T)> {
         self.entries.iter().map(|(prefix, value, _)| (prefix, value))

@@ -35,17 +35,17 @@ pub struct Content {
     pub chunks: Option<Box<ChunkList>>,
 }
 
-/// How a version was written, which decides how readers treat its siblings. Ordered from least to most strict.
+/// How a version was written, which decides how readers treat its siblings.
 ///
 /// Serialized as `true`, `false`, nil, a number or `[]`, which is shorter than the name of the variant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(from = "Option<EncodedMode>", into = "Option<EncodedMode>")]
 pub enum WriteMode {
-    /// Neither a context nor a condition. Readers may resolve a race between plain writes.
+    /// Neither a context nor a condition. Readers may resolve a race between plain writes, and merge equal ones.
     Plain,
-    /// A context, but no condition. Readers merge the version with equal ones, so that a retry causes no conflict.
+    /// A context, but no condition.
     WithContext,
-    /// A condition. Readers never merge the version, because equal values may be two increments or two lock holders.
+    /// A condition.
     Conditional,
     /// Only the expiry of a strong key was changed. Clients still see this earlier revision.
     Touch(u64),
@@ -172,24 +172,22 @@ impl<C: Clone> Clone for Filled<C> {
 pub type Outline = Filled<()>;
 
 impl Content {
-    /// Returns whether readers see this version and `other` as one value. See [`WriteMode`].
+    /// Returns whether readers see this version and `other` as one value. Equal values that are not plain may be two
+    /// increments or two holders of a lock.
     pub fn merges_with(&self, other: &Content) -> bool {
-        self.mode != WriteMode::Conditional && self.merge_key() == other.merge_key()
+        self.mode == WriteMode::Plain && self.merge_key() == other.merge_key()
     }
 
     /// Returns a sort key that is equal for versions that readers merge.
     pub fn merge_key(&self) -> impl Ord {
-        (self.mode == WriteMode::Conditional, &self.value, &self.chunks, &self.content_type, &self.metadata)
+        (self.mode, &self.value, &self.chunks, &self.content_type, &self.metadata)
     }
 
     /// Returns whether this is a plain write that has raced with the conditional write or patch `other`. Because `other`
     /// has not seen it, the only serial order has the plain write last (race rule).
     pub fn wins_race_with(&self, other: &Content) -> bool {
-        other.mode == WriteMode::Conditional && self.is_plain_in_race_with(other)
-    }
-
-    fn is_plain_in_race_with(&self, other: &Content) -> bool {
-        self.mode == WriteMode::Plain && self.written_at.wall().0.abs_diff(other.written_at.wall().0) <= MAX_RACE_MS
+        (self.mode, other.mode) == (WriteMode::Plain, WriteMode::Conditional)
+            && self.written_at.wall().0.abs_diff(other.written_at.wall().0) <= MAX_RACE_MS
     }
 
     /// Returns whether the value has a stored `Content-Encoding`.
@@ -247,19 +245,6 @@ pub fn bytes_of(value: &Bytes, content_type: &str, metadata: &[(String, String)]
 /// Returns the combined content size of the versions, in bytes.
 pub fn bytes_of_all<'a>(versions: impl IntoIterator<Item = &'a Version>) -> usize {
     versions.into_iter().map(|version| version.content.bytes()).sum()
-}
-
-impl Version {
-    /// Returns whether this version has expired at `now`, and has won a race with `other`, which therefore expires too
-    /// (race rule). Unlike in [`Content::wins_race_with`], `other` can also be an older plain write.
-    pub fn expires_with(&self, other: &Version, now: WallTime) -> bool {
-        let winner = &self.content;
-        let loser = &other.content;
-        let is_older_plain =
-            loser.mode == WriteMode::Plain && (loser.written_at, other.dot) < (winner.written_at, self.dot);
-        winner.has_expired(now)
-            && (winner.wins_race_with(loser) || (is_older_plain && winner.is_plain_in_race_with(loser)))
-    }
 }
 
 impl Object {

@@ -1,7 +1,7 @@
 //! Namespaces: settings that apply to all keys with a given prefix.
 
 use super::{Compression, KeyPrefix, Policies, PrefixMap, Quorum, quorum};
-use crate::causal::{Content, WriteMode};
+use crate::causal::{Content, Version, WriteMode};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
@@ -115,6 +115,17 @@ impl Conflicts {
         };
         if is_resolved { values.position(|value| !is_overwritten(value)) } else { None }
     }
+
+    /// Returns whether `winner` has overwritten the concurrent version `loser`, which must then not outlive it (race rule).
+    pub fn overwrites(self, winner: &Version, loser: &Version) -> bool {
+        let is_newer = (winner.content.written_at, winner.dot) > (loser.content.written_at, loser.dot);
+        match self {
+            Conflicts::Siblings => false,
+            _ if winner.content.wins_race_with(&loser.content) => true,
+            Conflicts::Auto => is_newer && [winner.content.mode, loser.content.mode] == [WriteMode::Plain; 2],
+            Conflicts::Newest => is_newer && !loser.content.wins_race_with(&winner.content),
+        }
+    }
 }
 
 impl Namespace {
@@ -201,6 +212,11 @@ impl Namespaces {
     /// Returns the own and inherited settings of `key`, without indexes and quota, or `None` if it is in no namespace.
     pub fn effective(&self, key: &[u8]) -> Option<&Namespace> {
         self.effective.longest_match(key)
+    }
+
+    /// Returns the namespaces whose prefixes start with `prefix`.
+    pub fn within<'a>(&'a self, prefix: &'a [u8]) -> impl Iterator<Item = &'a KeyPrefix> {
+        self.effective.within(prefix).map(|(prefix, _)| prefix)
     }
 
     /// Returns the namespaces that [`Self::effective`] combines, longest prefix first.

@@ -209,7 +209,7 @@ mod tests {
                 after: None,
                 wait: Wait::ForChange,
                 timeout_ms: 1,
-                get_quorums: BTreeMap::new(),
+                get_options: BTreeMap::new(),
             };
             let request = ClientRequest::Changes(Box::new(command));
             let request = (request, oneshot::channel().0, Tenant::named(user), SharedCharges::default());

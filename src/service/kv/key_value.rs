@@ -5,7 +5,7 @@ use super::error::{ServiceError, failed};
 use super::listing::{Listing, ListingNode, ListingPermits};
 use super::mode::{Mode, expiry_time};
 use super::preconditions::{EntityTags, Preconditions, WriteConditions, WriteKind};
-use super::request::{GetRequest, ListRequest, RequestOptions, WriteRequest, listing_defaults};
+use super::request::{GetRequest, ListRequest, RequestOptions, WriteRequest};
 use super::response::{Acks, ConditionMode, ReadResponse, ReadStatus, Reply, WriteResponse};
 use super::spans::CallSpans;
 use super::uuids::UuidGenerator;
@@ -16,7 +16,7 @@ use dunlin_api::{Consistency, Role};
 use dunlin_core::listing::{ListingMode, Pager};
 use dunlin_core::replication::{
     self, Command, Condition, CounterOperation, Explanation, Failure, KeyView, NewContent, NewExpiry, Options, Outcome,
-    Quorum, ReadResult, Sloppiness, TransactionError,
+    Quorum, ReadResult, TransactionError,
 };
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin_model::base::{Key, KeyPrefix, WallTime};
@@ -194,7 +194,7 @@ impl KeyValueService {
             Err(error) => return error.into(),
         };
         let namespace = self.namespace(&key);
-        let options = request.options.or(self.defaults().with_namespace(&namespace));
+        let options = request.options.for_read(self.defaults().with_namespace(&namespace));
         let (outcome, explanation) = self.execute(&mode, &key, replication::Operation::Get, options).await;
         let consistency = mode.consistency();
         self.config.metrics.count_quorum("read", &outcome);
@@ -352,14 +352,13 @@ impl KeyValueService {
         let core = self.core();
         let query = request.to_query();
         let shared = query.shared_prefix();
-        let is_strict = request.options.sloppiness == Some(Sloppiness::Strict);
-        // Within one partition key, a listing must be as available as a read, unless its client needs all keys.
-        let defaults = if !is_strict && core.consistency().partition_of_prefix(&shared).is_some() {
-            self.read_defaults(&shared)
-        } else {
-            listing_defaults(self.defaults(), &self.settings_of(&request.prefix), core.status().replicas)
-        };
-        let options = request.options.or(defaults);
+        let rules = self.config.authenticator.rules();
+        let nested = rules.namespaces.within(&shared).map(|prefix| self.defaults_of(prefix.as_bytes()));
+        let own = self.defaults_of(&shared);
+        // Within one partition key or one site, a listing must be as available as a read.
+        let is_wide = own.r != Quorum::LocalMajority && core.consistency().partition_of_prefix(&shared).is_none();
+        let others = nested.chain(is_wide.then(|| self.defaults()));
+        let options = request.options.for_listing(own, others, core.status().replicas);
         let mode = match request.options.transaction {
             Some(id) => ListingMode::Transaction { id, user: caller.name().to_owned() },
             None => ListingMode::of_quorum(request.options.r),
@@ -392,8 +391,8 @@ impl KeyValueService {
         Options { r: self.core().consistency().limit(r), w: self.core().consistency().limit(w), ..self.config.defaults }
     }
 
-    /// Returns the default options of a GET in the namespace of `prefix`.
-    pub(crate) fn read_defaults(&self, prefix: &[u8]) -> Options {
+    /// Returns the default options in the namespace of `prefix`.
+    pub(crate) fn defaults_of(&self, prefix: &[u8]) -> Options {
         self.defaults().with_namespace(&self.settings_of(prefix))
     }
 

@@ -7,7 +7,7 @@ use super::preconditions::Preconditions;
 use crate::auth::Caller;
 use bytes::Bytes;
 use dunlin_core::listing::ListDetail;
-use dunlin_core::replication::{Explain, Options, Quorum, Sloppiness, TransactionId};
+use dunlin_core::replication::{Explain, Options, Overlap, Quorum, Sloppiness, TransactionId};
 use dunlin_model::base::{Direction, Key};
 use dunlin_model::filter::{Filter, Patch, Pointer};
 use dunlin_model::policy::{Conflicts, Namespace};
@@ -137,6 +137,31 @@ impl RequestOptions {
         self.or(defaults.with_namespace(namespace))
     }
 
+    /// Returns the options of a GET whose namespace has `defaults`.
+    pub(crate) fn for_read(self, defaults: Options) -> Options {
+        let options = self.or(defaults);
+        let are_writes_on_majority =
+            defaults.sloppiness == Sloppiness::Strict && matches!(defaults.w, Quorum::Majority | Quorum::All);
+        let is_partial = matches!(options.r, Quorum::Count(1) | Quorum::LocalMajority) && defaults.w != Quorum::All;
+        let overlap = if is_partial && self.sloppiness.is_none() {
+            Overlap::Waived
+        } else if options.sloppiness == Sloppiness::Sloppy || (self.r.is_none() && are_writes_on_majority) {
+            Overlap::Majority
+        } else {
+            Overlap::Unknown
+        };
+        Options { overlap, ..options }
+    }
+
+    /// Returns the options of a listing that sees what a GET sees in its own namespace and in each of the `others`,
+    /// given their defaults. Unless it chooses `r`, a client with `sloppy=false` needs all keys, and gets a majority.
+    pub(super) fn for_listing(self, own: Options, others: impl Iterator<Item = Options>, replicas: usize) -> Options {
+        let majority = Options { r: Quorum::Majority, ..own };
+        let floor = (self.sloppiness == Some(Sloppiness::Strict)).then_some(majority);
+        let others = others.chain(floor).map(|defaults| self.for_read(defaults));
+        others.fold(self.for_read(own), |one, other| stricter(one, other, replicas))
+    }
+
     /// Fails if an option is set that does not apply to strong keys.
     pub fn check_strong(&self) -> Result<(), ServiceError> {
         let given = [("r", self.r.is_some()), ("w", self.w.is_some()), ("sloppy", self.sloppiness.is_some())];
@@ -154,7 +179,7 @@ impl RequestOptions {
             sloppiness: self.sloppiness.unwrap_or(defaults.sloppiness),
             timeout_ms: self.timeout_ms.unwrap_or(defaults.timeout_ms),
             explain: self.explain.unwrap_or(defaults.explain),
-            read_repair: defaults.read_repair,
+            ..defaults
         }
     }
 }
@@ -171,16 +196,21 @@ impl ListRequest {
     }
 }
 
-/// Returns the node's `defaults`, or those of a listed prefix where they are stricter. Namespaces with longer
-/// prefixes do not count, because one with `r=all` would stop every listing that includes it while a node is down.
-pub(super) fn listing_defaults(mut defaults: Options, namespace: &Namespace, replicas: usize) -> Options {
+/// Returns read options that see every write that `one` or `other` sees.
+fn stricter(one: Options, other: Options, replicas: usize) -> Options {
     // A local quorum can be as small as one replica.
     let rank = |quorum| if quorum == Quorum::LocalMajority { (Some(1), 1) } else { (Quorum::of(quorum, replicas), 0) };
-    defaults.r = namespace.r.filter(|r| rank(*r) > rank(defaults.r)).unwrap_or(defaults.r);
-    if namespace.sloppy == Some(false) {
-        defaults.sloppiness = Sloppiness::Strict;
-    }
-    defaults
+    let r = std::cmp::max_by_key(other.r, one.r, |r| rank(*r));
+    let is_local = |options: Options| options.r == Quorum::LocalMajority || options.overlap == Overlap::LocalMajority;
+    let overlap = if r != Quorum::LocalMajority && (is_local(one) || is_local(other)) {
+        Overlap::LocalMajority
+    } else if one.overlap == other.overlap {
+        one.overlap
+    } else {
+        Overlap::Unknown
+    };
+    let sloppiness = if one.sloppiness == other.sloppiness { one.sloppiness } else { Sloppiness::Strict };
+    Options { r, overlap, sloppiness, ..one }
 }
 
 impl Selection {
@@ -207,7 +237,6 @@ impl Operation {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dunlin_model::policy::Namespaces;
 
     #[test]
     fn write_to_a_local_quorum_reads_from_one_unless_r_is_given() {
@@ -236,20 +265,32 @@ mod tests {
     }
 
     #[test]
-    fn listing_takes_stricter_defaults_from_its_namespace() {
-        let namespace = |(prefix, r): (&str, _)| {
-            (prefix.parse().unwrap(), Namespace { r: Some(r), sloppy: Some(r != Quorum::All), ..Namespace::default() })
+    fn only_a_quorum_that_the_client_did_not_choose_may_shrink() {
+        let overlap = |request: RequestOptions, defaults| request.for_read(defaults).overlap;
+        let (plain, defaults) = (RequestOptions::default(), Options::default());
+        assert_eq!(overlap(plain, defaults), Overlap::Majority);
+        assert_eq!(overlap(RequestOptions { r: Some(Quorum::Majority), ..plain }, defaults), Overlap::Unknown);
+        assert_eq!(overlap(plain, Options { w: Quorum::Count(1), ..defaults }), Overlap::Unknown);
+
+        let sloppy = Options { sloppiness: Sloppiness::Sloppy, ..defaults };
+        assert_eq!(overlap(plain, sloppy), Overlap::Majority);
+        assert_eq!(overlap(RequestOptions { sloppiness: Some(Sloppiness::Strict), ..plain }, sloppy), Overlap::Unknown);
+    }
+
+    #[test]
+    fn listing_has_the_strictest_quorum_of_its_namespaces() {
+        use Quorum::{All, Count, LocalMajority, Majority};
+        let of = |request: RequestOptions, own, nested: &[Quorum]| {
+            let defaults = |r| Options { r, w: Count(1), ..Options::default() };
+            let options = request.for_listing(defaults(own), nested.iter().copied().map(defaults), 3);
+            (options.r, options.overlap)
         };
-        let namespaces = Namespaces::new([("a/", Quorum::All), ("a/b/", Quorum::Count(1))].map(namespace));
-        let of = |prefix: &'static str| {
-            listing_defaults(
-                Options::default(),
-                namespaces.effective(prefix.as_bytes()).unwrap_or(&Namespace::default()),
-                3,
-            )
-        };
-        let strict = Options { r: Quorum::All, sloppiness: Sloppiness::Strict, ..Options::default() };
-        assert_eq!(["a/", "a/c"].map(of), [strict; 2]);
-        assert_eq!(["a/b/", ""].map(of), [Options::default(); 2]);
+        let plain = RequestOptions::default();
+        assert_eq!(of(plain, Majority, &[Count(1), All]), (All, Overlap::Unknown));
+        assert_eq!(of(plain, LocalMajority, &[Count(1)]), (LocalMajority, Overlap::Waived));
+        assert_eq!(of(plain, Majority, &[LocalMajority, Count(1)]), (Majority, Overlap::LocalMajority));
+        assert_eq!(of(RequestOptions { r: Some(Count(1)), ..plain }, All, &[All]), (Count(1), Overlap::Waived));
+        let complete = RequestOptions { sloppiness: Some(Sloppiness::Strict), ..plain };
+        assert_eq!(of(complete, Count(1), &[]), (Majority, Overlap::Unknown));
     }
 }

@@ -83,7 +83,7 @@ async fn await_change(
             after,
             wait: Wait::ForChange,
             timeout_ms,
-            get_quorums: BTreeMap::new(),
+            get_options: BTreeMap::new(),
         };
         let Outcome::Changes(changes) = service.core().changes(command).await else {
             sleep_until(until.min(spread_read().max(now + FALLBACK_INTERVAL))).await;

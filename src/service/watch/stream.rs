@@ -3,6 +3,7 @@
 use super::node_io::NodeIo;
 use super::reservation::Reservation;
 use crate::auth::{AccessDenied, Caller};
+use crate::kv::RequestOptions;
 use crate::kv::{KeyValueService, ListDetail, ListItem, ListRequest, Listing, ServiceError};
 use dunlin_api::Role;
 use dunlin_core::node::{Watch, WatchEvent, WatchStart};
@@ -71,7 +72,8 @@ impl EventStream {
         let Some(_reservation) = Reservation::new(io.prefix_memory(), &prefixes) else {
             return Err(ServiceError::Failed { failure: Failure::Overloaded, coordinator: None, context: None });
         };
-        let watch = Watch::new(prefixes, start).with_get_options(|prefix| service.read_defaults(prefix));
+        let watch = Watch::new(prefixes, start)
+            .with_get_options(|prefix| RequestOptions::default().for_read(service.defaults_of(prefix)));
         let _counted = service.metrics().watches().start();
         Ok(EventStream { watch, io, caller, listing, failing_since: None, _counted, _reservation })
     }

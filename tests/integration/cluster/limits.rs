@@ -64,8 +64,9 @@ fn fallback_rejects_hints_beyond_its_limit() {
         first.members().iter().any(|(name, _, state)| *name == last && state == "down").then_some(())
     });
 
-    let write_everywhere =
-        |timeout: &str| first.send(Request::put(b"k", "v").query("w", "all").query("timeout", timeout));
+    let write_everywhere = |timeout: &str| {
+        first.send(Request::put(b"k", "v").query("w", "all").query("sloppy", "true").query("timeout", timeout))
+    };
     let hinted = write_everywhere("60s");
     assert_eq!((hinted.status.as_u16(), hinted.header("dunlin-hinted")), (201, Some("1")));
     assert_eq!(status_and_code(&write_everywhere("1s")), (504, "outcome_unknown".into()));

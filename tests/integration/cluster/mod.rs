@@ -10,3 +10,4 @@ mod rollback;
 mod rolling_restart;
 mod shards;
 mod startup;
+mod strict_quorums;

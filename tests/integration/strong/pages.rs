@@ -87,11 +87,12 @@ fn page_within_a_partition_key_is_a_snapshot_and_needs_only_its_replicas() {
         let is_refused = || node.send(Request::raw(Method::GET, "/kv")).status == 503;
         wait_for("the failures to be detected", || is_refused().then_some(()));
     }
-    expect(201, nodes[0].1.send(put(&messages[1], "after")));
+    expect(503, nodes[0].1.send(put(&messages[1], "after")));
+    expect(201, nodes[0].1.send(put(&messages[1], "after").query("sloppy", "true")));
     for (_, node) in &nodes {
         assert_eq!(listed_keys(node.send(list("bank/b/"))).len(), ACCOUNTS + 3);
-        assert_eq!(listed_keys(node.send(list(&room))), messages);
-        expect(503, node.send(list(&room).query("sloppy", "false")));
+        assert_eq!(listed_keys(node.send(list(&room).query("sloppy", "true"))), messages);
+        expect(503, node.send(list(&room)));
     }
     // One primary cannot show that it has all keys of the room.
     let policy = RetryPolicy { retry_for: Duration::ZERO, ..RetryPolicy::default() };

@@ -7,7 +7,7 @@ use crate::engine::{Counters, Verbosity};
 use crate::machine::DunlinMachine;
 use crate::run::script::run_script;
 use crate::run::simulation::{STARTUP_TIME, Simulation};
-use crate::workload::{ClusterIo, FIRST_GROUP, strict};
+use crate::workload::{ClusterIo, FIRST_GROUP};
 use dunlin_core::listing::{ListingError, ListingIo};
 use dunlin_core::replication::{
     Command, Condition, ContentPatch, Failure, KeyView, NewContent, Operation, Options, Outcome,
@@ -78,12 +78,12 @@ fn race_with_plain_write(simulation: &mut Simulation, number: usize) -> Option<(
         let operation = Operation::Write { content, seen: None, condition: Condition::Always };
         let write = async {
             cluster.sleep(Duration::from_micros(500) * number as u32).await;
-            node.execute(Command { key: key.clone(), operation, options: strict() }).await
+            node.execute(Command { key: key.clone(), operation, options: Options::default() }).await
         };
         let patches = join_all((0..4).map(|client| append(&cluster, &key, client, Duration::from_millis(1))));
         let (outcome, _) = join(write, patches).await;
         // The rule is for the default conflict mode. The other simulated clients ask for all siblings.
-        let view = KeyView::new(node.get(&key, strict()).await?, WallTime(0), &Namespace::default());
+        let view = KeyView::new(node.get(&key, Options::default()).await?, WallTime(0), &Namespace::default());
         Ok((outcome, Vec::from_iter(view.shown().map(|sibling| sibling.content.value.clone()))))
     })?;
     if shown.len() != usize::from(is_put) || shown.iter().any(|value| !value.starts_with(b"[null")) {
@@ -106,7 +106,7 @@ async fn create(cluster: &ClusterIo, name: &str) -> Key {
     let put = Operation::Write { content, seen: None, condition: Condition::Absent };
     let created = cluster.until_success(async |node| {
         let key = node.key(name.as_bytes());
-        match node.execute(Command { key: key.clone(), operation: put.clone(), options: strict() }).await {
+        match node.execute(Command { key: key.clone(), operation: put.clone(), options: Options::default() }).await {
             Outcome::Failed(failure) => Err(ListingError::Failed(failure)),
             _ => Ok(key),
         }
@@ -132,7 +132,7 @@ async fn append(cluster: &ClusterIo, key: &Key, client: usize, interval: Duratio
 /// Compares the final values with the outcomes, and returns the number of values.
 fn check(simulation: &mut Simulation, key: Key, outcomes: &[Outcome]) -> Option<usize> {
     let state = run_script(simulation, "reading", async move |cluster| {
-        Ok(cluster.until_success(async |node| node.get(&key, strict()).await).await)
+        Ok(cluster.until_success(async |node| node.get(&key, Options::default()).await).await)
     })?;
     let values = Vec::from_iter(state.versions.iter().map(|version| String::from_utf8_lossy(&version.content.value)));
     for (client, outcome) in outcomes.iter().enumerate() {

@@ -9,9 +9,9 @@ use crate::run::report::Report;
 use crate::run::script::run_script;
 use crate::run::simulation::{STARTUP_TIME, Simulation};
 use crate::workload::{
-    ClusterIo, FIRST_GROUP, JobError, Table, check_random_listing, resolve_unknown_puts, strict, write_random_change,
+    ClusterIo, FIRST_GROUP, JobError, Table, check_random_listing, resolve_unknown_puts, write_random_change,
 };
-use dunlin_core::replication::Options;
+use dunlin_core::replication::{Options, Sloppiness};
 use dunlin_model::base::Random;
 use dunlin_model::ring::KeySchema;
 use futures_util::future::join;
@@ -94,7 +94,7 @@ fn run_stages(simulation: &mut Simulation) -> Option<()> {
     }
     simulation.converge();
     run_stage(simulation, &table, "with sloppy quorums", async |cluster, table| {
-        list(cluster, table, Options::default()).await
+        list(cluster, table, Options { sloppiness: Sloppiness::Sloppy, ..Options::default() }).await
     })
 }
 
@@ -136,7 +136,7 @@ async fn write_then_list(cluster: &ClusterIo, table: &Table) -> Result<(), JobEr
     for _ in 0..CHANGES {
         write_random_change(cluster, table).await;
     }
-    list(cluster, table, strict()).await
+    list(cluster, table, Options::default()).await
 }
 
 /// This is the only stage in which listings may fail.
@@ -151,7 +151,7 @@ async fn list_under_faults(cluster: &ClusterIo, table: &Table) -> Result<(), Job
     };
     let reader = async {
         while is_writing.get() {
-            match check_random_listing(cluster, table, strict()).await {
+            match check_random_listing(cluster, table, Options::default()).await {
                 Err(JobError::Failed(_)) => cluster.count("listing: failed"),
                 result => result?,
             }
@@ -170,7 +170,7 @@ async fn list_beside_constant_writes(cluster: &ClusterIo, table: &Table) -> Resu
         }
     };
     let reader = async {
-        let result = list(cluster, table, strict()).await;
+        let result = list(cluster, table, Options::default()).await;
         is_listing.set(false);
         result
     };

@@ -3,7 +3,7 @@
 use crate::checkers::Property;
 use crate::run::script::{run_script, wait_for};
 use crate::run::simulation::{CHECK_INTERVAL, Simulation};
-use crate::workload::{ClusterIo, FIRST_GROUP, NodeIo, TABLE_PREFIX, draw_key, overwrite, strict};
+use crate::workload::{ClusterIo, FIRST_GROUP, NodeIo, TABLE_PREFIX, draw_key, overwrite};
 use dunlin_core::listing::{ListDetail, ListingError, ListingMode, Pager};
 use dunlin_core::replication::{Options, Quorum};
 use dunlin_model::base::{Key, KeyPrefix, NodeId, WallTime};
@@ -125,7 +125,7 @@ fn try_put(simulation: &mut Simulation, layout: &Arc<Layout>) -> Option<bool> {
 
 async fn list_everywhere(node: NodeIo) -> Result<Vec<Key>, ListingError> {
     let query = KeyQuery { prefix: TABLE_PREFIX.into(), ..KeyQuery::default() };
-    let options = Options { r: Quorum::All, ..strict() };
+    let options = Options { r: Quorum::All, ..Options::default() };
     let mut pager = Pager::new(query, ListDetail::Summary, ListingMode::Committed, options);
     let mut keys = Vec::new();
     loop {

@@ -2,10 +2,11 @@
 
 use super::records::Records;
 use crate::checkers::{Property, Violation};
-use crate::workload::{ClusterIo, JobError, NodeIo, Source, Values, list_all, strict, with_retries};
+use crate::workload::{ClusterIo, JobError, NodeIo, Source, Values, list_all, with_retries};
 use dunlin_core::backup::{Consistency, ContinuousBackup, ContinuousError, Journal, MAX_WRITE_TIME};
 use dunlin_core::listing::{ListingIo, ListingMode};
 use dunlin_core::node::WatchCursor;
+use dunlin_core::replication::Options;
 use dunlin_core::replication::{Failure, Sibling};
 use dunlin_model::base::{Key, Time};
 use dunlin_store::KeyQuery;
@@ -127,7 +128,7 @@ async fn read_key(cluster: &ClusterIo, name: &[u8]) -> Result<(Key, Vec<Sibling>
     cluster.sleep(Duration::from_millis(cluster.pick(&[0, 50, 200]))).await;
     let read = async |node: NodeIo| {
         let key = node.key(name);
-        let view = node.view_of(&key, node.get(&key, strict()).await?);
+        let view = node.view_of(&key, node.get(&key, Options::default()).await?);
         Ok((key, view.values))
     };
     with_retries(cluster, read).await
@@ -135,7 +136,9 @@ async fn read_key(cluster: &ClusterIo, name: &[u8]) -> Result<(Key, Vec<Sibling>
 
 impl Journal<Source<'_>> for MemoryJournal<'_> {
     async fn compare_next_keys(&mut self) -> Result<bool, JobError> {
-        let list = async |node: NodeIo| list_all(&node, &KeyQuery::default(), ListingMode::Committed, strict()).await;
+        let list = async |node: NodeIo| {
+            list_all(&node, &KeyQuery::default(), ListingMode::Committed, Options::default()).await
+        };
         self.values = with_retries(self.cluster, list).await?;
         Ok(false)
     }

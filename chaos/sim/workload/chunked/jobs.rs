@@ -7,9 +7,7 @@ use dunlin_core::large::{
     ChunkRanges, Collector, Entry, ObjectStore, PassScope, Upload, UploadError, UploadOwner, UploadSettings,
     UploadState,
 };
-use dunlin_core::replication::{
-    Command, Condition, ListCommand, NewContent, Operation, Options, Outcome, Quorum, Sloppiness,
-};
+use dunlin_core::replication::{Command, Condition, ListCommand, NewContent, Operation, Options, Outcome, Quorum};
 use dunlin_model::base::{Key, Keyspace, Random};
 use dunlin_model::causal::{Content, DotSet, Filled, Part, Version};
 use dunlin_store::KeyQuery;
@@ -133,7 +131,7 @@ async fn complete(store: &SimStore, upload: &Upload<SimStore>) -> Result<Outcome
 }
 
 async fn get(store: &SimStore, key: &Key, r: Quorum) -> Option<Filled> {
-    let options = Options { r, sloppiness: Sloppiness::Strict, ..Options::default() };
+    let options = Options { r, ..Options::default() };
     match store.execute(Command { key: key.clone(), operation: Operation::Get, options }).await {
         Outcome::Read(result) => Some(result.state),
         _ => None,

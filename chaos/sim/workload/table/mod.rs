@@ -10,4 +10,4 @@ mod writer;
 pub(crate) use draw::{FIRST_GROUP, TABLE_PREFIX, draw_key};
 pub(crate) use history::Table;
 pub(crate) use reader::check_random_listing;
-pub(crate) use writer::{overwrite, resolve_unknown_puts, strict, write_random_change};
+pub(crate) use writer::{overwrite, resolve_unknown_puts, write_random_change};

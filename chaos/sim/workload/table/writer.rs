@@ -6,9 +6,7 @@ use crate::checkers::{Document, SortedMap};
 use crate::workload::bulk::{ClusterIo, NodeIo};
 use bytes::Bytes;
 use dunlin_core::listing::ListingError;
-use dunlin_core::replication::{
-    Comparison, KeyOperation, NewContent, Options, Sloppiness, StrongOperation, Transaction,
-};
+use dunlin_core::replication::{Comparison, KeyOperation, NewContent, Options, StrongOperation, Transaction};
 use dunlin_model::base::Key;
 use dunlin_model::causal::DotSet;
 use std::collections::BTreeSet;
@@ -20,11 +18,6 @@ const SIBLINGS: f64 = 0.1;
 
 /// The pause before a sibling is written. It exceeds the error of the cluster time, so that the sibling is the newest.
 const SIBLING_DELAY: Duration = Duration::from_millis(300);
-
-/// Returns the options for strict majority quorums.
-pub(crate) fn strict() -> Options {
-    Options { sloppiness: Sloppiness::Strict, ..Options::default() }
-}
 
 /// Changes one eventual key, or several strong keys in a transaction.
 pub(crate) async fn write_random_change(cluster: &ClusterIo, table: &Table) {
@@ -49,10 +42,10 @@ pub(crate) async fn resolve_unknown_puts(cluster: &ClusterIo, table: &Table) {
 
 /// Replaces the values that a read returns. Unlike a plain write, it cannot supersede later writes if it is delayed.
 pub(crate) async fn overwrite(node: &NodeIo, key: &Key, value: Option<Bytes>) -> Result<(), ListingError> {
-    let state = node.get(key, strict()).await?;
+    let state = node.get(key, Options::default()).await?;
     // The read of a strong key has no context.
     let seen = if node.is_strong_prefix(key.as_bytes()) { state.live_dots() } else { state.context };
-    node.write(key, value, Some(seen), strict()).await
+    node.write(key, value, Some(seen), Options::default()).await
 }
 
 /// Draws a new document, or `None` for a delete.
@@ -69,7 +62,7 @@ pub(super) fn operation_for(siblings: &[Document]) -> KeyOperation {
 }
 
 async fn replace(cluster: &ClusterIo, table: &Table, key: Bytes, document: Option<Document>) {
-    let seen = cluster.until_success(async |node| node.get(&node.key(&key), strict()).await).await.context;
+    let seen = cluster.until_success(async |node| node.get(&node.key(&key), Options::default()).await).await.context;
     table.begin_change([(key.clone(), Vec::from_iter(document.clone()))].into());
     write_eventual(cluster, table, key, document, seen).await;
 }
@@ -85,7 +78,7 @@ async fn add_sibling(cluster: &ClusterIo, table: &Table, key: Bytes, document: D
 async fn write_eventual(cluster: &ClusterIo, table: &Table, key: Bytes, document: Option<Document>, seen: DotSet) {
     let write = async |node: NodeIo| {
         let value = document.as_ref().map(Document::to_json);
-        let result = node.write(&node.key(&key), value, Some(seen.clone()), strict()).await;
+        let result = node.write(&node.key(&key), value, Some(seen.clone()), Options::default()).await;
         if let (Err(_), Some(document)) = (&result, &document) {
             table.add_unknown_put(key.clone(), document.clone());
         }

@@ -26,7 +26,7 @@ pub enum Scenario {
     /// and strict quorums
     Outage,
     /// Kill a minority of the nodes after a third of the load and restart them after two thirds: the other nodes accept
-    /// writes
+    /// sloppy writes
     KillMinority,
     /// Kill a majority of the nodes and restart them after --cut: requests may fail, acknowledged writes survive
     KillMajority,
@@ -52,7 +52,7 @@ pub enum Scenario {
     Partition,
     /// Drop all datagrams from one node to another for --cut: requests succeed
     OneWay,
-    /// Partition and reconnect a minority every few seconds for --cut: requests succeed
+    /// Partition and reconnect a minority every few seconds for --cut: sloppy requests succeed
     Flapping,
     /// Partition two halves that both reach one bridge node for --cut: requests may fail, acknowledged writes survive
     Bridge,
@@ -103,7 +103,7 @@ pub enum Scenario {
     /// after each, the maps of all watchers equal the store
     Watch,
     /// Increment convergent counters through all nodes during kills, a wiped disk, a layout change and a partition: both
-    /// sides accept increments, and each acknowledged increment counts exactly once
+    /// sides accept sloppy increments, and each acknowledged increment counts exactly once
     Counters,
     /// Add far more clients than the nodes can serve: excess requests get 503, throughput stays above 80 %
     Overload,
@@ -175,6 +175,14 @@ impl Scenario {
         match self {
             Scenario::Rot | Scenario::Truncation | Scenario::Upgrade => vec![small_segments],
             Scenario::LongAbsence => vec![("DUNLIN_REPAIR_HINT_BYTES", FEW_HINT_BYTES)],
+            // A minority of the nodes can have a majority of a key's replicas, and only sloppy requests then succeed.
+            Scenario::KillMinority
+            | Scenario::Partition
+            | Scenario::Flapping
+            | Scenario::LayoutFaults
+            | Scenario::Counters => {
+                vec![("DUNLIN_DEFAULTS_SLOPPY", "true")]
+            }
             // Larger buffers would hide a leak.
             Scenario::Soak => vec![
                 small_segments,

@@ -297,10 +297,8 @@ class Operations:
             raise ValueError("an empty prefix would delete all keys")
         deleted = 0
         listing = Listing(prefix)
-        # A sloppy listing can come from one stale replica, and the keys that it omits would remain.
-        lister = self.with_options(sloppy=False) if self.options.sloppy is None else self
         while listing.has_more():
-            items = (yield from lister.page(listing))["items"]
+            items = (yield from self.page(listing))["items"]
             for start in range(0, len(items), DELETE_BATCH_KEYS):
                 keys = [key_of(item) for item in items[start : start + DELETE_BATCH_KEYS]]
                 yield from self._delete_all(keys)

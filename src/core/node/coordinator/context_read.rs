@@ -2,14 +2,14 @@
 //!
 //! A write without a client context must supersede every version that was acknowledged before it started. Reading the
 //! contexts of a majority achieves that, because write quorums intersect it. A client can give that up, with
-//! `r=1` or a local quorum.
+//! `r=1`, a local or sloppy quorum, or a `w` below a majority.
 
 use super::quorum::take_last;
 use crate::node::context::{Context, CoordinatorTimer, NodeEvent, Work};
 use crate::node::local::LocalStore;
 use crate::replication::{
     CounterOperation, Forwarding, Message, Operation, Options, Quorum, ReadReply, ReadRequest, ReadTally, RequestId,
-    Want, WriteId,
+    Sloppiness, Want, WriteId,
 };
 use dunlin_model::base::{Key, NodeId, NodeMap, Nodes, Time};
 use dunlin_model::ring::PartitionId;
@@ -23,6 +23,8 @@ pub(super) struct ContextRead {
     tally: ReadTally,
     /// The number of responses that make a majority together with this node's own context.
     majority: usize,
+    /// The number of responses without which the write fails.
+    minimum: usize,
     /// The primaries not queried yet, in reverse order of preference.
     candidates: Nodes,
     /// The primaries that have not responded yet, with the time of the request.
@@ -44,13 +46,15 @@ pub(super) enum ContextProgress {
 /// The part of the key's state on which a write depends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Dependency {
-    /// At most the context. The write can continue with that of fewer replicas.
+    /// At most the context.
     Context,
     /// The live dots of a majority, for a condition.
     LiveDots,
     /// The versions of a majority, for their expiry times or values.
     Versions,
-    /// The versions of a counter on this quorum. The write can continue with those of fewer replicas.
+    /// The versions that have raced with those in the client's context (race rule).
+    Rivals,
+    /// The versions of a counter on this quorum.
     Counter(Quorum),
     /// The live dots of all owners (purge rule).
     AllOwners,
@@ -86,8 +90,20 @@ impl Dependency {
         }
     }
 
-    pub(super) fn needs_majority(self) -> bool {
-        !matches!(self, Dependency::Context | Dependency::Counter(_))
+    fn needs_majority(self) -> bool {
+        !matches!(self, Dependency::Context | Dependency::Rivals | Dependency::Counter(_))
+    }
+
+    pub(super) fn want(self) -> Want {
+        match self {
+            Dependency::Versions | Dependency::Rivals | Dependency::Counter(_) => Want::Values,
+            Dependency::Context | Dependency::LiveDots | Dependency::AllOwners => Want::Outline,
+        }
+    }
+
+    /// Returns the dependency of a write that has found it needs values after all.
+    pub(super) fn with_values(self) -> Dependency {
+        if self.needs_majority() { Dependency::Versions } else { Dependency::Rivals }
     }
 }
 
@@ -102,10 +118,7 @@ impl ContextRead {
     ) -> Self {
         let owners = cx.view.owners(partition);
         let layout = owners.layout();
-        let want = match dependency {
-            Dependency::Versions | Dependency::Counter(_) => Want::Values,
-            Dependency::Context | Dependency::LiveDots | Dependency::AllOwners => Want::Outline,
-        };
+        let want = dependency.want();
         let r = match (dependency, options.r) {
             (Dependency::Context, Quorum::Count(1) | Quorum::LocalMajority) => options.r,
             (Dependency::Counter(r @ (Quorum::Count(1) | Quorum::LocalMajority | Quorum::All)), _) => r,
@@ -133,6 +146,14 @@ impl ContextRead {
             candidates.sort_by_key(|node| cx.view.is_slow(*node));
         }
         candidates.reverse();
+        let is_majority = |quorum: Quorum| quorum.at_least_majority(layout.copies()) == quorum;
+        let minimum = if dependency.needs_majority() {
+            from_peers(Quorum::Majority)
+        } else if options.sloppiness == Sloppiness::Strict && is_majority(r) && is_majority(options.w) {
+            owners.overlap_size(&members).saturating_sub(own)
+        } else {
+            0
+        };
         let timeout_ms = options.timeout_ms;
         Self {
             write,
@@ -140,6 +161,7 @@ impl ContextRead {
             want,
             tally,
             majority: from_peers(Quorum::Majority),
+            minimum,
             candidates,
             in_flight: NodeMap::default(),
             layout: layout.version,
@@ -150,6 +172,12 @@ impl ContextRead {
 
     pub(super) fn start(&mut self, cx: &mut Context, key: &Key) -> ContextProgress {
         self.query(cx, key, self.tally.required().saturating_sub(self.tally.responses()))
+    }
+
+    /// Ends the read of a write that depends only on its client's context.
+    pub(super) fn skip(&mut self) -> ContextProgress {
+        self.minimum = 0;
+        ContextProgress::Done
     }
 
     /// Queries up to `count` more primaries.
@@ -177,6 +205,10 @@ impl ContextRead {
         from: NodeId,
         reply: ReadReply,
     ) -> ContextProgress {
+        // A late response to the write's earlier read of outlines.
+        if self.want == Want::Values && matches!(reply, ReadReply::Outline(_)) {
+            return ContextProgress::Waiting;
+        }
         let Some(sent_at) = self.in_flight.remove(&from) else { return ContextProgress::Waiting };
         cx.peers.record_read_latency(from, self.want, sent_at, cx.now.time);
         let counted = self.tally.add_response(from, reply);
@@ -198,7 +230,7 @@ impl ContextRead {
             if self.tally.required() > self.majority && !self.dependency.needs_majority() {
                 let awaited: Nodes = self.in_flight.keys().copied().collect();
                 let next_probe = awaited.iter().filter_map(|node| cx.probe(*node)).min();
-                if next_probe.is_none() && self.missing_for_majority() == 0 {
+                if next_probe.is_none() && self.tally.responses() >= self.majority {
                     return ContextProgress::Done;
                 }
                 check_at = next_probe.unwrap_or_else(|| cx.first_probe_at(&awaited));
@@ -214,8 +246,9 @@ impl ContextRead {
         self.tally.responses()
     }
 
-    pub(super) fn missing_for_majority(&self) -> usize {
-        self.majority.saturating_sub(self.tally.responses())
+    /// Returns how many more responses the write would need to continue.
+    pub(super) fn missing(&self) -> usize {
+        self.minimum.saturating_sub(self.tally.responses())
     }
 
     pub(super) fn take_tally(&mut self) -> ReadTally {

@@ -1,5 +1,5 @@
-//! The replication phase of a write: copies on the primaries, and hints on fallbacks for primaries that are unavailable
-//! (sloppy quorum).
+//! The replication phase of a write: copies on the primaries, and hints on fallbacks for primaries that are unavailable.
+//! Hints count only toward a sloppy quorum.
 
 use crate::node::context::{Context, CoordinatorTimer, NodeEvent, Work, transfer_time};
 use crate::node::local::{Completion, LocalStore};
@@ -149,9 +149,17 @@ impl Copies {
         self.missing.keys().copied().collect()
     }
 
-    /// Returns whether every primary has a copy or a hint. A coordinating fallback holds a hint for all of them.
-    pub(super) fn covers_all_primaries(&self) -> bool {
-        self.role == CopyKind::Hint || self.missing.values().all(|hint| *hint == HintState::Stored)
+    /// Returns whether a primary still lacks both a copy and a hint that it could get. A coordinating fallback holds a
+    /// hint for all of them.
+    pub(super) fn awaits_hints(&self, version: &NewVersion) -> bool {
+        self.role == CopyKind::Primary
+            && self.missing.values().any(|hint| *hint != HintState::Stored)
+            && self.may_hint(version)
+    }
+
+    /// Returns false for the parts of large values. They are too large to keep twice, and anti-entropy repairs them.
+    fn may_hint(&self, version: &NewVersion) -> bool {
+        self.sloppiness == Sloppiness::Sloppy || !version.is_seen_by_collector()
     }
 
     /// Counts the coordinator's own durable copy. A node in `rebuilt` may have acknowledged the write, lost its disk and
@@ -245,12 +253,12 @@ impl Copies {
         cx.send(&to, version.message(cx, RequestId::Write(self.write), hint_for));
     }
 
-    /// Sends a hint for `primary` to the next fallback, unless the write is strict or `primary` needs no hint.
+    /// Sends a hint for `primary` to the next fallback, unless it needs none.
     pub(super) fn hint_for(&mut self, cx: &mut Context, store: &mut LocalStore, version: &NewVersion, primary: NodeId) {
-        let Some(hint) = self.missing.get_mut(&primary) else { return };
-        if self.sloppiness == Sloppiness::Strict || *hint == HintState::Stored {
+        let may_hint = self.may_hint(version);
+        let Some(hint) = self.missing.get_mut(&primary).filter(|hint| may_hint && **hint != HintState::Stored) else {
             return;
-        }
+        };
         if let Some(fallback) = self.fallbacks.pop() {
             *hint = HintState::Requested(fallback);
             self.tally.add_fallback(fallback, [primary]);
@@ -277,7 +285,7 @@ impl Copies {
             let needed: Nodes = self.background.drain(..).filter(|node| self.tally.awaits(*node)).collect();
             cx.send(&needed, version.message(cx, RequestId::Write(self.write), Vec::new()));
         }
-        if self.sloppiness == Sloppiness::Strict {
+        if !self.may_hint(version) {
             return;
         }
         if self.role == CopyKind::Primary {

@@ -1,13 +1,14 @@
 //! Key listings. The coordinator requests the next keys from R complete replicas of every partition and merges the
 //! pages. See docs/internals/listing.md.
 
+use crate::control::ReadQuorum;
 use crate::control::View;
 use crate::node::context::{Awaited, Context, Effect, NodeLimit, Permit};
 use crate::node::local::ReadablePartitions;
 use crate::node::strong::{has_expired, read_result};
 use crate::replication::{
-    Assignment, Failure, ListCommand, ListMessage, ListingTally, MAX_PAGE_KEYS, Message, Options, Outcome, Quorum,
-    ReadRepair, Sloppiness, Uncovered,
+    Assignment, Failure, ListCommand, ListMessage, ListingTally, MAX_PAGE_KEYS, Message, Options, Outcome, ReadRepair,
+    Sloppiness, Uncovered,
 };
 use dunlin_model::base::{NodeId, Nodes, Now, Random, Time};
 use dunlin_model::causal::Actor;
@@ -148,14 +149,6 @@ impl ListingContext<'_> {
     }
 }
 
-/// Returns whether a listing with the default quorum makes do with one replica, because a static shard of two has a node
-/// down. Its other node takes part in every write meanwhile, as it does in every sloppy read.
-fn is_served_by_one_of_two(view: &View, options: &Options) -> bool {
-    let layout = view.layout();
-    (layout.replicas, options.r, options.sloppiness) == (2, Quorum::Majority, Sloppiness::Sloppy)
-        && layout.groups.iter().flat_map(|group| &group.nodes).any(|node| !view.is_up(*node))
-}
-
 /// Returns the quorums for all partitions, or for `only` one. They have the members that the quorum of a read has.
 fn tally_for(view: &View, only: Option<PartitionId>, options: &Options) -> Result<ListingTally, Failure> {
     let single = only.map(|partition| [Arc::from([partition])]);
@@ -163,23 +156,23 @@ fn tally_for(view: &View, only: Option<PartitionId>, options: &Options) -> Resul
         Some(single) => single.as_slice(),
         None => view.replica_sets(),
     };
-    let quorum = if is_served_by_one_of_two(view, options) && only.is_none() { Quorum::Count(1) } else { options.r };
     let zone = view.zone();
     let mut tally = ListingTally::default();
     for partitions in replica_sets {
         let Some(&partition) = partitions.first() else { continue };
         let owners = view.owners(partition);
-        let mut primaries = owners.quorum_members(quorum, zone);
-        let required = owners.quorum_size(&primaries, quorum)?;
+        let ReadQuorum { members: mut primaries, required, minimum } = owners.read_quorum(options, zone)?;
         let mut fallbacks = Nodes::new();
-        if only.is_some() && options.sloppiness.of(quorum) == Sloppiness::Sloppy {
+        if only.is_some() && options.sloppiness.of(options.r) == Sloppiness::Sloppy {
             fallbacks.extend_from_slice(owners.layout().fallbacks(partition));
         }
         primaries.retain(|node| !owners.fenced().contains(node));
         if let ReadRepair::SingleReplica(replica) = options.read_repair {
             primaries.retain(|node| *node == replica);
         }
-        if !view.trusts_own_copy(required, options.sloppiness) {
+        let up = primaries.iter().chain(&fallbacks).filter(|node| view.is_up(**node)).count();
+        let required = up.clamp(minimum, required);
+        if !view.trusts_own_copy(required, options) {
             primaries.retain(|node| *node != view.me);
             fallbacks.retain(|node| *node != view.me);
         }

@@ -1,6 +1,7 @@
 //! The [`Coordinator`]: runs client reads and writes against the replicas of a key.
 
 mod blocking_repair;
+mod change;
 mod consents;
 mod context_read;
 mod copies;

@@ -3,6 +3,7 @@
 use super::blocking_repair::{ALL_REPLICAS_TIMEOUT, BlockingRepair};
 use super::quorum::take_last;
 use super::read_repair::repair_stale_replicas;
+use crate::control::ReadQuorum;
 use crate::large::Entry;
 use crate::node::context::{Context, CoordinatorTimer, NodeEvent, Origin, Work};
 use crate::node::local::{Found, LocalStore, ReadTag};
@@ -32,6 +33,8 @@ pub(super) struct Read {
     tally: ReadTally,
     /// The number of primaries that count toward the quorum.
     replicas: usize,
+    /// The number of primaries that suffice if the others have failed or are late.
+    minimum: usize,
     /// The nodes not queried yet, in reverse order of preference.
     candidates: Nodes,
     /// The peers that were queried and have not refused, with the time of the request.
@@ -39,6 +42,8 @@ pub(super) struct Read {
     /// The peers that have announced a large response, which has not arrived yet.
     announced: Nodes,
     local_in_flight: bool,
+    /// Whether a response is late, and no other node is left to query.
+    is_late: bool,
     /// The number of responses that came from fallbacks.
     hinted: usize,
     /// The layout version and revision under which the read started.
@@ -59,16 +64,17 @@ impl Read {
         let partition = cx.partition_of(&key);
         let owners = cx.view.owners(partition);
         let layout = Arc::clone(owners.layout());
-        let members = owners.quorum_members(options.r, cx.view.zone());
-        let required = owners.quorum_size(&members, options.r)?.max(1);
+        let ReadQuorum { members, required, mut minimum } = owners.read_quorum(&options, cx.view.zone())?;
         let mut candidates = read_candidates(cx, store, partition, &members, options.sloppiness.of(options.r));
-        if !cx.view.trusts_own_copy(required, options.sloppiness) {
+        if !cx.view.trusts_own_copy(required, &options) {
             candidates.retain(|node| *node != cx.me.node);
+        } else if candidates.contains(&cx.me.node) && !cx.view.trusts_own_copy(minimum, &options) {
+            minimum = required;
         }
         if let ReadRepair::SingleReplica(replica) = options.read_repair {
             candidates.retain(|node| *node == replica);
         }
-        if candidates.len() < required {
+        if candidates.len() < minimum {
             return Err(Failure::TooFewReplicas { required, reachable: candidates.len() });
         }
         candidates.reverse();
@@ -84,10 +90,12 @@ impl Read {
             timer: None,
             tally: ReadTally::new(required),
             replicas: members.len(),
+            minimum,
             candidates,
             queried: NodeMap::default(),
             announced: Nodes::new(),
             local_in_flight: false,
+            is_late: false,
             hinted: 0,
             layout,
             revision: cx.view.layouts.revision,
@@ -224,21 +232,32 @@ impl Read {
             return;
         }
         if self.tally.is_enough() && !self.awaits_first_primary(cx) && !self.awaits_announced() {
-            let result = self.result();
-            let layout = self.layout.version;
-            if let Some(repair) = self.blocking_repair.as_mut().filter(|repair| repair.is_needed(cx)) {
-                return repair.store(cx, self.id, self.key.clone(), result, layout);
-            }
-            self.finish(cx, Outcome::Read(result));
-            return repair_stale_replicas(cx, store, self.partition, &self.key, &self.tally, layout);
+            return self.respond(cx, store);
         }
         let in_flight = self.in_flight();
         let missing = required.saturating_sub(responses + in_flight);
         if missing > 0 && !self.candidates.is_empty() {
             self.query(cx, store, missing);
+        } else if self.has_minimum() && (in_flight == 0 || self.is_late) {
+            self.respond(cx, store);
         } else if in_flight == 0 {
             self.finish(cx, Outcome::Failed(Failure::TooFewReplicas { required, reachable: responses }));
         }
+    }
+
+    fn has_minimum(&self) -> bool {
+        self.tally.responses() >= self.minimum + self.hinted
+    }
+
+    /// Sends the result, and starts read repair.
+    fn respond(&mut self, cx: &mut Context, store: &mut LocalStore) {
+        let result = self.result();
+        let layout = self.layout.version;
+        if let Some(repair) = self.blocking_repair.as_mut().filter(|repair| repair.is_needed(cx)) {
+            return repair.store(cx, self.id, self.key.clone(), result, layout);
+        }
+        self.finish(cx, Outcome::Read(result));
+        repair_stale_replicas(cx, store, self.partition, &self.key, &self.tally, layout);
     }
 
     fn in_flight(&self) -> usize {
@@ -287,6 +306,9 @@ impl Read {
         } else if !self.candidates.is_empty() && !self.tally.is_enough() {
             cx.emit(NodeEvent::ReadHedged);
             self.query(cx, store, 1);
+        } else if self.minimum < self.tally.required() {
+            self.is_late = true;
+            self.advance(cx, store);
         }
     }
 

@@ -5,7 +5,7 @@ use crate::node::local::Replica;
 use crate::replication::{ContentPatch, Failure, KeyView, NewContent, TransactionError};
 use dunlin_model::base::limits::{MAX_SIBLING_BYTES, MAX_SIBLINGS};
 use dunlin_model::base::{HybridTime, Key, WallTime};
-use dunlin_model::causal::{Content, DotSet, Filled, WriteMode, bytes_of_all};
+use dunlin_model::causal::{Content, DotSet, Filled, Version, WriteMode, bytes_of_all};
 use dunlin_model::filter::PatchError;
 use dunlin_model::policy::Conflicts;
 use std::cmp::Reverse;
@@ -49,22 +49,30 @@ pub(super) fn expiry_source<'a>(
     Some(&last.content)
 }
 
-/// Adds the versions of `own` that have lost a race with a version in `seen`. They would otherwise return (race rule).
-pub(super) fn add_race_losers(cx: &Context, key: &Key, own: &Filled, seen: &mut DotSet) {
-    if own.versions.len() < 2
-        || cx.view.namespaces.effective(key.as_bytes()).and_then(|namespace| namespace.conflicts)
-            == Some(Conflicts::Siblings)
-    {
-        return;
+/// Returns the conflict policy of a key.
+pub(super) fn conflicts_of(cx: &Context, key: &Key) -> Conflicts {
+    if key.is_internal() {
+        return Conflicts::Siblings;
     }
-    for loser in &own.versions {
-        let mut superseded = own.versions.iter().filter(|version| seen.contains(version.dot));
-        if superseded
-            .any(|winner| winner.content.wins_race_with(&loser.content) || winner.expires_with(loser, cx.now.wall))
-        {
-            seen.insert(loser.dot);
-        }
-    }
+    cx.view.namespaces.effective(key.as_bytes()).and_then(|namespace| namespace.conflicts).unwrap_or_default()
+}
+
+/// Returns the `versions` that one of them in `seen` has overwritten. A write with that context must supersede them too, or
+/// they would return (race rule).
+pub(super) fn race_losers<'a>(
+    conflicts: Conflicts,
+    versions: impl Iterator<Item = &'a Version> + Clone,
+    seen: &DotSet,
+) -> DotSet {
+    let winners = versions.clone().filter(|version| seen.contains(version.dot));
+    let losers = versions.filter(|loser| winners.clone().any(|winner| conflicts.overwrites(winner, loser)));
+    losers.map(|loser| loser.dot).collect()
+}
+
+/// Returns whether [`race_losers`] needs versions of `visible` whose values are not in `own`.
+pub(super) fn lacks_rivals(own: &Filled, visible: &Filled, seen: &DotSet) -> bool {
+    let dots = || visible.versions.iter().map(|version| version.dot);
+    dots().any(|dot| !own.has(dot)) && dots().any(|dot| seen.contains(dot)) && dots().any(|dot| !seen.contains(dot))
 }
 
 /// Rejects a write whose contexts show that the cluster or this node's store has been rolled back.

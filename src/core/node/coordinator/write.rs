@@ -1,26 +1,30 @@
 //! The state machine of one coordinated write.
 //!
 //! ```text
-//! ReadingContexts -> Loading -> Appending -> Replicating -> Finished
+//! ReadingContexts <-> Loading -> Appending -> Replicating -> Finished
 //! ```
 //!
 //! Replication usually starts with `Appending`, so that all copies are synced at the same time. The client gets its
 //! response during `Replicating`, once W copies are durable. The write then stays open until every primary has either a
 //! copy or a hint.
 
+use super::change::{Change, ChangeKind};
 use super::context_read::{ContextProgress, ContextRead, Dependency};
 use super::copies::{Copies, NewVersion};
 use super::counter::{CounterUpdate, CounterWrite};
 use super::hybrid_clock::HybridClock;
-use super::superseded::{add_race_losers, check_contexts, check_siblings, expiry_source, patched_content};
+use super::superseded::{
+    check_contexts, check_siblings, conflicts_of, expiry_source, lacks_rivals, patched_content, race_losers,
+};
 use crate::node::context::{Context, CoordinatorTimer, NodeEvent, Origin};
 use crate::node::local::{Base, Completion, LocalStore, Replica, UpdateError, sibling_count};
 use crate::replication::{
-    Command, Condition, ContentPatch, CopyKind, CounterOperation, Failure, Forwarding, NewContent, Operation, Options,
-    Outcome, ReadReply, ReadResult, ReadTally, Sloppiness, TallyRow, WriteId, WriteResult, WriteTally,
+    Command, ContentPatch, CopyKind, Failure, Forwarding, Options, Outcome, Quorum, ReadReply, ReadResult, ReadTally,
+    TallyRow, Want, WriteId, WriteResult, WriteTally,
 };
 use dunlin_model::base::{HybridTime, Key, NodeId, Time, WallTime, majority};
 use dunlin_model::causal::{Actor, Content, Dot, DotSet, Filled, has_value, is_deleted};
+use dunlin_model::policy::Conflicts;
 use dunlin_model::ring::PartitionId;
 use dunlin_store::{Body, DiskSpace, HintBody, PreviousEntry};
 use std::sync::Arc;
@@ -34,9 +38,6 @@ pub(super) struct Write {
     key: Key,
     partition: PartitionId,
     change: Change,
-    /// The client's context. Without one, the write supersedes every version that the coordinator sees.
-    seen: Option<DotSet>,
-    condition: Condition,
     /// See [`Command::is_ordered`].
     is_ordered: bool,
     dependency: Dependency,
@@ -48,14 +49,6 @@ pub(super) struct Write {
     phase: Phase,
     /// The value of the counter, once an increment has been applied.
     sum: Option<i128>,
-}
-
-#[derive(Debug)]
-enum Change {
-    /// The new value, or `None` for a delete. Moved into the version when it is created.
-    Value(Option<NewContent>),
-    Counter(CounterOperation),
-    Patch(ContentPatch),
 }
 
 /// A write that has passed its checks, and only lacks its dot.
@@ -93,15 +86,7 @@ impl Write {
         let is_ordered = command.is_ordered();
         let Command { key, operation, options } = command;
         let dependency = Dependency::of(&operation, &options);
-        let (change, seen, condition) = match operation {
-            Operation::Get => return None,
-            Operation::Write { content, seen, condition } => (Change::Value(content), seen, condition),
-            Operation::Patch(patch, condition) => (Change::Patch(patch), None, condition),
-            Operation::Counter(operation) => match operation.clone() {
-                CounterOperation::Delete { seen, condition } => (Change::Counter(operation), seen, condition),
-                _ => (Change::Counter(operation), None, Condition::Always),
-            },
-        };
+        let change = Change::of(operation)?;
         let id = WriteId(cx.next_id());
         let partition = cx.partition_of(&key);
         let deadline = cx.now.time + Duration::from_millis(options.timeout_ms);
@@ -117,8 +102,6 @@ impl Write {
             key,
             partition,
             change,
-            seen,
-            condition,
             is_ordered,
             dependency,
             options,
@@ -159,20 +142,30 @@ impl Write {
         matches!(self.phase, Phase::Finished)
     }
 
-    /// Sends the first requests. A write that depends only on a client's context reads no other replicas.
+    /// Sends the first requests.
     pub(super) fn start(
         &mut self,
         cx: &mut Context,
         store: &mut LocalStore,
         clock: &mut HybridClock,
     ) -> Result<(), Failure> {
-        let needs_contexts = self.seen.is_none() || self.dependency != Dependency::Context;
+        let needs_contexts =
+            self.change.seen.is_none() || self.dependency != Dependency::Context || self.seeks_losers(cx);
         self.read_contexts(
             cx,
             store,
             clock,
-            |read, cx, key| if needs_contexts { read.start(cx, key) } else { ContextProgress::Done },
+            |read, cx, key| if needs_contexts { read.start(cx, key) } else { read.skip() },
         )
+    }
+
+    /// Returns whether other replicas must be asked for versions that those in the client's context have overwritten.
+    fn seeks_losers(&self, cx: &Context) -> bool {
+        matches!(self.change.kind, ChangeKind::Value(_))
+            && self.change.seen.as_ref().is_some_and(|seen| *seen != DotSet::EMPTY)
+            && self.copies.role() == CopyKind::Primary
+            && !matches!(self.options.r, Quorum::Count(1) | Quorum::LocalMajority)
+            && conflicts_of(cx, &self.key) != Conflicts::Siblings
     }
 
     pub(super) fn on_context(
@@ -208,25 +201,25 @@ impl Write {
             return Ok(());
         }
         cx.timers.cancel(CoordinatorTimer::WriteContexts(self.id));
-        // A plain write continues with the contexts it has. A condition can only be checked against a majority.
-        let missing = read.missing_for_majority();
-        if self.dependency.needs_majority() && missing > 0 {
+        let missing = read.missing();
+        if missing > 0 {
             let required = majority(cx.primaries(self.partition).len());
             return Err(Failure::TooFewReplicas { required, reachable: required.saturating_sub(missing) });
         }
         let mut contexts = read.take_tally();
         let base = if self.copies.role() == CopyKind::Primary {
-            // A condition may need more than the version's dot, such as its expiry time.
+            // A condition may need more than the version's dot, such as its expiry time. So does a race with another version.
+            let rivals = || contexts.merged().versions.iter().map(|version| version.dot);
             let supersedes = |dot: Dot| {
                 self.dependency == Dependency::Context
                     && dot.actor != Actor::STRONG
-                    && self.seen.as_ref().is_none_or(|seen| seen.contains(dot))
+                    && self.change.seen.as_ref().is_none_or(|seen| rivals().chain([dot]).all(|dot| seen.contains(dot)))
             };
             store.prepare_write(cx, self.partition, &self.key, self.id, supersedes)
         } else if self.dependency == Dependency::Versions {
             // The expiry times of a fallback's hints are not in memory.
             return Err(Failure::NotReady);
-        } else if matches!(self.change, Change::Counter(_)) {
+        } else if matches!(self.change.kind, ChangeKind::Counter(_)) {
             // A primary may have returned an outdated state of this node's subtotal (own-subtotal rule).
             contexts = ReadTally::new(0);
             contexts.count_own(cx.me.node, store.hints().last_counter(&self.key));
@@ -263,7 +256,16 @@ impl Write {
         };
         let remote = contexts.merged();
         let visible = own.clone().merge(remote);
-        if !self.preconditions_hold(&visible, cx.now.wall) {
+        let has_values = self.dependency.want() == Want::Values;
+        let mut losers = DotSet::EMPTY;
+        if let (ChangeKind::Value(_), Some(seen)) = (&self.change.kind, &self.change.seen) {
+            if !has_values && lacks_rivals(&own, &visible, seen) && self.seeks_losers(cx) {
+                return self.read_values(cx, store, clock);
+            }
+            let known = own.versions.iter().chain(visible.versions.iter().filter(|_| has_values));
+            losers = race_losers(conflicts_of(cx, &self.key), known, seen);
+        }
+        if !self.change.preconditions_hold(&visible, &losers, cx.now.wall) {
             if let Some(origin) = self.origin.take() {
                 cx.respond(origin, Outcome::PreconditionFailed { live_hash: visible.live_hash() });
             }
@@ -276,10 +278,10 @@ impl Write {
         let earlier = own.versions.iter().map(|version| version.content.written_at);
         let written_at = clock.next(cx.now.wall, earlier.chain(superseded.map(|version| version.written_at)));
         let created = !has_value(&visible.versions, cx.now.wall) && !superseded_was_live;
-        let Draft { content, seen, expires_at } = match &self.change {
-            Change::Value(_) => self.draft_value(cx, replica, &own, &visible, written_at)?,
-            Change::Patch(patch) => self.draft_patch(cx, replica, patch, &visible, written_at)?,
-            Change::Counter(operation) => {
+        let Draft { content, seen, expires_at } = match &self.change.kind {
+            ChangeKind::Value(_) => self.draft_value(cx, replica, (&own, &visible), &losers, written_at)?,
+            ChangeKind::Patch(patch) => self.draft_patch(cx, replica, patch, &visible, written_at)?,
+            ChangeKind::Counter(operation) => {
                 let replica = store.replica(self.partition);
                 let role = self.copies.role();
                 let write = CounterWrite { cx, key: &self.key, role, replica, visible: &visible, responses: contexts };
@@ -314,38 +316,34 @@ impl Write {
         Ok(())
     }
 
-    fn preconditions_hold(&self, visible: &Filled, now: WallTime) -> bool {
-        // A context does not tell how much of a counter's newer version the client has seen.
-        if let (Change::Counter(_), Some(seen)) = (&self.change, &self.seen)
-            && has_value(&visible.versions, now)
-            && !visible.live_dots().is_subset(seen)
-        {
-            return false;
-        }
-        self.condition.holds(visible, now)
-    }
-
-    /// Returns the value of a put whose version has not been created yet.
-    fn content(&self) -> Option<&NewContent> {
-        match &self.change {
-            Change::Value(content) => content.as_ref(),
-            Change::Counter(_) | Change::Patch(_) => None,
-        }
+    /// Starts the context read again, and asks for values this time.
+    fn read_values(
+        &mut self,
+        cx: &mut Context,
+        store: &mut LocalStore,
+        clock: &mut HybridClock,
+    ) -> Result<(), Failure> {
+        self.dependency = self.dependency.with_values();
+        let timeout_ms = self.deadline.since(cx.now.time).as_millis() as u64;
+        let request = (&Options { timeout_ms, ..self.options }, self.dependency);
+        let read = ContextRead::new(cx, store, (self.id, self.partition), request, Forwarding::default());
+        self.phase = Phase::ReadingContexts(read);
+        self.start(cx, store, clock)
     }
 
     fn draft_value(
         &mut self,
         cx: &mut Context,
         replica: Option<&Replica>,
-        own: &Filled,
-        visible: &Filled,
+        (own, visible): (&Filled, &Filled),
+        losers: &DotSet,
         written_at: HybridTime,
     ) -> Result<Draft, Failure> {
         // With an outdated layout, this node may not know that the key is strong (no-mixing rule).
-        let mut seen = self.seen.clone().unwrap_or_else(|| visible.context.clone()).without_actor(Actor::STRONG);
-        add_race_losers(cx, &self.key, own, &mut seen);
+        let mut seen = self.change.seen.clone().unwrap_or_else(|| visible.context.clone()).without_actor(Actor::STRONG);
+        seen.union(losers);
         check_contexts(cx, replica, &seen, &visible.context)?;
-        check_siblings(self.content(), own, &seen)?;
+        check_siblings(self.change.content(), own, &seen)?;
         let content = self.take_content(cx, written_at, visible, &seen);
         Ok(Draft { expires_at: content.as_ref().and_then(|content| content.expires_at), content, seen })
     }
@@ -389,27 +387,28 @@ impl Write {
         visible: &Filled,
         seen: &DotSet,
     ) -> Option<Arc<Content>> {
-        let mode = self.condition.write_mode(self.seen.as_ref(), visible);
-        let Change::Value(content) = &mut self.change else { return None };
+        let mode = self.change.condition.write_mode(self.change.seen.as_ref().and(Some(seen)), visible);
+        let ChangeKind::Value(content) = &mut self.change.kind else { return None };
         let content = content.take()?;
         let mut previous = None;
         if content.keeps_expiry() {
-            let conflicts = cx.view.namespaces.effective(self.key.as_bytes()).and_then(|namespace| namespace.conflicts);
-            previous = expiry_source(visible, seen, cx.now.wall, conflicts.unwrap_or_default());
+            previous = expiry_source(visible, seen, cx.now.wall, conflicts_of(cx, &self.key));
         }
         Some(Arc::new(Content { mode, ..content.stamp(written_at, cx.now.wall, previous) }))
     }
 
     /// Checks that the local store can take the write now.
     fn check_store(&self, cx: &mut Context, store: &LocalStore) -> Result<(), Failure> {
-        if matches!(self.change, Change::Value(Some(_)) | Change::Patch(_)) && store.space() != DiskSpace::Available {
+        if matches!(self.change.kind, ChangeKind::Value(Some(_)) | ChangeKind::Patch(_))
+            && store.space() != DiskSpace::Available
+        {
             return Err(Failure::DiskFull);
         }
         if self.copies.role() == CopyKind::Hint && !store.hints().has_capacity() {
             cx.emit(NodeEvent::HintRefused);
             return Err(Failure::Overloaded);
         }
-        let may_create = self.content().is_none_or(|content| store.may_create(cx, self.partition, content));
+        let may_create = self.change.content().is_none_or(|content| store.may_create(cx, self.partition, content));
         if may_create && store.may_allocate(cx, self.partition) { Ok(()) } else { Err(Failure::NotReady) }
     }
 
@@ -428,7 +427,7 @@ impl Write {
             let body = store.replica(partition).object_body(self.key.clone(), state, dot.into());
             return store.append_over(cx, partition, body, previous, completion);
         }
-        if matches!(self.change, Change::Counter(_)) {
+        if matches!(self.change.kind, ChangeKind::Counter(_)) {
             store.hints_mut().set_last_counter(self.key.clone(), state.clone());
         }
         cx.emit(NodeEvent::FallbackCoordinated);
@@ -504,7 +503,7 @@ impl Write {
                 Some(value) => {
                     cx.respond(origin, Outcome::Incremented { value: value.into(), written: written.into() })
                 }
-                None if matches!(self.change, Change::Patch(_)) => {
+                None if matches!(self.change.kind, ChangeKind::Patch(_)) => {
                     let versions =
                         version.state.versions.iter().filter(|own| own.dot == version.dot).cloned().collect();
                     let state = Filled { versions, context: written.context };
@@ -513,10 +512,7 @@ impl Write {
                 None => cx.respond(origin, Outcome::Written(written)),
             }
         }
-        // A strict write stores no hints. Waiting for a primary that is down would only keep its value in memory.
-        if self.origin.is_none()
-            && (self.copies.covers_all_primaries() || self.options.sloppiness == Sloppiness::Strict)
-        {
+        if self.origin.is_none() && !self.copies.awaits_hints(version) {
             self.phase = Phase::Finished;
         }
     }
@@ -559,12 +555,8 @@ impl Write {
     pub(super) fn into_retry(self, now: Time) -> Option<Command> {
         let is_intact = matches!(self.phase, Phase::ReadingContexts(_) | Phase::Loading(_));
         let timeout_ms = self.deadline.since(now).as_millis() as u64;
-        let Write { key, change, seen, condition, options, .. } = self;
-        let operation = match change {
-            Change::Value(content) => Operation::Write { content, seen, condition },
-            Change::Patch(patch) => Operation::Patch(patch, condition),
-            Change::Counter(operation) => Operation::Counter(operation),
-        };
+        let Write { key, change, options, .. } = self;
+        let operation = change.into_operation();
         (is_intact && timeout_ms >= options.timeout_ms / 2).then_some(Command {
             key,
             operation,

@@ -95,6 +95,7 @@ fn counter_with_many_subtotals_requests_rounds_until_they_are_folded() {
         for node in gc.nodes() {
             gc.scene.command(node, increment("k", 1));
         }
+        gc.scene.settle();
         gc.scene.anti_entropy();
         let before = gc.scene.gc_requests(a);
         gc.scene.anti_entropy();
@@ -156,7 +157,7 @@ fn old_hint_blocks_closing() {
     let [f] = scene.fallbacks();
     scene.down(a, c);
     scene.down(f, c);
-    scene.command(a, put("k", "1").with_context(&DotSet::EMPTY).with(|o| o.w = Quorum::All));
+    scene.command(a, put("k", "1").sloppy().with_context(&DotSet::EMPTY).with(|o| o.w = Quorum::All));
     scene.settle_without(&[c]);
     assert_eq!(scene.hints(f, c), 1);
     let mut gc = GcScene::of(scene);
@@ -249,7 +250,7 @@ fn pending_hint_blocks_closing() {
     let [f] = scene.fallbacks();
     scene.down(a, c);
     scene.down(f, c);
-    scene.command(a, put("k", "1").with_context(&DotSet::EMPTY).with(|o| o.w = Quorum::All));
+    scene.command(a, put("k", "1").sloppy().with_context(&DotSet::EMPTY).with(|o| o.w = Quorum::All));
     scene.flush(a);
     scene.deliver(a, f);
     assert_eq!((scene.hints(f, c), scene.appended(f).len()), (0, 1));
@@ -451,7 +452,7 @@ fn assert_backup_yields_to_gc(write: Command) {
     let first = scene.command(a, put("k", "1").with_context(&DotSet::EMPTY));
     scene.settle_without(&[c]);
     let first = written(scene.outcome(first).unwrap());
-    scene.command(c, write.with_context(&first.context));
+    scene.command(c, write.with_context(&first.context).unread());
     scene.settle_without(&[a, b]);
     assert_eq!(scene.report(c).residual_contexts, 1);
     let backup = scene.log(c);
@@ -584,7 +585,7 @@ fn hints_from_collected_epochs_are_discarded() {
     let [f] = scene.fallbacks();
     scene.down(a, c);
     scene.down(f, c);
-    scene.command(a, put("k", "1").with_context(&DotSet::EMPTY).with(|o| o.w = Quorum::All));
+    scene.command(a, put("k", "1").sloppy().with_context(&DotSet::EMPTY).with(|o| o.w = Quorum::All));
     scene.settle_without(&[c]);
     assert_eq!(scene.hints(f, c), 1);
     let mut gc = GcScene::of(scene);
@@ -605,7 +606,7 @@ fn hint_of_a_provisional_actor_survives_a_collection() {
     scene.restore(f, Vec::new());
     assert!(scene.actor(f).is_provisional());
     owners.into_iter().for_each(|owner| scene.down(f, owner));
-    written(scene.run(f, put("k", "1").with(|o| o.w = Quorum::Count(1))));
+    written(scene.run(f, put("k", "1").sloppy().with(|o| o.w = Quorum::Count(1))));
     let mut gc = GcScene::of(scene);
     let before = gc.scene.first_layout();
     let layouts = LiveLayouts::single(Arc::clone(&gc.layout));
@@ -614,5 +615,5 @@ fn hint_of_a_provisional_actor_survives_a_collection() {
     assert_eq!(gc.scene.hints(f, owners[0]), 1);
     owners.into_iter().for_each(|owner| gc.scene.up(f, owner));
     gc.collect();
-    assert_eq!(values(&gc.scene.run(owners[0], get("k"))), ["1"]);
+    assert_eq!(values(&gc.scene.run(owners[0], get("k").sloppy())), ["1"]);
 }

@@ -1,13 +1,13 @@
 use super::scene::{CommandExt, Scene, delete, failure, get, put, values, written};
 use crate::node::{Input, NodeEvent, WaitTarget};
-use crate::replication::{Command, Failure, Message, Quorum, Refusal, Sloppiness, StoreReply};
+use crate::replication::{Command, Failure, Message, Quorum, Refusal, StoreReply};
 use dunlin_model::base::NodeId;
 use dunlin_model::causal::DotSet;
 use dunlin_store::{Body, DiskSpace};
 
 /// Returns a cluster whose first primary sees the others as down, so that its writes do not leave it.
 fn isolated() -> (Scene, [NodeId; 3]) {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let [a, b, c] = scene.primaries();
     [b, c].into_iter().for_each(|peer| scene.down(a, peer));
     (scene, [a, b, c])
@@ -15,9 +15,7 @@ fn isolated() -> (Scene, [NodeId; 3]) {
 
 /// Returns a put that supersedes nothing and needs one copy.
 fn sibling(value: &'static str) -> Command {
-    put("k", value)
-        .with_context(&DotSet::EMPTY)
-        .with(|own| (own.w, own.sloppiness) = (Quorum::Count(1), Sloppiness::Strict))
+    put("k", value).with_context(&DotSet::EMPTY).with(|own| own.w = Quorum::Count(1))
 }
 
 #[test]
@@ -34,7 +32,7 @@ fn failed_append_fails_all_later_appends_once() {
 
 #[test]
 fn sent_write_continues_if_its_append_fails() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let [a, b, _] = scene.primaries();
     let seen = written(scene.run(a, put("k", "1"))).context;
     let request = scene.command(a, put("k", "2").with_context(&seen));
@@ -108,7 +106,7 @@ fn write_after_a_failed_append_builds_on_the_durable_state() {
 
 #[test]
 fn replica_refuses_a_write_whose_append_failed() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let [a, b, _] = scene.primaries();
     scene.command(a, put("k", "1").with_context(&DotSet::EMPTY));
     scene.flush(a);
@@ -120,7 +118,7 @@ fn replica_refuses_a_write_whose_append_failed() {
 
 #[test]
 fn duplicate_is_acknowledged_only_after_the_original_is_durable() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let [a, b, _] = scene.primaries();
     scene.command(a, put("k", "1").with_context(&DotSet::EMPTY));
     scene.flush(a);
@@ -136,7 +134,7 @@ fn duplicate_is_acknowledged_only_after_the_original_is_durable() {
 
 #[test]
 fn failed_append_aborts_running_sessions() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let [a, b, c] = scene.primaries();
     let request = scene.command(a, put("k", "1"));
     scene.settle_without(&[c]);
@@ -157,7 +155,7 @@ fn failed_append_aborts_running_sessions() {
 
 #[test]
 fn stalled_node_forwards_writes_until_its_disk_recovers() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let [a, b, c] = scene.primaries();
     let run_without_syncs_on_a = |scene: &mut Scene, command| {
         let request = scene.command(a, command);
@@ -194,7 +192,7 @@ fn write_continues_when_its_read_ends_a_stall() {
 
 #[test]
 fn full_replica_fetches_deletes_but_no_values() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let [a, _, full] = scene.primaries();
     scene.run(a, put("old", "1"));
     scene.feed(full, Input::Space(DiskSpace::ReserveOnly));

@@ -3,7 +3,7 @@
 use super::scene::{CommandExt, Packet, Scene, put, written};
 use crate::node::NodeEvent;
 use crate::node::anti_entropy::ROUNDS_PER_QUERY;
-use crate::replication::{AntiEntropyMessage, Message, ReplicateRequest, Sloppiness};
+use crate::replication::{AntiEntropyMessage, Message, ReplicateRequest};
 use dunlin_model::base::NodeId;
 use dunlin_model::causal::DotSet;
 
@@ -70,10 +70,10 @@ fn node_compares_by_partition_after_a_write() {
 #[test]
 fn missed_write_is_repaired_in_one_round_with_or_without_peer_digests() {
     for afterwards in [idle_until_digests, |_: &mut Scene| {}] {
-        let mut scene = Scene::of(3);
+        let mut scene = Scene::of(3).without_hints();
         let [a, _, c] = scene.primaries();
         idle_until_digests(&mut scene);
-        scene.command(a, put("k", "1").with(|options| options.sloppiness = Sloppiness::Strict));
+        scene.command(a, put("k", "1"));
         scene.settle_without(&[c]);
         afterwards(&mut scene);
         assert_eq!(count_requests(&rounds(&mut scene, c, 1)), (1, 1));
@@ -83,10 +83,9 @@ fn missed_write_is_repaired_in_one_round_with_or_without_peer_digests() {
 
 #[test]
 fn different_data_under_equal_clocks_gives_different_digests() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let [a, b, c] = scene.primaries();
-    scene
-        .command(a, put("k", "1").with(|options| options.sloppiness = Sloppiness::Strict).with_context(&DotSet::EMPTY));
+    scene.command(a, put("k", "1").with_context(&DotSet::EMPTY));
     scene.flush(a);
     scene.deliver(a, b);
     for mut packet in scene.lose(a, c) {

@@ -79,7 +79,7 @@ fn assert_lone_delete_survives(corrupt: impl Fn(&mut Scene, NodeId)) {
     let request = scene.command(b, put("k", "1").with_context(&DotSet::EMPTY));
     scene.settle_without(&[a]);
     let seen = written(scene.outcome(request).unwrap()).context;
-    scene.command(a, delete("k").with_context(&seen));
+    scene.command(a, delete("k").with_context(&seen).unread());
     scene.settle_without(&[b, c]);
     // Restart the node to drop its hints for the delete.
     scene.restart_with_new_actor(a);
@@ -191,7 +191,7 @@ fn pending_record_replaces_a_lost_one() {
     let mut scene = Scene::of(3);
     let [a, ..] = scene.primaries();
     let first = written(scene.run(a, put("k", "1")));
-    scene.command(a, CommandExt::with_context(put("k", "2"), &first.context));
+    scene.command(a, CommandExt::with_context(put("k", "2"), &first.context).unread());
     let lost = scene.lose_record(a, "k");
     let before = scene.appended(a).len();
     corrupted(&mut scene, a);

@@ -9,10 +9,10 @@ use std::sync::Arc;
 
 #[test]
 fn owner_with_unconfirmed_layout_refuses_writes() {
-    let mut scene = Scene::of(4);
+    let mut scene = Scene::of(4).without_hints();
     let ([a, ..], first) = (scene.primaries(), scene.first_layout());
     wipe_with_layout(&mut scene, a, &first);
-    let write = || put("k", "1").with(|own| (own.w, own.sloppiness) = (Quorum::Count(1), Sloppiness::Strict));
+    let write = || put("k", "1").with(|own| own.w = Quorum::Count(1));
     assert_eq!(failure(Some(scene.run(a, write()))), Failure::NotReady);
     scene.set_layouts(a, LiveLayouts::single(first));
     written(scene.run(a, write()));
@@ -20,7 +20,7 @@ fn owner_with_unconfirmed_layout_refuses_writes() {
 
 #[test]
 fn sole_owner_is_incomplete_until_its_layout_is_confirmed() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let first = scene.first_layout();
     let single = Arc::new(first.change(first.nodes.to_vec(), 1).unwrap());
     let owner = single.primaries(PARTITION)[0];
@@ -35,7 +35,7 @@ fn sole_owner_is_incomplete_until_its_layout_is_confirmed() {
 
 #[test]
 fn unchecked_node_counts_toward_no_strict_read() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let [a, b, c] = scene.primaries();
     written(scene.run(a, put("k", "1")));
     let read = |r, sloppiness| get("k").with(|own| (own.r, own.sloppiness) = (Quorum::Count(r), sloppiness));
@@ -52,7 +52,7 @@ fn unchecked_node_counts_toward_no_strict_read() {
 
 #[test]
 fn isolated_node_writes_only_under_a_provisional_actor() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let [a, b, c] = scene.primaries();
     [b, c].into_iter().for_each(|node| scene.down(a, node));
     let write = || put("k", "1").with(|own| own.w = Quorum::Count(1));
@@ -69,7 +69,7 @@ fn isolated_node_writes_only_under_a_provisional_actor() {
 
 #[test]
 fn rollback_is_reported_only_once_the_replica_is_durably_bootstrapping() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let [a, ..] = scene.primaries();
     written(scene.run(a, put("k", "1")));
     let clock = scene.report(a).clock;
@@ -96,7 +96,7 @@ fn wipe_with_layout(scene: &mut Scene, node: NodeId, known: &Arc<Layout>) {
 
 #[test]
 fn removed_node_serves_no_request() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let [a, ..] = scene.primaries();
     scene.set_store_check(a, StoreCheck::Removed);
     for command in [put("k", "1").with(|own| own.w = Quorum::Count(1)), get("k").with(|own| own.r = Quorum::Count(1))] {

@@ -14,7 +14,7 @@ fn hinted(scene: &mut Scene) -> (NodeId, NodeId, NodeId) {
     let [a, _, c] = scene.primaries();
     let [f] = scene.fallbacks();
     scene.down(a, c);
-    let request = scene.command(a, put("k", "1").with_context(&DotSet::EMPTY).with(|o| o.w = Quorum::All));
+    let request = scene.command(a, put("k", "1").sloppy().with_context(&DotSet::EMPTY).with(|o| o.w = Quorum::All));
     scene.settle_without(&[c]);
     written(scene.outcome(request).unwrap());
     assert_eq!(scene.hints(f, c), 1);
@@ -349,7 +349,7 @@ fn redirected_hint_is_kept_until_the_change_ends_or_is_reverted() {
         let (first, [holder, new]) = (scene.first_layout(), scene.fallbacks());
         let old = first.primaries(PARTITION)[0];
         scene.down(holder, old);
-        written(scene.run(holder, put("k", "1")));
+        written(scene.run(holder, put("k", "1").sloppy()));
         let publish = |scene: &mut Scene, versions: &[&Arc<Layout>]| {
             let (oldest, settled) =
                 (LiveLayouts::single(Arc::clone(versions[0])), versions[versions.len() - 1].version);
@@ -383,7 +383,7 @@ fn new_owner_refuses_a_hint_while_its_layout_can_be_reverted() {
     let versions = vec![Arc::clone(&first), Arc::new(scene.next_layout(&first, &[a, b, f]))];
     scene.set_layouts(f, LiveLayouts { versions, ..LiveLayouts::single(first) });
     scene.down(a, c);
-    let request = scene.command(a, put("k", "1").with_context(&DotSet::EMPTY).with(|o| o.w = Quorum::All));
+    let request = scene.command(a, put("k", "1").sloppy().with_context(&DotSet::EMPTY).with(|o| o.w = Quorum::All));
     scene.settle();
     assert!(scene.outcome(request).is_none());
     assert_eq!((scene.report(b).keys, scene.report(f).keys), (1, 0));

@@ -33,7 +33,7 @@ fn write_replaces_a_record_that_moves_while_it_is_read() {
     // Moving the record invalidates its version cache entry, which forces a disk read.
     scene.compact(a);
     scene.hold_reads(a);
-    let second = scene.command(a, CommandExt::with_context(put("k", "2"), &first.context));
+    let second = scene.command(a, CommandExt::with_context(put("k", "2"), &first.context).unread());
     assert_eq!(scene.reads_waiting(a), 1);
     scene.compact(a);
     scene.read(a);
@@ -47,7 +47,7 @@ fn write_replaces_a_record_that_moves_while_the_append_is_in_flight() {
     let mut scene = Scene::of(3);
     let [a, ..] = scene.primaries();
     let first = written(scene.run(a, put("k", "1")));
-    scene.command(a, CommandExt::with_context(put("k", "2"), &first.context));
+    scene.command(a, CommandExt::with_context(put("k", "2"), &first.context).unread());
     assert_eq!(scene.appended(a).len(), 1);
     scene.compact(a);
     scene.settle();

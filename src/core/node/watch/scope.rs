@@ -1,7 +1,8 @@
 //! The change logs that one watch follows, and the quorums among their nodes.
 
+use crate::control::ReadQuorum;
 use crate::control::View;
-use crate::replication::{ChangesCommand, Failure, GetQuorum, Positions, Quorum, WatchScope, WatchedKeys};
+use crate::replication::{ChangesCommand, Failure, Options, Positions, Quorum, Sloppiness, WatchScope, WatchedKeys};
 use dunlin_model::base::NodeId;
 use dunlin_model::ring::{Layout, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -143,39 +144,39 @@ impl<'a> ScopeNodes<'a> {
             if !tally.lacks_quorum() {
                 continue;
             }
-            let quorum = match command.keys {
+            let options = match command.keys {
                 // The read of a long poll could use another replica, which stores the change later without a signal.
                 WatchedKeys::Key(_) if tally.replicas - tally.unreliable > 1 => return None,
                 // A long poll needs only a signal. Its own read checks the quorum.
-                WatchedKeys::Key(_) => GetQuorum { r: Quorum::Count(1), is_sloppy: false },
+                WatchedKeys::Key(_) => Options { r: Quorum::Count(1), ..Options::default() },
                 WatchedKeys::Prefixes(_) if overlaps_strong_keys(self.view.layouts.newest(), prefix) => return None,
-                WatchedKeys::Prefixes(_) => *command.get_quorums.get(prefix)?,
+                WatchedKeys::Prefixes(_) => *command.get_options.get(prefix)?,
             };
             let previous = command.after.as_ref().and_then(|after| after.scope.single_replica(partition));
-            let replica = self.single_replica(partition, unreachable, quorum, previous)?;
+            let replica = self.single_replica(partition, unreachable, &options, previous)?;
             partitions.insert(partition, Some(replica));
         }
         Some(Self::new(self.view, WatchScope::Partitions(partitions)))
     }
 
-    /// Returns one reachable replica of `partition`, if a GET would reach `quorum`. Keeps the `previous` one if possible.
+    /// Returns one reachable replica of `partition`, if a GET with `options` would succeed. Keeps the `previous` one if possible.
     fn single_replica(
         &self,
         partition: PartitionId,
         unreachable: &BTreeSet<NodeId>,
-        quorum: GetQuorum,
+        options: &Options,
         previous: Option<NodeId>,
     ) -> Option<NodeId> {
         let owners = self.view.owners(partition);
-        let mut members = owners.quorum_members(quorum.r, self.view.zone());
-        let required = owners.quorum_size(&members, quorum.r).ok()?;
+        let ReadQuorum { mut members, required, minimum } = owners.read_quorum(options, self.view.zone()).ok()?;
         let primaries = self.view.layout().primaries(partition);
         members.retain(|node| primaries.contains(node) && self.nodes.contains(node) && !unreachable.contains(node));
         let mut reachable = members.len();
-        if quorum.is_sloppy {
+        if options.sloppiness.of(options.r) == Sloppiness::Sloppy {
             reachable += owners.layout().fallbacks(partition).iter().filter(|node| self.view.is_up(**node)).count();
         }
-        if reachable < required {
+        // The watch reads a single replica, so a larger minimum is of no use.
+        if reachable < required && minimum > 1 {
             return None;
         }
         match previous {

@@ -4,9 +4,8 @@ use super::cursor::WatchCursor;
 use super::scope::overlaps_strong_keys;
 use crate::backup::ChangeReport;
 use crate::replication::{
-    Changes, ChangesCommand, ChangesExtent, Command, Failure, GetQuorum, ListCommand, MAX_PAGE_KEYS, Operation,
-    Options, Outcome, Positions, Quorum, ReadRepair, Sloppiness, StrongCommand, StrongOperation, StrongOutcome, Wait,
-    WatchedKeys, WatchedPrefixes,
+    Changes, ChangesCommand, ChangesExtent, Command, Failure, ListCommand, MAX_PAGE_KEYS, Operation, Options, Outcome,
+    Positions, Quorum, ReadRepair, StrongCommand, StrongOperation, StrongOutcome, Wait, WatchedKeys, WatchedPrefixes,
 };
 use bytes::Bytes;
 use dunlin_model::base::{Key, NodeId, WallTime, successor};
@@ -68,8 +67,8 @@ pub enum WatchEvent {
 #[derive(Debug)]
 pub struct Watch {
     prefixes: WatchedPrefixes,
-    /// See [`ChangesCommand::get_quorums`].
-    get_quorums: BTreeMap<Bytes, GetQuorum>,
+    /// See [`ChangesCommand::get_options`].
+    get_options: BTreeMap<Bytes, Options>,
     /// Covers the events returned so far. `None` until the watch is established.
     cursor: Option<WatchCursor>,
     starts_with_existing_keys: bool,
@@ -106,7 +105,7 @@ enum Reason {
 
 /// Returns the options with which a watch reads and lists (monotonic-read rule).
 fn options(single_replica: Option<NodeId>) -> Options {
-    let strict = Options { sloppiness: Sloppiness::Strict, ..Options::default() };
+    let strict = Options::default();
     match single_replica {
         None => Options { read_repair: ReadRepair::Blocking, ..strict },
         Some(node) => Options { r: Quorum::Count(1), read_repair: ReadRepair::SingleReplica(node), ..strict },
@@ -154,7 +153,7 @@ impl Watch {
         let cursor = if let WatchStart::After(cursor) = start { Some(cursor) } else { None };
         Watch {
             prefixes,
-            get_quorums: BTreeMap::new(),
+            get_options: BTreeMap::new(),
             cursor,
             starts_with_existing_keys,
             batch: None,
@@ -167,9 +166,7 @@ impl Watch {
     /// a GET under a prefix.
     pub fn with_get_options(mut self, options_of: impl Fn(&[u8]) -> Options) -> Watch {
         for prefix in self.prefixes.as_slice() {
-            let options = options_of(prefix);
-            let is_sloppy = options.sloppiness.of(options.r) == Sloppiness::Sloppy;
-            self.get_quorums.insert(prefix.clone(), GetQuorum { r: options.r, is_sloppy });
+            self.get_options.insert(prefix.clone(), options_of(prefix));
         }
         self
     }
@@ -225,7 +222,7 @@ impl Watch {
             after,
             wait,
             timeout_ms,
-            get_quorums: self.get_quorums.clone(),
+            get_options: self.get_options.clone(),
         };
         request_changes(io, command).await
     }
@@ -321,7 +318,7 @@ pub async fn changed_keys(
                 after,
                 wait,
                 timeout_ms: Options::default().timeout_ms,
-                get_quorums: BTreeMap::new(),
+                get_options: BTreeMap::new(),
             },
         )
     };

@@ -7,8 +7,8 @@ use super::{ChangeLog, Follower, FollowerContext, WatchCursor, WatchIo, WatchReq
 use crate::control::{LayoutReplicator, LayoutState, LayoutTimings, LiveLayouts, PeerState, View};
 use crate::node::Effect;
 use crate::replication::{
-    Changes, ChangesCommand, ChangesExtent, Failure, GetQuorum, LogPosition, Message, NodePosition, Outcome, Positions,
-    Quorum, StrongOutcome, Wait, WatchMessage, WatchScope, WatchedKeys, WatchedPrefixes,
+    Changes, ChangesCommand, ChangesExtent, Failure, LogPosition, Message, NodePosition, Options, Outcome, Positions,
+    Sloppiness, StrongOutcome, Wait, WatchMessage, WatchScope, WatchedKeys, WatchedPrefixes,
 };
 use dunlin_model::base::{ClusterId, Key, KeyPrefix, NodeId, Random, Time};
 use dunlin_model::ring::{Layout, LayoutNode, PartitionKeys, PartitionRule, Partitioning};
@@ -31,7 +31,7 @@ struct Harness {
     silent: Vec<usize>,
     prefix: &'static str,
     other_prefixes: Vec<&'static str>,
-    get_quorum: Option<GetQuorum>,
+    get_options: Option<Options>,
 }
 
 fn nodes(count: u64) -> Vec<LayoutNode> {
@@ -91,7 +91,7 @@ impl Harness {
             silent: Vec::new(),
             prefix: "a",
             other_prefixes: Vec::new(),
-            get_quorum: None,
+            get_options: None,
         }
     }
 
@@ -202,17 +202,17 @@ impl Harness {
     fn long_poll(&mut self, text: &str, after: Option<&Changes>) {
         let keys = WatchedKeys::Key(key(text));
         let after = after.map(|changes| changes.positions.clone());
-        let command = ChangesCommand { keys, after, wait: Wait::ForChange, timeout_ms: 15_000, get_quorums: [].into() };
+        let command = ChangesCommand { keys, after, wait: Wait::ForChange, timeout_ms: 15_000, get_options: [].into() };
         self.run(|follower, cx| follower.start(cx, 2, command));
     }
 
     fn start(&mut self, after: Option<&Changes>, wait: Wait) {
         let prefixes = WatchedPrefixes::new(self.other_prefixes.iter().copied().chain([self.prefix]));
-        let get_quorums =
-            prefixes.as_slice().iter().filter_map(|prefix| Some((prefix.clone(), self.get_quorum?))).collect();
+        let get_options =
+            prefixes.as_slice().iter().filter_map(|prefix| Some((prefix.clone(), self.get_options?))).collect();
         let after = after.map(|changes| changes.positions.clone());
         let command =
-            ChangesCommand { keys: WatchedKeys::Prefixes(prefixes), after, wait, timeout_ms: 2_000, get_quorums };
+            ChangesCommand { keys: WatchedKeys::Prefixes(prefixes), after, wait, timeout_ms: 2_000, get_options };
         self.run(|follower, cx| follower.start(cx, 1, command));
     }
 
@@ -487,8 +487,8 @@ fn watch_follows_a_single_replica_between_two_resets_if_a_get_needs_no_majority(
     let (mut harness, owners) = Harness::of_partition_key();
     let (start, all_up) = (harness.changes(None), harness.view.peers.clone());
     harness.retain_peers(|node| !owners[1..].contains(node));
-    for is_sloppy in [false, true] {
-        harness.get_quorum = Some(GetQuorum { r: Quorum::Majority, is_sloppy });
+    for sloppiness in [Sloppiness::Strict, Sloppiness::Sloppy] {
+        harness.get_options = Some(Options { sloppiness, ..Options::default() });
         harness.start(Some(&start), Wait::ForChange);
         harness.advance(Duration::from_secs(2));
     }
@@ -542,14 +542,14 @@ fn watch_of_several_partition_keys_follows_their_owners_and_falls_back_for_each_
     assert_eq!(harness.response().keys, [key(other)]);
 
     harness.retain_peers(|node| !owners[1..].contains(node));
-    harness.get_quorum = Some(GetQuorum { r: Quorum::Majority, is_sloppy: true });
+    harness.get_options = Some(Options { sloppiness: Sloppiness::Sloppy, ..Options::default() });
     assert_eq!(harness.changes(None).positions.scope, WatchScope::Partitions(fallback.into()));
 }
 
 #[test]
 fn watch_waits_only_for_owners_that_have_responded_recently() {
     let (mut harness, owners) = Harness::of_partition_key();
-    harness.get_quorum = Some(GetQuorum { r: Quorum::Majority, is_sloppy: true });
+    harness.get_options = Some(Options { sloppiness: Sloppiness::Sloppy, ..Options::default() });
     let start = harness.changes(None);
     harness.retain_peers(|node| !owners[1..].contains(node));
     harness.advance(Duration::from_secs(3));

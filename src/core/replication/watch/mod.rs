@@ -8,7 +8,6 @@ pub use session::{KeyPattern, LogRequest, LogUpdate, SessionBatch};
 
 use bytes::Bytes;
 use dunlin_model::base::{Key, NodeId};
-use dunlin_model::policy::Quorum;
 use dunlin_model::ring::{Layout, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -75,32 +74,7 @@ pub enum Wait {
     ForBarrier,
 }
 
-/// A request for the keys that have changed on any replica.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ChangesCommand {
-    /// The keys of interest.
-    pub keys: WatchedKeys,
-    /// The positions of the previous response, or `None` to start at the present.
-    pub after: Option<Positions>,
-    /// Whether to wait for a change. If none occurs before the timeout, the response has no keys.
-    pub wait: Wait,
-    /// The timeout in milliseconds, of which at most 20 seconds are used. The request fails if a watched partition then lacks a majority of its owners.
-    pub timeout_ms: u64,
-    /// The quorum of a GET under each prefix. If such a GET needs no majority, neither does a request for the eventual keys
-    /// of partition keys (single-replica rule). A prefix without an entry always requires a majority.
-    pub get_quorums: BTreeMap<Bytes, GetQuorum>,
-}
-
-/// The responses that a GET needs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct GetQuorum {
-    /// The read quorum.
-    pub r: Quorum,
-    /// Whether fallbacks count toward it.
-    pub is_sloppy: bool,
-}
-
-/// The result of a [`ChangesCommand`].
+/// The result of a [`super::ChangesCommand`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Changes {
     /// The changed keys, without duplicates. Each replica reports a write, so later responses may repeat a key.

@@ -146,7 +146,7 @@ impl TestNode {
     fn watch(&mut self, after: Option<Positions>) {
         self.requests += 1;
         let (keys, timeout_ms) = (WatchedKeys::Prefixes(WatchedPrefixes::new([""])), Options::default().timeout_ms);
-        let command = ChangesCommand { keys, after, wait: Wait::ForChange, timeout_ms, get_quorums: [].into() }.into();
+        let command = ChangesCommand { keys, after, wait: Wait::ForChange, timeout_ms, get_options: [].into() }.into();
         self.handle(Input::Changes { request: self.requests, command });
     }
 

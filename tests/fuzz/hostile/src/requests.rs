@@ -8,7 +8,7 @@ use crate::frames::message;
 use crate::http::check_response;
 use crate::support::conversation::{Transcript, converse, converse_again};
 use crate::support::messages::{cursor, transaction_id};
-use dunlin_core::replication::{Forwarding, ListMessage, Message, WatchedPrefixes};
+use dunlin_core::replication::{Command, Forwarding, ListMessage, Message, Options, Overlap, WatchedPrefixes};
 use httparse::{EMPTY_HEADER, Status};
 use serde_json::Value;
 
@@ -162,7 +162,12 @@ fn check_forwardable(Transcript { commands, listings, .. }: &Transcript) {
             known: None,
         })
     };
-    for sent in commands.iter().cloned().map(forward).chain(listings.iter().cloned().map(list)) {
+    // Only the node that receives a read needs its overlap.
+    let on_wire = |command: &Command| Command {
+        options: Options { overlap: Overlap::Unknown, ..command.options },
+        ..command.clone()
+    };
+    for sent in commands.iter().map(on_wire).map(forward).chain(listings.iter().cloned().map(list)) {
         assert_eq!(message(&rmp_serde::to_vec(&sent).unwrap()), Some(sent));
     }
 }

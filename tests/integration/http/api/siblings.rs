@@ -94,9 +94,11 @@ fn truncated_sibling_is_marked_and_not_covered() {
 }
 
 #[test]
-fn equal_siblings_are_merged() {
+fn equal_siblings_are_merged_only_if_they_are_plain_writes() {
     with_api(async |api| {
-        api.make_siblings("/kv/k", &["same", "same"]).await;
+        api.make_siblings("/kv/updated", &["same", "same"]).await;
+        assert_eq!(api.get("/kv/updated").await.status, 409);
+        race_plain_writes(&api, &["same", "same"]).await;
         let one = api.get("/kv/k").await;
         assert_eq!((one.status.as_u16(), &one.body[..]), (200, &b"same"[..]));
         api.send(Request::put(b"k", "new").context(one.context().unwrap())).await;
@@ -165,7 +167,7 @@ fn one_write_with_a_context_among_plain_writes_is_a_conflict() {
         let conflict = api.get("/kv/k").await;
         assert_eq!(
             (conflict.status.as_u16(), conflict.json().unwrap()["siblings"].as_array().unwrap().len()),
-            (409, 2)
+            (409, 3)
         );
         assert_eq!(api.get("/kv?values=true").await.json().unwrap()["items"][0].get("value"), None);
     });

@@ -4,7 +4,8 @@ use super::fixture::*;
 use crate::support::requests::{status_and_code, with_header};
 use dunlin_client::{Method, Request};
 use dunlin_core::replication::{
-    CallKind, CallResult, Explain, Explanation, Failure, Operation, Options, Outcome, Quorum, ReplicaCall, Sloppiness,
+    CallKind, CallResult, Explain, Explanation, Failure, Operation, Options, Outcome, Overlap, Quorum, ReplicaCall,
+    Sloppiness,
 };
 use dunlin_model::base::{HybridTime, Key, NodeId, WallTime};
 use dunlin_model::causal::{Actor, ChunkList, Content, Dot, DotSet, Filled, Part, UploadId, WriteMode};
@@ -275,7 +276,7 @@ fn valid_options_reach_the_core_and_invalid_ones_are_rejected() {
         let expected = Options { r, w, sloppiness: Sloppiness::Strict, timeout_ms: 500, ..Options::default() };
         assert_eq!(api.last_command().options, expected);
         api.get("/kv/k").await;
-        assert_eq!(api.last_command().options, Options::default());
+        assert_eq!(api.last_command().options, Options { overlap: Overlap::Majority, ..Options::default() });
         let commands = api.commands();
         let unknown = api.get("/kv/k?rr=1").await;
         assert_eq!(status_and_code(&unknown), problem(400, "parameter_unknown"));

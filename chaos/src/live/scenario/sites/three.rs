@@ -21,7 +21,7 @@ const REQUESTS: [(&str, u32, Build); 8] = [
     ("GET r=1", 0, |key, _| Request::get(key).query("r", "1")),
     ("PUT w=1&r=1", 0, |key, _| Request::put(key, "a").query("w", "1").query("r", "1")),
     ("PUT r=1", 1, |key, _| Request::put(key, "b").query("r", "1")),
-    ("PUT with a context", 1, |key, read| Request::put(key, "c").context(read.context().unwrap_or_default())),
+    ("PUT with a context", 2, |key, read| Request::put(key, "c").context(read.context().unwrap_or_default())),
     ("default PUT", 2, |key, _| Request::put(key, "d")),
     // The coordinator of each partition first needs the consents of the other owners (consent rule).
     ("first If-Match PUT", 3, |key, read| put_if_match(key, "e", read)),

@@ -34,7 +34,7 @@ const PERMANENT_KEYS: usize = 16;
 const NAMESPACES: [(&str, &str); 9] = [
     (STRONG_PREFIX, "--consistency strong"),
     (COUNTER_PREFIX, "--type counter"),
-    (DOCUMENTS, "--partition-segments 1 --index /rank --sloppy false --compression zstd --max-bytes 1GiB"),
+    (DOCUMENTS, "--partition-segments 1 --index /rank --compression zstd --max-bytes 1GiB"),
     (STRONG_DOCUMENTS, "--consistency strong --partition-segments 1 --index /rank --max-bytes 1GiB"),
     (EXPIRING, "--ttl 2s"),
     (LARGE, "--sloppy false --max-bytes 1GiB"),
@@ -194,8 +194,7 @@ impl Deployment {
     }
 
     async fn delete(&self, prefix: &str) -> Result<(), String> {
-        let deleted =
-            self.client.delete_prefix_with(prefix.as_bytes(), &[("w", "all"), ("sloppy", "false")], |_| {}).await;
+        let deleted = self.client.delete_prefix_with(prefix.as_bytes(), &[("w", "all")], |_| {}).await;
         deleted.map(drop).map_err(|error| format!("cannot delete {prefix}: {error}"))
     }
 }

@@ -50,7 +50,8 @@ impl Documents {
         self.write(client, &group).await?;
         let prefix = if self.random.chance(0.3) { self.prefix } else { &group };
         let lowest = self.random.below(RANKS / 2);
-        let query = json!({"prefix": prefix, "where": [{"field": "/rank", "ge": lowest}], "order_by": "/rank", "limit": 1000, "sloppy": false});
+        let query =
+            json!({"prefix": prefix, "where": [{"field": "/rank", "ge": lowest}], "order_by": "/rank", "limit": 1000});
         let response = client.send(Request::raw(Method::POST, "/query").json(&query)).await?;
         let page: Page = response.parse().map_err(|error| StepError::Violation(error.to_string()))?;
         if page.next.is_some() {

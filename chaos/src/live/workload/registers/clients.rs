@@ -576,7 +576,7 @@ impl Inner {
 /// may be lower.
 fn with_quorum(request: Request, count: &str, quorum: Quorum) -> Request {
     match quorum {
-        Quorum::Sloppy => request,
+        Quorum::Sloppy => request.query("sloppy", "true"),
         Quorum::Strict => request.query("sloppy", "false").query(count, "quorum"),
         Quorum::All => request.query("sloppy", "false").query(count, "all").query("timeout", ALL_TIMEOUT),
     }

@@ -6,7 +6,7 @@ use super::forced_recovery::{finish_generation, start_generation};
 use super::scene::{CommandExt, Packet, Scene, delete, get, put, values, written};
 use crate::node::NodeEvent;
 use crate::replication::{
-    AntiEntropyMessage, Command, Message, Options, PullRequest, PullResponse, Quorum, ReplicateRequest, Sloppiness,
+    AntiEntropyMessage, Command, Message, Options, PullRequest, PullResponse, Quorum, ReplicateRequest,
 };
 use dunlin_model::base::{Key, KeyPrefix, NodeId};
 use dunlin_model::causal::DotSet;
@@ -30,7 +30,7 @@ fn at(scene: &mut Scene, node: NodeId, key: &'static str) -> Vec<String> {
 
 #[test]
 fn missing_dots_are_pulled_and_joined() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let [a, b, c] = behind(&mut scene, &["k", "l"]);
     scene.anti_entropy();
     assert_eq!(at(&mut scene, c, "k"), ["1"]);
@@ -45,7 +45,7 @@ fn missing_dots_are_pulled_and_joined() {
 
 #[test]
 fn missing_dots_are_pulled_from_a_cleanly_restarted_node() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let [a, b, c] = behind(&mut scene, &["k", "l"]);
     scene.restart(a);
     scene.isolate(b);
@@ -57,7 +57,7 @@ fn missing_dots_are_pulled_from_a_cleanly_restarted_node() {
 
 #[test]
 fn missed_delete_is_repaired_and_leaves_no_tombstone() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let [a, b, c] = scene.primaries();
     scene.run(a, put("k", "1"));
     scene.command(a, delete("k"));
@@ -72,7 +72,7 @@ fn missed_delete_is_repaired_and_leaves_no_tombstone() {
 
 #[test]
 fn join_record_follows_the_objects_of_its_session() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let [a, b, c] = behind(&mut scene, &["k", "l"]);
     scene.isolate(b);
     scene.start_round();
@@ -88,7 +88,7 @@ fn join_record_follows_the_objects_of_its_session() {
 
 #[test]
 fn session_joins_nothing_if_the_source_cannot_read() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let [a, b, c] = behind(&mut scene, &["k", "l"]);
     for source in [a, b] {
         scene.hold_reads(source);
@@ -108,7 +108,7 @@ fn session_joins_nothing_if_the_source_cannot_read() {
 
 #[test]
 fn session_aborts_if_the_source_restarts() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let [a, b, c] = behind(&mut scene, &["k"]);
     scene.start_round();
     let mut pulls: Vec<Packet> = Vec::new();
@@ -135,7 +135,7 @@ fn session_aborts_if_the_source_restarts() {
 
 #[test]
 fn wiped_replica_is_complete_after_two_sources() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let [a, b, c] = scene.primaries();
     for key in ["k", "l", "m"] {
         scene.run(a, put(key, "1"));
@@ -156,7 +156,7 @@ fn wiped_replica_is_complete_after_two_sources() {
 
 #[test]
 fn full_sync_deletes_keys_that_it_omits() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let [a, _, c] = scene.primaries();
     scene.run(a, put("k", "1"));
     // `c` misses the delete. Then so many writes follow that the source can no longer map its dot to a key.
@@ -175,7 +175,7 @@ fn full_sync_deletes_keys_that_it_omits() {
 
 #[test]
 fn acknowledgement_from_a_lost_disk_does_not_count() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let [a, b, c] = scene.primaries();
     let request = scene.command(a, put("k", "1").with_context(&DotSet::EMPTY).with(|o| o.w = Quorum::All));
     scene.flush(a);
@@ -204,7 +204,7 @@ fn acknowledgement_from_a_lost_disk_does_not_count() {
 
 #[test]
 fn acknowledgement_does_not_count_after_a_bootstrap_that_missed_the_pending_write() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let [a, b, _] = scene.primaries();
     written(scene.run(a, put("l", "0")));
     let request = scene.command(a, put("k", "1").with_context(&DotSet::EMPTY));
@@ -230,7 +230,7 @@ fn acknowledgement_does_not_count_after_a_bootstrap_that_missed_the_pending_writ
 #[test]
 fn copy_under_an_actor_newer_than_the_bootstrapped_one_counts() {
     for coordinator in 0..3 {
-        let mut scene = Scene::of(3);
+        let mut scene = Scene::of(3).without_hints();
         let nodes @ [_, b, c] = scene.primaries();
         written(scene.run(c, put("other", "1")));
         scene.wipe(b);
@@ -247,12 +247,11 @@ fn copy_under_an_actor_newer_than_the_bootstrapped_one_counts() {
 
 #[test]
 fn nodes_with_different_shard_counts_converge() {
-    let mut scene = Scene::new(8, &[1, 4, 1]);
+    let mut scene = Scene::new(8, &[1, 4, 1]).without_hints();
     let one = NodeId(1);
     for key in ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l"] {
         // The writes are strict, so that hinted handoff does not repair them first.
-        let strict = |o: &mut Options| o.sloppiness = Sloppiness::Strict;
-        let request = scene.command(NodeId(2), put(key, "1").with_context(&DotSet::EMPTY).with(strict));
+        let request = scene.command(NodeId(2), put(key, "1").with_context(&DotSet::EMPTY));
         scene.settle_without(&[one]);
         assert!(scene.outcome(request).is_some());
     }
@@ -266,7 +265,7 @@ fn nodes_with_different_shard_counts_converge() {
 
 #[test]
 fn disk_loss_is_forgotten_after_the_maximum_write_timeout() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let [a, b, c] = scene.primaries();
     scene.wipe(b);
     scene.anti_entropy();
@@ -281,7 +280,7 @@ fn disk_loss_is_forgotten_after_the_maximum_write_timeout() {
 
 #[test]
 fn failed_completion_record_is_appended_again() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let [a, b, c] = scene.primaries();
     scene.run(a, put("k", "1"));
     scene.wipe(c);
@@ -308,7 +307,7 @@ fn failed_completion_record_is_appended_again() {
 
 #[test]
 fn sole_replica_is_complete_immediately_after_a_disk_loss() {
-    let mut scene = Scene::of(1);
+    let mut scene = Scene::of(1).without_hints();
     scene.wipe(NodeId(1));
     scene.settle();
     assert!(scene.is_complete(NodeId(1)), "there is no other replica to bootstrap from");
@@ -316,7 +315,7 @@ fn sole_replica_is_complete_immediately_after_a_disk_loss() {
 
 #[test]
 fn stalled_sessions_do_not_starve_other_partitions() {
-    let mut scene = Scene::new(128, &[1, 1]);
+    let mut scene = Scene::new(128, &[1, 1]).without_hints();
     let (one, two) = (NodeId(1), NodeId(2));
     let mut partitions = std::collections::BTreeSet::new();
     for number in 0..400u32 {
@@ -343,10 +342,10 @@ fn stalled_sessions_do_not_starve_other_partitions() {
 /// Writes `key` on the node `by` only, without copies or hints.
 fn alone(scene: &mut Scene, by: NodeId, key: &str) {
     let key = Key::new(key).unwrap();
-    let strict = |o: &mut Options| {
-        (o.w, o.sloppiness) = (Quorum::Count(1), Sloppiness::Strict);
+    let one_copy = |o: &mut Options| {
+        o.w = Quorum::Count(1);
     };
-    let command = put("k", "1").with_context(&DotSet::EMPTY).with(strict);
+    let command = put("k", "1").with_context(&DotSet::EMPTY).with(one_copy);
     scene.command(by, Command { key, ..command });
     scene.flush(by);
     scene.isolate(by);
@@ -354,7 +353,7 @@ fn alone(scene: &mut Scene, by: NodeId, key: &str) {
 
 #[test]
 fn clock_is_joined_only_after_the_last_page() {
-    let mut scene = Scene::of(2);
+    let mut scene = Scene::of(2).without_hints();
     let (a, c) = (NodeId(1), NodeId(2));
     // More keys than fit on one page.
     (0..600).for_each(|number| alone(&mut scene, a, &format!("key {number}")));
@@ -365,11 +364,10 @@ fn clock_is_joined_only_after_the_last_page() {
 
 #[test]
 fn replicas_with_equal_clocks_and_different_data_converge() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let [a, b, c] = scene.primaries();
     let first = written(scene.run(a, put("k", "1")));
-    let strict = |o: &mut Options| o.sloppiness = Sloppiness::Strict;
-    scene.command(a, put("k", "2").with_context(&first.context).with(strict));
+    scene.command(a, put("k", "2").with_context(&first.context).unread());
     scene.flush(a);
     let late = scene.lose(a, b);
     scene.isolate(a);
@@ -391,7 +389,7 @@ fn replicas_with_equal_clocks_and_different_data_converge() {
 /// The data of a bootstrapping replica need not match its clock, so comparing it would raise a false alarm.
 #[test]
 fn bootstrapping_replica_sends_no_data_hash() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let [a, b, c] = scene.primaries();
     written(scene.run(a, put("k", "1")));
     scene.corrupt(a);
@@ -407,7 +405,7 @@ fn bootstrapping_replica_sends_no_data_hash() {
 
 #[test]
 fn complete_replica_does_not_pull_from_a_bootstrapping_one() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let [a, b, c] = scene.primaries();
     alone(&mut scene, a, "k");
     scene.corrupt(a);
@@ -442,15 +440,15 @@ fn numbered(name: &str, number: u32) -> Key {
 
 /// Applies a write or delete durably on `nodes` only. The first of them coordinates.
 fn change(scene: &mut Scene, nodes: &[NodeId], key: &Key, command: Command) {
-    let strict = |o: &mut Options| (o.w, o.sloppiness) = (Quorum::Count(1), Sloppiness::Strict);
-    scene.command(nodes[0], Command { key: key.clone(), ..command.with(strict) });
+    let one_copy = |o: &mut Options| o.w = Quorum::Count(1);
+    scene.command(nodes[0], Command { key: key.clone(), ..command.with(one_copy) });
     let others: Vec<NodeId> = scene.primaries().into_iter().filter(|node| !nodes.contains(node)).collect();
     scene.settle_without(&others);
 }
 
 #[test]
 fn omitted_key_is_deleted_even_if_its_hash_collides_with_an_included_one() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let [a, b, c] = scene.primaries();
     let (named, deleted) = colliding_keys();
     let far = (0..).map(|number| numbered("far", number)).find(|key| key.hash64() >> 63 == 1).unwrap();
@@ -469,7 +467,7 @@ fn omitted_key_is_deleted_even_if_its_hash_collides_with_an_included_one() {
 
 #[test]
 fn key_beyond_a_page_is_kept_even_if_its_hash_collides_with_one_inside() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let [a, b, c] = scene.primaries();
     // All of the source's keys share two hash bits, so its index tells the colliding keys apart, and a page ends
     // between them.
@@ -505,26 +503,25 @@ fn key_beyond_a_page_is_kept_even_if_its_hash_collides_with_one_inside() {
 /// stay deleted: the join covers its dot, so nothing would supersede it later.
 #[test]
 fn write_delayed_into_a_full_sync_stays_deleted() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let [a, b, c] = scene.primaries();
     let names: Vec<String> = (0..700).map(|number| format!("key {number}")).collect();
     let key = |name: &String| Key::new(name.clone()).unwrap();
     let first = names.iter().min_by_key(|name| key(name).hash64()).unwrap();
     let write = |name, what: Command| Command { key: key(name), ..what };
-    let strict = |o: &mut Options| o.sloppiness = Sloppiness::Strict;
-    scene.command(a, write(first, put("k", "1").with_context(&DotSet::EMPTY).with(strict)));
+    scene.command(a, write(first, put("k", "1").with_context(&DotSet::EMPTY)));
     scene.flush(a);
     let mut late = scene.lose(a, c);
     scene.settle_without(&[c]);
-    scene.command(a, write(first, delete("k").with(strict)));
+    scene.command(a, write(first, delete("k")));
     scene.settle_without(&[c]);
     for name in names.iter().filter(|name| *name != first) {
-        scene.command(a, write(name, put("k", "1").with_context(&DotSet::EMPTY).with(strict)));
+        scene.command(a, write(name, put("k", "1").with_context(&DotSet::EMPTY)));
         scene.settle_without(&[c]);
     }
     // More dots than the sources can map to keys, which forces a full sync.
     for _ in 0..1100 {
-        scene.command(a, put("busy", "1").with(strict));
+        scene.command(a, put("busy", "1"));
         scene.settle_without(&[c]);
     }
     scene.start_round();
@@ -553,8 +550,8 @@ fn write_delayed_into_a_full_sync_stays_deleted() {
     assert_eq!(scene.event_count(c, NodeEvent::DataHashesDiffer), 0);
 }
 
-fn strictly(command: Command, seen: &DotSet) -> Command {
-    command.with_context(seen).with(|options| options.sloppiness = Sloppiness::Strict)
+fn at_once(command: Command, seen: &DotSet) -> Command {
+    command.with_context(seen).unread()
 }
 
 /// Makes `c` fall far enough behind to need a full sync, and query the clock of `a`. The response is left in flight.
@@ -562,7 +559,7 @@ fn query_clock_before_full_sync(scene: &mut Scene) {
     let [a, b, c] = scene.primaries();
     // More dots than `a` can map to keys, which forces a full sync.
     for _ in 0..200 {
-        scene.command(a, strictly(delete("busy"), &DotSet::EMPTY));
+        scene.command(a, at_once(delete("busy"), &DotSet::EMPTY));
         scene.settle_without(&[c]);
     }
     scene.down(c, b);
@@ -576,12 +573,12 @@ fn query_clock_before_full_sync(scene: &mut Scene) {
 /// delete. Returns the delayed messages that carry the version to `a`.
 fn report_clock_with_residual(scene: &mut Scene) -> Vec<Packet> {
     let [a, b, c] = scene.primaries();
-    let request = scene.command(b, strictly(put("k", "1"), &DotSet::EMPTY));
+    let request = scene.command(b, at_once(put("k", "1"), &DotSet::EMPTY));
     scene.flush(b);
     let late = scene.lose(b, a);
     scene.settle_without(&[a]);
     let seen = written(scene.outcome(request).unwrap()).context;
-    scene.command(a, strictly(delete("k"), &seen));
+    scene.command(a, at_once(delete("k"), &seen));
     scene.settle_without(&[c]);
     query_clock_before_full_sync(scene);
     assert_eq!(scene.report(a).residual_contexts, 1);
@@ -599,18 +596,18 @@ fn assert_removed_by_full_sync(scene: &mut Scene) {
 
 #[test]
 fn full_sync_includes_a_delete_whose_residual_context_is_gone() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     report_clock_with_residual(&mut scene).into_iter().for_each(|packet| scene.deliver_packet(packet));
     assert_removed_by_full_sync(&mut scene);
 }
 
 #[test]
 fn full_sync_includes_a_key_that_lost_its_last_sibling() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let [a, _, c] = scene.primaries();
-    let sibling = written(scene.run(a, strictly(put("k", "2"), &DotSet::EMPTY))).context;
+    let sibling = written(scene.run(a, at_once(put("k", "2"), &DotSet::EMPTY))).context;
     report_clock_with_residual(&mut scene);
-    scene.command(c, strictly(delete("k"), &sibling));
+    scene.command(c, at_once(delete("k"), &sibling));
     scene.flush(c);
     scene.deliver(c, a);
     assert_removed_by_full_sync(&mut scene);
@@ -623,7 +620,7 @@ fn assert_a_later_delete_spreads(mut scene: Scene) {
     query_clock_before_full_sync(&mut scene);
     let responses = scene.lose(a, c);
     let shown = scene.report(a).clock;
-    scene.command(a, strictly(delete("k"), &shown));
+    scene.command(a, at_once(delete("k"), &shown));
     scene.flush(a);
     scene.isolate(a);
     responses.into_iter().for_each(|packet| scene.deliver_packet(packet));
@@ -643,28 +640,28 @@ fn assert_a_later_delete_spreads(mut scene: Scene) {
 
 #[test]
 fn full_sync_includes_a_delete_after_the_clock_report() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let [a, ..] = scene.primaries();
-    written(scene.run(a, strictly(put("k", "1"), &DotSet::EMPTY)));
+    written(scene.run(a, at_once(put("k", "1"), &DotSet::EMPTY)));
     assert_a_later_delete_spreads(scene);
 }
 
 #[test]
 fn full_sync_includes_a_delete_of_a_key_unknown_to_the_requester() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let [a, _, c] = scene.primaries();
-    scene.command(a, strictly(put("k", "1"), &DotSet::EMPTY));
+    scene.command(a, at_once(put("k", "1"), &DotSet::EMPTY));
     scene.settle_without(&[c]);
     assert_a_later_delete_spreads(scene);
 }
 
 #[test]
 fn recent_delete_removes_nothing_when_equal_clocks_hide_different_data() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let [a, b, c] = scene.primaries();
-    let first = written(scene.run(a, strictly(put("k", "1"), &DotSet::EMPTY))).context;
-    written(scene.run(a, strictly(delete("k"), &first)));
-    scene.command(b, strictly(put("k", "2"), &DotSet::EMPTY));
+    let first = written(scene.run(a, at_once(put("k", "1"), &DotSet::EMPTY))).context;
+    written(scene.run(a, at_once(delete("k"), &first)));
+    scene.command(b, at_once(put("k", "2"), &DotSet::EMPTY));
     scene.flush(b);
     // Inject the fault that the data-hash rule detects: `a` gets the dot without its version.
     for mut packet in scene.lose(b, a) {
@@ -687,7 +684,7 @@ fn recent_delete_removes_nothing_when_equal_clocks_hide_different_data() {
 
 /// Writes `key` at `coordinator`. The nodes in `lacking` get its dot without its version.
 fn write_and_hide(scene: &mut Scene, key: &'static str, coordinator: NodeId, lacking: &[NodeId]) {
-    scene.command(coordinator, strictly(put(key, "1"), &DotSet::EMPTY));
+    scene.command(coordinator, at_once(put(key, "1"), &DotSet::EMPTY));
     scene.flush(coordinator);
     for node in lacking {
         for mut packet in scene.lose(coordinator, *node) {
@@ -701,7 +698,7 @@ fn write_and_hide(scene: &mut Scene, key: &'static str, coordinator: NodeId, lac
 
 #[test]
 fn only_a_key_that_a_majority_lacks_under_equal_clocks_is_removed() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let [a, b, c] = scene.primaries();
     // This state arises if `b` accepts an overwritten version after a clock reset, and its successor then expires.
     write_and_hide(&mut scene, "stray", b, &[a, c]);
@@ -714,16 +711,15 @@ fn only_a_key_that_a_majority_lacks_under_equal_clocks_is_removed() {
 
 #[test]
 fn keys_omitted_by_a_full_sync_are_read_in_bounded_batches() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let [a, b, c] = scene.primaries();
     let key = |number: usize| Key::new(format!("key {number}")).unwrap();
-    let strict = |o: &mut Options| o.sloppiness = Sloppiness::Strict;
     for number in 0..2000 {
         scene.command(a, Command { key: key(number), ..put("k", "1").with_context(&DotSet::EMPTY) });
         scene.settle();
     }
     for number in 0..2000 {
-        scene.command(a, Command { key: key(number), ..delete("k").with(strict) });
+        scene.command(a, Command { key: key(number), ..delete("k") });
         scene.settle_without(&[c]);
     }
     assert_eq!((scene.report(a).keys, scene.report(c).keys), (0, 2000));
@@ -745,7 +741,7 @@ fn keys_omitted_by_a_full_sync_are_read_in_bounded_batches() {
 /// A new actor has no dots, so it changes no clock, and the restarted node still maps its old dots to keys.
 #[test]
 fn restart_with_a_new_actor_needs_no_full_sync() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let nodes @ [a, ..] = behind(&mut scene, &["k", "l"]);
     scene.restart_with_new_actor(a);
     behind(&mut scene, &["m"]);
@@ -803,7 +799,7 @@ fn start_full_sync(scene: &mut Scene, requester: NodeId, source: NodeId) {
 
 #[test]
 fn full_sync_does_not_fragment_the_clock() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let (_, [a, _, c]) = far_behind(&mut scene);
     start_full_sync(&mut scene, c, a);
     for _ in 0..40 {
@@ -816,7 +812,7 @@ fn full_sync_does_not_fragment_the_clock() {
 
 #[test]
 fn forced_recovery_finds_the_revisions_of_an_unfinished_full_sync_in_the_clock() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     restart_with_small_limits(&mut scene);
     let ([a, _, c], first) = (scene.primaries(), scene.first_layout());
     let strong = Arc::new(first.with_strong_prefix(&KeyPrefix::new(b"k")).unwrap());
@@ -839,7 +835,7 @@ fn forced_recovery_finds_the_revisions_of_an_unfinished_full_sync_in_the_clock()
 
 #[test]
 fn full_sync_continues_after_a_lost_request() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let (_, [a, _, c]) = far_behind(&mut scene);
     start_full_sync(&mut scene, c, a);
     exchange(&mut scene, c, a);
@@ -856,7 +852,7 @@ fn full_sync_continues_after_a_lost_request() {
 
 #[test]
 fn full_sync_ends_once_the_missing_writes_have_arrived() {
-    let mut scene = Scene::of(3);
+    let mut scene = Scene::of(3).without_hints();
     let (delayed, [a, _, c]) = far_behind(&mut scene);
     start_full_sync(&mut scene, c, a);
     assert_eq!(scene.event_count(c, NodeEvent::AntiEntropyCompleted), 0);

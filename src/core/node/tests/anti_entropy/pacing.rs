@@ -1,6 +1,6 @@
 //! Tests of the speed of transfers and of their limits.
 
-use super::{numbered, strictly};
+use super::{at_once, numbered};
 use crate::node::tests::scene::{Scene, get, put};
 use crate::node::{NodeEvent, transfer_cost};
 use crate::replication::Command;
@@ -10,9 +10,9 @@ use std::time::Duration;
 
 /// Writes `keys` keys on the first two nodes. The third gets neither copies nor hints.
 fn fill_two_of_three(partitions: u32, keys: u32) -> Scene {
-    let mut scene = Scene::new(partitions, &[1, 1, 1]);
+    let mut scene = Scene::new(partitions, &[1, 1, 1]).without_hints();
     for number in 0..keys {
-        scene.command(NodeId(1), Command { key: numbered("key", number), ..strictly(put("k", "1"), &DotSet::EMPTY) });
+        scene.command(NodeId(1), Command { key: numbered("key", number), ..at_once(put("k", "1"), &DotSet::EMPTY) });
     }
     scene.settle_without(&[NodeId(3)]);
     scene.wait(10_000);

@@ -161,7 +161,7 @@ fn fallback_adds_one_subtotal_per_outage() {
             scene.down(fallback, node);
         }
         for expected in 1..=20 {
-            assert_eq!(sum(run_alone(&mut scene, fallback, increment("k", 1))), expected);
+            assert_eq!(sum(run_alone(&mut scene, fallback, increment("k", 1).sloppy())), expected);
         }
         for node in scene.primaries() {
             scene.up(fallback, node);
@@ -253,7 +253,7 @@ fn tombstone_stays_while_a_fallback_can_add_to_a_deleted_subtotal() {
     for node in [a, b, c] {
         scene.down(fallback, node);
     }
-    run_alone(&mut scene, fallback, increment("k", 10));
+    run_alone(&mut scene, fallback, increment("k", 10).sloppy());
     scene.up(fallback, a);
     pass_seconds(&mut scene, 3, &[]);
     written(scene.run(a, delete(None)));

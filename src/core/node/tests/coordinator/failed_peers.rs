@@ -48,7 +48,7 @@ fn chunk_read_replaces_only_a_failed_peer() {
 
 #[test]
 fn write_that_needs_all_replicas_replaces_only_a_failed_peer() {
-    let all_copies = put("k", "1").with_context(&DotSet::EMPTY).with(|options| options.w = Quorum::Count(3));
+    let all_copies = put("k", "1").sloppy().with_context(&DotSet::EMPTY).with(|options| options.w = Quorum::Count(3));
     let all_contexts = put("k", "1").with(|options| options.r = Quorum::All);
     for write in [all_copies, all_contexts] {
         assert_only_failed_peer_is_replaced(|scene| {

@@ -35,7 +35,7 @@ fn node_that_is_cut_off_from_all_primaries_coordinates_before_they_are_marked_do
     let mut scene = Scene::of(5);
     let primaries: [NodeId; 3] = scene.primaries();
     let [f, _] = scene.fallbacks();
-    let request = scene.command(f, put("k", "1"));
+    let request = scene.command(f, put("k", "1").sloppy());
     let lost = withhold(&mut scene, f, &primaries, 1_980);
     assert_eq!(written(scene.outcome(request).unwrap()).acks, 2);
     assert!(!lost.iter().any(|packet| matches!(packet.message, Message::Forward { .. })));
@@ -74,7 +74,7 @@ fn write_reaches_primaries_that_pause_for_less_than_half_of_its_timeout() {
 fn primaries_that_respond_late_are_preferred_to_a_fallback() {
     let mut scene = Scene::of(5);
     let ([a, b, c], [f, _]) = (scene.primaries(), scene.fallbacks());
-    let request = scene.command(f, put("k", "1"));
+    let request = scene.command(f, put("k", "1").sloppy());
     for packet in withhold(&mut scene, f, &[a, b, c], 800).into_iter().filter(|packet| packet.to != c) {
         scene.deliver_packet(packet);
     }
@@ -88,7 +88,7 @@ fn primaries_that_respond_late_are_preferred_to_a_fallback() {
 fn late_response_of_a_fallback_only_delays_a_write_in_a_network_partition() {
     let mut scene = Scene::of(5);
     let ([a, b, c], [f, g]) = (scene.primaries(), scene.fallbacks());
-    let request = scene.command(f, put("k", "1"));
+    let request = scene.command(f, put("k", "1").sloppy());
     withhold(&mut scene, f, &[a, b, c], 800);
     for packet in withhold(&mut scene, f, &[a, b, c, g], 200).into_iter().filter(|packet| packet.to == g) {
         scene.deliver_packet(packet);
@@ -123,7 +123,7 @@ fn last_primary_gets_the_write_if_it_is_too_busy_for_the_probe_but_sends_other_m
     for primary in [a, b] {
         scene.down(f, primary);
     }
-    scene.command(f, put("k", "1"));
+    scene.command(f, put("k", "1").sloppy());
     let mut sent = Vec::new();
     for _ in 0..100 {
         scene.wait(5);
@@ -278,7 +278,7 @@ fn bootstrapping_primary_coordinates_if_no_complete_one_is_left() {
         scene.wipe(primary);
     }
     [a, b, c].into_iter().for_each(|primary| scene.isolate(primary));
-    let request = scene.command(f, put("k", "1"));
+    let request = scene.command(f, put("k", "1").sloppy());
     for _ in 0..3 {
         [a, b, c].into_iter().for_each(|primary| scene.deliver(f, primary));
         [a, b, c].into_iter().for_each(|primary| scene.deliver(primary, f));

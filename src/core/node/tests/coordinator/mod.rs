@@ -10,6 +10,8 @@ mod failed_peers;
 mod forwards;
 mod listings;
 mod partition_pages;
+mod races;
 mod reads;
+mod strict_quorums;
 mod writes;
 mod zones;

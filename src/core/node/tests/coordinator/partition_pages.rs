@@ -5,7 +5,7 @@ use crate::node::tests::forced_recovery::{finish_generation, propose, start_gene
 use crate::node::tests::scene::{Scene, failure, put, values};
 use crate::replication::{
     Command, Failure, Hold, ListCommand, ListMessage, Message, NewContent, Operation, Options, Outcome, RecordStep,
-    SnapshotOperation, Step, StrongOperation, StrongOutcome,
+    Sloppiness, SnapshotOperation, Step, StrongOperation, StrongOutcome,
 };
 use dunlin_model::base::{KeyPrefix, NodeId};
 use dunlin_model::register::{Attempt, KeyChange, revisions_up_to};
@@ -53,9 +53,9 @@ fn is_written(scene: &Scene, request: u64) -> bool {
 }
 
 /// Lists the group by its bounds.
-fn list(scene: &mut Scene, at: NodeId) -> u64 {
+fn list(scene: &mut Scene, at: NodeId, sloppiness: Sloppiness) -> u64 {
     let query = KeyQuery { from: GROUP.into(), end: "s/g0".into(), limit: 9, ..KeyQuery::default() };
-    scene.list_command(at, ListCommand { query, options: Options::default() })
+    scene.list_command(at, ListCommand { query, options: Options { sloppiness, ..Options::default() } })
 }
 
 fn listed(scene: &Scene, request: u64) -> usize {
@@ -90,7 +90,7 @@ fn fallbacks_replace_all_primaries_but_one() {
     let (mut scene, [a, b, c]) = eventual_scene(5);
     let [d, _] = scene.fallbacks();
     write(&mut scene, a, "s/g/1");
-    let request = list(&mut scene, d);
+    let request = list(&mut scene, d, Sloppiness::Sloppy);
     for _ in 0..3 {
         scene.settle_without(&[b, c]);
         scene.wait(210);
@@ -98,7 +98,7 @@ fn fallbacks_replace_all_primaries_but_one() {
     assert_eq!(listed(&scene, request), 1, "two primaries are silent");
     scene.wipe(a);
     [b, c].into_iter().for_each(|node| scene.down(d, node));
-    let request = list(&mut scene, d);
+    let request = list(&mut scene, d, Sloppiness::Sloppy);
     scene.settle_without(&[b, c]);
     assert_eq!(failure(scene.outcome(request)), Failure::TooFewReplicas { required: 2, reachable: 0 });
 }
@@ -108,7 +108,7 @@ fn equal_replica_sends_its_page_only_if_the_local_one_fails() {
     let (mut scene, [a, b, c]) = eventual_scene(3);
     write(&mut scene, a, "s/g/1");
     scene.hold_reads(a);
-    let request = list(&mut scene, a);
+    let request = list(&mut scene, a, Sloppiness::Strict);
     let (peer, other) = if scene.packets(a, b).is_empty() { (c, b) } else { (b, c) };
     scene.deliver(a, peer);
     assert!(matches!(scene.packets(peer, a)[0].message, Message::List(ListMessage::Unchanged { .. })));

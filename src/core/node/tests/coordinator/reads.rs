@@ -1,6 +1,6 @@
 use crate::node::NodeEvent;
 use crate::node::tests::scene::{CommandExt, Scene, failure, get, put, put_sibling, values, written};
-use crate::replication::{Failure, Message, Outcome, Quorum, ReadReply, Sloppiness};
+use crate::replication::{Failure, Message, Outcome, Quorum, ReadReply};
 use dunlin_model::causal::DotSet;
 
 #[test]
@@ -126,11 +126,11 @@ fn only_a_sloppy_read_finds_hints_on_fallbacks() {
     let [a, b, c] = scene.primaries();
     let [f, _] = scene.fallbacks();
     [a, b, c].into_iter().for_each(|primary| scene.down(f, primary));
-    scene.command(f, put("k", "1"));
+    scene.command(f, put("k", "1").sloppy());
     scene.settle_without(&[a, b, c]);
-    let strict = scene.command(f, get("k").with(|o| o.sloppiness = Sloppiness::Strict));
+    let strict = scene.command(f, get("k"));
     assert_eq!(failure(scene.outcome(strict)), Failure::TooFewReplicas { required: 2, reachable: 0 });
-    let sloppy = scene.command(f, get("k"));
+    let sloppy = scene.command(f, get("k").sloppy());
     scene.settle_without(&[a, b, c]);
     let Some(Outcome::Read(result)) = scene.outcome(sloppy) else { panic!() };
     assert_eq!((result.state.versions.len(), result.hinted), (1, 2));
@@ -145,7 +145,7 @@ fn fallbacks_alone_do_not_answer_a_read_while_a_primary_may() {
     scene.run(a, put("k", "1"));
     [b, c].into_iter().for_each(|primary| scene.down(f, primary));
     scene.hold_reads(a);
-    let slow = scene.command(f, get("k"));
+    let slow = scene.command(f, get("k").sloppy());
     scene.settle();
     scene.wait(200);
     scene.settle();
@@ -174,13 +174,13 @@ fn bootstrapping_replica_does_not_count_towards_r() {
 
 #[test]
 fn fallback_does_not_replace_a_primary_whose_large_response_is_in_transit() {
-    let mut scene = Scene::of(4);
+    let mut scene = Scene::of(4).without_hints();
     let [a, b, c] = scene.primaries();
     let write = put_sibling("k", vec![b'x'; 100_000].into());
-    scene.command(a, write.with(|options| options.sloppiness = Sloppiness::Strict));
+    scene.command(a, write);
     scene.settle_without(&[c]);
     scene.lose(a, c);
-    let request = scene.command(c, get("k"));
+    let request = scene.command(c, get("k").sloppy());
     let source = scene.recipients(c)[0];
     scene.deliver(c, source);
     let [announcement, response] = scene.lose(source, c).try_into().unwrap();

@@ -1,7 +1,7 @@
 use crate::node::tests::scene::{CommandExt, Scene, delete, failure, get, put, put_sibling, values, written};
 use crate::node::{Input, NodeEvent};
 use crate::replication::{
-    Condition, Explain, Failure, Message, Outcome, Quorum, ReplicateRequest, RequestId, Sloppiness, StoreReply, WriteId,
+    Condition, Explain, Failure, Message, Outcome, Quorum, ReplicateRequest, RequestId, StoreReply, WriteId,
 };
 use bytes::Bytes;
 use dunlin_model::base::limits::{MAX_OBJECT_BYTES, MAX_SIBLING_BYTES};
@@ -34,7 +34,7 @@ fn superseded_version_is_not_read_but_a_surviving_sibling_is() {
     let second = written(scene.run(b, put("k", "2").with_context(&first.context)));
     written(scene.run(a, put("k", "3")));
     assert!(nodes.into_iter().all(|node| scene.reads_waiting(node) == 0));
-    let beside = scene.command(a, put("k", "4").with_context(&second.context));
+    let beside = scene.command(a, put("k", "4").with_context(&second.context).unread());
     assert_eq!(
         (scene.reads_waiting(a), scene.appended(a).len()),
         (1, 0),
@@ -168,13 +168,13 @@ fn conditions_are_checked_against_a_quorum() {
 }
 
 #[test]
-fn without_a_read_quorum_only_plain_writes_proceed() {
+fn without_a_read_quorum_only_sloppy_plain_writes_proceed() {
     let mut scene = Scene::of(5);
     let [a, b, c] = scene.primaries();
     scene.down(a, b);
     scene.down(a, c);
-    let conditional = scene.command(a, put("k", "1").only_if(Condition::Absent));
-    let plain = scene.command(a, put("k", "2"));
+    let conditional = scene.command(a, put("k", "1").sloppy().only_if(Condition::Absent));
+    let plain = scene.command(a, put("k", "2").sloppy());
     scene.settle_without(&[b, c]);
     assert!(matches!(failure(scene.outcome(conditional)), Failure::TooFewReplicas { required: 2, reachable: 1 }));
     assert_eq!(written(scene.outcome(plain).unwrap()).hinted, 1);
@@ -259,7 +259,7 @@ fn fallback_holds_a_hint_for_a_primary_that_is_down() {
     let [a, b, c] = scene.primaries();
     let [f] = scene.fallbacks();
     scene.down(a, c);
-    let request = scene.command(a, put("k", "1").with_context(&DotSet::EMPTY).with(|o| o.w = Quorum::All));
+    let request = scene.command(a, put("k", "1").sloppy().with_context(&DotSet::EMPTY).with(|o| o.w = Quorum::All));
     scene.settle_without(&[c]);
     let result = written(scene.outcome(request).unwrap());
     assert_eq!((result.acks, result.hinted), (3, 1));
@@ -268,15 +268,15 @@ fn fallback_holds_a_hint_for_a_primary_that_is_down() {
 }
 
 #[test]
-fn strict_write_uses_no_fallback() {
+fn hint_does_not_complete_a_strict_write() {
     let mut scene = Scene::of(4);
     let [a, _, c] = scene.primaries();
     let [f] = scene.fallbacks();
-    let strict = |o: &mut crate::replication::Options| (o.w, o.sloppiness) = (Quorum::All, Sloppiness::Strict);
-    let request = scene.command(a, put("k", "1").with_context(&DotSet::EMPTY).with(strict));
+    let request = scene.command(a, put("k", "1").with_context(&DotSet::EMPTY).with(|o| o.w = Quorum::All));
     scene.settle_without(&[c]);
     scene.wait(1_000);
-    assert!(scene.packets(a, f).is_empty());
+    scene.settle_without(&[c]);
+    assert_eq!(scene.hints(f, c), 1);
     scene.wait(1_000);
     assert_eq!(failure(scene.outcome(request)), Failure::OutcomeUnknown { required: 3, acks: 2, coordinator: None });
 }
@@ -286,7 +286,7 @@ fn fallback_holds_a_hint_for_a_late_primary() {
     let mut scene = Scene::of(4);
     let [a, b, c] = scene.primaries();
     let [f] = scene.fallbacks();
-    let request = scene.command(a, put("k", "1").with_context(&DotSet::EMPTY));
+    let request = scene.command(a, put("k", "1").sloppy().with_context(&DotSet::EMPTY));
     scene.settle_without(&[b, c]);
     assert_eq!(scene.outcome(request), None);
     scene.wait(300);
@@ -304,7 +304,7 @@ fn coordinating_fallback_appends_one_record_for_all_primaries() {
     let [a, b, c] = scene.primaries();
     let [f, g] = scene.fallbacks();
     [a, b, c].into_iter().for_each(|primary| scene.down(f, primary));
-    let request = scene.command(f, put("k", "1"));
+    let request = scene.command(f, put("k", "1").sloppy());
     assert_eq!(scene.appended(f).len(), 1, "one record covers all targets");
     scene.settle_without(&[a, b, c]);
     let result = written(scene.outcome(request).unwrap());
@@ -321,7 +321,7 @@ fn fallback_without_hint_budget_does_not_coordinate() {
     scene.config.hint_bytes = 0;
     scene.restart(f);
     scene.primaries().into_iter().for_each(|primary| scene.down(f, primary));
-    let request = scene.command(f, put("k", "1").with_context(&DotSet::EMPTY));
+    let request = scene.command(f, put("k", "1").sloppy().with_context(&DotSet::EMPTY));
     assert_eq!(failure(scene.outcome(request)), Failure::Overloaded);
     assert_eq!((scene.appended(f).len(), scene.event_count(f, NodeEvent::HintRefused)), (0, 1));
 }
@@ -332,8 +332,8 @@ fn second_plain_write_on_a_fallback_supersedes_the_first() {
     let [a, b, c] = scene.primaries();
     let [f, _] = scene.fallbacks();
     [a, b, c].into_iter().for_each(|primary| scene.down(f, primary));
-    scene.command(f, put("k", "1"));
-    scene.command(f, put("k", "2"));
+    scene.command(f, put("k", "1").sloppy());
+    scene.command(f, put("k", "2").sloppy());
     scene.settle_without(&[a, b, c]);
     [a, b, c].into_iter().for_each(|primary| scene.up(f, primary));
     scene.settle();
@@ -373,8 +373,8 @@ fn write_with_a_context_on_a_fallback_keeps_unseen_hints() {
     let [a, b, c] = scene.primaries();
     let [f, _] = scene.fallbacks();
     [a, b, c].into_iter().for_each(|primary| scene.down(f, primary));
-    let first = scene.command(f, put("k", "1"));
-    let second = scene.command(f, put("k", "2").with_context(&DotSet::EMPTY));
+    let first = scene.command(f, put("k", "1").sloppy());
+    let second = scene.command(f, put("k", "2").sloppy().with_context(&DotSet::EMPTY));
     scene.settle_without(&[a, b, c]);
     assert!(scene.outcome(first).is_some() && scene.outcome(second).is_some());
     [a, b, c].into_iter().for_each(|primary| scene.up(f, primary));

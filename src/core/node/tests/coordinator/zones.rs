@@ -1,9 +1,7 @@
 //! Requests use the nearest replicas, and local quorums need no other zone.
 
 use crate::node::tests::scene::{CommandExt, Packet, Scene, delete, failure, get, put, values, written};
-use crate::replication::{
-    Command, Condition, Failure, ListCommand, Message, Outcome, Quorum, ReadId, RequestId, Sloppiness,
-};
+use crate::replication::{Command, Condition, Failure, ListCommand, Message, Outcome, Quorum, ReadId, RequestId};
 use dunlin_model::base::NodeId;
 use dunlin_model::causal::DotSet;
 use dunlin_store::KeyQuery;
@@ -65,6 +63,8 @@ fn requests_take_the_documented_number_of_round_trips_through_every_node() {
             using(one, get("k")),
         ];
         assert_eq!(commands.map(|command| round_trips(&mut scene, node, command)), [2, 1, 1, 1, 0, 0]);
+        let Outcome::Read(read) = scene.run(node, get("k")) else { panic!() };
+        assert_eq!(round_trips(&mut scene, node, put("k", "5").with_context(&read.state.context)), 2);
         assert!(round_trips(&mut scene, node, put("k", "5").only_if(Condition::Exists)) <= 3);
     }
 }
@@ -159,20 +159,18 @@ fn zone_without_a_replica_uses_a_majority_of_all_replicas() {
 }
 
 #[test]
-fn strict_local_write_sends_remote_copies_in_the_background_and_does_not_stay_open() {
+fn local_write_sends_remote_copies_in_the_background_and_ends_with_hints() {
     let mut scene = Scene::in_zones("eeewww", 6);
-    scene.command(
-        EAST[0],
-        using(Quorum::LocalMajority, put("k", "1"))
-            .with_context(&DotSet::EMPTY)
-            .with(|options| options.sloppiness = Sloppiness::Strict),
-    );
+    scene.command(EAST[0], using(Quorum::LocalMajority, put("k", "1")).with_context(&DotSet::EMPTY));
     let is_background = |to| {
         let Message::Replicate(copy) = scene.packets(EAST[0], to).remove(0).message else { panic!() };
         matches!(copy.request, Some(RequestId::BackgroundWrite(_)))
     };
     assert_eq!([EAST[1], WEST[0]].map(is_background), [false, true]);
     scene.settle_without(&WEST);
+    scene.wait(500);
+    scene.settle_without(&WEST);
+    assert_eq!(WEST.map(|node| scene.hints(EAST[0], node)), [1; 3]);
     scene.assert_idle();
 }
 
@@ -181,7 +179,7 @@ fn site_behind_a_slow_link_gets_a_hint_only_shortly_before_the_timeout() {
     for (is_alive, expected_ms) in [(false, 400..=500), (true, 1_500..=1_800)] {
         let mut scene = Scene::in_zones("aabbcc", 3);
         let [a, b, c] = scene.primaries();
-        let request = scene.command(a, put("k", "1").with_context(&DotSet::EMPTY));
+        let request = scene.command(a, put("k", "1").sloppy().with_context(&DotSet::EMPTY));
         let answered_ms = (100..2_000).step_by(100).find(|_| {
             for from in [b, c].into_iter().filter(|_| is_alive) {
                 scene.deliver_packet(Packet { from, to: a, message: Message::BulkProgress });

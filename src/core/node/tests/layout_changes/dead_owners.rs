@@ -1,6 +1,5 @@
 //! Layout changes that remove dead owners of a partition.
 
-use super::strict;
 use crate::control::LiveLayouts;
 use crate::node::tests::scene::{CommandExt, Scene, failure, get, put, values, written};
 use crate::replication::{AntiEntropyMessage, Failure, ListCommand, Message, Options, Outcome};
@@ -35,9 +34,9 @@ fn synchronize_without(scene: &mut Scene, dead: &[NodeId]) {
 /// No node gains or leaves the partition, but the write's quorum of three out of five becomes one copy out of three.
 #[test]
 fn survivor_hands_over_the_writes_that_it_shared_with_dead_owners() {
-    let mut scene = Scene::in_zones("aaaaa", 5);
+    let mut scene = Scene::in_zones("aaaaa", 5).without_hints();
     let ([a, b, c], dead) = ([1, 2, 3].map(NodeId), [4, 5].map(NodeId));
-    let request = scene.command(a, put("k", "1").with_context(&DotSet::EMPTY).with(strict));
+    let request = scene.command(a, put("k", "1").with_context(&DotSet::EMPTY));
     scene.settle_without(&[b, c]);
     written(scene.outcome(request).unwrap());
 
@@ -51,7 +50,7 @@ fn survivor_hands_over_the_writes_that_it_shared_with_dead_owners() {
         scene.set_layouts(node, LiveLayouts::single(Arc::clone(&after)));
     }
     scene.down(b, a);
-    assert_eq!(values(&scene.run(b, get("k").with(strict))), ["1"]);
+    assert_eq!(values(&scene.run(b, get("k"))), ["1"]);
 }
 
 #[test]
@@ -68,8 +67,8 @@ fn partition_without_a_surviving_owner_is_read_from_its_next_owners() {
         scene.outcome(request)
     };
 
-    written(scene.run(a, put("k", "1").with(strict)));
-    assert_eq!(values(&scene.run(b, get("k").with(strict))), ["1"]);
+    written(scene.run(a, put("k", "1")));
+    assert_eq!(values(&scene.run(b, get("k"))), ["1"]);
     let listed = list(&mut scene);
     assert!(matches!(&listed, Some(Outcome::Listed(page)) if page.keys.len() == 1), "{listed:?}");
     scene.down(b, a);
@@ -84,7 +83,7 @@ fn wiped_next_owner_bootstraps_from_the_other_next_owners() {
     let after = Arc::new(scene.next_layout(&scene.first_layout(), &[a, b]).declaring_dead(dead).unwrap().forced());
     start_change(&mut scene, &after);
     synchronize_without(&mut scene, &dead);
-    written(scene.run(a, put("k", "1").with(strict)));
+    written(scene.run(a, put("k", "1")));
 
     scene.wipe(b);
     start_change(&mut scene, &after);

@@ -74,7 +74,7 @@ fn freeze_waits_for_a_write_that_only_a_hint_has() {
     let mut scene = Scene::of(4);
     let (primaries, [fallback], first) = (scene.primaries(), scene.fallbacks(), scene.first_layout());
     primaries.into_iter().for_each(|node| scene.down(fallback, node));
-    written(scene.run(fallback, put(KEY, "1").with(|own| own.w = Quorum::Count(1))));
+    written(scene.run(fallback, put(KEY, "1").sloppy().with(|own| own.w = Quorum::Count(1))));
     let frozen = frozen(&first);
     set_all(&mut scene, &both(&first, &frozen, frozen.version));
     run_for_three_seconds(&mut scene, &[fallback]);
@@ -120,7 +120,7 @@ fn fallback_that_has_lost_its_layouts_coordinates_no_write() {
     let mut scene = Scene::of(4);
     let ([fallback], first) = (scene.fallbacks(), scene.first_layout());
     scene.set_layouts(fallback, LiveLayouts { freshness: LayoutFreshness::Unknown, ..LiveLayouts::single(first) });
-    let outcome = scene.run(fallback, put(KEY, "1").with(|own| own.w = Quorum::Count(1)));
+    let outcome = scene.run(fallback, put(KEY, "1").sloppy().with(|own| own.w = Quorum::Count(1)));
     assert_eq!(failure(Some(outcome)), Failure::NotReady);
 }
 

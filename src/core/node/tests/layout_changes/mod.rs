@@ -7,7 +7,7 @@ mod precopy;
 use super::scene::{CommandExt, PARTITION, Scene, failure, get, put, put_sibling, values, written};
 use crate::control::{LiveLayouts, TransferMode};
 use crate::node::{NodeEvent, Transfer, TransferError};
-use crate::replication::{AntiEntropyMessage, Failure, Message, Options, Outcome, Quorum, Sloppiness};
+use crate::replication::{AntiEntropyMessage, Failure, Message, Options, Outcome, Quorum};
 use dunlin_model::base::NodeId;
 use dunlin_model::causal::DotSet;
 use dunlin_model::ring::Layout;
@@ -28,7 +28,14 @@ struct Move {
 
 impl Move {
     fn new() -> Self {
-        let scene = Scene::of(4);
+        Self::of(Scene::of(4))
+    }
+
+    fn without_hints() -> Self {
+        Self::of(Scene::of(4).without_hints())
+    }
+
+    fn of(scene: Scene) -> Self {
         let [a, b, from] = scene.primaries();
         let [to] = scene.fallbacks();
         let before = scene.first_layout();
@@ -81,21 +88,17 @@ impl Move {
     }
 }
 
-fn strict(options: &mut Options) {
-    options.sloppiness = Sloppiness::Strict;
-}
-
 /// An earlier write reached one remaining owner and the leaving owner. The new owner does not have it.
 #[test]
 fn read_uses_the_layout_whose_replicas_are_complete() {
-    let mut change = Move::new();
+    let mut change = Move::without_hints();
     let ([a, b], from) = (change.kept, change.from);
-    let request = change.scene.command(a, put("k", "1").with_context(&DotSet::EMPTY).with(strict));
+    let request = change.scene.command(a, put("k", "1").with_context(&DotSet::EMPTY));
     change.scene.settle_without(&[b, change.to]);
     written(change.scene.outcome(request).unwrap());
     change.settle_both();
     change.scene.down(b, a);
-    let request = change.scene.command(b, get("k").with(strict));
+    let request = change.scene.command(b, get("k"));
     change.scene.settle_without(&[a]);
     assert_eq!(
         values(&change.scene.outcome(request).unwrap()),
@@ -111,7 +114,7 @@ fn strict_read_counts_no_hint_if_its_layout_ends_before_it_completes() {
     let [a, b] = change.kept;
     written(change.scene.run(a, put("k", "1")));
     change.scene.down(a, b);
-    let request = change.scene.command(a, get("k").with(strict));
+    let request = change.scene.command(a, get("k"));
     assert_eq!(change.scene.outcome(request), None);
     change.scene.set_layouts(a, LiveLayouts::single(Arc::clone(&change.after)));
     change.scene.settle_without(&[b]);
@@ -130,7 +133,7 @@ fn owner_that_lost_the_layout_does_not_count_towards_a_read_quorum() {
     }
     change.scene.wipe(to);
     change.scene.down(a, b);
-    let outcome = change.scene.run(a, get("k").with(strict));
+    let outcome = change.scene.run(a, get("k"));
     assert_eq!(failure(Some(outcome)), Failure::TooFewReplicas { required: 2, reachable: 1 });
 }
 
@@ -147,7 +150,7 @@ fn owner_in_an_ended_version_refuses_to_act_as_a_fallback() {
         change.scene.set_layouts(a, LiveLayouts::single(back));
         change.scene.down(a, b);
         change.scene.down(a, from);
-        let request = change.scene.command(a, put("k", "1").with_context(&DotSet::EMPTY));
+        let request = change.scene.command(a, put("k", "1").sloppy().with_context(&DotSet::EMPTY));
         change.scene.settle_without(&[b, from]);
         change.scene.wait(5_000);
         assert!(
@@ -199,7 +202,7 @@ fn gained_partition_does_not_bootstrap_before_the_node_has_drained() {
     let ([a, b], from, to) = (change.kept, change.from, change.to);
     change.scene.run(a, put("k", "1"));
     let long_timeout = |options: &mut Options| (options.r, options.timeout_ms) = (Quorum::All, 100_000);
-    let request = change.scene.command(to, get("k").with(strict).with(long_timeout));
+    let request = change.scene.command(to, get("k").with(long_timeout));
     change.scene.lose(to, from);
     let after = LiveLayouts::single(Arc::clone(&change.after));
     [a, b].into_iter().for_each(|node| change.scene.set_layouts(node, after.clone()));
@@ -262,7 +265,7 @@ fn pending_completion_does_not_count_after_the_partition_is_regained() {
 /// first version is live, but misses writes once that version has ended on other nodes.
 #[test]
 fn regained_partition_bootstraps_again_when_the_first_version_ends() {
-    let mut change = Move::new();
+    let mut change = Move::without_hints();
     let ([a, b], node, to) = (change.kept, change.from, change.to);
     let again = Arc::new(change.scene.next_layout(&change.after, &[a, b, node]));
     let versions = vec![Arc::clone(&change.before), Arc::clone(&change.after), Arc::clone(&again)];
@@ -274,7 +277,7 @@ fn regained_partition_bootstraps_again_when_the_first_version_ends() {
     [a, to]
         .into_iter()
         .for_each(|other| change.scene.set_layouts(other, LiveLayouts::single(Arc::clone(&change.after))));
-    change.scene.command(a, put("k", "1").with_context(&DotSet::EMPTY).with(strict));
+    change.scene.command(a, put("k", "1").with_context(&DotSet::EMPTY));
     change.scene.settle_without(&[b, node]);
     let versions = vec![Arc::clone(&change.after), Arc::clone(&again)];
     let ending = vec![Arc::clone(&change.before)];
@@ -301,10 +304,10 @@ fn owner_stays_complete_when_its_removal_is_reverted() {
 /// The second source supplies only the missing dots.
 #[test]
 fn new_owner_needs_only_one_full_sync() {
-    let mut change = Move::new();
+    let mut change = Move::without_hints();
     let ([a, b], to) = (change.kept, change.to);
     change.scene.run(a, put("k", "1"));
-    change.scene.command(b, put("other", "1").with_context(&DotSet::EMPTY).with(strict));
+    change.scene.command(b, put("other", "1").with_context(&DotSet::EMPTY));
     change.scene.flush(b);
     change.scene.isolate(b);
     change.settle_both();
@@ -391,7 +394,7 @@ fn partition_regained_during_its_drop_starts_empty() {
 /// of two plain writes would keep the newer one even if its context was lost.
 fn overwrite_without(scene: &mut Scene, old: NodeId, new: NodeId) {
     let first = written(scene.run(old, put_sibling("k", "old".into())));
-    scene.command(new, put("k", "new").with_context(&first.context));
+    scene.command(new, put("k", "new").with_context(&first.context).unread());
     scene.settle_without(&[old]);
     // Drop the copy that the coordinator sends to a fallback when `old` does not respond.
     scene.wait(5_000);
@@ -423,7 +426,7 @@ fn page_from_a_bootstrapping_source_forces_full_syncs() {
 /// rule).
 #[test]
 fn clock_from_an_earlier_layout_does_not_complete_a_source() {
-    let mut change = Move::new();
+    let mut change = Move::without_hints();
     let ([a, b], from, to) = (change.kept, change.from, change.to);
     change.scene.run(a, put("k", "1"));
     change.scene.set_layouts(to, change.both(1));
@@ -431,7 +434,7 @@ fn clock_from_an_earlier_layout_does_not_complete_a_source() {
     change.scene.start_round();
     change.scene.deliver(to, b);
     // The response is delayed. Meanwhile a write reaches only this source and the leaving owner.
-    change.scene.command(b, put("late", "1").with_context(&DotSet::EMPTY).with(strict));
+    change.scene.command(b, put("late", "1").with_context(&DotSet::EMPTY));
     change.scene.flush(b);
     change.scene.deliver(b, from);
     change.settle_both();
@@ -497,7 +500,7 @@ fn corrupt_replica_needs_a_full_sync_with_each_source() {
         scene.sync_pair(corrupted, source);
     }
     assert!(scene.is_complete(corrupted));
-    let request = scene.command(corrupted, get("k").with(strict));
+    let request = scene.command(corrupted, get("k"));
     scene.settle_without(&[new]);
     assert_eq!(values(&scene.outcome(request).unwrap()), ["new"]);
 }
@@ -534,9 +537,9 @@ fn paused_transfer_continues_when_resumed() {
 /// Only the leaving node has the write, and a client may have read it there (complete-replica rule).
 #[test]
 fn leaving_owner_waits_until_a_majority_has_its_data() {
-    let mut change = Move::new();
+    let mut change = Move::without_hints();
     let from = change.from;
-    change.scene.command(from, put("k", "1").with_context(&DotSet::EMPTY).with(strict));
+    change.scene.command(from, put("k", "1").with_context(&DotSet::EMPTY));
     change.scene.flush(from);
     change.scene.isolate(from);
     change.scene.wait(10_000);
@@ -553,11 +556,11 @@ fn leaving_owner_waits_until_a_majority_has_its_data() {
 /// An append that is in flight when the layout settles may fail. No other node would ever report its dot.
 #[test]
 fn handover_does_not_wait_for_a_write_that_failed_to_append() {
-    let mut change = Move::new();
+    let mut change = Move::without_hints();
     let from = change.from;
     change.scene.run(from, put("k", "1"));
     change.scene.settle();
-    change.scene.command(from, put("k", "2").with_context(&DotSet::EMPTY).with(strict));
+    change.scene.command(from, put("k", "2").with_context(&DotSet::EMPTY));
     assert_eq!(change.scene.appended(from).len(), 1);
     let both = change.both(change.after.version);
     change.nodes().into_iter().for_each(|node| change.scene.set_layouts(node, both.clone()));
@@ -570,10 +573,10 @@ fn handover_does_not_wait_for_a_write_that_failed_to_append() {
 /// lacks then were dropped, not deleted (absent-key rule).
 #[test]
 fn session_aborts_if_the_source_resets_its_clock() {
-    let mut change = Move::new();
+    let mut change = Move::without_hints();
     let ([puller, other], source) = (change.kept, change.from);
     change.scene.run(puller, put("k", "1"));
-    change.scene.command(source, put("other", "1").with_context(&DotSet::EMPTY).with(strict));
+    change.scene.command(source, put("other", "1").with_context(&DotSet::EMPTY));
     change.scene.settle_without(&[puller]);
     // The requester receives the source's clock and requests the missing dots. A round queries a random peer that is up.
     change.scene.down(puller, other);

@@ -1,6 +1,6 @@
 //! The copying of data while a node that is down blocks a layout change.
 
-use super::{Move, strict};
+use super::Move;
 use crate::control::LiveLayouts;
 use crate::node::NodeEvent;
 use crate::node::tests::scene::{CommandExt, put, written};
@@ -9,7 +9,7 @@ use dunlin_model::causal::DotSet;
 
 /// Starts a change of which the leaving owner does not learn, and lets the new owner copy one key from `kept[0]`.
 fn precopied() -> Move {
-    let mut change = Move::new();
+    let mut change = Move::without_hints();
     let ([a, b], to) = (change.kept, change.to);
     written(change.scene.run(a, put("k", "1")));
     change.scene.settle();
@@ -48,7 +48,7 @@ fn precopied_data_is_not_copied_again() {
 fn precopy_does_not_count_as_a_source() {
     let mut change = precopied();
     let ([a, b], from, to) = (change.kept, change.from, change.to);
-    let late = put("late", "1").with_context(&DotSet::EMPTY).with(strict).with(|options| options.w = Quorum::Count(2));
+    let late = put("late", "1").with_context(&DotSet::EMPTY).with(|options| options.w = Quorum::Count(2));
     let request = change.scene.command(from, late);
     change.scene.settle_without(&[b, to]);
     written(change.scene.outcome(request).unwrap());

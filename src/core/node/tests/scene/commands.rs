@@ -1,7 +1,8 @@
 //! Builds client commands, and extracts the results from their outcomes.
 
 use crate::replication::{
-    Command, Condition, CounterOperation, Failure, NewContent, Operation, Options, Outcome, WriteResult,
+    Command, Condition, CounterOperation, Failure, NewContent, Operation, Options, Outcome, Quorum, Sloppiness,
+    WriteResult,
 };
 use dunlin_model::base::Key;
 use dunlin_model::causal::DotSet;
@@ -50,6 +51,10 @@ pub(in crate::node::tests) trait CommandExt {
     fn with_context(self, context: &DotSet) -> Self;
     /// Sets the precondition.
     fn only_if(self, condition: Condition) -> Self;
+    /// Sets `r=1`, so that a write asks no other node before it appends its record.
+    fn unread(self) -> Self;
+    /// Lets fallbacks count.
+    fn sloppy(self) -> Self;
     /// Changes the options.
     fn with(self, change: impl FnOnce(&mut Options)) -> Self;
 }
@@ -67,6 +72,14 @@ impl CommandExt for Command {
             *condition = wanted;
         }
         self
+    }
+
+    fn unread(self) -> Self {
+        self.with(|options| options.r = Quorum::Count(1))
+    }
+
+    fn sloppy(self) -> Self {
+        self.with(|options| options.sloppiness = Sloppiness::Sloppy)
     }
 
     fn with(mut self, change: impl FnOnce(&mut Options)) -> Self {

@@ -129,8 +129,16 @@ impl Scene {
         Self::with_layout(layout, &vec![1; zones.len()])
     }
 
+    /// Recreates a new scene without space for hints, so that a missed write reaches a replica only by repair.
+    pub(super) fn without_hints(mut self) -> Self {
+        self.config.hint_bytes = 0;
+        self.nodes.clear();
+        self.generation = 0;
+        self.open_all()
+    }
+
     fn with_layout(layout: Layout, shards: &[usize]) -> Self {
-        let mut scene = Self {
+        let scene = Self {
             layout: Arc::new(layout),
             nodes: BTreeMap::new(),
             in_flight: Vec::new(),
@@ -146,11 +154,15 @@ impl Scene {
                 ..NodeConfig::default()
             },
         };
-        for id in scene.shards.keys().copied().collect::<Vec<_>>() {
-            scene.open(id, true);
+        scene.open_all()
+    }
+
+    fn open_all(mut self) -> Self {
+        for id in self.shards.keys().copied().collect::<Vec<_>>() {
+            self.open(id, true);
         }
-        scene.settle();
-        scene
+        self.settle();
+        self
     }
 
     fn open(&mut self, id: NodeId, complete: bool) {

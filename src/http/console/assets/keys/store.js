@@ -238,8 +238,7 @@ export async function* pageCounts(query) {
 
 /** Yields all keys that start with `prefix`, in pages of up to `limit` keys. Ends early once `signal` is aborted. */
 export async function* keyPages(prefix, limit, signal) {
-  // A sloppy listing can come from one stale replica, and a deletion would then miss keys.
-  for await (const { items } of pagesOf({ prefix }, { limit, sloppy: 'false', timeout: BULK_TIMEOUT })) {
+  for await (const { items } of pagesOf({ prefix }, { limit, timeout: BULK_TIMEOUT })) {
     if (signal.aborted) return;
     yield items.map((item) => fromField(item, 'key'));
     if (signal.aborted) return;

@@ -9,8 +9,9 @@ use dunlin_core::replication::{
     LayoutMessage, LayoutTracker, LayoutUpdate, ListMessage, LogPosition, Message, NewContent, NodePosition, Operation,
     Options, Outcome, PolicyMessage, Positions, PullRequest, PullResponse, PulledObject, ReadId, ReadReply,
     ReadRequest, ReadResult, RecordStep, Refusal, ReplicaCall, ReplicateRequest, ReportMessage, RequestId, Run,
-    RunReport, Step, StepResult, StoreReply, StrongMessage, StrongOutcome, StrongRequest, StrongResponse, TimeMessage,
-    Transaction, TransactionId, UnstoredSummary, VoteReport, VoterCoverage, Want, WatchMessage, WriteId, WriteResult,
+    RunReport, Sloppiness, Step, StepResult, StoreReply, StrongMessage, StrongOutcome, StrongRequest, StrongResponse,
+    TimeMessage, Transaction, TransactionId, UnstoredSummary, VoteReport, VoterCoverage, Want, WatchMessage, WriteId,
+    WriteResult,
 };
 use dunlin_model::base::{ClusterId, ClusterVersion, HybridTime, Key, KeyPrefix, NodeId, WallTime};
 use dunlin_model::causal::{
@@ -356,7 +357,7 @@ fn request_messages() -> Vec<Message> {
         Outcome::PreconditionFailed { live_hash: 4 },
         Outcome::Failed(Failure::OutcomeUnknown { required: 2, acks: 1, coordinator: Some(NodeId(2)) }),
     ];
-    let command = |operation| Command { key: key("k"), operation, options: Options::default() };
+    let command = |operation| Command { key: key("k"), operation, options: options() };
     let forward = |operation| Message::Forward {
         request: 1,
         command: command(operation).into(),
@@ -510,7 +511,7 @@ pub fn counter_messages() -> Vec<Message> {
         CounterOperation::Delete { seen: Some(dots()), condition: Condition::Exists },
         CounterOperation::Purge { live_hash: 7, layout: 1 },
     ] {
-        let command = Command { key: key("c"), operation: Operation::Counter(operation), options: Options::default() };
+        let command = Command { key: key("c"), operation: Operation::Counter(operation), options: options() };
         messages.push(Message::Forward { request: 1, command: command.into(), forwarding: Forwarding::default() });
     }
     let hint_check = [
@@ -523,4 +524,9 @@ pub fn counter_messages() -> Vec<Message> {
     messages.push(Message::ConsentRequest { partition: PartitionId(1), request: 2 });
     messages.push(Message::ConsentGrant { partition: PartitionId(1), request: 2, coordinators: [NodeId(3)].into() });
     messages
+}
+
+/// Returns the options in the golden files, which do not follow the defaults.
+pub(super) fn options() -> Options {
+    Options { sloppiness: Sloppiness::Sloppy, ..Options::default() }
 }

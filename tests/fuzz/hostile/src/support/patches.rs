@@ -2,8 +2,8 @@
 
 use super::messages::strong_key;
 use dunlin_core::replication::{
-    Command, Condition, ContentPatch, Explain, Forwarding, KeyOperation, Message, Operation, Options, Outcome,
-    StrongMessage, StrongRequest, Transaction,
+    Command, Condition, ContentPatch, Explain, Forwarding, KeyOperation, Message, Operation, Outcome, StrongMessage,
+    StrongRequest, Transaction,
 };
 use dunlin_model::filter::{Patch, PatchFormat};
 
@@ -16,7 +16,7 @@ pub fn patch_messages() -> Vec<Message> {
     });
     let outcome = Outcome::Failed(merge.apply(&key, None).unwrap_err().into());
     let operation = Operation::Patch(merge, Condition::Exists);
-    let command = Command { key: key.clone(), operation, options: Options::default() };
+    let command = Command { key: key.clone(), operation, options: super::messages::options() };
     let transaction = Transaction { then: vec![(key, KeyOperation::Patch(copy))], ..Transaction::default() };
     let enqueue =
         StrongRequest::Enqueue { root: 0, may_move: false, transaction, timeout_ms: 500, explain: Explain::No };
