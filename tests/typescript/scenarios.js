@@ -283,6 +283,14 @@ const SCENARIOS = {
     await fails(() => collect(db.list({ prefix: "omitted/", where: [{ field: "/a", eq: 1 }] })), "values_skipped");
   },
 
+  async contextOfAnAbsentKeyRequiresAbsence({ db }) {
+    const { context } = await db.siblings("absent");
+    await db.set("absent", 1, { ifMatch: context });
+    await fails(() => db.set("absent", 2, { ifMatch: context }), "precondition_failed");
+    await db.set("absent", 3, { context });
+    equal((await db.siblings("absent")).siblings.map(({ value }) => value), [3, 1]);
+  },
+
   async listingContinuesAfterAnEmptyPage({ db }) {
     inject(/query/, respond({ items: [], next: "a" }), respond({ items: [{ key: "last" }] }));
     equal(await collect(db.keys()), ["last"]);

@@ -269,3 +269,20 @@ def test_wrong_types_are_named_and_write_nothing(db: Any, key: str) -> None:
         with pytest.raises(TypeError, match=message):
             call()
     assert not db.get(key)
+
+
+@pytest.mark.parametrize("kind", ["eventual/", "strong/"])
+def test_state_of_an_absent_key_requires_absence(db: Any, key: str, kind: str) -> None:
+    key = kind + key
+    for read in (db.get, db.head, db.delete, lambda key: db.batch([Get(key)])[0]):
+        absent = read(key)
+        assert db.put(key, "first", only_if=absent).created
+        with pytest.raises(errors.PreconditionFailed):
+            db.put(key, "second", only_if=absent)
+        db.delete(key)
+        first, second = db.batch([Put(key, "first", only_if=absent), Put(key, "second", only_if=absent)])
+        assert first.created
+        assert isinstance(second, errors.PreconditionFailed)
+        db.delete(key)
+    with pytest.raises(errors.TokenInvalid):
+        db.put(key + "/other", "", only_if=db.get(key))

@@ -4,7 +4,7 @@ import { DunlinError, PreconditionFailedError, SiblingsError, UnavailableError }
 import type { Schemas } from "./errors.js";
 import { parse, parseExact, stringify } from "./json.js";
 import { items } from "./listing.js";
-import { headersOf, type Abortable, type Attributes, type Conditions, type Expiry } from "./options.js";
+import { ABSENT, headersOf, type Abortable, type Attributes, type Conditions, type Expiry } from "./options.js";
 import type { BatchOptions, ListOptions, QueryOptions, Repeatable, UpdateOptions, WatchOptions } from "./options.js";
 import {
   transact,
@@ -87,6 +87,7 @@ export class Dunlin {
       signal,
       read: readJson<Schemas["Siblings"]>,
     });
+    if (siblings.length === 0) return { context: ABSENT + context, siblings: [] };
     return { context, siblings: siblings.map((sibling) => withVersion<T, object>({}, sibling, parseJson)) };
   }
 

@@ -75,11 +75,15 @@ export interface WatchOptions extends Abortable {
   after?: string;
 }
 
+/** Starts the context that `siblings` returns for an absent key, for which `If-Match` is false whatever its tag. */
+export const ABSENT = "absent:";
+
 /** Returns the request headers for the conditions and the attributes of a write. */
 export function headersOf(options: Conditions & Attributes): Record<string, string | undefined> {
   const { ifMatch } = options;
-  const headers: Record<string, string | undefined> = { ...options.headers, "dunlin-context": options.context };
-  if (ifMatch === null) headers["if-none-match"] = "*";
+  const context = options.context?.replace(ABSENT, "");
+  const headers: Record<string, string | undefined> = { ...options.headers, "dunlin-context": context };
+  if (ifMatch === null || ifMatch?.startsWith(ABSENT)) headers["if-none-match"] = "*";
   else if (ifMatch !== undefined) headers["if-match"] = ifMatch === "*" ? "*" : `"${ifMatch}"`;
   for (const [name, text] of Object.entries(options.metadata ?? {})) headers[`dunlin-meta-${name}`] = text;
   return headers;

@@ -232,14 +232,14 @@ class Operations:
             return entry_of(response.json())
         siblings = (sibling_of_response(response),) if response.status == 200 else ()
         is_strong = response.headers.get("dunlin-consistency") == "strong"
-        revision = revision_of(response)
-        return Entry(key_text(key), context_of(response), siblings, revision=revision, _is_strong=is_strong)
+        context, revision = context_of(response), revision_of(response)
+        return Entry(key_text(key), context, siblings, revision=revision, _is_strong=is_strong, _is_absent=not siblings)
 
     def head(self, key: str | bytes) -> Steps[Head]:
         """Reads a key's context and metadata."""
         newest = yield from self.send("HEAD", path_of(key), {"resolve": "newest"}, results=READ_STATUSES)
         if newest.status == 404:
-            return Head(key_text(key), context_of(newest), 0)
+            return Head(key_text(key), context_of(newest), 0, _is_absent=True)
         siblings = int(newest.headers.get("dunlin-siblings", "1"))
         # With resolve=newest, the context may cover only the newest value.
         covering = newest if siblings == 1 else (yield from self.send("HEAD", path_of(key), results=READ_STATUSES))
@@ -289,7 +289,7 @@ class Operations:
         """Deletes a key."""
         headers = conditions(delete)
         response = yield from self.send("DELETE", path_of(delete.key), headers=headers, results=frozenset({204}))
-        return written(delete.key, response)
+        return written(delete.key, response, is_delete=True)
 
     def delete_prefix(self, prefix: str | bytes, progress: Callable[[int], object] | None) -> Steps[int]:
         """Deletes the keys with a prefix, one listing page at a time."""

@@ -20,6 +20,7 @@ from .values import (
     Delete,
     Entry,
     Get,
+    Head,
     Increment,
     Listed,
     Omitted,
@@ -148,7 +149,7 @@ def conditions(write: Put | Patch | Delete) -> dict[str, str]:
     if not isinstance(write, Patch) and write.context is not None:
         check_type("context", write.context, (str, Seen), "an Entry or its context")
         headers["dunlin-context"] = write.context if isinstance(write.context, str) else write.context.context
-    if write.only_if is Condition.ABSENT:
+    if write.only_if is Condition.ABSENT or _shows_absence(write.only_if, write.key):
         headers["if-none-match"] = "*"
     elif write.only_if is Condition.PRESENT:
         headers["if-match"] = "*"
@@ -156,6 +157,11 @@ def conditions(write: Put | Patch | Delete) -> dict[str, str]:
         check_type("only_if", write.only_if, Seen, "an Entry or a Condition")
         headers["if-match"] = f'"{write.only_if.context}"'
     return headers
+
+
+def _shows_absence(seen: object, key: str | bytes) -> bool:
+    """Returns whether `seen` is a state of `key` without a value, for which `If-Match` is false whatever its tag."""
+    return isinstance(seen, Entry | Head | Written) and seen._is_absent and key_bytes(seen.key) == key_bytes(key)
 
 
 def batch_item_of(operation: Operation) -> dict[str, Any]:
@@ -203,7 +209,7 @@ def revision_of(response: Response) -> int | None:
     return None if text is None else int(text)
 
 
-def written(key: str | bytes, response: Response) -> Written:
+def written(key: str | bytes, response: Response, *, is_delete: bool = False) -> Written:
     """Parses the response to a write."""
     acks, _, replicas = response.headers.get("dunlin-acks", "0/0").partition("/")
     return Written(
@@ -215,6 +221,7 @@ def written(key: str | bytes, response: Response) -> Written:
         hinted=int(response.headers.get("dunlin-hinted", "0")),
         expires_at=_time(response.headers.get("dunlin-expires-at")),
         revision=revision_of(response),
+        _is_absent=is_delete,
     )
 
 
@@ -241,7 +248,8 @@ def entry_of(envelope: Mapping[str, Any]) -> Entry:
     siblings = tuple(_sibling(sibling) for sibling in envelope["siblings"] if not sibling.get("truncated"))
     large = (sibling for sibling in envelope["siblings"] if sibling.get("truncated"))
     omitted = tuple(Omitted(sibling["size"], sibling["content_type"], sibling.get("id")) for sibling in large)
-    return Entry(key_of(envelope), envelope["context"], siblings, bool(omitted), envelope.get("revision"), omitted)
+    key, revision, is_absent = key_of(envelope), envelope.get("revision"), not envelope["siblings"]
+    return Entry(key, envelope["context"], siblings, bool(omitted), revision, omitted, _is_absent=is_absent)
 
 
 def listed(item: Mapping[str, Any]) -> Listed:
@@ -272,7 +280,7 @@ def result_of(operation: Operation, members: Mapping[str, Any]) -> Result:
         return int(members["value"])
     names = ["context", "acks", "hinted", "expires_at", "revision"]
     headers = {"dunlin-" + name.replace("_", "-"): str(members[name]) for name in names if name in members}
-    return written(operation.key, Response(status, headers, b""))
+    return written(operation.key, Response(status, headers, b""), is_delete=isinstance(operation, Delete))
 
 
 def _sibling(members: Mapping[str, Any]) -> Sibling:

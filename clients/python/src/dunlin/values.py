@@ -112,6 +112,8 @@ class Entry:
     """The values that did not fit in the response."""
     _is_strong: bool = field(default=False, compare=False, repr=False)
     """Whether `get` has read a strong key. An absent key has no revision that would show this."""
+    _is_absent: bool = field(default=False, compare=False, repr=False)
+    """Whether a node has reported no value. An entry that a program builds around a token has no siblings either."""
 
     def __bool__(self) -> bool:
         return bool(self.siblings or self.omitted)
@@ -160,6 +162,7 @@ class Head:
     modified: datetime | None = None
     expires_at: datetime | None = None
     headers: Mapping[str, str] = field(default_factory=dict)
+    _is_absent: bool = field(default=False, compare=False, repr=False)
 
     def __bool__(self) -> bool:
         return self.siblings > 0
@@ -182,6 +185,7 @@ class Written:
     expires_at: datetime | None = None
     revision: int | None = None
     """The revision of a strong key. A write within a transaction has neither a revision nor `acks`."""
+    _is_absent: bool = field(default=False, compare=False, repr=False)
 
 
 @dataclass(frozen=True)
