@@ -24,7 +24,7 @@ def test_increment_uses_the_quorums_of_the_client(db: Any, counter: str) -> None
     db = db.with_options(w="all")
     assert db.increment(counter, 5) == 5
     assert db.batch([Increment(counter, -2)]) == [3]
-    assert db.increment(f"strong/{counter}") == 1
+    assert db.with_options(w="quorum").increment(f"strong/{counter}") == 1
     with pytest.raises(errors.InvalidRequest):
         db.with_options(w=9).increment(counter)
     with pytest.raises(errors.WrongType):

@@ -100,7 +100,7 @@ def test_large_put_of_a_strong_key_works_with_a_default_quorum(
     db: Any, key: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(_large, "MAX_PUT_BYTES", 1)
-    db.with_options(w="all").put("strong/" + key, "text")
+    db.with_options(w=2).put("strong/" + key, "text")
     value = db.get("strong/" + key).only
     assert (value.text, value.content_type) == ("text", "text/plain; charset=utf-8")
 

@@ -235,7 +235,7 @@ def test_commit_stays_unknown_if_its_repeat_is_not_found(cluster: Cluster, other
     assert other.get(key).text == "1"
 
 
-@pytest.mark.parametrize("default", [{"r": 2}, {"w": "all"}, {"sloppy": False}])
+@pytest.mark.parametrize("default", [{"r": 1}, {"r": 2}, {"w": 2}, {"w": "quorum"}, {"sloppy": False}])
 def test_default_quorum_affects_only_eventual_keys(cluster: Cluster, key: str, default: dict[str, Any]) -> None:
     with Client(cluster.urls, options=Options(**default)) as db:
         db.put(key, "0")
@@ -245,7 +245,7 @@ def test_default_quorum_affects_only_eventual_keys(cluster: Cluster, key: str, d
         assert [found.key for found in db.find("1", prefix=key)] == [key]
         results: Any = db.batch([Put(key, "5"), Put("eventual/" + key, ""), Increment(key), Get(key)])
         assert (results[2], results[3].text) == (6, "6")
-        assert results[1].acks >= (3 if "w" in default else 2)
+        assert results[1].acks >= 2
         with db.lock(key + "/lock", ttl=60), db.transaction():
             for _ in range(2):
                 db.update(key, lambda values: values[0].text + "0")
@@ -253,6 +253,48 @@ def test_default_quorum_affects_only_eventual_keys(cluster: Cluster, key: str, d
         db.delete(key)
         assert db.txn(then=[Put(key, "")])
         assert db.delete_prefix(key) == 1
+
+
+@pytest.mark.parametrize("quorum", ["all", 3])
+def test_quorum_above_a_majority_is_refused(db: Client, key: str, quorum: int | str) -> None:
+    db.put(key, "0")
+    writer, reader = db.with_options(w=quorum), db.with_options(r=quorum)
+    for write in (
+        lambda: writer.put(key, "1"),
+        lambda: writer.post("1", prefix=key),
+        lambda: writer.put_file(key, io.BytesIO(b"1")),
+        lambda: writer.update(key, lambda _: "1"),
+        lambda: writer.increment(key),
+        lambda: writer.touch(key, 0.001),
+        lambda: writer.delete(key),
+        lambda: writer.delete_prefix(key),
+        lambda: writer.txn(then=[Put(key, "1")]),
+        lambda: writer.transact(lambda: writer.put(key, "1")),
+        lambda: writer.transact(lambda: writer.batch([Put(key, "1")])),
+    ):
+        with pytest.raises(errors.ParameterInvalid, match=r"2 of 3 replicas.*with_options\(w=None\)"):
+            write()
+    for read in (
+        lambda: reader.get(key),
+        lambda: reader.head(key),
+        lambda: reader.txn(then=[Get(key)]),
+        lambda: reader.transact(lambda: reader.get(key)),
+    ):
+        with pytest.raises(errors.ParameterInvalid, match=r"with_options\(r=None\)"):
+            read()
+    results: Any = writer.batch([Put(key, "1"), Put("eventual/" + key, ""), Get(key)])
+    assert isinstance(results[0], errors.ParameterInvalid)
+    assert (results[1].acks, results[2].text) == (3, "0")
+    with writer.lock(key + "/lock"):
+        assert writer.get(key).text == "0"
+    with pytest.raises(errors.NotStrong):
+        writer.txn(then=[Put("eventual/" + key, "")])
+
+
+def test_all_replicas_of_a_single_node_are_its_majority(dunlin_client: Client) -> None:
+    assert dunlin_client.with_options(w="all").put("strong/a", "").acks == 1
+    with pytest.raises(errors.ParameterInvalid, match="1 of 1 replicas"):
+        dunlin_client.with_options(w=2).put("strong/a", "")
 
 
 def test_txn_is_repeated_only_if_it_cannot_write_twice(cluster: Cluster, other: Client, key: str) -> None:

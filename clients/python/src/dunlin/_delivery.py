@@ -10,7 +10,7 @@ import json
 import math
 import re
 import time
-from collections.abc import Generator, Iterable, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, TypeAlias, TypeVar
 
@@ -59,7 +59,10 @@ MAX_INITIAL_WAIT_SECONDS = 2.0
 
 @dataclass(frozen=True)
 class Options:
-    """Request options. `None` selects the server's default. `r`, `w` and `sloppy` affect only eventual keys."""
+    """Request options. `None` selects the server's default.
+
+    Strong keys always use a majority. They ignore `sloppy` and a lower `r` or `w`, and refuse a higher one.
+    """
 
     r: int | str | None = None
     """Read quorum: a number, "one", "quorum", "local_quorum" or "all". With 1, a plain write reads no other replica."""
@@ -107,6 +110,8 @@ class Request:
     """The URL of a node that is tried first, even if it has failed."""
     strong_path: str | None = None
     """The path without `r`, `w` and `sloppy`, which is used if the node refuses them for a strong key."""
+    check_strong: Callable[[], Steps[None]] | None = None
+    """Runs before `strong_path` is used, and raises an error if that would weaken the request."""
     is_checked: bool = True
     """Whether the client checks the origin of the response. Otherwise the sender does."""
     idempotency_key: IdempotencyKey | None = None
@@ -211,6 +216,8 @@ class Nodes:
         self._unmeasured = set(self._measure_at)
         self._wait_until = math.inf
         self.automatic_keys = AutomaticKeys()
+        self.strong_replicas = (0, -math.inf)
+        """The replication factor that a read of a strong key has last shown, and when."""
 
     def ordered(self, request: Request | None = None) -> list[str]:
         """Returns all node URLs in the order in which to try them."""
@@ -402,6 +409,8 @@ def is_quorum_of_strong_key(problem: Mapping[str, Any]) -> bool:
 def _without_refused_option(url: str, request: Request, outcome: Outcome, nodes: Nodes) -> Steps[Request | None]:
     """Returns the request to send instead if the node has refused a default quorum or an automatic idempotency key."""
     if request.strong_path is not None and (yield from _refuses_quorum(url, request, outcome)):
+        if request.check_strong is not None:
+            yield from request.check_strong()
         return replace(request, path=request.strong_path, strong_path=None)
     key = request.idempotency_key
     problem = outcome.json() if isinstance(outcome, Response) and outcome.status == 400 else {}

@@ -65,7 +65,9 @@ class Uploads:
     def complete(self, upload: Upload, put: Put) -> Steps[Written]:
         """Joins the parts and writes the value, with the context and the condition of `put`."""
         path, headers, results = f"{_path(upload)}/complete", conditions(put), frozenset({201, 204})
-        response = yield from self._completing.send("POST", path, None, headers, b"", results, rounds=PART_TIMEOUTS)
+        response = yield from self._completing.send(
+            "POST", path, None, headers, b"", results, rounds=PART_TIMEOUTS, prefix=upload.key
+        )
         return written(upload.key, response)
 
     def abort(self, upload: Upload) -> Steps[None]:

@@ -44,7 +44,7 @@ class Lock:
         if wait is not None and not seconds_of(wait) >= 0:
             raise ValueError("wait must be at least 0, or None for no limit")
         outside = replace(operations, transaction=ContextVar("dunlin_transaction", default=None), bound=None)
-        # All requests of a lock are safe to repeat.
+        # All requests of a lock are safe to repeat. It holds no data of the caller, to which a quorum would apply.
         self._operations = outside.with_options(r=None, w=None, sloppy=None, repeat_writes=True)
         self._key, self._holder = key_bytes(key), uuid.uuid4().hex
         self._waiter = Waiter(self._operations, self._key, ttl, wait)

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import Any, Literal
 from urllib.parse import quote, unquote_to_bytes, urlencode
 
@@ -27,6 +28,7 @@ from ._delivery import (
 from ._idempotency import IdempotencyKey
 from ._listing import Listing
 from ._process import current_process, current_signal_handler
+from ._quorums import check_strong_quorums
 from ._translation import (
     batch_item_of,
     body_of,
@@ -328,12 +330,23 @@ class Operations:
         items = [*map(batch_item_of, operations)]
         strong = self.with_options(r=None, w=None, sloppy=None)
         results: list[Result] = []
+        if self.active_transaction() is not None:
+            yield from self._check_strong(operations)
         try:
             for part in _split_batch(operations):
                 indexes = range(len(results), len(results) + len(part))
                 results += yield from self._send_batch(part, [items[index] for index in indexes])
                 # A node refuses all operations on a strong key alike, so they stay in order.
-                if refused := [index for index in indexes if _is_quorum_refused(results[index])]:
+                refused = [index for index in indexes if _is_quorum_refused(results[index])]
+                for is_read in (True, False):
+                    alike = [index for index in refused if isinstance(operations[index], Get) == is_read]
+                    try:
+                        yield from self._check_strong([operations[index] for index in alike])
+                    except errors.DunlinError as error:
+                        for index in alike:
+                            results[index] = error
+                        refused = [index for index in refused if index not in alike]
+                if refused:
                     part = [operations[index] for index in refused]
                     repeated = yield from strong._send_batch(part, [items[index] for index in refused])
                     for index, result in zip(refused, repeated, strict=True):
@@ -346,6 +359,15 @@ class Operations:
         if self.active_transaction() is not None:
             _raise_first_failure(results)
         return results
+
+    def _check_strong(self, operations: Sequence[Operation | Compare]) -> Steps[None]:
+        """Raises an error if the keys are strong, and the operations would get less than `r` or `w` ask for."""
+        if operations:
+            reads = [isinstance(operation, Get | Compare) for operation in operations]
+            key = key_bytes(operations[0].key)
+            yield from check_strong_quorums(
+                self.nodes, self.options, key, reads=any(reads), writes=not all(reads), is_known_strong=False
+            )
 
     def _send_batch(self, operations: Sequence[Operation], items: list[dict[str, Any]]) -> Steps[list[Result]]:
         """Sends a batch, and repeats the reads that did not fit into the response for as long as they become fewer."""
@@ -430,6 +452,7 @@ class Operations:
             return (yield from sender.send("POST", "/txn", body=body, key=key_bytes(then[0].key)))
         if not writes:
             sender = replace(sender, idempotency_key=None)
+        yield from self._check_strong([*compare, *then, *otherwise])
         sender = sender.with_options(r=None, w=None, sloppy=None)
         return (yield from sender.send("POST", "/txn", body=body, writes=writes))
 
@@ -487,16 +510,25 @@ class Operations:
         query = urlencode({"timeout": milliseconds(self.options.timeout), **(parameters or {})}, quote_via=quote)
         # All keys of a transaction are strong.
         quorum = self._quorum_query(listing=(method, path) in LISTINGS) if transaction is None else ""
+        writes = method not in ("GET", "HEAD") if writes is None else writes
+        key = unquote_to_bytes(path.removeprefix("/kv/")) if path.startswith("/kv/") else key
+        check_strong = partial(
+            check_strong_quorums, self.nodes, self.options, key or key_bytes(prefix), reads=not writes, writes=writes
+        )
+        # A batch checks its own operations.
+        if transaction is not None and path != "/batch":
+            yield from check_strong(is_known_strong=False)
         request = Request(
             method=method,
             path=f"{path}?{query}{quorum}",
             strong_path=f"{path}?{query}" if quorum else None,
+            check_strong=check_strong,
             timeout=self.options.timeout * rounds,
             headers=headers or {},
             body=body,
             results=results,
-            writes=method not in ("GET", "HEAD") if writes is None else writes,
-            key=unquote_to_bytes(path.removeprefix("/kv/")) if path.startswith("/kv/") else key,
+            writes=writes,
+            key=key,
             prefix=key_bytes(prefix),
             preferred=operations.preferred,
             idempotency_key=self.idempotency_key,
