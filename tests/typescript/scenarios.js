@@ -291,6 +291,22 @@ const SCENARIOS = {
     equal((await db.siblings("absent")).siblings.map(({ value }) => value), [3, 1]);
   },
 
+  async largeSiblingsAreMerged({ db }) {
+    const lengths = (values) => values.map((value) => value.length).join();
+    for (const key of ["merged/update", "merged/set"]) {
+      const { context } = await db.set(key, "");
+      for (const size of [1_100_000, 1, 1_100_001]) await db.set(key, "x".repeat(size), { context });
+    }
+    const { context, siblings } = await db.siblings("merged/set");
+    equal(lengths(siblings.map(({ value }) => value)), "1100001,1,1100000");
+    await fails(() => db.set("merged/set", "all", { context }), TypeError);
+    await db.set("merged/set", "all", { ifMatch: context });
+    equal((await db.get("merged/set")).value, "all");
+
+    await db.update("merged/update", (value) => value, { merge: lengths });
+    equal((await db.get("merged/update")).value, "1100001,1,1100000");
+  },
+
   async listingContinuesAfterAnEmptyPage({ db }) {
     inject(/query/, respond({ items: [], next: "a" }), respond({ items: [{ key: "last" }] }));
     equal(await collect(db.keys()), ["last"]);

@@ -91,19 +91,28 @@ def test_set_wins_over_a_concurrent_touch(cluster: Cluster, key: str) -> None:
     assert cache.get("a") == "new"
 
 
-@pytest.mark.parametrize("method", ["get", "incr"])
-def test_large_siblings_are_a_miss_that_can_be_filled(cluster: Cluster, key: str, method: str) -> None:
+def test_large_sibling_can_win_and_is_not_deleted(cluster: Cluster, key: str) -> None:
+    cache, large = cache_at(cluster, key), bytes(1 << 20)
+    with Client(cluster.urls) as db:
+        absent = db.get(f"{key}::1:a")
+        cache.set("a", large)
+        db.put(absent.key, "1", context=absent)
+        assert cache.get("a") == large
+        assert cache.get_many(["a"]) == {"a": large}
+        assert db.head(absent.key).siblings == 2
+        assert cache.touch("a", 600)
+        assert db.head(absent.key).siblings == 1
+    assert cache.get("a") == large
+
+
+def test_incr_supersedes_a_large_sibling(cluster: Cluster, key: str) -> None:
     cache = cache_at(cluster, key)
     with Client(cluster.urls) as db:
         absent = db.get(f"{key}::1:a")
-        cache.set("a", bytes(1 << 20))
-        db.put(absent.key, "1", context=absent)
-    if method == "get":
-        assert cache.get("a") is None
-    else:
-        with pytest.raises(ValueError, match="not found"):
-            cache.incr("a")
-    assert cache.add("a", 2)
+        cache.set("a", 1)
+        db.put(absent.key, bytes(2 << 20), context=absent)
+        assert cache.incr("a") == 2
+        assert db.get(absent.key).text == "2"
 
 
 def test_unknown_option_is_refused() -> None:

@@ -84,16 +84,34 @@ def test_download_refuses_a_wrong_range(cluster: Cluster, key: str) -> None:
             db.get_file(key, io.BytesIO())
 
 
-def test_large_sibling_is_read_by_id_and_not_merged(db: Any, key: str) -> None:
+def test_large_sibling_is_read_by_id_and_merged(db: Any, key: str) -> None:
     absent = db.get(key)
     db.put(key, "small", context=absent)
     db.put(key, VALUE, context=absent)
     [omitted] = db.get(key).omitted
     assert b"".join(db.stream(key, sibling=omitted.id)) == VALUE
-    with pytest.raises(errors.ValueOmitted):
-        db.resolve(key, lambda siblings: "merged")
-    with pytest.raises(errors.ValueOmitted):
-        db.update(key, lambda siblings: "merged")
+    with pytest.raises(errors.ValueOmitted, match="resolve"):
+        db.delete(key, only_if=db.get(key))
+    assert db.resolve(key, lambda siblings: b"".join(each.value for each in siblings)).value == VALUE + b"small"
+
+
+@pytest.mark.parametrize("changed_before", ["sibling=", "PUT "])
+def test_update_merges_a_sibling_that_arrives_between_its_requests(
+    cluster: Cluster, key: str, changed_before: str
+) -> None:
+    late = [b"late"]
+
+    def write_once(call: Call) -> Reply:
+        if late and changed_before in f"{call.method} {call.path}":
+            other.put(key, late.pop(), context=absent)
+        return call.forward(cluster.urls[0])
+
+    with Client(cluster.urls) as other, proxy(write_once) as front, Client(front.url) as db:
+        absent = other.get(key)
+        other.put(key, VALUE, context=absent)
+        other.put(key, VALUE + b"2", context=absent)
+        db.update(key, lambda siblings: str([len(each.value) for each in siblings]))
+        assert other.get(key).json() == [4, len(VALUE) + 1, len(VALUE)]
 
 
 def test_large_put_of_a_strong_key_works_with_a_default_quorum(

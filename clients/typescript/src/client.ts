@@ -23,7 +23,7 @@ import { watch, type Watch } from "./watch.js";
 /** `update` retries conflicts for this multiple of `retryFor`, because racing calls succeed only one at a time. */
 const CONFLICT_RETRY_FACTOR = 6;
 const MAX_CONFLICT_BACKOFF_MS = 4000;
-/** How often `get` starts again because a large value has changed between its two requests. */
+/** How often a read starts again because a large value has changed between its requests. */
 const MAX_LARGE_READS = 8;
 
 const ATTRIBUTES = ["ttl", "contentType", "metadata", "headers"];
@@ -69,7 +69,7 @@ export class Dunlin {
     throw new UnavailableError("overloaded", "the large value changes faster than it can be read: use getStream()");
   }
 
-  /** Returns all values of the key, newest first. A write with `context` replaces them. The limit is 1 MiB each. */
+  /** Returns all values of the key, newest first. A write with their context as `ifMatch` replaces them. */
   async siblings<T = unknown>(
     key: string,
     options: Abortable = {},
@@ -79,16 +79,47 @@ export class Dunlin {
   }
 
   async #siblings<T>(key: string, parseJson: typeof parse, signal?: AbortSignal) {
-    const { context, siblings } = await this.#transport.send({
-      method: "GET",
-      path: pathOf(key),
+    for (let reads = 0; reads < MAX_LARGE_READS; reads++) {
+      try {
+        return await this.#siblingsOnce<T>(key, parseJson, signal);
+      } catch (error) {
+        if (!(error instanceof PreconditionFailedError || isNotFound(error))) throw error;
+      }
+    }
+    throw new UnavailableError("overloaded", "the large siblings change faster than they can be read");
+  }
+
+  async #siblingsOnce<T>(key: string, parseJson: typeof parse, signal?: AbortSignal) {
+    const request = { method: "GET", path: pathOf(key), effect: "none", signal } as const;
+    const envelope = await this.#transport.send({
+      ...request,
       headers: { accept: "application/vnd.dunlin.siblings+json" },
-      effect: "none",
-      signal,
       read: readJson<Schemas["Siblings"]>,
     });
-    if (siblings.length === 0) return { context: ABSENT + context, siblings: [] };
-    return { context, siblings: siblings.map((sibling) => withVersion<T, object>({}, sibling, parseJson)) };
+    if (envelope.siblings.length === 0) return { context: ABSENT + envelope.context, siblings: [] };
+    // The token of the envelope covers only the values that it includes.
+    const tokens = envelope.siblings.some(({ truncated }) => !truncated) ? [envelope.context] : [];
+    const siblings: Version<T>[] = [];
+    for (const sibling of envelope.siblings) {
+      let bytes: Uint8Array | undefined;
+      if (sibling.truncated) {
+        if (isEncoded(sibling)) {
+          const remedy = "replace all siblings with set(), or merge them with the Python client";
+          throw new DunlinError("unreadable", `fetch would decode the Content-Encoding of a large sibling: ${remedy}`);
+        }
+        const large = await this.#transport.send({
+          ...request,
+          query: { sibling: sibling.id },
+          // The condition ensures that all values and tokens belong to one state of the key.
+          headers: headersOf({ ifMatch: envelope.context }),
+          read: async (response) => ({ ...writtenOf(response.headers), buffer: await response.arrayBuffer() }),
+        });
+        tokens.push(large.context);
+        bytes = new Uint8Array(large.buffer);
+      }
+      siblings.push(withVersion<T, object>({}, sibling, parseJson, bytes));
+    }
+    return { context: tokens.join(","), siblings };
   }
 
   /** Stores a string as text, a `Uint8Array` as bytes, and any other value as JSON. */

@@ -82,9 +82,11 @@ export const ABSENT = "absent:";
 export function headersOf(options: Conditions & Attributes): Record<string, string | undefined> {
   const { ifMatch } = options;
   const context = options.context?.replace(ABSENT, "");
+  // `siblings` needs a token for each large value, and only `If-Match` takes several.
+  if (context?.includes(",")) throw new TypeError("this context covers large siblings: pass it as ifMatch instead");
   const headers: Record<string, string | undefined> = { ...options.headers, "dunlin-context": context };
   if (ifMatch === null || ifMatch?.startsWith(ABSENT)) headers["if-none-match"] = "*";
-  else if (ifMatch !== undefined) headers["if-match"] = ifMatch === "*" ? "*" : `"${ifMatch}"`;
+  else if (ifMatch !== undefined) headers["if-match"] = ifMatch === "*" ? "*" : `"${ifMatch.replaceAll(",", '", "')}"`;
   for (const [name, text] of Object.entries(options.metadata ?? {})) headers[`dunlin-meta-${name}`] = text;
   return headers;
 }

@@ -259,8 +259,8 @@ class AsyncClient(Connection):
         """Reads a key, calls `change` with its zero or more values, and writes the result if the key is unchanged.
 
         After a concurrent write it starts again, so `change` may run several times. It raises `PreconditionFailed`
-        after six times `retry_for`, and `ValueOmitted` if one of several siblings is above 1 MiB. It repeats a
-        write with an unknown outcome only on a strong key, where that is safe, and ignores `repeat_writes`.
+        after six times `retry_for`. It holds all siblings in memory, also those above 1 MiB. It repeats a write with
+        an unknown outcome only on a strong key, where that is safe, and ignores `repeat_writes`.
 
         The value keeps the content type, metadata and headers of the newest sibling, and the latest expiry of all
         siblings (none if one has none). To change them, return a `Sibling`. A `str` for a value with a

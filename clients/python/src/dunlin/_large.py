@@ -119,6 +119,8 @@ class Download:
         self._context = None if only_if is None else only_if.context
         self._version: object = None
         self._size: int | None = None
+        self.token = ""
+        """The context token that covers the value, once a range has been read."""
 
     def next(self) -> Steps[bytes]:
         """Returns the next range, which is empty at the end of the value."""
@@ -136,7 +138,8 @@ class Download:
             raise errors.PreconditionFailed("the value changed during the download", status=412)
         if self._offset > size:
             raise errors.RangeNotSatisfiable(f"start is {self._offset}, but the value has {size} bytes", status=416)
-        self._context = self._context or context_of(response) or None
+        self.token = context_of(response)
+        self._context = self._context or self.token or None
         self._version = _version(response)
         self._size = size
         expected = f"bytes {self._offset}-{self._offset + len(response.body) - 1}/{size}"

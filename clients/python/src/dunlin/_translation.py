@@ -155,7 +155,10 @@ def conditions(write: Put | Patch | Delete) -> dict[str, str]:
         headers["if-match"] = "*"
     elif write.only_if is not None:
         check_type("only_if", write.only_if, Seen, "an Entry or a Condition")
-        headers["if-match"] = f'"{write.only_if.context}"'
+        if isinstance(write.only_if, Entry) and any(omitted.id for omitted in write.only_if.omitted):
+            remedy = "merge them with update() or resolve(), or replace all with only_if=Condition.PRESENT"
+            raise errors.ValueOmitted(f"the write would leave the large siblings that the entry omits: {remedy}")
+        headers["if-match"] = ", ".join(f'"{token}"' for token in write.only_if.context.split(","))
     return headers
 
 
@@ -245,7 +248,7 @@ def sibling_of_response(response: Response) -> Sibling:
 
 def entry_of(envelope: Mapping[str, Any]) -> Entry:
     """Parses a siblings envelope or a 409 problem."""
-    siblings = tuple(_sibling(sibling) for sibling in envelope["siblings"] if not sibling.get("truncated"))
+    siblings = tuple(sibling_of(sibling) for sibling in envelope["siblings"] if not sibling.get("truncated"))
     large = (sibling for sibling in envelope["siblings"] if sibling.get("truncated"))
     omitted = tuple(Omitted(sibling["size"], sibling["content_type"], sibling.get("id")) for sibling in large)
     key, revision, is_absent = key_of(envelope), envelope.get("revision"), not envelope["siblings"]
@@ -283,7 +286,8 @@ def result_of(operation: Operation, members: Mapping[str, Any]) -> Result:
     return written(operation.key, Response(status, headers, b""), is_delete=isinstance(operation, Delete))
 
 
-def _sibling(members: Mapping[str, Any]) -> Sibling:
+def sibling_of(members: Mapping[str, Any]) -> Sibling:
+    """Parses a value of a JSON response."""
     return Sibling(
         value=_bytes(members, "value"),
         content_type=members["content_type"],

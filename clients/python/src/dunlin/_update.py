@@ -11,6 +11,7 @@ from ._delivery import Steps
 from ._large import Uploads
 from ._operations import ENVELOPE, READ_STATUSES, Operations
 from ._process import RANDOM
+from ._siblings import read_all_siblings
 from ._translation import body_of, path_of
 from .values import Condition, Entry, Merge, Put, Sibling, Value, Written, key_bytes
 
@@ -47,7 +48,7 @@ class Update:
     def _read(self) -> Steps[Entry]:
         entry = yield from replace(self._operations, delay=RANDOM.uniform(0.0, self._backoff)).get(self._key)
         if entry.truncated:
-            raise errors.ValueOmitted(f"{entry.key!r} has siblings too large to merge: read them with stream()")
+            return (yield from read_all_siblings(self._operations, self._key))
         if len(entry.siblings) == 1 and entry.only.headers:
             # Nodes and proxies add to the headers of a response. JSON has exactly the stored ones.
             response = yield from self._operations.send(

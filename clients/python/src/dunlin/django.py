@@ -24,6 +24,7 @@ from . import errors
 from ._client import Client
 from ._connection import DEFAULT_URL
 from ._delivery import Options
+from ._siblings import read_all_siblings
 from ._translation import MIN_DURATION_SECONDS
 from .values import Compare, Condition, Delete, Entry, Get, Increment, Put, PutTtl, Sibling, Written
 
@@ -109,17 +110,14 @@ class DunlinCache(BaseCache):
             self._unread = None
             try:
                 # A fallback or a single replica may lack a session that exists.
-                entry = self._db.get(stored_key) or self._db.with_options(r="quorum", sloppy=False).get(stored_key)
+                strict = self._db.with_options(r="quorum", sloppy=False)
+                entry = _read(self._db, stored_key) or _read(strict, stored_key)
             except errors.DunlinError as error:
                 self._unread = _UnreadSession(key, error)
                 return self._unread
             self._existing_session = stored_key if entry else None
         else:
-            entry = self._db.get(stored_key)
-        if entry.truncated:
-            # `_winner` cannot see large siblings. If they remained, `add` could not fill the key after this miss.
-            self._delete(stored_key)
-            return default
+            entry = _read(self._db, stored_key)
         return _decode(_winner(entry.siblings)) if entry else default
 
     def has_key(self, key: Any, version: int | None = None) -> bool:
@@ -165,7 +163,7 @@ class DunlinCache(BaseCache):
                 self._db.touch(stored_key, seconds or "none")
                 return True
             self._db.update(stored_key, with_new_expiry)
-        except (errors.NotFound, errors.ValueOmitted):
+        except errors.NotFound:
             return False
         except errors.ParameterInvalid:
             if expiry is None or (expiry - datetime.now(timezone.utc)).total_seconds() >= MIN_DURATION_SECONDS:
@@ -188,10 +186,6 @@ class DunlinCache(BaseCache):
         except errors.NotFound:
             reason = _FULL_CACHE if stored_key == self._refused_add else ""
             raise ValueError(f"Key '{key}' not found{reason}") from None
-        except errors.ValueOmitted:
-            # The same miss as in `get`.
-            self._delete(stored_key)
-            raise ValueError(f"Key '{key}' not found") from None
         except _NO_ROOM as error:
             self._evict(key, version, error)
             raise ValueError(f"Key '{key}' not found{_FULL_CACHE}") from error
@@ -374,6 +368,12 @@ def _shared_client(urls: str | Sequence[str], options: dict[str, Any]) -> Client
         if _clients.setdefault(configuration, client) is client:
             atexit.register(client.close)
     return _clients[configuration]
+
+
+def _read(db: Client, stored_key: str) -> Entry:
+    """Reads a key with all its siblings, so that `_winner` can select a large one."""
+    entry = db.get(stored_key)
+    return db._run(read_all_siblings(db._operations, stored_key)) if entry.truncated else entry
 
 
 def _is_session(key: Any) -> bool:
