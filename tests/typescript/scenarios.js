@@ -307,6 +307,13 @@ const SCENARIOS = {
     equal((await db.get("merged/update")).value, "1100001,1,1100000");
   },
 
+  async credentialsInAUrlAreNotShown({ urls: [url] }) {
+    for (const bad of [url.replace("//", "//ada:hunter2@"), `${url}?access_token=hunter2`, "http://ada:hunter2/"]) {
+      const error = await (async () => new Dunlin(bad, { retryFor: 0 }).get("a"))().catch((error) => error);
+      equal([error.name, `${error.stack} ${error.cause} ${show(error)}`.includes("hunter2")], ["TypeError", false]);
+    }
+  },
+
   async listingContinuesAfterAnEmptyPage({ db }) {
     inject(/query/, respond({ items: [], next: "a" }), respond({ items: [{ key: "last" }] }));
     equal(await collect(db.keys()), ["last"]);

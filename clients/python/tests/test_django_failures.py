@@ -140,3 +140,15 @@ def test_save_does_not_undo_a_concurrent_logout(cluster: Cluster) -> None:
         with pytest.raises(UpdateError):
             sessions.set(key, data)
         assert browser.get("/user").content == b"anonymous"
+
+
+def test_logs_contain_no_session_id(cluster: Cluster, key: str, caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level("DEBUG")
+    with site(cluster, prefix=f"{key}/") as browser:
+        session_id = browser.cookies["sessionid"].value
+        namespace = f"{cluster.urls[0]}/admin/namespaces/{key}/"
+        httpx.patch(namespace, json={"max_bytes": 1}, trust_env=False, timeout=60).raise_for_status()
+        cache.set(f"django.contrib.sessions.cached_db{session_id}", "copy")
+        assert browser.get("/user?name=a-much-longer-name").status_code == 500
+    assert "a value was not cached" in caplog.text
+    assert session_id not in caplog.text

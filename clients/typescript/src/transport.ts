@@ -85,7 +85,7 @@ export class Transport {
   #discovery?: Promise<string>;
 
   constructor(urls: string[], options: ClientOptions) {
-    this.#urls = [...new Set(urls.map((url) => new URL(url).href.replace(/\/+$/, "")))];
+    this.#urls = [...new Set(urls.map(baseOf))];
     if (this.#urls.length === 0) throw new TypeError("at least one URL is required");
     this.#options = options;
     this.#clusterId = options.clusterId?.toLowerCase();
@@ -317,6 +317,19 @@ export class Transport {
     };
     return new ReadableStream(source, { highWaterMark: 0 });
   }
+}
+
+/** Returns a URL that messages can show. No error quotes the input, which can contain credentials. */
+function baseOf(text: string, index: number): string {
+  let href = "";
+  try {
+    href = new URL(text).href;
+  } catch {
+    // The error of `URL` contains its input, so the check below replaces it.
+  }
+  if (/^https?:[^@?#]*$/.test(href)) return href.replace(/\/+$/, "");
+  const rule = "must be valid, start with http:// or https://, and have no credentials, query or fragment";
+  throw new TypeError(`URL ${index + 1} ${rule}: pass a token in the options`);
 }
 
 /** Returns whether a write that has failed with this status may have been applied. */

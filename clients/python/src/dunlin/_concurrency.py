@@ -37,7 +37,8 @@ MAX_QUEUED_WAITERS = 16
 CANCEL_SECONDS = 0.01
 """The time after which the cancellation of a request is repeated."""
 
-H = TypeVar("H", httpx.Client, httpx.AsyncClient)
+# The clients of httpx would log the URL of each request, and a key can be a secret such as a session id.
+H = TypeVar("H", Transport, httpx.AsyncHTTPTransport)
 
 
 @dataclass
@@ -56,7 +57,7 @@ class PoolSettings:
 
 
 class Pool(Generic[H]):
-    """Idle connections, each in its own httpx client.
+    """Idle connections, each in its own httpx transport.
 
     A request owns its connection, and returns it only after a complete response. An interrupted request therefore
     cannot leave its response for another one.
@@ -101,7 +102,7 @@ class Session:
         self._waiters: WeakValueDictionary[bytes, threading.Semaphore] = WeakValueDictionary()
         self.discovery: set[str] = set()
         """The URLs that are being asked for their cluster."""
-        self.pool = Pool(settings, lambda: httpx.Client(transport=Transport(settings.tls), trust_env=False))
+        self.pool = Pool(settings, lambda: Transport(settings.tls))
 
     def start(self, steps: Steps[None]) -> None:
         """Runs `steps` without waiting for them."""
@@ -126,11 +127,11 @@ class Session:
         """Encloses one request, and applies `max_connections` to it if `is_limited`."""
         return self._requests if is_limited and not is_main_thread() else nullcontext()
 
-    def send(self, http: httpx.Client, request: httpx.Request) -> httpx.Response:
+    def send(self, http: Transport, request: httpx.Request) -> httpx.Response:
         """Sends a request, and returns the response before its body is read."""
-        return http.send(request, stream=True)
+        return http.handle_request(request)
 
-    def discard(self, http: httpx.Client) -> None:
+    def discard(self, http: Transport) -> None:
         """Closes a connection."""
         http.close()
 
@@ -212,7 +213,7 @@ class AsyncSession:
         self._lifetime = self._close_with_loop()
         limits = httpx.Limits(keepalive_expiry=IDLE_SECONDS)
         self.discovery: set[str] = set()
-        self.pool = Pool(settings, lambda: httpx.AsyncClient(verify=settings.tls, limits=limits, trust_env=False))
+        self.pool = Pool(settings, lambda: httpx.AsyncHTTPTransport(settings.tls, limits=limits, trust_env=False))
 
     async def open(self) -> None:
         """Makes the event loop close this session when it shuts down its generators, as `asyncio.run` does."""
@@ -235,9 +236,9 @@ class AsyncSession:
     def requesting(self, *, is_limited: bool) -> AbstractAsyncContextManager[object]:
         return self._requests if is_limited else nullcontext()
 
-    async def send(self, http: httpx.AsyncClient, request: httpx.Request) -> httpx.Response:
+    async def send(self, http: httpx.AsyncHTTPTransport, request: httpx.Request) -> httpx.Response:
         # httpx loses a cancellation that arrives at the end of connecting, so it must not run in the caller's task.
-        sending = asyncio.create_task(http.send(request, stream=True))
+        sending = asyncio.create_task(http.handle_async_request(request))
         try:
             return await asyncio.shield(sending)
         except asyncio.CancelledError:
@@ -246,7 +247,7 @@ class AsyncSession:
             await asyncio.gather(sending, return_exceptions=True)
             raise
 
-    async def discard(self, http: httpx.AsyncClient) -> None:
+    async def discard(self, http: httpx.AsyncHTTPTransport) -> None:
         # A child would remove the socket from the selector that it shares with its parent.
         if self._process == current_process():
             await http.aclose()

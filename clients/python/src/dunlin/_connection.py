@@ -7,6 +7,7 @@ import copy
 import re
 import ssl
 from collections.abc import AsyncIterator, Iterable, Iterator
+from contextlib import suppress
 from os import PathLike
 from typing import TYPE_CHECKING, TypedDict, TypeVar
 
@@ -92,14 +93,14 @@ class Connection:
         if max_connections < 1:
             raise ValueError("max_connections must be at least 1")
         urls = urls.replace(",", " ").split() if isinstance(urls, str) else [*urls]
-        for url in urls:
-            if httpx.URL(url).scheme not in ("http", "https") or "?" in url or "#" in url:
-                raise ValueError(f"the URL {url!r} must start with http:// or https://, and have no query or fragment")
+        logins = dict(_split_login(url, position) for position, url in enumerate(urls, start=1))
+        urls = [*logins]
+        self._url_credentials = {url: _basic(login) for url, login in logins.items() if any(login)}
         self._operations = Operations(Nodes(urls), options or Options())
         self._identity = Identity(self._operations.nodes, cluster_id)
         self._credentials = {} if token is None else {"authorization": f"Bearer {token}"}
         if user is not None:
-            self._credentials = {"authorization": "Basic " + base64.b64encode(":".join(user).encode()).decode()}
+            self._credentials = _basic(user)
         idle = max(MIN_IDLE_CONNECTIONS, max_connections // len(self._operations.nodes.ordered()))
         self._open(PoolSettings(_tls_context(urls, ca, certificate), max_connections, idle))
 
@@ -127,7 +128,8 @@ class Connection:
         reading = waiting + len(request.body or b"") // MIN_BYTES_PER_SECOND
         timeout = httpx.Timeout(waiting, connect=CONNECT_SECONDS, read=reading)
         # Without Accept-Encoding, proxies do not compress, so a response has the stored bytes.
-        headers = {"user-agent": "dunlin-python", **self._credentials, **request.all_headers}
+        credentials = self._url_credentials.get(attempt.url, self._credentials)
+        headers = {"user-agent": "dunlin-python", **credentials, **request.all_headers}
         if self.cluster_id is not None:
             headers["dunlin-cluster"] = self.cluster_id
         if request.method in ("GET", "HEAD"):
@@ -167,6 +169,24 @@ def failure_of(error: httpx.TransportError) -> ConnectionFailure:
         raise error
     unsent = isinstance(error, httpx.ConnectError | httpx.ConnectTimeout)
     return ConnectionFailure(not unsent, str(error) or type(error).__name__)
+
+
+def _split_login(url: str, position: int) -> tuple[str, tuple[str, str]]:
+    """Separates a URL from its user name and password, so that messages can show it. No error quotes the URL."""
+    parsed = None
+    # The message of httpx can contain a part of the password.
+    with suppress(httpx.InvalidURL):
+        parsed = httpx.URL(url)
+    if parsed is None or parsed.scheme not in ("http", "https") or "?" in url or "#" in url or b"@" in parsed.raw_path:
+        raise ValueError(
+            f"URL {position} must be valid, start with http:// or https://, and have no query or fragment; "
+            "pass credentials as token= or user="
+        )
+    return re.sub("//[^/]*@", "//", url, count=1).rstrip("/"), (parsed.username, parsed.password)
+
+
+def _basic(login: tuple[str, str]) -> dict[str, str]:
+    return {"authorization": "Basic " + base64.b64encode(":".join(login).encode()).decode()}
 
 
 def _tls_context(urls: list[str], ca: Path | None, certificate: tuple[Path, Path] | None) -> ssl.SSLContext:

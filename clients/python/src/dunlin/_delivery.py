@@ -398,7 +398,7 @@ def _check_headers(headers: Mapping[str, str]) -> None:
         if not re.fullmatch("[-0-9A-Za-z!#$%&'*+.^_`|~]+", name):
             raise ValueError(f"{name!r} is not a valid header name")
         if not re.fullmatch("[\t -~]*", text) or text != text.strip():
-            raise ValueError(f"{name} is {text!r}: header values must be printable ASCII without surrounding spaces")
+            raise ValueError(f"{name} is invalid: header values must be printable ASCII without surrounding spaces")
 
 
 def is_quorum_of_strong_key(problem: Mapping[str, Any]) -> bool:

@@ -17,7 +17,7 @@ from ._operations import Operations
 from ._process import current_process
 from ._translation import MIN_DURATION_SECONDS, seconds_of
 from ._waiter import Waiter
-from .values import Compare, Delete, Get, Put, Touch, Ttl, key_bytes, key_text
+from .values import Compare, Delete, Get, Put, Touch, Ttl, key_bytes, shown_key
 
 RENEWALS_PER_TTL = 5
 """How often a lock is renewed within its time to live."""
@@ -132,7 +132,7 @@ class Lock:
         if self._process == current_process():
             was_lost |= yield from self._delete()
         if was_lost and (cause is None or isinstance(cause, Exception)):
-            raise errors.LockLost(f"the lock {key_text(self._key)!r} was lost before its block ended")
+            raise errors.LockLost(f"the lock {shown_key(self._key)} was lost before its block ended")
 
     def _delete(self) -> Steps[bool]:
         """Deletes the key. Returns whether this holder is known to have lost it before."""

@@ -13,7 +13,7 @@ from ._operations import ENVELOPE, READ_STATUSES, Operations
 from ._process import RANDOM
 from ._siblings import read_all_siblings
 from ._translation import body_of, path_of
-from .values import Condition, Entry, Merge, Put, Sibling, Value, Written, key_bytes
+from .values import Condition, Entry, Merge, Put, Sibling, Value, Written, key_bytes, shown_key
 
 CONFLICT_RETRY_FACTOR = 6
 """Conflicts are retried for this multiple of `retry_for`, because racing calls can succeed only one at a time."""
@@ -78,7 +78,8 @@ class Update:
         encoding = newest.headers.get("content-encoding", "identity")
         if isinstance(value, str) and encoding.lower() != "identity":
             remedy = "return encoded bytes, or a Sibling without that header"
-            raise TypeError(f"the function returned a str, but {entry.key!r} has content-encoding {encoding}: {remedy}")
+            key = shown_key(entry.key)
+            raise TypeError(f"the function returned a str, but {key} has content-encoding {encoding}: {remedy}")
         expiry = _latest_expiry(entry)
         if not isinstance(value, Sibling):
             value = replace(newest, value=body_of(value), expires_at=expiry)

@@ -17,7 +17,7 @@ from ._delivery import Response, Steps
 from ._operations import READ_STATUSES, Operations
 from ._process import RANDOM
 from ._translation import MIN_DURATION_SECONDS, milliseconds, path_of, seconds_of
-from .values import Compare, Delete, Get, Put, Ttl, key_text
+from .values import Compare, Delete, Get, Put, Ttl, shown_key
 
 QUEUE_SUFFIX = b"#dunlin-queue"
 """The queue key is the key of the lock with this suffix."""
@@ -134,7 +134,7 @@ class Waiter:
 
     def timeout_error(self) -> errors.LockHeld:
         """Returns the error for the end of the waiting time."""
-        return errors.LockHeld(f"another client holds the lock {key_text(self._lock_key)!r}")
+        return errors.LockHeld(f"another client holds the lock {shown_key(self._lock_key)}")
 
     def check_time(self) -> None:
         """Raises `LockHeld` if the waiting time has ended."""
@@ -144,8 +144,8 @@ class Waiter:
     def check_expiry(self, expires_at: str | None) -> None:
         """Raises `LockHeld` if the key's value never expires, and `wait` or else the TTL has passed."""
         if expires_at is None and time.monotonic() >= self._refuse_data_at:
-            key = key_text(self._lock_key)
-            raise errors.LockHeld(f"{key!r} has a value that never expires; use a separate key for the lock")
+            key = shown_key(self._lock_key)
+            raise errors.LockHeld(f"{key} has a value that never expires; use a separate key for the lock")
 
     def has_rivals(self) -> Steps[bool]:
         """Returns whether other clients are known to wait."""

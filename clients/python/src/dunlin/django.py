@@ -26,7 +26,7 @@ from ._connection import DEFAULT_URL
 from ._delivery import Options
 from ._siblings import read_all_siblings
 from ._translation import MIN_DURATION_SECONDS
-from .values import Compare, Condition, Delete, Entry, Get, Increment, Put, PutTtl, Sibling, Written
+from .values import Compare, Condition, Delete, Entry, Get, Increment, Put, PutTtl, Sibling, Written, shown_key
 
 __all__ = ["DunlinCache"]
 
@@ -185,10 +185,10 @@ class DunlinCache(BaseCache):
             return self._increment_by_update(stored_key, delta)
         except errors.NotFound:
             reason = _FULL_CACHE if stored_key == self._refused_add else ""
-            raise ValueError(f"Key '{key}' not found{reason}") from None
+            raise ValueError(f"Key {shown_key(str(key))} not found{reason}") from None
         except _NO_ROOM as error:
             self._evict(key, version, error)
-            raise ValueError(f"Key '{key}' not found{_FULL_CACHE}") from error
+            raise ValueError(f"Key {shown_key(str(key))} not found{_FULL_CACHE}") from error
 
     def delete(self, key: Any, version: int | None = None) -> bool:
         self._check_unread(key)

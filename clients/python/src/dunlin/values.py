@@ -6,6 +6,7 @@ Keys are returned as `str`. Bytes that are not UTF-8 use the `surrogateescape` e
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from datetime import datetime, timedelta
@@ -125,11 +126,12 @@ class Entry:
         In a listing or a batch, a value above 1 MiB raises `ValueOmitted`.
         """
         if not self.siblings and len(self.omitted) == 1:
-            raise errors.ValueOmitted(f"{self.key!r} has {self.omitted[0].size} bytes: read it with get() or stream()")
+            detail = f"{shown_key(self.key)} has {self.omitted[0].size} bytes: read it with get() or stream()"
+            raise errors.ValueOmitted(detail)
         if not self:
-            raise errors.NotFound(f"{self.key!r} has no value", status=404)
+            raise errors.NotFound(f"{shown_key(self.key)} has no value", status=404)
         if len(self.siblings) > 1 or self.truncated:
-            detail = f"{self.key!r} has several values: read .siblings, or merge them with resolve()"
+            detail = f"{shown_key(self.key)} has several values: read .siblings, or merge them with resolve()"
             raise errors.SiblingsFound(detail, status=409)
         return self.siblings[0]
 
@@ -325,3 +327,8 @@ def key_bytes(key: str | bytes) -> bytes:
 def key_text(key: str | bytes) -> str:
     """Converts a key to the `str` form used in results."""
     return key if isinstance(key, str) else key.decode("utf-8", "surrogateescape")
+
+
+def shown_key(key: str | bytes) -> str:
+    """Quotes a key for a message. Each word that is long enough to be a secret, such as a session id, is cut short."""
+    return repr(re.sub(r"[\w+=%-]{16,}", lambda word: word[0][: min(len(word[0]) // 3, 12)] + "...", key_text(key)))
