@@ -314,6 +314,16 @@ const SCENARIOS = {
     }
   },
 
+  async emptySelectorsAreRefusedAndUnsetOnesOmitted({ db }) {
+    for (const options of [{ end: "" }, { end: null }, { prefix: undefined }, { start: null }, { where: null }]) {
+      await fails(() => collect(db.list(options)), TypeError);
+    }
+    let body;
+    inject(/query/, (url, init) => realFetch(url, { ...init, body: (body = init.body) }));
+    await collect(db.keys({ limit: 1 }));
+    equal(JSON.parse(body), { values: false, limit: 1 });
+  },
+
   async listingContinuesAfterAnEmptyPage({ db }) {
     inject(/query/, respond({ items: [], next: "a" }), respond({ items: [{ key: "last" }] }));
     equal(await collect(db.keys()), ["last"]);

@@ -10,6 +10,7 @@ const WHERE_FIELDS = ["field", "eq", "ne", "lt", "le", "gt", "ge", "exists", "co
 /** Yields the items of all pages. A page can be empty, so only an absent cursor ends the listing. */
 export async function* items(transport: Transport, options: QueryOptions, fields: { values: boolean }) {
   const { prefix, start, end, reverse, where, orderBy, onSkipped, signal } = options;
+  if (end === "") throw new TypeError("end is empty: pass a key, or omit it for no upper bound");
   for (const condition of where ?? []) checkFields(condition, WHERE_FIELDS);
   const query = { ...fields, prefix, start, end, reverse, where, order_by: orderBy };
   let remaining = options.limit ?? Infinity;

@@ -304,7 +304,7 @@ class AsyncClient(Connection):
         prefix: str | bytes = "",
         *,
         start: str | bytes = "",
-        end: str | bytes = "",
+        end: str | bytes | EllipsisType = ...,
         reverse: bool = False,
         limit: int | None = None,
     ) -> AsyncIterator[Listed]: ...
@@ -315,7 +315,7 @@ class AsyncClient(Connection):
         prefix: str | bytes = "",
         *,
         start: str | bytes = "",
-        end: str | bytes = "",
+        end: str | bytes | EllipsisType = ...,
         reverse: bool = False,
         limit: int | None = None,
         delimiter: str | bytes,
@@ -326,14 +326,15 @@ class AsyncClient(Connection):
         prefix: str | bytes = "",
         *,
         start: str | bytes = "",
-        end: str | bytes = "",
+        end: str | bytes | EllipsisType = ...,
         reverse: bool = False,
         limit: int | None = None,
         delimiter: str | bytes = "",
     ) -> AsyncIterator[Listed | Folder]:
         """Yields the keys with a prefix in byte order, or in descending order with `reverse`.
 
-        start, end: whole keys, the inclusive lower and the exclusive upper bound in both directions.
+        start, end: whole keys, the inclusive lower and the exclusive upper bound in both directions. An empty `end`
+        raises `ValueError`.
         limit: the maximum number of results.
         delimiter: keys that contain it after the prefix are replaced by one `Folder` for each common prefix.
         """
@@ -348,7 +349,7 @@ class AsyncClient(Connection):
         prefix: str | bytes = "",
         *,
         start: str | bytes = "",
-        end: str | bytes = "",
+        end: str | bytes | EllipsisType = ...,
         reverse: bool = False,
         limit: int | None = None,
     ) -> AsyncIterator[Entry]:
@@ -363,7 +364,7 @@ class AsyncClient(Connection):
         where: Where = (),
         prefix: str | bytes = "",
         start: str | bytes = "",
-        end: str | bytes = "",
+        end: str | bytes | EllipsisType = ...,
         reverse: bool = False,
         limit: int | None = None,
         order_by: str | None = None,
@@ -388,7 +389,7 @@ class AsyncClient(Connection):
         where: Where = (),
         prefix: str | bytes = "",
         start: str | bytes = "",
-        end: str | bytes = "",
+        end: str | bytes | EllipsisType = ...,
         reverse: bool = False,
         limit: int | None = None,
         order_by: str | None = None,
@@ -404,7 +405,7 @@ class AsyncClient(Connection):
         prefix: str | bytes = "",
         *,
         start: str | bytes = "",
-        end: str | bytes = "",
+        end: str | bytes | EllipsisType = ...,
         limit: int | None = None,
         value: str | bytes | EllipsisType = ...,
         where: Where = (),
@@ -419,7 +420,7 @@ class AsyncClient(Connection):
         *,
         cursor: str | None = None,
         start: str | bytes = "",
-        end: str | bytes = "",
+        end: str | bytes | EllipsisType = ...,
         reverse: bool = False,
         limit: int = 100,
         delimiter: str | bytes = "",

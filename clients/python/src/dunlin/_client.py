@@ -305,7 +305,7 @@ class Client(Connection):
         prefix: str | bytes = "",
         *,
         start: str | bytes = "",
-        end: str | bytes = "",
+        end: str | bytes | EllipsisType = ...,
         reverse: bool = False,
         limit: int | None = None,
     ) -> Iterator[Listed]: ...
@@ -316,7 +316,7 @@ class Client(Connection):
         prefix: str | bytes = "",
         *,
         start: str | bytes = "",
-        end: str | bytes = "",
+        end: str | bytes | EllipsisType = ...,
         reverse: bool = False,
         limit: int | None = None,
         delimiter: str | bytes,
@@ -327,14 +327,15 @@ class Client(Connection):
         prefix: str | bytes = "",
         *,
         start: str | bytes = "",
-        end: str | bytes = "",
+        end: str | bytes | EllipsisType = ...,
         reverse: bool = False,
         limit: int | None = None,
         delimiter: str | bytes = "",
     ) -> Iterator[Listed | Folder]:
         """Yields the keys with a prefix in byte order, or in descending order with `reverse`.
 
-        start, end: whole keys, the inclusive lower and the exclusive upper bound in both directions.
+        start, end: whole keys, the inclusive lower and the exclusive upper bound in both directions. An empty `end`
+        raises `ValueError`.
         limit: the maximum number of results.
         delimiter: keys that contain it after the prefix are replaced by one `Folder` for each common prefix.
         """
@@ -349,7 +350,7 @@ class Client(Connection):
         prefix: str | bytes = "",
         *,
         start: str | bytes = "",
-        end: str | bytes = "",
+        end: str | bytes | EllipsisType = ...,
         reverse: bool = False,
         limit: int | None = None,
     ) -> Iterator[Entry]:
@@ -364,7 +365,7 @@ class Client(Connection):
         where: Where = (),
         prefix: str | bytes = "",
         start: str | bytes = "",
-        end: str | bytes = "",
+        end: str | bytes | EllipsisType = ...,
         reverse: bool = False,
         limit: int | None = None,
         order_by: str | None = None,
@@ -389,7 +390,7 @@ class Client(Connection):
         where: Where = (),
         prefix: str | bytes = "",
         start: str | bytes = "",
-        end: str | bytes = "",
+        end: str | bytes | EllipsisType = ...,
         reverse: bool = False,
         limit: int | None = None,
         order_by: str | None = None,
@@ -405,7 +406,7 @@ class Client(Connection):
         prefix: str | bytes = "",
         *,
         start: str | bytes = "",
-        end: str | bytes = "",
+        end: str | bytes | EllipsisType = ...,
         limit: int | None = None,
         value: str | bytes | EllipsisType = ...,
         where: Where = (),
@@ -420,7 +421,7 @@ class Client(Connection):
         *,
         cursor: str | None = None,
         start: str | bytes = "",
-        end: str | bytes = "",
+        end: str | bytes | EllipsisType = ...,
         reverse: bool = False,
         limit: int = 100,
         delimiter: str | bytes = "",

@@ -23,7 +23,7 @@ class Listing:
 
     prefix: str | bytes
     start: str | bytes = ""
-    end: str | bytes = ""
+    end: str | bytes | EllipsisType = ...
     _: KW_ONLY
     reverse: bool = False
     limit: int | None = None
@@ -42,6 +42,8 @@ class Listing:
 
     def __post_init__(self) -> None:
         check_type("the value to find", self.value, (str, bytes, bytearray, memoryview, EllipsisType), "str or bytes")
+        if self.end is not ... and not key_bytes(self.end):
+            raise ValueError("end is empty: pass a key, or omit it for no upper bound")
         self.where = [*self.where]
         for condition in self.where:
             check_type("an item of where", condition, Mapping, 'a mapping, as in [{"field": "/age", "ge": 18}]')
@@ -57,7 +59,7 @@ class Listing:
 
     def is_query(self) -> bool:
         """Returns whether the request is `POST /query` instead of `GET /kv`."""
-        if self.cursor and (self.start or self.end):
+        if self.cursor and (self.start or self.end is not ...):
             # Together they could exceed a proxy's limit for URLs.
             return True
         return bool(self.where) or self.value is not ... or self.order_by is not None
@@ -68,7 +70,7 @@ class Listing:
 
     def body(self, page_size: int) -> dict[str, Any]:
         """Returns the body of `POST /query` for the next page."""
-        body: dict[str, Any] = {"where": [dict(condition) for condition in self.where]}
+        body: dict[str, Any] = {"where": [dict(condition) for condition in self.where]} if self.where else {}
         for name, given in self._fields(page_size).items():
             body |= bytes_field(name, given) if isinstance(given, bytes) else {name: given}
         if self.value is not ...:
@@ -84,7 +86,7 @@ class Listing:
             self.skipped += page["skipped"]
             warnings.warn(SkippedValuesWarning(page["skipped"]), stacklevel=1)
         # The cursor contains the bounds.
-        self.start = self.end = ""
+        self.start, self.end = "", ...
         if self.limit is not None:
             size = page["count"] if self.count else len(page["items"]) + len(self.folders(page))
             self.limit = max(0, self.limit - size)
@@ -98,7 +100,7 @@ class Listing:
         fields: dict[str, Any] = {
             "prefix": key_bytes(self.prefix),
             "start": key_bytes(self.start),
-            "end": key_bytes(self.end),
+            "end": None if self.end is ... else key_bytes(self.end),
             "delimiter": key_bytes(self.delimiter),
             "reverse": self.reverse,
             "values": self.values,

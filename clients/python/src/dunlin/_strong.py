@@ -14,7 +14,7 @@ from ._delivery import INITIAL_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS, Steps
 from ._operations import OpenTransaction, Operations
 from ._process import RANDOM, current_process
 from ._translation import bytes_field, milliseconds
-from .values import Ttl
+from .values import Ttl, key_bytes
 
 EXCLUSIVE_TIMEOUT_SECONDS = 10.0
 """The minimum timeout for beginning an exclusive transaction, which involves every partition."""
@@ -52,6 +52,8 @@ class Transaction:
         operations = self._operations
         settings: dict[str, Any] = {} if ttl is None else {"ttl": milliseconds(ttl)}
         if exclusive is not None:
+            if not key_bytes(exclusive):
+                raise ValueError("an empty prefix would make all keys read-only: pass a prefix, or omit exclusive")
             settings |= bytes_field("exclusive", exclusive)
             operations = operations.with_options(timeout=max(operations.options.timeout, EXCLUSIVE_TIMEOUT_SECONDS))
         if self._reads:
