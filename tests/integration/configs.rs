@@ -110,6 +110,16 @@ fn overridden_value_is_not_validated() {
 }
 
 #[test]
+fn empty_flag_or_variable_turns_no_protection_off() {
+    for flag in ["storage-encryption-key-file", "tls-http-certificate", "tls-http-key", "tls-http-client-ca"] {
+        let variable = format!("DUNLIN_{}", flag.to_uppercase().replace('-', "_"));
+        for result in [load("", &[(flag, "")], &[]), load("", &[], &[(&variable, " ")])] {
+            assert!(result.unwrap_err().to_string().contains("is empty"), "{flag}");
+        }
+    }
+}
+
+#[test]
 fn flags_and_variables_parse_lists_numbers_and_booleans() {
     let flags = [("node-seeds", "a:1, b:2"), ("defaults-r", "1"), ("defaults-sloppy", "false"), ("node-shards", "4")];
     let settings =

@@ -13,6 +13,10 @@ pub const KEY_VARIABLE: &str = "DUNLIN_STORAGE_ENCRYPTION_KEY";
 /// Maximum size of a configuration file, in case the path names a large file by mistake.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
+/// The settings that are off while they are empty. An empty flag or variable for one is usually an unset variable of a script.
+const PROTECTIONS: [&str; 4] =
+    ["storage.encryption_key_file", "tls.http_certificate", "tls.http_key", "tls.http_client_ca"];
+
 /// The sources of a node's settings. In order of precedence: flags, environment variables, the configuration file, the
 /// settings saved when the node joined, and defaults.
 ///
@@ -114,6 +118,13 @@ impl Sources {
             match SETTING_SPECS.iter().find(|spec| spec.flag() == *name) {
                 Some(spec) => values.set(spec, Raw::Bare(value.clone()), origin, Path::new("")),
                 None => values.problems.push(Problem { origin, text: "unknown setting".into() }),
+            }
+        }
+        for name in PROTECTIONS {
+            let origin = values.origin(name);
+            if matches!(origin, Origin::Flag(_) | Origin::Variable(_)) && values.is_blank(name) {
+                let text = format!("{name} is empty, which would turn this protection off; give it a path, or omit it");
+                values.problems.push(Problem { origin, text });
             }
         }
         values

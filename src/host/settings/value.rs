@@ -79,6 +79,11 @@ impl Values {
         self.given.contains_key(name)
     }
 
+    /// Returns whether a flag, variable or default has given the setting `name` no item.
+    pub(super) fn is_blank(&self, name: &str) -> bool {
+        matches!(self.given.get(name), Some(Given { raw: Raw::Bare(text), .. }) if list_items(text).next().is_none())
+    }
+
     /// Returns the source of the setting `name`.
     pub(super) fn origin(&self, name: &str) -> Origin {
         self.given.get(name).map_or(Origin::Default, |given| given.origin.clone())

@@ -48,6 +48,9 @@ const JSON_FIELDS: [&str; 20] = [
     "timeout",
 ];
 
+/// The fields without which a query selects more keys.
+const SELECTORS: [&str; 5] = ["where", "value", "prefix", "start", "end"];
+
 /// The parsed query of a listing.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct ListQuery {
@@ -74,9 +77,13 @@ impl ListQuery {
         if let Some(name) = text.repeated_name() {
             return Err(invalid_at(&name, "is repeated"));
         }
-        // A search for the value `null` must not match all keys.
-        fields
-            .retain(|name, value| value.as_str() != "null" || name == "value" || !JSON_FIELDS.contains(&name.as_str()));
+        // A program whose variable is unset must not get all keys.
+        let is_null = |value: &JsonText| value.as_str() == "null";
+        let selects = |name: &str| SELECTORS.contains(&name.trim_end_matches("_b64"));
+        if let Some((name, _)) = fields.iter().find(|(name, value)| selects(name) && is_null(value)) {
+            return Err(invalid_at(name, "is null; to select keys without it, omit the field"));
+        }
+        fields.retain(|name, value| !is_null(value) || !JSON_FIELDS.contains(&name.as_str()));
         if let Some(name) =
             fields.keys().filter_map(|name| name.strip_suffix("_b64")).find(|name| fields.contains_key(*name))
         {
@@ -110,6 +117,13 @@ impl ListQuery {
             }
             ("prefix", _) => request.prefix = bytes.into(),
             ("start", _) => request.start = bytes.into(),
+            ("end", _) if bytes.is_empty() => {
+                return Err(Problem::invalid_parameter(
+                    name,
+                    "is empty; for no upper bound, omit it",
+                    &["1..1024 bytes"],
+                ));
+            }
             ("end", _) => request.end = bytes.into(),
             ("delimiter", _) => request.delimiter = bytes.into(),
             ("reverse", "true") => request.direction = Direction::Descending,
@@ -286,6 +300,17 @@ mod tests {
         for query in [&limits[..], &cursors, &["w=1", "values=yes", "prefix=%f", "prefix=a&prefix=a"]].concat() {
             assert!(parse(query).is_err(), "{query}");
         }
+    }
+
+    #[test]
+    fn null_or_empty_selector_does_not_select_all_keys() {
+        let from_json = |body: &str| ListQuery::from_json(body.as_bytes(), RequestOptions::default());
+        for name in ["where", "value", "value_b64", "prefix", "prefix_b64", "start", "end", "end_b64"] {
+            assert!(from_json(&format!(r#"{{"{name}":null}}"#)).is_err(), "{name}");
+        }
+        assert!(from_json(r#"{"end":""}"#).is_err() && from_json(r#"{"end_b64":""}"#).is_err());
+        assert!(ListQuery::parse(Some("end=")).is_err());
+        assert_eq!(from_json(r#"{"cursor":null,"limit":null}"#).unwrap(), ListQuery::default());
     }
 
     #[test]

@@ -86,8 +86,12 @@ fn parse_prefixes(text: Option<Prefixes>, encoded: Option<Prefixes>) -> Result<V
         }
         _ => return Err(malformed(NEEDS_ONE_SCOPE)),
     };
+    if prefixes.iter().any(Bytes::is_empty) {
+        let reason = "is empty, so the token would cover all keys; for that, run `dunlin token create`";
+        return Err(Problem::invalid_parameter("prefix", reason, &["1..1024 bytes"]));
+    }
     if prefixes.iter().any(|prefix| prefix.len() > MAX_KEY_BYTES) {
-        return Err(Problem::invalid_parameter("prefix", "exceeds the maximum key length", &["0..1024 bytes"]));
+        return Err(Problem::invalid_parameter("prefix", "exceeds the maximum key length", &["1..1024 bytes"]));
     }
     let bytes: usize = prefixes.iter().map(Bytes::len).sum();
     if !(1..=MAX_WATCHED_PREFIXES).contains(&prefixes.len()) || bytes > MAX_PREFIXES_BYTES {

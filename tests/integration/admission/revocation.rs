@@ -59,7 +59,7 @@ fn assert_ticket_ended(home: &Path, ticket: &str) {
 #[test]
 fn removed_node_is_refused_until_it_is_readmitted() {
     let (cluster, [a, b, c]) = three_nodes();
-    let token = run(&c, "token scoped --role read");
+    let token = run(&c, "token scoped --role read:k");
     let visit = || a.send(Request::raw(Method::GET, "/whoami").query("access_token", &token)).status;
     assert_eq!(visit(), 200);
     run(&c, "cluster apply --wait --remove c");

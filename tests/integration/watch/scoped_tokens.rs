@@ -110,6 +110,9 @@ fn token_for_a_key_reaches_exactly_that_key() {
         cluster.send(post("/auth/scoped-tokens", &body))
     };
     for invalid in [
+        json!({"prefix": ""}),
+        json!({"prefix": ["a/", ""]}),
+        json!({"prefix_b64": ""}),
         json!({"key": ""}),
         json!({"key": null}),
         json!({"key": ["a"]}),
