@@ -17,6 +17,12 @@ const MAX_DENIALS_PER_SECOND: u64 = 10;
 /// A path that any client can choose is truncated to this many characters.
 const MAX_PATH_CHARACTERS: usize = 200;
 
+/// A part of a key with this many characters can be a secret, such as a session id.
+const MIN_SECRET_CHARACTERS: usize = 12;
+
+/// The log shows a quarter of such a part, and at most this many characters. They suffice as a prefix to find the key.
+const MAX_SHOWN_CHARACTERS: usize = 8;
+
 /// Writes log lines with the target `dunlin::audit`. They contain no headers, query or body; a handler can add a
 /// description of its change.
 #[derive(Debug, Default)]
@@ -67,6 +73,24 @@ fn redacted_path(path: &str) -> Cow<'_, str> {
     redacted.map_or(path.into(), Cow::Owned)
 }
 
+/// Returns enough of a percent-encoded key to find it, but not to use it.
+fn shortened_key(key: &str) -> String {
+    let separators = ['/', ':', '.'];
+    let mut shown = String::new();
+    for part in key.replace("%2F", "/").replace("%3A", ":").split_inclusive(separators) {
+        let name = part.trim_end_matches(separators);
+        let length = name.chars().count();
+        if length < MIN_SECRET_CHARACTERS {
+            shown.push_str(part);
+        } else {
+            shown.extend(name.chars().take(MAX_SHOWN_CHARACTERS.min(length / 4)));
+            shown.push('*');
+            shown.push_str(part.strip_prefix(name).unwrap_or_default());
+        }
+    }
+    shown
+}
+
 /// Returns whether a response belongs in the audit log as a denial.
 pub(super) fn is_denied(status: StatusCode) -> bool {
     matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::TOO_MANY_REQUESTS)
@@ -103,14 +127,15 @@ impl AuditLog {
 
     /// Returns the truncated path without secrets, and in in-memory mode without its key.
     pub(super) fn loggable_path(&self, path: &str) -> String {
-        let mut path: String = redacted_path(path).chars().take(MAX_PATH_CHARACTERS).collect();
-        if self.durability == Durability::Memory
-            && !path.starts_with("/admin/")
-            && let Some((end, _)) = path.match_indices('/').nth(1)
-        {
-            path.replace_range(end.., "/...");
-        }
-        path
+        let path = redacted_path(path);
+        let key_at = path.match_indices('/').nth(1).filter(|_| !path.starts_with("/admin/")).map(|(end, _)| end + 1);
+        let shown = match key_at.and_then(|at| path.split_at_checked(at)) {
+            Some((route, _)) if self.durability == Durability::Memory => format!("{route}..."),
+            // A token that was put there by mistake has been cut already.
+            Some((route, key)) if matches!(path, Cow::Borrowed(_)) => format!("{route}{}", shortened_key(key)),
+            _ => path.to_string(),
+        };
+        shown.chars().take(MAX_PATH_CHARACTERS).collect()
     }
 
     fn within_rate_limit(&self, second: u64) -> bool {
@@ -135,6 +160,19 @@ mod tests {
         }
         assert_eq!(redacted_path("/admin/users/alice%3Ahunter2"), "/admin/users/alice:...");
         assert_eq!(redacted_path("/kv/a%20b:c"), "/kv/a%20b:c");
+    }
+
+    #[test]
+    fn long_parts_of_a_key_are_shortened() {
+        for (path, logged) in [
+            ("/kv/user/42/cart", "/kv/user/42/cart"),
+            ("/kv/session/0123456789abcdef0123456789abcdef01234567", "/kv/session/01234567*"),
+            ("/kv/reset%2F123e4567-e89b-12d3-a456-426614174000%2Fmail", "/kv/reset/123e4567*/mail"),
+            ("/kv/:1:app.sessions.0123456789ab", "/kv/:1:app.sessions.012*"),
+            ("/admin/namespaces/notifications/", "/admin/namespaces/notifications/"),
+        ] {
+            assert_eq!(AuditLog::default().loggable_path(path), logged);
+        }
     }
 
     #[test]
