@@ -113,7 +113,7 @@ pub(super) async fn print_listing(
         writeln!(output.stdout, "{line}")?;
     }
     if skipped > 0 {
-        writeln!(output.stderr, "warning: {}", skipped_warning(skipped))?;
+        return failed(&mut output, skipped_warning(skipped));
     }
     Ok(Exit::Done)
 }

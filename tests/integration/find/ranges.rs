@@ -82,7 +82,7 @@ fn queries_report_the_values_that_they_cannot_examine() {
     }
     assert_eq!(skipped(json!({"order_by": "/n", "limit": 1})), 2);
     let output = dunlin().args(["find", "--where", "/n!=null", "--url", &cluster.urls[0]]).output().unwrap();
-    assert_eq!(output.stdout, b"k/a\nk/c\n");
+    assert_eq!((output.status.code(), &output.stdout[..]), (Some(3), &b"k/a\nk/c\n"[..]));
     assert!(String::from_utf8_lossy(&output.stderr).contains("skipped at least 2"), "{output:?}");
     cluster.write_all([put("k/b", &json!({})), Request::delete(b"k/d")]);
     assert_eq!(skipped(json!({"order_by": "/n"})), 0);
