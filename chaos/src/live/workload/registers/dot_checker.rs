@@ -3,7 +3,7 @@
 //! The value checker must assume that a plain write superseded every value it could have seen. The context in the
 //! write's response shows exactly which values it superseded. A register must pass both checkers.
 
-use super::register::{Read, Register, WriteStatus};
+use super::register::{Read, Register, Supersedes, WriteStatus};
 use super::value_checker::visible_writes;
 use dunlin_sim::WriteId;
 use std::collections::BTreeMap;
@@ -58,16 +58,29 @@ fn resurrected(register: &Register, read: &Read, id: WriteId) -> Option<Violatio
 /// Returns when the first write that may have superseded `id` was sent, or `u64::MAX` if there is none.
 fn first_replaced(register: &Register, id: WriteId) -> u64 {
     let may_have = |by: &WriteId| {
-        register.write(*by).status != WriteStatus::NotWritten && register.lineage.supersedes(*by, id).unwrap_or(true)
+        register.write(*by).status != WriteStatus::NotWritten
+            && (register.lineage.supersedes(*by, id).unwrap_or(true) || supersedes_winner(register, *by, id))
     };
     let first = register.sent(0, u64::MAX).filter(|by| *by != id).find(may_have);
     first.map_or(u64::MAX, |by| register.write(by).began)
 }
 
+/// Returns whether `by` has the context of a plain put that may have overwritten the plain put `loser` (race rule).
+fn supersedes_winner(register: &Register, by: WriteId, loser: WriteId) -> bool {
+    let Supersedes::Exactly(shown) = &register.write(by).supersedes else { return false };
+    let is_plain = |id| register.write(id).supersedes == Supersedes::Anything;
+    let has_raced = |winner| {
+        let is_earlier =
+            matches!(register.write(winner).status, WriteStatus::Acknowledged(at) if at < register.write(loser).began);
+        !is_earlier && register.lineage.supersedes(loser, winner) != Some(true)
+    };
+    is_plain(loser) && shown.iter().any(|winner| is_plain(*winner) && has_raced(*winner))
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::lineage::Lineage;
-    use super::super::register::{Kind, Quorum, Supersedes, Write};
+    use super::super::register::{Kind, Quorum, Write};
     use super::super::{Disks, value_checker::check as check_values};
     use super::*;
     use dunlin_model::causal::{Actor, Dot};
@@ -113,6 +126,19 @@ mod tests {
         let back = two(WriteStatus::Acknowledged(25), Some(&[1, 2]), &[0, 1]);
         assert_eq!(check(&back), [Violation::Resurrected(WriteId(0), WriteId(1))]);
         assert_eq!(check_values(&back, Disks::Intact), []);
+    }
+
+    #[test]
+    fn context_of_a_plain_write_may_supersede_only_the_plain_writes_that_it_can_have_overwritten() {
+        let deleted = |winner: u32| {
+            let mut register = two(WriteStatus::Acknowledged(25), Some(&[2]), &[]);
+            let supersedes = Supersedes::Exactly(vec![WriteId(winner)]);
+            register.writes.push(Write { kind: Kind::Delete, supersedes, began: 26, ..register.writes[1].clone() });
+            register.lineage.contexts.insert(WriteId(2), dot(u64::from(winner) + 1).into());
+            check(&register)
+        };
+        assert_eq!(deleted(1), []);
+        assert_eq!(deleted(0), [Violation::Lost(WriteId(1))]);
     }
 
     #[test]
