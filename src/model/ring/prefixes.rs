@@ -82,7 +82,7 @@ pub struct PartitionKeys {
     rules: Vec<PartitionRule>,
     /// Keeps the position of the next field. Layouts of cluster version 3 may have a value here, which is ignored.
     #[serde(deserialize_with = "ignore")]
-    #[schema(required, value_type = Option<Object>)]
+    #[schema(required, value_type = Option<String>)]
     pending: (),
     /// New revisions are above this one (revision-floor rule). It is 0 until strong keys have moved or become eventual.
     #[serde(default)]
