@@ -2,7 +2,7 @@
 
 use arc_swap::ArcSwap;
 use dunlin_api::Consistency;
-use dunlin_core::control::LiveLayouts;
+use dunlin_core::control::{LayoutFreshness, LiveLayouts};
 use dunlin_core::replication::Failure;
 use dunlin_model::base::{Key, KeyPrefix, PartitionKey};
 use dunlin_model::policy::{Namespace, Quorum};
@@ -30,6 +30,8 @@ struct Prefixes {
     usable: Vec<KeyPrefix>,
     /// Whether a forced recovery is in progress. Each partition serves requests as soon as it has recovered.
     is_recovering: bool,
+    /// Whether the node has lost its layouts, and has not received the current ones yet.
+    is_outdated: bool,
     /// The partition keys of the newest layout.
     partition_keys: PartitionKeys,
     partitioning: Partitioning,
@@ -69,11 +71,17 @@ impl ConsistencyMap {
             strong: newest.strong.prefixes.clone(),
             usable,
             is_recovering,
+            is_outdated: layouts.freshness == LayoutFreshness::Unknown,
             partition_keys: newest.partition_keys.clone(),
             partitioning: newest.partitioning,
             counters: newest.counters.clone(),
             replicas: layouts.versions.iter().map(|layout| layout.copies()).min(),
         }));
+    }
+
+    /// Returns whether prefixes can have schemas that this node does not know yet, because it has lost its layouts.
+    pub fn is_outdated(&self) -> bool {
+        self.prefixes.load().is_outdated
     }
 
     /// Returns how keys map to partitions.

@@ -11,7 +11,7 @@ use crate::auth::Caller;
 use crate::usage::QuotaError;
 use bytes::Bytes;
 use dunlin_api::{Consistency, Role};
-use dunlin_core::replication::{CounterOperation, NewExpiry, Operation, Options, Outcome};
+use dunlin_core::replication::{CounterOperation, Failure, NewExpiry, Operation, Options, Outcome};
 use dunlin_model::base::{Key, KeyPrefix};
 use dunlin_model::causal::has_value;
 use dunlin_runtime::usage::{Charge, with_charges};
@@ -109,6 +109,9 @@ impl<'a> Counters<'a> {
     ) -> Result<Reply<T>, ServiceError> {
         let service = self.service;
         self.caller.authorize_key(Role::Write, key)?;
+        if service.core().consistency().is_outdated() && !service.is_counter(key) {
+            return Err(failed(Failure::NotReady, service.core(), None));
+        }
         if !service.is_counter(key) {
             return Err(ServiceError::NotCounter(KeyPrefix::new(key.as_bytes())));
         }

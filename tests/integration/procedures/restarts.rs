@@ -62,6 +62,17 @@ fn first_admin_token_is_returned_while_its_change_waits_for_failed_nodes() {
 }
 
 #[test]
+fn wiped_node_does_not_call_an_increment_invalid_before_it_has_the_layouts() {
+    let cluster = three_nodes();
+    fs::remove_dir_all(cluster.home().join("a/data")).unwrap();
+    let node = cluster.serve("a", &[]);
+    node.url();
+    let token = format!("Bearer {}", fs::read_to_string(cluster.home().join("a/data/admin-token")).unwrap().trim());
+    let increment = Request::raw(Method::POST, "/txn").body(r#"{"then": [{"op": "increment", "key": "visits/1"}]}"#);
+    assert_eq!(node.send(increment.header(hyper::header::AUTHORIZATION, &token)).status, 503);
+}
+
+#[test]
 fn lone_restarted_node_enforces_its_saved_users_and_revocations() {
     let cluster = three_nodes();
     let nodes = start_and_write(&cluster);
