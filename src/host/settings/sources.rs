@@ -71,6 +71,7 @@ impl Sources {
     pub fn load(&self) -> Result<Settings, SettingsError> {
         let mut values = self.values();
         let settings = Settings::take(&mut values);
+        values.problems.extend(blank_protections(&values));
         if values.problems.is_empty() {
             values.problems = check(&settings, &values);
         }
@@ -120,15 +121,16 @@ impl Sources {
                 None => values.problems.push(Problem { origin, text: "unknown setting".into() }),
             }
         }
-        for name in PROTECTIONS {
-            let origin = values.origin(name);
-            if matches!(origin, Origin::Flag(_) | Origin::Variable(_)) && values.is_blank(name) {
-                let text = format!("{name} is empty, which would turn this protection off; give it a path, or omit it");
-                values.problems.push(Problem { origin, text });
-            }
-        }
         values
     }
+}
+
+fn blank_protections(values: &Values) -> Vec<Problem> {
+    let problems = PROTECTIONS.into_iter().filter(|name| values.is_blank(name)).map(|name| Problem {
+        origin: values.origin(name),
+        text: format!("{name} is empty, which would turn this protection off; give it a path, or omit it"),
+    });
+    problems.filter(|problem| matches!(problem.origin, Origin::Flag(_) | Origin::Variable(_))).collect()
 }
 
 fn into_result(settings: Settings, problems: Vec<Problem>) -> Result<Settings, SettingsError> {
