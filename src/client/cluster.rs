@@ -46,7 +46,7 @@ const DELETE_BATCH_TIMEOUTS: u32 = 4;
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-/// use crate::Cluster;
+/// use dunlin_client::Cluster;
 ///
 /// let cluster = Cluster::connect(["http://127.0.0.1:8101"]).await?;
 /// cluster.put(b"greeting", "hello").await?;

@@ -40,7 +40,7 @@ pub struct UploadOptions {
 /// fail over to other nodes. The cluster discards an upload that has been idle for 24 hours.
 ///
 /// ```no_run
-/// # async fn example(cluster: crate::Cluster) -> Result<(), Box<dyn std::error::Error>> {
+/// # async fn example(cluster: dunlin_client::Cluster) -> Result<(), Box<dyn std::error::Error>> {
 /// use dunlin_client::{Download, Request, Upload, UploadOptions};
 ///
 /// let upload = Upload::begin(&cluster, b"film", &UploadOptions::default()).await?;

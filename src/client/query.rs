@@ -34,7 +34,7 @@ const SYMBOLS: [(&str, Operator); 10] = [
 /// Selects keys by their values. Without a value or a condition, it selects all keys in its range.
 ///
 /// ```no_run
-/// # async fn example(cluster: crate::Cluster) -> Result<(), Box<dyn std::error::Error>> {
+/// # async fn example(cluster: dunlin_client::Cluster) -> Result<(), Box<dyn std::error::Error>> {
 /// use dunlin_client::{Condition, Operator, Query};
 ///
 /// let query = Query::default()

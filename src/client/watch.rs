@@ -57,7 +57,7 @@ pub enum WatchEvent {
 /// events may repeat.
 ///
 /// ```no_run
-/// # async fn example(cluster: crate::Cluster) -> Result<(), crate::RequestError> {
+/// # async fn example(cluster: dunlin_client::Cluster) -> Result<(), dunlin_client::RequestError> {
 /// use dunlin_client::{Watch, WatchEvent, WatchOptions};
 ///
 /// let options = WatchOptions { values: true, initial: true, after: None };

@@ -37,7 +37,7 @@ pub struct TransactionOptions {
 /// An open transaction. If it is dropped without [`commit`](Self::commit) or [`abort`](Self::abort), it expires.
 ///
 /// ```no_run
-/// # async fn example(cluster: crate::Cluster) -> Result<(), crate::RequestError> {
+/// # async fn example(cluster: dunlin_client::Cluster) -> Result<(), dunlin_client::RequestError> {
 /// use dunlin_client::{Transaction, TransactionOptions};
 ///
 /// // Moves a value to another key. After a conflict, the closure runs again.
