@@ -22,7 +22,7 @@ fn partition_key_stays_usable_while_a_get_of_its_keys_works() {
     let [a, b, c, d, e] = NAMES.map(|name| files.serve(name, &[]));
     [&a, &b, &c, &d, &e].iter().for_each(|node| node.wait_ready().wait_for_members(&NAMES));
     let send = |request| succeed(|request| a.send(request), &request);
-    send(set_namespace("e/", &json!({"partition_segments": 1})));
+    send(set_namespace("e/", &json!({"partition_segments": 1, "sloppy": true})));
     send(set_namespace("s/", &json!({"partition_segments": 1, "consistency": "strong"})));
     let names = |prefix: &'static str| (0..1_000).map(move |number| format!("{prefix}{number}"));
     let without_majority = names("e/").find(|name| lost_replicas(&a, name) == 2).unwrap();
