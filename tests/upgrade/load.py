@@ -18,7 +18,7 @@ def under_load(cluster: Cluster, name: str) -> Iterator[None]:
 
     def repeat(operation: Callable[[int], object]) -> int:
         count = 0
-        while not done.wait(PAUSE_SECONDS):
+        while count == 0 or not done.wait(PAUSE_SECONDS):
             operation(count)
             count += 1
         return count
