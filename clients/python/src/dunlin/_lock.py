@@ -16,7 +16,7 @@ from ._delivery import Options, Steps
 from ._operations import Operations
 from ._process import current_process
 from ._translation import MIN_DURATION_SECONDS, seconds_of
-from ._waiter import Waiter
+from ._waiter import LOCK_TYPE, Waiter
 from .values import Compare, Delete, Get, Put, Touch, Ttl, key_bytes, shown_key
 
 RENEWALS_PER_TTL = 5
@@ -77,7 +77,7 @@ class Lock:
 
     def _take(self) -> Steps[bool]:
         """Creates the key unless another client holds it."""
-        sent_at, create = time.monotonic(), Put(self._key, self._holder, ttl=self._lease)
+        sent_at, create = time.monotonic(), Put(self._key, self._holder, content_type=LOCK_TYPE, ttl=self._lease)
         self._may_hold_key = True
         succeeded, result = yield from self._operations.execute(create, if_revision=0, otherwise=Get(self._key))
         # The key has this holder if an attempt with an unknown outcome has taken effect.

@@ -19,6 +19,9 @@ from ._process import RANDOM
 from ._translation import MIN_DURATION_SECONDS, milliseconds, path_of, seconds_of
 from .values import Compare, Delete, Get, Put, Ttl, shown_key
 
+LOCK_TYPE = "application/vnd.dunlin.lock"
+"""The content type of a lock and of its queue. Backups omit such values, and a restore does not change them."""
+
 QUEUE_SUFFIX = b"#dunlin-queue"
 """The queue key is the key of the lock with this suffix."""
 
@@ -225,7 +228,9 @@ class Waiter:
     def _write(self, ticket: Ticket) -> Steps[bool]:
         """Stores the queue unless another client has changed it, and reads it back. Returns whether it was stored."""
         key = self._queue_key
-        write = Put(key, self._queue.encode(ticket), ttl=QUEUE_TTL_SECONDS) if self._queue.waiters else Delete(key)
+        write: Put | Delete = Delete(key)
+        if self._queue.waiters:
+            write = Put(key, self._queue.encode(ticket), content_type=LOCK_TYPE, ttl=QUEUE_TTL_SECONDS)
         is_unchanged = Compare(key, revision=self._queue.revision)
         outcome = (yield from self._queue_operations.send_txn([is_unchanged], [write, Get(key)], [Get(key)])).json()
         self._queue.update(outcome["results"][-1])
