@@ -101,10 +101,10 @@ run() (
         install 'schemathesis>=4.32,<5'
         start_cluster
         # The fuzzer revokes the tokens that it finds. The node's own admin token cannot be revoked.
-        # The response of /watch never ends, so the fuzzer cannot check it.
+        # The response of /watch never ends, so the fuzzer cannot check it. A restore would make it see only 503 for keys.
         token=$(cat "$scratch/data/node1/data/admin-token")
         "$tools/schemathesis" run "$url/openapi.json" --max-examples 100 --continue-on-failure --request-timeout 10 \
-            -H "Authorization: Bearer $token" --exclude-path /watch \
+            -H "Authorization: Bearer $token" --exclude-path /watch --exclude-operation-id set_restore \
             --checks status_code_conformance,content_type_conformance,response_headers_conformance \
             --checks response_schema_conformance,unsupported_method,allow_header_conformance
         ;;

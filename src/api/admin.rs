@@ -50,7 +50,7 @@ pub struct NamespaceRequest {
 }
 
 /// A JSON Merge Patch (RFC 7396) of the settings of a namespace.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct NamespacePatch(pub Map<String, Value>);
 
 impl NamespacePatch {
@@ -63,6 +63,27 @@ impl NamespacePatch {
         }
         settings
     }
+}
+
+/// Changes of several namespaces.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NamespaceChanges {
+    /// The changes by percent-encoded prefix. Other namespaces are kept.
+    pub namespaces: BTreeMap<String, NamespacePatch>,
+    /// Only check the changes, and return the settings that they would lead to.
+    #[serde(default)]
+    pub dry_run: bool,
+    /// Fail with 404 instead of creating a namespace.
+    #[serde(default)]
+    pub must_exist: bool,
+}
+
+/// Some of the namespaces.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct NamespaceList {
+    /// The namespaces, sorted by prefix.
+    pub namespaces: Vec<NamespaceInfo>,
 }
 
 /// Whether clients must authenticate.

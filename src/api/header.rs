@@ -17,6 +17,8 @@ pub const CONTEXT: HeaderName = HeaderName::from_static("dunlin-context");
 pub const EXPIRES_AT: HeaderName = HeaderName::from_static("dunlin-expires-at");
 /// The calls to replicas, as an [`ExplainHeader`](super::ExplainHeader).
 pub const EXPLAIN: HeaderName = HeaderName::from_static("dunlin-explain");
+/// Metadata from an export or backup, as a JSON object. Unlike other metadata, it may have any number of fields.
+pub const EXPORTED_METADATA: HeaderName = HeaderName::from_static("dunlin-exported-metadata");
 /// The number of fallback nodes that responded.
 pub const HINTED: HeaderName = HeaderName::from_static("dunlin-hinted");
 /// Identifies a write, so that a repeat applies nothing and returns the first outcome.
@@ -25,6 +27,8 @@ pub const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key
 pub const NEXT: HeaderName = HeaderName::from_static("dunlin-next");
 /// The name of the node that sent the response.
 pub const NODE: HeaderName = HeaderName::from_static("dunlin-node");
+/// Preferences of the client (RFC 7240), of which nodes know [`READ_RESTORES`].
+pub const PREFER: HeaderName = HeaderName::from_static("prefer");
 /// The revision of a strong key.
 pub const REVISION: HeaderName = HeaderName::from_static("dunlin-revision");
 /// The number of concurrent values, if the newest was chosen.
@@ -35,6 +39,9 @@ pub const TRANSACTION: HeaderName = HeaderName::from_static("dunlin-transaction"
 pub const TTL: HeaderName = HeaderName::from_static("dunlin-ttl");
 /// `counter` if the key that was read is in a counter namespace.
 pub const TYPE: HeaderName = HeaderName::from_static("dunlin-type");
+
+/// The value of [`PREFER`] with which an admin can read the keys of an unfinished restore.
+pub const READ_RESTORES: &str = "dunlin-read-restores";
 
 /// The prefix of the headers that carry user metadata.
 pub const META_PREFIX: &str = "dunlin-meta-";

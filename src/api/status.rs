@@ -70,6 +70,9 @@ pub struct ClusterStatus {
     /// A warning for each default quorum of a namespace or node that exceeds the replicas. Requests use all replicas instead.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub limited_quorums: Vec<String>,
+    /// Whether any node encrypts its data at rest.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub encrypted: bool,
     /// The ids of the restores that are running or were interrupted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unfinished_restores: Vec<String>,

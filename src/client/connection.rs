@@ -31,6 +31,9 @@ pub const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum number of idle connections per node.
 pub const MAX_IDLE_PER_NODE: usize = 1024;
 
+/// Each metadata field is a response header, and a value from release 0.3.0 can have about 2,100 of them.
+const MAX_RESPONSE_HEADERS: usize = 2200;
+
 /// Default maximum size of a response body. A listing page with many large values can exceed it.
 pub const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
@@ -176,6 +179,7 @@ impl Client {
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_TIMEOUT)
             .pool_max_idle_per_host(MAX_IDLE_PER_NODE)
+            .http1_max_headers(MAX_RESPONSE_HEADERS)
             .build(connector);
         Ok(Client {
             connections,

@@ -90,12 +90,22 @@ impl Upload {
 
     /// Creates an upload for `key`. Requires write access to the key.
     pub async fn begin(cluster: &Cluster, key: &[u8], options: &UploadOptions) -> Result<Upload, RequestError> {
+        Upload::begin_with(cluster, key, options, |request| request).await
+    }
+
+    /// Like [`Self::begin`], but `adapt` can add headers to the request.
+    pub async fn begin_with(
+        cluster: &Cluster,
+        key: &[u8],
+        options: &UploadOptions,
+        adapt: impl FnOnce(Request) -> Request,
+    ) -> Result<Upload, RequestError> {
         let UploadOptions { content_type, metadata, headers, ttl } = options.clone();
         let key_b64 = Some(STANDARD.encode(key));
         let ttl = ttl.map(Into::into);
         let body = UploadRequest { key: None, key_b64, content_type, ttl, metadata, headers };
         let unnamed = Upload::resume(cluster, "");
-        let response = unnamed.cluster.send(Request::raw(Method::POST, "/uploads").json(&body)).await?;
+        let response = unnamed.cluster.send(adapt(Request::raw(Method::POST, "/uploads").json(&body))).await?;
         Ok(Upload { id: response.parse::<UploadBegun>()?.id, ..unnamed })
     }
 

@@ -5,7 +5,7 @@ use super::request_error::{Problem, RequestError};
 use super::retry::classify;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use dunlin_api::{BatchOperation, BatchResult, Item, TimeToLive, Txn, TxnComparison};
+use dunlin_api::{BatchOperation, BatchResult, Item, LOCK_TYPE, TimeToLive, Txn, TxnComparison};
 use hyper::StatusCode;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -40,13 +40,13 @@ pub(super) fn get(key: &[u8]) -> BatchOperation {
     BatchOperation::Get { key: None, key_b64: base64(key) }
 }
 
-pub(super) fn put(key: &[u8], value: &str, ttl: Duration) -> BatchOperation {
+pub(super) fn put_lock(key: &[u8], value: &str, ttl: Duration) -> BatchOperation {
     BatchOperation::Put {
         key: None,
         key_b64: base64(key),
         value: Some(value.into()),
         value_b64: None,
-        content_type: None,
+        content_type: Some(LOCK_TYPE.into()),
         ttl: Some(ttl.into()),
         metadata: BTreeMap::new(),
         headers: BTreeMap::new(),

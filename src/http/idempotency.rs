@@ -3,7 +3,7 @@
 use crate::protocol::endpoint::query_values;
 use crate::protocol::problem::Problem;
 use crate::protocol::request_headers::RareHeaders;
-use dunlin_api::header::{CONTEXT, IDEMPOTENCY_KEY, META_PREFIX, STORED, TTL};
+use dunlin_api::header::{CONTEXT, EXPORTED_METADATA, IDEMPOTENCY_KEY, META_PREFIX, STORED, TTL};
 use dunlin_core::replication::IdempotencyKey;
 use dunlin_service::auth::Caller;
 use hyper::Method;
@@ -42,7 +42,7 @@ fn affects_write(method: &Method, name: &HeaderName) -> bool {
     if *name == CONTENT_TYPE {
         return *method == Method::PUT || *method == Method::PATCH;
     }
-    [CONTEXT, IF_MATCH, IF_NONE_MATCH, TTL].contains(name)
+    [CONTEXT, EXPORTED_METADATA, IF_MATCH, IF_NONE_MATCH, TTL].contains(name)
         || name.as_str().starts_with(META_PREFIX)
         || (*method == Method::PUT && STORED.contains(name))
 }

@@ -40,19 +40,6 @@ printf '%s\n' 'begin strong/' 'post strong/a/ x' 'list --delimiter /' 'find x --
 }
 
 #[test]
-fn export_names_the_namespaces_that_an_import_needs() {
-    let cluster = Cluster::start_with_strong_namespace(1, |_| {});
-    let script = r"```sh
-dunlin namespace set c/ --type counter --partition-segments 1 > /dev/null
-dunlin increment c/a/n                           # prints 1
-dunlin put strong/k v
-dunlin export c/a 2>&1 | grep -o 'set .*'        # prints set 'c/' --type counter --partition-segments 1
-dunlin export s 2>&1 | grep -o 'set .*'          # prints set 'strong/' --consistency strong
-```";
-    assert_eq!(run_examples(script, &cluster.urls[0]), 3);
-}
-
-#[test]
 fn large_value_examples_print_what_the_guide_says() {
     let cluster = Cluster::start(1, |_| {});
     assert!(run_examples(include_str!("../../docs/guide/large-values.md"), &cluster.urls[0]) > 5);

@@ -215,11 +215,6 @@ impl<R: Read> ArchiveReader<R> {
         blake3::hash(&self.header.salt).to_hex().chars().take(16).collect()
     }
 
-    /// Returns a hasher whose results cannot be computed without this file.
-    pub(crate) fn keyed_hasher(&self) -> blake3::Hasher {
-        blake3::Hasher::new_keyed(&self.header.salt)
-    }
-
     pub(crate) fn is_encrypted(&self) -> bool {
         self.header.encrypted != 0
     }

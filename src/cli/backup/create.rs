@@ -4,6 +4,7 @@ use super::Backup;
 use super::archive::ArchiveWriter;
 use super::manifest::{Contents, Manifest};
 use super::marker::check_no_restore;
+use super::new_file::{NewFile, remove_partial_files};
 use super::previous::{KeyCounts, PreviousBackup};
 use super::snapshot::Source;
 use crate::data::entry::key_bytes;
@@ -47,25 +48,25 @@ pub(super) async fn create(session: &Session, options: &Backup, key: Option<&Sec
         previous.check_prefix(manifest.key_prefix())?;
     }
     std::fs::create_dir_all(directory)?;
-    // The temporary file has mode 600, and is removed after an error.
-    let file = tempfile::Builder::new().prefix(name).suffix(".partial").tempfile_in(directory)?;
+    if let Err(error) = remove_partial_files(directory, name.to_str()) {
+        eprintln!("warning: cannot remove the files of interrupted backups: {error}");
+    }
+    let file = NewFile::create(directory)?;
     let Written { keys, covered, incomplete } =
-        write(session, options, key, &manifest, &previous, directory, file.as_file()).await?;
-    previous.check_size(&covered, file.as_file().metadata()?.len())?;
-    file.as_file().sync_all()?;
+        write(session, options, key, &manifest, &previous, directory, file.file()).await?;
+    previous.check_size(&covered, file.file().metadata()?.len())?;
+    file.file().sync_all()?;
     if is_replacing && incomplete > 0 {
         let mut other = to.clone().into_os_string();
         other.push(".incomplete");
-        file.persist(&other)?;
-        File::open(directory)?.sync_all()?;
+        file.replace(&other)?;
         bail!(
             "the existing file was kept, because it may have the {incomplete} values that are now incomplete; the new \
              backup is {}",
             other.display()
         );
     }
-    if is_replacing { file.persist(&to) } else { file.persist_noclobber(&to) }?;
-    File::open(directory)?.sync_all()?;
+    if is_replacing { file.replace(name) } else { file.publish(name) }?;
     Ok((manifest.contents(keys), incomplete))
 }
 

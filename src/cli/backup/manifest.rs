@@ -1,5 +1,6 @@
 //! The first line of a cluster backup. All further lines have the format of `dunlin export`.
 
+use crate::data::namespaces::Namespace;
 use crate::data::session::Session;
 use anyhow::{Result, anyhow};
 use dunlin_client::{Method, Request};
@@ -8,7 +9,6 @@ use dunlin_model::ring::PartitionRule;
 use dunlin_service::auth::StoredCredentials;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::time::SystemTime;
@@ -32,67 +32,12 @@ pub(crate) struct Manifest {
     pub(crate) prefix: Option<KeyPrefix>,
 }
 
-/// A namespace as the API lists it. The settings are not interpreted, so a backup includes all that the cluster has.
-#[derive(Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Namespace {
-    pub(crate) prefix: KeyPrefix,
-    #[serde(flatten)]
-    pub(crate) settings: Map<String, Value>,
-}
-
 /// Like [`dunlin_api::Namespaces`], with the settings that this version does not know.
 #[derive(Deserialize)]
 struct Namespaces {
     namespaces: Vec<Namespace>,
     #[serde(default)]
     inheritance: bool,
-}
-
-impl Namespace {
-    /// Returns whether all keys with `prefix` are in this namespace.
-    pub(crate) fn contains(&self, prefix: &[u8]) -> bool {
-        prefix.starts_with(self.prefix.as_bytes())
-    }
-
-    pub(crate) fn is_strong(&self) -> bool {
-        self.settings.get("consistency").is_some_and(|consistency| consistency == "strong")
-    }
-
-    pub(crate) fn is_counter(&self) -> bool {
-        self.settings.get("type").is_some_and(|name| name == "counter")
-    }
-
-    pub(crate) fn partition_rule(&self) -> Option<PartitionRule> {
-        let segments = self.settings.get("partition_segments")?.as_u64()?.try_into().ok()?;
-        Some(PartitionRule { prefix: self.prefix.clone(), segments })
-    }
-
-    /// Returns false for a prefix that has only a schema, as after `dunlin dev` or an interrupted restore.
-    pub(crate) fn has_own_settings(&self) -> bool {
-        let is_schema = |name: &String| matches!(name.as_str(), "consistency" | "partition_segments" | "type");
-        self.settings.is_empty() || !self.settings.keys().all(is_schema)
-    }
-
-    /// Gives the namespace the type `counter`, and returns the names of the settings that this removes.
-    pub(crate) fn make_counter(&mut self) -> Vec<&'static str> {
-        self.settings.insert("type".into(), "counter".into());
-        let mut removed = Vec::new();
-        for name in ["conflicts", "blind_writes"] {
-            if self.settings.remove(name).is_some() {
-                removed.push(name);
-            }
-        }
-        removed
-    }
-
-    /// Makes the namespace strong, and returns the names of the settings that this removes.
-    pub(crate) fn make_strong(&mut self) -> Vec<&'static str> {
-        self.settings.insert("consistency".into(), "strong".into());
-        let keeps_siblings = self.settings.get("blind_writes").is_some_and(|policy| policy == "sibling");
-        let eventual_only =
-            ["r", "w", "sloppy", "conflicts"].into_iter().chain(keeps_siblings.then_some("blind_writes"));
-        eventual_only.filter(|name| self.settings.remove(*name).is_some()).collect()
-    }
 }
 
 /// The number of items in a backup.

@@ -23,7 +23,7 @@ pub(crate) struct RestoreTimes {
     pub(crate) restore_point: Timestamp,
 }
 
-/// Records the restore `id` of the keys with `prefix`. The marker lasts until it is removed, and makes `token` valid.
+/// Records the restore `id` of the keys with `prefix`. Until the marker is removed, only `token` can use them.
 pub(crate) async fn create(
     session: &Session,
     id: &str,
@@ -45,11 +45,6 @@ pub(crate) async fn create(
 /// Ends a restore.
 pub(crate) async fn remove(session: &Session, id: &str) -> Result<()> {
     session.fetch(Request::raw(Method::DELETE, path(id))).await.map(drop)
-}
-
-/// Returns whether the restore is unfinished and began without keys, so that it may continue without --force.
-pub(crate) async fn is_resumable(session: &Session, id: &str) -> Result<bool> {
-    Ok(unfinished(session).await?.iter().any(|restore| restore.id == id && !restore.forced))
 }
 
 /// Fails if an unfinished restore writes keys with `prefix`.

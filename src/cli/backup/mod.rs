@@ -7,33 +7,29 @@ pub(super) mod continuous;
 mod create;
 pub(super) mod manifest;
 pub(super) mod marker;
+mod new_file;
 mod node;
 pub(super) mod pipe;
 mod previous;
-pub(super) mod removals;
-pub(super) mod restore;
+mod restore;
 pub(super) mod restore_time;
+mod runs;
 pub(super) mod snapshot;
 
-use crate::data::exporter::ReadQuorum;
-use crate::data::session::ClusterArgs;
+use crate::data::exporter::{ClearText, ReadQuorum};
+use crate::data::session::{ClusterArgs, Session};
 use crate::process::block_on::{block_on, cannot_start};
 use crate::process::exit::usage;
 use crate::process::shutdown::Signals;
 use crate::process::stdout::OutputFormat;
-use crate::serve::migrate::check_directory;
 use anyhow::{Result, anyhow, bail};
 use clap::builder::{OsStringValueParser, TypedValueParser};
-use dunlin_host::process::open_files::OpenFiles;
-use dunlin_runtime::maintenance::restore::{Existing, restore_node, verify_node};
+use dunlin_runtime::maintenance::restore::Existing;
 use dunlin_runtime::storage::encryption::{encryption, key_variable};
 use dunlin_store::{Encryption, SecretKey};
-use restore::VerifiedBackup;
 use serde_json::json;
 use std::ffi::{OsStr, OsString};
-use std::fmt::Display;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::path::PathBuf;
 use std::time::Duration;
 
 const BACKUP_USAGE: &str = "dunlin backup --to <FILE> [--url <URL>] [OPTIONS]    (whole cluster)
@@ -56,14 +52,16 @@ const RESTORE_USAGE: &str = "dunlin restore <FILE> [--url <URL>] [OPTIONS]    (w
 #[command(override_usage = BACKUP_USAGE)]
 pub(super) struct Backup {
     /// Back up only the node with this data directory
-    #[arg(value_name = "DATA_DIR", conflicts_with_all = ["encryption_key_file", "force", "r", "prefix", "no_snapshot"])]
+    #[arg(value_name = "DATA_DIR", conflicts_with_all = ["encryption_key_file", "force", "r", "prefix", "no_snapshot", "unencrypted"])]
     dir: Option<PathBuf>,
     /// The file to write, or - for standard output. For one node, a directory, which must be empty or absent
     #[arg(long, value_name = "PATH")]
     pub(super) to: PathBuf,
     /// Encrypt the backup with this key: 32 random bytes or 64 hexadecimal digits
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", conflicts_with = "unencrypted")]
     pub(super) encryption_key_file: Option<PathBuf>,
+    #[command(flatten)]
+    clear_text: ClearText,
     /// Replace the file if it exists, once the new backup is complete. A backup is kept if it is of another cluster,
     /// extends beyond --prefix, has more than twice as many keys, or is encrypted while the new one is not
     #[arg(long)]
@@ -92,7 +90,7 @@ pub(super) struct Backup {
 ///
 /// A cluster backup is loaded into a running, empty cluster of any size, and needs the admin role there. A node backup is
 /// copied into the data directory of a stopped node. The backup is verified before anything is written. If the restore is
-/// interrupted, run the same command again. See docs/guide/backup.md.
+/// interrupted, other clients cannot use its keys until you run the same command again. See docs/guide/backup.md.
 ///
 /// Exit status: 0 success, 1 failure.
 #[derive(clap::Args)]
@@ -108,7 +106,7 @@ pub(super) struct Restore {
     /// the last restore point. With --force, keys that did not exist then are deleted
     #[arg(long, value_name = "TIME", conflicts_with = "abandon")]
     pub(super) at: Option<restore_time::RestoreTime>,
-    /// For a backup made with --follow: only show how many keys would be written and deleted
+    /// For a cluster backup: only show how many keys would be written and deleted
     #[arg(long, conflicts_with_all = ["abandon", "check"])]
     pub(super) dry_run: bool,
     /// Do not ask before overwriting and deleting keys
@@ -153,9 +151,18 @@ impl Backup {
         let to = self.to.display();
         let session = self.cluster.session().map_err(usage)?;
         let until_interrupted = async {
+            if key.is_none() {
+                self.check_clear_text(&session).await?;
+            }
+            let prefix = self.prefix.as_deref().unwrap_or_default().as_encoded_bytes();
             // Signals keep their default action here, because a write to a pipe can block forever.
             let created = if let Some(output) = pipe::open_output(&self.to)? {
-                create::stream(&session, self, key, &output).await?
+                let created = create::stream(&session, self, key, &output).await?;
+                // The reader of a pipe can still fail, so only the caller knows whether the backup exists.
+                if !output.metadata()?.is_file() {
+                    return Ok(created);
+                }
+                created
             } else {
                 // Unlike the default action of a signal, cancellation removes the temporary file.
                 let mut signals = Signals::with_hangups()?;
@@ -164,7 +171,6 @@ impl Backup {
                     () = signals.next() => bail!("interrupted"),
                 }
             };
-            let prefix = self.prefix.as_deref().unwrap_or_default().as_encoded_bytes();
             marker::record_backup(&session, marker::BackupKind::File, prefix).await;
             anyhow::Ok(created)
         };
@@ -174,8 +180,8 @@ impl Backup {
         match key {
             Some(_) => eprintln!("the backup is encrypted, and cannot be restored without the key"),
             None => eprintln!(
-                "warning: the backup is not encrypted, even if the cluster's disks are. It contains all values and \
-                 password hashes; to encrypt it, pass --encryption-key-file"
+                "warning: the backup is not encrypted. It contains all values and password hashes; to encrypt it, pass \
+                 --encryption-key-file"
             ),
         }
         let done = json!({"file": to.to_string(), "encrypted": key.is_some(), "contents": contents});
@@ -190,6 +196,17 @@ impl Backup {
             bail!("the backup is usable, but lacks {incomplete} incomplete values; {remedy}");
         }
         Ok(())
+    }
+
+    /// Fails if a backup without a key would undo the cluster's encryption at rest.
+    async fn check_clear_text(&self, session: &Session) -> Result<()> {
+        if self.clear_text.is_allowed(session).await? {
+            return Ok(());
+        }
+        Err(usage(
+            "the cluster encrypts its data at rest, but the backup would not be encrypted; pass --encryption-key-file, or \
+             --unencrypted if something else protects the backup",
+        ))
     }
 }
 
@@ -208,88 +225,9 @@ impl Restore {
         if self.keys_only { Some(OsStr::new("")) } else { self.prefix.as_deref() }
     }
 
-    pub(super) fn run(&self) -> Result<()> {
-        if let Some(id) = &self.abandon {
-            let session = self.cluster.session().map_err(usage)?;
-            block_on(marker::remove(&session, id)).map_err(|error| cannot_start(&error))??;
-            return self.format.print(&json!({"abandoned": id}), "abandoned the restore; its keys were kept\n");
-        }
-        let path = self.backup.as_deref().ok_or_else(|| usage("give the path of a backup"))?;
-        let encryption = load_keys(&self.encryption_key_file)?;
-        if self.at.is_some() || self.dry_run {
-            return Err(invalid(
-                path,
-                &"--at and --dry-run need a directory with restore points of `dunlin backup --follow`",
-            ));
-        }
-        if path.is_dir() {
-            self.restore_node(path, encryption.as_ref())
-        } else {
-            self.restore_cluster(path, encryption)
-        }
-    }
-
-    fn restore_cluster(&self, path: &Path, encryption: Option<Encryption>) -> Result<()> {
-        let keys = master_keys(encryption);
-        let backup = VerifiedBackup::open(path, &keys, self.prefix()).map_err(|error| invalid(path, &error))?;
-        if self.to.is_some() {
-            return Err(usage("a cluster backup is restored into a running cluster; use --url, not --to"));
-        }
-        let contents = backup.contents();
-        let source = contents.cluster_id.as_ref().map(|id| format!(" of cluster {id}")).unwrap_or_default();
-        let description = format!("{contents} from {}{source}", contents.created_at);
-        if self.check {
-            for key in backup.incomplete_keys() {
-                eprintln!("key \"{}\": a value was already incomplete when it was backed up", key.escape_ascii());
-            }
-            return self
-                .format
-                .print(&json!({"contents": contents}), &format!("the backup is intact: {description}\n"));
-        }
-        let session = Arc::new(self.cluster.session().map_err(usage)?);
-        let summary = block_on(backup.restore(&session, self.existing()))
-            .map_err(|error| cannot_start(&error))?
-            .map_err(|error| anyhow!("cannot restore into {}: {error}", self.cluster.url()))?;
-        if !summary.is_complete() {
-            bail!(
-                "{summary}. The failed keys are counters in this cluster, which cannot hold their values from the \
-                 backup. Everything else was restored. To read those values, restore the backup into a new cluster"
-            );
-        }
-        let done = json!({"contents": contents, "keys": summary});
-        self.format.print(&done, &format!("restored {description}: {summary}\n"))
-    }
-
-    fn restore_node(&self, path: &Path, encryption: Option<&Encryption>) -> Result<()> {
-        if self.prefix().is_some() {
-            return Err(usage("--prefix and --keys-only need a cluster backup, but this is a backup of one node"));
-        }
-        OpenFiles::raise();
-        check_directory(path)?;
-        verify_node(path, encryption).map_err(|error| invalid(path, &error))?;
-        if self.check {
-            return self.format.print(&json!({"directory": path.to_string_lossy()}), "the backup is intact\n");
-        }
-        let Some(data) = &self.to else {
-            return Err(usage("this is a backup of one node; stop the node and pass --to with its data directory"));
-        };
-        let moved_to = restore_node(path, data, self.existing())
-            .map_err(|error| anyhow!("cannot restore into {}: {error}", data.display()))?;
-        let moved_to = moved_to.map(|path| path.display().to_string());
-        if let Some(path) = &moved_to {
-            eprintln!("the previous files are in {path}; delete it once the node is ready");
-        }
-        let done = json!({"directory": data.to_string_lossy(), "previous_files": moved_to});
-        self.format.print(&done, &format!("restored {}; now start the node\n", data.display()))
-    }
-
     pub(super) fn existing(&self) -> Existing {
         if self.force { Existing::Overwrite } else { Existing::Refuse }
     }
-}
-
-fn invalid(backup: &Path, error: &dyn Display) -> anyhow::Error {
-    anyhow!("{}: {error}; nothing was written", backup.display())
 }
 
 pub(super) fn master_keys(encryption: Option<Encryption>) -> Vec<SecretKey> {

@@ -84,7 +84,7 @@ impl Source<'_> {
     }
 
     fn post(&self, path: &str) -> Request {
-        self.session.with_timeout(Request::raw(Method::POST, path))
+        self.session.with_options(Request::raw(Method::POST, path))
     }
 }
 

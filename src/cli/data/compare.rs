@@ -49,10 +49,6 @@ impl KeyContents {
         self.values.is_empty()
     }
 
-    pub(crate) fn expires_by(&self, time: SystemTime) -> bool {
-        self.values.iter().all(|(_, expiry)| expiry.is_some_and(|expiry| expiry <= time))
-    }
-
     pub(crate) fn is_like(&self, other: &KeyContents) -> bool {
         self.values.len() == other.values.len()
             && self.values.iter().zip(&other.values).all(|pair| match pair {

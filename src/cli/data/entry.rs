@@ -1,4 +1,4 @@
-//! The lines of an export. Each key has one line with its values.
+//! The lines of an export. Each key has one line with its values, and the first line also has the namespaces.
 //!
 //! A large value has `size` in place of `value_b64`, and its bytes are in part lines that precede the line of its key.
 //! No line is therefore much larger than a part, and an export that is cut off cannot yield half a value.
@@ -7,7 +7,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use dunlin_api::{self as api, Item, bytes_of};
+use dunlin_api::{self as api, Item, LOCK_TYPE, bytes_of};
 use dunlin_client::{Upload, UploadOptions};
 use dunlin_model::filter::without_byte_order_mark;
 use serde::Deserialize;
@@ -100,10 +100,19 @@ struct EncodedPart {
 }
 
 impl Line {
+    pub(crate) fn key(&self) -> &[u8] {
+        match self {
+            Line::Entry(Entry { key, .. }) | Line::Part(Part { key, .. }) => key,
+        }
+    }
+
     /// Parses a line. The error describes what is wrong with it.
     pub(crate) fn parse(line: &[u8]) -> Result<Line> {
-        let mut line: Value =
-            serde_json::from_slice(without_byte_order_mark(line)).map_err(|error| anyhow!("invalid JSON: {error}"))?;
+        Line::from_json(parse_json(line)?)
+    }
+
+    /// Like [`Self::parse`], for the result of [`parse_json`].
+    pub(super) fn from_json(mut line: Value) -> Result<Line> {
         let key = key_bytes(&line).context("missing or invalid key")?;
         if line.get("key").is_some_and(Value::is_string) && line.get("key_b64").is_some_and(Value::is_string) {
             bail!("expected either key or key_b64");
@@ -123,7 +132,11 @@ impl Line {
         let siblings = line.get_mut("siblings").map(Value::take).context("missing siblings field")?;
         let siblings: Vec<EncodedSibling> =
             serde_json::from_value(siblings).map_err(|error| anyhow!("invalid siblings field: {error}"))?;
-        let siblings = siblings.into_iter().map(EncodedSibling::decode).collect::<Result<_, _>>()?;
+        let mut siblings: Vec<_> = siblings.into_iter().map(EncodedSibling::decode).collect::<Result<_, _>>()?;
+        // The commands of release 0.3.0 do not omit locks.
+        if matches!(siblings.as_slice(), [Sibling { content_type, .. }] if content_type == LOCK_TYPE) {
+            siblings.clear();
+        }
         Ok(Line::Entry(Entry { key, siblings }))
     }
 }
@@ -176,6 +189,15 @@ impl EncodedSibling {
         };
         Ok(Sibling { content, content_type: content_type.unwrap_or_default(), metadata, headers, expiry })
     }
+}
+
+pub(super) fn parse_json(line: &[u8]) -> Result<Value> {
+    serde_json::from_slice(without_byte_order_mark(line)).map_err(|error| anyhow!("invalid JSON: {error}"))
+}
+
+/// Returns whether the key is a lock. A copy of it could only block clients, or give the lock a second holder.
+pub(crate) fn is_lock(item: &Item) -> bool {
+    item.content_type == LOCK_TYPE && item.siblings == 1
 }
 
 /// Returns the versions of a listing item that an export contains. The value of the item itself has an empty id.

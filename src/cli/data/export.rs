@@ -1,15 +1,15 @@
 //! `dunlin list` and `dunlin export`.
 
-use super::entry::key_bytes;
-use super::exporter::{ExportError, Exporter, ReadQuorum};
+use super::exporter::{ClearText, ExportError, Exporter, ReadQuorum};
 use super::kv::{Exit, Output};
+use super::namespaces::{self, NAMESPACES_FIELD, Namespace};
 use super::pages::{Pages, RangeArgs, ResultArgs};
 use super::session::{ClusterArgs, Session};
 use crate::process::escape;
 use crate::process::terminal::value_field;
 use clap::Args;
-use dunlin_api::{Consistency, Folder, NamespaceInfo, Namespaces, ValueType, text_or_base64};
-use dunlin_client::{Listed, Method, Query, Request, skipped_warning};
+use dunlin_api::{Folder, text_or_base64};
+use dunlin_client::{Listed, Query, skipped_warning};
 use serde_json::{Value, json};
 use std::io::{self, Write};
 
@@ -43,7 +43,7 @@ pub(crate) struct ListArgs {
 ///
 /// Each key has one line. The bytes of a value above 1 MiB precede it in lines of about 8 MiB each.
 ///
-/// An export has no users, tokens or namespaces. To include them, use `dunlin backup`.
+/// The first line also has the settings of the namespaces. An export has no locks, users or tokens.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ExportArgs {
     #[command(flatten)]
@@ -52,6 +52,8 @@ pub(crate) struct ExportArgs {
     pub(super) range: RangeArgs,
     #[command(flatten)]
     pub(super) quorum: ReadQuorum,
+    #[command(flatten)]
+    clear_text: ClearText,
 }
 
 /// Prints the keys in the range. Returns `Err` only if writing the output fails.
@@ -148,24 +150,21 @@ pub(super) async fn export(args: &ExportArgs, mut output: Output<'_>) -> io::Res
         Ok(session) => session,
         Err(error) => return failed(&mut output, error),
     };
-    let mut first_key: Option<Vec<u8>> = None;
-    let mut last_key = None;
-    let mut write_line = |line: &Value| {
-        last_key = key_bytes(line);
-        if first_key.is_none() {
-            first_key = key_bytes(line);
+    let mut namespaces = match prepare_export(args, &session).await {
+        Ok(namespaces) => namespaces,
+        Err(error) => return failed(&mut output, error),
+    };
+    let mut write_line = |line: &Value| match line.as_object() {
+        // The namespaces have no line of their own, so that programs can rely on a key in every line.
+        Some(fields) if !namespaces.is_empty() => {
+            let mut fields = fields.clone();
+            fields.insert(NAMESPACES_FIELD.into(), json!(std::mem::take(&mut namespaces)));
+            writeln!(output.stdout, "{}", Value::from(fields))
         }
-        writeln!(output.stdout, "{line}")
+        _ => writeln!(output.stdout, "{line}"),
     };
     let exported = Exporter::new(&session, &args.quorum, &mut write_line).run(&args.range).await;
     output.stdout.flush()?;
-    if exported.is_ok()
-        && let Some((first, last)) = first_key.zip(last_key)
-    {
-        for note in namespace_notes(&session, &first, &last).await {
-            writeln!(output.stderr, "note: before an import, {note}")?;
-        }
-    }
     match exported {
         Ok(0) => Ok(Exit::Done),
         Ok(keys) => failed(&mut output, format!("all keys were exported, but {keys} have an incomplete value")),
@@ -174,35 +173,16 @@ pub(super) async fn export(args: &ExportArgs, mut output: Output<'_>) -> io::Res
     }
 }
 
-/// Returns the steps that give another cluster the namespaces of the keys from `first` to `last`.
-async fn namespace_notes(session: &Session, first: &[u8], last: &[u8]) -> Vec<String> {
-    let response = session.fetch(Request::raw(Method::GET, "/admin/namespaces")).await;
-    let Ok(Ok(Namespaces { namespaces, .. })) = response.map(|response| response.parse::<Namespaces>()) else {
-        return vec![
-            "create any strong and counter namespaces; an admin sees them with `dunlin namespace list`".into(),
-        ];
-    };
-    let overlaps = |prefix: &[u8]| first.starts_with(prefix) || (first < prefix && prefix <= last);
-    namespaces.iter().filter(|namespace| overlaps(namespace.prefix.as_bytes())).filter_map(schema_note).collect()
-}
-
-/// Names the command for the settings that a prefix cannot get once it has keys.
-fn schema_note(namespace: &NamespaceInfo) -> Option<String> {
-    let mut options = Vec::new();
-    if namespace.consistency == Some(Consistency::Strong) {
-        options.push("--consistency strong".to_owned());
-    }
-    if matches!(namespace.value_type, Some(ValueType::Counter)) {
-        options.push("--type counter".to_owned());
-    }
-    if let Some(segments) = namespace.partition_segments {
-        options.push(format!("--partition-segments {segments}"));
-    }
-    if options.is_empty() {
-        return None;
-    }
-    let prefix = namespace.prefix.to_string().replace('\'', "%27").replace('*', "%2A");
-    Some(format!("run: dunlin namespace set '{prefix}' {}", options.join(" ")))
+/// Returns the namespaces of the exported range. Fails if the data must not be written in clear.
+async fn prepare_export(args: &ExportArgs, session: &Session) -> anyhow::Result<Vec<Namespace>> {
+    anyhow::ensure!(
+        args.clear_text.is_allowed(session).await?,
+        "the cluster encrypts its data at rest, but an export is not encrypted; pass --unencrypted, or use `dunlin backup` \
+         with --encryption-key-file"
+    );
+    let mut namespaces = namespaces::readable(session).await?;
+    namespaces.retain(|namespace| args.range.overlaps(namespace.prefix.as_bytes()));
+    Ok(namespaces)
 }
 
 /// Prints an error and returns the exit status for it.

@@ -1,6 +1,6 @@
 //! Produces the lines of an export, for `dunlin export` and `dunlin backup`.
 
-use super::entry::{encode_version, key_line, part_line, versions_of};
+use super::entry::{encode_version, is_lock, key_line, part_line, versions_of};
 use super::files::has_changed;
 use super::pages::{Pages, RangeArgs};
 use super::session::Session;
@@ -27,6 +27,14 @@ pub(crate) struct ReadQuorum {
     /// left out [default: quorum, or that of a stricter namespace]
     #[arg(long)]
     r: Option<String>,
+}
+
+/// The decision to copy the data of an encrypted cluster in clear.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct ClearText {
+    /// Write the data unencrypted although the cluster encrypts it at rest
+    #[arg(long)]
+    unencrypted: bool,
 }
 
 /// Why an export ended early.
@@ -61,6 +69,20 @@ enum LargeValue {
     Changed,
 }
 
+impl ReadQuorum {
+    /// Returns the quorum of all replicas.
+    pub(crate) fn all() -> ReadQuorum {
+        ReadQuorum { r: Some("all".into()) }
+    }
+}
+
+impl ClearText {
+    /// Returns whether the data of the cluster may be written unencrypted.
+    pub(crate) async fn is_allowed(&self, session: &Session) -> Result<bool> {
+        Ok(self.unencrypted || !session.status().await?.encrypted)
+    }
+}
+
 impl<'a> Exporter<'a> {
     pub(crate) fn new(
         session: &'a Session,
@@ -92,8 +114,11 @@ impl<'a> Exporter<'a> {
         Ok(())
     }
 
-    /// Exports a listed key, or its current state if it changes while its large values are read.
+    /// Exports a listed key, or its current state if it changes while its large values are read. Omits a lock.
     pub(crate) async fn export_key(&mut self, mut item: Item) -> Result<(), ExportError> {
+        if is_lock(&item) {
+            return Ok(());
+        }
         let key = item.key_bytes().ok_or_else(|| ExportError::Cluster(anyhow!("a listing item has no key")))?;
         let mut has_written_parts = false;
         for _ in 0..MAX_READS_OF_A_KEY {
@@ -101,10 +126,10 @@ impl<'a> Exporter<'a> {
                 return Ok((self.write_line)(&key_line(&item, siblings))?);
             }
             match self.reader.list_again(&key).await.map_err(ExportError::Cluster)? {
-                Some(current) => item = current,
+                Some(current) if !is_lock(&current) => item = current,
                 // A line without values tells an import to discard the parts.
-                None if has_written_parts => return Ok((self.write_line)(&key_line(&item, Vec::new()))?),
-                None => return Ok(()),
+                _ if has_written_parts => return Ok((self.write_line)(&key_line(&item, Vec::new()))?),
+                _ => return Ok(()),
             }
         }
         Err(ExportError::Cluster(anyhow!("key \"{}\" changes faster than it can be read", key.escape_ascii())))
@@ -148,7 +173,7 @@ impl<'a> Exporter<'a> {
     /// Returns the request for one version of a listed key. It fails if the key has changed since it was listed.
     fn request_for(&self, key: &[u8], item: &Item, version: &Sibling) -> Request {
         let context = item.context.as_deref().unwrap_or_default();
-        let request = self.reader.session.with_timeout(Request::get(key)).header(IF_MATCH, &format!("\"{context}\""));
+        let request = self.reader.session.with_options(Request::get(key)).header(IF_MATCH, &format!("\"{context}\""));
         // Strong keys, which have a revision, take no quorum.
         let quorum = self.reader.quorum().into_iter().filter(|_| item.revision.is_none());
         let sibling = (!version.id.is_empty()).then_some(("sibling", version.id.as_str()));
@@ -213,7 +238,7 @@ impl<'a> KeyReader<'a> {
                 request = request.query(name, value);
             }
         }
-        let BatchResults { results } = self.session.fetch(self.session.with_timeout(request)).await?.parse()?;
+        let BatchResults { results } = self.session.fetch(self.session.with_options(request)).await?.parse()?;
         anyhow::ensure!(results.len() == keys.len(), "invalid response: a batch lacks results");
         let mut items = Vec::new();
         for (key, result) in keys.iter().zip(results) {

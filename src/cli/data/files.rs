@@ -1,5 +1,6 @@
 //! Transfers between local files and keys, with bounded memory, a progress bar, and resumption after an interruption.
 
+use crate::process::state::state_directory;
 use crate::remote::connection::ConnectionArgs;
 use dunlin_client::{
     Cluster, Download, DownloadPosition, Request, RequestError, Response, RetryPolicy, StatusCode, Upload,
@@ -140,10 +141,8 @@ impl Sender<'_> {
 
     /// Returns the file for the upload id of this version of a file, with this key and these options.
     fn saved_id_path(&self, metadata: &Metadata) -> Option<PathBuf> {
-        let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-        let state = variable("XDG_STATE_HOME").or_else(|| Some(variable("HOME")?.join(".local/state")))?;
         let identity = format!("{:?}", (self.key, &self.options, version_of(metadata)));
-        Some(state.join("dunlin/uploads").join(blake3::hash(identity.as_bytes()).to_hex().as_str()))
+        Some(state_directory()?.join("uploads").join(blake3::hash(identity.as_bytes()).to_hex().as_str()))
     }
 }
 

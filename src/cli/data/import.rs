@@ -1,17 +1,19 @@
 //! `dunlin import`: writes JSON lines, CSV, a directory or an export into a cluster.
 
 use super::duplicates::Duplicates;
-use super::entry::{Content, Entry, Line, Part};
+use super::entry::{Content, Entry, Line, Part, parse_json};
 use super::export::failed;
 use super::input::open::{InputArgs, Records};
 use super::input::record::{Location, NewValue, Record};
 use super::kv::{Exit, Output};
+use super::namespaces::{self, NAMESPACES_FIELD};
 use super::parts::{KeyParts, missing_part};
 use super::replace::{ReplaceError, Replaced, replace};
 use super::session::{ClusterArgs, Session};
 use crate::process::escape;
 use clap::Args;
 use serde::Serialize;
+use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::io::{self, Write};
@@ -34,6 +36,9 @@ const MAX_REPORTED_PROBLEMS: usize = 1000;
 /// Without --key, each line is like {"key": "a", "value": "b"}, where the value can be any JSON. Optional fields are
 /// content_type, ttl, metadata and headers. Lines from `dunlin export` also keep their siblings and expiry times.
 ///
+/// The namespaces of an export are created, which needs the admin role. If that would replace a setting or affect
+/// existing keys, nothing is imported.
+///
 /// With --key 'user/{id}', each JSON line or CSV row is stored as a JSON object. CSV needs a header row. So does a
 /// table in the text format of PostgreSQL or MySQL, for which you pass --quotes text.
 ///
@@ -46,6 +51,9 @@ const MAX_REPORTED_PROBLEMS: usize = 1000;
 pub(crate) struct ImportArgs {
     #[command(flatten)]
     input: InputArgs,
+    /// Import the keys of an export under the settings of this cluster, and not those of the export
+    #[arg(long)]
+    ignore_namespaces: bool,
     /// Print the numbers of written, expired and failed keys as JSON
     #[arg(long)]
     json: bool,
@@ -59,9 +67,9 @@ pub(crate) struct Summary {
     written: usize,
     expired: usize,
     failed: usize,
-    /// The failed keys that are counters, which cannot hold their values.
+    /// The failed keys that cannot hold their values, so that a retry would fail too.
     #[serde(skip)]
-    wrong_type: usize,
+    unfit: usize,
     /// Keys with a value that was already incomplete when it was exported.
     #[serde(skip_serializing_if = "is_zero")]
     incomplete: usize,
@@ -95,6 +103,7 @@ struct Importer<'a> {
     /// The part lines whose key line has not been read yet, with the location of the first.
     parts: Option<(Location, KeyParts)>,
     duplicates: Duplicates,
+    ignores_namespaces: bool,
     /// The earliest record that failed because the cluster took no more writes.
     stopped_at: Option<Location>,
     summary: Summary,
@@ -112,7 +121,8 @@ pub(super) async fn import(args: &ImportArgs, mut output: Output<'_>) -> io::Res
         Ok(session) => Arc::new(session),
         Err(error) => return failed(&mut output, error),
     };
-    let mut importer = Importer::new(&session, output.stderr);
+    let mut importer =
+        Importer { ignores_namespaces: args.ignore_namespaces, ..Importer::new(&session, output.stderr) };
     importer.add_all(records).await?;
     importer.finish().await?;
     let Importer { summary, duplicates, stopped_at, .. } = importer;
@@ -158,6 +168,7 @@ impl<'a> Importer<'a> {
             keys_in_flight: BTreeSet::new(),
             parts: None,
             duplicates: Duplicates::default(),
+            ignores_namespaces: false,
             stopped_at: None,
             summary: Summary::default(),
             problems: 0,
@@ -212,7 +223,23 @@ impl<'a> Importer<'a> {
     }
 
     async fn add_exported(&mut self, location: Location, line: &[u8]) -> io::Result<()> {
-        match Line::parse(line) {
+        let mut line = match parse_json(line) {
+            Ok(line) => line,
+            Err(error) => return self.reject(&location, &error),
+        };
+        if let Some(exported) = line.get_mut(NAMESPACES_FIELD).map(Value::take)
+            && !self.ignores_namespaces
+            && let Err(error) =
+                async { namespaces::import(self.session, serde_json::from_value(exported)?).await }.await
+        {
+            self.summary.failed += 1;
+            self.summary.stopped = Some(escape::line(format!(
+                "cannot apply the namespaces of the export: {error}. Let an admin set them, or pass --ignore-namespaces to \
+                 import the keys under the settings of this cluster"
+            )));
+            return Ok(());
+        }
+        match Line::from_json(line) {
             Ok(Line::Part(part)) => self.add_part(location, part).await,
             Ok(Line::Entry(entry)) => {
                 let parts = match self.take_parts(&entry.key).await? {
@@ -341,9 +368,9 @@ impl<'a> Importer<'a> {
                 self.summary.written += 1;
                 "it has siblings, but its namespace returns only the newest".to_owned()
             }
-            Err(ReplaceError::WrongType(error)) => {
+            Err(ReplaceError::Unfit(error)) => {
                 self.summary.failed += 1;
-                self.summary.wrong_type += 1;
+                self.summary.unfit += 1;
                 error
             }
             Err(ReplaceError::Key(error)) => {
@@ -376,9 +403,9 @@ impl Summary {
         self.failed == 0
     }
 
-    /// Returns whether a key has failed for another reason than the type of its namespace.
+    /// Returns whether a key has failed that could succeed in a retry.
     pub(crate) fn has_retryable_failures(&self) -> bool {
-        self.failed > self.wrong_type
+        self.failed > self.unfit
     }
 }
 

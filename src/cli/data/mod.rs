@@ -12,6 +12,7 @@ pub(super) mod find;
 pub(super) mod import;
 pub(super) mod input;
 pub mod kv;
+pub(super) mod namespaces;
 pub(super) mod pages;
 mod parts;
 mod prefix;

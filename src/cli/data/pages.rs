@@ -59,6 +59,15 @@ impl RangeArgs {
         RangeArgs { prefix: Some(OsStr::from_bytes(key).to_owned()), bounds: BoundArgs::default() }
     }
 
+    /// Returns whether the range can have keys with `prefix`.
+    pub(super) fn overlaps(&self, prefix: &[u8]) -> bool {
+        let own = self.prefix.as_deref().unwrap_or_default().as_bytes();
+        let start = self.bounds.start.as_deref().unwrap_or_default().as_bytes();
+        (own.starts_with(prefix) || prefix.starts_with(own))
+            && (start <= prefix || start.starts_with(prefix))
+            && self.bounds.end.as_ref().is_none_or(|end| prefix < end.as_bytes())
+    }
+
     /// Returns the query. `default_prefix` applies if the options have no prefix.
     pub(crate) fn query(&self, default_prefix: &[u8]) -> Query {
         self.bounds.query(self.prefix.as_ref().map_or(default_prefix, |prefix| prefix.as_bytes()))
@@ -110,6 +119,17 @@ impl ResultArgs {
     }
 }
 
+/// Returns whether any key has `prefix`.
+pub(crate) async fn has_keys(session: &Session, prefix: &[u8]) -> Result<bool> {
+    let mut pages = Pages::new(session, &RangeArgs::starting_with(prefix), &[("r", "quorum"), ("sloppy", "false")]);
+    while let Some(items) = pages.next(1).await? {
+        if !items.is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// Iterates over the pages of a listing.
 pub(crate) struct Pages<'a> {
     session: &'a Session,
@@ -137,7 +157,7 @@ impl<'a> Pages<'a> {
     pub(super) async fn next_page(&mut self, limit: usize) -> Result<Option<QueryPage<Listed>>> {
         let Some(query) = self.next.clone() else { return Ok(None) };
         let query = query.page_size(limit.min(MAX_PAGE_KEYS));
-        let mut request = self.session.with_timeout(query.request());
+        let mut request = self.session.with_options(query.request());
         for (name, value) in &self.parameters {
             request = request.query(name, value);
         }

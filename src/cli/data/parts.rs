@@ -2,9 +2,10 @@
 
 use super::entry::{Content, Entry, Expiry, Part, Sibling};
 use super::input::record::NewValue;
-use super::replace::ReplaceError;
+use super::replace::{ReplaceError, take_exported_metadata};
 use super::session::Session;
-use dunlin_client::{RequestError, Upload, UploadOptions};
+use dunlin_api::header::EXPORTED_METADATA;
+use dunlin_client::{Request, RequestError, Upload, UploadOptions};
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -73,7 +74,13 @@ impl KeyParts {
         // An export starts a value again if the key changes while it is read.
         if part.offset == 0 {
             let cluster = session.cluster().await.map_err(|error| ReplaceError::Cluster(error.to_string()))?;
-            let upload = Upload::begin(cluster, &self.key, &part.options).await.map_err(classify)?;
+            let mut options = part.options;
+            let exported = take_exported_metadata(&mut options.metadata);
+            let with_metadata = |request: Request| match &exported {
+                Some(exported) => request.header(EXPORTED_METADATA, exported),
+                None => request,
+            };
+            let upload = Upload::begin_with(cluster, &self.key, &options, with_metadata).await.map_err(classify)?;
             if let Some(earlier) = self.values.insert(part.sibling, PartialValue { upload, parts: 0, size: 0 }) {
                 // If this fails, the upload expires.
                 let _ = earlier.upload.abort().await;
@@ -113,7 +120,7 @@ pub(super) fn missing_part() -> ReplaceError {
 
 fn classify(error: RequestError) -> ReplaceError {
     match error {
-        RequestError::Refused(problem) if problem.code == "wrong_type" => ReplaceError::WrongType(problem.to_string()),
+        RequestError::Refused(problem) if problem.code == "wrong_type" => ReplaceError::Unfit(problem.to_string()),
         RequestError::Refused(problem) if problem.status == 413 => {
             ReplaceError::Key(format!("413: {problem}; raise limits.max_value_bytes"))
         }

@@ -6,11 +6,12 @@
 use super::entry::{Content, Entry, Expiry, Sibling};
 use super::session::{Session, describe_problem};
 use bytes::Bytes;
-use dunlin_api::header;
+use dunlin_api::{LOCK_TYPE, header};
 use dunlin_client::{Request, Response, StatusCode};
 use dunlin_model::base::limits::MAX_SIBLINGS;
-use dunlin_service::kv::{MAX_TTL_MS, StoredHeaders, ValueAttributes};
+use dunlin_service::kv::{MAX_METADATA_FIELDS, MAX_TTL_MS, StoredHeaders, ValueAttributes};
 use hyper::header::{CONTENT_TYPE, HeaderName, IF_MATCH, IF_NONE_MATCH};
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Instant, SystemTime};
 
@@ -33,8 +34,8 @@ pub(super) enum Replaced {
 pub(super) enum ReplaceError {
     /// This key was refused.
     Key(String),
-    /// The key is a counter, which cannot hold the value. Every retry fails too.
-    WrongType(String),
+    /// The key cannot hold the values, because it is a counter or they are too many. Every retry fails too.
+    Unfit(String),
     /// The cluster cannot take any writes.
     Cluster(String),
 }
@@ -59,7 +60,7 @@ pub(super) async fn replace(session: &Session, entry: &Entry) -> Result<Replaced
     let max_rounds = if live.iter().all(|one| inline(one).is_some()) { MAX_ROUNDS } else { 1 };
     for Sibling { content_type, metadata, headers, .. } in &live {
         StoredHeaders::new(headers.clone()).map_err(|error| ReplaceError::Key(format!("invalid headers: {error}")))?;
-        let checked = ValueAttributes::new(Some(content_type), metadata.clone(), None);
+        let checked = ValueAttributes::of_exported(Some(content_type), metadata.clone(), None);
         checked.map_err(|error| ReplaceError::Key(format!("the content type or metadata {error}")))?;
     }
     let mut rounds = 0;
@@ -102,7 +103,7 @@ impl KeyWriter<'_> {
         }
         if live.len() > MAX_SIBLINGS {
             let all = live.len();
-            return Err(ReplaceError::Key(format!(
+            return Err(ReplaceError::Unfit(format!(
                 "only the newest {MAX_SIBLINGS} of its {all} siblings were written"
             )));
         }
@@ -114,20 +115,29 @@ impl KeyWriter<'_> {
         for condition in [IF_NONE_MATCH, IF_MATCH].iter().cycle().take(MAX_CONDITIONAL_WRITES) {
             let response = self.send(|| self.put(sibling).header(condition.clone(), "*")).await?;
             if response.code().is_some_and(|code| code == "wrong_type") {
-                // The key is a counter. Unlike an increment, a reset is safe to repeat. It reads all reachable replicas,
-                // whatever the namespace says, because the increments that it misses would count twice.
-                let reset = || self.put(sibling).query("reset", "true").query("r", "all");
-                let response = self.send(reset).await?;
-                if matches!(response.status, StatusCode::BAD_REQUEST | StatusCode::PAYLOAD_TOO_LARGE) {
-                    return Err(ReplaceError::WrongType(describe_problem(&response)));
-                }
-                return succeeded(&response);
+                return self.reset_counter(sibling).await;
             }
             if response.status != StatusCode::PRECONDITION_FAILED {
                 return succeeded(&response);
             }
+            if has_one_value(&response)
+                && self.send(|| Request::head(self.key)).await?.header("content-type") == Some(LOCK_TYPE)
+            {
+                return Err(ReplaceError::Key("it is a held lock, which would get a second holder".into()));
+            }
         }
         Err(ReplaceError::Key("other clients keep creating and deleting the key".into()))
+    }
+
+    /// Unlike an increment, a reset is safe to repeat. The increments that it misses would count twice.
+    async fn reset_counter(&self, sibling: &Sibling) -> Result<(), ReplaceError> {
+        // A reset skips the replicas that are down, whereas this read fails until all are up.
+        self.send(|| Request::head(self.key).query("r", "all").query("sloppy", "false")).await?;
+        let response = self.send(|| self.put(sibling).query("reset", "true").query("r", "all")).await?;
+        if matches!(response.status, StatusCode::BAD_REQUEST | StatusCode::PAYLOAD_TOO_LARGE) {
+            return Err(ReplaceError::Unfit(describe_problem(&response)));
+        }
+        succeeded(&response)
     }
 
     fn put(&self, sibling: &Sibling) -> Request {
@@ -139,7 +149,7 @@ impl KeyWriter<'_> {
         let mut attempts = 0;
         let counted = || {
             attempts += 1;
-            self.session.with_timeout(request())
+            self.session.with_options(request())
         };
         let response = self.session.send(counted).await;
         self.has_repeated.fetch_or(attempts > 1, Ordering::Relaxed);
@@ -188,6 +198,15 @@ fn with_expiry(request: Request, expiry: &Expiry, now: SystemTime) -> Request {
     }
 }
 
+/// Empties `metadata` and returns the value of [`header::EXPORTED_METADATA`], if one header per field would be refused
+/// or lose spaces.
+pub(super) fn take_exported_metadata(metadata: &mut BTreeMap<String, String>) -> Option<String> {
+    if metadata.len() <= MAX_METADATA_FIELDS && metadata.values().all(|value| value.trim_ascii() == value) {
+        return None;
+    }
+    Some(serde_json::json!(std::mem::take(metadata)).to_string())
+}
+
 /// Builds the write of one value, without its expiry.
 fn put(key: &[u8], sibling: &Sibling) -> Request {
     if let Content::InParts { upload: Some(upload), .. } = &sibling.content {
@@ -195,9 +214,12 @@ fn put(key: &[u8], sibling: &Sibling) -> Request {
     }
     let value = inline(sibling).cloned().unwrap_or_default();
     let mut request = Request::put(key, value).header(CONTENT_TYPE, &sibling.content_type);
+    let mut metadata = sibling.metadata.clone();
+    if let Some(exported) = take_exported_metadata(&mut metadata) {
+        request = request.header(header::EXPORTED_METADATA, &exported);
+    }
     // `replace` has checked that the names are valid.
-    let metadata =
-        sibling.metadata.iter().map(|(name, value)| (format!("{}{name}", header::META_PREFIX), value.clone()));
+    let metadata = metadata.iter().map(|(name, value)| (format!("{}{name}", header::META_PREFIX), value.clone()));
     for (name, value) in metadata.chain(sibling.headers.clone()) {
         if let Ok(name) = HeaderName::try_from(name) {
             request = request.header(name, &value);

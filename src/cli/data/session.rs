@@ -4,6 +4,7 @@ use super::files::connect;
 use crate::remote::connection::{ConnectionArgs, Nodes};
 use anyhow::{Result, anyhow, bail};
 use clap::Args;
+use dunlin_api::{ClusterStatus, header};
 use dunlin_client::{Client, ClientError, Cluster, Method, Request, Response, StatusCode};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
@@ -45,6 +46,8 @@ pub(crate) struct Session {
     /// The cluster time at one instant.
     cluster_time: OnceCell<(SystemTime, Instant)>,
     timeout: Option<String>,
+    /// Whether reads include the keys of unfinished restores.
+    reads_restores: bool,
     /// Until a request has succeeded, a connection failure probably means a wrong URL and is not retried.
     has_succeeded: AtomicBool,
     retry_warning: RetryWarning,
@@ -88,6 +91,7 @@ impl Session {
             cluster: OnceCell::new(),
             cluster_time: OnceCell::new(),
             timeout,
+            reads_restores: false,
             has_succeeded: AtomicBool::new(false),
             retry_warning: RetryWarning::default(),
         })
@@ -95,13 +99,22 @@ impl Session {
 
     /// Returns a session with the same cluster that authenticates with `token`.
     pub(crate) fn with_token(&self, token: String) -> Result<Session> {
-        Session::new(self.connection.with_token(token)?, self.timeout.clone())
+        self.with_connection(self.connection.with_token(token)?)
     }
 
     /// Returns a session that continues at the other nodes of the cluster if the listed ones fail.
     pub(crate) async fn with_all_nodes(&self) -> Result<Session> {
         let urls = connect(&self.connection).await?.urls();
-        Session::new(self.connection.with_further_urls(urls), self.timeout.clone())
+        self.with_connection(self.connection.with_further_urls(urls))
+    }
+
+    fn with_connection(&self, connection: ConnectionArgs) -> Result<Session> {
+        Ok(Session { reads_restores: self.reads_restores, ..Session::new(connection, self.timeout.clone())? })
+    }
+
+    /// Lets the session of an admin read the keys of unfinished restores.
+    pub(crate) fn reading_restores(self) -> Session {
+        Session { reads_restores: true, ..self }
     }
 
     /// Returns a secret that cannot be computed without both `seed` and the credentials of this session.
@@ -135,12 +148,20 @@ impl Session {
         Ok((now, Instant::now()))
     }
 
-    /// Adds the `timeout` parameter to a request for keys, if one was given.
-    pub(crate) fn with_timeout(&self, request: Request) -> Request {
-        match &self.timeout {
-            Some(timeout) => request.query("timeout", timeout),
-            None => request,
+    /// Adds the options of this session to a request for keys.
+    pub(crate) fn with_options(&self, mut request: Request) -> Request {
+        if let Some(timeout) = &self.timeout {
+            request = request.query("timeout", timeout);
         }
+        if self.reads_restores {
+            request = request.header(header::PREFER, header::READ_RESTORES);
+        }
+        request
+    }
+
+    /// Returns the status of the cluster.
+    pub(crate) async fn status(&self) -> Result<ClusterStatus> {
+        Ok(self.fetch(Request::raw(Method::GET, "/cluster")).await?.parse()?)
     }
 
     /// Sends a request and returns the response if its status is 2xx.

@@ -9,6 +9,7 @@ pub(super) mod exit;
 pub(super) mod optimization;
 pub(super) mod password;
 pub(super) mod shutdown;
+pub(super) mod state;
 pub(super) mod stdout;
 pub(super) mod table;
 pub(super) mod terminal;

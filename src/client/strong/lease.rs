@@ -3,7 +3,7 @@
 //! Each request uses no other key. A transaction on several keys would lock the key, and would delay the holder's
 //! renewals if its coordinator failed.
 
-use crate::operation::{delete, get, if_revision, put, touch};
+use crate::operation::{delete, get, if_revision, put_lock, touch};
 use crate::request::InvalidResponse;
 use crate::{Cluster, RequestError};
 use dunlin_api::{Txn, TxnResults};
@@ -48,7 +48,7 @@ impl Lease {
     /// Creates the key unless another client holds it. Returns its revision, and the start of the lease.
     pub(super) async fn take(&self) -> Result<Option<(u64, Instant)>, RequestError> {
         let sent_at = Instant::now();
-        let create = if_revision(&self.key, 0, put(&self.key, &self.holder, self.duration));
+        let create = if_revision(&self.key, 0, put_lock(&self.key, &self.holder, self.duration));
         let TxnResults { succeeded, mut results } =
             self.cluster.execute(&Txn { otherwise: vec![get(&self.key)], ..create }).await?;
         // The key has this holder if an attempt with an unknown outcome has taken effect.

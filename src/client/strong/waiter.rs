@@ -1,7 +1,7 @@
 //! Waits for a lock in the order of arrival. See docs/internals/locks.md; the Python client uses the same protocol.
 
 use super::queue::{Queue, RENEWING_WAITERS, Ticket};
-use crate::operation::{delete, get, if_revision, put};
+use crate::operation::{delete, get, if_revision, put_lock};
 use crate::request::{InvalidResponse, Request};
 use crate::{Cluster, RequestError, Response, RetryPolicy};
 use base64::Engine;
@@ -171,7 +171,7 @@ impl<'a> Waiter<'a> {
     /// Stores the queue unless another client has changed it, and reads it back. Returns whether it was stored.
     async fn write(&mut self, ticket: Ticket) -> Result<bool, RequestError> {
         let operation = match self.queue.encode(ticket) {
-            Some(value) => put(&self.queue_key, &value, QUEUE_TTL),
+            Some(value) => put_lock(&self.queue_key, &value, QUEUE_TTL),
             None => delete(&self.queue_key),
         };
         let mut txn = if_revision(&self.queue_key, self.queue.revision(), operation);

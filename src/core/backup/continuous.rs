@@ -89,7 +89,17 @@ impl<'a, I: ContinuousIo, J: Journal<I>> ContinuousBackup<'a, I, J> {
     /// Waits until the next restore point is due, and stores it. It contains every write that a majority had acknowledged
     /// at its start, and no part of a transaction.
     pub async fn add_restore_point(&mut self) -> Result<(), ContinuousError<I::Error>> {
-        self.sleep(self.next_start.since(self.io.now())).await?;
+        self.wait_until_due().await?;
+        self.add_restore_point_now().await
+    }
+
+    /// Follows the changes until the next restore point is due. Cancel-safe.
+    pub async fn wait_until_due(&mut self) -> Result<(), I::Error> {
+        self.sleep(self.next_start.since(self.io.now())).await
+    }
+
+    /// Like [`Self::add_restore_point`], without the wait.
+    pub async fn add_restore_point_now(&mut self) -> Result<(), ContinuousError<I::Error>> {
         loop {
             self.next_start = self.io.now() + INTERVAL;
             self.journal.begin_restore_point().await?;

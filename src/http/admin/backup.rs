@@ -39,8 +39,8 @@ pub(super) async fn export_credentials(request: ApiRequest) -> Response {
 
 /// Import users and tokens
 ///
-/// Adds or replaces the given users and tokens in one atomic change, and keeps all others. Tokens that have expired,
-/// or that this cluster has revoked, are left out.
+/// Adds or replaces the given users and tokens in one atomic change, and keeps all others. Expired tokens are left
+/// out, and so are the users and tokens that this cluster has removed.
 #[utoipa::path(
     post, path = "/admin/credentials", tag = "access",
     request_body(content = StoredCredentials, example = json!({"users": {}, "tokens": {}})),
@@ -94,8 +94,8 @@ pub(super) async fn forget_backup(request: ApiRequest) -> Result<Response, Probl
 
 /// Record a restore
 ///
-/// Until the restore is ended, the status reports it, and `dunlin_restore-<restore>_<secret>` is an admin token to which
-/// quotas do not apply.
+/// Until the restore is ended, only the admin token `dunlin_restore-<restore>_<secret>` can use the keys with its prefix,
+/// and quotas do not apply to it. Other clients get 503, and a restore of overlapping keys gets 412.
 #[utoipa::path(
     put, path = "/admin/restores/{restore}", tag = "access",
     params(("restore" = String, Path, description = "The id of the restore", example = "9d2e5b7c01a4f368")),

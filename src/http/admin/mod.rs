@@ -6,6 +6,7 @@ mod backup;
 mod commits;
 mod layout;
 mod metrics;
+mod namespace_plan;
 mod namespaces;
 mod routes;
 mod status;

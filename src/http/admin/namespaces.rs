@@ -1,31 +1,29 @@
 //! `/admin/namespaces`.
 
 use super::access::{check_no_wildcard, parse_json, policy_admin};
+use super::namespace_plan::{NamespacePlan, SCHEMA_FIELDS};
 use super::strong::invalid;
-use crate::audit::with_change;
+use crate::audit::{with_change, without_audit};
 use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
 use crate::routing::ApiRequest;
 use dunlin_api::{
-    Code, Consistency, EffectiveSetting, EffectiveSettings, NamespaceInfo, NamespacePatch, NamespaceRequest,
-    Namespaces, ValueType,
+    Code, Consistency, EffectiveSetting, EffectiveSettings, NamespaceChanges, NamespaceInfo, NamespaceList,
+    NamespacePatch, NamespaceRequest, Namespaces, Role, ValueType,
 };
-use dunlin_core::replication::{Failure, Options, Sloppiness};
-use dunlin_model::policy::{INHERITS_FIELD, KeyPrefix, Namespace, PolicyEdit};
-use dunlin_model::ring::{KeySchema, Layout, PartitionRuleError};
+use dunlin_core::replication::{Options, Sloppiness};
+use dunlin_model::policy::{KeyPrefix, MAX_DOCUMENT_BYTES, Namespace, PolicyEdit};
+use dunlin_model::ring::Layout;
 use dunlin_service::kv::KeyValueService;
-use dunlin_service::policies::AccessAdmin;
-use dunlin_service::prefixes::{PrefixAdminError, Switch};
+use dunlin_service::policies::AccessError;
+use dunlin_service::prefixes::Switch;
 use dunlin_service::usage::UsageScope;
 use hyper::StatusCode;
-use serde_json::{Value, json};
-use std::collections::BTreeSet;
+use serde_json::{Map, Value, json};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Large enough for the maximum number of indexes.
 const MAX_BODY_BYTES: usize = 64 << 10;
-
-/// The settings that are stored in the layout.
-const SCHEMA_FIELDS: [&str; 3] = ["consistency", "partition_segments", "type"];
 
 /// List namespaces
 #[utoipa::path(get, path = "/admin/namespaces", tag = "access", responses(
@@ -34,10 +32,68 @@ const SCHEMA_FIELDS: [&str; 3] = ["consistency", "partition_segments", "type"];
 pub(super) async fn list_namespaces(request: ApiRequest) -> Response {
     let service = &request.state.service;
     let used_bytes = service.namespace_usage(UsageScope::Cluster).await;
-    let mut prefixes = BTreeSet::from_iter(service.core().consistency().prefixes());
-    prefixes.extend(service.authenticator().rules().namespaces.iter().map(|(prefix, _)| prefix.clone()));
-    let namespaces = prefixes.into_iter().map(|prefix| describe(service, prefix)).collect();
+    let namespaces = all_prefixes(service).into_iter().map(|prefix| describe(service, prefix)).collect();
     response::json(StatusCode::OK, &Namespaces { namespaces, used_bytes, inheritance: true })
+}
+
+/// List the namespaces of the caller's keys
+///
+/// These are the namespaces that apply to any key which the caller may read.
+#[utoipa::path(get, path = "/cluster/namespaces", tag = "status", responses(
+    (status = 200, description = "The namespaces", body = NamespaceList),
+))]
+pub(super) async fn list_readable_namespaces(request: ApiRequest) -> Result<Response, Problem> {
+    let service = &request.state.service;
+    let mut grants = request.caller.grants()?;
+    grants.retain(|grant| grant.role >= Role::Read);
+    // This fails while the node has just started, and may not know the current namespaces.
+    if let Some(grant) = grants.first() {
+        request.caller.authorize(Role::Read, grant.prefix.as_bytes())?;
+    }
+    let mut prefixes = all_prefixes(service);
+    prefixes.retain(|prefix| grants.iter().any(|grant| grant.prefix.overlaps(prefix)));
+    let namespaces = prefixes.into_iter().map(|prefix| describe(service, prefix)).collect();
+    Ok(response::json(StatusCode::OK, &NamespaceList { namespaces }))
+}
+
+/// Change settings of several namespaces
+///
+/// Each namespace changes as with its own PATCH, but all are checked together before the first one changes. Schemas then
+/// change one at a time, so repeat a request that fails after its checks. Without them, the request is atomic.
+#[utoipa::path(
+    patch, path = "/admin/namespaces", tag = "access",
+    request_body(content = NamespaceChanges, example = json!({"namespaces": {"logs-": {"ttl_ms": 600000}}, "dry_run": true})),
+    responses((status = 200, description = "The new settings of these namespaces", body = NamespaceList)),
+)]
+pub(super) async fn update_namespaces(request: ApiRequest) -> Result<Response, Problem> {
+    let service = &request.state.service;
+    let body = request.read_trusted_body(MAX_DOCUMENT_BYTES).await?;
+    let NamespaceChanges { namespaces, dry_run, must_exist } = parse_json(&body.value)?;
+    let existing = all_prefixes(service);
+    let mut patches = BTreeMap::new();
+    for (text, patch) in namespaces {
+        check_no_wildcard(&text)?;
+        let prefix = parse_prefix(&text)?;
+        if must_exist && !existing.contains(&prefix) {
+            return Err(AccessError::NotFound(format!("namespace {prefix:?}")).into());
+        }
+        if patches.insert(prefix.clone(), patch).is_some() {
+            return Err(invalid("namespaces", format!("the prefix {prefix:?} occurs twice")));
+        }
+    }
+    let change = json!({"namespaces": patches});
+    let NamespacePlan { switches, results } = plan(&request, patches, |prefix, fields| {
+        // An update loses against a concurrent removal, but needs an entry, which a prefix with only a schema lacks.
+        let has_entry = service.authenticator().rules().namespaces.get(prefix).is_some();
+        if must_exist && has_entry { PolicyEdit::Update(fields) } else { PolicyEdit::Upsert(fields) }
+    })?;
+    request.state.admin()?.prefixes.check(service, &switches).await?;
+    if dry_run || switches.is_empty() {
+        return Ok(without_audit(response::json(StatusCode::OK, &NamespaceList { namespaces: results })));
+    }
+    execute(&request, &switches).await?;
+    let namespaces = switches.into_iter().map(|switch| describe(service, switch.prefix)).collect();
+    Ok(with_change(response::json(StatusCode::OK, &NamespaceList { namespaces }), change))
 }
 
 /// Get the effective settings of a key
@@ -136,137 +192,51 @@ pub(super) async fn remove_namespace(request: ApiRequest) -> Result<Response, Pr
         request.state.admin()?.access.check_namespace_exists(&switch.prefix)?;
     }
     let change = json!({"namespace": switch.prefix, "removed": true});
-    execute(&request, switch).await?;
+    execute(&request, &[switch]).await?;
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), change))
 }
 
-async fn patch_namespace(request: &ApiRequest, mut patch: NamespacePatch) -> Result<Response, Problem> {
-    let service = &request.state.service;
+async fn patch_namespace(request: &ApiRequest, patch: NamespacePatch) -> Result<Response, Problem> {
     check_no_wildcard(request.raw_path_parameter())?;
     let prefix = prefix(request)?;
-    // `Namespace` ignores unknown fields so that it can read policies from newer nodes. Here they are likely to be typos.
-    let known = [&Namespace::FIELDS[..], &SCHEMA_FIELDS].concat();
-    if let Some(unknown) = patch.0.keys().find(|name| !known.contains(&name.as_str())) {
-        let detail = format!("unknown namespace setting {unknown:?}");
-        return Err(Problem::new(Code::ParameterUnknown, detail).allowed(known));
-    }
     let mut change = patch.0.clone();
     change.retain(|name, _| SCHEMA_FIELDS.contains(&name.as_str()));
-    let switch = take_schema(prefix.clone(), &mut patch)?;
-    let layout = request.state.admin()?.prefixes.layout();
-    let schema = effective_schema(&layout, &switch)?;
-    check_settings(service, &layout, &prefix, schema, &patch)?;
-    patch.0.insert(INHERITS_FIELD.into(), true.into());
-    // The layout does not record the request for a schema that a shorter prefix already provides.
-    patch.0.extend(change.clone());
-    execute(request, Switch { settings: Some(PolicyEdit::Upsert(patch.0)), ..switch }).await?;
-    let info = describe(service, prefix);
+    let plan = plan(request, [(prefix.clone(), patch)].into(), |_, fields| PolicyEdit::Upsert(fields))?;
+    execute(request, &plan.switches).await?;
+    let info = describe(&request.state.service, prefix);
     change.extend([("namespace".into(), json!(info.prefix)), ("rules".into(), json!(info.settings))]);
     Ok(with_change(response::json(StatusCode::OK, &info), change.into()))
 }
 
-async fn execute(request: &ApiRequest, switch: Switch) -> Result<(), Problem> {
+fn plan(
+    request: &ApiRequest,
+    patches: BTreeMap<KeyPrefix, NamespacePatch>,
+    edit: impl Fn(&KeyPrefix, Map<String, Value>) -> PolicyEdit,
+) -> Result<NamespacePlan, Problem> {
+    let service = &request.state.service;
+    let mut settings = BTreeMap::new();
+    for (prefix, stored) in service.authenticator().rules().namespaces.iter() {
+        settings.insert(prefix.clone(), service.core().consistency().applicable(prefix.as_bytes(), stored.clone()));
+    }
+    NamespacePlan::new(Layout::clone(&request.state.admin()?.prefixes.layout()), settings, patches, edit)
+}
+
+async fn execute(request: &ApiRequest, switches: &[Switch]) -> Result<(), Problem> {
     let service = &request.state.service;
     let access = policy_admin(request)?;
-    access.convert_namespaces(&switch.prefix, &node_defaults(service), service.core().consistency()).await?;
-    request.state.admin()?.prefixes.switch(service, &switch).await?;
+    for switch in switches {
+        access.convert_namespaces(&switch.prefix, &node_defaults(service), service.core().consistency()).await?;
+        request.state.admin()?.prefixes.switch(service, switch).await?;
+    }
     // The settings are already in force if this request has changed the schema, but another request may have done that.
-    if let Some(edit) = switch.settings {
-        access.edit_namespace(&switch.prefix, edit).await?;
-    }
-    Ok(())
+    Ok(access.edit_namespaces(switches).await?)
 }
 
-/// Removes the [`SCHEMA_FIELDS`] from `patch`, and parses them.
-fn take_schema(prefix: KeyPrefix, patch: &mut NamespacePatch) -> Result<Switch, Problem> {
-    let mut switch = Switch { prefix, ..Switch::default() };
-    if let Some(value) = patch.0.remove("consistency") {
-        let consistency: Option<Consistency> = serde_json::from_value(value).map_err(|error| malformed(&error))?;
-        switch.is_strong = Some(consistency == Some(Consistency::Strong));
-    }
-    if let Some(value) = patch.0.remove("type") {
-        let unknown = |_| Problem::invalid_parameter("type", "has an invalid value", &["counter"]);
-        let value_type: Option<ValueType> = serde_json::from_value(value).map_err(unknown)?;
-        switch.is_counter = Some(value_type == Some(ValueType::Counter));
-    }
-    if let Some(value) = patch.0.remove("partition_segments") {
-        let out_of_range = |_| PrefixAdminError::PartitionRule(PartitionRuleError::Segments);
-        switch.partition_segments = Some(serde_json::from_value(value).map_err(out_of_range)?);
-    }
-    Ok(switch)
-}
-
-/// Returns the schema of the keys after `switch`. Fails if it is invalid, or if a shorter prefix overrides the request.
-fn effective_schema(layout: &Layout, switch: &Switch) -> Result<KeySchema, Problem> {
-    let prefix = &switch.prefix;
-    let next = switch.schema_after(layout).set_in(layout, prefix).map_err(PrefixAdminError::from)?;
-    for (name, requested, prefixes) in [
-        ("consistency", switch.is_strong, &next.strong.prefixes[..]),
-        ("type", switch.is_counter, next.counters.prefixes()),
-    ] {
-        if requested == Some(false)
-            && let Some(outer) = prefixes.iter().find(|outer| prefix.as_bytes().starts_with(outer.as_bytes()))
-        {
-            let detail = format!(
-                "the {name} of {outer:?} applies to all its keys, including those of {prefix:?}; change it there"
-            );
-            return Err(invalid(name, detail));
-        }
-    }
-    Ok(KeySchema::effective(&next, prefix.as_bytes()))
-}
-
-/// Checks the settings that `patch` gives to a namespace whose keys will have `schema`.
-fn check_settings(
-    service: &KeyValueService,
-    layout: &Layout,
-    prefix: &KeyPrefix,
-    schema: KeySchema,
-    patch: &NamespacePatch,
-) -> Result<(), Problem> {
-    let rules = service.authenticator().rules();
-    let own = |prefix: &KeyPrefix| {
-        let stored = rules.namespaces.get(prefix).cloned().unwrap_or_default();
-        service.core().consistency().applicable(prefix.as_bytes(), stored)
-    };
-    let settings: Namespace =
-        serde_json::from_value(patch.applied_to(&own(prefix))).map_err(|error| malformed(&error))?;
-    let replicas = layout.copies();
-    for (name, quorum) in [("r", settings.r), ("w", settings.w)] {
-        if patch.0.contains_key(name) && quorum.is_some_and(|quorum| quorum.of(replicas).is_none()) {
-            return Err(Failure::QuorumTooLarge { replicas }.into());
-        }
-    }
-    AccessAdmin::check_namespace(&settings)?;
-    check_applicable(prefix, schema, settings)?;
-    for (inner, _) in rules.namespaces.iter() {
-        if inner != prefix && inner.as_bytes().starts_with(prefix.as_bytes()) {
-            check_applicable(inner, schema, own(inner))?;
-        }
-    }
-    Ok(())
-}
-
-/// Rejects the settings that would have no effect under `schema`.
-fn check_applicable(prefix: &KeyPrefix, schema: KeySchema, settings: Namespace) -> Result<(), Problem> {
-    let given = settings.fields();
-    let (applicable, keys) = if schema.is_strong {
-        (
-            settings.for_strong_keys().fields(),
-            "strong keys, which always use a majority of the replicas and have no siblings",
-        )
-    } else if schema.is_counter {
-        (settings.for_counters().fields(), "counters, which have no siblings")
-    } else {
-        return Ok(());
-    };
-    match given.keys().find(|name| !applicable.contains_key(*name)) {
-        Some(name) => Err(invalid(
-            name,
-            format!("the setting {name} of the namespace {prefix:?} does not apply to {keys}; unset it"),
-        )),
-        None => Ok(()),
-    }
+/// Returns the prefixes of all namespaces, including those that have only a schema.
+fn all_prefixes(service: &KeyValueService) -> BTreeSet<KeyPrefix> {
+    let mut prefixes = BTreeSet::from_iter(service.core().consistency().prefixes());
+    prefixes.extend(service.authenticator().rules().namespaces.iter().map(|(prefix, _)| prefix.clone()));
+    prefixes
 }
 
 /// Returns the settings that would create the same namespace in a new cluster.
@@ -293,13 +263,10 @@ fn node_defaults(service: &KeyValueService) -> Namespace {
     Namespace { r: Some(r), w: Some(w), sloppy: Some(sloppiness == Sloppiness::Sloppy), ..Namespace::defaults() }
 }
 
-fn malformed(error: &serde_json::Error) -> Problem {
-    Problem::new(Code::RequestMalformed, error.to_string())
+fn prefix(request: &ApiRequest) -> Result<KeyPrefix, Problem> {
+    parse_prefix(request.raw_path_parameter())
 }
 
-fn prefix(request: &ApiRequest) -> Result<KeyPrefix, Problem> {
-    request
-        .raw_path_parameter()
-        .parse::<KeyPrefix>()
-        .map_err(|error| Problem::new(Code::KeyEncoding, error.to_string()))
+fn parse_prefix(text: &str) -> Result<KeyPrefix, Problem> {
+    text.parse::<KeyPrefix>().map_err(|error| Problem::new(Code::KeyEncoding, error.to_string()))
 }

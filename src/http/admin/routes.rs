@@ -11,6 +11,7 @@ const METRICS: Endpoint = Endpoint::new("metrics", Role::Metrics);
 const CLUSTER: Endpoint = Endpoint::new("cluster", Role::Metrics);
 /// Clients need these routes to find the nodes of a key, so any grant allows them.
 const DISCOVERY: Endpoint = Endpoint { scope: Scope::PerKey, ..CLUSTER };
+const READER: Endpoint = Endpoint { role: Role::Read, ..DISCOVERY };
 const ADMIN: Endpoint = Endpoint::new("admin", Role::Admin);
 
 const CREDENTIALS_HEADERS: &[ResponseHeader] = &[ResponseHeader {
@@ -63,6 +64,8 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::new(ADMIN, routes!(layout::upgrade_cluster)).errors(&[LAYOUT_ERRORS, PERSIST_ERRORS]),
         Route::new(ADMIN, routes!(strong::force_recovery)).errors(&[BODY_ERRORS, POLICY_ERRORS, STRONG_ERRORS]),
         Route::new(ADMIN, routes!(namespaces::list_namespaces)),
+        Route::new(READER, routes!(namespaces::list_readable_namespaces)),
+        Route::new(ADMIN, routes!(namespaces::update_namespaces)).errors(NAMESPACE_ERRORS).errors(&[&[Code::NotFound]]),
         Route::new(ADMIN, routes!(namespaces::get_effective_settings)).errors(&[NAME_ERRORS]),
         Route::new(ADMIN, routes!(namespaces::set_namespace)).errors(NAMESPACE_ERRORS),
         Route::new(ADMIN, routes!(namespaces::update_namespace)).errors(NAMESPACE_ERRORS),
@@ -92,7 +95,12 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::new(ADMIN, routes!(backup::import_credentials)).errors(&[BODY_ERRORS, POLICY_ERRORS]),
         Route::new(ADMIN, routes!(backup::record_backup)).errors(&[BODY_ERRORS, POLICY_ERRORS]),
         Route::new(ADMIN, routes!(backup::forget_backup)).errors(&[BODY_ERRORS, POLICY_ERRORS]),
-        Route::new(ADMIN, routes!(backup::set_restore)).errors(&[NAME_ERRORS, BODY_ERRORS, POLICY_ERRORS]),
+        Route::new(ADMIN, routes!(backup::set_restore)).errors(&[
+            NAME_ERRORS,
+            BODY_ERRORS,
+            POLICY_ERRORS,
+            &[Code::PreconditionFailed],
+        ]),
         Route::new(ADMIN, routes!(backup::remove_restore)).errors(&[NAME_ERRORS, POLICY_ERRORS, &[Code::NotFound]]),
         Route::new(ADMIN, routes!(backup::get_restore)),
     ];

@@ -3,7 +3,7 @@
 //! The statuses and bodies are those of the `http` backend of OpenTofu and Terraform:
 //! <https://opentofu.org/docs/language/settings/backends/http/>.
 
-use super::handlers::{LOCK, attributes};
+use super::handlers::LOCK;
 use super::input::Input;
 use super::output::{json_response, key_body, respond};
 use crate::protocol::problem::Problem;
@@ -11,7 +11,9 @@ use crate::protocol::response::Response;
 use crate::routing::ApiRequest;
 use dunlin_api::{Code, CompatResponse, Consistency};
 use dunlin_model::base::Key;
-use dunlin_service::kv::{GetRequest, Preconditions, RequestOptions, Selection, ServiceError, WriteRequest};
+use dunlin_service::kv::{
+    GetRequest, Preconditions, RequestOptions, Selection, ServiceError, ValueAttributes, WriteRequest,
+};
 use hyper::StatusCode;
 use serde::Deserialize;
 use utoipa::ToSchema;
@@ -93,7 +95,7 @@ async fn change(request: &ApiRequest, action: Action) -> Result<Response, Proble
         let write = WriteRequest { key: key.clone(), options, preconditions };
         let reply = match action {
             Action::Acquire => {
-                service.prepare_put(caller, write)?.execute(attributes(&body.value)?, body.value.clone()).await
+                service.prepare_put(caller, write)?.execute(ValueAttributes::of_lock(), body.value.clone()).await
             }
             Action::Release => service.delete(caller, write).await,
         };

@@ -4,13 +4,13 @@ use super::query;
 use crate::protocol::problem::Problem;
 use crate::protocol::request_headers::RareHeaders;
 use dunlin_api::Code;
-use dunlin_api::header::{CONTEXT, META_PREFIX, STORED, TRANSACTION, TTL};
+use dunlin_api::header::{CONTEXT, EXPORTED_METADATA, META_PREFIX, STORED, TRANSACTION, TTL};
 use dunlin_core::replication::TransactionId;
 use dunlin_model::base::WallTime;
 use dunlin_model::filter::PatchFormat;
 use dunlin_service::kv::{
-    AttributeError, EntityTags, MAX_CONTENT_TYPE_BYTES, MAX_METADATA_BYTES, Preconditions, RequestOptions,
-    StoredHeaders, Ttl, ValueAttributes,
+    AttributeError, EntityTags, MAX_CONTENT_TYPE_BYTES, MAX_METADATA_BYTES, MAX_METADATA_FIELDS, Preconditions,
+    RequestOptions, StoredHeaders, Ttl, ValueAttributes,
 };
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH};
 use std::borrow::Cow;
@@ -75,7 +75,7 @@ pub(super) fn attributes(headers: &HeaderMap, query_ttl: Option<Ttl>) -> Result<
             stored.insert(name.as_str().to_owned(), joined(headers, name));
         }
     }
-    let attributes = ValueAttributes::new(content_type.as_deref(), metadata, ttl)
+    let attributes = validate_attributes(headers, content_type.as_deref(), metadata, ttl)?
         .map_err(|error| invalid_attribute(error, "Content-Type", "Dunlin-Meta"))?;
     if stored.is_empty() {
         return Ok(attributes);
@@ -118,6 +118,24 @@ pub(super) fn in_transaction(options: RequestOptions, headers: &HeaderMap) -> Re
     Ok(RequestOptions { transaction: Some(text(id).parse::<TransactionId>()?), ..options })
 }
 
+/// Validates the attributes of a new value, together with any [`EXPORTED_METADATA`]. Fails if that header is malformed.
+pub(crate) fn validate_attributes(
+    headers: &HeaderMap,
+    content_type: Option<&str>,
+    mut metadata: BTreeMap<String, String>,
+    ttl: Option<Ttl>,
+) -> Result<Result<ValueAttributes, AttributeError>, Problem> {
+    if !headers.has(EXPORTED_METADATA) {
+        return Ok(ValueAttributes::new(content_type, metadata, ttl));
+    }
+    let malformed =
+        |_| Problem::invalid_parameter("Dunlin-Exported-Metadata", "is malformed", &["a JSON object of strings"]);
+    let exported: BTreeMap<String, String> =
+        serde_json::from_str(&joined(headers, &EXPORTED_METADATA)).map_err(malformed)?;
+    metadata.extend(exported);
+    Ok(ValueAttributes::of_exported(content_type, metadata, ttl))
+}
+
 /// Converts an attribute error, given the names that the request uses for the content type and the metadata.
 pub(crate) fn invalid_attribute(error: AttributeError, content_type: &str, metadata: &str) -> Problem {
     let invalid = |name, allowed| Problem::invalid_parameter(name, &error.to_string(), allowed);
@@ -125,6 +143,7 @@ pub(crate) fn invalid_attribute(error: AttributeError, content_type: &str, metad
         AttributeError::ContentType => invalid(content_type, &["text/plain", "..."]).limit(MAX_CONTENT_TYPE_BYTES),
         AttributeError::MetadataName => invalid(metadata, &["a-z, 0-9, -"]),
         AttributeError::MetadataValue => invalid(metadata, &["printable ASCII"]),
+        AttributeError::TooManyFields => invalid(metadata, &["fields up to the limit"]).limit(MAX_METADATA_FIELDS),
         AttributeError::MetadataTooLarge => {
             invalid(metadata, &["names and values up to the limit"]).limit(MAX_METADATA_BYTES)
         }

@@ -23,6 +23,6 @@ pub(super) use value::{handle_key, key_endpoint, write_response};
 
 // An upload is a write in several requests, which are parsed like a PUT.
 pub(super) use batch::{decode, parse_ttl};
-pub(super) use headers::{invalid_attribute, preconditions};
-pub(super) use parameters::{COMPLETE_UPLOAD, UPLOADS};
+pub(super) use headers::{invalid_attribute, preconditions, validate_attributes};
+pub(super) use parameters::{BEGIN_UPLOAD, COMPLETE_UPLOAD, UPLOADS};
 pub(super) use query::{KeyQuery, digits, explain_bare_timeout, lifetime_ms};

@@ -51,6 +51,7 @@ pub(super) const PUT: Endpoint = per_key(
         IF_NONE_MATCH,
         TTL_HEADER,
         METADATA,
+        EXPORTED_METADATA,
         CACHE_CONTROL,
         CONTENT_DISPOSITION,
         CONTENT_ENCODING,
@@ -103,6 +104,7 @@ pub(super) const TRANSACTION_STEP: Endpoint = per_key("transaction", Role::Read,
 pub(super) const COMMIT: Endpoint = per_key("transaction", Role::Read, &[TIMEOUT, EXPLAIN, IDEMPOTENCY_KEY]);
 pub(super) const TRANSACTIONS: Endpoint = per_key("transaction", Role::Read, &[TIMEOUT]);
 pub(crate) const UPLOADS: Endpoint = per_key("upload", Role::Write, &[TIMEOUT]);
+pub(crate) const BEGIN_UPLOAD: Endpoint = per_key("upload", Role::Write, &[TIMEOUT, EXPORTED_METADATA]);
 pub(crate) const COMPLETE_UPLOAD: Endpoint =
     per_key("upload", Role::Write, &[R, W, SLOPPY, TIMEOUT, EXPLAIN, TTL, CONTEXT, IF_MATCH, IF_NONE_MATCH]);
 
@@ -254,7 +256,13 @@ const METADATA: Parameter = header(
     "Dunlin-Meta-*",
     Kind::Text,
     Value("red"),
-    "Metadata to store with the value. `*` is any name. Names and values may total 4096 bytes.",
+    "Metadata to store with the value. `*` is any name. Up to 64 names and values may total 4096 bytes.",
+);
+const EXPORTED_METADATA: Parameter = header(
+    "Dunlin-Exported-Metadata",
+    Kind::Text,
+    Value("{}"),
+    "For imports and restores: further metadata as a JSON object, to which the limit of 64 fields does not apply",
 );
 const CACHE_CONTROL: Parameter = header("Cache-Control", Kind::Text, Value("no-cache"), STORED);
 const CONTENT_DISPOSITION: Parameter = header("Content-Disposition", Kind::Text, Value("attachment"), STORED);

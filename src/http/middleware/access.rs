@@ -11,7 +11,7 @@ use crate::protocol::response::{self, Response};
 use crate::state::HttpState;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use dunlin_api::header::CLUSTER;
+use dunlin_api::header::{CLUSTER, PREFER, READ_RESTORES};
 use dunlin_api::{Code, Role};
 use dunlin_model::base::Tenant;
 use dunlin_runtime::fairness::set_tenant;
@@ -47,6 +47,9 @@ async fn decide(state: &HttpState, endpoint: &Endpoint, head: &Parts, peer: &Pee
     match authenticate(state, head, peer).await {
         Ok(caller) => {
             let allowed = authorize(state, endpoint, head, &caller).map_err(Problem::from);
+            if endpoint.role == Role::Read && head.headers.first(PREFER).is_some_and(|value| value == READ_RESTORES) {
+                return (caller.reading_restores(), allowed);
+            }
             (caller, allowed)
         }
         Err(problem) => (Caller::Unauthenticated, Err(problem)),
@@ -153,8 +156,7 @@ async fn authenticate(state: &HttpState, head: &Parts, peer: &Peer) -> Result<Ca
     }
     let authenticator = state.service.authenticator();
     if authenticator.is_open() {
-        let restore = header.and_then(|(_, token)| authenticator.authenticate_restore(token, state.service.now()));
-        return Ok(restore.unwrap_or(Caller::Unrestricted));
+        return Ok(authenticator.authenticate_open(header.map(|(_, token)| token), state.service.now())?);
     }
     let decoded;
     let credentials = match header {

@@ -164,7 +164,9 @@ impl From<AccessDenied> for Problem {
     fn from(denied: AccessDenied) -> Problem {
         let detail = denied.to_string();
         match denied {
-            AccessDenied::NotSynchronized | AccessDenied::SavedRules => Problem::transient(Code::NotReady, detail),
+            AccessDenied::NotSynchronized | AccessDenied::SavedRules | AccessDenied::Restoring(_) => {
+                Problem::transient(Code::NotReady, detail)
+            }
             AccessDenied::Unauthenticated => Problem::unauthenticated(detail),
             AccessDenied::CannotDelegate | AccessDenied::CannotAppend => {
                 Problem::new(Code::Forbidden, detail).not_retryable()
@@ -380,7 +382,7 @@ impl From<AccessError> for Problem {
             AccessError::Invalid(_) | AccessError::Policy(PolicyError::Name(_) | PolicyError::Value(_)) => {
                 Code::ParameterInvalid
             }
-            AccessError::LastAdmin(_) => Code::PreconditionFailed,
+            AccessError::LastAdmin(_) | AccessError::OtherRestore(_) => Code::PreconditionFailed,
             AccessError::Policy(full @ (PolicyError::TooMany(_) | PolicyError::TooLarge(_) | PolicyError::Full(_))) => {
                 let problem = Problem::new(Code::LimitExceeded, error.to_string());
                 return problem.with(|details| details.limit = full.exceeded_limit().map(Limit::Number));

@@ -10,7 +10,7 @@ use dunlin_api::{Code, PartInfo, UploadBegun, UploadInfo, UploadRequest, text_or
 use dunlin_core::large::{Upload, UploadError};
 use dunlin_model::base::limits::MAX_UPLOAD_PARTS;
 use dunlin_model::causal::UploadId;
-use dunlin_service::kv::{StoredHeaders, ValueAttributes, WriteRequest};
+use dunlin_service::kv::{StoredHeaders, WriteRequest};
 use dunlin_service::large::ClusterStore;
 use hyper::StatusCode;
 use hyper::header::LOCATION;
@@ -32,7 +32,8 @@ pub(super) async fn begin_upload(request: ApiRequest) -> Result<Response, Proble
     let UploadRequest { key, key_b64, content_type, ttl, metadata, headers } =
         serde_json::from_slice(&body.value).map_err(|error| malformed(&error.to_string()))?;
     let key = kv::decode("key", key, key_b64).map_err(|reason| malformed(&format!("the body {reason}")))?;
-    let attributes = ValueAttributes::new(content_type.as_deref(), metadata, ttl.map(kv::parse_ttl).transpose()?)
+    let ttl = ttl.map(kv::parse_ttl).transpose()?;
+    let attributes = kv::validate_attributes(&request.head.headers, content_type.as_deref(), metadata, ttl)?
         .map_err(|error| kv::invalid_attribute(error, "content_type", "metadata"))?
         .with_headers(StoredHeaders::new(headers)?);
     let state = &request.state;

@@ -2,7 +2,7 @@
 
 mod handlers;
 
-use super::kv::{COMPLETE_UPLOAD, QUORUM_ERRORS, UPLOADS, WRITE_ERRORS, WRITE_HEADERS};
+use super::kv::{BEGIN_UPLOAD, COMPLETE_UPLOAD, QUORUM_ERRORS, UPLOADS, WRITE_ERRORS, WRITE_HEADERS};
 use super::routing::{BODY_ERRORS, KEY_ERRORS, ResponseHeader, Route};
 use dunlin_api::Code;
 use utoipa_axum::routes;
@@ -23,7 +23,7 @@ pub(super) fn routes() -> Vec<Route> {
         Code::ValueIncomplete,
     ];
     vec![
-        Route::new(UPLOADS, routes!(handlers::begin_upload))
+        Route::new(BEGIN_UPLOAD, routes!(handlers::begin_upload))
             .errors(&[KEY_ERRORS, BODY_ERRORS, QUORUM_ERRORS, writing, &[Code::WrongType]])
             .headers(&[LOCATION]),
         Route::new(UPLOADS, routes!(handlers::put_part)).errors(&[

@@ -147,6 +147,12 @@ impl Authenticator {
         self.rules.load()
     }
 
+    /// Like [`Caller::authorize_key`], but also fails while a restore has reserved the key.
+    pub(crate) fn authorize_key(&self, caller: &Caller, role: Role, key: &Key) -> Result<(), AccessDenied> {
+        caller.authorize_key(role, key)?;
+        self.rules.load().restores.check_key(caller, key.as_bytes())
+    }
+
     /// Returns whether a client without credentials can use more than the public endpoints.
     pub fn allows_anonymous_clients(&self) -> bool {
         self.allows_anonymous(&self.rules.load())
@@ -318,8 +324,16 @@ impl Authenticator {
         self.rules().version_of(&credential.grantee()?)
     }
 
-    /// Identifies a restore by its token, which is valid even while authentication is off.
-    pub fn authenticate_restore(&self, text: &str, now: WallTime) -> Option<Caller> {
+    /// Identifies a caller while authentication is off. Only the token of a restore is checked then, so that the restore
+    /// stops once it has been abandoned or taken over.
+    pub fn authenticate_open(&self, bearer: Option<&str>, now: WallTime) -> Result<Caller, AuthError> {
+        match bearer.filter(|text| BearerToken::parse(text).is_some_and(|token| token.is_of_restore())) {
+            Some(text) => self.authenticate_restore(text, now).ok_or(AuthError::InvalidCredentials),
+            None => Ok(Caller::Unrestricted),
+        }
+    }
+
+    fn authenticate_restore(&self, text: &str, now: WallTime) -> Option<Caller> {
         let given = BearerToken::parse(text)?;
         let credential = Credential::Token(given.id().into());
         if self.rules.load().restores.token_hash(&credential)? != given.hash() {
@@ -384,7 +398,7 @@ mod tests {
     #[test]
     fn token_of_a_restore_and_its_uploads_end_with_its_marker() {
         let (mut policies, now, key) = (Policies::default(), WallTime(1), Key::new("k").unwrap());
-        let [token, wrong] = [1, 2].map(|byte| BearerToken::of_restore("id", [byte; 32]));
+        let [token, wrong] = ["id"; 2].map(BearerToken::for_restore);
         let marker = serde_json::json!({"prefix": "", "forced": false, "token_hash": token.hash().to_string()});
         let unaware = Authenticator::new(&policies, AnonymousAccess::Denied, None);
         let [running, ended] = [Some(marker.to_string()), None].map(|marker| {

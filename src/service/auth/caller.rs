@@ -29,6 +29,8 @@ pub struct Principal {
     /// Derived from `credential` once, because a request uses them many times.
     name: String,
     tenant: Tenant,
+    /// See [`Caller::reading_restores`].
+    reads_restores: bool,
 }
 
 /// Whether the rules that authenticated a caller are up to date.
@@ -53,6 +55,12 @@ pub enum AccessDenied {
          start more nodes, or authenticate with the admin-token file in this node's data directory"
     )]
     SavedRules,
+    /// The keys with this prefix are partly restored.
+    #[error(
+        "a restore of the prefix {0:?} is unfinished, so its keys are unavailable; retry. If the restore has stopped, an \
+         admin must repeat or abandon it, as `dunlin cluster status` shows"
+    )]
+    Restoring(KeyPrefix),
     /// The caller sent no credentials.
     #[error("authentication is required: send a bearer token, a user name and password, or a client certificate")]
     Unauthenticated,
@@ -81,7 +89,34 @@ impl Caller {
     pub(super) fn authenticated(credential: Credential, grants: Vec<Grant>, freshness: RulesFreshness) -> Caller {
         let name = credential.name();
         let tenant = Tenant::named(&name);
-        Caller::Authenticated(Arc::new(Principal { grants, freshness, credential, name, tenant }))
+        Caller::Authenticated(Arc::new(Principal {
+            grants,
+            freshness,
+            credential,
+            name,
+            tenant,
+            reads_restores: false,
+        }))
+    }
+
+    /// Turns an admin into a caller that can only read, but also the keys of unfinished restores. Others are unchanged.
+    #[must_use]
+    pub fn reading_restores(self) -> Caller {
+        if self.authorize(Role::Admin, b"").is_err() {
+            return self;
+        }
+        Caller::Authenticated(Arc::new(Principal {
+            grants: vec![Grant { role: Role::Read, prefix: KeyPrefix::default() }],
+            freshness: self.freshness().unwrap_or(RulesFreshness::Saved),
+            credential: self.credential().clone(),
+            name: self.name().to_owned(),
+            tenant: self.tenant(),
+            reads_restores: true,
+        }))
+    }
+
+    pub(super) fn reads_restores(&self) -> bool {
+        matches!(self, Caller::Authenticated(principal) if principal.reads_restores)
     }
 
     /// Checks that the caller has `role` for all keys that start with `prefix`. Pass an empty prefix for an operation

@@ -28,7 +28,7 @@ pub use compression::NamespaceCompression;
 pub use credential::Credential;
 pub use dunlin_host::data_dir::ADMIN_TOKEN_FILE;
 pub use password::{LoginOrigin, MAX_PASSWORD_BYTES, PasswordHash};
-pub use restores::Restores;
+pub use restores::{OtherRestore, Restores};
 pub(super) use rules::{
     AUTHENTICATION_DISABLED, policies_of_certificate, policy_of_removed_user, policy_of_token, policy_of_user,
 };

@@ -1,8 +1,9 @@
 //! The markers of unfinished cluster restores.
 //!
-//! Each marker is also an admin token. A restore can therefore install the access rules of the backup before its keys
-//! without losing access, and quotas can tell its writes from all others.
+//! A marker reserves its prefix: other clients and other restores cannot use those keys. It is also an admin token, which
+//! tells the requests of the restore from all others, and lets it continue after it has installed the backup's users.
 
+use super::caller::{AccessDenied, Caller};
 use super::credential::Credential;
 use dunlin_api::{RestoreMarker, Timestamp, UnfinishedRestore};
 use dunlin_model::base::{Grantee, KeyPrefix};
@@ -27,6 +28,25 @@ pub(crate) struct StoredMarker {
     /// The credential that has started the restore, unless the restore itself ends it. The restore's token is valid
     /// only while that credential is an admin's.
     creator: Option<String>,
+}
+
+/// An unfinished restore that excludes a new one.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "a restore of the prefix {prefix:?}{} is unfinished. If it has stopped, repeat it, or first run \
+     `dunlin restore --abandon {id}`",
+    restore_point.map(|time| format!(" with --at {time}")).unwrap_or_default()
+)]
+pub struct OtherRestore {
+    id: String,
+    prefix: KeyPrefix,
+    restore_point: Option<Timestamp>,
+}
+
+impl OtherRestore {
+    pub(crate) fn id(&self) -> &str {
+        &self.id
+    }
 }
 
 /// The restores that are running or were interrupted.
@@ -61,6 +81,50 @@ impl Restores {
             token_hash: request.token_hash,
             creator,
         }
+    }
+
+    /// Fails if another restore writes keys of the restore `id`. An earlier attempt with the same restore point does not count.
+    pub(crate) fn check_no_other(&self, id: &str, own: &StoredMarker) -> Result<(), OtherRestore> {
+        for (other_id, StoredMarker { prefix, restore_point, .. }) in &self.markers {
+            let conflicts = if other_id == id {
+                *restore_point != own.restore_point || *prefix != own.prefix
+            } else {
+                prefix.overlaps(&own.prefix)
+            };
+            if conflicts {
+                return Err(OtherRestore {
+                    id: other_id.clone(),
+                    prefix: prefix.clone(),
+                    restore_point: *restore_point,
+                });
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether no restore is unfinished.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.markers.is_empty()
+    }
+
+    /// Fails if a restore other than `caller` has reserved `key`.
+    pub(crate) fn check_key(&self, caller: &Caller, key: &[u8]) -> Result<(), AccessDenied> {
+        self.check(caller, |reserved| key.starts_with(reserved))
+    }
+
+    /// Fails if a restore other than `caller` has reserved any key with `prefix`.
+    pub(crate) fn check_prefix(&self, caller: &Caller, prefix: &[u8]) -> Result<(), AccessDenied> {
+        self.check(caller, |reserved| prefix.starts_with(reserved) || reserved.starts_with(prefix))
+    }
+
+    fn check(&self, caller: &Caller, is_affected: impl Fn(&[u8]) -> bool) -> Result<(), AccessDenied> {
+        for (id, marker) in self.markers.iter().filter(|(_, marker)| is_affected(marker.prefix.as_bytes())) {
+            let is_own = self.marker_of(caller.credential()).is_some_and(|(own, _)| own == id);
+            if !is_own && !caller.reads_restores() {
+                return Err(AccessDenied::Restoring(marker.prefix.clone()));
+            }
+        }
+        Ok(())
     }
 
     /// Returns the credential on which the restore token `credential` depends.

@@ -22,9 +22,14 @@ impl BearerToken {
         BearerToken { id: format!("{:016x}", rand::random::<u64>()), secret }
     }
 
-    /// Returns the token of the restore with this id.
-    pub fn of_restore(id: &str, secret: [u8; 32]) -> BearerToken {
-        BearerToken { id: format!("{RESTORE_TOKEN}{id}"), secret: URL_SAFE_NO_PAD.encode(secret) }
+    /// Generates a random token for the restore with this id.
+    pub fn for_restore(id: &str) -> BearerToken {
+        BearerToken { id: format!("{RESTORE_TOKEN}{id}"), ..BearerToken::generate() }
+    }
+
+    /// Returns whether the token claims to be that of a restore.
+    pub fn is_of_restore(&self) -> bool {
+        self.id.starts_with(RESTORE_TOKEN)
     }
 
     /// Parses a token. Returns `None` if the text has another format.

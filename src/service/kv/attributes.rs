@@ -16,6 +16,9 @@ pub const MAX_CONTENT_TYPE_BYTES: usize = 255;
 /// and many clients and proxies reject more than 8 KiB of headers.
 pub const MAX_METADATA_BYTES: usize = 4096;
 
+/// Maximum number of metadata fields in a new value. Each is a response header, and many clients reject more than 100.
+pub const MAX_METADATA_FIELDS: usize = 64;
+
 /// Maximum total size of the names and values of one version's stored headers, in bytes.
 pub const MAX_STORED_HEADER_BYTES: usize = 2048;
 
@@ -66,6 +69,9 @@ pub enum AttributeError {
     /// The metadata exceeds [`MAX_METADATA_BYTES`].
     #[error("exceeds the limit of {MAX_METADATA_BYTES} bytes")]
     MetadataTooLarge,
+    /// The metadata exceeds [`MAX_METADATA_FIELDS`].
+    #[error("has more than {MAX_METADATA_FIELDS} fields; combine some, or store them in the value")]
+    TooManyFields,
 }
 
 impl Ttl {
@@ -93,6 +99,18 @@ impl ValueAttributes {
         metadata: BTreeMap<String, String>,
         ttl: Option<Ttl>,
     ) -> Result<ValueAttributes, AttributeError> {
+        if metadata.len() > MAX_METADATA_FIELDS {
+            return Err(AttributeError::TooManyFields);
+        }
+        Self::of_exported(content_type, metadata, ttl)
+    }
+
+    /// Like [`Self::new`], for a value from an export or backup. Releases up to 0.3.0 stored any number of fields.
+    pub fn of_exported(
+        content_type: Option<&str>,
+        metadata: BTreeMap<String, String>,
+        ttl: Option<Ttl>,
+    ) -> Result<ValueAttributes, AttributeError> {
         let content_type = content_type.map_or(Ok(DEFAULT_CONTENT_TYPE), normalize_content_type)?;
         Ok(ValueAttributes {
             content_type: content_type.into(),
@@ -100,6 +118,12 @@ impl ValueAttributes {
             headers: StoredHeaders::default(),
             ttl,
         })
+    }
+
+    /// Returns the attributes that mark a value as a lock.
+    pub fn of_lock() -> ValueAttributes {
+        let content_type = dunlin_api::LOCK_TYPE.into();
+        ValueAttributes { content_type, metadata: Vec::new(), headers: StoredHeaders::default(), ttl: None }
     }
 
     /// Sets the stored headers.

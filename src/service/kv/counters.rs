@@ -108,7 +108,7 @@ impl<'a> Counters<'a> {
         convert: impl FnOnce(Outcome) -> Option<T>,
     ) -> Result<Reply<T>, ServiceError> {
         let service = self.service;
-        self.caller.authorize_key(Role::Write, key)?;
+        service.authenticator().authorize_key(self.caller, Role::Write, key)?;
         if service.core().consistency().is_outdated() && !service.is_counter(key) {
             return Err(failed(Failure::NotReady, service.core(), None));
         }

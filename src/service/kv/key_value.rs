@@ -182,7 +182,7 @@ impl KeyValueService {
     /// Reads a key from a quorum. A key without a value is a success with no siblings. Requires the `read` role.
     pub async fn get(&self, caller: &Caller, request: GetRequest) -> Reply<ReadResponse<'_>> {
         let (key, schema) = self.core().consistency().resolve(request.key);
-        if let Err(error) = caller.authorize_key(Role::Read, &key) {
+        if let Err(error) = self.authenticator().authorize_key(caller, Role::Read, &key) {
             return ServiceError::from(error).into();
         }
         let conditions = match request.preconditions.verify_with(self.secrets(), &key) {
@@ -353,6 +353,7 @@ impl KeyValueService {
         let query = request.to_query();
         let shared = query.shared_prefix();
         let rules = self.config.authenticator.rules();
+        rules.restores.check_prefix(caller, &shared)?;
         let nested = rules.namespaces.within(&shared).map(|prefix| self.defaults_of(prefix.as_bytes()));
         let own = self.defaults_of(&shared);
         // Within one partition key or one site, a listing must be as available as a read.
@@ -404,7 +405,7 @@ impl KeyValueService {
     ) -> Result<Box<PreparedWrite>, ServiceError> {
         let WriteRequest { key, options, preconditions } = request;
         let (key, schema) = self.core().consistency().resolve(key);
-        caller.authorize_key(Role::Write, &key)?;
+        self.authenticator().authorize_key(caller, Role::Write, &key)?;
         let is_counter = schema.is_counter;
         if is_counter && kind != WriteKind::Delete {
             return Err(ServiceError::WriteOfCounter);
@@ -576,6 +577,11 @@ impl PreparedPut<'_> {
         let limit = self.service.max_inline_value_bytes();
         if value.len() > limit {
             return ServiceError::ValueTooLarge { limit }.into();
+        }
+        // A restore may have begun while the value was being received.
+        if let Err(error) = self.service.authenticator().rules().restores.check_key(&self.caller, self.key().as_bytes())
+        {
+            return ServiceError::from(error).into();
         }
         let content = attributes.into_content(value, self.service.default_ttl_ms(self.key()));
         let charges = match self.service.quotas.charge(&self.caller, &[(self.key(), content.bytes())]).await {

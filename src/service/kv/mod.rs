@@ -25,7 +25,7 @@ mod transactions;
 mod uuids;
 
 pub use attributes::{
-    AttributeError, DEFAULT_CONTENT_TYPE, HeaderError, MAX_CONTENT_TYPE_BYTES, MAX_METADATA_BYTES,
+    AttributeError, DEFAULT_CONTENT_TYPE, HeaderError, MAX_CONTENT_TYPE_BYTES, MAX_METADATA_BYTES, MAX_METADATA_FIELDS,
     MAX_STORED_HEADER_BYTES, MAX_TTL_MS, StoredHeaders, Ttl, ValueAttributes, stored_header, stored_headers,
     user_metadata,
 };

@@ -10,7 +10,7 @@ use super::preconditions::{Preconditions, WriteKind};
 use super::request::{Operation, RequestOptions, Update};
 use super::response::{ConditionMode, OperationReply, ReadResponse, Reply, WriteResponse};
 use super::spans::CallSpans;
-use crate::auth::{ACCESS_CHECK_INTERVAL, Caller, Credential};
+use crate::auth::{ACCESS_CHECK_INTERVAL, AccessDenied, Caller, Credential};
 use crate::usage::QuotaError;
 use dunlin_api::{Consistency, Role};
 use dunlin_core::node::Preview;
@@ -24,7 +24,7 @@ use dunlin_model::base::{Key, KeyPrefix, majority};
 use dunlin_runtime::usage::{Charge, with_charges};
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 /// The minimum default timeout for beginning an exclusive transaction, which may lock its prefix in every partition.
@@ -97,7 +97,7 @@ impl<'a> Transactions<'a> {
     /// Executes a one-shot transaction. Requires the `read` or `write` role for each key of both branches.
     pub async fn execute(&self, request: TransactionRequest) -> Result<TransactionResponse<'a>, ServiceError> {
         let TransactionRequest { comparisons, then, otherwise } = request;
-        comparisons.iter().try_for_each(|(key, _)| self.caller.authorize_key(Role::Read, key))?;
+        comparisons.iter().try_for_each(|(key, _)| self.authorize_key(Role::Read, key))?;
         let comparisons = comparisons.into_iter().map(|(key, check)| (self.service.place(key), check)).collect();
         let then = self.branch(then)?;
         let otherwise = self.branch(otherwise)?;
@@ -284,7 +284,7 @@ impl<'a> Transactions<'a> {
         exclusive: Option<(KeyPrefix, OtherWriters)>,
         prefetch: BTreeSet<Key>,
     ) -> Result<TransactionId, ServiceError> {
-        prefetch.iter().try_for_each(|key| self.caller.authorize_key(Role::Read, key))?;
+        prefetch.iter().try_for_each(|key| self.authorize_key(Role::Read, key))?;
         let mut timeout_ms = self.timeout_ms();
         if let Some((prefix, writers)) = &exclusive {
             // Paused writes keep their quota charges, and so delay all other visitors of the namespace.
@@ -292,6 +292,7 @@ impl<'a> Transactions<'a> {
                 self.caller.authorize(Role::Admin, prefix.as_bytes())?;
             }
             self.caller.authorize(Role::Write, prefix.as_bytes())?;
+            self.service.authenticator().rules().restores.check_prefix(self.caller, prefix.as_bytes())?;
             let allowed_ms = self.timeout_ms.unwrap_or(timeout_ms.max(EXCLUSIVE_TIMEOUT_MS));
             timeout_ms = self.await_switch(&[prefix.as_bytes()], allowed_ms).await?;
         }
@@ -346,9 +347,11 @@ impl<'a> Transactions<'a> {
         }
     }
 
-    /// Charges the quotas for the buffered writes of a transaction, which no measurement includes.
+    /// Charges the quotas for the buffered writes of a transaction, which no measurement includes. Fails if a restore
+    /// has reserved their keys since they were buffered.
     async fn charge_commit(&self, id: TransactionId) -> Result<Vec<Charge>, ServiceError> {
-        if !self.service.authenticator().rules().has_quotas {
+        let rules = Arc::clone(&self.service.authenticator().rules());
+        if !rules.has_quotas && rules.restores.is_empty() {
             return Ok(Vec::new());
         }
         let core = self.service.core();
@@ -360,6 +363,7 @@ impl<'a> Transactions<'a> {
         };
         match session.run(core, list, self.timeout_ms()).await {
             Outcome::Strong(StrongOutcome::Sizes(sizes)) => {
+                sizes.iter().try_for_each(|(key, _)| rules.restores.check_key(self.caller, key.as_bytes()))?;
                 let writes: Vec<_> = sizes.iter().map(|(key, bytes)| (key, *bytes)).collect();
                 let mut charged = self.service.quotas().charge(self.caller, &writes).await;
                 if matches!(charged, Err(QuotaError::Exceeded { .. })) {
@@ -431,6 +435,10 @@ impl<'a> Transactions<'a> {
         operations.into_iter().map(|operation| self.authorize(operation)).collect()
     }
 
+    fn authorize_key(&self, role: Role, key: &Key) -> Result<(), AccessDenied> {
+        self.service.authenticator().authorize_key(self.caller, role, key)
+    }
+
     fn authorize(&self, operation: Operation) -> Result<(Key, KeyOperation), ServiceError> {
         let (role, key, preconditions, operation) = match operation {
             Operation::Get(get) => (Role::Read, get.key, get.preconditions, KeyOperation::Get),
@@ -462,7 +470,7 @@ impl<'a> Transactions<'a> {
                 (Role::Write, put.key, put.preconditions, KeyOperation::Put(content))
             }
         };
-        self.caller.authorize_key(role, &key)?;
+        self.authorize_key(role, &key)?;
         if preconditions == Preconditions::default() {
             Ok((self.service.place(key), operation))
         } else {

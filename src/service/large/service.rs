@@ -296,6 +296,10 @@ impl LargeValues {
         parts: Vec<Part>,
         attributes: NewContent,
     ) -> Reply<WriteResponse> {
+        // A restore may have begun while the value was being received.
+        if let Err(error) = self.authenticator.rules().restores.check_key(put.caller(), put.key().as_bytes()) {
+            return ServiceError::from(error).into();
+        }
         let bytes = Part::total(&parts) + attributes.bytes() as u64;
         let checked = Box::pin(self.upload_quotas.check_completion(&put, upload, bytes)).await;
         if let Err(error) = Box::pin(upload.unless_completed(checked)).await {

@@ -2,10 +2,11 @@
 
 use crate::auth::{
     AUTHENTICATION_DISABLED, AccessRules, Authenticator, BearerToken, Certificate, Credential, MAX_PASSWORD_BYTES,
-    PasswordHash, StoredCredentials, Token, policies_of_certificate, policy_of_removed_user, policy_of_token,
-    policy_of_user,
+    OtherRestore, PasswordHash, StoredCredentials, Token, policies_of_certificate, policy_of_removed_user,
+    policy_of_token, policy_of_user,
 };
 use crate::kv::MAX_TTL_MS;
+use crate::prefixes::Switch;
 use dunlin_api::{Consistency, Grant, NewToken, RestoreMarker, Role, TokenRequest, UserRequest};
 use dunlin_host::tls::client_certificate::ClientCertificate;
 use dunlin_model::base::WallTime;
@@ -86,6 +87,9 @@ pub enum AccessError {
     /// The change would leave users or tokens without any admin.
     #[error("{0} is the only admin; create another admin first, or remove all other users and tokens before this one")]
     LastAdmin(String),
+    /// Another restore writes some of the same keys.
+    #[error(transparent)]
+    OtherRestore(#[from] OtherRestore),
     /// The change exceeds a limit of the policy document.
     #[error(transparent)]
     Policy(#[from] PolicyError),
@@ -121,10 +125,10 @@ impl AccessAdmin {
         Ok(())
     }
 
-    /// Changes or removes the settings for the keys with `prefix`. The caller must have checked the result with
+    /// Changes or removes the settings of namespaces in one atomic change. The caller must have checked the results with
     /// [`Self::check_namespace`].
-    pub async fn edit_namespace(&self, prefix: &KeyPrefix, edit: PolicyEdit) -> Result<(), AccessError> {
-        self.apply(vec![(namespace_entry_name(prefix), edit)]).await
+    pub async fn edit_namespaces(&self, switches: &[Switch]) -> Result<(), AccessError> {
+        self.apply(switches.iter().filter_map(Switch::policy_edit).collect()).await
     }
 
     /// Fails unless the namespace has settings, or was removed recently.
@@ -332,10 +336,20 @@ impl AccessAdmin {
         self.apply_checked(checking, self.with_authentication_kept(vec![(policy, PolicyEdit::Remove)])).await
     }
 
-    /// Records a restore until [`Self::remove_restore`].
+    /// Records a restore until [`Self::remove_restore`]. Fails if another restore writes some of its keys.
     pub async fn set_restore(&self, id: &str, marker: RestoreMarker, caller: &Credential) -> Result<(), AccessError> {
-        let marker = self.authenticator.rules().restores.new_marker(marker, caller);
-        self.apply(vec![(policy_of_restore(id), PolicyEdit::Set(to_text(&marker)?))]).await
+        let checking = self.checking.lock().await;
+        let before = Arc::clone(&self.authenticator.rules());
+        let policy = policy_of_restore(id);
+        let marker = before.restores.new_marker(marker, caller);
+        before.restores.check_no_other(id, &marker)?;
+        self.apply_checked(checking, vec![(policy.clone(), PolicyEdit::Set(to_text(&marker)?))]).await?;
+        // Of two restores that begin on different nodes at once, at least one has the marker of the other by now.
+        let checked = self.authenticator.rules().restores.check_no_other(id, &marker);
+        if checked.as_ref().is_err_and(|other| other.id() != id) && !before.has_policy(&policy) {
+            self.apply(vec![(policy, PolicyEdit::Remove)]).await?;
+        }
+        Ok(checked?)
     }
 
     /// Ends a restore, whether or not it has written all keys.
@@ -345,8 +359,8 @@ impl AccessAdmin {
         self.apply(vec![(policy, PolicyEdit::Remove)]).await
     }
 
-    /// Adds or replaces credentials in one atomic change. Other users and tokens are kept. Tokens that have expired, or
-    /// that this cluster has revoked, are left out.
+    /// Adds or replaces credentials in one atomic change. Other users and tokens are kept. Expired tokens are left out,
+    /// and so are the users and tokens that this cluster has removed.
     pub async fn import_credentials(&self, new: StoredCredentials, caller: &Credential) -> Result<(), AccessError> {
         let rules = Arc::clone(&self.authenticator.rules());
         let mut edits = Edits::new();
@@ -370,6 +384,9 @@ impl AccessAdmin {
         after.tokens.clone_from(&before.tokens);
         for (name, mut user) in credentials.users {
             check_user_name(&name)?;
+            if !before.users.contains_key(&name) && before.user_removed_at(&name).is_some() {
+                continue;
+            }
             // The certificates of a user that was removed after the backup stay invalid.
             let current = before.users.get(&name).and_then(|current| current.certificates_from);
             user.certificates_from = user.certificates_from.max(current).max(before.user_removed_at(&name));

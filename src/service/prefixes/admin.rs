@@ -96,6 +96,28 @@ impl PrefixAdmin {
         self.await_completion(service, prefix, deadline, is_done).await
     }
 
+    /// Fails if one of `switches` would be refused at present, when they are made in this order. Changes nothing.
+    pub async fn check(&self, service: &KeyValueService, switches: &[Switch]) -> Result<(), PrefixAdminError> {
+        let cluster = Arc::clone(&self.cluster.borrow());
+        let edits = Vec::from_iter(switches.iter().filter_map(Switch::policy_edit));
+        cluster.policies.edited(service.now(), cluster.view.me, &edits)?;
+        let mut layout = self.layout();
+        for switch in switches {
+            if switch.is_in(&layout) {
+                continue;
+            }
+            self.freeze(service, &layout, switch)?;
+            if switch.is_strong == Some(true) {
+                self.check_durability(&cluster.view)?;
+            }
+            if let Some(key) = self.first_key(service, &switch.prefix).await? {
+                return Err(PrefixAdminError::NotEmpty(key));
+            }
+            layout = Arc::new(switch.schema_after(&layout).set_in(&layout, &switch.prefix)?);
+        }
+        Ok(())
+    }
+
     /// Returns the newest layout.
     pub fn layout(&self) -> Arc<Layout> {
         Arc::clone(self.view().layouts.newest())
@@ -363,7 +385,7 @@ async fn find_key(service: &KeyValueService, prefix: &KeyPrefix) -> Result<Optio
         ..RequestOptions::default()
     };
     let request = ListRequest { prefix: Bytes::copy_from_slice(prefix.as_bytes()), options, ..ListRequest::default() };
-    let mut listing = service.list(&Caller::Unrestricted, &request)?;
+    let mut listing = service.list(&Caller::Unrestricted.reading_restores(), &request)?;
     loop {
         let page = listing.next_page(1).await?;
         let found = page.items.first().map(|item| KeyPrefix::new(item.key.as_bytes()));

@@ -1,7 +1,7 @@
 //! The changes that one request makes to a namespace.
 
 use dunlin_model::base::KeyPrefix;
-use dunlin_model::policy::PolicyEdit;
+use dunlin_model::policy::{PolicyEdit, namespace_entry_name};
 use dunlin_model::ring::{KeySchema, Layout};
 use serde_json::Value;
 
@@ -25,6 +25,11 @@ impl Switch {
     pub fn removal(prefix: KeyPrefix) -> Switch {
         let settings = Some(PolicyEdit::Remove);
         Switch { prefix, is_strong: Some(false), is_counter: Some(false), partition_segments: Some(None), settings }
+    }
+
+    /// Returns the name of the namespace's policy entry with its change, if there is one.
+    pub(crate) fn policy_edit(&self) -> Option<(String, PolicyEdit)> {
+        Some((namespace_entry_name(&self.prefix), self.settings.clone()?))
     }
 
     /// Returns the prefix's own schema after the request. Requesting an inherited setting changes nothing.

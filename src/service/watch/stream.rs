@@ -66,7 +66,7 @@ impl EventStream {
         request: StreamRequest,
     ) -> Result<EventStream, ServiceError> {
         let StreamRequest { prefixes, detail, start } = request;
-        authorize(&caller, &prefixes)?;
+        authorize(service, &caller, &prefixes)?;
         let prefix = prefixes.as_slice().first().cloned().unwrap_or_default();
         let listing = service.list(&caller, &ListRequest { prefix, detail, ..ListRequest::default() })?;
         let Some(_reservation) = Reservation::new(io.prefix_memory(), &prefixes) else {
@@ -90,14 +90,15 @@ impl EventStream {
 
     /// Returns the next events. Waits up to `wait` for a change. The result may be empty, also before that time.
     ///
-    /// Fails if the caller has lost access, if a new watch cannot be established, or if an established one has made no
+    /// Fails if the caller has lost access, if a restore of the keys has begun, if a new watch cannot be established, or if an established one has made no
     /// progress for 15 seconds.
     pub async fn next(&mut self, service: &KeyValueService, mut wait: Duration) -> Result<Vec<Event>, ServiceError> {
         if let Some(since) = self.failing_since {
             wait = wait.min(MAX_FAILURE_TIME.saturating_sub(since.elapsed()));
         }
         let result = self.watch.next(&self.io, wait.as_millis() as u64).await;
-        authorize(&service.authenticator().resolve(self.caller.credential(), service.now()), self.watch.prefixes())?;
+        let caller = service.authenticator().resolve(self.caller.credential(), service.now());
+        authorize(service, &caller, self.watch.prefixes())?;
         let events = match result {
             Ok(events) => events,
             Err(failure) => return self.on_failure(failure).await,
@@ -128,6 +129,10 @@ impl EventStream {
     }
 }
 
-fn authorize(caller: &Caller, prefixes: &WatchedPrefixes) -> Result<(), AccessDenied> {
-    prefixes.as_slice().iter().try_for_each(|prefix| caller.authorize(Role::Read, prefix))
+fn authorize(service: &KeyValueService, caller: &Caller, prefixes: &WatchedPrefixes) -> Result<(), AccessDenied> {
+    for prefix in prefixes.as_slice() {
+        caller.authorize(Role::Read, prefix)?;
+        service.authenticator().rules().restores.check_prefix(caller, prefix)?;
+    }
+    Ok(())
 }

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 /// Routes that describe no stored data to a user with a prefix.
 const WITHOUT_DATA: &str = "/ /livez /readyz /openapi.json /docs /docs/{file} /redoc /ui /ui/{file} /whoami /cluster \
-    /cluster/ring /cluster/ring/{key}";
+    /cluster/ring /cluster/ring/{key} /cluster/namespaces";
 
 /// Routes that authorize each key, or the owner of a transaction.
 const WITH_OWN_DATA: &str = "/kv /kv/{key} /batch /txn /query /watch /uploads /uploads/{id} /uploads/{id}/{number} \
@@ -43,6 +43,11 @@ fn user_with_a_prefix_reaches_only_the_classified_routes() {
             assert_eq!(status != 403, is_in(WITHOUT_DATA), "classify {method} {path}, which returned {status}");
         }
     }
+    for prefix in ["bob/", "eve/"] {
+        run(&cluster, &admin, &["namespace", "set", prefix, "--compression", "lz4"]);
+    }
+    let namespaces = expect(200, client.send(Request::raw(Method::GET, "/cluster/namespaces"))).body;
+    assert_eq!(namespaces, r#"{"namespaces":[{"prefix":"eve/","compression":"lz4"}]}"#);
     let status = expect(200, client.send(Request::raw(Method::GET, "/cluster"))).json().unwrap();
     assert_eq!(status["memory"], Value::Null);
     let shows_memory = |token: &str| run(&cluster, token, &["cluster", "status"]).contains("in-memory mode");

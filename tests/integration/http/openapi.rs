@@ -20,8 +20,10 @@ impl Operation<'_> {
     fn order(&self) -> usize {
         match (self.method, self.path) {
             (_, "/admin/layout/apply") => 2,
+            // Until the restore ends, listings of all keys get 503.
+            ("put", "/admin/restores/{restore}") => 3,
             ("put" | "post", _) => 0,
-            ("delete", _) => 3,
+            ("delete", _) => 4,
             _ => 1,
         }
     }

@@ -107,6 +107,9 @@ fn authentication_stays_on_until_it_is_disabled() {
     }
     let removed = json!({"users": {"root": {"grants": [{"role": "admin"}]}}, "tokens": {}});
     expect(204, admin.send(Request::raw(Method::POST, "/admin/credentials").json(&removed)));
+    assert_eq!(admin.list("users"), json!([]));
+    admin.run("user add root --role admin --no-password");
+    expect(204, admin.send(Request::raw(Method::POST, "/admin/credentials").json(&removed)));
     let stored = admin.send(Request::raw(Method::GET, "/admin/credentials")).json().unwrap();
     assert!(stored["users"]["root"]["certificates_from"].is_u64(), "old certificates must stay invalid: {stored}");
 

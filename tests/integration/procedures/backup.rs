@@ -4,6 +4,7 @@ use crate::support::commands::{contents, fails, path, run, send, set_namespace, 
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair, single_node};
 use crate::support::process::{dunlin, open_terminal, wait_for};
 use crate::support::requests::with_header;
+use dunlin_api::LOCK_TYPE;
 use dunlin_client::{Method, Request};
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -100,7 +101,10 @@ fn restore_to_a_time_changes_only_the_differences_and_can_be_undone() {
         assert_eq!(node.get_json("/admin/namespaces")["namespaces"].as_array().unwrap().len(), namespaces);
         assert!(succeeds(&restore(time, "--dry-run")).contains("(0 changed, 0 missing), 0 to delete"));
     }
-    send(&node, with_header(Request::put(b"app/s/lock", "0f".repeat(16)).query("ttl", "4m"), "if-none-match", "*"));
+    send(
+        &node,
+        with_header(with_header(Request::put(b"app/s/lock", ""), "content-type", LOCK_TYPE), "if-none-match", "*"),
+    );
     assert!(succeeds(&restore(&bad_time, "--yes")).contains("1 held locks to keep"));
     send(&node, with_header(Request::delete(b"app/s/lock"), "if-match", "*"));
     send(&node, with_header(Request::delete(b"app/s/large"), "if-match", "*"));
@@ -272,13 +276,7 @@ fn unfinished_restores_are_independent_and_visible_and_protect_their_keys() {
         fails(&["restore", &file, "--prefix", prefix, "--url", &url], INCOMPLETE);
     }
     succeeds(&["restore", &file, "--prefix", "c/", "--url", &url]);
-    assert_eq!(node.send(Request::get(b"a/small")).status, 200);
-    assert_eq!(node.send(Request::put(b"a/new", "x")).status, 507);
-    let batch =
-        serde_json::json!({"ops": [{"op": "get", "key": "a/new"}, {"op": "put", "key": "a/new", "value": "x"}]});
-    assert_eq!(node.send(Request::raw(Method::POST, "/batch").json(&batch)).status, 200);
-    wait_for_metric(&node, r#"dunlin_server_errors_total{operation="put",code="quota_exceeded"} 1"#);
-    wait_for_metric(&node, r#"dunlin_server_errors_total{operation="batch_write",code="quota_exceeded"} 1"#);
+    assert_eq!([b"a/small", b"c/small"].map(|key| node.send(Request::get(key)).status), [503, 200]);
     let ids = wait_for("two unfinished restores", || {
         node.get_json("/cluster")["unfinished_restores"].as_array().filter(|ids| ids.len() == 2).cloned()
     });
@@ -294,6 +292,13 @@ fn unfinished_restores_are_independent_and_visible_and_protect_their_keys() {
         fails(&back_up, "a restore is unfinished");
         succeeds(&["restore", "--abandon", id, "--url", &url]);
     }
+    assert_eq!(node.send(Request::get(b"a/small")).status, 200);
+    assert_eq!(node.send(Request::put(b"a/new", "x")).status, 507);
+    let batch =
+        serde_json::json!({"ops": [{"op": "get", "key": "a/new"}, {"op": "put", "key": "a/new", "value": "x"}]});
+    assert_eq!(node.send(Request::raw(Method::POST, "/batch").json(&batch)).status, 200);
+    wait_for_metric(&node, r#"dunlin_server_errors_total{operation="put",code="quota_exceeded"} 1"#);
+    wait_for_metric(&node, r#"dunlin_server_errors_total{operation="batch_write",code="quota_exceeded"} 1"#);
     succeeds(&back_up);
     fails(&["restore", &file, "--prefix", "a/", "--url", &url], "the prefix is not empty");
 

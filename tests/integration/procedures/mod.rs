@@ -2,7 +2,11 @@
 
 mod access;
 mod backup;
+mod continuous_backup;
 mod drain;
+mod export;
 mod golden;
+mod namespaces;
 mod restarts;
+mod restore;
 mod settings;

@@ -154,7 +154,7 @@ fn repeated_restore_does_not_add_to_a_counter() {
 
     let (_other, new) = single_node(&[]);
     expect(201, new.send(put("c/plain", "x")));
-    assert!(run(&new, &["restore", file, "--force"]).unwrap_err().contains("an empty prefix"));
+    assert!(run(&new, &["restore", file, "--force"]).unwrap_err().contains("only while it has no keys"));
     expect(204, new.send(delete("c/plain")));
     for node in [&old, &new] {
         for more in [&["--prefix", "c/g/"][..], &[]] {

@@ -76,6 +76,7 @@ pub(crate) fn contents(connection: &[&str]) -> BTreeMap<String, Value> {
     let lines = exported(connection);
     let entry = |line: &str| {
         let mut line: Value = serde_json::from_str(line).unwrap();
+        line.as_object_mut().unwrap().remove("namespaces");
         if line.get("part").is_some() {
             return (line.to_string(), Value::Null);
         }

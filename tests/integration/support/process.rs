@@ -34,6 +34,7 @@ pub(crate) fn dunlin() -> Command {
 pub(crate) fn dunlin_at(path: &Path) -> Command {
     let mut command = Command::new(path);
     command.env_remove("DUNLIN_JOIN").env_remove("DUNLIN_URL").env_remove("DUNLIN_CLUSTER_ID").stdin(Stdio::null());
+    command.env("XDG_STATE_HOME", env!("CARGO_TARGET_TMPDIR"));
     // The default depends on the machine.
     command.env("DUNLIN_NODE_SHARDS", "1");
     command.env("DUNLIN_LIMITS_DRAIN_PERIOD", "0").env("DUNLIN_LIMITS_SHUTDOWN_TIMEOUT", "5s");

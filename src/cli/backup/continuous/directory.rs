@@ -2,16 +2,13 @@
 
 use crate::backup::restore_time::wall_time;
 use dunlin_api::Timestamp;
-use dunlin_host::platform::platform;
 use dunlin_model::base::WallTime;
 use rustix::fs::{FlockOperation, flock};
 use std::fmt;
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use tempfile::NamedTempFile;
-
-const PARTIAL_PREFIX: &str = ".partial-";
 
 /// The name of a file, such as `changes-000000000002-2027-01-03T05-45-32.123Z`. Some file systems refuse colons.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,13 +26,6 @@ pub(super) enum FileKind {
     Changes,
     /// All keys.
     Base,
-}
-
-/// A file that is being written.
-pub(super) enum NewFile {
-    /// A program that copies the directory cannot see this file, and so does not fail when it disappears.
-    Unnamed(File),
-    Named(NamedTempFile),
 }
 
 /// Returns the files of the backup, oldest first.
@@ -58,15 +48,10 @@ pub(super) fn try_lock(directory: &Path, operation: FlockOperation) -> io::Resul
     }
 }
 
-/// Removes the files that a killed process was writing.
-pub(super) fn remove_partial_files(directory: &Path) -> io::Result<()> {
-    for entry in directory.read_dir()? {
-        let entry = entry?;
-        if entry.file_name().to_string_lossy().starts_with(PARTIAL_PREFIX) {
-            std::fs::remove_file(entry.path())?;
-        }
-    }
-    Ok(())
+/// Returns whether `lock` is that of the directory which has this path now.
+pub(super) fn is_lock_of(lock: &File, directory: &Path) -> bool {
+    let identity = |metadata: io::Result<Metadata>| metadata.ok().map(|metadata| (metadata.dev(), metadata.ino()));
+    identity(directory.metadata()).is_some_and(|current| Some(current) == identity(lock.metadata()))
 }
 
 impl FileName {
@@ -87,35 +72,5 @@ impl fmt::Display for FileName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kind = if self.kind == FileKind::Base { "base" } else { "changes" };
         write!(f, "{kind}-{:012}-{}", self.number, Timestamp(self.ended_at).to_string().replace(':', "-"))
-    }
-}
-
-impl NewFile {
-    /// Creates a file that only its owner can read.
-    pub(super) fn create(directory: &Path) -> io::Result<NewFile> {
-        match platform().create_unnamed_file(directory) {
-            Ok(file) => Ok(NewFile::Unnamed(file)),
-            Err(_) => NamedTempFile::with_prefix_in(PARTIAL_PREFIX, directory).map(NewFile::Named),
-        }
-    }
-
-    pub(super) fn file(&self) -> &File {
-        match self {
-            NewFile::Unnamed(file) => file,
-            NewFile::Named(file) => file.as_file(),
-        }
-    }
-
-    /// Gives the file its name, durably. Its contents must be durable already.
-    pub(super) fn publish(self, directory: &Path, name: FileName) -> io::Result<()> {
-        let path = directory.join(name.to_string());
-        match self {
-            NewFile::Unnamed(file) => {
-                platform().name_file(&file, &path)?;
-                file.sync_all()?;
-            }
-            NewFile::Named(file) => _ = file.persist(path)?,
-        }
-        File::open(directory)?.sync_all()
     }
 }

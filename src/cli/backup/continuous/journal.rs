@@ -3,13 +3,13 @@
 use super::digests::Digests;
 use super::in_background;
 use super::points::{Header, Origin, Points, changed_conflict_policies, policies_of};
-use super::runs::{RecordKind, Runs, deletion_line};
 use crate::backup::archive::ArchiveWriter;
 use crate::backup::manifest::Manifest;
 use crate::backup::marker::unfinished;
 use crate::backup::restore_time::wall_time;
+use crate::backup::runs::{RecordKind, Runs, deletion_line};
 use crate::backup::snapshot::Source;
-use crate::data::entry::line_of;
+use crate::data::entry::{is_lock, line_of};
 use crate::data::exporter::{BATCH_KEYS, Exporter, KeyReader};
 use crate::data::pages::{Pages, RangeArgs};
 use anyhow::{Context, Result};
@@ -20,17 +20,21 @@ use dunlin_model::base::{KeyPrefix, WallTime};
 use dunlin_service::auth::StoredCredentials;
 use futures_util::{StreamExt, stream};
 use serde_json::Value;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
+use std::time::SystemTime;
 
 /// The number of listing pages in one run.
 const PAGES_PER_RUN: usize = 32;
 
 /// The number of batches of reads in flight. The backup must keep up with many concurrent writers.
 const CONCURRENT_BATCHES: usize = 4;
+
+/// The names of the files are checked at least once in this many restore points.
+const POINTS_PER_CHECK: u64 = 6;
 
 /// The last restore point, as far as the next one depends on it.
 pub(super) struct Stored {
@@ -51,7 +55,10 @@ pub(super) struct FileJournal<'a> {
     /// The keys that a comparison has yet to see, in the cluster and in the last restore point.
     comparison: Option<(Pages<'a>, Runs)>,
     started_at: WallTime,
-    restoring: BTreeSet<KeyPrefix>,
+    /// The prefixes of the unfinished restores, each with its restore point if it has one.
+    restoring: BTreeMap<KeyPrefix, Option<Timestamp>>,
+    /// The modification time of the directory when its files were last known to be in place.
+    checked: Option<SystemTime>,
     /// The last credentials with their ETag. Each export of them adds a line to the audit log.
     credentials: Option<(String, StoredCredentials)>,
 }
@@ -97,7 +104,8 @@ impl<'a> FileJournal<'a> {
             changes: Runs::default(),
             comparison: None,
             started_at: WallTime(0),
-            restoring: BTreeSet::new(),
+            restoring: BTreeMap::new(),
+            checked: None,
             credentials: None,
         }
     }
@@ -140,6 +148,9 @@ impl<'a> FileJournal<'a> {
     }
 
     async fn put(&mut self, run: &mut ArchiveWriter<File>, key: &[u8], item: Item) -> Result<()> {
+        if is_lock(&item) {
+            return self.delete(run, key);
+        }
         let (line, is_whole) = line_of(&item);
         let line = line.to_string();
         if !self.stored.digests.replace(key, Some(&line))? {
@@ -200,8 +211,42 @@ impl<'a> FileJournal<'a> {
     /// Notes the unfinished restores, and returns the cluster time.
     async fn observe_cluster(&mut self) -> Result<WallTime> {
         let (now, _) = self.source.session.measure_time().await?;
-        self.restoring.extend(unfinished(self.source.session).await?.into_iter().map(|restore| restore.prefix));
+        let restores = unfinished(self.source.session).await?;
+        self.restoring.extend(restores.into_iter().map(|restore| (restore.prefix, restore.restore_point)));
         Ok(wall_time(now))
+    }
+
+    /// Returns [`Header::pinned`] for the next restore point, and reports the restores that have begun.
+    fn pins(&self) -> Vec<(KeyPrefix, Timestamp)> {
+        let Some(previous) = &self.stored.header else { return Vec::new() };
+        let mut pinned = previous.pinned.clone();
+        pinned.retain(|(prefix, _)| self.restoring.contains_key(prefix));
+        for (prefix, restore_point) in self.restoring.iter().filter(|(prefix, _)| prefix.overlaps(&self.origin.prefix))
+        {
+            if !pinned.iter().any(|(other, _)| other == prefix) {
+                eprintln!(
+                    "warning: a restore of the prefix {prefix:?} is unfinished. Until it ends, the last restore point of its keys \
+                     is --at {}, which does not expire",
+                    previous.ended_at
+                );
+                pinned.push((prefix.clone(), previous.ended_at));
+            }
+            if let Some(pin) = restore_point.map(|time| (prefix.clone(), time)).filter(|pin| !pinned.contains(pin)) {
+                pinned.push(pin);
+            }
+        }
+        pinned
+    }
+
+    /// Fails if files were deleted or added, so that the next restore point would be useless.
+    fn check_directory(&self) -> io::Result<()> {
+        // The modification time is too coarse to rely on, but listing a large directory each time would be slow.
+        let is_due = self.stored.number % POINTS_PER_CHECK == 0 || self.checked != Some(self.modification_time()?);
+        if is_due && self.stored.header.is_some() { self.points.check_names(self.stored.number) } else { Ok(()) }
+    }
+
+    fn modification_time(&self) -> io::Result<SystemTime> {
+        self.points.directory().metadata()?.modified()
     }
 }
 
@@ -271,14 +316,17 @@ impl<'a> Journal<Source<'a>> for FileJournal<'a> {
             started_at: Timestamp(self.started_at),
             ended_at: Timestamp(ended_at),
             cursor,
-            restoring: self.restoring.iter().cloned().collect(),
+            restoring: self.restoring.keys().cloned().collect(),
+            pinned: self.pins(),
             policies: json_patch::diff(&self.stored.policies, &policies),
         };
         let points = self.points.clone();
         let changes = std::mem::take(&mut self.changes);
         let (file, header) = in_background(move || Ok((points.write(&header, changes)?, header))).await?;
         // The thread outlasts a cancellation, so it must not publish the file.
-        file.publish(self.points.directory(), header.file_name())?;
+        self.check_directory()?;
+        file.publish(header.file_name().to_string())?;
+        self.checked = Some(self.modification_time()?);
         self.stored.number = header.number;
         self.stored.header = Some(header);
         self.stored.policies = policies;

@@ -2,25 +2,21 @@
 //!
 //! | File | Responsibility |
 //! |---|---|
-//! | `runs` | Sorted files of lines, and their merge |
-//! | `directory` | The names of the files, and their atomic creation |
+//! | `directory` | The names of the files, and the lock of their directory |
 //! | `points` | Writes and reads restore points |
 //! | `digests` | Remembers the stored state of each key |
 //! | `journal` | Collects the changes for the next restore point |
 //! | `retention` | Merges files into bases, and implements `--keep` |
 //! | `follow` | Drives [`dunlin_core::backup::ContinuousBackup`] |
-//! | `plan` | The differences between a restore point and a cluster |
 //! | `restore` | Chooses a restore point and applies it |
 
 mod digests;
 mod directory;
 mod follow;
 mod journal;
-mod plan;
 mod points;
 mod restore;
 mod retention;
-mod runs;
 #[cfg(test)]
 mod tests;
 
@@ -33,7 +29,7 @@ use std::path::Path;
 /// Runs `dunlin backup --follow`.
 pub(crate) fn follow(options: &Backup) -> Result<()> {
     let keys = master_keys(load_keys(options.encryption_key_file.as_slice())?);
-    let session = options.cluster.session().map_err(usage)?;
+    let session = options.cluster.session().map_err(usage)?.reading_restores();
     block_on(follow::follow(options, session, keys)).map_err(|error| cannot_start(&error))?
 }
 
@@ -41,7 +37,7 @@ pub(crate) fn follow(options: &Backup) -> Result<()> {
 pub(crate) fn restore(options: &Restore) -> Result<()> {
     let directory = match &options.backup {
         Some(path) if is_continuous_backup(path)? => path,
-        _ => return options.run(),
+        _ => return super::restore::run(options),
     };
     let keys = master_keys(load_keys(&options.encryption_key_file)?);
     block_on(restore::restore(options, directory, keys)).map_err(|error| cannot_start(&error))?

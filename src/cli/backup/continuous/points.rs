@@ -1,9 +1,11 @@
 //! Writes and reads restore points. A file has a [`Header`] as its first line, and then a run.
 
-use super::directory::{FileKind, FileName, NewFile, list};
-use super::runs::{RecordKind, Run, Runs, Scratch, in_file};
+use super::directory::{FileKind, FileName, list};
 use crate::backup::archive::{ArchiveReader, ArchiveWriter};
-use crate::backup::manifest::{Manifest, Namespace};
+use crate::backup::manifest::Manifest;
+use crate::backup::new_file::NewFile;
+use crate::backup::runs::{RecordKind, Run, Runs, Scratch, in_file};
+use crate::data::namespaces::Namespace;
 use dunlin_api::Timestamp;
 use dunlin_model::base::KeyPrefix;
 use dunlin_store::SecretKey;
@@ -20,7 +22,7 @@ pub(super) struct Origin {
     pub(super) cluster_id: Option<String>,
     pub(super) prefix: KeyPrefix,
     pub(super) is_encrypted: bool,
-    /// The id and the token of a restore derive from this random number.
+    /// The id of a restore derives from this random number.
     pub(super) secret: [u64; 2],
 }
 
@@ -41,6 +43,9 @@ pub(super) struct Header {
     pub(super) cursor: String,
     /// The prefixes of the restores that were unfinished.
     pub(super) restoring: Vec<KeyPrefix>,
+    /// For each of those prefixes, the ends of the restore points that can repeat or undo its restore. They do not expire.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) pinned: Vec<(KeyPrefix, Timestamp)>,
     /// A JSON Patch (RFC 6902) for the previous result of [`policies_of`], or in a base for null.
     pub(super) policies: json_patch::Patch,
 }
@@ -189,12 +194,17 @@ impl Points {
         Ok(file)
     }
 
-    /// Fails if a file that the last restore point needs was deleted. Reads only the names.
-    pub(super) fn check_names(&self) -> io::Result<()> {
+    /// Fails unless the restore point with this `number` is the last one, and has all its files. Reads only the names.
+    pub(super) fn check_names(&self, number: u64) -> io::Result<()> {
         let files = self.files()?;
+        if files.last().is_some_and(|last| last.number > number) {
+            return Err(invalid("another program has added files to the backup".into()));
+        }
         let base = files.iter().rposition(|file| file.kind == FileKind::Base);
         let needed = base.and_then(|base| files.get(base..));
-        if needed.is_some_and(|files| files.is_sorted_by(|one, next| next.number - one.number == 1)) {
+        if needed.is_some_and(|files| files.is_sorted_by(|one, next| next.number - one.number == 1))
+            && files.last().is_some_and(|last| last.number == number)
+        {
             return Ok(());
         }
         Err(invalid("files of the backup were deleted; use --keep to limit its size".into()))

@@ -1,28 +1,24 @@
 //! `dunlin restore DIR --at TIME`.
 
 use super::directory::{FileKind, FileName, try_lock};
-use super::plan::{Counts, Plan, plan};
 use super::points::{Header, Points};
 use crate::backup::Restore;
-use crate::backup::manifest::{Manifest, fetch_json};
-use crate::backup::marker::RestoreTimes;
-use crate::backup::removals::Removals;
-use crate::backup::restore::{RestoreId, VerifiedBackup};
+use crate::backup::manifest::fetch_json;
+use crate::backup::marker::{RestoreTimes, unfinished};
+use crate::backup::restore::{Access, Counts, Restorer, Source};
 use crate::backup::restore_time::wall_time;
 use crate::data::session::Session;
 use crate::process::exit::usage;
 use crate::process::terminal::ask;
 use anyhow::{Context, Result, bail, ensure};
-use dunlin_api::{ClusterStatus, MemberState, RevokedNodes, Timestamp};
-use dunlin_model::base::{KeyPrefix, WallTime};
+use dunlin_api::{MemberState, RevokedNodes, Timestamp};
+use dunlin_model::base::WallTime;
 use dunlin_runtime::maintenance::restore::Existing;
 use dunlin_store::SecretKey;
 use rustix::fs::FlockOperation;
 use serde_json::json;
-use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 /// A time is within a gap if the last restore point before it is older than this many milliseconds.
@@ -44,24 +40,21 @@ pub(super) async fn restore(options: &Restore, directory: &Path, keys: Vec<Secre
     if options.check {
         return check(options, points, prefix);
     }
-    let operator = Arc::new(options.cluster.session().map_err(usage)?);
     let origin = points.origin()?.context("the backup has no files")?;
-    let id = RestoreId::derive(&serde_json::to_vec(&(origin.secret, prefix))?);
-    let session = &id.authorize(&operator).await?;
-    let (point, times) = choose_or_resume(options, session, points, &id).await?;
-    let id = id.with_times(times);
-    // If the two prefixes overlap, this is the longer one.
-    let key_prefix = prefix.max(origin.prefix.as_bytes());
-    if !options.dry_run {
-        id.check_no_other_restore(session, key_prefix).await?;
-    }
-    for other in point.restores_of(prefix) {
-        eprintln!("warning: a restore of {other:?} was unfinished then, so those keys are only partly restored");
-    }
-    eprintln!("using the restore point --at {}, which has all writes up to {}", point.ended_at, point.started_at);
-    warn_of_stopped_nodes(session).await?;
+    let seed = blake3::hash(&serde_json::to_vec(&(origin.secret, prefix))?);
+    let access = &Access::open(options, format!("{:.16}", blake3::hash(seed.as_bytes()).to_hex())).await?;
+    let session = &access.session;
+    let (point, times) = choose_or_resume(options, access, points).await?;
+    report_point(options, session, &point).await?;
+    let mut manifest = points.state(point.number, prefix)?.manifest()?;
+    manifest.limit_to(options.prefix())?;
+    manifest.convert_namespaces()?;
+    let records = &|| Ok(points.state(point.number, prefix)?.records);
+    let source = &Source { manifest, times: Some(times), records, scratch: points.scratch() };
+    let mut restorer = Restorer::prepare(options, access, source).await?;
     if options.dry_run || (options.force && !options.yes) {
-        let (counts, _) = prepare(options, session, points, &point, &id).await?;
+        let counts = restorer.count().await?;
+        warn_if_empty(counts);
         if options.dry_run {
             return options
                 .format
@@ -73,6 +66,8 @@ pub(super) async fn restore(options: &Restore, directory: &Path, keys: Vec<Secre
         }
         let answer = ask("Restore? [y/N] ")?.to_lowercase();
         ensure!(answer == "y" || answer == "yes", "nothing was changed; pass --yes to restore without a question");
+        // The cluster may have changed while the question was open.
+        restorer = Restorer::prepare(options, access, source).await?;
     }
     if options.force {
         match await_current_point(session, points, &point).await? {
@@ -80,36 +75,39 @@ pub(super) async fn restore(options: &Restore, directory: &Path, keys: Vec<Secre
             None => eprintln!("warning: this backup has no restore point with the current state of these keys"),
         }
     }
-    let apply = async {
-        id.claim(session, key_prefix, options.existing()).await?;
-        // Clients may have written while the question was open.
-        let (counts, backup) = prepare(options, session, points, &point, &id).await?;
-        eprintln!("{counts}");
-        ensure!(options.force || counts.deleted == 0, "nothing was changed; pass --force to delete keys");
-        Ok((counts, backup.contents(), backup.restore(&operator, options.existing()).await?))
-    };
-    let result = apply.await;
-    if result.is_err()
-        && let Err(error) = id.release_claim(session).await
-    {
-        eprintln!("warning: the cluster may still report this restore as unfinished: {error}");
-    }
-    let (counts, contents, summary) = result?;
-    ensure!(summary.is_complete(), "{summary}. The failed keys are counters now, which cannot hold their old values");
+    let (counts, summary) = restorer.apply().await?;
+    eprintln!("{counts}");
+    warn_if_empty(counts);
+    let contents = source.manifest.contents(counts.created + counts.overwritten + counts.unchanged);
     let done = json!({"restore_point": point.ended_at, "plan": counts, "contents": contents, "keys": summary});
     options
         .format
         .print(&done, &format!("restored {contents} from {}: {summary}, {} deleted\n", point.ended_at, counts.deleted))
 }
 
+async fn report_point(options: &Restore, session: &Session, point: &Header) -> Result<()> {
+    for other in point.restores_of(options.prefix().unwrap_or_default().as_bytes()) {
+        eprintln!("warning: a restore of {other:?} was unfinished then, so those keys are only partly restored");
+    }
+    eprintln!("using the restore point --at {}, which has all writes up to {}", point.ended_at, point.started_at);
+    if options.force && point.origin.cluster_id != session.client().cluster_id().map(|id| id.to_string()) {
+        eprintln!("warning: the backup is of another cluster than {}", options.cluster.url());
+    }
+    warn_of_stopped_nodes(session).await
+}
+
+fn warn_if_empty(counts: Counts) {
+    if counts.created + counts.overwritten + counts.unchanged == 0 {
+        eprintln!("warning: the restore point has none of these keys; check --prefix, or choose an earlier time");
+    }
+}
+
 /// Returns the restore point. A repeated command chooses the same one as its unfinished attempt.
-async fn choose_or_resume(
-    options: &Restore,
-    session: &Session,
-    points: &Points,
-    id: &RestoreId,
-) -> Result<(Header, RestoreTimes)> {
-    let earlier = id.earlier_times(session).await?;
+async fn choose_or_resume(options: &Restore, access: &Access, points: &Points) -> Result<(Header, RestoreTimes)> {
+    let session = &access.session;
+    let own = unfinished(session).await?.into_iter().find(|restore| restore.id == access.id);
+    let earlier =
+        own.and_then(|own| Some(RestoreTimes { started_at: own.started_at?, restore_point: own.restore_point? }));
     let started_at = match earlier {
         Some(RestoreTimes { started_at, .. }) => {
             eprintln!("a restore from {started_at} is unfinished; a relative time counts from then");
@@ -125,7 +123,7 @@ async fn choose_or_resume(
 }
 
 async fn warn_of_stopped_nodes(session: &Session) -> Result<()> {
-    let ClusterStatus { members, .. } = fetch_json(session, "/cluster").await?;
+    let members = session.status().await?.members;
     let RevokedNodes { nodes: revoked } = fetch_json(session, "/admin/revoked-nodes").await?;
     for member in members.iter().filter(|member| member.state != MemberState::Alive) {
         if revoked.iter().any(|node| node.id == member.id.to_string()) {
@@ -137,69 +135,6 @@ async fn warn_of_stopped_nodes(session: &Session) -> Result<()> {
         );
     }
     Ok(())
-}
-
-/// Compares the restore point with the cluster, and reports the namespaces that differ.
-async fn prepare(
-    options: &Restore,
-    session: &Session,
-    points: &Points,
-    point: &Header,
-    id: &RestoreId,
-) -> Result<(Counts, VerifiedBackup)> {
-    let state = points.state(point.number, options.prefix().unwrap_or_default().as_bytes())?;
-    let mut manifest = state.manifest()?;
-    manifest.limit_to(options.prefix())?;
-    if !options.force && !options.dry_run {
-        id.check_target(session, &manifest).await?;
-    }
-    let target = Manifest::fetch(session).await?;
-    let is_forced = options.force || options.dry_run;
-    let is_within = |prefix: &&KeyPrefix| is_forced && prefix.as_bytes().starts_with(manifest.key_prefix());
-    let mut retyped = Vec::new();
-    if target.cluster_id == manifest.cluster_id {
-        let all = target.namespaces.iter().chain(&manifest.namespaces).map(|namespace| &namespace.prefix);
-        retyped.extend(all.filter(is_within).filter(|own| target.schema_of(own) != manifest.schema_of(own)).cloned());
-    } else if options.force {
-        eprintln!("warning: the backup is of another cluster than {}", options.cluster.url());
-    }
-    let Plan { counts, writes, mut deletes } =
-        plan(session, manifest.key_prefix(), &retyped, state.records, points.scratch()).await?;
-    if counts.created + counts.overwritten + counts.unchanged == 0 {
-        eprintln!("warning: the restore point has none of these keys; check --prefix, or choose an earlier time");
-    }
-    let keys = std::iter::from_fn(move || deletes.pop().transpose()).map(|record| Ok(record?.key));
-    let mut removals = Removals { keys: Box::new(keys), namespaces: Vec::new() };
-    for namespace in target.namespaces.iter().filter(|namespace| is_within(&&namespace.prefix)) {
-        let stored = manifest.namespaces.iter().find(|stored| stored.prefix == namespace.prefix);
-        match stored {
-            Some(stored) if stored == namespace => continue,
-            Some(_) => eprintln!("namespace {:?} will get its earlier settings", namespace.prefix),
-            None => eprintln!("namespace {:?} did not exist, and will be deleted", namespace.prefix),
-        }
-        if stored.is_none() || retyped.contains(&namespace.prefix) {
-            removals.namespaces.push(namespace.prefix.clone());
-        }
-    }
-    if is_forced && manifest.prefix.is_none() {
-        report_credentials("user", &manifest.credentials.users, &target.credentials.users);
-        report_credentials("token", &manifest.credentials.tokens, &target.credentials.tokens);
-    }
-    let written = counts.created + counts.overwritten;
-    let backup =
-        VerifiedBackup::of_differences(id.clone(), manifest, written + counts.unchanged, (written, writes), removals);
-    Ok((counts, backup))
-}
-
-fn report_credentials<T: PartialEq>(kind: &str, stored: &BTreeMap<String, T>, present: &BTreeMap<String, T>) {
-    for (name, _) in stored.iter().filter(|(name, entry)| present.get(*name) != Some(entry)) {
-        eprintln!(
-            "warning: {kind} {name:?} can regain its earlier access; with --keys-only, only keys and namespaces are restored"
-        );
-    }
-    for name in present.keys().filter(|name| !stored.contains_key(*name)) {
-        eprintln!("warning: {kind} {name:?} did not exist, but will be kept");
-    }
 }
 
 /// Returns the last restore point that has no write from after `at`. Fails if `at` is within a gap.

@@ -57,17 +57,27 @@ pub(super) fn shorten_history(points: &Points, min_bytes: u64) -> io::Result<()>
     Ok(())
 }
 
-/// Keeps every time within `keep` before the last restore point restorable. Replaced files remain for `grace`.
+/// Keeps every time within `keep` before the last restore point restorable, and the restore points that an unfinished
+/// restore needs. Replaced files remain for `grace`.
 pub(super) fn prune(points: &Points, keep: Duration, grace: Duration) -> io::Result<()> {
     let mut expired = points.files()?;
     let Some(&newest) = expired.last() else { return Ok(()) };
-    // An unfinished restore may need the earlier restore points, and its prefix has no later ones.
-    if points.open(newest, &[])?.0.restores_of(&[]).next().is_some() {
-        return Ok(());
-    }
+    let pinned = points.open(newest, &[])?.0.pinned;
+    let is_pinned = |file: &FileName| pinned.iter().any(|(_, time)| time.0 == file.ended_at);
     expired.retain(|file| time_between(*file, newest) >= keep);
     let Some(position) = expired.iter().rposition(|file| file.kind == FileKind::Base) else { return Ok(()) };
     let (replaced, [base, changes @ ..]) = expired.split_at(position) else { return Ok(()) };
+    // As a base, a pinned restore point needs no other file.
+    let lacks_base = |file: &&FileName| !expired.contains(&FileName { kind: FileKind::Base, ..**file });
+    for file in replaced.iter().filter(|file| is_pinned(file)).filter(lacks_base) {
+        match add_base(points, file.number) {
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                eprintln!("warning: cannot keep {file}: {error}")
+            }
+            result => return result,
+        }
+    }
+    let replaced = Vec::from_iter(replaced.iter().filter(|file| file.kind != FileKind::Base || !is_pinned(file)));
     if !replaced.is_empty() {
         if metadata(points, *base)?.modified()?.elapsed().unwrap_or_default() >= grace {
             // In this order, the remaining files stay usable.
@@ -88,7 +98,7 @@ pub(super) fn prune(points: &Points, keep: Duration, grace: Duration) -> io::Res
 fn add_base(points: &Points, number: u64) -> io::Result<()> {
     let state = points.state(number, &[])?;
     let header = Header { previous: None, policies: json_patch::diff(&Value::Null, &state.policies), ..state.header };
-    points.write(&header, state.records)?.publish(points.directory(), header.file_name())
+    points.write(&header, state.records)?.publish(header.file_name().to_string())
 }
 
 fn disk_bytes(points: &Points, files: &[FileName]) -> io::Result<u64> {

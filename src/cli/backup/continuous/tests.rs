@@ -5,8 +5,8 @@ use super::directory::FileKind;
 use super::points::{Header, Origin, Points};
 use super::restore::choose;
 use super::retention::{prune, shorten_history};
-use super::runs::{FAN_IN, RecordKind, Runs, deletion_line};
 use crate::backup::restore_time::RestoreTime;
+use crate::backup::runs::{FAN_IN, RecordKind, Runs, deletion_line};
 use dunlin_api::Timestamp;
 use dunlin_model::base::{KeyPrefix, WallTime};
 use dunlin_runtime::maintenance::restore::Existing;
@@ -32,6 +32,7 @@ fn header(number: u64, seconds: u64) -> Header {
         ended_at: time,
         cursor: String::new(),
         restoring: Vec::new(),
+        pinned: Vec::new(),
         policies: json_patch::diff(&Value::Null, &json!(number)),
     }
 }
@@ -42,7 +43,7 @@ fn add(points: &Points, header: &Header, lines: &[String]) {
         run.write_line(line).unwrap();
     }
     let file = points.write(header, Runs::with_base(points.scratch().run_of(run).unwrap())).unwrap();
-    file.publish(points.directory(), header.file_name()).unwrap();
+    file.publish(header.file_name().to_string()).unwrap();
 }
 
 fn lines_at(points: &Points, number: u64) -> Vec<String> {
@@ -88,7 +89,7 @@ fn missing_or_foreign_file_is_detected() {
         for header in [&header(1, 1), &header(2, 2), &third] {
             add(&points, header, &[]);
         }
-        assert_eq!(points.check_names().is_ok(), third.number == 3);
+        assert_eq!(points.check_names(third.number).is_ok(), third.number == 3);
         assert!(points.state(2, &[]).is_ok());
         assert!(points.state(third.number, &[]).is_err());
         assert!(points.verify(|_| {}).unwrap_err().to_string().ends_with("--at 1970-01-01T00:00:02.000Z"));
@@ -115,17 +116,36 @@ fn time_in_a_gap_or_in_an_unfinished_restore_is_refused() {
 }
 
 #[test]
-fn unfinished_restore_neither_hides_later_points_silently_nor_expires_earlier_ones() {
+fn unfinished_restore_keeps_only_the_restore_points_that_it_needs() {
+    let (_directory, points) = points();
+    let line = |number: u64| json!({"key": "a/k", "siblings": [number]}).to_string();
+    let prefix = KeyPrefix::new("a/");
+    for number in 1..=20 {
+        let mut header = header(number, number * 10);
+        if number > 5 {
+            header.restoring = vec![prefix.clone()];
+            header.pinned = [20_000, 50_000].map(|time| (prefix.clone(), Timestamp(WallTime(time)))).into();
+        }
+        add(&points, &header, &[line(number)]);
+    }
+    for _ in 0..5 {
+        prune(&points, Duration::from_secs(10), Duration::ZERO).unwrap();
+    }
+    assert_eq!(Vec::from_iter(points.files().unwrap().iter().map(|file| file.number)), [2, 5, 19, 20]);
+    points.verify(|_| {}).unwrap();
+    assert_eq!([2, 5, 20].map(|number| lines_at(&points, number)), [2, 5, 20].map(|number| vec![line(number)]));
+    add(&points, &header(21, 210), &[]);
+    prune(&points, Duration::from_secs(10), Duration::ZERO).unwrap();
+    assert_eq!(points.files().unwrap()[0].number, 19);
+}
+
+#[test]
+fn unfinished_restore_does_not_hide_later_points_silently() {
     let (_directory, points) = points();
     add(&points, &header(1, 5), &[]);
     for number in [2, 3] {
         add(&points, &Header { restoring: vec![KeyPrefix::new("a/")], ..header(number, number * 50) }, &[]);
-        if number == 2 {
-            add(&points, &Header { previous: None, restoring: vec![KeyPrefix::new("a/")], ..header(2, 100) }, &[]);
-        }
     }
-    prune(&points, Duration::from_secs(1), Duration::ZERO).unwrap();
-    assert_eq!(points.files().unwrap().len(), 4);
     let refusal = choose(&points, None, b"", Existing::Overwrite).unwrap_err().to_string();
     assert!(refusal.contains("--force --at 1970-01-01T00:02:30.000Z"), "{refusal}");
     let at = |ms, existing| choose(&points, Some(WallTime(ms)), b"a/", existing).ok().map(|point| point.number);
@@ -148,7 +168,8 @@ fn long_history_gets_a_new_base_and_keeps_its_restore_points() {
         shorten_history(&points, FAN_IN as u64 * 4096).unwrap();
     }
     assert_eq!(bases(), [1, 17, 33]);
-    points.check_names().unwrap();
+    points.check_names(34).unwrap();
+    assert!(points.check_names(33).is_err() && points.check_names(35).is_err());
     points.verify(|_| {}).unwrap();
     for number in [1, 16, 17, 18, 34] {
         assert_eq!(lines_at(&points, number), [line(number)]);

@@ -6,6 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use dunlin_api::TimeToLive;
 use dunlin_model::filter::{JsonText, without_byte_order_mark};
+use dunlin_service::kv::{AttributeError, MAX_METADATA_FIELDS};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use std::collections::{BTreeMap, BTreeSet};
@@ -139,6 +140,9 @@ fn key_and_value(mut fields: Fields) -> Result<NewValue, RecordError> {
 
 /// Refuses metadata that would change when it is sent in HTTP headers.
 fn check_metadata(metadata: &BTreeMap<String, String>) -> Result<(), RecordError> {
+    if metadata.len() > MAX_METADATA_FIELDS {
+        return Err(RecordError::Metadata(AttributeError::TooManyFields));
+    }
     let mut names = BTreeSet::new();
     for (name, value) in metadata {
         if !names.insert(name.to_ascii_lowercase()) {

@@ -2,6 +2,7 @@
 
 use dunlin_client::UploadOptions;
 use dunlin_model::base::limits::MAX_KEY_BYTES;
+use dunlin_service::kv::AttributeError;
 use std::fmt;
 use std::io::{self, Cursor, Read};
 use std::path::PathBuf;
@@ -59,6 +60,8 @@ pub(crate) enum RecordError {
         "expected either \"{0}\" or \"{0}_b64\"; to store whole lines, pass a template such as --key 'user/{{id}}'"
     )]
     ExpectedOneOf(&'static str),
+    #[error("the metadata {0}")]
+    Metadata(AttributeError),
     #[error("unknown field {0:?}; to store whole lines, pass a template such as --key '{{key}}'")]
     UnknownField(String),
     #[error("the key has {0} bytes, but must have 1 to {MAX_KEY_BYTES}")]

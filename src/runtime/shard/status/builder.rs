@@ -158,6 +158,7 @@ impl StatusBuilder {
             setting_differences: self.setting_differences.clone(),
             limited_quorums: self.limited_quorums.clone(),
             layout_blocked,
+            encrypted: self.members.settings.is_encrypted() || self.members.own_settings.is_encrypted(),
             unfinished_restores: restore_ids(&self.members.policies),
             last_backups: last_backups(&self.members.policies),
             certificate_problems: Vec::new(),

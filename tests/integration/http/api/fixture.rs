@@ -102,6 +102,7 @@ pub(crate) fn status() -> ClusterStatus {
         layout_nodes: 1,
         last_backups: Vec::new(),
         busiest_callers: Vec::new(),
+        encrypted: false,
         unfinished_restores: Vec::new(),
         certificate_problems: Vec::new(),
         layout_blocked: None,

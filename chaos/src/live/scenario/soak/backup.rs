@@ -1,6 +1,6 @@
 //! Backs up the cluster, restores the backup into a new cluster of one node, and compares the two.
 
-use super::deployment::{LOCKS, check_permanent_keys, command, retrying_client};
+use super::deployment::{check_permanent_keys, command, retrying_client};
 use super::polling::eventually;
 use crate::live::cluster::directory::Keep;
 use crate::live::cluster::local::{Cluster, KEY_FILES, Topology};
@@ -79,12 +79,8 @@ async fn contents(cluster: &Cluster) -> Result<BTreeSet<String>, String> {
         let body: Value = client.fetch(0, path).await.map_err(|error| error.to_string())?;
         contents.insert(body.get(field).ok_or_else(|| format!("{path} has no {field}"))?.to_string());
     }
-    for line in cluster.operator().command(&cluster.nodes[0].url(), &["export"]).await?.lines() {
+    for line in cluster.operator().command(&cluster.nodes[0].url(), &["export", "--unencrypted"]).await?.lines() {
         let mut entry: Value = serde_json::from_str(line).map_err(|error| format!("invalid export: {error}"))?;
-        // The keys of an abandoned lock can expire between the two exports.
-        if entry["key"].as_str().is_some_and(|key| key.starts_with(LOCKS)) {
-            continue;
-        }
         if let Some(siblings) = entry["siblings"].as_array_mut() {
             for sibling in siblings.iter_mut() {
                 sibling["modified"] = Value::Null;

@@ -1,6 +1,6 @@
 //! A run is an archive of export lines in the order of their keys. A key without siblings was deleted.
 
-use crate::backup::archive::{ArchiveReader, ArchiveWriter};
+use super::archive::{ArchiveReader, ArchiveWriter};
 use dunlin_api::{bytes_of, text_or_base64};
 use dunlin_store::SecretKey;
 use serde::Deserialize;
@@ -8,6 +8,7 @@ use serde::de::IgnoredAny;
 use serde_json::json;
 use std::fs::File;
 use std::io::{self, BufRead, Seek};
+use std::iter::Take;
 use std::path::PathBuf;
 
 /// The number of runs that are merged into one. Each open run holds a block and a line in memory.
@@ -45,7 +46,7 @@ pub(super) struct Scratch {
 
 /// Reads the records of a run that have a prefix.
 pub(super) struct Run {
-    lines: io::Lines<ArchiveReader<File>>,
+    lines: Take<io::Lines<ArchiveReader<File>>>,
     name: String,
     prefix: Vec<u8>,
     next: Option<Record>,
@@ -98,7 +99,17 @@ impl Scratch {
 impl Run {
     /// `name` appears in errors.
     pub(super) fn new(archive: ArchiveReader<File>, name: String, prefix: &[u8]) -> io::Result<Run> {
-        let mut run = Run { lines: archive.lines(), name, prefix: prefix.to_vec(), next: None };
+        Run::of_first_lines(archive, usize::MAX, name, prefix)
+    }
+
+    /// Like [`Self::new`], for an archive of which only the next `lines` are in order.
+    pub(super) fn of_first_lines(
+        archive: ArchiveReader<File>,
+        lines: usize,
+        name: String,
+        prefix: &[u8],
+    ) -> io::Result<Run> {
+        let mut run = Run { lines: archive.lines().take(lines), name, prefix: prefix.to_vec(), next: None };
         run.pop()?;
         Ok(run)
     }
@@ -113,7 +124,7 @@ impl Run {
         Ok(self.next.take())
     }
 
-    fn key(&self) -> Option<&[u8]> {
+    pub(super) fn key(&self) -> Option<&[u8]> {
         self.next.as_ref().map(|record| record.key.as_slice())
     }
 }
@@ -122,6 +133,12 @@ impl Runs {
     /// Starts with a run that is too large to be worth copying.
     pub(super) fn with_base(base: Run) -> Runs {
         Runs { runs: vec![(u32::MAX, base)] }
+    }
+
+    /// Adds a run that all others override.
+    pub(super) fn on_top_of(mut self, base: Run) -> Runs {
+        self.runs.insert(0, (u32::MAX, base));
+        self
     }
 
     /// Adds the newest run. This can merge earlier ones, which takes as long as copying them.

@@ -1,0 +1,196 @@
+//! What the nodes enforce during a restore, and what a restore must leave alone.
+
+use crate::support::commands::{contents, exported, fails, path, send, set_namespace, succeeds};
+use crate::support::manual_cluster::{Cluster, Node, free_port_pair, single_node};
+use crate::support::process::{dunlin, wait_for};
+use crate::support::requests::{expect, expect_problem, revision, with_header};
+use dunlin_client::{Method, Request};
+use dunlin_service::auth::BearerToken;
+use serde_json::{Map, Value, json};
+use std::fs;
+
+const STRONG: &str = r#"{"consistency":"strong"}"#;
+
+fn post(path: &str, body: &Value) -> Request {
+    Request::raw(Method::POST, path).json(body)
+}
+
+fn begin_restore(id: &str, prefix: &str) -> Request {
+    let marker = json!({"prefix": prefix, "forced": true, "token_hash": BearerToken::parse("dunlin_id_secret").unwrap().hash().to_string()});
+    Request::raw(Method::PUT, format!("/admin/restores/{id}")).json(&marker)
+}
+
+#[test]
+fn unfinished_restore_excludes_other_clients_and_restores_from_its_prefix() {
+    let (cluster, node) = single_node(&[]);
+    let (url, file) = (node.url(), path(&cluster, "backup"));
+    set_namespace(&node, "a/s/", STRONG);
+    set_namespace(&node, "a/c/", r#"{"type":"counter"}"#);
+    [b"a/k", b"b/k"].into_iter().for_each(|key| send(&node, Request::put(key, "old")));
+    succeeds(&["backup", "--to", &file, "--url", &url]);
+    let id = |request| expect(201, node.send(request)).json().unwrap()["id"].as_str().unwrap().to_owned();
+    let transaction = id(post("/transactions", &json!({"ttl": "10m"})));
+    send(&node, with_header(Request::put(b"a/s/k", "buffered"), "dunlin-transaction", &transaction));
+    let upload = id(post("/uploads", &json!({"key": "a/large"})));
+    send(&node, Request::raw(Method::PUT, format!("/uploads/{upload}/1")).body("part"));
+
+    send(&node, begin_restore("one", "a/"));
+    for request in [
+        Request::get(b"a/k"),
+        Request::put(b"a/k", "new"),
+        Request::delete(b"a/k"),
+        Request::put(b"a/c/n", "1").query("reset", "true"),
+        Request::raw(Method::GET, "/kv"),
+        Request::raw(Method::GET, "/kv?prefix=a/k"),
+        Request::raw(Method::GET, "/watch?prefix=a"),
+        post("/txn", &json!({"then": [{"op": "get", "key": "a/s/k"}]})),
+        post("/transactions", &json!({"exclusive": "a/s/"})),
+        Request::raw(Method::POST, format!("/transactions/{transaction}/commit")),
+        Request::raw(Method::POST, format!("/uploads/{upload}/complete")),
+        with_header(Request::put(b"a/k", "new"), "prefer", "dunlin-read-restores"),
+    ] {
+        let problem = expect_problem(503, "not_ready", node.send(request));
+        assert!(problem["detail"].as_str().unwrap().contains("a restore of the prefix \"a/\""), "{problem}");
+    }
+    expect(200, node.send(Request::raw(Method::GET, "/kv?prefix=b/")));
+    expect(200, node.send(with_header(Request::get(b"a/k"), "prefer", "dunlin-read-restores")));
+    let own = || with_header(Request::get(b"a/k"), "authorization", "Bearer dunlin_restore-one_secret");
+    expect(200, node.send(own()));
+
+    expect(412, node.send(begin_restore("two", "a/k")));
+    fails(&["restore", &file, "--force", "--url", &url], "dunlin restore --abandon one");
+    succeeds(&["restore", &file, "--force", "--prefix", "b/", "--url", &url]);
+    succeeds(&["restore", "--abandon", "one", "--url", &url]);
+    expect(401, node.send(own()));
+    assert_eq!(node.send(Request::get(b"a/k")).body, "old");
+}
+
+#[test]
+fn restore_neither_takes_a_held_lock_nor_brings_back_a_released_one() {
+    let (cluster, node) = single_node(&[]);
+    let (url, file) = (node.url(), path(&cluster, "backup"));
+    set_namespace(&node, "s/", STRONG);
+    let lock = |method, id: &str| node.send(Request::raw(method, "/compat/lock?key=s/tofu").json(&json!({"ID": id})));
+    let under_lock = |script: &str| {
+        let mut command = dunlin();
+        command.args(["lock", "s/job", "--ttl", "10m", "--", "sh", "-ec", script]);
+        let output = command.env("DUNLIN_URL", &url).env("D", env!("CARGO_BIN_EXE_dunlin")).env("FILE", &file).output();
+        assert!(output.as_ref().unwrap().status.success(), "{output:?}");
+    };
+    // This value only resembles a lock.
+    send(&node, Request::put(b"s/session", "0f".repeat(16)).query("ttl", "4m"));
+    expect(200, lock(Method::PUT, "first"));
+    under_lock(r#""$D" backup --to "$FILE"; test "$("$D" export | wc -l)" -eq 1"#);
+    expect(200, lock(Method::DELETE, "first"));
+    send(&node, Request::put(b"s/session", "1e".repeat(16)).query("ttl", "4m"));
+    under_lock(r#"holder=$("$D" get s/job); "$D" restore "$FILE" --force; test "$("$D" get s/job)" = "$holder""#);
+    assert_eq!(node.send(Request::get(b"s/session")).body, "0f".repeat(16));
+    expect(404, node.send(Request::get(b"s/job")));
+
+    // A value that the lock's key had earlier must not replace the lock.
+    send(&node, Request::put(b"s/tofu", "data"));
+    succeeds(&["backup", "--to", &file, "--force", "--url", &url]);
+    let export = path(&cluster, "export");
+    fs::write(&export, exported(&["--url", &url])).unwrap();
+    send(&node, Request::delete(b"s/tofu"));
+    expect(200, lock(Method::PUT, "second"));
+    assert!(succeeds(&["restore", &file, "--dry-run", "--url", &url]).contains("1 held locks to keep"));
+    succeeds(&["restore", &file, "--force", "--url", &url]);
+    fails(&["import", &export, "--url", &url], "it is a held lock");
+    assert_eq!(expect(409, lock(Method::PUT, "third")).json().unwrap()["ID"], "second");
+}
+
+#[test]
+fn restore_gives_no_access_back_that_the_cluster_has_ended() {
+    let (cluster, node) = single_node(&[]);
+    let (url, file) = (node.url(), path(&cluster, "backup"));
+    let token = succeeds(&["token", "create", "--role", "admin", "--url", &url]);
+    let as_admin = |words: &[&str]| succeeds(&[words, &["--token", token.trim(), "--url", &url]].concat());
+    for name in ["removed", "leaked"] {
+        as_admin(&["user", "add", name, "--role", "read", "--password", "old"]);
+    }
+    as_admin(&["backup", "--to", &file]);
+    as_admin(&["user", "remove", "removed"]);
+    as_admin(&["user", "password", "leaked", "--password", "new"]);
+    assert!(as_admin(&["restore", &file, "--force"]).contains("user \"removed\" was left out"));
+    for user in ["removed:old", "leaked:old"] {
+        fails(&["list", "--user", user, "--url", &url], "401");
+    }
+}
+
+#[test]
+fn backup_file_alone_gives_no_access_to_its_unfinished_restore() {
+    let (source, from) = single_node(&[]);
+    let file = path(&source, "backup");
+    send(&from, Request::put(b"large", vec![0; 2000]));
+    let token = succeeds(&["token", "create", "--role", "admin", "--url", &from.url()]);
+    succeeds(&["backup", "--to", &file, "--token", token.trim(), "--url", &from.url()]);
+    let (_target, node) = single_node(&["--limits-max-value-bytes", "1KiB"]);
+    for (machine, message) in [("operator", "1 failed"), ("reader", "401"), ("operator", "1 failed")] {
+        let mut command = dunlin();
+        let output = command.args(["restore", &file, "--url", &node.url()]).env("XDG_STATE_HOME", source.path(machine));
+        let errors = String::from_utf8(output.output().unwrap().stderr).unwrap();
+        assert!(errors.contains(message), "{machine}: {errors}");
+    }
+}
+
+#[test]
+fn revisions_rise_after_the_restore_of_a_prefix_beside_other_strong_keys() {
+    let (_target, node) = single_node(&[]);
+    set_namespace(&node, "other/", STRONG);
+    send(&node, Request::put(b"other/k", "kept"));
+    let (source, from) = single_node(&[]);
+    let file = path(&source, "backup");
+    set_namespace(&from, "s/", STRONG);
+    send(&from, post("/admin/recover", &json!({"accept_data_loss": true})));
+    let before = revision(&from.send(Request::put(b"s/k", "value")));
+    succeeds(&["backup", "--to", &file, "--url", &from.url()]);
+    succeeds(&["restore", &file, "--prefix", "s/", "--url", &node.url()]);
+    assert!(revision(&node.send(Request::get(b"s/k"))) > before);
+    assert_eq!(node.send(Request::get(b"other/k")).body, "kept");
+}
+
+#[test]
+#[ignore = "slow tier"]
+fn counters_are_not_restored_while_a_replica_is_down() {
+    let cluster = Cluster::init(&["a", "b", "c"].map(|name| (name, free_port_pair())));
+    let [a, _b, c] = ["a", "b", "c"].map(|name| cluster.serve(name, &[]));
+    a.wait_ready().wait_for_members(&["a", "b", "c"]);
+    let (url, file) = (a.url(), path(&cluster, "backup"));
+    set_namespace(&a, "c/", r#"{"type":"counter"}"#);
+    succeeds(&["increment", "c/n", "--url", &url]);
+    succeeds(&["backup", "--to", &file, "--url", &url]);
+    c.stop();
+    wait_for("c to be down", || a.members().iter().any(|(_, _, state)| state != "alive").then_some(()));
+    fails(&["restore", &file, "--force", "--url", &url], "c is not running");
+    assert_eq!(a.send(Request::get(b"c/n")).body, "1");
+}
+
+#[test]
+fn metadata_is_limited_for_new_values_but_not_for_stored_ones() {
+    let fields = |count: usize| Map::from_iter((0..count).map(|number| (format!("{number:x}"), json!(""))));
+    let (source, from) = single_node(&[]);
+    let put = |key: &str, metadata: Map<String, Value>| {
+        let batch = json!({"ops": [{"op": "put", "key": key, "value": "v", "metadata": metadata}]});
+        from.send(post("/batch", &batch)).json().unwrap()["results"][0]["status"].take()
+    };
+    assert_eq!([64, 65].map(|count| put("new", fields(count))), [201, 400]);
+    expect(400, from.send(post("/uploads", &json!({"key": "new", "metadata": fields(65)}))));
+    assert_eq!(put("spaces", Map::from_iter([("a".into(), json!(" b "))])), 201);
+    // Release 0.3.0 accepted these as ordinary writes.
+    for (key, size, count) in [("small", 1, 1400), ("large", (1 << 20) + 1, 90)] {
+        let request = Request::put(key.as_bytes(), vec![0; size]);
+        send(&from, with_header(request, "dunlin-exported-metadata", &Value::from(fields(count)).to_string()));
+    }
+    assert_eq!(from.send(Request::get(b"small")).header("dunlin-meta-ff"), Some(""));
+    let [backup, export] = ["backup", "export"].map(|name| path(&source, name));
+    succeeds(&["backup", "--to", &backup, "--url", &from.url()]);
+    fs::write(&export, exported(&["--url", &from.url()])).unwrap();
+    let expected = contents(&["--url", &from.url()]);
+    let has_same_keys = |node: &Node| contents(&["--url", &node.url()]) == expected;
+    for (command, file) in [("restore", &backup), ("import", &export)] {
+        let (_target, node) = single_node(&[]);
+        succeeds(&[command, file, "--url", &node.url()]);
+        assert!(has_same_keys(&node), "{command}");
+    }
+}
