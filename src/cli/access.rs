@@ -10,8 +10,8 @@ use anyhow::{Result, anyhow, bail};
 use bytesize::ByteSize;
 use clap::{Args, Subcommand};
 use dunlin_api::{
-    Authentication, Consistency, EffectiveSetting, EffectiveSettings, Grant, NamespacePatch, Namespaces, NewToken,
-    Page, ScopedToken, ScopedTokenRequest, TokenRequest, UserInfo, UserRequest, Users, ValueType,
+    Authentication, Consistency, EffectiveSetting, EffectiveSettings, Grant, NamespaceInfo, NamespacePatch, Namespaces,
+    NewToken, Page, ScopedToken, ScopedTokenRequest, TokenRequest, UserInfo, UserRequest, Users, ValueType,
 };
 use dunlin_client::{Method, escaped};
 use dunlin_host::settings::parse_duration;
@@ -262,7 +262,9 @@ impl NamespaceCommand {
             Self::Show(ShowSettings { key, admin }) => admin.print(&namespace_path(&key), settings_table),
             Self::List(Listed { admin }) => admin.print("/admin/namespaces", namespace_table),
             Self::Remove(RemoveNamespace { prefix, admin }) => {
-                admin.request(Method::DELETE, &namespace_path(&prefix), None)
+                let Namespaces { namespaces, .. } = admin.request(Method::GET, "/admin/namespaces", None)?;
+                admin.request::<()>(Method::DELETE, &namespace_path(&prefix), None)?;
+                report_reach(&admin, &prefix, &namespaces)
             }
         }
     }
@@ -290,7 +292,8 @@ impl SetNamespace {
                 eprintln!("removed the index {index:?}, because --index names all indexes");
             }
         }
-        admin.show(&set, &namespace_table(&json!({"namespaces": [set], "used_bytes": used_bytes})))
+        admin.show(&set, &namespace_table(&json!({"namespaces": [set], "used_bytes": used_bytes})))?;
+        report_reach(admin, prefix, &namespaces)
     }
 
     /// Returns the changes that the options name.
@@ -451,6 +454,15 @@ const NAMESPACE_COLUMNS: [&str; 14] = [
 ];
 const USER_COLUMNS: [&str; 3] = ["name", "grants", "has_password"];
 const TOKEN_COLUMNS: [&str; 6] = ["id", "grants", "created_at", "expires_at", "created_by", "note"];
+
+/// Names the effects that a change of the namespace `prefix` has had beyond its own settings.
+fn report_reach(admin: &AdminArgs, prefix: &KeyPrefix, before: &[NamespaceInfo]) -> Result<()> {
+    let Namespaces { namespaces: after, .. } = admin.request(Method::GET, "/admin/namespaces", None)?;
+    for note in crate::reach::notes(prefix, before, &after) {
+        eprintln!("note: {note}");
+    }
+    Ok(())
+}
 
 fn update_user(admin: &AdminArgs, name: &str, request: &UserRequest) -> Result<()> {
     admin.request(Method::PATCH, &user_path(name), Some(json!(request).to_string()))

@@ -50,7 +50,8 @@ fn settings_change_only_if_they_are_named() {
     let (_cluster, node) = single_node(&[]);
     let url = node.url();
     let run = |line: &str| succeeds(&words(line, &url));
-    let set = |options| run(&format!("namespace set s/ --json {options}")).parse::<Value>().unwrap();
+    let set =
+        |options| run(&format!("namespace set s/ --json {options}")).lines().next().unwrap().parse::<Value>().unwrap();
     let mut expected = set(
         "--ttl 1m --conflicts newest --blind-writes reject --r 1 --w all --sloppy false --compression lz4 --max-bytes 9",
     );
