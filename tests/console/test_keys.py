@@ -27,14 +27,15 @@ def test_siblings_are_shown_side_by_side_and_resolved(admin: Console, cluster: C
     assert (resolved.body, resolved.headers["Dunlin-Siblings"]) == (b"green", None)
 
 
-def test_edit_detects_a_concurrent_write_and_keeps_the_attributes(admin: Console, cluster: Cluster) -> None:
+def test_edit_detects_a_concurrent_write_and_keeps_the_current_attributes(admin: Console, cluster: Cluster) -> None:
     for key in ("edited", "strong/edited"):
         cluster.put(key, "one\r\n", {"Content-Type": "text/csv", "Dunlin-Meta-Owner": "ada", "Dunlin-TTL": "3600"})
         admin.open("keys", key=key)
         expect(admin.page.get_by_role("heading", name=key, exact=True)).to_be_visible()
         admin.button("Edit").click()
         admin.dialog.get_by_label("Value").fill("mine\n")
-        cluster.put(key, "theirs")
+        cluster.put(key, "theirs", {"Dunlin-Meta-Owner": "bob", "Dunlin-TTL": "7d"})
+        theirs = cluster.get(key).headers
         admin.button("Save").click()
         expect(admin.dialog.get_by_role("alert")).to_contain_text("the key has changed")
         expect(admin.dialog).to_contain_text("theirs")
@@ -43,8 +44,8 @@ def test_edit_detects_a_concurrent_write_and_keeps_the_attributes(admin: Console
         admin.submit("Overwrite")
         saved = cluster.get(key)
         assert (saved.body, saved.headers["Content-Type"]) == (b"mine\r\n", "text/csv")
-        assert saved.headers["Dunlin-Meta-Owner"] == "ada"
-        assert saved.headers["Dunlin-Expires-At"]
+        assert saved.headers["Dunlin-Meta-Owner"] == "bob"
+        assert saved.headers["Dunlin-Expires-At"] == theirs["Dunlin-Expires-At"]
 
 
 def test_stored_headers_follow_the_bytes_that_they_describe(admin: Console, cluster: Cluster) -> None:

@@ -31,6 +31,20 @@ def test_namespace_is_created_edited_and_removed(admin: Console, cluster: Cluste
     assert stored() == []
 
 
+def test_form_names_nested_namespaces_and_does_not_bring_back_a_removed_one(admin: Console, cluster: Cluster) -> None:
+    for prefix in ("gone/", "gone/inner/"):
+        cluster.request("PUT", f"/admin/namespaces/{prefix}", {"compression": "lz4"})
+    admin.open("namespaces")
+    admin.button("Edit", admin.page.get_by_role("row").filter(has_text="gone/").first).click()
+    expect(admin.dialog).to_contain_text("gone/inner/")
+    admin.dialog.get_by_label("Default TTL").fill("1h")
+    for prefix in ("gone/", "gone/inner/"):
+        cluster.request("DELETE", f"/admin/namespaces/{prefix}")
+    admin.button("Save", admin.dialog).click()
+    expect(admin.dialog.get_by_role("alert")).to_contain_text("has been removed")
+    assert b"gone/" not in cluster.request("GET", "/admin/namespaces").body
+
+
 def test_partition_segments_of_an_empty_prefix_are_changed(admin: Console, cluster: Cluster) -> None:
     admin.open("namespaces")
     admin.button("New namespace").click()

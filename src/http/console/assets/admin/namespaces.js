@@ -90,6 +90,9 @@ function NamespaceForm({ namespace, all, onSaved }) {
   const [consistency, setConsistency] = useState(old.consistency ?? '');
   const [type, setType] = useState(old.type ?? '');
   const [segments, setSegments] = useState(old.partition_segments ?? '');
+  const [typedPrefix, setTypedPrefix] = useState('');
+  const ownPrefix = old.prefix ?? fromDisplay(typedPrefix);
+  const nested = all.filter(({ prefix }) => prefix !== ownPrefix && prefix.startsWith(ownPrefix));
   const changesSchema = String([consistency, type, segments]) !== String([old.consistency, old.type, old.partition_segments]);
 
   async function save({ prefix: typed, ttl, sloppy, indexes, quota, ...settings }) {
@@ -113,7 +116,12 @@ function NamespaceForm({ namespace, all, onSaved }) {
     };
     // Another admin may have changed the other settings since the form was opened.
     const isChanged = ([name, value]) => JSON.stringify(value) !== JSON.stringify(old[name] ?? null);
-    await send('PATCH', pathOf(prefix), Object.fromEntries(Object.entries(wanted).filter(isChanged)));
+    const changes = Object.fromEntries(Object.entries(wanted).filter(isChanged));
+    // That admin may also have removed the namespace, which these changes alone must not bring back.
+    const body = { namespaces: { [toPercent(prefix)]: changes }, must_exist: Boolean(namespace) };
+    await send('PATCH', 'admin/namespaces', body).catch((error) => {
+      throw error.status === 404 ? new Error('Nothing was saved, because the namespace has been removed.') : error;
+    });
     toast('Saved the namespace');
     onSaved();
   }
@@ -128,7 +136,13 @@ function NamespaceForm({ namespace, all, onSaved }) {
 
   return html`
     <${Dialog} title=${namespace ? `Edit ${nameOf(old.prefix)}` : 'New namespace'} action="Save" onSubmit=${save}>
-      ${!namespace && html`<${Field} label="Key prefix" name="prefix" class="mono" placeholder="Empty for all keys" />`}
+      ${!namespace && html`<${Field} label="Key prefix" name="prefix" class="mono" placeholder="Empty for all keys"
+        onInput=${(event) => setTypedPrefix(event.target.value)} />`}
+      ${nested.length > 0 && html`
+        <${Notice} tone="info">
+          These nested namespaces inherit the settings that they do not have:${' '}
+          ${nested.map(({ prefix }) => toDisplay(prefix)).join(', ')}
+        <//>`}
       <${Field} label="Consistency">
         <${Select} name="consistency" value=${consistency}
           onInput=${(event) => setConsistency(event.target.value)}
@@ -163,7 +177,7 @@ function NamespaceForm({ namespace, all, onSaved }) {
         ${select('Compression', 'compression', ['none', 'lz4', 'zstd'])}
       </div>
       <${Field} label="Default TTL" name="ttl" pattern=${`none|${DURATION_PATTERN}`} placeholder="Inherited"
-        hint="For example 30s, 10m, 7d or none."
+        hint="For example 30s, 10m, 7d or none. Written values keep their expiry."
         defaultValue=${ttlOf(old)} />
       <${Field} label="Quota in bytes" name="quota" pattern="[0-9]+" placeholder="Unlimited"
         defaultValue=${old.max_bytes} />

@@ -23,17 +23,19 @@ export function Editor({ entry, sibling, prefix, source: initialSource = 'Text',
   const [isGenerated, setGenerated] = useState(false);
   const cancellation = useMemo(() => new AbortController(), []);
   useEffect(() => () => cancellation.abort(), []);
+  // The value whose expiry and attributes stay. After a conflict, those of `sibling` are outdated.
+  const replaced = conflict ? (conflict.siblings.find(({ id }) => id === sibling?.id) ?? conflict.siblings[0]) : sibling;
 
   async function save(fields) {
     let key = entry?.key ?? fromDisplay(fields.key);
     const { blob, contentType } = source === 'File' ? fileOf(fields) : textOf(fields, original);
     // The text or file that replaces an encoded value is not encoded.
-    const { 'content-encoding': _, ...stored } = sibling?.headers ?? {};
+    const { 'content-encoding': _, ...stored } = (replaced ?? sibling)?.headers ?? {};
     const options = {
       contentType,
       ttl: fields.ttl || undefined,
-      original: sibling,
-      metadata: sibling?.metadata,
+      original: replaced,
+      metadata: (replaced ?? sibling)?.metadata,
       stored,
       signal: cancellation.signal,
       onProgress: setProgress,
@@ -67,7 +69,7 @@ export function Editor({ entry, sibling, prefix, source: initialSource = 'Text',
     if (file && !isGenerated && key?.value === toDisplay(prefix ?? '')) key.value += toDisplay(fromText(file.name));
   }
 
-  const keptExpiry = sibling && (sibling.expires_at ? `Keep: ${relative(sibling.expires_at)}` : 'Keep: never');
+  const keptExpiry = replaced && (replaced.expires_at ? `Keep: ${relative(replaced.expires_at)}` : 'Keep: never');
   return html`
     <${Dialog} title=${entry ? `Edit ${toDisplay(entry.key)}` : 'New key'} size="wide" onSubmit=${save}
       action=${conflict ? 'Overwrite' : 'Save'} kind=${conflict ? 'danger' : 'primary'}>
@@ -107,7 +109,7 @@ const editableText = (sibling) => (encodingOf(sibling) ? null : asText(sibling.b
 const Conflict = ({ current: { key, siblings } }) => html`
   <${Notice} tone="warning">
     ${siblings.length
-      ? 'The key now contains the following. Overwrite replaces it with your value.'
+      ? 'The key now contains the following. Overwrite replaces it with your value, and keeps its expiry and metadata.'
       : 'The key was deleted. Overwrite creates it again.'}
   <//>
   ${siblings.map((sibling) => html`<${Value} key=${sibling.id} entryKey=${key} sibling=${sibling} />`)}`;
