@@ -10,7 +10,7 @@ SOURCE = Path(__file__).parent / "src/dunlin/_async_client.py"
 TARGET = SOURCE.with_name("_client.py")
 
 HEADER = '''# Generated from _async_client.py by generate_sync.py. Do not edit.
-# ruff: noqa: C416, I001, UP028
+# ruff: noqa: I001, UP028
 """The synchronous client."""'''
 
 # Regular expressions and their replacements, applied in order.
@@ -29,7 +29,6 @@ RULES = {
     r"\bAwaitable\[(\w+)\]": r"\1",
     r"\bAsyncGenerator\[(\w+), None\]": r"Generator[\1, None, None]",
     r"\bAsync(?=[A-Z])": "",
-    r"\ba(close|iter_raw)\b": r"\1",
     r"\b__a(enter|exit)__": r"__\1__",
 }
 

@@ -160,7 +160,7 @@ def test_listing_spans_pages(db: Any, key: str, monkeypatch: pytest.MonkeyPatch)
 
 
 def test_batch_returns_a_result_per_operation(db: Any, key: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("dunlin._operations.BATCH_OPERATIONS", 4)
+    monkeypatch.setattr("dunlin._batches.MAX_OPERATIONS", 4)
     write_siblings(db, key + "/siblings", "a", "b")
     first, other, absent, siblings, refused, too_long = db.batch(
         [

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from typing import Any
 
 import pytest
 import trustme
@@ -57,17 +58,15 @@ def server(tmp_path: Path) -> Iterator[Server]:
         listening.shutdown()
 
 
-def test_credentials_and_client_certificate_are_sent(server: Server) -> None:
-    with Client(server.url, ca=server.ca, token="secret") as db:
-        assert db.get("k").text == "Bearer secret False"
-    with Client(server.url, ca=server.ca, user=("ada", "lövelace"), certificate=server.certificate) as db:
-        assert db.get("k").text == "Basic YWRhOmzDtnZlbGFjZQ== True"
+def test_credentials_and_client_certificate_are_sent(connect: Any, server: Server) -> None:
+    assert connect(server.url, ca=server.ca, token="secret").get("k").text == "Bearer secret False"
+    db = connect(server.url, ca=server.ca, user=("ada", "lövelace"), certificate=server.certificate)
+    assert db.get("k").text == "Basic YWRhOmzDtnZlbGFjZQ== True"
 
 
-def test_untrusted_server_is_rejected(server: Server) -> None:
-    refused = pytest.raises(errors.Unreachable, match="certificate verify failed")
-    with Client(server.url, token="secret").with_options(retry_for=0) as db, refused:
-        db.get("k")
+def test_untrusted_server_is_rejected(connect: Any, server: Server) -> None:
+    with pytest.raises(errors.Unreachable, match="certificate verify failed"):
+        connect(server.url, token="secret").with_options(retry_for=0).get("k")
 
 
 def test_token_and_user_are_mutually_exclusive() -> None:

@@ -37,9 +37,16 @@ def test_both_clients_find_keys_by_value_and_by_field(cluster: Cluster) -> None:
     assert asyncio.run(find_async()) == [prefix + "binary", prefix + "b"]
 
 
-def test_query_warns_of_values_that_it_cannot_examine(cluster: Cluster) -> None:
-    prefix = f"{uuid.uuid4()}/"
-    with Client(cluster.urls) as db:
-        db.put(prefix + "a", b"compressed", headers={"content-encoding": "gzip"})
-        with pytest.warns(errors.SkippedValuesWarning, match="at least 1 "):
-            assert db.page(prefix, where=[{"field": "/age", "ge": 18}]).skipped == 1
+def test_query_fails_if_it_cannot_examine_a_value(db: Any, key: str) -> None:
+    adults = [{"field": "/age", "ge": 18}]
+    db.put(key + "/a", b"compressed", headers={"content-encoding": "gzip"})
+    db.put(key + "/b", '{"age": 18}')
+    for search in (db.find, db.find_entries, db.count, db.page):
+        with pytest.raises(errors.ValuesSkipped, match="at least 1 "):
+            list(search(prefix=key, where=adults))
+    counts: list[int] = []
+    for search in (db.find, db.find_entries):
+        assert [found.key for found in search(prefix=key, where=adults, on_skipped=counts.append)] == [key + "/b"]
+    assert db.count(key, where=adults, on_skipped=counts.append) == 1
+    assert db.page(key, where=adults, on_skipped=counts.append).skipped == 1
+    assert counts == [1, 1, 1, 1]

@@ -148,4 +148,5 @@ def test_batch_fetches_the_values_that_exceed_one_response(db: Any, key: str) ->
     db.put(key, value)
     assert [entry.text == value for entry in db.batch([Get(key)] * 18)] == [True] * 18
     # A repeated read would see the later write.
-    assert isinstance(db.batch([*[Get(key)] * 18, Put(key, "new")])[17], errors.Overloaded)
+    before = db.get(key).value
+    assert [entry.value for entry in db.batch([*[Get(key)] * 18, Put(key, "new")])[:18]] == [before] * 18

@@ -127,8 +127,6 @@ def test_asyncio_client_serves_several_loops_and_processes(db: Client, cluster: 
         loop.run_until_complete(read_and_close())
 
 
-# anyio leaves a socket to the garbage collector if a cancellation coincides with the end of connecting.
-@pytest.mark.filterwarnings("ignore::ResourceWarning")
 def test_cancellation_ends_only_its_own_request(db: Client, cluster: Cluster) -> None:
     async def run() -> None:
         async with AsyncClient(cluster.urls[0], options=ONCE, max_connections=1) as client:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from dunlin import Condition, Delete, Entry, Get, Put, Sibling, Written, errors
-from dunlin._operations import BATCH_VALUE_BYTES, _split_batch
+from dunlin._batches import Parts
 from dunlin._translation import batch_item_of, entry_of_item, result_of
 
 SEEN = Written("k", "token", True, 2, 3)
@@ -50,11 +50,30 @@ def test_batch_results_match_single_calls() -> None:
     assert isinstance(failed, errors.OutcomeUnknown)
 
 
+def part_sizes(operations: list[Any]) -> list[int]:
+    return [len(part) for part in Parts([*map(batch_item_of, operations)])]
+
+
 def test_batch_is_split_at_the_server_limits() -> None:
-    large = Put("k", b"x" * (BATCH_VALUE_BYTES // 2))
-    assert [len(part) for part in _split_batch([large] * 5)] == [2, 2, 1]
-    assert [len(part) for part in _split_batch([Get("k")] * 2001)] == [1000, 1000, 1]
-    assert list(_split_batch([])) == []
+    assert part_sizes([Put("k", b"x" * (5 << 20))] * 5) == [2, 2, 1]
+    assert part_sizes([Get("k")] * 2001) == [1000, 1000, 1]
+    assert part_sizes([]) == []
+    assert len(part_sizes([Put("k" * 1000, b"x" * 10_000, metadata={"a": "b" * 4000})] * 1000)) == 2
+
+
+def test_write_waits_for_an_earlier_read_of_its_key() -> None:
+    operations: list[Any] = [Put("a", ""), Get("a"), Delete("a"), Get("b"), Delete("b"), Get("a"), Put("c", "")]
+    assert [*Parts([*map(batch_item_of, operations)])] == [[0, 1, 3, 6], [2, 4, 5]]
+
+
+def test_node_reads_each_large_value_about_twice() -> None:
+    parts, requested, served = Parts([batch_item_of(Get(str(number))) for number in range(3000)]), 0, []
+    for part in parts:
+        requested += len(part)
+        served += part[:80]
+        parts.answered(part, part[80:], 200_000 * len(part[:80]))
+    assert served == [*range(3000)]
+    assert requested <= 4000
 
 
 def test_listing_item_has_the_values_that_a_get_returns() -> None:

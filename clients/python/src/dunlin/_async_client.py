@@ -10,15 +10,15 @@ from dataclasses import replace
 from types import EllipsisType
 from typing import Any, BinaryIO, Literal, TypeVar, cast, overload
 
-import httpx
-
 from ._blocks import check_finished
 from ._concurrency import AsyncSession, AsyncSessions, PoolSettings
-from ._connection import GRACE_SECONDS, POLL_SECONDS, Connection, failure_of, may_be_truncated
-from ._delivery import Attempt, ConnectionFailure, Outcome, Response, Steps
+from ._connection import GRACE_SECONDS, POLL_SECONDS, Connection
+from ._delivery import Attempt, ConnectionFailure, Outcome, Steps
+from ._http import TransportError
 from ._large import Download, Uploads, write_all
-from ._listing import Listing, Where
+from ._listing import Listing, OnSkipped, Where
 from ._lock import Lock
+from ._namespaces import change_namespace, list_namespaces
 from ._strong import Reruns, Transaction
 from ._translation import entry_of_item, listed
 from ._update import Update
@@ -93,9 +93,10 @@ class AsyncClient(Connection):
         "none" overrides the default of the namespace.
         headers: `Content-Encoding`, `Content-Disposition`, `Content-Language` or `Cache-Control`, to store with the
         value.
-        idempotency_key: 1 to 255 visible ASCII characters that identify this write of a strong key. The client then
-        repeats it after an unknown outcome. For ten minutes, the same call writes nothing and has the first result, and
-        a different one raises `IdempotencyKeyReused`. Raises `ParameterInvalid` where the cluster cannot ensure that.
+        idempotency_key: 1 to 255 visible ASCII characters that identify this write. The client then repeats it after an
+        unknown outcome. For ten minutes, the same call writes nothing and has the first result, and a different one
+        raises `IdempotencyKeyReused`. Raises `ParameterInvalid` where the cluster cannot ensure that. By default, the
+        client generates one for a strong key.
         """
         put = Put(key, value, content_type, metadata, ttl, context, only_if, headers)
         return await self._run(Uploads(self._operations.with_idempotency_key(idempotency_key)).put(put))
@@ -151,7 +152,7 @@ class AsyncClient(Connection):
         Raises `NotIncrementable` if the value or the sum is not a signed 64-bit integer.
 
         ttl: the time to live if the key is created. An existing key keeps its expiry.
-        idempotency_key: as for `put`. By default, the client generates one for a strong key.
+        idempotency_key: as for `put`.
         """
         operations = self._operations.with_idempotency_key(idempotency_key)
         return cast(int, await self._run(operations.apply(Increment(key, by, ttl))))
@@ -168,7 +169,7 @@ class AsyncClient(Connection):
         """Changes a part of a JSON value of up to 1 MiB, and returns the new value.
 
         Raises `NotFound`, `SiblingsFound` or `PatchFailed` if the patch does not apply. A patch with an unknown outcome
-        is repeated only with an `idempotency_key`.
+        is repeated only on a strong key or with an `idempotency_key`, and applies once.
 
         patch: a dict with the members to set, and `None` for those to remove; or a list of JSON Patch operations.
         ttl: the new time to live. By default, the value keeps its expiry.
@@ -368,6 +369,7 @@ class AsyncClient(Connection):
         reverse: bool = False,
         limit: int | None = None,
         order_by: str | None = None,
+        on_skipped: OnSkipped | None = None,
     ) -> AsyncIterator[Listed]:
         """Yields the keys of `list` that have exactly `value` and satisfy all conditions in `where`.
 
@@ -376,9 +378,11 @@ class AsyncClient(Connection):
         `contains`, `matches` and `exists`.
 
         order_by: the JSON Pointer of an indexed field to sort by. Keys without the field are omitted.
+        on_skipped: accepts a partial result, and receives the number of values that a page could not examine. Without
+        it, such a page raises `ValuesSkipped`.
         """
         listing = Listing(prefix, start, end, reverse=reverse, limit=limit, value=value, where=where, order_by=order_by)
-        async for page in self._pages(listing):
+        async for page in self._pages(replace(listing, on_skipped=on_skipped)):
             for item in page["items"]:
                 yield listed(item)
 
@@ -393,10 +397,11 @@ class AsyncClient(Connection):
         reverse: bool = False,
         limit: int | None = None,
         order_by: str | None = None,
+        on_skipped: OnSkipped | None = None,
     ) -> AsyncIterator[Entry]:
         """Yields the same keys as `find`, with their values."""
         listing = Listing(prefix, start, end, reverse=reverse, limit=limit, value=value, where=where, order_by=order_by)
-        async for page in self._pages(replace(listing, values=True)):
+        async for page in self._pages(replace(listing, values=True, on_skipped=on_skipped)):
             for item in page["items"]:
                 yield entry_of_item(item)
 
@@ -409,9 +414,10 @@ class AsyncClient(Connection):
         limit: int | None = None,
         value: str | bytes | EllipsisType = ...,
         where: Where = (),
+        on_skipped: OnSkipped | None = None,
     ) -> int:
         """Returns the number of keys that `find` would yield. It takes longer the more keys there are."""
-        listing = Listing(prefix, start, end, limit=limit, value=value, where=where, count=True)
+        listing = Listing(prefix, start, end, limit=limit, value=value, where=where, count=True, on_skipped=on_skipped)
         return sum([page["count"] async for page in self._pages(listing)])
 
     async def page(
@@ -427,6 +433,7 @@ class AsyncClient(Connection):
         value: str | bytes | EllipsisType = ...,
         where: Where = (),
         order_by: str | None = None,
+        on_skipped: OnSkipped | None = None,
     ) -> Page:
         """Returns `limit` entries and folders, or fewer at the end of the range. See `list` and `find`.
 
@@ -436,7 +443,7 @@ class AsyncClient(Connection):
         if limit == 0:
             raise ValueError("the limit of a page must be at least 1")
         listing = Listing(prefix, start, end, reverse=reverse, limit=limit, value=value, where=where, order_by=order_by)
-        listing = replace(listing, cursor=cursor or "", delimiter=delimiter, values=True)
+        listing = replace(listing, cursor=cursor or "", delimiter=delimiter, values=True, on_skipped=on_skipped)
         items: list[Entry] = []
         prefixes: list[str] = []
         async for page in self._pages(listing):
@@ -451,6 +458,7 @@ class AsyncClient(Connection):
 
         A dictionary to which all events are applied ends with the contents of the store. Rapid changes of a key may be
         merged, and events may repeat. The watch starts with the iteration; its first `synced` event marks that point.
+        After `disconnected`, the dictionary may be stale until the next `synced`.
 
         prefix: one prefix, or a list of up to 64 that share a connection.
         values: whether puts have an `entry`.
@@ -460,6 +468,8 @@ class AsyncClient(Connection):
         await self._check_nodes()
         watch = Watch(self._operations.nodes, self._operations.options, prefix, values, initial, after)
         while True:
+            if event := watch.disconnection():
+                yield event
             await asyncio.sleep(watch.attempt.after)
             session = await self._sessions.current()
             if refusal := await self._refusal(watch.attempt, session):
@@ -467,16 +477,18 @@ class AsyncClient(Connection):
                 continue
             http = session.pool.take(watch.attempt.url)
             try:
-                response = await session.send(http, self._request(watch.attempt))
-                if response.status_code != 200:
-                    watch.ended(await self._receive(watch.attempt, response))
-                    continue
-                if isinstance(outcome := self._outcome(watch.attempt, response, b""), ConnectionFailure):
+                reply = await http.send(self._message(watch.attempt))
+                while reply.status != 200 and not reply.is_complete:
+                    await http.receive()
+                outcome = self._outcome(watch.attempt, reply, b"" if reply.status == 200 else reply.take())
+                if isinstance(outcome, ConnectionFailure) or reply.status != 200:
                     watch.ended(outcome)
                     continue
                 watch.connected()
-                async for chunk in response.aiter_raw():
-                    for event in watch.receive(chunk):
+                while reply.pieces or not reply.is_complete:
+                    if not reply.pieces:
+                        await http.receive()
+                    for event in watch.receive(reply.take()):
                         yield event
                     # After a fork, the rest of the stream belongs to the parent.
                     if await self._sessions.current() is not session or await self._refusal(watch.attempt, session):
@@ -484,10 +496,10 @@ class AsyncClient(Connection):
                         break
                 else:
                     watch.ended(ConnectionFailure(sent=True))
-            except httpx.TransportError as error:
-                watch.ended(failure_of(error))
+            except TransportError as error:
+                watch.ended(ConnectionFailure(error.sent, str(error)))
             finally:
-                await session.discard(http)
+                http.close()
 
     @asynccontextmanager
     async def transaction(
@@ -586,6 +598,18 @@ class AsyncClient(Connection):
         """
         return await self._run(self._operations.create_scoped_token(prefix, key, role, ttl))
 
+    async def namespaces(self) -> dict[str, dict[str, Any]]:
+        """Returns the settings of each namespace by its prefix. The methods for namespaces need the role `admin`."""
+        return await self._run(list_namespaces(self._operations))
+
+    async def set_namespace(self, prefix: str | bytes, **settings: object) -> None:
+        """Changes the given settings of a prefix, which have the names of the HTTP API. `None` removes a setting."""
+        await self._run(change_namespace(self._operations, prefix, settings))
+
+    async def delete_namespace(self, prefix: str | bytes) -> None:
+        """Removes all settings of a prefix, but not its keys."""
+        await self._run(change_namespace(self._operations, prefix, None))
+
     async def close(self) -> None:
         """Closes the connection pools of this process, which clients from `with_options` share."""
         await self._sessions.close()
@@ -623,17 +647,17 @@ class AsyncClient(Connection):
 
     async def _check_nodes(self) -> None:
         session = await self._sessions.current()
-        await self._discover(session)
+        if self._identity.is_discovery_due():
+            await self._discover(session)
         nodes = self._operations.nodes
-        for steps in (*nodes.due_probes(), *nodes.due_measurements()):
-            session.start(steps)
+        if nodes.has_due_checks():
+            for steps in (*nodes.due_probes(), *nodes.due_measurements()):
+                session.start(steps)
         while nodes.awaits_measurements():
             await asyncio.sleep(POLL_SECONDS)
 
     async def _discover(self, session: AsyncSession) -> None:
         identity = self._identity
-        if not identity.is_discovery_due():
-            return
         started = time.monotonic()
         deadline = started + identity.discovery_timeout()
         if not (pending := session.discovery):
@@ -650,7 +674,8 @@ class AsyncClient(Connection):
     async def _refusal(self, attempt: Attempt, session: AsyncSession) -> ConnectionFailure | None:
         if not attempt.request.is_checked:
             return None
-        await self._discover(session)
+        if self._identity.is_discovery_due():
+            await self._discover(session)
         return self._identity.refusal(attempt.url)
 
     async def _drive(self, steps: Steps[T], *, is_limited: bool = True) -> T:
@@ -668,31 +693,29 @@ class AsyncClient(Connection):
         session = await self._sessions.current()
         if refusal := await self._refusal(attempt, session):
             return refusal
-        last_start = time.monotonic() + attempt.request.timeout + GRACE_SECONDS
+        queued_at = time.monotonic()
         async with session.requesting(is_limited=is_limited):
-            if time.monotonic() > last_start:
+            # The time behind other requests does not count while the cluster serves those.
+            waited = time.monotonic() - max(queued_at, self._operations.nodes.responded_at)
+            if waited > attempt.request.timeout + GRACE_SECONDS:
                 return ConnectionFailure(sent=False, reason="the client has reached max_connections")
             return await self._exchange(attempt, session)
 
     async def _exchange(self, attempt: Attempt, session: AsyncSession) -> Outcome:
         http = session.pool.take(attempt.url)
         try:
-            outcome = await self._receive(attempt, await session.send(http, self._request(attempt)))
-        except httpx.TransportError as error:
-            outcome = failure_of(error)
+            reply = await http.send(self._message(attempt))
+            while not reply.is_complete:
+                await http.receive()
+            outcome = self._outcome(attempt, reply, reply.take())
+        except TransportError as error:
+            outcome = ConnectionFailure(error.sent, str(error))
         except BaseException:
-            await session.discard(http)
+            http.close()
+            self._operations.nodes.interrupted(attempt.url)
             raise
         if isinstance(outcome, ConnectionFailure):
-            await session.discard(http)
-            return outcome
-        for surplus in session.pool.put(attempt.url, http):
-            await session.discard(surplus)
-        return outcome
-
-    async def _receive(self, attempt: Attempt, response: httpx.Response) -> Outcome:
-        body = b"".join([chunk async for chunk in response.aiter_raw()])
-        outcome = self._outcome(attempt, response, body)
-        if isinstance(outcome, Response) and may_be_truncated(attempt.request, outcome):
-            return ConnectionFailure(sent=True, reason="a proxy has removed the length of the response")
+            http.close()
+        else:
+            session.pool.put(attempt.url, http)
         return outcome

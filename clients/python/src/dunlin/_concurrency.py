@@ -24,21 +24,16 @@ from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 from weakref import WeakValueDictionary
 
-import httpx
-
+from ._async_transport import AsyncTransport
 from ._delivery import Steps
 from ._lock import Lock
 from ._process import current_process, is_from_signal_handler, is_main_thread
-from ._transport import IDLE_SECONDS, Transport
+from ._transport import Transport
 
 MAX_QUEUED_WAITERS = 16
 """How many waiters of one client join the queue of one lock. The others wait in the process, and send no requests."""
 
-CANCEL_SECONDS = 0.01
-"""The time after which the cancellation of a request is repeated."""
-
-# The clients of httpx would log the URL of each request, and a key can be a secret such as a session id.
-H = TypeVar("H", Transport, httpx.AsyncHTTPTransport)
+H = TypeVar("H", Transport, AsyncTransport)
 
 
 @dataclass
@@ -57,7 +52,7 @@ class PoolSettings:
 
 
 class Pool(Generic[H]):
-    """Idle connections, each in its own httpx transport.
+    """Idle connections.
 
     A request owns its connection, and returns it only after a complete response. An interrupted request therefore
     cannot leave its response for another one.
@@ -70,26 +65,31 @@ class Pool(Generic[H]):
 
     def take(self, url: str) -> H:
         """Returns an idle or a new connection."""
-        try:
-            return self._idle.setdefault(url, []).pop()
-        except IndexError:
-            return self._connect()
+        idle = self._idle.setdefault(url, [])
+        while True:
+            try:
+                http = idle.pop()
+            except IndexError:
+                return self._connect()
+            if http.is_reusable():
+                return http
+            http.close()
 
-    def put(self, url: str, http: H) -> Iterator[H]:
-        """Adds an idle connection, and returns those that the caller must close."""
+    def put(self, url: str, http: H) -> None:
+        """Adds an idle connection."""
         self._idle[url].append(http)
-        return self._trim(url, 0 if self._settings.is_closed else self._settings.max_idle_per_url)
+        self._trim(url, 0 if self._settings.is_closed else self._settings.max_idle_per_url)
 
-    def drain(self) -> Iterator[H]:
-        """Removes and yields all idle connections."""
+    def close(self) -> None:
+        """Closes the idle connections. Requests in progress close their own."""
         for url in self._idle.copy():
-            yield from self._trim(url, 0)
+            self._trim(url, 0)
 
-    def _trim(self, url: str, limit: int) -> Iterator[H]:
-        # Another thread may take the last connection.
-        with suppress(IndexError):
-            while len(self._idle[url]) > limit:
-                yield self._idle[url].pop(0)
+    def _trim(self, url: str, limit: int) -> None:
+        while len(self._idle[url]) > limit:
+            # Another thread may take the last connection.
+            with suppress(IndexError):
+                self._idle[url].pop(0).close()
 
 
 class Session:
@@ -127,14 +127,6 @@ class Session:
         """Encloses one request, and applies `max_connections` to it if `is_limited`."""
         return self._requests if is_limited and not is_main_thread() else nullcontext()
 
-    def send(self, http: Transport, request: httpx.Request) -> httpx.Response:
-        """Sends a request, and returns the response before its body is read."""
-        return http.handle_request(request)
-
-    def discard(self, http: Transport) -> None:
-        """Closes a connection."""
-        http.close()
-
     @contextmanager
     def waiting(self, lock: Lock) -> Iterator[None]:
         """Lets `MAX_QUEUED_WAITERS` threads into a block at a time. Raises `LockHeld` when the waiting time ends."""
@@ -167,11 +159,6 @@ class Session:
         finally:
             released.put(None)
 
-    def close(self) -> None:
-        """Closes the idle connections. Requests in progress close their own."""
-        for http in self.pool.drain():
-            http.close()
-
 
 class Sessions:
     """Gives each process its own `Session`."""
@@ -197,7 +184,7 @@ class Sessions:
 
     def _close_idle(self) -> None:
         for session in self._sessions.copy().values():
-            session.close()
+            session.pool.close()
 
 
 class AsyncSession:
@@ -206,14 +193,12 @@ class AsyncSession:
     def __init__(self, settings: PoolSettings, run: Callable[[Steps[None]], Coroutine[Any, Any, None]]) -> None:
         self._settings = settings
         self._run = run
-        self._process = current_process()
         self._tasks: set[asyncio.Task[None]] = set()
         self._requests = asyncio.Semaphore(settings.max_requests)
         self._waiters: WeakValueDictionary[bytes, asyncio.Semaphore] = WeakValueDictionary()
         self._lifetime = self._close_with_loop()
-        limits = httpx.Limits(keepalive_expiry=IDLE_SECONDS)
         self.discovery: set[str] = set()
-        self.pool = Pool(settings, lambda: httpx.AsyncHTTPTransport(settings.tls, limits=limits, trust_env=False))
+        self.pool = Pool(settings, lambda: AsyncTransport(settings.tls))
 
     async def open(self) -> None:
         """Makes the event loop close this session when it shuts down its generators, as `asyncio.run` does."""
@@ -223,8 +208,9 @@ class AsyncSession:
         try:
             yield
         finally:
-            for http in self.pool.drain():
-                await self.discard(http)
+            self.pool.close()
+            # The loop closes the descriptors in its next turn.
+            await asyncio.sleep(0)
 
     def start(self, steps: Steps[None]) -> None:
         if self._settings.is_closed:
@@ -235,22 +221,6 @@ class AsyncSession:
 
     def requesting(self, *, is_limited: bool) -> AbstractAsyncContextManager[object]:
         return self._requests if is_limited else nullcontext()
-
-    async def send(self, http: httpx.AsyncHTTPTransport, request: httpx.Request) -> httpx.Response:
-        # httpx loses a cancellation that arrives at the end of connecting, so it must not run in the caller's task.
-        sending = asyncio.create_task(http.handle_async_request(request))
-        try:
-            return await asyncio.shield(sending)
-        except asyncio.CancelledError:
-            while sending.cancel():
-                await asyncio.wait([sending], timeout=CANCEL_SECONDS)
-            await asyncio.gather(sending, return_exceptions=True)
-            raise
-
-    async def discard(self, http: httpx.AsyncHTTPTransport) -> None:
-        # A child would remove the socket from the selector that it shares with its parent.
-        if self._process == current_process():
-            await http.aclose()
 
     @asynccontextmanager
     async def waiting(self, lock: Lock) -> AsyncIterator[None]:

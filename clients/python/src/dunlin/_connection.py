@@ -6,15 +6,15 @@ import base64
 import copy
 import re
 import ssl
-from collections.abc import AsyncIterator, Iterable, Iterator
+from collections.abc import Iterable
 from contextlib import suppress
 from os import PathLike
 from typing import TYPE_CHECKING, TypedDict, TypeVar
-
-import httpx
+from urllib.parse import quote, unquote, urlsplit
 
 from ._concurrency import PoolSettings
-from ._delivery import Attempt, ConnectionFailure, Nodes, Options, Outcome, Request, Response
+from ._delivery import Attempt, ConnectionFailure, Nodes, Options, Outcome, Response
+from ._http import Message, Reply, Server
 from ._identity import Identity
 from ._operations import Operations
 
@@ -24,17 +24,11 @@ if TYPE_CHECKING:
 DEFAULT_URL = "http://127.0.0.1:8101"
 """The first node of `dunlin dev`."""
 
-CONNECT_SECONDS = 2.0
-"""Timeout for connecting, including the TLS handshake. It allows for one lost packet on a long route."""
-
 GRACE_SECONDS = 1.0
 """Time added to the server-side timeout to allow for network delay and a busy node."""
 
 MIN_BYTES_PER_SECOND = 32 << 10
 """The rate at which a body extends the wait for the response. Socket buffers hide the progress of its last bytes."""
-
-PIECE_BYTES = 64 << 10
-"""A longer body is sent in pieces of this size, because httpx applies its write timeout to each piece."""
 
 MIN_IDLE_CONNECTIONS = 8
 """Idle connections that are kept for each URL, unless its share of `max_connections` is larger."""
@@ -93,16 +87,14 @@ class Connection:
         if max_connections < 1:
             raise ValueError("max_connections must be at least 1")
         urls = urls.replace(",", " ").split() if isinstance(urls, str) else [*urls]
-        logins = dict(_split_login(url, position) for position, url in enumerate(urls, start=1))
-        urls = [*logins]
-        self._url_credentials = {url: _basic(login) for url, login in logins.items() if any(login)}
-        self._operations = Operations(Nodes(urls), options or Options())
-        self._identity = Identity(self._operations.nodes, cluster_id)
-        self._credentials = {} if token is None else {"authorization": f"Bearer {token}"}
+        authorization = "" if token is None else f"authorization: Bearer {token}\r\n"
         if user is not None:
-            self._credentials = _basic(user)
+            authorization = _basic(user)
+        self._servers = dict(_parse_url(url, position, authorization) for position, url in enumerate(urls, start=1))
+        self._operations = Operations(Nodes(self._servers), options or Options())
+        self._identity = Identity(self._operations.nodes, cluster_id)
         idle = max(MIN_IDLE_CONNECTIONS, max_connections // len(self._operations.nodes.ordered()))
-        self._open(PoolSettings(_tls_context(urls, ca, certificate), max_connections, idle))
+        self._open(PoolSettings(_tls_context(self._servers.values(), ca, certificate), max_connections, idle))
 
     @property
     def cluster_id(self) -> str | None:
@@ -122,75 +114,66 @@ class Connection:
         other._operations = operations
         return other
 
-    def _request(self, attempt: Attempt) -> httpx.Request:
-        request = attempt.request
-        waiting = request.timeout + GRACE_SECONDS
-        reading = waiting + len(request.body or b"") // MIN_BYTES_PER_SECOND
-        timeout = httpx.Timeout(waiting, connect=CONNECT_SECONDS, read=reading)
+    def _message(self, attempt: Attempt) -> Message:
+        request, server = attempt.request, self._servers[attempt.url]
+        method, body = request.method, request.body or b""
         # Without Accept-Encoding, proxies do not compress, so a response has the stored bytes.
-        credentials = self._url_credentials.get(attempt.url, self._credentials)
-        headers = {"user-agent": "dunlin-python", **credentials, **request.all_headers}
-        if self.cluster_id is not None:
-            headers["dunlin-cluster"] = self.cluster_id
-        if request.method in ("GET", "HEAD"):
+        head = f"{method} {server.path}{request.path} HTTP/1.1\r\n{server.headers}"
+        for name, text in request.all_headers.items():
+            head += f"{name}: {text}\r\n"
+        if (cluster_id := self._identity.cluster_id) is not None:
+            head += f"dunlin-cluster: {cluster_id}\r\n"
+        if method in ("GET", "HEAD"):
             # The stored Cache-Control of a value may allow a proxy to cache it.
-            headers["cache-control"] = "no-cache, no-transform"
-        built = httpx.Request(request.method, attempt.url + request.path, headers=headers, content=request.body)
-        built.extensions = {"timeout": timeout.as_dict()}
-        built.stream = _Pieces(built.content)
-        return built
+            head += "cache-control: no-cache, no-transform\r\n\r\n"
+        else:
+            head += f"content-length: {len(body)}\r\n\r\n"
+        waiting = request.timeout + GRACE_SECONDS
+        return Message(server, head.encode(), body, waiting, waiting + len(body) // MIN_BYTES_PER_SECOND)
 
-    def _outcome(self, attempt: Attempt, received: httpx.Response, body: bytes) -> Outcome:
-        response = Response(received.status_code, dict(received.headers), body, attempt.url)
-        return self._identity.check(attempt, response) if attempt.request.is_checked else response
-
-
-class _Pieces(httpx.ByteStream):
-    def __iter__(self) -> Iterator[bytes]:
-        for body in super().__iter__():
-            for start in range(0, len(body), PIECE_BYTES):
-                yield body[start : start + PIECE_BYTES]
-
-    async def __aiter__(self) -> AsyncIterator[bytes]:
-        for piece in self:
-            yield piece
+    def _outcome(self, attempt: Attempt, reply: Reply, body: bytes) -> Outcome:
+        response = Response(reply.status, reply.headers, body, attempt.url)
+        if not attempt.request.is_checked:
+            return response
+        outcome = self._identity.check(attempt, response)
+        has_value = reply.is_complete and reply.status in (200, 206) and attempt.request.method != "HEAD"
+        if outcome is response and has_value and not reply.has_length():
+            return ConnectionFailure(sent=True, reason="a proxy has removed the length of the response")
+        return outcome
 
 
-def may_be_truncated(request: Request, response: Response) -> bool:
-    """Returns whether only the closing of the connection has ended a body, which a failure does too (RFC 9112, 6.3)."""
-    if request.method == "HEAD" or not request.is_checked or response.status not in (200, 206):
-        return False
-    return "content-length" not in response.headers and "transfer-encoding" not in response.headers
+def _parse_url(url: str, position: int, authorization: str) -> tuple[str, Server]:
+    """Returns the URL without a user name and password, so that messages can show it. No error quotes the URL."""
+    # The message of an exception can contain a part of the password.
+    with suppress(ValueError):
+        parts = urlsplit(url)
+        host = (parts.hostname or "").encode("idna").decode()
+        is_valid = re.fullmatch("[-_.:%0-9a-zA-Z]+", host) and not re.search(r"[\x00-\x1f?#]", url)
+        if is_valid and parts.scheme in ("http", "https") and "@" not in parts.path:
+            authority = (f"[{host}]" if ":" in host else host) + ("" if parts.port is None else f":{parts.port}")
+            if parts.username or parts.password:
+                authorization = _basic((unquote(parts.username or ""), unquote(parts.password or "")))
+            is_tls = parts.scheme == "https"
+            server = Server(
+                host=host,
+                port=(443 if is_tls else 80) if parts.port is None else parts.port,
+                is_tls=is_tls,
+                path=quote(parts.path.rstrip("/"), safe="/%:!$&'()*+,;="),
+                headers=f"host: {authority}\r\nuser-agent: dunlin-python\r\n{authorization}",
+            )
+            return re.sub("//[^/]*@", "//", url, count=1).rstrip("/"), server
+    raise ValueError(
+        f"URL {position} must be valid, start with http:// or https://, and have no query or fragment; "
+        "pass credentials as token= or user="
+    )
 
 
-def failure_of(error: httpx.TransportError) -> ConnectionFailure:
-    """Converts an httpx error and determines whether the request may have been sent."""
-    if isinstance(error, httpx.LocalProtocolError):
-        raise error
-    unsent = isinstance(error, httpx.ConnectError | httpx.ConnectTimeout)
-    return ConnectionFailure(not unsent, str(error) or type(error).__name__)
+def _basic(login: tuple[str, str]) -> str:
+    return f"authorization: Basic {base64.b64encode(':'.join(login).encode()).decode()}\r\n"
 
 
-def _split_login(url: str, position: int) -> tuple[str, tuple[str, str]]:
-    """Separates a URL from its user name and password, so that messages can show it. No error quotes the URL."""
-    parsed = None
-    # The message of httpx can contain a part of the password.
-    with suppress(httpx.InvalidURL):
-        parsed = httpx.URL(url)
-    if parsed is None or parsed.scheme not in ("http", "https") or "?" in url or "#" in url or b"@" in parsed.raw_path:
-        raise ValueError(
-            f"URL {position} must be valid, start with http:// or https://, and have no query or fragment; "
-            "pass credentials as token= or user="
-        )
-    return re.sub("//[^/]*@", "//", url, count=1).rstrip("/"), (parsed.username, parsed.password)
-
-
-def _basic(login: tuple[str, str]) -> dict[str, str]:
-    return {"authorization": "Basic " + base64.b64encode(":".join(login).encode()).decode()}
-
-
-def _tls_context(urls: list[str], ca: Path | None, certificate: tuple[Path, Path] | None) -> ssl.SSLContext:
-    if ca is None and all(httpx.URL(url).scheme == "http" for url in urls):
+def _tls_context(servers: Iterable[Server], ca: Path | None, certificate: tuple[Path, Path] | None) -> ssl.SSLContext:
+    if ca is None and not any(server.is_tls for server in servers):
         # Loading the system's root CAs is slow. This context trusts no certificate.
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     else:

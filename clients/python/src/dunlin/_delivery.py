@@ -19,6 +19,7 @@ from ._idempotency import OUTCOME_STATUSES, AutomaticKeys, IdempotencyKey
 from ._placement import Placement
 from ._process import RANDOM
 from ._proximity import TOLERANCE_SECONDS, Proximity
+from ._strong_keys import StrongKeys
 from .values import check_type
 
 T = TypeVar("T")
@@ -40,6 +41,9 @@ MAX_MISDIRECTED_ROUNDS = 6
 
 NORMALIZABLE_KEY = re.compile(rb"^/|//|(^|/)\.\.?(/|$)")
 """Matches the keys that become other keys if a proxy decodes and normalizes the path."""
+
+HEADER_NAME = re.compile("[-0-9A-Za-z!#$%&'*+.^_`|~]+")
+HEADER_VALUE = re.compile("[\t -~]*")
 
 RING_SECONDS = 1.0
 """Timeout for fetching the ring. The request that triggered the refresh waits for it."""
@@ -88,7 +92,7 @@ class Options:
             raise ValueError("retry_for must be at least 0")
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class Request:
     """An HTTP request that can be sent to any node."""
 
@@ -115,6 +119,8 @@ class Request:
     is_checked: bool = True
     """Whether the client checks the origin of the response. Otherwise the sender does."""
     idempotency_key: IdempotencyKey | None = None
+    protects_strong_key: bool = False
+    """Whether the write gets an idempotency key if `key` is strong."""
     fails_fast: bool = False
     """Whether the first failure is final if nothing was written, because the caller has a faster alternative."""
 
@@ -141,7 +147,7 @@ class Request:
         return "=local_quorum" in self.path
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class Response:
     """An HTTP response. Header names are lowercase."""
 
@@ -180,7 +186,7 @@ class ConnectionFailure:
     """The status of a response from another server."""
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class Attempt:
     """An instruction to send `request` to `url` after `after` seconds."""
 
@@ -215,34 +221,43 @@ class Nodes:
         self._measure_at = dict.fromkeys(self._urls if len(self._urls) > 1 else (), -math.inf)
         self._unmeasured = set(self._measure_at)
         self._wait_until = math.inf
+        self._tiers: dict[tuple[bool, str | None], list[list[str]]] = {}
+        """Caches the URLs of equal rank. Each change replaces it, so that a racing thread stores no stale ranks."""
+        self.responded_at = -math.inf
+        """When a request has last succeeded."""
         self.automatic_keys = AutomaticKeys()
+        self.strong_keys = StrongKeys()
         self.strong_replicas = (0, -math.inf)
         """The replication factor that a read of a strong key has last shown, and when."""
 
     def ordered(self, request: Request | None = None) -> list[str]:
         """Returns all node URLs in the order in which to try them."""
-        ranks, turn = self._ranks(request), next(self._counter)
-        urls: list[str] = []
-        for _, group in itertools.groupby(sorted(ranks, key=ranks.__getitem__), ranks.__getitem__):
-            equals = list(group)
-            urls += equals[turn % len(equals) :] + equals[: turn % len(equals)]
+        if len(self._urls) == 1:
+            return self._urls.copy()
+        choice = (False, None) if request is None else (request.has_local_quorum, request.preferred)
+        cache = self._tiers
+        if choice not in cache:
+            ranks = self._ranks(*choice)
+            cache[choice] = [[*tier] for _, tier in itertools.groupby(sorted(ranks, key=ranks.__getitem__), ranks.get)]
+        turn = next(self._counter)
+        tiers = [_rotated(tier, turn) for tier in cache[choice]]
         # A URL that has never responded keeps its turn, because otherwise its name would remain unknown.
-        if request is not None and urls[0] in self._names:
+        if request is not None and tiers[0][0] in self._names:
             if request.key is not None:
                 primaries = self._placement.primaries(request.key)
             else:
                 primaries = self._placement.primaries_of_prefix(request.prefix)
-            # Any primary can serve a read, but the others forward conditional and strong writes to the first one.
-            if not request.writes:
-                primaries = RANDOM.sample(primaries, len(primaries))
-            positions = {name: position for position, name in enumerate(primaries)}
-            urls.sort(key=lambda url: (ranks[url], positions.get(self._names.get(url, ""), len(positions))))
-        return urls
+            if primaries:
+                # Any primary can serve a read, but the others forward conditional and strong writes to the first one.
+                first = primaries if request.writes else _rotated(primaries, turn)
+                positions = {name: position for position, name in enumerate(first)}
+                for tier in tiers:
+                    tier.sort(key=lambda url: positions.get(self._names.get(url, ""), len(positions)))
+        return tiers[0] if len(tiers) == 1 else [*itertools.chain(*tiers)]
 
-    def _ranks(self, request: Request | None) -> dict[str, tuple[float, ...]]:
-        is_local = (request is not None and request.has_local_quorum) or self._proximity.has_local_quorum_default()
+    def _ranks(self, has_local_quorum: bool, preferred: str | None) -> dict[str, tuple[float, ...]]:
+        is_local = has_local_quorum or self._proximity.has_local_quorum_default()
         zones = self._proximity.zone_ranks() if is_local else {}
-        preferred = None if request is None else request.preferred
         ranks: dict[str, tuple[float, ...]] = {}
         for url, distance in self._proximity.distance_ranks().items():
             has_failed = url in self._probe_at
@@ -253,7 +268,14 @@ class Nodes:
     def responded(self, url: str, response: Response) -> None:
         """Records that a URL works, and which node it leads to."""
         self._names[url] = response.headers.get("dunlin-node", "")
+        self.responded_at = time.monotonic()
+        if url in self._probe_at:
+            self._recovered(url)
+
+    def _recovered(self, url: str) -> None:
         self._probe_at.pop(url, None)
+        self._silent.discard(url)
+        self._tiers = {}
 
     def failed(self, url: str, outcome: Outcome | None = None) -> None:
         """Moves a node to the end of the order until a probe or a request succeeds there."""
@@ -263,6 +285,17 @@ class Nodes:
             self._silent.add(url)
         if len(self._urls) > 1:
             self._probe_at[url] = time.monotonic() + PROBE_SECONDS
+        self._tiers = {}
+
+    def interrupted(self, url: str) -> None:
+        """Avoids a node until it passes a probe. A caller with a short deadline never sees a frozen node time out."""
+        if len(self._urls) > 1:
+            self._probe_at.setdefault(url, time.monotonic())
+            self._tiers = {}
+
+    def has_due_checks(self) -> bool:
+        """Returns whether `due_probes` or `due_measurements` may yield anything."""
+        return bool(self._probe_at) or time.monotonic() >= min(self._measure_at.values(), default=math.inf)
 
     def due_probes(self) -> Iterator[Steps[None]]:
         """Yields the probes of failed nodes that should start now."""
@@ -275,7 +308,10 @@ class Nodes:
         # A node that is cut off from its peers responds, but is not ready.
         outcome = yield Attempt(url, Request("GET", "/readyz", PROBE_SECONDS / 2), 0.0)
         if isinstance(outcome, Response) and outcome.status < 500:
-            self._probe_at.pop(url, None)
+            self._recovered(url)
+        elif isinstance(outcome, ConnectionFailure) and url in self._probe_at:
+            self._silent.add(url)
+            self._tiers = {}
 
     def due_measurements(self) -> Iterator[Steps[None]]:
         """Yields the measurements of zones and round-trip times that should start now."""
@@ -297,10 +333,12 @@ class Nodes:
         outcome = yield Attempt(url, Request("GET", "/cluster", PROBE_SECONDS / 2), 0.0)
         if isinstance(outcome, Response) and outcome.status < 500:
             location.update(outcome.json())
+            self._tiers = {}
             for _ in range(SAMPLES):
                 sent_at = time.monotonic()
                 if isinstance((yield Attempt(url, Request("GET", "/livez", PROBE_SECONDS / 2), 0.0)), Response):
                     location.round_trip = min(location.round_trip, time.monotonic() - sent_at)
+                    self._tiers = {}
                     self._wait_until = min(self._wait_until, time.monotonic() + INITIAL_WAIT_SECONDS)
                 if location.round_trip <= TOLERANCE_SECONDS:
                     break
@@ -353,9 +391,12 @@ def deliver(request: Request, nodes: Nodes, options: Options, after: float = 0.0
         retry_after = 0.0
         misdirected_rounds += 1
         for url in nodes.ordered(request):
-            outcome = yield from nodes.send(Attempt(url, request, after))
+            if request.protects_strong_key:
+                outcome = yield from _send_protected(Attempt(url, request, after), nodes)
+            else:
+                outcome = yield from nodes.send(Attempt(url, request, after))
             after = 0.0
-            while reduced := (yield from _without_refused_option(url, request, outcome, nodes)):
+            while _is_bad_request(outcome) and (reduced := (yield from _without_option(url, request, outcome, nodes))):
                 # During an upgrade, another node may have accepted the idempotency key.
                 if in_doubt and not _is_repeatable(reduced, options):
                     break
@@ -363,6 +404,7 @@ def deliver(request: Request, nodes: Nodes, options: Options, after: float = 0.0
                 outcome = yield Attempt(url, request, 0.0)
             if isinstance(outcome, Response) and outcome.status in request.results:
                 nodes.responded(url, outcome)
+                _record_kind(request, outcome, nodes)
                 return replace(outcome, is_repeat=True) if in_doubt and not request.applies_once else outcome
             failure = _failure(outcome, url)
             if isinstance(outcome, Response) and _is_outcome_of_all_attempts(failure, request):
@@ -392,12 +434,50 @@ def deliver(request: Request, nodes: Nodes, options: Options, after: float = 0.0
         backoff = min(2 * backoff, MAX_BACKOFF_SECONDS)
 
 
+def _rotated(items: list[str], turn: int) -> list[str]:
+    start = turn % len(items)
+    return items[start:] + items[:start]
+
+
+def _send_protected(attempt: Attempt, nodes: Nodes) -> Steps[Outcome]:
+    """Adds an idempotency key to a write if its key is strong, and sends it."""
+    request, key = attempt.request, attempt.request.key or b""
+    if nodes.strong_keys.predict(key) is None:
+        # This read needs no quorum and returns no value. A strong key refuses its parameters.
+        path = request.path.partition("?")[0] + "?r=1&sloppy=true"
+        question = Request("GET", path, request.timeout, {"if-none-match": "*"}, key=key)
+        answer = yield from nodes.send(replace(attempt, request=question))
+        if isinstance(answer, ConnectionFailure):
+            return replace(answer, sent=False, kind=None if answer.kind is errors.OutcomeUnknown else answer.kind)
+        if answer.status == 503:
+            return answer
+        if answer.status == 400 and is_quorum_of_strong_key(answer.json()):
+            nodes.strong_keys.record(key, is_strong=True)
+        _record_kind(question, answer, nodes)
+        attempt.after = 0.0
+    request.protects_strong_key = False
+    if nodes.strong_keys.predict(key):
+        request.idempotency_key = nodes.automatic_keys.generate(key)
+    return (yield from nodes.send(attempt))
+
+
+def _record_kind(request: Request, response: Response, nodes: Nodes) -> None:
+    if request.key is not None and request.path.startswith("/kv/"):
+        is_strong = response.headers.get("dunlin-consistency") == "strong"
+        if is_strong or "dunlin-context" in response.headers:
+            nodes.strong_keys.record(request.key, is_strong=is_strong)
+
+
+def _is_bad_request(outcome: Outcome) -> bool:
+    return isinstance(outcome, Response) and outcome.status == 400
+
+
 def _check_headers(headers: Mapping[str, str]) -> None:
     """Raises `ValueError` for a header that HTTP cannot transmit unchanged (RFC 9110, section 5)."""
     for name, text in headers.items():
-        if not re.fullmatch("[-0-9A-Za-z!#$%&'*+.^_`|~]+", name):
+        if not HEADER_NAME.fullmatch(name):
             raise ValueError(f"{name!r} is not a valid header name")
-        if not re.fullmatch("[\t -~]*", text) or text != text.strip():
+        if not HEADER_VALUE.fullmatch(text) or text != text.strip():
             raise ValueError(f"{name} is invalid: header values must be printable ASCII without surrounding spaces")
 
 
@@ -406,14 +486,14 @@ def is_quorum_of_strong_key(problem: Mapping[str, Any]) -> bool:
     return problem.get("parameter") in ("r", "w", "sloppy") and "strong key" in problem.get("detail", "")
 
 
-def _without_refused_option(url: str, request: Request, outcome: Outcome, nodes: Nodes) -> Steps[Request | None]:
+def _without_option(url: str, request: Request, outcome: Outcome, nodes: Nodes) -> Steps[Request | None]:
     """Returns the request to send instead if the node has refused a default quorum or an automatic idempotency key."""
     if request.strong_path is not None and (yield from _refuses_quorum(url, request, outcome)):
         if request.check_strong is not None:
             yield from request.check_strong()
         return replace(request, path=request.strong_path, strong_path=None)
     key = request.idempotency_key
-    problem = outcome.json() if isinstance(outcome, Response) and outcome.status == 400 else {}
+    problem = outcome.json() if isinstance(outcome, Response) else {}
     if key is not None and key.is_automatic and problem.get("parameter") == "Idempotency-Key":
         nodes.automatic_keys.refused(key)
         return replace(request, idempotency_key=None)
@@ -421,8 +501,6 @@ def _without_refused_option(url: str, request: Request, outcome: Outcome, nodes:
 
 
 def _refuses_quorum(url: str, request: Request, outcome: Outcome) -> Steps[bool]:
-    if not isinstance(outcome, Response) or outcome.status != 400:
-        return False
     if request.method == "HEAD":
         # Only a body tells a strong key from an invalid quorum.
         outcome = yield Attempt(url, replace(request, method="GET"), 0.0)

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import os
 import time
-import uuid
 from dataclasses import dataclass, field
 
 from .values import check_type
@@ -16,6 +16,9 @@ OUTCOME_STATUSES = frozenset({404, 409, 412, 422})
 
 REFUSAL_SECONDS = 10.0
 """How long a refusal is remembered. An upgrade or a change of the namespace can end it."""
+
+MAX_VALUE_BYTES = 1 << 20
+"""The largest value that a write with an idempotency key can have."""
 
 MAX_REFUSALS = 1024
 """The number of scopes whose refusal is remembered."""
@@ -51,7 +54,7 @@ class AutomaticKeys:
         """Returns a new key, unless the cluster has just refused one for `scope`."""
         if scope is not None and time.monotonic() < self._refused_until.get(scope, 0.0):
             return None
-        return IdempotencyKey(uuid.uuid4().hex, is_automatic=True, scope=scope)
+        return IdempotencyKey(os.urandom(16).hex(), is_automatic=True, scope=scope)
 
     def refused(self, key: IdempotencyKey) -> None:
         """Records that the cluster has refused the header."""

@@ -115,9 +115,10 @@ class Identity:
         url = attempt.url
         if not response.is_from_node:
             return response if _is_unavailable(response) else _not_from_node(attempt, response)
-        self._record(url, response)
-        self._choose_unanimous()
         shown = response.headers["dunlin-cluster"]
+        if not self._is_confirmed or self._shown.get(url) != shown:
+            self._record(url, response)
+            self._choose_unanimous()
         if self._has_conflict():
             conflict = self._conflict()
             if attempt.request.writes and response.status != 421:

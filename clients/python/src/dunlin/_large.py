@@ -13,6 +13,7 @@ from urllib.parse import quote
 
 from . import errors
 from ._delivery import Response, Steps
+from ._idempotency import MAX_VALUE_BYTES
 from ._operations import Operations
 from ._translation import (
     attribute_fields,
@@ -23,7 +24,7 @@ from ._translation import (
     path_of,
     written,
 )
-from .values import Put, Seen, Upload, Written, check_type, key_text
+from .values import Put, Seen, Upload, Written, check_type, key_bytes, key_text
 
 PART_BYTES = 8 << 20
 """The size of a part or a range. A failure repeats at most this much. 10,000 parts hold 78 GiB."""
@@ -41,8 +42,14 @@ class Uploads:
 
     def __init__(self, operations: Operations) -> None:
         self._operations = operations
-        self._completing = replace(operations, idempotency_key=None).with_options(repeat_writes=True)
-        self._sending = self._completing.with_options(r=None, w=None, sloppy=None)
+
+    @property
+    def _completing(self) -> Operations:
+        return replace(self._operations, idempotency_key=None).with_options(repeat_writes=True)
+
+    @property
+    def _sending(self) -> Operations:
+        return self._completing.with_options(r=None, w=None, sloppy=None)
 
     def begin(self, put: Put) -> Steps[Upload]:
         """Creates an upload with the key and the attributes of `put`."""
@@ -77,12 +84,20 @@ class Uploads:
     def put(self, put: Put) -> Steps[Written]:
         """Writes a value of any size."""
         body = body_of(put.value)
-        if len(body) <= MAX_PUT_BYTES or self._operations.active_transaction():
+        if not self._needs_parts(put, len(body)) or self._operations.active_transaction():
             return (yield from self._operations.put(put))
-        key = self._operations.idempotency_key
-        if key is not None and not key.is_automatic:
+        if self._operations.idempotency_key is not None:
             raise ValueError(f"a value above {MAX_PUT_BYTES} bytes is sent in parts, and takes no idempotency_key")
         return (yield from self.put_file(io.BytesIO(body), put))
+
+    def _needs_parts(self, put: Put, size: int) -> bool:
+        if size > MAX_PUT_BYTES:
+            return True
+        operations = self._operations
+        if size <= MAX_VALUE_BYTES or operations.idempotency_key is not None or not operations.protects_strong_keys:
+            return False
+        # The value is too large for an idempotency key, but an upload applies once too.
+        return operations.nodes.strong_keys.predict(key_bytes(put.key)) is not False
 
     def put_file(self, file: BinaryIO, put: Put) -> Steps[Written]:
         """Writes the rest of `file`, with the key, attributes and conditions of `put`. A failure aborts the upload."""

@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import base64
-import warnings
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass
 from types import EllipsisType
 from typing import Any, TypeAlias
 
 from ._translation import bytes_field
-from .errors import SkippedValuesWarning
+from .errors import ValuesSkipped
 from .values import Folder, check_type, key_bytes, key_text
 
 Where: TypeAlias = Iterable[Mapping[str, object]]
 """Conditions on a value, such as `[{"field": "/age", "ge": 18}]`."""
+
+OnSkipped: TypeAlias = Callable[[int], object]
+"""Receives the number of values that a page of a query could not examine."""
 
 
 @dataclass
@@ -33,6 +35,7 @@ class Listing:
     """`...` matches every value. `None` is refused, because a missing variable must not match every key."""
     where: Where = ()
     order_by: str | None = None
+    on_skipped: OnSkipped | None = None
     values: bool = False
     count: bool = False
     cursor: str | None = ""
@@ -82,9 +85,15 @@ class Listing:
     def advance(self, page: Mapping[str, Any]) -> None:
         """Moves past a page."""
         self.cursor = page.get("next")
-        if page.get("skipped"):
-            self.skipped += page["skipped"]
-            warnings.warn(SkippedValuesWarning(page["skipped"]), stacklevel=1)
+        if skipped := page.get("skipped"):
+            if self.on_skipped is None:
+                raise ValuesSkipped(
+                    f"the query could not examine at least {skipped} of the values, because they are above 1 MiB, "
+                    "compressed or invalid JSON: pass on_skipped to accept a partial result",
+                    members={"skipped": skipped},
+                )
+            self.skipped += skipped
+            self.on_skipped(skipped)
         # The cursor contains the bounds.
         self.start, self.end = "", ...
         if self.limit is not None:

@@ -6,14 +6,14 @@ import base64
 import json
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
-from functools import partial
+from functools import lru_cache, partial
 from typing import Any, Literal
 from urllib.parse import quote, unquote_to_bytes, urlencode
 
 from . import errors
+from ._batches import Item, Parts
 from ._delivery import (
     MAX_BACKOFF_SECONDS,
     Nodes,
@@ -25,7 +25,7 @@ from ._delivery import (
     final_error,
     is_quorum_of_strong_key,
 )
-from ._idempotency import IdempotencyKey
+from ._idempotency import MAX_VALUE_BYTES, IdempotencyKey
 from ._listing import Listing
 from ._process import current_process, current_signal_handler
 from ._quorums import check_strong_quorums
@@ -73,12 +73,6 @@ ENVELOPE = "application/vnd.dunlin.siblings+json"
 PAGE_ITEMS = 1000
 """Keys per listing page, which is the server's maximum."""
 
-BATCH_OPERATIONS = 1000
-"""Operations per batch request, which is the server's maximum."""
-
-BATCH_VALUE_BYTES = 10 << 20
-"""Value bytes per batch request. After base64 and JSON encoding, this fits the server's limit of 16 MiB."""
-
 BATCH_CONCURRENCY = 32
 """Number of batch operations that a node runs concurrently. Each such group adds one timeout."""
 
@@ -87,6 +81,8 @@ DELETE_BATCH_KEYS = 128
 
 READ_STATUSES = frozenset({200, 404, 409})
 """Statuses of a successful read: one value, no value, or siblings."""
+
+PUT_STATUSES = frozenset({201, 204})
 
 LISTINGS = frozenset({("GET", "/kv"), ("POST", "/query")})
 """The requests that list keys. They take no write quorum."""
@@ -188,6 +184,8 @@ class Operations:
     """See `Request.fails_fast`."""
     idempotency_key: IdempotencyKey | None = None
     """The idempotency key of the one write that these operations are for."""
+    protects_strong_keys: bool = True
+    """Whether a put, patch or delete of a strong key gets an idempotency key automatically."""
 
     def with_options(self, **changes: Any) -> Operations:
         """Returns the operations with different options."""
@@ -225,7 +223,7 @@ class Operations:
 
     def get(self, key: str | bytes) -> Steps[Entry]:
         """Reads a key."""
-        response = yield from self.send("GET", path_of(key), results=READ_STATUSES)
+        response = yield from self.send("GET", path_of(key), results=READ_STATUSES, key=key_bytes(key))
         if response.status == 409 and response.json().get("truncated"):
             # The envelope has a higher size limit than the 409 response.
             response = yield from self.send("GET", path_of(key), headers={"accept": ENVELOPE}, results=READ_STATUSES)
@@ -233,9 +231,8 @@ class Operations:
         if response.status == 409:
             return entry_of(response.json())
         siblings = (sibling_of_response(response),) if response.status == 200 else ()
-        is_strong = response.headers.get("dunlin-consistency") == "strong"
         context, revision = context_of(response), revision_of(response)
-        return Entry(key_text(key), context, siblings, revision=revision, _is_strong=is_strong, _is_absent=not siblings)
+        return Entry(key_text(key), context, siblings, revision=revision, _is_absent=not siblings)
 
     def head(self, key: str | bytes) -> Steps[Head]:
         """Reads a key's context and metadata."""
@@ -261,8 +258,8 @@ class Operations:
     def put(self, put: Put) -> Steps[Written]:
         """Writes a value."""
         headers, ttl = put_attributes(put)
-        results = frozenset({201, 204})
-        response = yield from self.send("PUT", path_of(put.key), ttl, headers, body_of(put.value), results)
+        key, body = key_bytes(put.key), body_of(put.value)
+        response = yield from self.send("PUT", path_of(key), ttl, headers, body, PUT_STATUSES, key=key)
         return written(put.key, response)
 
     def post(self, prefix: str | bytes | None, put: Put) -> Steps[Written]:
@@ -329,15 +326,15 @@ class Operations:
         # All operations are encoded first, so that a wrong type is reported before anything is written.
         items = [*map(batch_item_of, operations)]
         strong = self.with_options(r=None, w=None, sloppy=None)
-        results: list[Result] = []
+        results: dict[int, Result] = {}
         if self.active_transaction() is not None:
             yield from self._check_strong(operations)
+        parts = Parts(items)
         try:
-            for part in _split_batch(operations):
-                indexes = range(len(results), len(results) + len(part))
-                results += yield from self._send_batch(part, [items[index] for index in indexes])
+            for part in parts:
+                size = yield from self._send_batch(operations, items, part, results)
                 # A node refuses all operations on a strong key alike, so they stay in order.
-                refused = [index for index in indexes if _is_quorum_refused(results[index])]
+                refused = [index for index in part if _is_quorum_refused(results[index])]
                 for is_read in (True, False):
                     alike = [index for index in refused if isinstance(operations[index], Get) == is_read]
                     try:
@@ -347,18 +344,21 @@ class Operations:
                             results[index] = error
                         refused = [index for index in refused if index not in alike]
                 if refused:
-                    part = [operations[index] for index in refused]
-                    repeated = yield from strong._send_batch(part, [items[index] for index in refused])
-                    for index, result in zip(refused, repeated, strict=True):
-                        results[index] = result
+                    size += yield from strong._send_batch(operations, items, refused, results)
+                omitted = [index for index in part if _is_omitted_read(operations[index], results[index])]
+                parts.answered(part, omitted, size)
         except errors.DunlinError as error:
-            if any(map(_may_have_written, operations, results)):
-                raise errors.OutcomeUnknown(f"a part of the batch has run, and the rest failed: {error}") from error
-            raise
-        self._record_reads(key_bytes(result.key) for result in results if isinstance(result, Entry))
+            # If only the repeat of omitted reads has failed, those keep their errors, and the writes their results.
+            if len(results) < len(operations) or any(map(_is_quorum_refused, results.values())):
+                if any(_may_have_written(operations[index], result) for index, result in results.items()):
+                    detail = f"a part of the batch has run, and the rest failed: {error}"
+                    raise errors.OutcomeUnknown(detail) from error
+                raise
+        ordered = [results[index] for index in range(len(operations))]
+        self._record_reads(key_bytes(result.key) for result in ordered if isinstance(result, Entry))
         if self.active_transaction() is not None:
-            _raise_first_failure(results)
-        return results
+            _raise_first_failure(ordered)
+        return ordered
 
     def _check_strong(self, operations: Sequence[Operation | Compare]) -> Steps[None]:
         """Raises an error if the keys are strong, and the operations would get less than `r` or `w` ask for."""
@@ -369,33 +369,21 @@ class Operations:
                 self.nodes, self.options, key, reads=any(reads), writes=not all(reads), is_known_strong=False
             )
 
-    def _send_batch(self, operations: Sequence[Operation], items: list[dict[str, Any]]) -> Steps[list[Result]]:
-        """Sends a batch, and repeats the reads that did not fit into the response for as long as they become fewer."""
-        results = yield from self._send_batch_once(operations, items)
-        sent = len(operations)
-        # After a failure, the remaining reads keep their errors, and the writes their results.
-        with suppress(errors.DunlinError):
-            while 0 < len(omitted := _omitted_reads(operations, results)) < sent:
-                sent = len(omitted)
-                reads = [operations[index] for index in omitted]
-                repeated = yield from self._send_batch_once(reads, [items[index] for index in omitted])
-                for index, result in zip(omitted, repeated, strict=True):
-                    results[index] = result
-        return results
-
-    def _send_batch_once(self, operations: Sequence[Operation], items: list[dict[str, Any]]) -> Steps[list[Result]]:
-        body = json.dumps({"ops": items}).encode()
-        writes = any(not isinstance(operation, Get) for operation in operations)
-        rounds = 1 + len(operations) // BATCH_CONCURRENCY
-        sender = self._repeating_only_idempotent(operations)
+    def _send_batch(
+        self, operations: Sequence[Operation], items: Sequence[Item], part: Sequence[int], results: dict[int, Result]
+    ) -> Steps[int]:
+        """Sends the operations at the positions `part`, stores their results, and returns the size of the response."""
+        body = json.dumps({"ops": [items[index] for index in part]}).encode()
+        writes = any(not isinstance(operations[index], Get) for index in part)
+        rounds = 1 + len(part) // BATCH_CONCURRENCY
+        sender = self._repeating_only_idempotent([operations[index] for index in part])
         response = yield from sender.send("POST", "/batch", body=body, writes=writes, rounds=rounds)
-        results = []
-        for operation, members in zip(operations, response.json()["results"], strict=True):
-            result = result_of(operation, members)
-            if isinstance(result, errors.DunlinError) and not isinstance(operation, Get):
+        for index, members in zip(part, response.json()["results"], strict=True):
+            result = result_of(operations[index], members)
+            if isinstance(result, errors.DunlinError) and not isinstance(operations[index], Get):
                 result = final_error(result, response.is_repeat)
-            results.append(result)
-        return results
+            results[index] = result
+        return len(response.body)
 
     def apply(self, operation: Increment | Touch) -> Steps[Result]:
         """Runs an operation that has no route of its own, and raises its error."""
@@ -507,14 +495,20 @@ class Operations:
         operations = self if transaction is None else self.at_node_of(transaction)
         if transaction is not None:
             headers = {**(headers or {}), "dunlin-transaction": transaction.id}
-        query = urlencode({"timeout": milliseconds(self.options.timeout), **(parameters or {})}, quote_via=quote)
+        query = _timeout_query(self.options.timeout)
+        if parameters:
+            query += "&" + urlencode(parameters, quote_via=quote)
         # All keys of a transaction are strong.
         quorum = self._quorum_query(listing=(method, path) in LISTINGS) if transaction is None else ""
         writes = method not in ("GET", "HEAD") if writes is None else writes
-        key = unquote_to_bytes(path.removeprefix("/kv/")) if path.startswith("/kv/") else key
+        has_key_path = path.startswith("/kv/")
+        if key is None and has_key_path:
+            key = unquote_to_bytes(path.removeprefix("/kv/"))
+        prefix = key_bytes(prefix) if prefix else b""
         check_strong = partial(
-            check_strong_quorums, self.nodes, self.options, key or key_bytes(prefix), reads=not writes, writes=writes
+            check_strong_quorums, self.nodes, self.options, key or prefix, reads=not writes, writes=writes
         )
+        is_protected = writes and has_key_path and self.protects_strong_keys and len(body or b"") <= MAX_VALUE_BYTES
         # A batch checks its own operations.
         if transaction is not None and path != "/batch":
             yield from check_strong(is_known_strong=False)
@@ -529,9 +523,10 @@ class Operations:
             results=results,
             writes=writes,
             key=key,
-            prefix=key_bytes(prefix),
+            prefix=prefix,
             preferred=operations.preferred,
             idempotency_key=self.idempotency_key,
+            protects_strong_key=is_protected and transaction is None and self.idempotency_key is None,
             fails_fast=self.fails_fast,
         )
         steps = deliver(request, self.nodes, operations.options, self.delay)
@@ -552,9 +547,16 @@ class Operations:
 
     def _quorum_query(self, *, listing: bool) -> str:
         r, w, sloppy = self.options.r, self.options.w, self.options.sloppy
+        if r is None and w is None and sloppy is None:
+            return ""
         parameters = {"r": r, "w": None if listing else w, "sloppy": None if sloppy is None else str(sloppy).lower()}
         given = {name: value for name, value in parameters.items() if value is not None}
         return "&" + urlencode(given) if given else ""
+
+
+@lru_cache(maxsize=64)
+def _timeout_query(seconds: float) -> str:
+    return f"timeout={milliseconds(seconds)}"
 
 
 def _succeeds_only_once(compare: Sequence[Compare], then: Sequence[Operation]) -> bool:
@@ -578,33 +580,9 @@ def _may_have_written(operation: Operation, result: Result) -> bool:
     return not isinstance(operation, Get)
 
 
-def _omitted_reads(operations: Sequence[Operation], results: Sequence[Result]) -> list[int]:
-    """Returns the positions of the reads for which the node had no memory, unless a later operation writes the key."""
-    omitted: dict[bytes, list[int]] = {}
-    for index, (operation, result) in enumerate(zip(operations, results, strict=True)):
-        if not isinstance(operation, Get):
-            omitted.pop(key_bytes(operation.key), None)
-        elif isinstance(result, errors.Overloaded):
-            omitted.setdefault(key_bytes(operation.key), []).append(index)
-    return [index for indexes in omitted.values() for index in indexes]
+def _is_omitted_read(operation: Operation, result: Result) -> bool:
+    return isinstance(operation, Get) and isinstance(result, errors.Overloaded)
 
 
 def _is_quorum_refused(result: Result) -> bool:
     return isinstance(result, errors.DunlinError) and is_quorum_of_strong_key(result.members)
-
-
-def _split_batch(operations: Sequence[Operation]) -> Iterable[list[Operation]]:
-    """Splits operations into batches that fit the server's limits, preserving their order."""
-    part: list[Operation] = []
-    size = 0
-    for operation in operations:
-        more = len(body_of(operation.value)) if isinstance(operation, Put) else 0
-        if isinstance(operation, Patch):
-            more = len(patch_text(operation))
-        if part and (len(part) == BATCH_OPERATIONS or size + more > BATCH_VALUE_BYTES):
-            yield part
-            part, size = [], 0
-        part.append(operation)
-        size += more
-    if part:
-        yield part

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import json
 import math
+import re
 from collections.abc import Mapping
 from datetime import datetime, timedelta, timezone
 from email.utils import parsedate_to_datetime
@@ -41,8 +42,16 @@ from .values import (
 )
 
 OCTET_STREAM = "application/octet-stream"
+NO_ATTRIBUTES = Sibling(b"", OCTET_STREAM)
 META = "dunlin-meta-"
 STORED_HEADERS = ("cache-control", "content-disposition", "content-encoding", "content-language")
+
+SIMPLE_KEY = re.compile(rb"[-_.~0-9A-Za-z/:]*")
+"""Matches the usual keys, which are encoded faster than by `quote`."""
+
+HTTP_DATE = re.compile(r"..., (\d\d) (...) (\d{4}) (\d\d:\d\d:\d\d) GMT")
+MONTH_NAMES = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
+MONTHS = {name: f"{number:02}" for number, name in enumerate(MONTH_NAMES, start=1)}
 
 MIN_DURATION_SECONDS = 0.001
 """The shortest duration that the server accepts."""
@@ -53,7 +62,8 @@ MIN_DURATION_SECONDS = 0.001
 
 def path_of(key: str | bytes) -> str:
     """Returns the URL path of a key, escaping `/` and dot segments so that no proxy normalizes it."""
-    path = quote(key_bytes(key), safe="")
+    raw = key_bytes(key)
+    path = raw.decode().replace("/", "%2F").replace(":", "%3A") if SIMPLE_KEY.fullmatch(raw) else quote(raw, safe="")
     return "/kv/" + (path.replace(".", "%2E") if path in (".", "..") else path)
 
 
@@ -88,9 +98,9 @@ def body_of(value: Value) -> bytes:
 def put_attributes(put: Put) -> tuple[dict[str, str], dict[str, str]]:
     """Returns the headers and query parameters of a put. A `Sibling` value supplies the defaults."""
     check_type("content_type", put.content_type, (str, NoneType), "str")
-    check_type("metadata", put.metadata, (Mapping, NoneType), "a mapping")
-    check_type("headers", put.headers, (Mapping, NoneType), "a mapping")
-    attributes = put.value if isinstance(put.value, Sibling) else Sibling(b"", OCTET_STREAM)
+    check_type("metadata", put.metadata, (NoneType, Mapping), "a mapping")
+    check_type("headers", put.headers, (NoneType, Mapping), "a mapping")
+    attributes = put.value if isinstance(put.value, Sibling) else NO_ATTRIBUTES
     content_type = "text/plain; charset=utf-8" if isinstance(put.value, str) else attributes.content_type
     headers = {"content-type": content_type if put.content_type is None else put.content_type, **conditions(put)}
     for name, text in (attributes.metadata if put.metadata is None else put.metadata).items():
@@ -240,7 +250,7 @@ def sibling_of_response(response: Response) -> Sibling:
         value=response.body,
         content_type=headers.get("content-type", OCTET_STREAM),
         metadata={name.removeprefix(META): text for name, text in headers.items() if name.startswith(META)},
-        modified=parsedate_to_datetime(modified) if modified else None,
+        modified=_http_date(modified) if modified else None,
         expires_at=_time(headers.get("dunlin-expires-at")),
         headers=stored,
     )
@@ -316,3 +326,10 @@ def _base64(data: bytes) -> str:
 
 def _time(text: str | None) -> datetime | None:
     return datetime.fromisoformat(text.replace("Z", "+00:00")) if text else None
+
+
+def _http_date(text: str) -> datetime:
+    # Nodes send this format, for which the general parser is several times slower.
+    if (match := HTTP_DATE.fullmatch(text)) and match[2] in MONTHS:
+        return datetime.fromisoformat(f"{match[3]}-{MONTHS[match[2]]}-{match[1]}T{match[4]}+00:00")
+    return parsedate_to_datetime(text)

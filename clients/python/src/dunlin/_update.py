@@ -13,7 +13,7 @@ from ._operations import ENVELOPE, READ_STATUSES, Operations
 from ._process import RANDOM
 from ._siblings import read_all_siblings
 from ._translation import body_of, path_of
-from .values import Condition, Entry, Merge, Put, Sibling, Value, Written, key_bytes, shown_key
+from .values import Condition, Entry, Merge, Put, Sibling, Value, Written, shown_key
 
 CONFLICT_RETRY_FACTOR = 6
 """Conflicts are retried for this multiple of `retry_for`, because racing calls can succeed only one at a time."""
@@ -71,7 +71,7 @@ class Update:
         return None
 
     def _put(self, entry: Entry, value: Value) -> Steps[Written]:
-        uploads = self._uploads_after(entry)
+        uploads = Uploads(self._operations)
         if not entry:
             return (yield from uploads.put(Put(self._key, value, only_if=Condition.ABSENT)))
         newest = entry.siblings[0]
@@ -89,12 +89,6 @@ class Update:
             return (yield from uploads.put(Put(self._key, value, ttl="keep", only_if=entry)))
         put = Put(self._key, value, ttl="none" if value.expires_at is None else None, only_if=entry)
         return (yield from uploads.put(put))
-
-    def _uploads_after(self, entry: Entry) -> Uploads:
-        """Gives the write an idempotency key if the key is strong, so that it can continue at another node."""
-        if not entry._is_strong or self._operations.active_transaction() is not None:
-            return Uploads(self._operations)
-        return Uploads(self._operations.with_automatic_key(key_bytes(self._key)))
 
 
 def _latest_expiry(entry: Entry) -> datetime | None:

@@ -35,8 +35,9 @@ def prefix_list(prefix: Prefixes) -> list[bytes]:
 class Event:
     """An instruction for the caller's copy of the watched keys."""
 
-    type: Literal["put", "delete", "synced", "reset"]
-    """`synced`: the copy is up to date. `reset`: clear the copy; all existing keys follow."""
+    type: Literal["put", "delete", "synced", "disconnected", "reset"]
+    """`synced`: the copy is up to date. `disconnected`: it may be stale until the next `synced`.
+    `reset`: clear the copy; all existing keys follow."""
     cursor: str
     """Pass it as `after` to resume the watch behind this event."""
     key: str = ""
@@ -60,12 +61,18 @@ class Watch:
         self._received = bytearray()
         self._steps: Steps[Response] = self._deliver(0.0)
         self._is_connected = False
+        self._has_events = False
         self.attempt: Attempt = next(self._steps)
         """The next connection to open."""
 
     def connected(self) -> None:
         """Records that a stream is open. From now on, the watch retries without a time limit."""
         self._options, self._is_connected = replace(self._options, retry_for=float("inf")), True
+
+    def disconnection(self) -> Event | None:
+        """Returns the event for the end of a stream, once, unless that stream had no events."""
+        had_events, self._has_events = self._has_events, False
+        return Event("disconnected", self._cursor) if had_events else None
 
     def ended(self, outcome: Outcome) -> None:
         """Selects the next attempt after a failure or the end of a stream. Raises the error if none may follow."""
@@ -91,7 +98,9 @@ class Watch:
             return []
         blocks = self._received[:end].decode().split("\n\n")
         del self._received[: end + 2]
-        return [event for block in blocks if (event := self._parse(block))]
+        events = [event for block in blocks if (event := self._parse(block))]
+        self._has_events |= bool(events)
+        return events
 
     def _deliver(self, after: float) -> Steps[Response]:
         request = Request("GET", self._path, MAX_SILENCE_SECONDS, {"last-event-id": self._cursor})

@@ -139,7 +139,7 @@ class DunlinCache(BaseCache):
         self._refused_add = None
         body = _encode(value)
         try:
-            self._writer(body).put(stored_key, body, ttl=seconds or "none", only_if=Condition.ABSENT)
+            self._writer().put(stored_key, body, ttl=seconds or "none", only_if=Condition.ABSENT)
         except errors.PreconditionFailed:
             return False
         except _NO_ROOM as error:
@@ -273,12 +273,10 @@ class DunlinCache(BaseCache):
             name = "sha256=" + hashlib.sha256(name.encode()).hexdigest()
         return self._prefix + name
 
-    def _writer(self, body: bytes = b"", *, fails_fast: bool = False) -> Client:
+    def _writer(self, *, fails_fast: bool = False) -> Client:
         """Returns a client for one write. With `repeat_writes`, a strong namespace applies its repeats only once."""
-        operations = replace(self._db._operations, fails_fast=fails_fast)
         # An idempotency key costs the cluster a second record.
-        if self._repeats_writes and len(body) <= _MAX_BATCH_VALUE_BYTES:
-            operations = operations.with_automatic_key(self._prefix.encode())
+        operations = replace(self._db._operations, fails_fast=fails_fast, protects_strong_keys=self._repeats_writes)
         return self._db._with_operations(operations)
 
     def _check_unread(self, key: Any) -> None:
@@ -306,14 +304,14 @@ class DunlinCache(BaseCache):
             self._existing_session = None
             try:
                 ttl: PutTtl = seconds or "none"
-                self._writer(body).put(stored_key, body, metadata=_WRITTEN_BY_SET, ttl=ttl, only_if=Condition.PRESENT)
+                self._writer().put(stored_key, body, metadata=_WRITTEN_BY_SET, ttl=ttl, only_if=Condition.PRESENT)
             except errors.PreconditionFailed as error:
                 raise UpdateError from error
             return
         # Only a conditional write is ordered with `add`, `incr` and `touch`. A plain one could leave their value as a
         # sibling, which would reappear when the new value expires.
         for condition in _SET_CONDITIONS:
-            once = self._writer(body, fails_fast=True).with_options(repeat_writes=False)
+            once = self._writer(fails_fast=True).with_options(repeat_writes=False)
             try:
                 once.put(stored_key, body, metadata=_WRITTEN_BY_SET, ttl=seconds or "none", only_if=condition)
                 return
@@ -326,7 +324,7 @@ class DunlinCache(BaseCache):
                     raise
                 break
         # A plain write needs no majority.
-        self._writer(body).put(stored_key, body, metadata=_WRITTEN_BY_SET, ttl=seconds or "none")
+        self._writer().put(stored_key, body, metadata=_WRITTEN_BY_SET, ttl=seconds or "none")
 
     def _delete(self, stored_key: str) -> bool:
         try:

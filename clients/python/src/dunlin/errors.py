@@ -125,6 +125,10 @@ class ValueOmitted(DunlinError):
     """A value was too large for the response that lists it. Read it with `stream` or `get_file`."""
 
 
+class ValuesSkipped(DunlinError):
+    """A query could not examine at least `members["skipped"]` values, so it may have missed a match."""
+
+
 class LimitExceeded(DunlinError, code="limit_exceeded"):
     """The cluster has reached its limit on tokens, users, namespaces, certificates or tickets."""
 
@@ -258,17 +262,3 @@ def from_answer(status: int, members: Mapping[str, Any]) -> DunlinError:
     error = DunlinError.by_code.get(code, DunlinError)(detail or code, status=status, members=members)
     error.code = code
     return error
-
-
-class SkippedValuesWarning(RuntimeWarning):
-    """A page of a query may be incomplete, because the query could not examine at least `skipped` values."""
-
-    def __init__(self, skipped: int) -> None:
-        super().__init__(skipped)
-        self.skipped = skipped
-
-    def __str__(self) -> str:
-        return (
-            f"the result may be incomplete: the query skipped at least {self.skipped} of the values, because they are "
-            "above 1 MiB, compressed or invalid JSON; store the fields to query in a small, valid JSON value"
-        )

@@ -111,8 +111,6 @@ class Entry:
     """The revision of a strong key's committed value."""
     omitted: tuple[Omitted, ...] = ()
     """The values that did not fit in the response."""
-    _is_strong: bool = field(default=False, compare=False, repr=False)
-    """Whether `get` has read a strong key. An absent key has no revision that would show this."""
     _is_absent: bool = field(default=False, compare=False, repr=False)
     """Whether a node has reported no value. An entry that a program builds around a token has no siblings either."""
 
@@ -320,8 +318,10 @@ def check_type(name: str, value: object, types: type | tuple[type, ...], expecte
 
 def key_bytes(key: str | bytes) -> bytes:
     """Converts a key to its stored bytes."""
-    check_type("a key, prefix or search value", key, (str, bytes), "str or bytes")
-    return key if isinstance(key, bytes) else key.encode("utf-8", "surrogateescape")
+    if isinstance(key, str):
+        return key.encode("utf-8", "surrogateescape")
+    check_type("a key, prefix or search value", key, bytes, "str or bytes")
+    return key
 
 
 def key_text(key: str | bytes) -> str:

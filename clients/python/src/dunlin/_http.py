@@ -1,0 +1,150 @@
+"""HTTP/1.1 messages, without I/O. httptools, a binding of llhttp, parses the responses."""
+
+from __future__ import annotations
+
+import select
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+import httptools
+
+IDLE_SECONDS = 10.0
+"""Idle timeout for pooled connections. It must be well below the server's 30 seconds."""
+
+CONNECT_SECONDS = 2.0
+"""Timeout for connecting, including the TLS handshake. It allows for one lost packet on a long route."""
+
+READ_BYTES = 64 << 10
+"""The size of one read from a socket."""
+
+MAX_HEAD_BYTES = 128 << 10
+"""The limit for the headers of a response."""
+
+PIECE_BYTES = 64 << 10
+"""A longer body is sent in pieces of this size, each of which has the whole write timeout."""
+
+
+class TransportError(Exception):
+    """A request has got no complete response."""
+
+    def __init__(self, cause: object, *, sent: bool = True) -> None:
+        super().__init__(str(cause) or type(cause).__name__)
+        self.sent = sent
+        """Whether the request may have reached the server."""
+
+
+@dataclass(frozen=True)
+class Server:
+    """The parts of a URL."""
+
+    host: str
+    port: int
+    is_tls: bool
+    path: str
+    """Precedes the path of each request."""
+    headers: str
+    """The header lines of all requests."""
+
+
+@dataclass(slots=True)
+class Message:
+    """An encoded request."""
+
+    server: Server
+    head: bytes
+    body: bytes
+    write_timeout: float
+    read_timeout: float
+
+    def pieces(self) -> Iterator[bytes]:
+        """Yields the bytes to send. A small request is one piece, so that it takes one packet."""
+        yield self.head + self.body[:PIECE_BYTES]
+        for start in range(PIECE_BYTES, len(self.body), PIECE_BYTES):
+            yield self.body[start : start + PIECE_BYTES]
+
+
+class Reply:
+    """A response that is being received. The `on_` methods are the callbacks of the parser."""
+
+    def __init__(self, message: Message) -> None:
+        self.status = 0
+        """0 until the headers are complete."""
+        self.headers: dict[str, str] = {}
+        self.pieces: list[bytes] = []
+        self.is_complete = False
+        self.keeps_connection = False
+        self.on_body = self.pieces.append
+        self._is_head = message.head.startswith(b"HEAD ")
+        self._head_bytes = 0
+        self._parser: httptools.HttpResponseParser | None = httptools.HttpResponseParser(self)
+
+    def feed(self, data: bytes | memoryview) -> None:
+        """Takes the next bytes of the connection, which are empty at its end."""
+        if not data or self._parser is None:
+            self._end()
+            return
+        try:
+            self._parser.feed_data(data)
+        except httptools.HttpParserCallbackError as error:
+            # The exception is that of a callback, or of a signal handler that has interrupted one.
+            raise error.__context__ or error from None
+        except (httptools.HttpParserError, httptools.HttpParserUpgrade) as error:
+            raise TransportError(f"the response is not valid HTTP: {error}") from error
+        if self.is_complete:
+            # The parser refers to this object, and a cycle would leave both to the garbage collector.
+            self._parser = None
+            self.keeps_connection &= not (self._is_head and self.pieces)
+        elif not self.status:
+            self._head_bytes += len(data)
+            if self._head_bytes > MAX_HEAD_BYTES:
+                raise TransportError(f"the headers of the response exceed {MAX_HEAD_BYTES} bytes")
+
+    def take(self) -> bytes:
+        """Removes and returns the part of the body that has arrived."""
+        data = b"".join(self.pieces)
+        self.pieces.clear()
+        return data
+
+    def has_length(self) -> bool:
+        """Returns whether the end of the body differs from a broken connection (RFC 9112, section 6.3)."""
+        return "content-length" in self.headers or "transfer-encoding" in self.headers
+
+    def _end(self) -> None:
+        self._parser = None
+        self.keeps_connection = False
+        if not self.is_complete and (not self.status or self.has_length()):
+            raise TransportError("the server has closed the connection")
+        self.is_complete = True
+
+    def on_message_begin(self) -> None:
+        if self.is_complete:
+            raise TransportError("the server has sent two responses")
+
+    def on_header(self, name: bytes, value: bytes) -> None:
+        if not self.status:
+            key = name.decode().lower()
+            text = value.decode("utf-8", "replace")
+            self.headers[key] = f"{self.headers[key]}, {text}" if key in self.headers else text
+
+    def on_headers_complete(self) -> None:
+        assert self._parser is not None
+        status = self._parser.get_status_code()
+        if status < 200:
+            self.headers.clear()
+            return
+        self.status = status
+        self.keeps_connection = self._parser.should_keep_alive()
+        self.is_complete = self._is_head
+
+    def on_message_complete(self) -> None:
+        self.is_complete = self.status != 0
+
+
+def is_readable(descriptor: int) -> bool:
+    """An idle connection is readable only if the server has closed it, or has sent an unsolicited response."""
+    if not hasattr(select, "poll"):
+        return bool(select.select([descriptor], [], [], 0)[0])
+    # Unlike `select`, this takes descriptors above 1,023.
+    poll = select.poll()
+    poll.register(descriptor, select.POLLIN)
+    return bool(poll.poll(0))

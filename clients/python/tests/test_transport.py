@@ -1,0 +1,118 @@
+"""Tests the connections of both clients against servers that behave unusually."""
+
+import asyncio
+import gc
+import io
+import os
+import socket
+import subprocess
+import sys
+import threading
+import time
+import tracemalloc
+from contextlib import contextmanager
+
+import pytest
+from dev_cluster import TIMEOUT_SECONDS
+from proxy import proxy
+
+from dunlin import AsyncClient, Options, _large, errors
+
+HEAD = b"HTTP/1.1 200 OK\r\ndunlin-cluster: " + b"7" * 32 + b"\r\n"
+PLAIN = HEAD + b"content-length: 2\r\n\r\nok"
+
+
+@contextmanager
+def server(response):
+    """Closes each connection after one response, without announcing that. Releases the semaphore each time."""
+    closed, is_over = threading.Semaphore(0), threading.Event()
+
+    def serve():
+        while not is_over.is_set():
+            with listener.accept()[0] as connection:
+                request = connection.recv(1 << 16)
+                if request:
+                    connection.sendall(PLAIN if b"/livez" in request else response)
+            closed.release()
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        thread = threading.Thread(target=serve)
+        thread.start()
+        try:
+            yield f"http://127.0.0.1:{listener.getsockname()[1]}", closed
+        finally:
+            is_over.set()
+            socket.create_connection(listener.getsockname()).close()
+            thread.join()
+
+
+@pytest.mark.parametrize(
+    "response",
+    [
+        b"HTTP/1.1 103 Early Hints\r\ndunlin-meta-a: b\r\n\r\n" + PLAIN,
+        HEAD + b"Transfer-Encoding: chunked\r\n\r\n1\r\no\r\n1\r\nk\r\n0\r\ndunlin-meta-a: b\r\n\r\n",
+    ],
+)
+def test_interim_responses_and_trailers_are_ignored(connect, response):
+    with server(response) as (url, _):
+        only = connect(url).get("k").only
+    assert (only.text, only.metadata) == ("ok", {})
+
+
+@pytest.mark.parametrize("response", [b"SSH-2.0\r\n", HEAD, HEAD + b"content-length: 3\r\n\r\nok"])
+def test_invalid_or_incomplete_response_is_an_error(connect, response):
+    with server(response) as (url, _), pytest.raises(errors.OutcomeUnknown):
+        connect(url, options=Options(retry_for=0)).get("k")
+
+
+def test_connection_that_the_server_has_closed_is_not_used(connect):
+    with server(PLAIN) as (url, closed):
+        db = connect(url)
+        db.get("k")
+        while closed.acquire(timeout=0.2):
+            pass
+        assert db.with_options(retry_for=0).get("k").text == "ok"
+
+
+def test_calls_wait_for_a_connection_while_the_cluster_serves_others(cluster, key):
+    def slowly(call):
+        time.sleep(0.1)
+        return call.forward(cluster.urls[0])
+
+    async def run(url):
+        # The last call waits for longer than one attempt may take.
+        async with AsyncClient(url, max_connections=1, options=Options(retry_for=0)) as db:
+            return await asyncio.gather(*(db.get(key) for _ in range(35)))
+
+    with proxy(slowly) as front:
+        assert not any(asyncio.run(run(front.url)))
+
+
+def test_upload_holds_few_parts_without_the_garbage_collector(db, key, monkeypatch):
+    part = 1 << 19
+    monkeypatch.setattr(_large, "PART_BYTES", part)
+    file = io.BytesIO(os.urandom(16 * part))
+    gc.disable()
+    tracemalloc.start()
+    try:
+        db.put_file(key, file)
+        assert tracemalloc.get_traced_memory()[1] < 6 * part
+    finally:
+        tracemalloc.stop()
+        gc.enable()
+
+
+def test_greenlets_get_their_own_responses(cluster, key):
+    script = """if True:
+        from gevent import monkey; monkey.patch_all()
+        import sys, gevent, dunlin
+        db = dunlin.Client(sys.argv[1])
+        def work(key):
+            db.put(key, key)
+            return all(db.get(key).text == key for _ in range(5))
+        # The watch never ends, so the others finish only if its socket yields.
+        watcher = gevent.spawn(lambda: [*db.watch(sys.argv[2] + "-idle")])
+        workers = [gevent.spawn(work, f"{sys.argv[2]}/{number}") for number in range(8)]
+        assert all(worker.get() for worker in workers) and not watcher.dead
+    """
+    subprocess.run([sys.executable, "-c", script, ",".join(cluster.urls), key], check=True, timeout=TIMEOUT_SECONDS)
