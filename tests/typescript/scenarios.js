@@ -31,6 +31,7 @@ function inject(pattern, ...faults) {
     const fault = pattern.test(`${init.method} ${url}`) ? faults.shift() : undefined;
     return (fault ?? realFetch)(url, init);
   };
+  globalThis.fetch.isFaulty = true;
 }
 
 async function loseResponse(url, init) {
@@ -73,6 +74,42 @@ const SCENARIOS = {
     equal(await db.increment("counters/a", 2n ** 62n + 1n), 2n ** 62n + 1n);
     equal(await db.getCounter("counters/a"), 2n ** 62n + 1n);
     await fails(() => db.increment("counters/a", 2 ** 53), RangeError);
+  },
+
+  async valuesKeepTheirTypes({ db }) {
+    const numbers = [2.5e18, -(2 ** 53), 1e21, 2n ** 61n, "1234567890123456789"];
+    for (const value of [...numbers, { numbers }]) {
+      await db.set("strong/typed", value);
+      await db.update("strong/typed", (same) => same);
+      equal((await db.get("strong/typed")).value, value);
+    }
+    const decimal = { toJSON: () => "1.10", [Symbol.toStringTag]: "Decimal" };
+    const written = await db.set("strong/typed", [decimal, new URL("http://a/"), new Date(0), 2n ** 61n]);
+    const { value, revision } = JSON.parse(JSON.stringify(await db.get("strong/typed")));
+    equal(value, ["1.10", "http://a/", "1970-01-01T00:00:00.000Z", "2305843009213693952"]);
+    equal([revision, JSON.parse(JSON.stringify(written)).revision], Array(2).fill(`${written.revision}`));
+    inject(/query/, respond('{"items":[{"key":"k","revision":9007199254740993,"value":"\\"revision\\":9007199254740993","content_type":"text/a"}]}'));
+    const [entry] = await collect(db.list());
+    equal([entry.revision, entry.value], [9007199254740993n, '"revision":9007199254740993']);
+  },
+
+  async batchOfAnySizeWorks({ db }) {
+    const large = "é".repeat(500_000);
+    await db.batch(Array(14).fill({ op: "set", key: "sizes", value: large }));
+    const reads = Array(18).fill({ op: "get", key: "sizes" });
+    const results = await db.batch([...reads, { op: "delete", key: "sizes" }, ...Array(1001).fill(reads[0])]);
+    equal([results.filter((result) => result?.value === large).length, results.length, results.at(-1)], [18, 1020, null]);
+  },
+
+  async keysAreCountedTouchedAndDeleted({ db }) {
+    await db.batch([1, 2, 3].map((value) => ({ op: "set", key: `strong/group/${value}`, value })));
+    const prefix = "strong/group/";
+    equal([await db.count({ prefix }), await db.count({ prefix, limit: 2 })], [3, 2]);
+    await db.touch(`${prefix}1`, 600_000);
+    equal((await db.get(`${prefix}1`)).expiresAt > new Date(), true);
+    await fails(() => db.touch(`${prefix}4`, 1000), "not_found");
+    await fails(() => db.deletePrefix(""), TypeError);
+    equal([await db.deletePrefix(prefix), await db.count({ prefix })], [3, 0]);
   },
 
   async sumsAreNumbersAndStringsStayStrings({ db }) {
@@ -215,6 +252,7 @@ const SCENARIOS = {
       requests += 1;
       return realFetch(url, init);
     };
+    globalThis.fetch.isFaulty = true;
     for (const call of calls) await fails(call, TypeError);
     equal(requests, 0);
     await db.set("input/1", { a: null }, { ttl: undefined, signal: undefined });

@@ -22,6 +22,7 @@ def test_source_is_formatted_and_schemas_are_current(project: Path, url: str) ->
 
 def test_scenarios_pass_in_node(project: Path, cluster: Cluster) -> None:
     script = f"""
+        import "./intercept.js";
         import {{ run }} from "./scenarios.js";
         const failures = await run({json.dumps(cluster.urls)}, (name) => process.kill({cluster.pid("node1")}, name));
         console.log(failures.join("\\n"));"""
@@ -40,3 +41,10 @@ def test_scenarios_pass_in_chromium(project: Path, cluster: Cluster, page: Page)
 def test_adapter_passes_the_keyv_test_suite(project: Path, url: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("DUNLIN_URL", url)
     print(run(project, "npx", "vitest", "run", "keyv.test.js"))
+
+
+def test_integrations_work_from_commonjs(project: Path) -> None:
+    # Without this, a recent Node.js would load the ES modules, which an older one or Jest cannot.
+    can_require_modules = run(project, "node", "--print", "process.features.require_module").strip() == "true"
+    flags = ["--no-experimental-require-module"] if can_require_modules else []
+    print(run(project, "node", *flags, "integrations.test.cjs"))

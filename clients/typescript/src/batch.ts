@@ -1,38 +1,125 @@
 import { errorOf, OutcomeUnknownError, type Schemas } from "./errors.js";
+import type { Reply } from "./http.js";
 import { stringify } from "./json.js";
 import type { BatchOptions } from "./options.js";
 import { fieldsOf, resultOf, type Operation, type OperationResult } from "./transaction.js";
 import { isOutcomeUnknown, readJson, type Transport } from "./transport.js";
+
+/** The server's maximum for one request. */
+const MAX_OPERATIONS = 1000;
+/** The server's limit is 16 MiB. */
+const MAX_REQUEST_BYTES = 15 << 20;
+/** The server's limit for the values in a response. It reads further values too, but omits them. */
+const MAX_RESPONSE_BYTES = 16 << 20;
+/** A node runs this many operations at a time, and each has its own timeout. */
+export const BATCH_CONCURRENCY = 32;
+
+type Result = Schemas["BatchResult"];
+
+interface Item {
+  operation: Operation;
+  json: string;
+  bytes: number;
+  result?: Result;
+}
 
 export async function batch(
   transport: Transport,
   operations: Operation[],
   { r, w, signal }: BatchOptions,
 ): Promise<OperationResult[]> {
-  const results = await transport.send({
-    method: "POST",
-    path: "/batch",
-    query: { r: r?.toString(), w: w?.toString() },
-    body: stringify({ ops: operations.map(fieldsOf) }),
-    effect: operations.some(({ op }) => op !== "get") ? "write" : "none",
-    signal,
-    read: (response) => readResults(response, operations),
+  const encoder = new TextEncoder();
+  // All operations are encoded first, so that a wrong type is reported before anything is written.
+  const items = operations.map((operation): Item => {
+    const json = stringify(fieldsOf(operation));
+    return { operation, json, bytes: /[^ -~]/.test(json) ? encoder.encode(json).length : json.length };
   });
-  return results.map((result, index) => resultOf(operations[index], result));
+  let maxReads = MAX_OPERATIONS;
+  let hasWritten = false;
+  for (const stage of stages(items)) {
+    const pending = stage.reverse();
+    while (pending.length > 0) {
+      const part = take(pending, maxReads);
+      const sent = part.map(({ operation }) => operation);
+      const writes = sent.some(({ op }) => op !== "get");
+      const { results, size } = await transport
+        .send({
+          method: "POST",
+          path: "/batch",
+          query: { r: r?.toString(), w: w?.toString() },
+          body: `{"ops":[${part.map(({ json }) => json).join()}]}`,
+          effect: writes ? "write" : "none",
+          rounds: Math.ceil(part.length / BATCH_CONCURRENCY),
+          signal,
+          read: (reply) => ({ results: readResults(reply, sent), size: reply.bytes.length }),
+        })
+        .catch((error) => Promise.reject(hasWritten ? partlyApplied(error) : error));
+      hasWritten ||= writes;
+      for (const [index, item] of part.entries()) item.result = results[index];
+      const omitted = part.filter(({ operation, result }) => isOmitted(operation, result!));
+      const served = sent.filter(({ op }) => op === "get").length - omitted.length;
+      if (omitted.length > 0) maxReads = Math.max(served, 1);
+      else if (size < MAX_RESPONSE_BYTES / 2) maxReads = Math.min(2 * maxReads, MAX_OPERATIONS);
+      pending.push(...omitted.reverse());
+    }
+  }
+  return items.map(({ operation, result }) => resultOf(operation, result!));
 }
 
-/** Throws the first failure. The transport may then repeat the batch, unless one of its writes may have been applied. */
-export async function readResults(response: Response, operations: Operation[]): Promise<Schemas["BatchResult"][]> {
-  const { results } = await readJson<Pick<Schemas["TxnResults"], "results">>(response);
+/** A write comes in a later stage than a read of its key, because that read may have to be repeated. */
+function stages(items: Item[]): Item[][] {
+  const groups: Item[][] = [];
+  const last = new Map<string, { stage: number; isRead: boolean }>();
+  for (const item of items) {
+    const { key, op } = item.operation;
+    const previous = last.get(key) ?? { stage: 0, isRead: false };
+    const stage = previous.stage + (previous.isRead && op !== "get" ? 1 : 0);
+    last.set(key, { stage, isRead: op === "get" });
+    (groups[stage] ??= []).push(item);
+  }
+  return groups;
+}
+
+/** Removes the operations of one request from the end of `pending`. */
+function take(pending: Item[], maxReads: number): Item[] {
+  const part: Item[] = [];
+  let bytes = 0;
+  let reads = 0;
+  for (let next = pending.at(-1); next && part.length < MAX_OPERATIONS; next = pending.at(-1)) {
+    bytes += next.bytes;
+    if (next.operation.op === "get") reads += 1;
+    if (part.length > 0 && (bytes > MAX_REQUEST_BYTES || reads > maxReads)) break;
+    part.push(next);
+    pending.pop();
+  }
+  return part;
+}
+
+function isOmitted({ op }: Operation, { problem }: Result): boolean {
+  return op === "get" && problem?.code === "overloaded";
+}
+
+/**
+ * Throws the first failure. The transport may then repeat the batch, unless one of its writes may have been applied.
+ * A read that did not fit into the response is a failure only if no other operation has a result.
+ */
+export function readResults(reply: Reply, operations: Operation[]): Result[] {
+  const { results } = readJson<Pick<Schemas["TxnResults"], "results">>(reply);
+  const hasProgress = results.some((result, index) => !isOmitted(operations[index], result));
   let failure;
   let mayHaveWritten = false;
-  for (const [index, { status, problem }] of results.entries()) {
+  for (const [index, result] of results.entries()) {
+    const { status, problem } = result;
     const isRead = operations[index].op === "get";
-    if (problem && !(isRead && status === 404)) failure ??= errorOf(problem);
+    const isExpected = (isRead && status === 404) || (hasProgress && isOmitted(operations[index], result));
+    if (problem && !isExpected) failure ??= errorOf(problem);
     if (!isRead && (!problem || isOutcomeUnknown(status))) mayHaveWritten = true;
   }
   if (!failure) return results;
-  if (!mayHaveWritten) throw failure;
-  const message = `a part of the batch may have been applied: ${failure.message}`;
-  throw new OutcomeUnknownError("outcome_unknown", message, undefined, { cause: failure });
+  throw mayHaveWritten ? partlyApplied(failure) : failure;
+}
+
+function partlyApplied(cause: unknown): OutcomeUnknownError {
+  const message = `a part of the batch may have been applied: ${cause instanceof Error ? cause.message : cause}`;
+  return new OutcomeUnknownError("outcome_unknown", message, undefined, { cause });
 }

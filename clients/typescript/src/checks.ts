@@ -16,7 +16,8 @@ function isObject(value: unknown): boolean {
 /** Throws `TypeError` unless `fields` is an object with only these names, and without a missing value. */
 export function checkFields(fields: object, names: readonly string[]): void {
   if (!isObject(fields)) throw new TypeError(`expected an object with any of the fields ${names.join(", ")}`);
-  for (const [name, value] of Object.entries(fields)) {
+  for (const name of Object.keys(fields)) {
+    const value = (fields as Record<string, unknown>)[name];
     if (!names.includes(name)) throw new TypeError(`unknown field ${name}: expected any of ${names.join(", ")}`);
     const isMissing = value === undefined && !MAY_BE_UNDEFINED.includes(name);
     if (isMissing || (value === null && !MAY_BE_NULL.includes(name))) {

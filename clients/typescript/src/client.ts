@@ -2,8 +2,12 @@ import { batch, readResults } from "./batch.js";
 import { checkFields, checkPatch, checkPrefix } from "./checks.js";
 import { DunlinError, PreconditionFailedError, SiblingsError, UnavailableError } from "./errors.js";
 import type { Schemas } from "./errors.js";
+import { joined, textOf, type Reply } from "./http.js";
 import { parse, parseExact, stringify } from "./json.js";
-import { items } from "./listing.js";
+import { count, deletePrefix, items } from "./listing.js";
+import { deleteNamespace, namespaces, setNamespace } from "./namespaces.js";
+import type { NamespaceChanges, NamespaceSettings } from "./namespaces.js";
+import { Nodes } from "./nodes.js";
 import { ABSENT, headersOf, type Abortable, type Attributes, type Conditions, type Expiry } from "./options.js";
 import type { BatchOptions, ListOptions, QueryOptions, Repeatable, UpdateOptions, WatchOptions } from "./options.js";
 import {
@@ -13,11 +17,12 @@ import {
   type Transaction,
   type TransactionResult,
 } from "./transaction.js";
-import { pause, readJson, Transport, type ClientOptions, type Request } from "./transport.js";
-import { readWritten, upload } from "./upload.js";
+import { readJson, Transport, type ClientOptions, type Request } from "./transport.js";
+import { upload } from "./upload.js";
 import { checkReplacement, encode, entryOf, inherited, isEncoded, keyOf, pathOf, ttlOf } from "./values.js";
-import { withVersion, writtenOf } from "./values.js";
+import { bytesOf, withVersion, writtenOf } from "./values.js";
 import type { Entry, Version, Written } from "./values.js";
+import { pause } from "./waiting.js";
 import { watch, type Watch } from "./watch.js";
 
 /** `update` retries conflicts for this multiple of `retryFor`, because racing calls succeed only one at a time. */
@@ -25,20 +30,30 @@ const CONFLICT_RETRY_FACTOR = 6;
 const MAX_CONFLICT_BACKOFF_MS = 4000;
 /** How often a read starts again because a large value has changed between its requests. */
 const MAX_LARGE_READS = 8;
+/** The largest value that a write with an idempotency key can have. */
+const MAX_IDEMPOTENT_BYTES = 1 << 20;
 
 const ATTRIBUTES = ["ttl", "contentType", "metadata", "headers"];
 const CONDITIONS = ["ifMatch", "context"];
 const REPEATABLE = ["idempotencyKey", "signal"];
+const SET = [...ATTRIBUTES, ...CONDITIONS, ...REPEATABLE];
 const LISTING = ["prefix", "start", "end", "reverse", "limit", "signal"];
 
 /** A client for one cluster. Only its watches need closing. */
 export class Dunlin {
-  readonly #transport: Transport;
+  #transport: Transport;
 
   /** Takes the URLs of one or more nodes. The client uses the first one until it fails. */
   constructor(urls: string | string[], options: ClientOptions = {}) {
     checkFields(options, ["token", "clusterId", "timeout", "retryFor"]);
-    this.#transport = new Transport([urls].flat(), options);
+    this.#transport = new Transport(new Nodes([urls].flat(), options.clusterId), options);
+  }
+
+  /** @internal */
+  tryingEachNodeOnce(): Dunlin {
+    const other = new Dunlin(this.#transport.nodes.urls);
+    other.#transport = this.#transport.tryingEachNodeOnce();
+    return other;
   }
 
   /** Returns the key's entry, or `null`. Throws `SiblingsError` if the key has conflicting values. */
@@ -52,16 +67,17 @@ export class Dunlin {
     for (let reads = 0; reads < MAX_LARGE_READS; reads++) {
       // A batch returns exactly the stored bytes and headers. With a GET, `fetch` would decompress the value.
       const ops: Operation[] = [{ op: "get", key }];
-      const body = stringify({ ops });
-      const read = async (response: Response) => (await readResults(response, ops))[0];
+      const body = JSON.stringify({ ops });
+      const read = (reply: Reply) => readResults(reply, ops)[0];
       const result = await this.#transport.send({ method: "POST", path: "/batch", body, effect: "none", signal, read });
       if (result.status === 404) return null;
+      this.#transport.nodes.strongKeys.record(key, result.revision !== undefined);
       if (!result.truncated || isEncoded(result)) return entryOf(result, parseJson);
       try {
         const headers = headersOf({ ifMatch: result.context });
-        const read = (response: Response) => response.arrayBuffer();
+        const read = (reply: Reply) => joined([reply.bytes]);
         const bytes = await this.#transport.send({ method: "GET", path, headers, effect: "none", signal, read });
-        return entryOf(result, parseJson, new Uint8Array(bytes));
+        return entryOf(result, parseJson, bytes);
       } catch (error) {
         if (!(error instanceof PreconditionFailedError || isNotFound(error))) throw error;
       }
@@ -112,10 +128,10 @@ export class Dunlin {
           query: { sibling: sibling.id },
           // The condition ensures that all values and tokens belong to one state of the key.
           headers: headersOf({ ifMatch: envelope.context }),
-          read: async (response) => ({ ...writtenOf(response.headers), buffer: await response.arrayBuffer() }),
+          read: (reply) => ({ ...writtenOf(reply), bytes: joined([reply.bytes]) }),
         });
         tokens.push(large.context);
-        bytes = new Uint8Array(large.buffer);
+        bytes = large.bytes;
       }
       siblings.push(withVersion<T, object>({}, sibling, parseJson, bytes));
     }
@@ -124,8 +140,23 @@ export class Dunlin {
 
   /** Stores a string as text, a `Uint8Array` as bytes, and any other value as JSON. */
   async set(key: string, value: unknown, options: Attributes & Conditions & Repeatable = {}): Promise<Written> {
-    checkFields(options, [...ATTRIBUTES, ...CONDITIONS, ...REPEATABLE]);
-    return this.#transport.send(putRequest(key, value, options));
+    checkFields(options, SET);
+    return this.#put(key, value, options);
+  }
+
+  #put(key: string, value: unknown, options: Attributes & Conditions & Repeatable): Promise<Written> {
+    const request = putRequest(key, value, options);
+    const body = request.body!;
+    // UTF-8 has at most three bytes for each code unit.
+    if (3 * body.length > MAX_IDEMPOTENT_BYTES && options.idempotencyKey === undefined) {
+      const bytes = (request.body = bytesOf(body));
+      if (bytes.length > MAX_IDEMPOTENT_BYTES && this.#transport.nodes.strongKeys.predict(key) !== false) {
+        // The value is too large for an idempotency key, but an upload applies once too.
+        const source = new Blob([bytes as BlobPart]).stream();
+        return upload(this.#transport, key, source, { ...options, contentType: request.headers?.["content-type"] });
+      }
+    }
+    return this.#transport.send(request);
   }
 
   /** Stores a value under a new key that starts with `prefix` and sorts by time. */
@@ -136,8 +167,9 @@ export class Dunlin {
       ...putRequest("", value, options),
       method: "POST",
       path: "/kv",
+      key: undefined,
       query: { prefix, ttl: ttlOf(options.ttl) },
-      read: async (response) => ({ ...writtenOf(response.headers), key: keyOf(await readJson(response)) }),
+      read: (reply) => Object.assign(writtenOf(reply), { key: keyOf(readJson(reply)) }),
     });
   }
 
@@ -145,6 +177,13 @@ export class Dunlin {
   async delete(key: string, options: Conditions & Repeatable = {}): Promise<Written> {
     checkFields(options, [...CONDITIONS, ...REPEATABLE]);
     return this.#transport.send(writeRequest("DELETE", key, options));
+  }
+
+  /** Deletes all keys with a prefix, and returns their number. It is not atomic, and a second call deletes the rest. */
+  async deletePrefix(prefix: string, options: Abortable = {}): Promise<number> {
+    checkPrefix(prefix);
+    checkFields(options, ["signal"]);
+    return deletePrefix(this.#transport, prefix, options.signal);
   }
 
   /**
@@ -166,12 +205,10 @@ export class Dunlin {
       const value = await change(old?.value);
       for (const version of versions) checkReplacement(version, value);
       const attributes = old ? inherited(old, value) : {};
-      const request = putRequest(key, value, { ...attributes, ifMatch: old ? old.context : null, ttl, signal });
-      // The read of an absent key does not show whether the key is strong.
-      if (!old || old.revision !== undefined) request.idempotency = "automatic";
+      const write = { ...attributes, ifMatch: old ? old.context : null, ttl, signal };
       const started = performance.now();
       try {
-        return { ...(await this.#transport.send(request)), value };
+        return Object.assign(await this.#put(key, value, write), { value });
       } catch (error) {
         if (!(error instanceof PreconditionFailedError) || performance.now() >= lastStart) throw error;
       }
@@ -211,7 +248,7 @@ export class Dunlin {
       ...request,
       headers: { ...request.headers, "content-type": type },
       body: stringify(patch),
-      read: async (response) => ({ ...writtenOf(response.headers), value: await readJson<T>(response) }),
+      read: (reply) => Object.assign(writtenOf(reply), { value: parse<T>(textOf(reply)) }),
     });
   }
 
@@ -221,6 +258,12 @@ export class Dunlin {
     const { ttl, ...others } = options;
     const { results } = await this.transact({ then: [{ op: "increment", key, by, ttl }] }, others);
     return results[0] as bigint;
+  }
+
+  /** Makes a strong key expire in `ttl` milliseconds, and keeps its value. Throws `not_found` if it is absent. */
+  async touch(key: string, ttl: number | "none", options: Repeatable = {}): Promise<Written> {
+    const { results } = await this.transact({ then: [{ op: "touch", key, ttl }] }, options);
+    return results[0] as Written;
   }
 
   /** Returns the sum of a counter or a strong key, or 0 if the key is absent. */
@@ -241,7 +284,7 @@ export class Dunlin {
   }
 
   /**
-   * Runs up to 1,000 operations in one request, and returns their results. Operations on the same key run in order.
+   * Runs operations in as few requests as possible, and returns their results. Operations on the same key run in order.
    * A batch is not atomic: if one operation fails and a write may have been applied, it throws `OutcomeUnknownError`.
    */
   async batch(operations: Operation[], options: BatchOptions = {}): Promise<OperationResult[]> {
@@ -261,6 +304,12 @@ export class Dunlin {
     for await (const item of items(this.#transport, options, { values: false })) yield keyOf(item);
   }
 
+  /** Returns the number of entries that `list` would yield. It takes longer the more keys there are. */
+  async count(options: Omit<QueryOptions, "reverse" | "orderBy"> = {}): Promise<number> {
+    checkFields(options, ["prefix", "start", "end", "limit", "signal", "where", "onSkipped"]);
+    return count(this.#transport, options);
+  }
+
   /**
    * Watches up to 64 prefixes. Resolves once the watch is established, so that it reports all later changes.
    * From then on, the watch resumes at any node without a time limit.
@@ -277,8 +326,9 @@ export class Dunlin {
     checkFields(options, ["signal"]);
     const { signal } = options;
     try {
-      const read = (response: Response) => response.body ?? new Blob().stream();
-      return await this.#transport.send({ method: "GET", path: pathOf(key), effect: "none", signal, read });
+      const read = (reply: Reply) => reply.stream!;
+      const path = pathOf(key);
+      return await this.#transport.send({ method: "GET", path, effect: "none", isStream: true, signal, read });
     } catch (error) {
       if (isNotFound(error)) return null;
       throw error;
@@ -296,6 +346,24 @@ export class Dunlin {
     pathOf(key);
     return upload(this.#transport, key, source, options);
   }
+
+  /** Returns the settings of each namespace by its prefix. The three methods for namespaces need the role `admin`. */
+  async namespaces(options: Abortable = {}): Promise<Map<string, NamespaceSettings>> {
+    checkFields(options, ["signal"]);
+    return namespaces(this.#transport, options.signal);
+  }
+
+  /** Changes the given settings of a prefix, and creates its namespace if necessary. */
+  async setNamespace(prefix: string, changes: NamespaceChanges, options: Abortable = {}): Promise<void> {
+    checkFields(options, ["signal"]);
+    return this.#transport.send(setNamespace(prefix, changes, options.signal));
+  }
+
+  /** Removes all settings of a prefix, but not its keys. */
+  async deleteNamespace(prefix: string, options: Abortable = {}): Promise<void> {
+    checkFields(options, ["signal"]);
+    return this.#transport.send(deleteNamespace(prefix, options.signal));
+  }
 }
 
 function isNotFound(error: unknown): boolean {
@@ -306,11 +374,13 @@ function writeRequest(method: string, key: string, options: Attributes & Conditi
   const { signal, idempotencyKey } = options;
   const query = { ttl: ttlOf(options.ttl) };
   const headers = headersOf(options);
-  return { method, path: pathOf(key), query, headers, effect: "write", idempotencyKey, signal, read: readWritten };
+  return { method, path: pathOf(key), key, query, headers, effect: "write", idempotencyKey, signal, read: writtenOf };
 }
 
 function putRequest(key: string, value: unknown, options: Attributes & Conditions & Repeatable): Request<Written> {
-  const { bytes, contentType } = encode(value, options.contentType);
+  const { body, contentType } = encode(value, options.contentType);
   const request = writeRequest("PUT", key, options);
-  return { ...request, headers: { ...request.headers, "content-type": contentType }, body: bytes };
+  request.headers!["content-type"] = contentType;
+  request.body = body;
+  return request;
 }

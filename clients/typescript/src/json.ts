@@ -5,9 +5,14 @@ import { DunlinError } from "./errors.js";
 
 /** Like `JSON.parse`, but an integer outside the safe range of `number` becomes a `bigint`. */
 export function parse<T>(text: string): T {
-  // The built-in parser is faster, and is exact for up to 15 digits.
-  if (!/\d{16}/.test(text)) return JSON.parse(text);
+  // The built-in parser is faster, and is exact for up to 15 digits. Digits in a string rarely follow these signs.
+  if (!/(?:^|[:,[])\s*-?\d{16}/.test(text)) return JSON.parse(text);
   return lossless.parse(text, undefined, { parseNumber, onDuplicateKey: ({ newValue }) => newValue }) as T;
+}
+
+/** Parses a response. Its values are strings, so only a revision can be a large integer, and it becomes a string. */
+export function parseResponse<T>(text: string): T {
+  return JSON.parse(text.replace(/"revision":(\d{16,})/g, '"revision":"$1"'));
 }
 
 /** Like `parse`, but throws `unreadable` if writing the result would change the value of a number. */
@@ -29,10 +34,22 @@ function parseNumber(text: string): number | bigint {
   return lossless.isInteger(text) && !Number.isSafeInteger(number) ? BigInt(text) : number;
 }
 
-/** Like `JSON.stringify`, but writes a `bigint` as a number, and throws `TypeError` instead of losing data. */
+/**
+ * Like `JSON.stringify`, but throws `TypeError` instead of losing data. It writes a `bigint` as an integer, and a
+ * `number` outside the safe range with an exponent, so that `parse` can tell them apart.
+ */
 export function stringify(root: unknown): string {
-  const text = lossless.stringify(root, (_, value) => {
+  // Before Node.js 21, a replacer cannot return raw JSON. It returns a string that no value contains instead.
+  let marker: string | undefined;
+  const raw = (digits: string) => (marker ??= crypto.getRandomValues(new Uint32Array(4)).join("_")) + digits;
+  const text = JSON.stringify(root, function (this: Record<string, unknown>, name, value) {
+    const original = this[name];
+    if (typeof original === "bigint") return raw(String(original));
+    if (ArrayBuffer.isView(original)) throw new TypeError("JSON cannot represent bytes");
+    if (original instanceof Date && value === null) throw new TypeError("JSON cannot represent an invalid date");
+    if (typeof value === "bigint") return raw(String(value));
     if (typeof value === "number" && !Number.isFinite(value)) throw new TypeError(`JSON cannot represent ${value}`);
+    if (typeof value === "number" && Math.abs(value) > Number.MAX_SAFE_INTEGER) return raw(value.toExponential());
     // Maps, sets, promises, blobs and buffers have a tag. JSON would turn them into plain objects.
     if (typeof value === "object" && value !== null && Symbol.toStringTag in value) {
       throw new TypeError(`JSON cannot represent a value of the type ${value[Symbol.toStringTag]}`);
@@ -40,5 +57,5 @@ export function stringify(root: unknown): string {
     return value;
   });
   if (text === undefined) throw new TypeError(`JSON cannot represent a value of the type ${typeof root}`);
-  return text;
+  return marker === undefined ? text : text.replace(new RegExp(`"${marker}([^"]*)"`, "g"), "$1");
 }

@@ -1,52 +1,119 @@
 import { checkFields } from "./checks.js";
 import type { Dunlin } from "./client.js";
-import { PreconditionFailedError } from "./errors.js";
+import type { DunlinError } from "./errors.js";
+import { isHashed, storedKey } from "./stored-key.js";
+import { MAX_TTL_MS, type Entry } from "./values.js";
 
-/** A storage adapter for Keyv 5. Each Keyv instance needs its own adapter, because it sets `namespace`. */
+/** The value of a key that is stored under its hash. */
+type Wrapped<T> = { key: string; value: T };
+
+/** A storage adapter for Keyv 5 and 6. Each namespace needs its own adapter, because Keyv sets `namespace`. */
 export class KeyvDunlin {
-  readonly opts = {};
-  namespace?: string;
+  /** Keyv 5 uses the iterator only of the dialects that it knows. */
+  readonly opts = { dialect: "etcd" };
   readonly #db: Dunlin;
+  readonly #cache: Dunlin;
   readonly #prefix: string;
+  #namespace?: string;
+  #users = 0;
 
   /** The keys are stored under `<prefix><namespace>/`. */
   constructor(db: Dunlin, options: { prefix?: string } = {}) {
     checkFields(options, ["prefix"]);
     this.#db = db;
+    // A cache that waits for the cluster to return is slower than no cache.
+    this.#cache = db.tryingEachNodeOnce();
     this.#prefix = options.prefix ?? "keyv/";
   }
 
+  get namespace(): string | undefined {
+    return this.#namespace;
+  }
+
+  set namespace(namespace: string | undefined) {
+    // `clear` has no argument that would tell which Keyv instance calls it.
+    if (this.#users > 1 && namespace !== this.#namespace) {
+      throw new TypeError("this adapter belongs to another namespace: give each Keyv instance a new KeyvDunlin(db)");
+    }
+    this.#namespace = namespace;
+  }
+
   get #folder(): string {
-    return `${this.#prefix}${encodeURIComponent(this.namespace ?? "")}/`;
+    return `${this.#prefix}${encodeURIComponent(this.#namespace ?? "")}/`;
   }
 
   async get<T>(key: string): Promise<T | undefined> {
-    return (await this.#db.get<T>(this.#folder + key))?.value;
+    const entry = await this.#cache.get(await storedKey(this.#folder, key));
+    return entry ? this.#unwrap<T>(entry).value : undefined;
   }
 
   /** `ttl` is in milliseconds. */
-  async set(key: string, value: unknown, ttl?: number): Promise<void> {
-    await this.#db.set(this.#folder + key, value, { ttl: ttl ? Math.max(ttl, 1) : undefined });
+  async set(key: string, value: unknown, ttl?: number): Promise<boolean> {
+    const stored = await storedKey(this.#folder, key);
+    const expiry = ttl ? (ttl > MAX_TTL_MS ? "none" : Math.max(ttl, 1)) : undefined;
+    await this.#cache.set(stored, isHashed(this.#folder, stored) ? { key, value } : value, { ttl: expiry });
+    return true;
   }
 
   /** Returns whether the key had a value. */
   async delete(key: string): Promise<boolean> {
     try {
-      await this.#db.delete(this.#folder + key, { ifMatch: "*" });
+      await this.#cache.delete(await storedKey(this.#folder, key), { ifMatch: "*" });
       return true;
     } catch (error) {
-      if (error instanceof PreconditionFailedError) return false;
+      if ((error as DunlinError).code === "precondition_failed") return false;
       throw error;
     }
   }
 
-  /** Deletes the keys of the namespace, one by one. */
-  async clear(): Promise<void> {
-    for await (const key of this.#db.keys({ prefix: this.#folder })) await this.#db.delete(key);
+  // Keyv 6 passes its namespace only to an adapter that has the next four methods.
+
+  async has(key: string): Promise<boolean> {
+    return (await this.get(key)) !== undefined;
   }
 
-  /** Keyv subscribes to connection errors. This adapter has none, because each call reports its own failure. */
+  async hasMany(keys: string[]): Promise<boolean[]> {
+    return Promise.all(keys.map((key) => this.has(key)));
+  }
+
+  async setMany(entries: { key: string; value: unknown; ttl?: number }[]): Promise<void> {
+    const last = new Map(entries.map((entry) => [entry.key, entry]));
+    await Promise.all([...last.values()].map(({ key, value, ttl }) => this.set(key, value, ttl)));
+  }
+
+  /** Returns whether all keys had a value. */
+  async deleteMany(keys: string[]): Promise<boolean> {
+    return (await Promise.all(keys.map((key) => this.delete(key)))).every(Boolean);
+  }
+
+  /** Deletes the keys of the namespace. */
+  async clear(): Promise<void> {
+    await this.#db.deletePrefix(this.#folder);
+  }
+
+  /** Yields the keys of the namespace with their values. */
+  async *iterator<T>(): AsyncGenerator<[string, T], void> {
+    for await (const listed of this.#db.list({ prefix: this.#folder })) {
+      let wrapped;
+      try {
+        wrapped = this.#unwrap<T>(listed);
+      } catch {
+        // A listing omits large values.
+        const entry = await this.#db.get(listed.key);
+        wrapped = entry && this.#unwrap<T>(entry);
+      }
+      if (wrapped) yield [wrapped.key, wrapped.value];
+    }
+  }
+
+  /** Each Keyv instance subscribes to connection errors. There are none, because each call reports its own failure. */
   on(): this {
+    this.#users += 1;
     return this;
+  }
+
+  #unwrap<T>({ key, value }: Entry<unknown>): Wrapped<T> {
+    if (isHashed(this.#folder, key)) return value as Wrapped<T>;
+    return { key: key.slice(this.#folder.length), value: value as T };
   }
 }

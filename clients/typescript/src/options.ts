@@ -6,7 +6,7 @@ export interface Abortable {
 }
 
 export interface Repeatable extends Abortable {
-  /** Makes a write of a strong key safe to repeat, so that it continues at another node. Use a new one for each write. */
+  /** Identifies a write, so that a later call with the same key writes nothing. Strong writes get a random one. */
   idempotencyKey?: string;
 }
 

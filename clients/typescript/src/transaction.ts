@@ -3,7 +3,7 @@ import { errorOf, type Schemas } from "./errors.js";
 import { stringify } from "./json.js";
 import type { Attributes, Expiry, Repeatable } from "./options.js";
 import { readJson, type Transport } from "./transport.js";
-import { base64Of, encode, entryOf, exactInteger, ttlOf, type Entry, type Written } from "./values.js";
+import { base64Of, encode, entryOf, exactInteger, serializable, ttlOf, type Entry, type Written } from "./values.js";
 
 /** A key without a value has revision 0. `value` is compared in its encoded form, byte by byte. */
 export type Comparison = { key: string } & ({ exists: boolean } | { revision: bigint | number } | { value: unknown });
@@ -12,6 +12,7 @@ export type Operation = { key: string } & (
   | { op: "get" | "delete" }
   | ({ op: "set"; value: unknown } & Attributes)
   | ({ op: "patch"; patch: object } & Expiry)
+  | { op: "touch"; ttl: number | "none" }
   | ({ op: "increment"; by?: number | bigint } & Expiry)
 );
 
@@ -37,6 +38,7 @@ const OPERATION_FIELDS = new Map([
   ["delete", []],
   ["set", ["value", "ttl", "contentType", "metadata", "headers"]],
   ["patch", ["patch", "ttl"]],
+  ["touch", ["ttl"]],
   ["increment", ["by", "ttl"]],
 ]);
 
@@ -66,7 +68,7 @@ function comparisonOf(comparison: Comparison): object {
   checkFields(comparison, ["key", "exists", "revision", "value"]);
   if (!("value" in comparison)) return comparison;
   const { value, ...others } = comparison;
-  return { ...others, value_b64: base64Of(encode(value).bytes) };
+  return { ...others, value_b64: base64Of(encode(value).body) };
 }
 
 export function fieldsOf(operation: Operation): object {
@@ -79,13 +81,14 @@ export function fieldsOf(operation: Operation): object {
     checkPatch(operation.patch);
     return { ...operation, ttl: ttlOf(operation.ttl) };
   }
+  if (op === "touch") return { ...operation, ttl: ttlOf(operation.ttl) };
   if (op !== "set") return operation;
   const { value, contentType, ttl, ...others } = operation;
   const encoded = encode(value, contentType);
   return {
     ...others,
     op: "put",
-    value_b64: base64Of(encoded.bytes),
+    value_b64: base64Of(encoded.body),
     content_type: encoded.contentType,
     ttl: ttlOf(ttl),
   };
@@ -96,8 +99,8 @@ export function resultOf({ op, key }: Operation, result: Schemas["BatchResult"])
   if (result.problem) throw errorOf(result.problem);
   if (op === "increment") return BigInt(result.value!);
   if (op === "get" || op === "patch") return entryOf({ ...result, key });
-  return {
+  return serializable({
     context: result.context ?? "",
     revision: result.revision === undefined ? undefined : BigInt(result.revision),
-  };
+  });
 }

@@ -1,20 +1,20 @@
 // Failover, retries and the cluster check.
 
+import { exchange } from "#exchange";
 import { DunlinError, errorOf, OutcomeUnknownError, UnavailableError, WrongClusterError } from "./errors.js";
 import type { Problem } from "./errors.js";
-import { parse } from "./json.js";
+import { stream } from "./fetch.js";
+import { isOk, NotSent, textOf, type Message, type Reply } from "./http.js";
+import { parseResponse } from "./json.js";
+import type { Nodes } from "./nodes.js";
+import { abortable, pause } from "./waiting.js";
 
 const DEFAULT_TIMEOUT_MS = 2000;
 const DEFAULT_RETRY_FOR_MS = 10_000;
 /** How much longer than the node's own timeout the client waits for a response. */
 const GRACE_MS = 2000;
-const PROBE_TIMEOUT_MS = 2000;
-/** A node that has been silent for this long is probed before a write that cannot be repeated. */
-const PROBE_AFTER_MS = 1000;
 /** The slowest upload that does not time out. */
 const MIN_UPLOAD_BYTES_PER_MS = 100;
-/** The longest pause within a response body. A watch has a heartbeat at least every 10 seconds. */
-const MAX_SILENCE_MS = 15_000;
 /** How long the client relies on an idempotency key. The cluster remembers it for at least twice as long. */
 const MAX_REPEAT_MS = 300_000;
 const INITIAL_BACKOFF_MS = 50;
@@ -48,47 +48,43 @@ export interface Request<T> {
   /** `automatic` sends a random idempotency key, unless the node refuses it. */
   idempotency?: "automatic";
   idempotencyKey?: string;
+  /** The key of a single write, which gets an automatic idempotency key if it is strong. */
+  key?: string;
+  /** How many timeouts the node may need in sequence. */
+  rounds?: number;
+  /** Whether a success has a `stream` instead of `bytes`. */
+  isStream?: boolean;
   /** Overrides the client's options. With a `timeout` of `null`, the route's default applies. */
   timeout?: number | null;
   retryFor?: number;
   signal?: AbortSignal;
   /** Converts a successful response. Its failures count as failures of the attempt. */
-  read(response: Response): T | Promise<T>;
+  read(reply: Reply): T;
 }
 
-export async function readJson<T>(response: Response): Promise<T> {
-  return parse<T>(await response.text());
-}
-
-/** Waits for `ms` milliseconds, or until `signal` aborts. */
-export function pause(ms: number, signal?: AbortSignal): Promise<void> {
-  return new Promise((resolve) => {
-    const end = () => {
-      clearTimeout(timer);
-      signal?.removeEventListener("abort", end);
-      resolve();
-    };
-    const timer = setTimeout(end, signal?.aborted ? 0 : ms);
-    signal?.addEventListener("abort", end);
-  });
+export function readJson<T>(reply: Reply): T {
+  return parseResponse<T>(textOf(reply));
 }
 
 /** The failure of a request that may have reached a node, and has no known result. */
 class NoResponse extends UnavailableError {}
 
 export class Transport {
-  readonly #urls: string[];
   readonly #options: ClientOptions;
-  readonly #respondedAt = new Map<string, number>();
-  #current = 0;
-  #clusterId?: string;
-  #discovery?: Promise<string>;
+  readonly #maxFailures: number;
 
-  constructor(urls: string[], options: ClientOptions) {
-    this.#urls = [...new Set(urls.map(baseOf))];
-    if (this.#urls.length === 0) throw new TypeError("at least one URL is required");
+  constructor(
+    readonly nodes: Nodes,
+    options: ClientOptions,
+    maxFailures = Infinity,
+  ) {
     this.#options = options;
-    this.#clusterId = options.clusterId?.toLowerCase();
+    this.#maxFailures = maxFailures;
+  }
+
+  /** Returns a transport that gives up when each node has failed once. */
+  tryingEachNodeOnce(): Transport {
+    return new Transport(this.nodes, this.#options, this.nodes.urls.length);
   }
 
   get retryFor(): number {
@@ -98,11 +94,13 @@ export class Transport {
   /** Tries the nodes in turn. A write is repeated only if it had no effect, or if the node applies it only once. */
   async send<T>(request: Request<T>): Promise<T> {
     const { signal, effect } = request;
-    const lastStart = performance.now() + (request.retryFor ?? this.retryFor);
-    const isAutomatic = request.idempotency === "automatic" && request.idempotencyKey === undefined;
-    let key = isAutomatic ? randomId() : request.idempotencyKey;
-    // Unlike `performance.now`, this clock also advances while the machine is suspended.
-    const startedAt = Date.now();
+    const { nodes } = this;
+    const retryFor = request.retryFor ?? this.retryFor;
+    let lastStart = performance.now() + retryFor;
+    const isAutomatic = request.idempotencyKey === undefined;
+    let key = request.idempotencyKey ?? (request.idempotency === "automatic" ? randomId() : undefined);
+    let undecided = isAutomatic ? request.key : undefined;
+    let firstSentAt = 0;
     let doubt: DunlinError | undefined;
     let lastOfNode: UnavailableError | undefined;
     let backoff = INITIAL_BACKOFF_MS;
@@ -110,21 +108,37 @@ export class Transport {
     let failures = 0;
     let wrongClusters = 0;
     while (true) {
-      const isRepeatable = effect !== "write" || key !== undefined;
       let url: string | undefined;
       let failure: unknown;
+      let hasPermit = false;
       try {
         signal?.throwIfAborted();
-        const headers = await this.#headers(request, key);
-        url = this.#urls[this.#current];
+        const headers = headersOf(request);
+        if (nodes.clusterId === undefined) await abortable(nodes.discover(), signal);
+        const { token } = this.#options;
+        const common = this.#commonHeaders(typeof token === "function" ? await callToken(token, signal) : token);
+        if (!nodes.requests.tryAcquire()) lastStart = await this.#awaitPermit(lastStart, retryFor, signal);
+        hasPermit = true;
+        url = nodes.current;
+        if (undecided !== undefined) {
+          const isStrong = nodes.strongKeys.predict(undecided) ?? (await this.#isStrong(url, request, common));
+          if (isStrong) key = randomId();
+          undecided = undefined;
+        }
         // A browser cannot tell a refused connection from a lost response, and no client can detect a frozen node.
-        if (!isRepeatable && this.#isSilent(url)) await abortable(this.#probe(url), signal);
+        if (effect === "write" && key === undefined && nodes.isSilent(url)) await abortable(nodes.probe(url), signal);
         signal?.throwIfAborted();
-        if (doubt && Math.abs(Date.now() - startedAt) > MAX_REPEAT_MS) throw new Error("it is too late for a repeat");
-        return await this.#attempt(url, request, headers);
+        // Unlike `performance.now`, this clock also advances while the machine is suspended.
+        if (!doubt) firstSentAt = Date.now();
+        else if (Math.abs(Date.now() - firstSentAt) > MAX_REPEAT_MS) throw new Error("it is too late for a repeat");
+        if (key !== undefined) addHeader(headers, "idempotency-key", key);
+        return await this.#attempt(url, request, Object.assign(headers, common));
       } catch (error) {
         failure = error;
+      } finally {
+        if (hasPermit) nodes.requests.release();
       }
+      const isRepeatable = effect !== "write" || key !== undefined;
       if (failure instanceof DunlinError) {
         const status = failure.problem?.status ?? 0;
         if (key !== undefined && OUTCOMES.includes(failure.code)) throw failure;
@@ -135,20 +149,24 @@ export class Transport {
         const isUnknown = failure instanceof NoResponse || isOutcomeUnknown(status);
         if (isUnknown && effect !== "none") doubt = failure;
       }
-      if (signal?.aborted) throw finalError(signal.reason, doubt);
+      if (signal?.aborted) {
+        if (url !== undefined) nodes.suspect(url);
+        throw finalError(signal.reason, doubt);
+      }
+      failures += 1;
       wrongClusters = failure instanceof WrongClusterError ? wrongClusters + 1 : 0;
       const isTransient = failure instanceof UnavailableError || failure instanceof WrongClusterError;
-      if (isTransient && url !== undefined) this.#failed(url);
-      const isExhausted = performance.now() >= lastStart || wrongClusters >= this.#urls.length;
+      if (isTransient && url !== undefined) nodes.failed(url);
+      const isExhausted =
+        performance.now() >= lastStart || wrongClusters >= nodes.urls.length || failures >= this.#maxFailures;
       if (failure instanceof UnavailableError) {
         if (failure.problem) lastOfNode = failure;
         // The error of a node explains more than a failed connection to another node.
         if (isExhausted && failure.code === "unreachable") failure = lastOfNode ?? failure;
       }
       if (!isTransient || isExhausted || (doubt && !isRepeatable)) throw finalError(failure, doubt);
-      failures += 1;
       if (failure instanceof UnavailableError) retryAfter = Math.max(retryAfter, failure.retryAfter);
-      if (failures % this.#urls.length === 0) {
+      if (failures % nodes.urls.length === 0) {
         const delay = Math.max(backoff, Math.min(retryAfter, MAX_RETRY_AFTER_MS)) * (1 + Math.random() / 2);
         await pause(Math.min(delay, lastStart - performance.now()), signal);
         retryAfter = 0;
@@ -157,179 +175,125 @@ export class Transport {
     }
   }
 
-  #isSilent(url: string): boolean {
-    return performance.now() - (this.#respondedAt.get(url) ?? -Infinity) > PROBE_AFTER_MS;
+  /** Returns the new deadline. The time behind other calls does not count while the cluster serves those. */
+  async #awaitPermit(lastStart: number, retryFor: number, signal?: AbortSignal): Promise<number> {
+    const { nodes } = this;
+    const queuedAt = performance.now();
+    await nodes.requests.wait(signal);
+    const now = performance.now();
+    const patience = Math.max(retryFor, (this.#options.timeout ?? DEFAULT_TIMEOUT_MS) + GRACE_MS);
+    if (now < Math.max(queuedAt, nodes.respondedAt) + patience) {
+      return lastStart + Math.max(0, nodes.respondedAt - queuedAt);
+    }
+    nodes.requests.release();
+    throw new UnavailableError("unreachable", "no node has responded to the calls before this one");
   }
 
-  #failed(url: string): void {
-    this.#respondedAt.delete(url);
-    if (this.#urls[this.#current] === url) this.#current = (this.#current + 1) % this.#urls.length;
-  }
-
-  async #headers(request: Request<unknown>, idempotencyKey?: string): Promise<Headers> {
-    if (this.#clusterId === undefined) {
-      this.#discovery ??= this.#discover().finally(() => (this.#discovery = undefined));
-      this.#clusterId = await abortable(this.#discovery, request.signal);
-    }
-    const secret = await abortable(this.#token(), request.signal);
-    const fields = {
-      ...request.headers,
-      authorization: secret ? `Bearer ${secret}` : undefined,
-      "dunlin-cluster": this.#clusterId,
-      "idempotency-key": idempotencyKey,
-      // Without this header, a 401 opens the browser's login dialog.
-      "x-requested-with": "dunlin",
-    };
-    const headers = new Headers();
-    for (const [name, text] of Object.entries(fields)) {
-      if (text === undefined) continue;
-      if (!/^[\t -~]*$/.test(text) || text !== text.trim()) {
-        throw new TypeError(`the header ${name} must be printable ASCII without surrounding spaces`);
-      }
-      headers.set(name, text);
-    }
+  #commonHeaders(token?: string): Record<string, string> {
+    // Without the last header, a 401 opens the browser's login dialog.
+    const headers = { "dunlin-cluster": this.nodes.clusterId!, "x-requested-with": "dunlin" };
+    if (token) addHeader(headers, "authorization", `Bearer ${token}`);
     return headers;
   }
 
-  /** The function usually asks a backend, so its failure is retried like that of a node. */
-  async #token(): Promise<string | undefined> {
-    const { token } = this.#options;
+  /** Asks with a read that needs no quorum and returns no value. A strong key refuses its parameters. */
+  async #isStrong(url: string, write: Request<unknown>, headers: Record<string, string>): Promise<boolean> {
+    const query = { r: "1", sloppy: "true" };
+    const question = { method: "GET", path: write.path, query, effect: "none", signal: write.signal } as const;
+    let isStrong = false;
     try {
-      return typeof token === "function" ? await token() : token;
-    } catch (cause) {
-      throw new UnavailableError("unreachable", `cannot get a token: ${cause}`, undefined, { cause });
+      await this.#attempt(url, { ...question, read() {} }, { ...headers, "if-none-match": "*" });
+    } catch (error) {
+      // The write has not been sent, so its outcome is known.
+      if (error instanceof NoResponse)
+        throw new UnavailableError(error.code, error.message, undefined, { cause: error });
+      if (!(error instanceof DunlinError) || error.problem?.status === 503 || !error.problem) throw error;
+      isStrong = error.problem.parameter !== undefined && error.message.includes("strong key");
+      // The write reports any other error itself.
+      if (!isStrong && error.code !== "not_found") return false;
     }
+    this.nodes.strongKeys.record(write.key!, isStrong);
+    return isStrong;
   }
 
-  /** Returns the cluster of a majority of the URLs, or else that of all URLs that respond. */
-  #discover(): Promise<string> {
-    return new Promise((resolve, reject) => {
-      const shown = new Map<string, string>();
-      const probes = this.#urls.map(async (url) => {
-        const id = await this.#probe(url);
-        shown.set(url, id);
-        const count = [...shown.values()].filter((other) => other === id).length;
-        if (count > this.#urls.length / 2) resolve(id);
-      });
-      void Promise.allSettled(probes).then(([first]) => {
-        const ids = [...new Set(shown.values())];
-        const clusters = [...shown].map(([url, id]) => `${url} is in ${id}`).join(", ");
-        if (ids.length === 1) resolve(ids[0]);
-        else if (ids.length === 0 && first.status === "rejected") reject(first.reason);
-        else reject(new WrongClusterError("wrong_cluster", `${clusters}: correct the URLs, or set clusterId`));
-      });
-    });
-  }
-
-  /** Returns the cluster id of the node at `url`. */
-  async #probe(url: string): Promise<string> {
-    try {
-      const response = await fetch(`${url}/livez`, {
-        cache: "no-store",
-        signal: AbortSignal.timeout(PROBE_TIMEOUT_MS),
-      });
-      await response.arrayBuffer();
-      const id = response.headers.get("dunlin-cluster");
-      if (id === null || !response.ok || response.headers.has("dunlin-context")) {
-        throw new Error(`the URL is not the root of a node's API (status ${response.status})`);
-      }
-      this.#respondedAt.set(url, performance.now());
-      return id;
-    } catch (cause) {
-      throw new UnavailableError("unreachable", `${url} is unreachable: ${cause}`, undefined, { cause });
-    }
-  }
-
-  async #attempt<T>(url: string, request: Request<T>, headers: Headers): Promise<T> {
+  async #attempt<T>(url: string, request: Request<T>, headers: Record<string, string>): Promise<T> {
     const { method, body, signal } = request;
     const timeout = request.timeout ?? this.#options.timeout ?? DEFAULT_TIMEOUT_MS;
-    const query = { ...request.query, timeout: request.timeout === null ? undefined : `${timeout}ms` };
-    const target = `${url}${request.path}?${queryString(query)}`;
-    const connection = new AbortController();
-    const timeOut = () => connection.abort(new Error("the node has not responded in time"));
-    const timer = setTimeout(timeOut, timeout + GRACE_MS + (body?.length ?? 0) / MIN_UPLOAD_BYTES_PER_MS);
+    const pairs = queryString(request.query);
+    const query = request.timeout === null ? pairs.slice(0, -1) : `${pairs}timeout=${timeout}ms`;
+    const uploading = Math.floor((body?.length ?? 0) / MIN_UPLOAD_BYTES_PER_MS);
+    const message: Message = {
+      url,
+      path: `${request.path}?${query}`,
+      method,
+      headers,
+      body,
+      timeout: timeout * (request.rounds ?? 1) + GRACE_MS + uploading,
+      signal,
+    };
     try {
-      const response = await fetch(target, {
-        method,
-        headers,
-        body: body as BodyInit | undefined,
-        // Most other modes can add a Cache-Control header, which a write would store. Only a GET is ever cached.
-        cache: method === "GET" ? "no-store" : "force-cache",
-        redirect: "manual",
-        signal: signal ? AbortSignal.any([signal, connection.signal]) : connection.signal,
-      });
-      clearTimeout(timer);
-      const hasBody = response.body !== null && response.status >= 200 && ![204, 205, 304].includes(response.status);
-      const guarded = hasBody ? new Response(this.#guard(url, response.body!, timeOut, signal), response) : response;
-      await this.#check(url, guarded);
-      return await request.read(guarded);
+      const reply = await (request.isStream ? stream(message, () => this.nodes.failed(url)) : exchange(message));
+      this.#check(url, reply);
+      if (request.key !== undefined) {
+        this.nodes.strongKeys.record(request.key, reply.header("dunlin-consistency") === "strong");
+      }
+      return request.read(reply);
     } catch (cause) {
       if (cause instanceof DunlinError && cause.code !== "unreachable") throw cause;
-      const isRefused = (cause as { cause?: { code?: string } } | null)?.cause?.code === "ECONNREFUSED";
-      const Failure = isRefused ? UnavailableError : NoResponse;
-      throw new Failure("unreachable", `the request to ${url} has failed: ${cause}`, undefined, { cause });
-    } finally {
-      clearTimeout(timer);
+      const Failure = cause instanceof NotSent ? UnavailableError : NoResponse;
+      const reason = cause instanceof NotSent ? cause.message : cause;
+      throw new Failure("unreachable", `the request to ${url} has failed: ${reason}`, undefined, { cause });
     }
   }
 
-  /** Throws unless `response` is a success from the client's cluster. */
-  async #check(url: string, response: Response): Promise<void> {
-    const id = response.headers.get("dunlin-cluster");
-    if (id === this.#clusterId) {
-      this.#respondedAt.set(url, performance.now());
-      if (response.ok) return;
+  /** Throws unless `reply` is a success from the client's cluster. */
+  #check(url: string, reply: Reply): void {
+    const { status } = reply;
+    const isFromCluster = reply.header("dunlin-cluster") === this.nodes.clusterId;
+    if (isFromCluster) {
+      this.nodes.responded(url);
+      if (isOk(reply) || status === 304) return;
     }
-    if (response.headers.get("content-type")?.startsWith("application/problem+json")) {
-      const problem = await readJson<Problem>(response);
+    reply.stream?.cancel().catch(() => {});
+    if (reply.header("content-type")?.startsWith("application/problem+json")) {
+      const problem = readJson<Problem>(reply);
       // The shipped proxies, and a node at its connection limit, send a 503 without the cluster id.
       const isRefusal =
         problem.code === "wrong_cluster" || (problem.status === 503 && /^urn:dunlin:/.test(problem.type));
-      if (id === this.#clusterId || isRefusal) throw withRetryAfter(errorOf(problem), response);
-    } else {
-      await response.body?.cancel();
+      if (isFromCluster || isRefusal) throw withRetryAfter(errorOf(problem), reply);
     }
-    const remedy = response.status === 413 ? "raise the proxy's limit on the request body" : "check any proxy";
-    const message = `the response of ${url} (status ${response.status}) is not from the cluster: ${remedy}`;
-    if (response.status === 429) throw withRetryAfter(new UnavailableError("too_many_requests", message), response);
-    if (PROXY_REFUSALS.includes(response.status)) throw new DunlinError("misdirected", message);
-    throw withRetryAfter(new NoResponse("misdirected", message), response);
-  }
-
-  /** Returns a stream that fails if the node stops sending while the caller waits for data. */
-  #guard(url: string, body: ReadableStream<Uint8Array>, timeOut: () => void, signal?: AbortSignal) {
-    const reader = body.getReader();
-    const source: UnderlyingDefaultSource<Uint8Array> = {
-      pull: async (controller) => {
-        const timer = setTimeout(timeOut, MAX_SILENCE_MS);
-        const chunk = await reader
-          .read()
-          .catch((cause) => {
-            signal?.throwIfAborted();
-            this.#failed(url);
-            throw new UnavailableError("unreachable", `the response of ${url} is incomplete`, undefined, { cause });
-          })
-          .finally(() => clearTimeout(timer));
-        if (chunk.done) controller.close();
-        else controller.enqueue(chunk.value);
-      },
-      cancel: () => reader.cancel().catch(() => {}),
-    };
-    return new ReadableStream(source, { highWaterMark: 0 });
+    const remedy = status === 413 ? "raise the proxy's limit on the request body" : "check any proxy";
+    const message = `the response of ${url} (status ${status}) is not from the cluster: ${remedy}`;
+    if (status === 429) throw withRetryAfter(new UnavailableError("too_many_requests", message), reply);
+    if (PROXY_REFUSALS.includes(status)) throw new DunlinError("misdirected", message);
+    throw withRetryAfter(new NoResponse("misdirected", message), reply);
   }
 }
 
-/** Returns a URL that messages can show. No error quotes the input, which can contain credentials. */
-function baseOf(text: string, index: number): string {
-  let href = "";
-  try {
-    href = new URL(text).href;
-  } catch {
-    // The error of `URL` contains its input, so the check below replaces it.
+function headersOf(request: Request<unknown>): Record<string, string> {
+  const headers: Record<string, string> = {};
+  for (const name in request.headers) {
+    const text = request.headers[name];
+    if (text !== undefined) addHeader(headers, name.toLowerCase(), text);
   }
-  if (/^https?:[^@?#]*$/.test(href)) return href.replace(/\/+$/, "");
-  const rule = "must be valid, start with http:// or https://, and have no credentials, query or fragment";
-  throw new TypeError(`URL ${index + 1} ${rule}: pass a token in the options`);
+  return headers;
+}
+
+function addHeader(headers: Record<string, string>, name: string, text: string): void {
+  if (!/^[-\w!#$%&'*+.^`|~]+$/.test(name)) throw new TypeError(`${name} is not a valid header name`);
+  if (!/^[\t -~]*$/.test(text) || text !== text.trim()) {
+    throw new TypeError(`the header ${name} must be printable ASCII without surrounding spaces`);
+  }
+  headers[name] = text;
+}
+
+/** The function usually asks a backend, so its failure is retried like that of a node. */
+async function callToken(token: () => string | Promise<string>, signal?: AbortSignal): Promise<string> {
+  try {
+    return await abortable(Promise.resolve(token()), signal);
+  } catch (cause) {
+    throw new UnavailableError("unreachable", `cannot get a token: ${cause}`, undefined, { cause });
+  }
 }
 
 /** Returns whether a write that has failed with this status may have been applied. */
@@ -338,8 +302,8 @@ export function isOutcomeUnknown(status: number): boolean {
 }
 
 /** Copies a `Retry-After` in seconds to the error. Nodes never send a date. */
-function withRetryAfter(error: DunlinError, response: Response): DunlinError {
-  const seconds = Number(response.headers.get("retry-after"));
+function withRetryAfter(error: DunlinError, reply: Reply): DunlinError {
+  const seconds = Number(reply.header("retry-after"));
   if (error instanceof UnavailableError && seconds > 0) error.retryAfter = 1000 * seconds;
   return error;
 }
@@ -357,20 +321,13 @@ function randomId(): string {
   return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
 }
 
-function queryString(query: Record<string, string | string[] | undefined>): string {
-  const pairs = [];
-  for (const [name, texts] of Object.entries(query)) {
-    for (const text of [texts ?? []].flat()) pairs.push(`${name}=${encodeURIComponent(text)}`);
+/** Ends each pair with `&`. */
+function queryString(query: Request<unknown>["query"]): string {
+  let pairs = "";
+  for (const name in query) {
+    const texts = query[name];
+    if (texts === undefined) continue;
+    for (const text of Array.isArray(texts) ? texts : [texts]) pairs += `${name}=${encodeURIComponent(text)}&`;
   }
-  return pairs.join("&");
-}
-
-/** Stops waiting for `promise` when `signal` aborts. */
-export function abortable<T>(promise: Promise<T>, signal?: AbortSignal): Promise<T> {
-  return new Promise((resolve, reject) => {
-    const abort = () => reject(signal?.reason);
-    if (signal?.aborted) abort();
-    signal?.addEventListener("abort", abort);
-    void promise.then(resolve, reject).finally(() => signal?.removeEventListener("abort", abort));
-  });
+  return pairs;
 }

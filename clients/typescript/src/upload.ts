@@ -1,8 +1,9 @@
 import type { Schemas } from "./errors.js";
 import { stringify } from "./json.js";
 import { headersOf, type Abortable, type Attributes, type Conditions } from "./options.js";
-import { abortable, readJson, type Request, type Transport } from "./transport.js";
+import { readJson, type Request, type Transport } from "./transport.js";
 import { ttlOf, writtenOf, type Written } from "./values.js";
+import { abortable } from "./waiting.js";
 
 /** The size of a part, which the client holds in memory so that it can send it again to another node. */
 const PART_BYTES = 4 << 20;
@@ -17,7 +18,7 @@ export async function upload(
   const { contentType, ttl, metadata, headers, signal, ...conditions } = options;
   const conditionHeaders = headersOf(conditions);
   // No request before the completion changes the key.
-  const step = { effect: "none", timeout: UPLOAD_TIMEOUT_MS, signal, read: readWritten } as const;
+  const step = { effect: "none", timeout: UPLOAD_TIMEOUT_MS, signal, read: writtenOf } as const;
   const body = stringify({ key, content_type: contentType, ttl: ttlOf(ttl), metadata, headers });
   const read = readJson<Schemas["UploadBegun"]>;
   const { id } = await transport.send({ ...step, method: "POST", path: "/uploads", body, read });
@@ -35,12 +36,6 @@ export async function upload(
     transport.send({ ...step, method: "DELETE", path, retryFor: 0, signal: undefined }).catch(() => {});
     throw error;
   }
-}
-
-/** Reads the whole response to a write, so that its connection can be reused. */
-export async function readWritten(response: Response): Promise<Written> {
-  await response.arrayBuffer();
-  return writtenOf(response.headers);
 }
 
 /** Yields at least one part. */

@@ -1,4 +1,5 @@
 import { DunlinError, SiblingsError, type Schemas } from "./errors.js";
+import type { Reply } from "./http.js";
 import { parse, stringify } from "./json.js";
 
 /** The result of a write. */
@@ -33,9 +34,18 @@ export interface Entry<T> extends Version<T>, Written {
 export type Stored = Partial<Omit<Schemas["Item"], "expires_at">> & { expires_at?: string | null };
 
 export interface Encoded {
-  bytes: Uint8Array;
+  /** A string is sent as UTF-8. */
+  body: string | Uint8Array;
   contentType: string;
 }
+
+/** The server's limit of 100 years. */
+export const MAX_TTL_MS = 100 * 365 * 24 * 3600 * 1000;
+
+const ENCODER = new TextEncoder();
+const DECODER = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
+/** A function takes a limited number of arguments. */
+const MAX_ARGUMENTS = 8192;
 
 const JSON_TYPE = /^[^;]*[/+]json\s*(;|$)/i;
 const TEXT_TYPE = /^text\//i;
@@ -75,14 +85,14 @@ export function ttlOf(ttl: number | string | undefined): string | undefined {
 export function encode(value: unknown, contentType?: string): Encoded {
   if (value instanceof Uint8Array) {
     // The caller may reuse its buffer before the request is sent.
-    return { bytes: new Uint8Array(value), contentType: contentType ?? "application/octet-stream" };
+    return { body: new Uint8Array(value), contentType: contentType ?? "application/octet-stream" };
   }
   // Without a charset, the string would be read as a number.
   if (typeof value === "string" && isSum(contentType, value)) return encode(value);
   // UTF-8 cannot represent an unpaired surrogate, but JSON can.
   const isText = typeof value === "string" && !JSON_TYPE.test(contentType ?? "") && !/\p{Surrogate}/u.test(value);
   return {
-    bytes: new TextEncoder().encode(isText ? value : stringify(value)),
+    body: isText ? value : stringify(value),
     contentType: contentType ?? (isText ? "text/plain; charset=utf-8" : "application/json"),
   };
 }
@@ -102,7 +112,8 @@ export function checkReplacement(old: Version<unknown>, value: unknown): void {
 /** Returns the attributes that a new value takes over from `old`. The content type must suit the new value. */
 export function inherited(old: Version<unknown>, value: unknown) {
   const { contentType, metadata, headers } = old;
-  if (typeof value !== "object" && isSum(contentType, String(value))) return { contentType, metadata, headers };
+  if (typeof value !== "object" && isSum(contentType, typeof value === "number" ? stringify(value) : String(value)))
+    return { contentType, metadata, headers };
   const isBytes = value instanceof Uint8Array;
   if (isBytes === old.value instanceof Uint8Array) {
     const isSuitable = isBytes || JSON_TYPE.test(contentType) || TEXT_TYPE.test(encode(value).contentType);
@@ -112,16 +123,28 @@ export function inherited(old: Version<unknown>, value: unknown) {
   return { metadata, headers: others };
 }
 
-/** Encodes bytes for a `value_b64` field. */
-export function base64Of(bytes: Uint8Array): string {
+export function bytesOf(body: string | Uint8Array): Uint8Array {
+  return typeof body === "string" ? ENCODER.encode(body) : body;
+}
+
+/** Encodes a body for a `value_b64` field. */
+export function base64Of(body: string | Uint8Array): string {
+  const bytes = bytesOf(body);
   let binary = "";
-  for (const byte of bytes) binary += String.fromCharCode(byte);
+  for (let start = 0; start < bytes.length; start += MAX_ARGUMENTS) {
+    binary += Reflect.apply(String.fromCharCode, undefined, bytes.subarray(start, start + MAX_ARGUMENTS));
+  }
   return btoa(binary);
 }
 
-function bytesOf(stored: Stored): Uint8Array {
-  if (stored.value !== undefined) return new TextEncoder().encode(stored.value);
-  if (stored.value_b64 !== undefined) return Uint8Array.from(atob(stored.value_b64), (char) => char.charCodeAt(0));
+function bodyOf(stored: Stored): string | Uint8Array {
+  if (stored.value !== undefined) return stored.value;
+  if (stored.value_b64 !== undefined) {
+    const binary = atob(stored.value_b64);
+    const bytes = new Uint8Array(binary.length);
+    for (let index = 0; index < bytes.length; index++) bytes[index] = binary.charCodeAt(index);
+    return bytes;
+  }
   if (!stored.truncated && (stored.siblings ?? 0) > 1) {
     throw new SiblingsError("siblings", "the key has several values: read them with siblings()");
   }
@@ -132,13 +155,13 @@ export function isEncoded(stored: Stored): boolean {
   return (stored.headers?.["content-encoding"] ?? "identity").toLowerCase() !== "identity";
 }
 
-function decode(stored: Stored, bytes: Uint8Array, parseJson: typeof parse): unknown {
+function decode(stored: Stored, body: string | Uint8Array, parseJson: typeof parse): unknown {
   const type = stored.content_type ?? "";
   const isJson = JSON_TYPE.test(type);
-  if (isEncoded(stored) || OTHER_CHARSET.test(type) || !(isJson || TEXT_TYPE.test(type))) return bytes;
+  if (isEncoded(stored) || OTHER_CHARSET.test(type) || !(isJson || TEXT_TYPE.test(type))) return bytesOf(body);
   try {
-    const text = new TextDecoder("utf-8", { fatal: true, ignoreBOM: !isJson }).decode(bytes);
-    return isJson || isSum(type, text) ? parseJson(text) : text;
+    const text = typeof body === "string" ? body : DECODER.decode(body);
+    return isJson || isSum(type, text) ? parseJson(text.replace(/^\ufeff/, "")) : text;
   } catch (cause) {
     if (cause instanceof DunlinError) throw cause;
     throw new DunlinError("unreadable", `the value is not valid ${type}: use getStream()`, undefined, { cause });
@@ -152,25 +175,23 @@ export function withVersion<T, Fields extends object>(
   parseJson = parse,
   bytes?: Uint8Array,
 ) {
-  const version = {
-    ...fields,
-    value: undefined as T,
-    contentType: stored.content_type ?? "",
-    metadata: stored.metadata ?? {},
-    headers: stored.headers ?? {},
-    modified: new Date(stored.modified ?? NaN),
-    expiresAt: stored.expires_at ? new Date(stored.expires_at) : undefined,
-  };
+  const version = fields as Fields & { -readonly [Name in keyof Version<T>]: Version<T>[Name] };
   try {
-    version.value = decode(stored, bytes ?? bytesOf(stored), parseJson) as T;
+    version.value = decode(stored, bytes ?? bodyOf(stored), parseJson) as T;
   } catch (error) {
     Object.defineProperty(version, "value", {
       get() {
         throw error;
       },
+      enumerable: true,
     });
   }
-  return version;
+  version.contentType = stored.content_type ?? "";
+  version.metadata = stored.metadata ?? {};
+  version.headers = stored.headers ?? {};
+  version.modified = new Date(stored.modified ?? NaN);
+  version.expiresAt = stored.expires_at ? new Date(stored.expires_at) : undefined;
+  return serializable(version);
 }
 
 export function entryOf<T>(stored: Stored, parseJson = parse, bytes?: Uint8Array): Entry<T> {
@@ -179,7 +200,22 @@ export function entryOf<T>(stored: Stored, parseJson = parse, bytes?: Uint8Array
   return withVersion<T, typeof fields>(fields, stored, parseJson, bytes);
 }
 
-export function writtenOf(headers: Headers): Written {
-  const revision = headers.get("dunlin-revision");
-  return { context: headers.get("dunlin-context") ?? "", revision: revision === null ? undefined : BigInt(revision) };
+export function writtenOf(reply: Reply): Written {
+  const revision = reply.header("dunlin-revision");
+  const context = reply.header("dunlin-context") ?? "";
+  return serializable({ context, revision: revision === undefined ? undefined : BigInt(revision) });
+}
+
+const TO_JSON = {
+  value(this: object): unknown {
+    const replacer = (_: string, value: unknown) => (typeof value === "bigint" ? String(value) : value);
+    return JSON.parse(JSON.stringify({ ...this }, replacer));
+  },
+  configurable: true,
+  writable: true,
+};
+
+/** Makes `JSON.stringify` write each `bigint` in a result as a decimal string, instead of throwing. */
+export function serializable<T extends object>(result: T): T {
+  return Object.defineProperty(result, "toJSON", TO_JSON);
 }

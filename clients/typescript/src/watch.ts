@@ -1,8 +1,9 @@
 import { UnavailableError } from "./errors.js";
-import { parse } from "./json.js";
+import { parseResponse } from "./json.js";
 import type { WatchOptions } from "./options.js";
-import { pause, type Transport } from "./transport.js";
+import type { Transport } from "./transport.js";
 import { entryOf, keyOf, type Entry } from "./values.js";
+import { pause } from "./waiting.js";
 
 /** The mean pause before a watch reconnects. It is random, so that the watchers of a node do not arrive at once. */
 const RECONNECT_MS = 100;
@@ -74,7 +75,8 @@ async function* events<T>(
       timeout: null,
       retryFor,
       signal,
-      read: (response) => response.body!,
+      isStream: true,
+      read: (reply) => reply.stream!,
     });
     retryFor = Infinity;
     let hasYielded = false;
@@ -122,8 +124,8 @@ async function* messages(body: ReadableStream<Uint8Array>) {
 
 function eventOf<T>(type: string | undefined, data: string, cursor: string): WatchEvent<T> | undefined {
   if (type === "synced" || type === "reset") return { type, cursor };
-  if (type === "delete") return { type, cursor, key: keyOf(parse(data)) };
+  if (type === "delete") return { type, cursor, key: keyOf(parseResponse(data)) };
   if (type !== "put") return undefined;
-  const entry = entryOf<T>(parse(data));
+  const entry = entryOf<T>(parseResponse(data));
   return { type, cursor, key: entry.key, entry };
 }

@@ -1,0 +1,52 @@
+// The administration of namespaces.
+
+import { checkPrefix } from "./checks.js";
+import { stringify } from "./json.js";
+import { readJson, type Request, type Transport } from "./transport.js";
+
+/** A change of the schema responds only when all nodes have adopted it, which can take this many timeouts. */
+const CHANGE_ROUNDS = 30;
+
+/** The fields are those of the HTTP API. */
+export interface NamespaceSettings {
+  conflicts?: "auto" | "siblings" | "newest";
+  blind_writes?: "overwrite" | "sibling" | "reject";
+  consistency?: "eventual" | "strong";
+  type?: "counter";
+  partition_segments?: number;
+  ttl_ms?: number | "none";
+  r?: string;
+  w?: string;
+  sloppy?: boolean;
+  compression?: "none" | "lz4" | "zstd";
+  indexes?: string[];
+  max_bytes?: number;
+}
+
+/** `null` removes a setting. */
+export type NamespaceChanges = { [Name in keyof NamespaceSettings]?: NamespaceSettings[Name] | null };
+
+export async function namespaces(transport: Transport, signal?: AbortSignal): Promise<Map<string, NamespaceSettings>> {
+  const read = readJson<{ namespaces: (NamespaceSettings & { prefix: string })[] }>;
+  const list = await transport.send({
+    method: "GET",
+    path: "/admin/namespaces",
+    effect: "none",
+    timeout: null,
+    signal,
+    read,
+  });
+  return new Map(list.namespaces.map(({ prefix, ...settings }) => [decodeURIComponent(prefix), settings]));
+}
+
+export function setNamespace(prefix: string, changes: NamespaceChanges, signal?: AbortSignal): Request<void> {
+  const headers = { "content-type": "application/json" };
+  return { ...deleteNamespace(prefix, signal), method: "PATCH", headers, body: stringify(changes) };
+}
+
+export function deleteNamespace(prefix: string, signal?: AbortSignal): Request<void> {
+  checkPrefix(prefix);
+  if (prefix === "") throw new TypeError("an empty prefix would apply to all keys");
+  const path = `/admin/namespaces/${encodeURIComponent(prefix)}`;
+  return { method: "DELETE", path, effect: "idempotent", timeout: null, rounds: CHANGE_ROUNDS, signal, read() {} };
+}

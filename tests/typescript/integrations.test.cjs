@@ -1,0 +1,121 @@
+// Tests the package from CommonJS, with the real Express middleware and both versions of Keyv.
+
+const assert = require("node:assert/strict");
+const { once } = require("node:events");
+const { after, before, test } = require("node:test");
+const { promisify } = require("node:util");
+const { Dunlin } = require("dunlin");
+const { RateLimitStore, sessionStore } = require("dunlin/express");
+const { KeyvDunlin } = require("dunlin/keyv");
+const { temporaryCluster } = require("dunlin/testing");
+const express = require("express");
+const { rateLimit } = require("express-rate-limit");
+const session = require("express-session");
+
+let cluster, db;
+before(async () => {
+  cluster = await temporaryCluster();
+  db = new Dunlin(cluster.urls);
+});
+after(() => cluster.stop());
+
+async function serve(context, app) {
+  const server = app.listen(0, "127.0.0.1");
+  context.after(() => server.close().closeAllConnections());
+  await once(server, "listening");
+  return `http://127.0.0.1:${server.address().port}`;
+}
+
+test("a cluster that cannot start is an error", async () => {
+  await assert.rejects(temporaryCluster({ args: ["--no-such-option"] }), /no-such-option/);
+});
+
+test("namespaces are set, listed and deleted", async () => {
+  await db.setNamespace("bänk /", { consistency: "strong", ttl_ms: 60_000 });
+  assert.equal(await db.increment("bänk /a"), 1n);
+  await db.setNamespace("bänk /", { ttl_ms: null });
+  assert.deepEqual((await db.namespaces()).get("bänk /"), { consistency: "strong" });
+  assert.equal(await db.deletePrefix("bänk /"), 1);
+  await db.deleteNamespace("bänk /");
+  assert.equal((await db.namespaces()).has("bänk /"), false);
+  await assert.rejects(db.setNamespace("", { ttl_ms: 1 }), TypeError);
+});
+
+for (const prefix of ["sessions/", "strong/sessions/"]) {
+  test(`sessions under ${prefix} last until the logout, which a running request cannot undo`, async (context) => {
+    const store = sessionStore(session, db, { prefix });
+    const length = promisify(store.length.bind(store));
+    const app = express();
+    app.use(session({ store, secret: "test", resave: false, saveUninitialized: false, cookie: { maxAge: 60_000 } }));
+    app.get("/add", (request, response) => response.json((request.session.items = (request.session.items ?? 0) + 1)));
+    app.get("/show", (request, response) => response.json(request.session.items ?? 0));
+    app.get("/logout", (request, response) => request.session.destroy(() => response.json(0)));
+    app.get("/late", async (request, response) => {
+      await call("/logout");
+      response.json((request.session.items += 1));
+    });
+    const url = await serve(context, app);
+    const first = await fetch(`${url}/add`);
+    const headers = { cookie: first.headers.get("set-cookie").split(";")[0] };
+    const call = async (path) => (await fetch(url + path, { headers })).json();
+    const expiry = async () => (await db.list({ prefix }).next()).value.expiresAt;
+
+    assert.deepEqual([await first.json(), await call("/add"), await length()], [1, 2, 1]);
+    const before = await expiry();
+    assert.equal(await call("/show"), 2);
+    assert.ok((await expiry()) > before);
+    await call("/late");
+    assert.deepEqual([await call("/show"), await length()], [0, 0]);
+  });
+}
+
+test("a rate limit counts concurrent requests exactly", async (context) => {
+  const store = new RateLimitStore(db, "strong/limit/");
+  const limiter = rateLimit({ store, windowMs: 600_000, limit: 3, keyGenerator: () => "ada" });
+  const url = await serve(context, express().use(limiter, (_, response) => response.end()));
+  const responses = await Promise.all(Array.from({ length: 5 }, () => fetch(url)));
+  assert.deepEqual(responses.map(({ status }) => status).sort(), [200, 200, 200, 429, 429]);
+  await store.decrement("ada");
+  const { totalHits, resetTime } = await limiter.getKey("ada");
+  assert.ok(totalHits === 4 && resetTime > new Date());
+  await store.resetKey("ada");
+  await store.decrement("ada");
+  assert.equal(await store.get("ada"), undefined);
+});
+
+for (const name of ["keyv", "keyv6"]) {
+  const { Keyv } = require(name);
+  const open = (namespace, store = new KeyvDunlin(db, { prefix: `${name}/` })) =>
+    new Keyv({ store, ...(namespace && { namespace }), throwOnErrors: true });
+  async function contents(cache) {
+    const all = {};
+    for await (const [key, value] of cache.iterator()) all[key] = value;
+    return all;
+  }
+
+  test(`${name} clears and iterates only its own namespace`, async () => {
+    const caches = [open(undefined), open("logins"), open("pages")];
+    for (const [index, cache] of caches.entries()) await cache.set("k", index);
+    await caches[0].clear();
+    await caches[2].clear();
+    assert.deepEqual(await Promise.all(caches.map(contents)), [{}, { k: 1 }, {}]);
+    const shared = new KeyvDunlin(db);
+    open("logins", shared);
+    assert.throws(() => open("pages", shared), /new KeyvDunlin/);
+  });
+
+  test(`${name} caches long keys, large values and huge TTLs`, async () => {
+    const cache = open("odd");
+    const all = { ["é".repeat(600)]: 1, ["é".repeat(601)]: 2, "sha256=": 3, large: "x".repeat(1_100_000) };
+    for (const [key, value] of Object.entries(all)) await cache.set(key, value, 1e15);
+    assert.deepEqual(await cache.get(Object.keys(all)), Object.values(all));
+    assert.deepEqual(await contents(cache), all);
+  });
+
+  test(`${name} does not wait for a cluster that is down`, { timeout: 60_000 }, async () => {
+    const down = new Dunlin("http://127.0.0.1:1", { retryFor: 3_600_000 });
+    const cache = new Keyv({ store: new KeyvDunlin(down) });
+    cache.on("error", () => {});
+    assert.deepEqual([await cache.get("k"), await cache.set("k", 1)], [undefined, false]);
+  });
+}
