@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
 # Tests a built `dunlin` binary from outside.
 #
-# Usage: tests/black_box.sh [conformance] [openapi] [python-client] [console] [example] [proxies] [alerts] [typescript] [recipes] [walkthrough]     (default: all)
+# Usage: tests/black_box.sh [conformance] [openapi] [python-client] [console] [example] [proxies] [alerts] [typescript] [clients] [recipes] [walkthrough]     (default: all)
 #        DUNLIN_OLD_BINARY=FILE tests/black_box.sh upgrade
 #        tests/black_box.sh traces     (needs a binary built with `--features otlp`)
 #
 # Needs Python 3 and a package index, and installs its tools in target/python.
 # The console, example, proxies and typescript suites need Chromium on the PATH or in CHROMIUM. As root on Debian, they install it.
 # The proxies suite also needs nginx and HAProxy, and the alerts suite needs promtool. They install them in the same way.
-# The example and typescript suites install npm in the same way. The typescript suite needs Node.js 20 or later.
+# The example, typescript and clients suites install npm in the same way. The last two need Node.js 20 or later.
 # The argument `tools` only installs these programs, and needs no binary.
 # The recipes suite needs ccache and OpenTofu on the PATH, or micromamba to install them.
 # The upgrade suite runs only if named. It needs the binary of the previous release.
@@ -144,6 +144,11 @@ run() (
         prepare_browser
         "$tools/python" -m pytest --quiet tests/typescript
         ;;
+    clients)
+        prepare_npm
+        node clients/typescript/build.js
+        "$tools/python" -m pytest --quiet tests/clients
+        ;;
     upgrade)
         : "${DUNLIN_OLD_BINARY:?set it to the binary of the previous release}"
         PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 "$tools/python" -m pytest --quiet tests/upgrade
@@ -162,7 +167,7 @@ run() (
     esac
 )
 
-[ $# -gt 0 ] || set -- conformance openapi python-client console example proxies alerts typescript recipes walkthrough
+[ $# -gt 0 ] || set -- conformance openapi python-client console example proxies alerts typescript clients recipes walkthrough
 for suite in "$@"; do
     printf '==> %s\n' "$suite"
     run "$suite"
