@@ -4,7 +4,7 @@
     DUNLIN_BINARY=target/release/dunlin tests/bench/figures.py OLD_BINARY
 
 OLD_BINARY is the previous release, from .ci/previous-release. The run takes about 25 minutes on an idle machine.
-Needs Linux, Valgrind, and on the PATH etcd, dynomite, redis-server and redis-cli.
+Needs Linux, Valgrind, and on the PATH etcd, dynomite, npm, redis-server and redis-cli.
 """
 
 import argparse
@@ -26,7 +26,7 @@ ROOT = HERE.parents[1]
 README = ROOT / "README.md"
 BENCHMARKS = ROOT / "docs/reference/benchmarks.md"
 CHART = ROOT / "docs/reference/failover.svg"
-PROGRAMS = ["valgrind", "etcd", "dynomite", "redis-server", "redis-cli"]
+PROGRAMS = ["valgrind", "etcd", "dynomite", "npm", "redis-server", "redis-cli"]
 TURNS = "--turns 5 --duration 1 --warm-up 1"
 DEFAULT_PARTITIONS = "1024"
 # The names of a false condition in Dunlin and in etcd.
@@ -167,6 +167,10 @@ def other_rows():
     return rows
 
 
+def client_rows():
+    return [line.strip("| ").split(" | ") for line in output_of(HERE / "clients/compare.py").splitlines()]
+
+
 def describe_machine():
     report = bench("--local --keys 100 --duration 0.1 --warm-up 0")
     machine = report["machine"]
@@ -216,6 +220,7 @@ def main():
         ],
         "In memory": [[name, ratio(turns)] for name, turns in in_memory.items()],
         "Workload": others,
+        "Call": client_rows(),
     }
     page = BENCHMARKS.read_text()
     for heading, rows in tables.items():

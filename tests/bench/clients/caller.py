@@ -1,0 +1,67 @@
+"""Prints the CPU time per call of the Python clients and of redis-py, as lines of JSON. See compare.py."""
+
+import asyncio
+import json
+import sys
+import time
+from collections.abc import Callable
+from typing import Any
+
+import redis
+import redis.asyncio
+from dunlin import AsyncClient, Client
+
+VALUE = b"x" * 100
+KEYS = [f"bench/{number}" for number in range(64)]
+
+Call = Callable[[str], Any]
+
+
+def measure(name: str, calls: list[Call], run: Callable[[Call], None], rounds: int, turns: int) -> None:
+    """`calls` has Dunlin's call and that of Redis. `run` makes one call for each key."""
+    for turn in range(turns + 1):
+        micros = []
+        for call in calls:
+            started = time.process_time()
+            for _ in range(rounds):
+                run(call)
+            micros.append((time.process_time() - started) * 1e6 / rounds / len(KEYS))
+        # The first turn opens the connections.
+        if turn > 0:
+            print(json.dumps([name, *micros]))
+
+
+def run_blocking(call: Call) -> None:
+    for key in KEYS:
+        call(key)
+
+
+async def run_tasks(call: Call, tasks: int) -> None:
+    async def work(keys: list[str]) -> None:
+        for key in keys:
+            await call(key)
+
+    await asyncio.gather(*(work(KEYS[start::tasks]) for start in range(tasks)))
+
+
+def pairs(db: Client | AsyncClient, peer: redis.Redis | redis.asyncio.Redis) -> dict[str, list[Call]]:
+    return {"put": [lambda key: db.put(key, VALUE), lambda key: peer.set(key, VALUE)], "get": [db.get, peer.get]}
+
+
+def main() -> None:
+    urls, redis_port, rounds, turns = sys.argv[1], *map(int, sys.argv[2:])
+    with Client(urls) as db, redis.Redis("127.0.0.1", redis_port) as peer:
+        for name, calls in pairs(db, peer).items():
+            measure(f"Python {name}", calls, run_blocking, rounds, turns)
+    loop = asyncio.new_event_loop()
+    async_db, async_peer = AsyncClient(urls), redis.asyncio.Redis(host="127.0.0.1", port=redis_port)
+    both = pairs(async_db, async_peer)
+    for name, calls in both.items():
+        measure(f"asyncio {name}", calls, lambda call: loop.run_until_complete(run_tasks(call, 1)), rounds, turns)
+    measure("asyncio get, 32 tasks", both["get"], lambda c: loop.run_until_complete(run_tasks(c, 32)), rounds, turns)
+    loop.run_until_complete(async_db.close())
+    loop.run_until_complete(async_peer.aclose())
+
+
+if __name__ == "__main__":
+    main()
