@@ -104,6 +104,13 @@ for (const name of ["keyv", "keyv6"]) {
     assert.throws(() => open("pages", shared), /new KeyvDunlin/);
   });
 
+  test(`${name} has its own results for several keys`, async () => {
+    const cache = open("many");
+    assert.deepEqual(await cache.setMany([{ key: "a", value: 1 }]), [true]);
+    assert.deepEqual(await cache.hasMany(["a", "b"]), [true, false]);
+    assert.deepEqual(await cache.deleteMany(["a", "b"]), name === "keyv" ? false : [true, false]);
+  });
+
   test(`${name} caches long keys, large values and huge TTLs`, async () => {
     const cache = open("odd");
     const all = { ["é".repeat(600)]: 1, ["é".repeat(601)]: 2, "sha256=": 3, large: "x".repeat(1_100_000) };

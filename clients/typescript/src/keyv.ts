@@ -16,6 +16,7 @@ export class KeyvDunlin {
   readonly #prefix: string;
   #namespace?: string;
   #users = 0;
+  #isKeyv6 = false;
 
   /** The keys are stored under `<prefix><namespace>/`. */
   constructor(db: Dunlin, options: { prefix?: string } = {}) {
@@ -24,6 +25,12 @@ export class KeyvDunlin {
     // A cache that waits for the cluster to return is slower than no cache.
     this.#cache = db.tryingEachNodeOnce();
     this.#prefix = options.prefix ?? "keyv/";
+  }
+
+  /** Only Keyv 6 asks for this. Its `deleteMany` has another result. */
+  get capabilities(): undefined {
+    this.#isKeyv6 = true;
+    return undefined;
   }
 
   get namespace(): string | undefined {
@@ -76,14 +83,17 @@ export class KeyvDunlin {
     return Promise.all(keys.map((key) => this.has(key)));
   }
 
-  async setMany(entries: { key: string; value: unknown; ttl?: number }[]): Promise<void> {
+  /** Keyv 5 returns this result to its caller, although its types declare none. */
+  async setMany<Result = boolean[]>(entries: { key: string; value: unknown; ttl?: number }[]): Promise<Result> {
     const last = new Map(entries.map((entry) => [entry.key, entry]));
     await Promise.all([...last.values()].map(({ key, value, ttl }) => this.set(key, value, ttl)));
+    return entries.map(() => true) as Result;
   }
 
-  /** Returns whether all keys had a value. */
-  async deleteMany(keys: string[]): Promise<boolean> {
-    return (await Promise.all(keys.map((key) => this.delete(key)))).every(Boolean);
+  /** Returns whether each key had a value for Keyv 6, and whether all had one for Keyv 5. */
+  async deleteMany<Result = boolean | boolean[]>(keys: string[]): Promise<Result> {
+    const deleted = await Promise.all(keys.map((key) => this.delete(key)));
+    return (this.#isKeyv6 ? deleted : deleted.every(Boolean)) as Result;
   }
 
   /** Deletes the keys of the namespace. */

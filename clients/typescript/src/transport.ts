@@ -207,7 +207,8 @@ export class Transport {
       // The write has not been sent, so its outcome is known.
       if (error instanceof NoResponse)
         throw new UnavailableError(error.code, error.message, undefined, { cause: error });
-      if (!(error instanceof DunlinError) || error.problem?.status === 503 || !error.problem) throw error;
+      if (!(error instanceof DunlinError) || !error.problem) throw error;
+      if (error.problem.status === 503 || error instanceof WrongClusterError) throw error;
       isStrong = error.problem.parameter !== undefined && error.message.includes("strong key");
       // The write reports any other error itself.
       if (!isStrong && error.code !== "not_found") return false;
