@@ -155,7 +155,7 @@ class Unfinished:
                     self._watched[event.key] = event.entry.text
                 elif event.type == "delete":
                     self._watched.pop(event.key, None)
-                else:
+                elif event.type == "reset":
                     self._watched.clear()
         return event.cursor
 
