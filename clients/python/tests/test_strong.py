@@ -255,6 +255,20 @@ def test_default_quorum_affects_only_eventual_keys(cluster: Cluster, key: str, d
         assert db.delete_prefix(key) == 1
 
 
+def test_listing_of_strong_keys_ignores_a_low_read_quorum(cluster: Cluster, key: str) -> None:
+    paths = []
+
+    def record(call: Call) -> Reply:
+        paths.append(call.path)
+        return call.forward(cluster.urls[0])
+
+    with proxy(record) as front, Client(front.url, options=Options(r=1)) as db:
+        for prefix, has_quorum in ((key, False), ("eventual/" + key, True)):
+            db.put(prefix, "")
+            db.count(prefix)
+            assert paths[-1].endswith("&r=1") == has_quorum
+
+
 @pytest.mark.parametrize("quorum", ["all", 3])
 def test_quorum_above_a_majority_is_refused(db: Client, key: str, quorum: int | str) -> None:
     db.put(key, "0")

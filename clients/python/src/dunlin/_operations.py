@@ -451,11 +451,15 @@ class Operations:
 
     def page(self, listing: Listing) -> Steps[dict[str, Any]]:
         """Fetches the next page of a listing or a query, which may be short or empty."""
+        sender = self
+        # A listing accepts `r=1` for strong keys, and can then miss an acknowledged write.
+        if str(self.options.r) in ("1", "one") and self.nodes.strong_keys.predict(key_bytes(listing.prefix)):
+            sender = self.with_options(r=None)
         if listing.is_query():
             body = json.dumps(listing.body(PAGE_ITEMS)).encode()
-            response = yield from self.send("POST", "/query", body=body, writes=False, prefix=listing.prefix)
+            response = yield from sender.send("POST", "/query", body=body, writes=False, prefix=listing.prefix)
         else:
-            response = yield from self.send("GET", "/kv", listing.parameters(PAGE_ITEMS), prefix=listing.prefix)
+            response = yield from sender.send("GET", "/kv", listing.parameters(PAGE_ITEMS), prefix=listing.prefix)
         page = response.json()
         listing.advance(page)
         return page
