@@ -82,7 +82,7 @@ pub struct ResponseBody {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ClientError {
     /// A node URL is invalid, or no URL was given.
-    #[error("invalid node URL {0:?}: expected http://HOST:PORT or https://HOST:PORT")]
+    #[error("invalid node URL {0:?}: expected http://HOST:PORT or https://HOST:PORT, without credentials")]
     Url(String),
     /// The URLs lead to several clusters, and the intended one is unknown. The request was not sent.
     #[error(transparent)]
@@ -518,9 +518,15 @@ fn base(url: String) -> Result<String, ClientError> {
             && uri.path() == "/"
     });
     match usable {
-        Some(uri) if uri.query().is_none() => Ok(url.trim_end_matches('/').to_owned()),
-        _ => Err(ClientError::Url(url)),
+        Some(uri) if uri.query().is_none() && !url.contains('@') => Ok(url.trim_end_matches('/').to_owned()),
+        _ => Err(ClientError::Url(without_secrets(&url))),
     }
+}
+
+/// Hides the parts of a URL that can have credentials.
+fn without_secrets(url: &str) -> String {
+    let url = url.rsplit_once('@').map_or_else(|| url.to_owned(), |(_, host)| format!("...@{host}"));
+    url.split_once('?').map_or_else(|| url.clone(), |(start, _)| format!("{start}?..."))
 }
 
 /// Returns `None` unless the response is from a Dunlin node.

@@ -4,6 +4,7 @@ use super::peer::Peer;
 use super::protocol::path::percent_decoded;
 use super::protocol::response::Response;
 use dunlin_host::settings::Durability;
+use dunlin_model::base::shortened_key;
 use dunlin_service::auth::{BearerToken, Caller};
 use hyper::{Method, StatusCode};
 use serde_json::Value;
@@ -16,12 +17,6 @@ const MAX_DENIALS_PER_SECOND: u64 = 10;
 
 /// A path that any client can choose is truncated to this many characters.
 const MAX_PATH_CHARACTERS: usize = 200;
-
-/// A part of a key with this many characters can be a secret, such as a session id.
-const MIN_SECRET_CHARACTERS: usize = 12;
-
-/// The log shows a quarter of such a part, and at most this many characters. They suffice as a prefix to find the key.
-const MAX_SHOWN_CHARACTERS: usize = 8;
 
 /// Writes log lines with the target `dunlin::audit`. They contain no headers, query or body; a handler can add a
 /// description of its change.
@@ -73,24 +68,6 @@ fn redacted_path(path: &str) -> Cow<'_, str> {
     redacted.map_or(path.into(), Cow::Owned)
 }
 
-/// Returns enough of a percent-encoded key to find it, but not to use it.
-fn shortened_key(key: &str) -> String {
-    let separators = ['/', ':', '.'];
-    let mut shown = String::new();
-    for part in key.replace("%2F", "/").replace("%3A", ":").split_inclusive(separators) {
-        let name = part.trim_end_matches(separators);
-        let length = name.chars().count();
-        if length < MIN_SECRET_CHARACTERS {
-            shown.push_str(part);
-        } else {
-            shown.extend(name.chars().take(MAX_SHOWN_CHARACTERS.min(length / 4)));
-            shown.push('*');
-            shown.push_str(part.strip_prefix(name).unwrap_or_default());
-        }
-    }
-    shown
-}
-
 /// Returns whether a response belongs in the audit log as a denial.
 pub(super) fn is_denied(status: StatusCode) -> bool {
     matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::TOO_MANY_REQUESTS)
@@ -132,7 +109,9 @@ impl AuditLog {
         let shown = match key_at.and_then(|at| path.split_at_checked(at)) {
             Some((route, _)) if self.durability == Durability::Memory => format!("{route}..."),
             // A token that was put there by mistake has been cut already.
-            Some((route, key)) if matches!(path, Cow::Borrowed(_)) => format!("{route}{}", shortened_key(key)),
+            Some((route, key)) if matches!(path, Cow::Borrowed(_)) => {
+                format!("{route}{}", shortened_key(&percent_decoded(key).unwrap_or_else(|| key.into())))
+            }
             _ => path.to_string(),
         };
         shown.chars().take(MAX_PATH_CHARACTERS).collect()

@@ -1,6 +1,7 @@
 //! Detects keys that an import writes more than once, which usually means that its key template is not unique.
 
 use super::input::record::Location;
+use dunlin_model::base::shortened_key;
 use std::collections::HashSet;
 use std::hash::BuildHasher;
 
@@ -33,7 +34,7 @@ impl Duplicates {
         Some(format!(
             "{} of the records replaced an earlier record with the same key, for example {location}: key \"{}\"",
             self.count,
-            key.escape_ascii()
+            shortened_key(key)
         ))
     }
 }

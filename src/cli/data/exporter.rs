@@ -9,6 +9,7 @@ use clap::Args;
 use dunlin_api::{BatchOperation, BatchResult, BatchResults, Item, Sibling, text_or_base64};
 use dunlin_client::{Download, Method, Request, RequestError, Upload};
 use dunlin_core::backup::Consistency;
+use dunlin_model::base::shortened_key;
 use hyper::header::IF_MATCH;
 use serde_json::{Value, json};
 use std::io;
@@ -132,7 +133,7 @@ impl<'a> Exporter<'a> {
                 _ => return Ok(()),
             }
         }
-        Err(ExportError::Cluster(anyhow!("key \"{}\" changes faster than it can be read", key.escape_ascii())))
+        Err(ExportError::Cluster(anyhow!("key \"{}\" changes faster than it can be read", shortened_key(&key))))
     }
 
     /// Writes the parts of the item's large values, and returns all its encoded values. Returns `None` if the key has
@@ -165,7 +166,7 @@ impl<'a> Exporter<'a> {
         }
         if is_incomplete {
             self.incomplete += 1;
-            eprintln!("dunlin: key \"{}\": the cluster has lost a part of its value", key.escape_ascii());
+            eprintln!("dunlin: key \"{}\": the cluster has lost a part of its value", shortened_key(key));
         }
         Ok(Some(siblings))
     }

@@ -12,6 +12,7 @@ use super::replace::{ReplaceError, Replaced, replace};
 use super::session::{ClusterArgs, Session};
 use crate::process::escape;
 use clap::Args;
+use dunlin_model::base::shortened_key;
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -293,7 +294,7 @@ impl<'a> Importer<'a> {
         if entry.is_incomplete() {
             self.summary.incomplete += 1;
             let problem = "a value was already incomplete when it was exported, and is left out";
-            self.report(format_args!("{location}: key \"{}\": {problem}", entry.key.escape_ascii()))?;
+            self.report(format_args!("{location}: key \"{}\": {problem}", shortened_key(&entry.key)))?;
             entry.siblings.retain(|sibling| !matches!(sibling.content, Content::Incomplete));
             if entry.siblings.is_empty() {
                 parts.discard().await;
@@ -378,7 +379,7 @@ impl<'a> Importer<'a> {
                 error
             }
         };
-        self.report(format_args!("{location}: key \"{}\": {problem}", key.escape_ascii()))
+        self.report(format_args!("{location}: key \"{}\": {problem}", shortened_key(key)))
     }
 
     fn reject(&mut self, location: &Location, error: &dyn fmt::Display) -> io::Result<()> {

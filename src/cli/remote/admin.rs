@@ -8,6 +8,7 @@ use crate::process::stdout::OutputFormat;
 use anyhow::{Result, anyhow};
 use dunlin_api::{ClusterStatus, MemberStatus, Ready};
 use dunlin_client::{Method, Request, Response, StatusCode};
+use dunlin_model::base::{KeyPrefix, shortened_key};
 use futures_util::future::join_all;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -120,9 +121,12 @@ impl AdminArgs {
         serde_json::from_slice(body).map_err(|error| failed(format!("invalid response: {error}")))
     }
 
-    /// The message has the URL only if there is just one.
+    /// The message has the URL only if there is just one, and it has no credentials. The end of the path can be a key.
     fn error(&self, path: &str, reason: &str) -> anyhow::Error {
-        let url = Some(self.connection.url()).filter(|url| !url.contains(',')).unwrap_or_default();
-        anyhow!("{url}{path}: {reason}")
+        let url = Some(self.connection.url()).filter(|url| !url.contains([',', '@', '?'])).unwrap_or_default();
+        let name_at = path.match_indices('/').nth(2).map_or(path.len(), |(at, _)| at + 1);
+        let (route, name) = path.split_at(name_at);
+        let name = name.parse::<KeyPrefix>().map(|name| shortened_key(name.as_bytes())).unwrap_or_default();
+        anyhow!("{url}{route}{name}: {reason}")
     }
 }

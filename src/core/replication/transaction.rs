@@ -4,7 +4,7 @@ use super::command::Condition;
 use super::{ContentPatch, Explain, NewContent, Operation, Outcome};
 use bytes::Bytes;
 use dunlin_model::base::limits::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_KEYS, MAX_TRANSACTION_VALUE_BYTES};
-use dunlin_model::base::{Key, KeyPrefix, Keyspace, NodeId, WallTime};
+use dunlin_model::base::{Key, KeyPrefix, Keyspace, NodeId, WallTime, shortened_key};
 use dunlin_model::causal::DotSet;
 use dunlin_model::filter::PatchError;
 use dunlin_model::ring::{PartitionId, Partitioning};
@@ -336,10 +336,10 @@ pub struct OpenTransaction {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum TransactionError {
     /// A key or prefix is not in a strong namespace.
-    #[error("\"{0}\" is not in a strong namespace")]
+    #[error("\"{}\" is not in a strong namespace", shortened_key(.0.as_bytes()))]
     NotStrong(KeyPrefix),
     /// An exclusive transaction of another client covers the key.
-    #[error("an exclusive transaction has made the prefix \"{0}\" read-only")]
+    #[error("an exclusive transaction has made the prefix \"{}\" read-only", shortened_key(.0.as_bytes()))]
     Locked(KeyPrefix),
     /// Other transactions held a key until the timeout.
     #[error("the keys could not be locked within the timeout; other transactions may hold them")]
@@ -351,7 +351,10 @@ pub enum TransactionError {
     #[error("the transaction does not exist; it has ended or expired, or its node has restarted")]
     NotFound,
     /// An increment found a value that is not a decimal signed 64-bit integer, or its result is not one.
-    #[error("the value of \"{0}\" is not a decimal signed 64-bit integer, or would overflow; nothing was written")]
+    #[error(
+        "the value of \"{}\" is not a decimal signed 64-bit integer, or would overflow; nothing was written",
+        shortened_key(.0.as_bytes())
+    )]
     NotIncrementable(KeyPrefix),
     /// The node that holds the transaction cannot be reached.
     #[error("the node that holds the transaction is unreachable; repeat the request, or run a new transaction")]
@@ -378,7 +381,7 @@ pub enum TransactionError {
     #[error("the caller no longer has the write role for all written keys, so the transaction was aborted")]
     Forbidden,
     /// A patch does not apply to the value of this strong or eventual key.
-    #[error("cannot patch \"{0}\", so nothing was written: {1}")]
+    #[error("cannot patch \"{key}\", so nothing was written: {1}", key = shortened_key(.0.as_bytes()))]
     Patch(KeyPrefix, Box<PatchError>),
     /// The idempotency record belongs to another request.
     #[error("the idempotency key was used for a different request on the same keys; nothing was written")]

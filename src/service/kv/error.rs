@@ -5,7 +5,7 @@ use crate::usage::QuotaError;
 use dunlin_api::Blocked;
 use dunlin_core::large::UploadError;
 use dunlin_core::replication::Failure;
-use dunlin_model::base::KeyPrefix;
+use dunlin_model::base::{KeyPrefix, shortened_key};
 use dunlin_model::causal::TokenError;
 use dunlin_model::filter::PatternError;
 use dunlin_runtime::handle::CoreHandle;
@@ -45,7 +45,7 @@ pub enum ServiceError {
     )]
     CounterInTransaction,
     /// An increment names this eventual key, which is not a counter.
-    #[error("increment needs a counter or a strong key, but {0:?} is neither")]
+    #[error("increment needs a counter or a strong key, but \"{}\" is neither", shortened_key(.0.as_bytes()))]
     NotCounter(KeyPrefix),
     /// The request has an idempotency key, which cannot be honored for this reason.
     #[error("{0}")]

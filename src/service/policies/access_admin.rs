@@ -184,6 +184,7 @@ impl AccessAdmin {
 
     /// Changes the given fields of a user. Fails if the user does not exist, or is removed first.
     pub async fn update_user(&self, name: &str, request: UserRequest) -> Result<(), AccessError> {
+        check_user_name(name)?;
         match self.write_user(name, request, PolicyEdit::Update).await {
             Err(AccessError::Policy(PolicyError::Removed)) => Err(AccessError::NotFound(format!("user {name:?}"))),
             result => result,
@@ -214,6 +215,8 @@ impl AccessAdmin {
 
     /// Removes a user, and revokes its recorded certificates.
     pub async fn remove_user(&self, name: &str) -> Result<(), AccessError> {
+        // An error must not repeat `name:password`.
+        check_user_name(name)?;
         let checking = self.checking.lock().await;
         let policy = policy_of_user(name);
         self.check_exists(&policy, || format!("user {name:?}"))?;

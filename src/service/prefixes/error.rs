@@ -3,7 +3,7 @@
 use crate::kv::ServiceError;
 use crate::layouts::error::LayoutServiceError;
 use dunlin_api::Blocked;
-use dunlin_model::base::KeyPrefix;
+use dunlin_model::base::{KeyPrefix, shortened_key};
 use dunlin_model::policy::PolicyError;
 use dunlin_model::ring::{CounterKeysError, LayoutError, PartitionRuleError};
 
@@ -12,7 +12,8 @@ use dunlin_model::ring::{CounterKeysError, LayoutError, PartitionRuleError};
 pub enum PrefixAdminError {
     /// The prefix has this key. Nothing was changed.
     #[error(
-        "the consistency, type and partition keys of a prefix can change only while it has no keys, but the key {0:?} exists; choose another prefix, or export and delete its keys first"
+        "the consistency, type and partition keys of a prefix can change only while it has no keys, but the key \"{}\" exists; choose another prefix, or export and delete its keys first",
+        shortened_key(.0.as_bytes())
     )]
     NotEmpty(KeyPrefix),
     /// The nodes would make all keys strong again. Nothing was changed.

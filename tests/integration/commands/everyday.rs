@@ -169,3 +169,34 @@ fn quorum_options_work_on_a_prefix_with_strong_keys() {
         assert_eq!(succeeds(&words("list", &url)), "");
     }
 }
+
+#[test]
+fn errors_have_no_whole_key_or_credential() {
+    const SECRET: &str = "0123456789abcdef0123456789abcdef";
+    let (cluster, node) = single_node(&[]);
+    let url = node.url();
+    succeeds(&words("namespace set strong/ --consistency strong", &url));
+    for prefix in ["session", "strong"] {
+        succeeds(&words(&format!("put {prefix}/{SECRET} text"), &url));
+    }
+    let file = cluster.path("import.jsonl");
+    std::fs::write(&file, json!({"key": format!("session/{SECRET}"), "value": "v", "ttl": "x"}).to_string()).unwrap();
+    for line in [
+        format!("increment session/{SECRET}"),
+        format!("increment strong/{SECRET}"),
+        format!("patch session/{SECRET} {{}}"),
+        format!("cluster ring session/{SECRET} --cluster-id {:032}", 1),
+        format!("user remove ada:{SECRET}"),
+        format!("import {}", file.display()),
+        "namespace set session/ --type counter".into(),
+    ] {
+        let output = fails(&words(&line, &url), "01234567*");
+        assert!(!output.contains(SECRET), "{output}");
+    }
+    for url in [url.replace("//", &format!("//ada:{SECRET}@")), format!("{url}/?access_token={SECRET}")] {
+        for line in ["get k", "user list"] {
+            let output = fails(&words(line, &url), "without credentials");
+            assert!(!output.contains(SECRET), "{output}");
+        }
+    }
+}

@@ -11,6 +11,7 @@ use crate::process::exit::usage;
 use crate::serve::migrate::check_directory;
 use anyhow::{Result, anyhow};
 use dunlin_host::process::open_files::OpenFiles;
+use dunlin_model::base::shortened_key;
 use dunlin_runtime::maintenance::restore::{restore_node, verify_node};
 use dunlin_store::{Encryption, SecretKey};
 use serde_json::json;
@@ -48,7 +49,7 @@ fn restore_file(options: &Restore, path: &Path, encryption: Option<Encryption>) 
     let description = format!("{contents} from {}{origin}", contents.created_at);
     if options.check {
         for key in &file.incomplete {
-            eprintln!("key \"{}\": a value was already incomplete when it was backed up", key.escape_ascii());
+            eprintln!("key \"{}\": a value was already incomplete when it was backed up", shortened_key(key));
         }
         return options.format.print(&json!({"contents": contents}), &format!("the backup is intact: {description}\n"));
     }

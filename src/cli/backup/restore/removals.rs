@@ -4,7 +4,7 @@ use crate::backup::runs::Run;
 use crate::data::session::{Session, describe_problem};
 use anyhow::{Result, bail};
 use dunlin_client::{Method, Request, StatusCode, escaped};
-use dunlin_model::base::KeyPrefix;
+use dunlin_model::base::{KeyPrefix, shortened_key};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use hyper::header::IF_MATCH;
 
@@ -29,7 +29,7 @@ async fn delete_key(session: &Session, key: &[u8]) -> Result<()> {
     // The condition makes the delete independent of `blind_writes`.
     let response = session.send(|| session.with_options(Request::delete(key).header(IF_MATCH, "*"))).await?;
     if !response.status.is_success() && response.status != StatusCode::PRECONDITION_FAILED {
-        bail!("cannot delete the key \"{}\": {}", key.escape_ascii(), describe_problem(&response));
+        bail!("cannot delete the key \"{}\": {}", shortened_key(key), describe_problem(&response));
     }
     Ok(())
 }
