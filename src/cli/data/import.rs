@@ -217,7 +217,6 @@ impl<'a> Importer<'a> {
                 // These do not count as problems, so that many links cannot hide a failure.
                 writeln!(self.stderr, "dunlin: {}: skipped, because {reason}", escape::line(location.to_string()))
             }
-            Record::Warning(warning) => self.report(format_args!("{location}: warning: {warning}")),
             Record::Note(note) => writeln!(self.stderr, "note: {}", escape::line(note)),
             Record::Invalid(error) => self.reject(&location, &error),
         }

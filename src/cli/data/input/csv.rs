@@ -15,8 +15,8 @@ use std::io::{self, BufRead};
 /// Number of bytes of a field that are decoded in one step.
 const DECODE_BUFFER_BYTES: usize = 1024;
 
-const MERGED_NULLS: &str = "empty fields with and without quotes are stored alike; to keep the NULLs of a database, \
-                            export its text format and pass --quotes text";
+const AMBIGUOUS_NULLS: &str = "the input has empty fields with and without quotes; import it again with --quotes \
+                               postgres if the latter are NULL, or with --quotes csv if both are empty strings";
 
 const STRING_NUMBERS: &str = "numbers were stored as strings; to compare or sort them, import again and add --numbers";
 
@@ -25,11 +25,16 @@ const STRING_NUMBERS: &str = "numbers were stored as strings; to compare or sort
 pub(super) enum Quotes {
     /// Quotes enclose a field, as in the files of spreadsheets
     Csv,
+    /// The CSV of PostgreSQL: like csv, but an empty field without quotes is null
+    Postgres,
     /// The text format of PostgreSQL and MySQL: a backslash starts an escape, \N is null, and quotes are ordinary characters
     Text,
     /// Quotes and backslashes are ordinary characters
     None,
-    /// Like `Csv`, but a row with escapes is refused. This is the default for delimiters other than commas and tabs.
+    /// Like `Csv`, but input that seems to have NULLs is refused. This is the default for commas.
+    #[value(skip)]
+    DefaultCsv,
+    /// Like `DefaultCsv`, but a row with escapes is refused. This is the default for delimiters other than commas and tabs.
     #[value(skip)]
     AssumedCsv,
     /// A row with quotes or escapes is refused. This is the default for tabs, with which all meanings are common.
@@ -80,7 +85,6 @@ struct CsvRows<R> {
 struct EmptyFields {
     has_quoted: bool,
     has_unquoted: bool,
-    is_reported: bool,
 }
 
 impl CsvRecords {
@@ -108,9 +112,6 @@ impl CsvRecords {
 
     /// Reads the next row. Fails if the row exceeds the limits.
     pub(super) fn read(&mut self) -> io::Result<Option<(Location, Record)>> {
-        if let Some(warning) = self.rows.take_warning() {
-            return Ok(Some(warning));
-        }
         let Some(row) = self.rows.read()? else { return Ok(self.take_numbers_note()) };
         let location = Location::Line(row.first_line);
         Ok(Some((location, self.convert(row).unwrap_or_else(Record::Invalid))))
@@ -194,7 +195,7 @@ impl CsvRecords {
 impl<R: BufRead + Send> Rows for CsvRows<R> {
     fn read(&mut self) -> io::Result<Option<Row>> {
         let Some(first_line) = self.skip_line_breaks()? else { return Ok(None) };
-        let mut fields: Vec<Vec<u8>> = Vec::new();
+        let mut fields: Vec<Option<Vec<u8>>> = Vec::new();
         let mut row_bytes = 0;
         let mut has_quotes = false;
         let mut has_valid_quotes = true;
@@ -223,40 +224,34 @@ impl<R: BufRead + Send> Rows for CsvRows<R> {
                             has_valid_quotes = false;
                         }
                     }
-                    if field.is_empty() && source.starts_with(b"\"") {
-                        self.empty_fields.has_quoted = true;
-                    } else if field.is_empty() {
-                        self.empty_fields.has_unquoted = true;
-                    }
+                    let is_null = field.is_empty() && self.is_empty_field_null(&source);
                     source.clear();
-                    fields.push(std::mem::take(&mut field));
+                    fields.push(if is_null { None } else { Some(std::mem::take(&mut field)) });
                     if record_end {
                         break;
                     }
                 }
             }
         }
+        let EmptyFields { has_quoted, has_unquoted } = self.empty_fields;
+        if has_quoted && has_unquoted && matches!(self.quotes, Quotes::DefaultCsv | Quotes::AssumedCsv) {
+            return Err(io::Error::other(format!("line {first_line}: {AMBIGUOUS_NULLS}")));
+        }
+        let line = || Vec::from_iter(fields.iter().flatten().map(Vec::as_slice)).join(&self.delimiter);
         let fields = match self.quotes {
             Quotes::Unknown if has_quotes => Err(RecordError::AmbiguousQuote(self.line)),
-            Quotes::Csv | Quotes::AssumedCsv if !has_valid_quotes => Err(RecordError::Quoting(self.line)),
-            Quotes::Unknown | Quotes::AssumedCsv if has_escapes(&fields.join(&self.delimiter), self.delimiter) => {
+            Quotes::Csv | Quotes::Postgres | Quotes::DefaultCsv | Quotes::AssumedCsv if !has_valid_quotes => {
+                Err(RecordError::Quoting(self.line))
+            }
+            Quotes::Unknown | Quotes::AssumedCsv if has_escapes(&line(), self.delimiter) => {
                 Err(RecordError::AmbiguousBackslash)
             }
             _ => fields
                 .into_iter()
-                .map(|field| String::from_utf8(field).map(Some).map_err(|_| RecordError::NotUtf8))
+                .map(|field| field.map(String::from_utf8).transpose().map_err(|_| RecordError::NotUtf8))
                 .collect(),
         };
         Ok(Some(Row { first_line, fields }))
-    }
-
-    fn take_warning(&mut self) -> Option<(Location, Record)> {
-        let EmptyFields { has_quoted, has_unquoted, is_reported } = self.empty_fields;
-        if is_reported || !has_quoted || !has_unquoted {
-            return None;
-        }
-        self.empty_fields.is_reported = true;
-        Some((Location::Line(self.line), Record::Warning(MERGED_NULLS)))
     }
 }
 
@@ -264,6 +259,16 @@ impl<R: BufRead> CsvRows<R> {
     fn new(input: R, delimiter: u8, quotes: Quotes) -> Self {
         let parser = ReaderBuilder::new().delimiter(delimiter).quoting(quotes != Quotes::None).build();
         CsvRows { input, parser, delimiter, quotes, line: 0, last_byte: b'\n', empty_fields: EmptyFields::default() }
+    }
+
+    /// Records the form of an empty field, which `source` has. Returns whether it stands for NULL.
+    fn is_empty_field_null(&mut self, source: &[u8]) -> bool {
+        if source.starts_with(b"\"") {
+            self.empty_fields.has_quoted = true;
+            return false;
+        }
+        self.empty_fields.has_unquoted = true;
+        self.quotes == Quotes::Postgres
     }
 
     /// Returns the line on which the next row starts, or `None` at the end of the input.

@@ -135,9 +135,10 @@ fn read_start(mut file: &File) -> io::Result<Vec<u8>> {
     Ok(start)
 }
 
-/// An imported directory is often a web site, whose visitors must not read these entries.
+/// An imported directory is often a web site, whose visitors must not read hidden files. RFC 8615 reserves one name for
+/// public ones.
 fn is_private(name: &str) -> bool {
-    matches!(name, ".git" | ".env") || name.starts_with(".env.")
+    name.starts_with('.') && name != ".well-known"
 }
 
 impl Iterator for Directory {
@@ -150,7 +151,7 @@ impl Iterator for Directory {
                     if entry.file_type().is_dir() {
                         self.entries.skip_current_dir();
                     }
-                    let skipped = Record::Skipped("it usually holds secrets; store it with a separate command");
+                    let skipped = Record::Skipped("hidden files often hold secrets; store it with a separate command");
                     return Some((Location::File(entry.into_path()), skipped));
                 }
                 // The root may be a link to a directory.

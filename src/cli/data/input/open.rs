@@ -158,7 +158,7 @@ impl InputArgs {
         match self.quotes {
             Some(quotes) => quotes,
             None if delimiter == b'\t' => Quotes::Unknown,
-            None if delimiter == b',' || self.extension() == "csv" => Quotes::Csv,
+            None if delimiter == b',' || self.extension() == "csv" => Quotes::DefaultCsv,
             None => Quotes::AssumedCsv,
         }
     }

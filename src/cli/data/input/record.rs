@@ -25,8 +25,6 @@ pub(crate) enum Record {
     New(NewValue),
     /// A directory entry that is not imported, with the reason.
     Skipped(&'static str),
-    /// A remark about earlier records, which does not affect the exit status.
-    Warning(&'static str),
     /// A remark about the whole input, which is printed without a location.
     Note(String),
     Invalid(RecordError),

@@ -1,6 +1,6 @@
 //! The rows that CSV and database dumps have in common.
 
-use super::record::{Location, Record, RecordError};
+use super::record::RecordError;
 use std::io;
 
 /// Maximum size of a row. After a missing quote, the rest of the input can be one row.
@@ -19,9 +19,4 @@ pub(super) struct Row {
 pub(super) trait Rows: Send {
     /// Reads the next row that is not an empty line. An error means that the rest of the input cannot be read.
     fn read(&mut self) -> io::Result<Option<Row>>;
-
-    /// Returns a warning about the rows so far, unless it has been returned before.
-    fn take_warning(&mut self) -> Option<(Location, Record)> {
-        None
-    }
 }

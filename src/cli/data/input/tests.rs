@@ -28,7 +28,6 @@ fn describe((location, record): (Location, Record)) -> String {
     match record {
         Record::Exported(_) => format!("{location}: exported"),
         Record::Skipped(_) => format!("{location}: skipped"),
-        Record::Warning(warning) => format!("{location}: {warning}"),
         Record::Note(note) => note,
         Record::Invalid(error) => format!("{location}: {error}"),
         Record::New(value) => {
@@ -180,7 +179,7 @@ fn directory_yields_only_its_own_regular_files() {
     let temporary = tempfile::tempdir().unwrap();
     let root = temporary.path().join("root");
     fs::create_dir_all(root.join("a")).unwrap();
-    for (name, contents) in [("../secret", "s"), (".empty", ""), ("a/b.HTML", "b")] {
+    for (name, contents) in [("../secret", "s"), ("_empty", ""), ("a/b.HTML", "b")] {
         fs::write(root.join(name), contents).unwrap();
     }
     for (name, target) in [("a/up", ".."), ("in.txt", "a/b.HTML"), ("loop", "loop"), ("out", "../secret")] {
@@ -193,7 +192,7 @@ fn directory_yields_only_its_own_regular_files() {
     let open = |key| Command::parse_from(["import", link.to_str().unwrap(), "--key", key]).input.open();
     let found = Vec::from_iter(open("s/{path}").unwrap().map(|record| describe(record.unwrap())));
     let expected = [
-        ".empty: s/.empty =  ()",
+        "_empty: s/_empty =  ()",
         "a/b.HTML: s/a/b.HTML = b (text/html)",
         "a/up: skipped",
         "in.txt: s/in.txt = b (text/plain)",
@@ -344,30 +343,34 @@ fn ambiguous_backslashes_are_refused() {
 }
 
 #[test]
-fn csv_that_distinguishes_null_from_an_empty_string_causes_one_warning() {
-    let expected = [
-        "line 2: 1 = ",
-        r#"line 5: 2 = {"id":"2","n":"","note":""}"#,
-        r#"line 6: 3 = {"id":"3","n":"0","note":""}"#,
-        "line 6: empty fields with and without quotes",
-        r#"line 7: 4 = {"id":"4","n":"0","note":"\\N"}"#,
-        "line 8: 5 = ",
-        "line 9: 6 = ",
-        "line 10: 7 = ",
-        "line 11: 8 = ",
-        "numbers were stored as strings",
-    ];
-    check("--key {id}", include_str!("samples/postgres.csv"), &expected);
+fn csv_that_distinguishes_null_from_an_empty_string_needs_the_meaning_of_its_quotes() {
+    let sample = include_str!("samples/postgres.csv");
+    check("--key {id}", sample, &["line 6: the input has empty fields with and without quotes"]);
+    for (quotes, unquoted) in [("postgres", "null"), ("csv", r#""""#)] {
+        let expected = [
+            "line 2: 1 = ",
+            &format!(r#"line 5: 2 = {{"id":"2","n":{unquoted},"note":{unquoted}}}"#),
+            r#"line 6: 3 = {"id":"3","n":"0","note":""}"#,
+            r#"line 7: 4 = {"id":"4","n":"0","note":"\\N"}"#,
+            "line 8: 5 = ",
+            "line 9: 6 = ",
+            "line 10: 7 = ",
+            "line 11: 8 = ",
+            "numbers were stored as strings",
+        ];
+        check(&format!("--key {{id}} --quotes {quotes}"), sample, &expected);
+    }
 }
 
 #[test]
-fn repository_and_environment_files_are_skipped() {
+fn hidden_files_are_skipped() {
     let root = tempfile::tempdir().unwrap();
     fs::create_dir(root.path().join(".git")).unwrap();
-    for name in [".git/config", ".env", ".env.local", ".nojekyll"] {
+    fs::create_dir(root.path().join(".well-known")).unwrap();
+    for name in [".git/config", ".env", ".netrc", ".well-known/.htpasswd", ".well-known/security.txt"] {
         fs::write(root.path().join(name), "x").unwrap();
     }
     let records = Command::parse_from(["import", root.path().to_str().unwrap()]).input.open().unwrap();
     let skipped = Vec::from_iter(records.map(|record| matches!(record, Ok((_, Record::Skipped(_))))));
-    assert_eq!(skipped, [true, true, true, false]);
+    assert_eq!(skipped, [true, true, true, true, false]);
 }
