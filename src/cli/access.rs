@@ -122,10 +122,12 @@ pub(super) struct SetNamespace {
     /// Compression of new values: none, lz4 (faster) or zstd (smaller) [default: each node's storage.compression]
     #[arg(long, value_parser = named::<Compression>)]
     compression: Option<Compression>,
-    /// Index this field for `dunlin find`: a JSON Pointer such as /city, or '' for the whole value. Repeat it to
-    /// name all indexes of the namespace
+    /// Add an index for `dunlin find` on this field: a JSON Pointer such as /city, or '' for the whole value. Repeatable
     #[arg(long = "index", alias = "indexes", value_name = "FIELD")]
     indexes: Vec<String>,
+    /// Remove the index on this field. Repeatable
+    #[arg(long, value_name = "FIELD")]
+    drop_index: Vec<String>,
     /// Quota for one copy of all data with this prefix, e.g. 1000000 or 10GiB [default: unlimited]
     #[arg(long, value_name = "SIZE")]
     max_bytes: Option<ByteSize>,
@@ -276,7 +278,7 @@ impl SetNamespace {
         let Namespaces { namespaces, used_bytes, .. } = admin.request(Method::GET, "/admin/namespaces", None)?;
         let own = namespaces.iter().find(|other| other.prefix == *prefix);
         let before = own.map(|own| own.settings.clone()).unwrap_or_default();
-        let changes = self.patch()?;
+        let changes = self.patch(before.indexes.as_deref().unwrap_or_default())?;
         // An unset shell variable must not make the keys of other applications expire, or their writes fail.
         let changes_ttl = self.ttl.is_some() && self.ttl != before.ttl_ms;
         let changes_quota = self.max_bytes.is_some_and(|size| Some(size.as_u64()) != before.max_bytes);
@@ -287,17 +289,30 @@ impl SetNamespace {
             }
         }
         let set: Value = admin.request(Method::PATCH, &namespace_path(prefix), Some(json!(changes).to_string()))?;
-        if !self.indexes.is_empty() {
-            for index in before.indexes.iter().flat_map(|all| all.iter()).filter(|old| !self.indexes.contains(old)) {
-                eprintln!("removed the index {index:?}, because --index names all indexes");
-            }
-        }
         admin.show(&set, &namespace_table(&json!({"namespaces": [set], "used_bytes": used_bytes})))?;
         report_reach(admin, prefix, &namespaces)
     }
 
-    /// Returns the changes that the options name.
-    fn patch(&self) -> Result<NamespacePatch> {
+    /// Returns all indexes after the change, unless the options name none.
+    fn indexes_after(&self, before: &[String]) -> Result<Option<Vec<String>>> {
+        if self.indexes.is_empty() && self.drop_index.is_empty() {
+            return Ok(None);
+        }
+        if let Some(field) = self.drop_index.iter().find(|field| !before.contains(field)) {
+            bail!("the namespace has no index on {field:?}, only on {before:?}");
+        }
+        let mut indexes = before.to_vec();
+        indexes.retain(|field| !self.drop_index.contains(field));
+        for field in &self.indexes {
+            if !indexes.contains(field) {
+                indexes.push(field.clone());
+            }
+        }
+        Ok(Some(indexes))
+    }
+
+    /// Returns the changes that the options name, for a namespace that has these `indexes`.
+    fn patch(&self, indexes: &[String]) -> Result<NamespacePatch> {
         let options = [
             ("conflicts", "conflicts", json!(self.conflicts)),
             ("blind-writes", "blind_writes", json!(self.blind_writes)),
@@ -310,7 +325,7 @@ impl SetNamespace {
             ("sloppy", "sloppy", json!(self.sloppy)),
             ("max-bytes", "max_bytes", json!(self.max_bytes.map(|size| size.as_u64()))),
             ("compression", "compression", json!(self.compression)),
-            ("index", "indexes", json!(Some(&self.indexes).filter(|indexes| !indexes.is_empty()))),
+            ("index", "indexes", json!(self.indexes_after(indexes)?)),
         ];
         let mut fields = Map::new();
         for (option, field, value) in options {

@@ -154,18 +154,11 @@ impl Listing {
     }
 }
 
-/// Returns the command that adds an index on `field` to the namespace of `prefix`, or to a new namespace. It repeats the
-/// existing indexes, because it replaces them.
+/// Returns the command that adds an index on `field` to the namespace of `prefix`, or to a new namespace.
 fn index_command(namespaces: &Namespaces, prefix: &[u8], field: &Pointer) -> String {
-    let (name, existing) = match namespaces.matches(prefix).next() {
-        Some((name, namespace)) => (name.as_bytes(), namespace.indexes.as_deref()),
-        None => (prefix, None),
-    };
-    let mut command = format!("dunlin namespace set {}", shell_word(&String::from_utf8_lossy(name)));
-    for field in existing.into_iter().flatten().map(String::as_str).chain([field.as_str()]) {
-        command += &format!(" --index {}", shell_word(field));
-    }
-    command
+    let name = namespaces.matches(prefix).next().map_or(prefix, |(name, _)| name.as_bytes());
+    let name = shell_word(&String::from_utf8_lossy(name));
+    format!("dunlin namespace set {name} --index {}", shell_word(field.as_str()))
 }
 
 fn shell_word(text: &str) -> String {

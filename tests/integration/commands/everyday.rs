@@ -57,8 +57,10 @@ fn settings_change_only_if_they_are_named() {
     );
     expected["indexes"] = json!(["/u"]);
     assert_eq!(set("--index /u"), expected);
-    let output = run("namespace set s/ --index /v");
-    assert!(output.contains("60000") && output.contains("removed the index \"/u\""), "{output}");
+    assert_eq!(set("--index /v --index /u")["indexes"], json!(["/u", "/v"]));
+    assert_eq!(set("--index /w")["indexes"], json!(["/u", "/v", "/w"]));
+    assert_eq!(set("--drop-index /v --drop-index /w"), expected);
+    fails(&words("namespace set s/ --drop-index /v", &url), "no index on");
     fails(&words("namespace set s/ --ttl 1h --unset ttl", &url), "cannot be combined");
     assert_eq!(
         set("--unset ttl,conflicts,blind-writes,r,w,sloppy,compression,max-bytes,index"),

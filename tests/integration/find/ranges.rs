@@ -48,7 +48,7 @@ fn listings_take_bounds_a_direction_a_delimiter_and_an_order() {
     let top = json!({"prefix": "k/", "order_by": "/score", "reverse": true});
     ok(&cluster.send(set_namespace("k", &json!({"indexes": [""]}))));
     let problem = expect_problem(400, "parameter_invalid", cluster.send(post("/query", &top)));
-    assert!(problem["detail"].as_str().unwrap().contains("`dunlin namespace set k --index '' --index /score`"));
+    assert!(problem["detail"].as_str().unwrap().contains("`dunlin namespace set k --index /score`"));
     ok(&cluster.send(set_namespace("k", &json!({"indexes": ["/score"]}))));
     assert_eq!(names(&cluster, top), "k/b/2 k/a k/c k/b/1");
     let positive = json!({"prefix": "k/", "order_by": "/score", "where": [{"field": "/score", "gt": 0}]});
