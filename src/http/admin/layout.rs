@@ -217,6 +217,7 @@ impl From<LayoutServiceError> for Problem {
                 | Obstacle::Returned(_)
                 | Obstacle::NoKey(_)
                 | Obstacle::NotDurable(_)
+                | Obstacle::FewerReplicas { .. }
                 | Obstacle::QuorumTooLarge { .. },
             ) => Code::PreconditionFailed,
             Error::Unknown { .. } | Error::Alive(_) | Error::Change(_) => Code::ParameterInvalid,

@@ -73,6 +73,17 @@ pub enum Obstacle {
          storage.durability = fsync"
     )]
     NotDurable(String),
+    /// Removing nodes would lower the number of replicas.
+    #[error(
+        "this change leaves too few nodes for the {before} replicas of each key. Add a node in the same change, or run \
+         `dunlin cluster replicas {after}` to accept fewer, and apply it again. `dunlin cluster abort` discards it"
+    )]
+    FewerReplicas {
+        /// The current number of replicas.
+        before: usize,
+        /// The number of replicas after the change.
+        after: usize,
+    },
     /// A configured quorum would exceed the number of replicas.
     #[error(
         "this change leaves {replicas} replicas of each key, but {quorums}; first lower \
@@ -161,6 +172,16 @@ pub(super) fn check_new_nodes(cluster: &ClusterSnapshot, next: &Layout) -> Resul
         if next.strong_generation().is_some() && settings.is_some_and(|settings| !settings.can_vote()) {
             return Err(Obstacle::NotDurable(node.name.clone()));
         }
+    }
+    Ok(())
+}
+
+/// Checks that only a lower replication factor or a dead node lowers the number of replicas. The replicas of a dead node
+/// are lost already, and an unchanged factor restores them with the next new node.
+pub(super) fn check_replication_factor(current: &Layout, next: &Layout) -> Result<(), Obstacle> {
+    let survivors = current.nodes.iter().filter(|node| !next.dead.contains(&node.id)).count();
+    if next.copies() < current.copies().min(survivors).min(next.replicas) {
+        return Err(Obstacle::FewerReplicas { before: current.copies(), after: next.copies() });
     }
     Ok(())
 }

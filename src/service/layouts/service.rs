@@ -2,8 +2,8 @@
 
 use super::change_resolver::{ChangeResolver, layout_node};
 use super::checks::{
-    Force, Obstacle, check_majority, check_new_nodes, check_quorums, check_replicas, check_space, check_still_down,
-    find_blocking_nodes,
+    Force, Obstacle, check_majority, check_new_nodes, check_quorums, check_replicas, check_replication_factor,
+    check_space, check_still_down, find_blocking_nodes,
 };
 use super::error::LayoutServiceError;
 use super::staged_file::{StagedFile, dead_node};
@@ -122,6 +122,7 @@ impl LayoutService {
         self.check_new_nodes(&next).await?;
         if force == Force::No {
             check_quorums(&self.members(), &next)?;
+            check_replication_factor(&layout, &next)?;
             check_space(&plan, &*self.reports.collect().await)?;
         }
         Ok(plan)

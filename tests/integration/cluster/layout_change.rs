@@ -402,6 +402,16 @@ fn majority_with_wiped_disks_bootstraps_from_the_survivor() {
 }
 
 #[test]
+fn removal_lowers_the_replicas_only_together_with_the_replication_factor() {
+    let (_cluster, [a, _b, _c]) = three_nodes();
+    let output = dunlin().args(["cluster", "apply", "--remove", "c", "--url", &a.url()]).output().unwrap();
+    let text = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(!output.status.success() && text.contains("`dunlin cluster replicas 2`"), "{text}");
+    operate(&a, &["replicas", "2"]);
+    assert!(operate(&a, &["apply", "--wait", "--remove", "c"]).contains("nodes: a, b; replicas: 2"));
+}
+
+#[test]
 fn second_of_two_conflicting_layout_changes_is_rejected() {
     let (_cluster, [a, b, c]) = three_nodes();
     operate(&a, &["weight", "a", "2"]);

@@ -77,6 +77,17 @@ pub(crate) async fn apply(harness: &mut Harness, at: usize, words: &[&str]) -> R
     let operator = harness.cluster.operator();
     let url = harness.cluster.nodes[at].url();
     operator.cluster_command(&url, words).await?;
+    let replicas = harness.cluster.replicas;
+    if harness.cluster.nodes.len() == replicas {
+        // Without a spare node, each key loses a replica until the node joins again.
+        match words {
+            ["leave", _] => {
+                operator.cluster_command(&url, &["replicas", &(replicas - 1).to_string()]).await.map(drop)?
+            }
+            ["join", _] => operator.cluster_command(&url, &["replicas", &replicas.to_string()]).await.map(drop)?,
+            _ => {}
+        }
+    }
     let version = harness.probe().plan(at).await?.version.after;
     operator.cluster_command(&url, &APPLY).await?;
     harness.log_event(&format!("{}: applied layout {version}", words.join(" ")));
