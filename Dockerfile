@@ -1,6 +1,7 @@
 # Builds an image that runs one node:
 #
 #   docker build --tag dunlin .
+#   docker run --rm --volume dunlin:/data dunlin serve --init --tls-require-https=false
 #   docker run --publish 8101:8101 --volume dunlin:/data dunlin
 #
 # To use an existing binary instead of compiling, add `--build-context binary=DIR`, where DIR contains `dunlin`.
@@ -26,9 +27,11 @@ FROM ${RUNTIME_IMAGE}
 RUN install --directory --owner 65532 --group 65532 /data
 COPY --from=binary /dunlin /usr/local/bin/dunlin
 USER 65532:65532
-ENV DUNLIN_NODE_DATA_DIR=/data \
-    DUNLIN_NODE_HTTP_ADDRESS=[::]:8101 \
-    DUNLIN_NODE_PEER_ADDRESS=0.0.0.0:7400
+# A mounted configuration file overrides these. A container without its volume must not create another cluster.
+ENV DUNLIN_DEFAULT_NODE_DATA_DIR=/data \
+    DUNLIN_DEFAULT_NODE_HTTP_ADDRESS=[::]:8101 \
+    DUNLIN_DEFAULT_NODE_PEER_ADDRESS=0.0.0.0:7400 \
+    DUNLIN_DEFAULT_CLUSTER_AUTO_CREATE=false
 VOLUME /data
 # HTTP, peer data and membership.
 EXPOSE 8101/tcp 7400/udp 7401/udp

@@ -4,11 +4,13 @@
 #     --nodes dunlin-0=dunlin-0.dunlin:7400,dunlin-1=dunlin-1.dunlin:7400,dunlin-2=dunlin-2.dunlin:7400
 #   kubectl create secret generic dunlin --from-file=cluster
 #   kubectl apply -f configs/kubernetes.yaml
+#   own=$(kubectl exec dunlin-0 -- cat /data/node/admin-token)
+#   token=$(kubectl exec dunlin-0 -- dunlin token create --role admin --token "$own")
 #
 # To add nodes:
 #
 #   kubectl scale statefulset dunlin --replicas 5
-#   kubectl exec dunlin-0 -- dunlin cluster apply --wait --add dunlin-3,dunlin-4
+#   kubectl exec dunlin-0 -- dunlin cluster apply --wait --add dunlin-3,dunlin-4 --token "$token"
 #
 # See docs/guide/containers.md for removing nodes, HTTPS and certificate rotation.
 
@@ -46,7 +48,7 @@ spec:
   selector:
     matchLabels: {app: dunlin}
 ---
-# HTTP is unauthenticated until a user or token exists, so only pods labeled dunlin-client may connect.
+# Only pods labeled dunlin-client may connect.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -84,6 +86,7 @@ spec:
     metadata:
       labels: {app: dunlin}
       annotations:
+        # The scraper needs a token with the role metrics.
         prometheus.io/scrape: "true"
         prometheus.io/port: "8101"
     spec:
@@ -116,13 +119,9 @@ spec:
                 fieldRef: {fieldPath: metadata.name}
             - {name: DUNLIN_NODE_ADVERTISE_ADDRESS, value: "$(DUNLIN_NODE_NAME).dunlin:7400"}
             - {name: DUNLIN_NODE_DATA_DIR, value: /data/node}
-            - {name: DUNLIN_TLS_ALLOW_INSECURE_HTTP, value: "true"}
+            # Clients must authenticate, but their tokens cross the pod network in clear text.
+            - {name: DUNLIN_TLS_REQUIRE_HTTPS, value: "false"}
             - {name: DUNLIN_NODE_HTTP_ADDRESS, value: "[::]:8101"}
-            - name: POD_NAMESPACE
-              valueFrom:
-                fieldRef: {fieldPath: metadata.namespace}
-            # The names by which clients may reach the nodes until a user or token exists.
-            - {name: DUNLIN_NODE_ALLOWED_HOSTS, value: "dunlin-http,dunlin-http.$(POD_NAMESPACE),*.svc,*.svc.cluster.local"}
             - {name: DUNLIN_LOG_FORMAT, value: json}
           ports:
             - {name: http, containerPort: 8101}

@@ -65,13 +65,18 @@ has_three_replicas() {
         grep --quiet --ignore-case '^dunlin-acks: 3/3' "$scratch/headers"
 }
 
+# create_token CONTAINER DATA_DIRECTORY
+create_token() { "$engine" exec "$1" dunlin token create --role admin --token "$("$engine" exec "$1" cat "$2/admin-token")"; }
+
 single() {
     "$engine" network create "$prefix"
     node() { "$engine" run --detach --name "$prefix-$1" --network "$prefix" --volume "$prefix-$1:/data" "${@:2}"; }
+    ! "$engine" run --rm "$DUNLIN_IMAGE" serve --tls-require-https=false || fail "a cluster was created without --init"
+    "$engine" run --rm --volume "$prefix-1:/data" "$DUNLIN_IMAGE" serve --init --tls-require-https=false
     node 1 --publish 8101:8101 "$DUNLIN_IMAGE"
     eventually http 8101 /readyz
     ! put 8101 anonymous || fail "an anonymous client could write"
-    token=$("$engine" logs "$prefix-1" 2>&1 | sed -n 's/.*DUNLIN_TOKEN=//p')
+    token=$(create_token "$prefix-1" /data)
     put 8101 first
 
     echo '--> a killed container continues with its data and its token'
@@ -79,13 +84,12 @@ single() {
     "$engine" rm --force "$prefix-1"
     node 1 --publish 8101:8101 "$DUNLIN_IMAGE"
     eventually http 8101 /kv/first
-    [[ $("$engine" logs "$prefix-1" 2>&1) != *DUNLIN_TOKEN* ]] || fail "a second token was printed"
 
     echo '--> two more containers join'
     cluster() { "$engine" exec --env "DUNLIN_TOKEN=$token" "$prefix-1" dunlin cluster "$@"; }
     ticket=$(cluster invite)
-    node 2 "$DUNLIN_IMAGE" serve --join "$ticket"
-    node 3 "$DUNLIN_IMAGE" serve --join "$ticket"
+    node 2 "$DUNLIN_IMAGE" serve --join "$ticket" --tls-require-https=false
+    node 3 "$DUNLIN_IMAGE" serve --join "$ticket" --tls-require-https=false
     cluster apply --wait --timeout 5m --add node2,node3
     eventually has_three_replicas 8101 first
     token=
@@ -140,11 +144,13 @@ kubernetes() {
             --read-only --cap-drop ALL --volume "$prefix-secret:/etc/dunlin:ro" --volume "$prefix-$1:/data" \
             "${@:2}" "${options[@]}"
     }
-    apply() { "$engine" exec "$prefix-0" dunlin cluster apply --wait --timeout 5m "$@"; }
+    apply() { "$engine" exec "$prefix-0" dunlin cluster apply --wait --timeout 5m --token "$token" "$@"; }
     pod 0 --publish 127.0.0.1:8101:8101
     pod 1
     pod 2
     eventually http 8101 /readyz
+    ! put 8101 anonymous || fail "an anonymous client could write"
+    token=$(create_token "$prefix-0" /data/node)
     eventually put 8101 first
     eventually http 8101 /kv/first --header 'Host: dunlin-http:8101'
 
@@ -165,6 +171,7 @@ kubernetes() {
     apply --remove dunlin-3,dunlin-4
     "$engine" stop "$prefix-3" "$prefix-4"
     eventually has_three_replicas 8101 first
+    token=
 }
 
 with_kubelet() {

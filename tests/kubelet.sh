@@ -117,14 +117,17 @@ EOF
 address() { kubectl get pod "$1" --output 'jsonpath={.status.podIP}'; }
 is_ready() { kubectl wait --for condition=Ready --timeout 20s pod "$@"; }
 # http ADDRESS PATH [CURL OPTIONS]
-http() { curl --fail-with-body --silent --show-error --max-time 10 --connect-to "::$1:" "${@:3}" "http://dunlin-http:8101$2"; }
+http() {
+    curl --fail-with-body --silent --show-error --max-time 10 --connect-to "::$1:" \
+        ${token:+--header "Authorization: Bearer $token"} "${@:3}" "http://dunlin-http:8101$2"
+}
 put() { http "$service" "/kv/$1" --request PUT --data "$1"; }
 # Succeeds if the pod $1 reads the key $2 from three replicas.
 has_three_replicas() {
     [ "$(http "$(address "$1")" "/kv/$2?r=all&sloppy=false" --dump-header headers)" = "$2" ] &&
         grep --quiet --ignore-case '^dunlin-acks: 3/3' headers
 }
-apply() { kubectl exec dunlin-0 -- dunlin cluster apply --wait --timeout 5m "$@"; }
+apply() { kubectl exec dunlin-0 -- dunlin cluster apply --wait --timeout 5m --token "$token" "$@"; }
 step() {
     echo "--> $1 (at $SECONDS s)"
     restarts=$(kubectl get pods --output 'jsonpath={..restartCount}')
@@ -145,6 +148,9 @@ sed -e "s|image: dunlin|image: $DUNLIN_IMAGE:node|" -e 's|topologyKey: .*|topolo
 service=$(kubectl get service dunlin-http --output 'jsonpath={.spec.clusterIP}')
 eventually is_ready dunlin-{0,1,2}
 eventually http "$service" /readyz
+! put anonymous || fail "an anonymous client could write"
+own=$(kubectl exec dunlin-0 -- cat /data/node/admin-token)
+token=$(kubectl exec dunlin-0 -- dunlin token create --role admin --token "$own")
 put first
 
 step 'a deleted pod returns with a new address'

@@ -118,6 +118,7 @@ test_deb() {
     # systemd-analyze also succeeds if it ignores a line. It reports problems of other units too.
     systemd-analyze verify "$unit" /lib/systemd/system/dunlin-backup.service 2>&1 | tee problems
     if grep --quiet dunlin problems; then fail "the unit has problems"; fi
+    runuser -u dunlin -- dunlin serve --config /etc/dunlin/node.toml --init
     start_service
     dunlin put greeting hello
 
@@ -129,11 +130,13 @@ test_deb() {
     check_key "after an upgrade"
 
     has_systemd || stop_process
+    echo DUNLIN_STORAGE_ENCRYPTION_KEY=00 >> /etc/default/dunlin-backup
     dpkg --remove dunlin
     [[ $(service_state) != *=activ* ]] || fail "the removal did not stop the node"
     grep --quiet '# edited' /etc/dunlin/node.toml || fail "the configuration was not kept"
     dpkg --purge dunlin
     [[ ! -e /etc/dunlin && ! -L $enabled ]] || fail "the purge left configuration files"
+    grep --quiet KEY=00 /etc/default/dunlin-backup.kept || fail "the purge deleted the key of the backup"
 
     install_deb
     start_service
@@ -146,7 +149,7 @@ clean_up() {
     if $has_installed_deb; then
         if has_systemd; then journalctl --no-pager --unit dunlin; fi
         dpkg --purge dunlin > /dev/null
-        rm -rf /var/lib/dunlin
+        rm -rf /var/lib/dunlin /etc/default/dunlin-backup.kept
         userdel dunlin
     fi
     rm -rf "$scratch"

@@ -5,7 +5,6 @@ use super::control::task::{ControlContext, LEAVE_GRACE};
 use super::control::thread::{ControlThread, entropy};
 use crate::drain::{drain_on_request, finish_peer_requests};
 use crate::shard_threads::{ShardThreads, ShardWork, Started};
-use dunlin_api::{Grant, Role, TokenRequest};
 use dunlin_core::control::{LayoutReplicator, LayoutTimings, StoreCheck, View};
 use dunlin_core::membership::Identity;
 use dunlin_core::node::Sharding;
@@ -24,7 +23,7 @@ use dunlin_http::{HttpLimits, HttpState, HttpTls, MAX_ASSIGNED_CONNECTIONS};
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin_model::base::{ClusterId, NodeId, NodeVersions, VersionRange};
 use dunlin_model::causal::{Actor, TokenSecret};
-use dunlin_model::policy::{KeyPrefix, PeerRules};
+use dunlin_model::policy::PeerRules;
 use dunlin_model::ring::Partitioning;
 use dunlin_runtime::cluster::clock::ClusterClock;
 use dunlin_runtime::cluster::control_handle::{ControlHandle, control_channel};
@@ -253,9 +252,8 @@ fn start_issuer(
     Ok(issuer)
 }
 
-/// Gives the operator a way to authenticate to a node that other machines can reach. A single node without users or
-/// tokens creates an admin token and prints it. A node with peers does not, because the first token would lock out
-/// their anonymous clients.
+/// Tells the operator how to authenticate to a node that other machines can reach. A single node turns authentication on,
+/// also for the nodes that join it. A node with peers does not, because that would lock out their anonymous clients.
 async fn secure_remote_access(
     settings: &Settings,
     identity: &NodeIdentity,
@@ -268,29 +266,18 @@ async fn secure_remote_access(
     if settings.tls.http_certificate.is_none() {
         tracing::warn!("HTTP on this non-loopback address is not encrypted; set tls.http_certificate to use HTTPS");
     }
-    if authenticator.rules().requires_authentication || authenticator.rules().has_credentials() {
+    if authenticator.rules().has_credentials() {
         return Ok(());
     }
-    if identity.layout.nodes.iter().any(|node| node.id != identity.node) {
-        let file = settings.node.data_dir.join(ADMIN_TOKEN_FILE);
-        tracing::warn!(
-            "clients of this node must authenticate, but it knows no user or token; to create one, run `dunlin token \
-             create --role admin` with the token in {}",
-            file.display()
-        );
-        return Ok(());
+    let is_alone = identity.layout.nodes.iter().all(|node| node.id == identity.node);
+    if is_alone && !authenticator.rules().requires_authentication {
+        let enabled = access.enable_authentication().await;
+        enabled.map_err(|error| ServeError::Failed(format!("cannot turn authentication on: {error}")))?;
     }
-    let grants = vec![Grant { role: Role::Admin, prefix: KeyPrefix::default() }];
-    let request = TokenRequest { grants, ttl_ms: None, note: "generated at startup".into() };
-    let created = access.create_token(request, None).await;
-    // A single node is its own majority.
-    let (created, _) = created.map_err(|error| ServeError::Failed(format!("cannot create an admin token: {error}")))?;
-    let token = created.token;
-    // Not a log event, so that the log level cannot suppress it.
-    eprintln!(
-        "\nOther machines can reach this node, so clients must authenticate. This admin token is shown only once:\n\n  \
-         export DUNLIN_TOKEN={token}\n\nThe dunlin command reads that variable. With curl, add -H \"Authorization: Bearer \
-         $DUNLIN_TOKEN\".\n"
+    tracing::warn!(
+        "clients of this node must authenticate, but it knows no user or token; to create one, run `dunlin token create \
+         --role admin` with the token in {}",
+        settings.node.data_dir.join(ADMIN_TOKEN_FILE).display()
     );
     Ok(())
 }

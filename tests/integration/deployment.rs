@@ -135,7 +135,7 @@ fn dashboard_alerts_and_guide_use_only_existing_metrics() {
 #[test]
 fn container_environment_variables_are_settings() {
     let settings: BTreeSet<String> =
-        SETTING_SPECS.iter().map(|spec| format!("DUNLIN_{}_{}", spec.section, spec.key).to_uppercase()).collect();
+        SETTING_SPECS.iter().flat_map(|spec| [spec.variable(), spec.default_variable()]).collect();
     for path in ["Dockerfile", "compose.yaml", "configs/kubernetes.yaml"] {
         let text = read(path);
         let mut set = words(&text, "DUNLIN_");

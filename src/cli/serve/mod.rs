@@ -48,6 +48,10 @@ pub(super) struct Serve {
     /// unless they are set. Repeat the same command to restart the node, even after the ticket has expired
     #[arg(long, value_name = "TICKET", env = "DUNLIN_JOIN", hide_env_values = true)]
     join: Option<String>,
+    /// Only create a one-node cluster in the empty data directory, and exit. A service with --cluster-auto-create=false
+    /// needs this once
+    #[arg(long, conflicts_with = "join")]
+    init: bool,
     /// Keep keys and values in memory only, like --storage-durability memory. All nodes of a cluster must use the same
     /// mode. A node that creates a cluster remembers it, and passes it on to the nodes that join
     #[arg(long, conflicts_with = "storage-durability")]
@@ -70,6 +74,11 @@ impl Serve {
         migrate::check_node(&sources, self.join.as_deref())?;
         let mut setup = Setup::new(sources.clone(), self.join.as_deref())?;
         let settings = setup.settings()?;
+        if self.init {
+            // Testing the HTTP address needs a runtime.
+            return block_on(async { setup.init() }).map_err(|error| cannot_start(&error))?;
+        }
+        setup.check_auto_create(&settings)?;
         logging::start(&settings.log).map_err(|error| anyhow!("cannot start the log output: {error}"))?;
         // `dev` and `bench` warn once for all the nodes that they start.
         if !self.exit_with_parent

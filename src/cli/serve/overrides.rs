@@ -7,7 +7,7 @@ use dunlin_host::settings::{SETTING_SPECS, SettingSpec, Shape};
 const COMMON_SETTINGS: [&str; 4] = ["node.name", "node.data_dir", "node.http_address", "node.peer_address"];
 
 /// The defaults of a node that creates or joins its cluster, where they differ from those of the settings table.
-const SETUP_DEFAULTS: [(&str, &str); 8] = [
+const SETUP_DEFAULTS: [(&str, &str); 7] = [
     ("node.name", "node1, or the next free number with --join"),
     ("node.data_dir", "dunlin-data, or a numbered one with --join if that is in use; data with --config"),
     ("node.http_address", "127.0.0.1:8101, or the next free port with --join"),
@@ -18,7 +18,6 @@ const SETUP_DEFAULTS: [(&str, &str); 8] = [
     ("cluster.id", "random, or that of the ticket with --join"),
     ("tls.authority_key", "ca-key.pem if `dunlin serve` created the cluster, otherwise none"),
     ("tls.share_authority_key", "true if `dunlin serve` created the cluster, otherwise false"),
-    ("tls.require_https", "false if the node created or joined its cluster without a certificate, otherwise true"),
 ];
 
 /// The setting flags that were given, as (flag, value) pairs in the order of the settings table.

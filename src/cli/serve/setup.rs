@@ -92,6 +92,28 @@ impl Setup {
         sources.load().map_err(|error| invalid_settings(&error))
     }
 
+    /// Creates the cluster without serving. Fails for a node that has one, so that it cannot become part of each start.
+    pub(super) fn init(mut self) -> Result<()> {
+        let Step::Create(founder) = std::mem::replace(&mut self.step, Step::Configured) else {
+            return Err(usage("this node already belongs to a cluster; start it without --init"));
+        };
+        let settings = self.create(&founder)?;
+        eprintln!("created the cluster {} in {}", settings.cluster.id, settings.node.data_dir.display());
+        Ok(())
+    }
+
+    /// Fails if the node would create a cluster although its settings forbid that.
+    pub(super) fn check_auto_create(&self, settings: &Settings) -> Result<()> {
+        if matches!(self.step, Step::Create(_)) && !settings.cluster.auto_create {
+            return Err(usage(format!(
+                "{} is empty, and cluster.auto_create is false. Mount the node's volume, or pass --join TICKET. To \
+                 create a cluster, run `dunlin serve --init` once with the same settings",
+                settings.node.data_dir.display()
+            )));
+        }
+        Ok(())
+    }
+
     /// Creates or joins the cluster if necessary, and returns the final settings. Cancel-safe.
     pub(super) async fn finish(&mut self) -> Result<Settings> {
         match std::mem::replace(&mut self.step, Step::Configured) {
@@ -103,13 +125,13 @@ impl Setup {
                     save_peer_address(&given)?;
                 }
             }
-            Step::Create(founder) => self.create(&founder)?,
+            Step::Create(founder) => warn_of_new_cluster(&self.create(&founder)?),
             Step::Join(candidate) => self.join(&candidate).await?,
         }
         self.settings()
     }
 
-    fn create(&mut self, founder: &Founder) -> Result<()> {
+    fn create(&mut self, founder: &Founder) -> Result<Settings> {
         let node = read(&self.sources)?.node;
         // Clients connect to the default port, so another port would send them to whatever uses that one.
         listen(node.http_address).map_err(|error| {
@@ -123,15 +145,7 @@ impl Setup {
         self._ports = PortClaim::choose(&mut self.sources, &node.name, node.peer_address.ip(), &[])?;
         let settings = self.settings()?;
         self.save(founder.create_cluster(&settings)?)?;
-        tracing::warn!(
-            cluster = %settings.cluster.id,
-            "{} was empty, so this node has created a new cluster; to join an existing cluster instead, delete the \
-             directory and pass --join TICKET. Start it with --cluster-id {} from now on, so that it cannot create \
-             another cluster if its volume is missing",
-            node.data_dir.display(),
-            settings.cluster.id
-        );
-        Ok(())
+        Ok(settings)
     }
 
     async fn join(&mut self, candidate: &Candidate) -> Result<()> {
@@ -170,6 +184,17 @@ impl Setup {
         self.sources.fallback_file = saved_settings(&given.node.data_dir)?;
         Ok(())
     }
+}
+
+fn warn_of_new_cluster(settings: &Settings) {
+    tracing::warn!(
+        cluster = %settings.cluster.id,
+        "{} was empty, so this node has created a new cluster; to join an existing cluster instead, delete the \
+         directory and pass --join TICKET. Start it with --cluster-id {} from now on, so that it cannot create \
+         another cluster if its volume is missing",
+        settings.node.data_dir.display(),
+        settings.cluster.id
+    );
 }
 
 /// Returns whether the sources choose the data directory. A configuration file has a default for it.

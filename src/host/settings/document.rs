@@ -38,7 +38,8 @@ pub fn reference_page() -> String {
          variable:\n\n\
          | File | Flag | Variable |\n|---|---|---|\n\
          | `[node]` `data_dir = \"/srv/dunlin\"` | `--node-data-dir /srv/dunlin` | `DUNLIN_NODE_DATA_DIR=/srv/dunlin` |\n\n\
-         Flags override variables, which override the file. In flags and variables, lists are comma-separated. Durations\n\
+         Flags override variables, which override the file. The file overrides a variable such as\n\
+         `DUNLIN_DEFAULT_NODE_DATA_DIR`. In flags and variables, lists are comma-separated. Durations\n\
          are written as `500ms`, `2s`, `10m` or `1h`, or as a number of milliseconds. Sizes are written as `64KiB`, `1MiB`\n\
          or `2GiB` (`MB` and `GB` are decimal), or as a number of bytes. Relative paths in the file are resolved against\n\
          the file's directory, and those in flags and variables against the working directory.\n\n\

@@ -3,7 +3,7 @@
 use super::check::check;
 use super::error::{Origin, Problem, SettingsError};
 use super::value::{Raw, Values};
-use super::{SECTIONS, SETTING_SPECS, Settings, file};
+use super::{SECTIONS, SETTING_SPECS, SettingSpec, Settings, file};
 use std::path::{Path, PathBuf};
 
 /// Environment variable with one or two comma-separated keys for encryption at rest, in hexadecimal. It is not a
@@ -17,8 +17,8 @@ const MAX_FILE_BYTES: u64 = 1 << 20;
 const PROTECTIONS: [&str; 4] =
     ["storage.encryption_key_file", "tls.http_certificate", "tls.http_key", "tls.http_client_ca"];
 
-/// The sources of a node's settings. In order of precedence: flags, environment variables, the configuration file, the
-/// settings saved when the node joined, and defaults.
+/// The sources of a node's settings. In order of precedence: flags, environment variables, the configuration file,
+/// variables that start with `DUNLIN_DEFAULT_`, the settings saved when the node joined, and defaults.
 ///
 /// Relative paths in a file or default are resolved against the file's directory. Those in flags and variables are
 /// resolved against the working directory.
@@ -108,12 +108,9 @@ impl Sources {
         if let Some((file, text)) = &self.fallback_file {
             file::read(file, text, file.parent().unwrap_or(Path::new("")), &mut values);
         }
+        self.read_variables(SettingSpec::default_variable, &mut values);
         file::read(&self.file, &self.text, base, &mut values);
-        for (name, value) in &self.variables {
-            if let Some(spec) = SETTING_SPECS.iter().find(|spec| spec.variable() == *name) {
-                values.set(spec, Raw::Bare(value.clone()), Origin::Variable(name.clone()), Path::new(""));
-            }
-        }
+        self.read_variables(SettingSpec::variable, &mut values);
         for (name, value) in &self.flags {
             let origin = Origin::Flag(name.clone());
             match SETTING_SPECS.iter().find(|spec| spec.flag() == *name) {
@@ -122,6 +119,14 @@ impl Sources {
             }
         }
         values
+    }
+
+    fn read_variables(&self, name_of: fn(&SettingSpec) -> String, values: &mut Values) {
+        for (name, value) in &self.variables {
+            if let Some(spec) = SETTING_SPECS.iter().find(|spec| name_of(spec) == *name) {
+                values.set(spec, Raw::Bare(value.clone()), Origin::Variable(name.clone()), Path::new(""));
+            }
+        }
     }
 }
 

@@ -76,6 +76,11 @@ impl SettingSpec {
         format!("DUNLIN_{}_{}", self.section, self.key).to_uppercase()
     }
 
+    /// Returns the name of the environment variable that the configuration file overrides. The container image uses it.
+    pub fn default_variable(&self) -> String {
+        format!("DUNLIN_DEFAULT_{}_{}", self.section, self.key).to_uppercase()
+    }
+
     /// Returns the default value in TOML syntax.
     pub fn default_literal(&self) -> String {
         self.literal(self.default)

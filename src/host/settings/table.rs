@@ -70,10 +70,13 @@ settings! {
 
     /// Settings that are shared by all nodes of the cluster.
     cluster: Cluster {
-        /// The cluster id. Nodes of other clusters are refused. A node without an id, seeds, a ticket or data creates a
-        /// new cluster.
+        /// The cluster id. Nodes of other clusters are refused.
         id: ClusterId = "00000000000000000000000000000000", Bounds::NONE;
         "Never change it."
+        /// Whether a node with an empty data directory, and without an id or a ticket, creates a cluster. If not, only
+        /// `dunlin serve --init` does.
+        auto_create: bool = "true", Bounds::NONE;
+        "Disable it in a service, so that a missing volume stops the node. The image and the systemd unit do."
         /// The number of partitions of the key space, a power of two. It must match the layout.
         partitions: u32 = "1024", Bounds::between(1, Partitioning::MAX_COUNT as u64);
         "Choose it before creating the cluster: at least ten per node at the largest planned size."
@@ -275,7 +278,7 @@ settings! {
         http_client_ca: Option<PathBuf> = "", Bounds::NONE;
         "Set it to authenticate programs by certificate."
         /// Whether a non-loopback http_address requires http_certificate. Clients must authenticate there in either
-        /// case. It is disabled on a node that created or joined its cluster without http_certificate.
+        /// case.
         require_https: bool = "true", Bounds::NONE;
         "Disable it behind a proxy that provides TLS."
         /// Allows plain HTTP on a non-loopback address. It also allows anonymous access there while

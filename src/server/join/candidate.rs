@@ -133,7 +133,6 @@ impl Candidate {
             ("node.name", name),
             ("node.zone", invitation.zone.clone()),
             ("cluster.id", invitation.cluster.to_string()),
-            ("tls.require_https", "false".into()),
         ];
         (self.directory.join(SETTINGS_FILE), file_with("", &given))
     }

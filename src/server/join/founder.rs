@@ -60,11 +60,7 @@ impl Founder {
     /// Returns the path and text of provisional saved settings, so that the configuration can be validated before any
     /// file is written.
     pub fn settings(&self) -> (PathBuf, String) {
-        let given = [
-            ("node.name", DEFAULT_NAME.into()),
-            ("cluster.id", self.cluster.to_string()),
-            ("tls.require_https", "false".into()),
-        ];
+        let given = [("node.name", DEFAULT_NAME.into()), ("cluster.id", self.cluster.to_string())];
         (self.directory.join(SETTINGS_FILE), file_with("", &given))
     }
 

@@ -162,11 +162,17 @@ fn chosen_number_of_replicas_is_kept_and_default_ports_are_distinct() {
 }
 
 #[test]
-fn node_on_all_interfaces_prints_an_admin_token_once() {
+fn node_on_all_interfaces_needs_a_decision_for_plain_http_and_logs_no_token() {
     let home = tempfile::tempdir().unwrap();
-    let node = first_start(home.path(), &["--node-http-address", "0.0.0.0:0", "--cluster-partitions", "8"]);
-    let line = node.wait_for_log("DUNLIN_TOKEN=");
-    let token = line.split_once('=').unwrap().1;
+    let public = ["--node-http-address", "0.0.0.0:0", "--cluster-partitions", "8"];
+    fs::write(home.path().join("node.toml"), "[tls]\nhttp_certificate = \"\"\n").unwrap();
+    for more in [&[][..], &["--config", "node.toml"]] {
+        let (code, message) = status_and_last_line(serve(home.path(), &public).args(more).output().unwrap());
+        assert!(code == Some(2) && message.contains("tls.require_https = false"), "{message}");
+    }
+    let node = first_start(home.path(), &[&public[..], &["--tls-require-https=false"]].concat());
+    node.wait_for_log("dunlin-data/admin-token");
+    let own = fs::read_to_string(home.path().join("dunlin-data/admin-token")).unwrap();
     let run = |node: &Node, token: &str, arguments: &[&str]| {
         let url = node.url().replace("0.0.0.0", "127.0.0.1");
         dunlin().args(arguments).env("DUNLIN_URL", url).env("DUNLIN_TOKEN", token).output().unwrap()
@@ -177,15 +183,40 @@ fn node_on_all_interfaces_prints_an_admin_token_once() {
         })
     };
     wait_ready(&node);
+    assert!(run(&node, &own, &["auth", "status"]).stdout.ends_with(b"is on\n"));
+    let token = &String::from_utf8(run(&node, &own, &["token", "create", "--role", "admin"]).stdout).unwrap();
     assert!(run(&node, token, &["put", "k", "v"]).status.success());
+    assert!(!node.log().contains(own.trim()) && !node.log().contains("DUNLIN_TOKEN"), "{}", node.log());
     drop(node);
 
     let node = Node::start(serve(home.path(), &["--node-http-address", "0.0.0.0:0"]));
     wait_ready(&node);
-    assert!(!node.log().contains("DUNLIN_TOKEN"), "{}", node.log());
     assert!(run(&node, token, &["get", "k"]).stdout.starts_with(b"v"));
     let (code, message) = status_and_last_line(run(&node, "", &["get", "k"]));
     assert!(code == Some(3) && message.contains("401"), "{message}");
+}
+
+#[test]
+fn service_creates_its_cluster_only_on_request_and_where_its_file_says() {
+    let home = tempfile::tempdir().unwrap();
+    let file = format!("[node]\ndata_dir = \"mounted\"\npeer_address = \"127.0.0.1:{}\"\n", free_port_pair());
+    fs::write(home.path().join("node.toml"), file).unwrap();
+    let service = |more: &[&str]| {
+        let mut command = serve(home.path(), &["--config", "node.toml", "--cluster-partitions", "8"]);
+        command.env("DUNLIN_DEFAULT_NODE_DATA_DIR", "image").env("DUNLIN_DEFAULT_CLUSTER_AUTO_CREATE", "false");
+        command.args(more);
+        command
+    };
+    let exits = |more: &[&str], status: i32, reason: &str| {
+        let (code, message) = status_and_last_line(service(more).output().unwrap());
+        assert!(code == Some(status) && message.contains(reason), "{code:?}: {message}");
+    };
+    exits(&[], 2, "dunlin serve --init");
+    exits(&["--init"], 0, "created the cluster");
+    exits(&["--init"], 2, "already belongs to a cluster");
+    assert_eq!(Node::start(service(&[])).wait_ready().send(Request::put(b"k", "v")).status, 201);
+    fs::remove_dir_all(home.path().join("mounted")).unwrap();
+    exits(&[], 2, "Mount the node's volume");
 }
 
 #[test]
