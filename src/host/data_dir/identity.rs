@@ -53,6 +53,8 @@ pub struct NodeIdentity {
     pub policies: Policies,
     /// Whether `policies` has been synchronized with the cluster.
     pub policy_history: PolicyHistory,
+    /// Whether the node has never had the policies, and the cluster is not known to be new.
+    pub may_have_lost_policies: bool,
     /// The key for QUIC stateless resets.
     pub reset_key: [u8; 64],
     /// The key for QUIC connection ids.
@@ -119,6 +121,7 @@ impl NodeIdentity {
             prior_membership: past,
             policies,
             policy_history,
+            may_have_lost_policies: policy_history == PolicyHistory::NeverSynchronized && !is_new_cluster,
             reset_key,
             connection_key,
             incarnation,

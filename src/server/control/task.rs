@@ -317,6 +317,11 @@ impl ControlTask {
         if self.context.authenticator.is_synchronized() {
             return;
         }
+        // Authentication may have been turned on while this node was down.
+        if self.context.authenticator.allows_anonymous_clients() {
+            tracing::warn!("too few peers have responded; serving only the admin-token until they do");
+            return;
+        }
         self.context.authenticator.use_saved_rules();
         tracing::warn!("too few peers have responded; serving under the saved users and tokens until they do");
         self.publish();

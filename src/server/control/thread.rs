@@ -40,8 +40,11 @@ impl ControlThread {
         tokio::spawn(persist_addresses(directory.clone(), context.snapshots.subscribe()));
 
         let nodes = identity.layout.nodes.iter().map(|node| node.id);
-        let policies =
+        let mut policies =
             PolicyReplicator::new(identity.node, identity.policies.clone(), entropy()).with_initial_sync(nodes);
+        if identity.may_have_lost_policies {
+            policies.on_lost_policies();
+        }
         let control = Control::new(identity.node, layouts, policies, detector, runs, shards)
             .with_actor_gc(ActorGcMode::Automatic)
             .with_durability(settings.storage.durability);

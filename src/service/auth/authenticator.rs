@@ -96,7 +96,7 @@ impl Authenticator {
         self.synchronized.store(true, Ordering::Release);
     }
 
-    /// Stops waiting for peers. Until the policies are synchronized, the saved ones decide every request, but they
+    /// Stops waiting for peers. Until the policies are synchronized, the saved ones decide requests with credentials, but
     /// cannot be changed: see [`authorize_policy_change`](Self::authorize_policy_change).
     pub fn use_saved_rules(&self) {
         self.uses_saved_rules.store(true, Ordering::Release);
@@ -176,13 +176,8 @@ impl Authenticator {
         let freshness = self.freshness();
         let is_unsynchronized = freshness == RulesFreshness::PossiblyStale;
         let rejection = if is_unsynchronized { AuthError::NotSynchronized } else { AuthError::InvalidCredentials };
-        let token = credentials.bearer.map(|text| self.authenticate_token(text, now, freshness).ok_or(rejection));
-        // Like an open cluster, saved rules without users ignore all credentials except the node's admin token.
-        if freshness == RulesFreshness::Saved && self.allows_anonymous(&self.rules.load()) {
-            return Ok(token.and_then(Result::ok).unwrap_or(Caller::Unrestricted));
-        }
-        if let Some(caller) = token {
-            return caller;
+        if let Some(text) = credentials.bearer {
+            return self.authenticate_token(text, now, freshness).ok_or(rejection);
         }
         if let Some((name, password)) = credentials.basic {
             return self.authenticate_user(name, password, credentials.origin, freshness).await.map_err(|error| {
@@ -207,10 +202,10 @@ impl Authenticator {
         Ok(match holder {
             Some(caller) => caller,
             None if self.allows_anonymous(&rules) => {
-                if is_unsynchronized {
-                    Caller::Unsynchronized
-                } else {
+                if freshness == RulesFreshness::Synchronized {
                     Caller::Unrestricted
+                } else {
+                    Caller::Unsynchronized
                 }
             }
             None => Caller::Unauthenticated,
@@ -254,7 +249,7 @@ impl Authenticator {
         let rejection = if is_unsynchronized { AuthError::NotSynchronized } else { AuthError::InvalidCredentials };
         let rules = self.rules.load();
         let claims = Claims::verify(&rules, secrets, token).ok_or(rejection)?;
-        if claims.is_anonymous() && (is_unsynchronized || !self.allows_anonymous(&rules)) {
+        if claims.is_anonymous() && (freshness != RulesFreshness::Synchronized || !self.allows_anonymous(&rules)) {
             return Err(rejection);
         }
         if claims.is_from_other_admin_token(self.admin_id()) {

@@ -47,7 +47,10 @@ pub(super) enum RulesFreshness {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AccessDenied {
     /// The node cannot decide until it has received the current users and tokens from a peer.
-    #[error("the node is starting and has not synchronized users and tokens yet; retry")]
+    #[error(
+        "the node is starting and has not synchronized users and tokens yet; retry, start more nodes, or authenticate \
+         with the admin-token file in this node's data directory"
+    )]
     NotSynchronized,
     /// The node serves under its saved policies, and the request would change them or the cluster.
     #[error(

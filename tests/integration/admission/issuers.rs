@@ -78,10 +78,11 @@ fn restarted_survivor_of_a_takeover_becomes_the_issuer_and_changes_tokens() {
     b.stop();
     drop(a);
     let b = cluster.serve("b", &[]);
-    b.wait_for_log("serving under the saved users");
+    b.wait_for_log("serving only the admin-token");
     let url = b.url();
-    succeeds(&["cluster", "leave", "a", "--dead", "--url", &url]);
-    succeeds(&["cluster", "apply", "--force", "--yes", "--wait", "--url", &url]);
+    let own = fs::read_to_string(cluster.home().join("b/data/admin-token")).unwrap();
+    succeeds(&["cluster", "leave", "a", "--dead", "--url", &url, "--token", &own]);
+    succeeds(&["cluster", "apply", "--force", "--yes", "--wait", "--url", &url, "--token", &own]);
     b.wait_for_log("generated a new certificate authority");
     succeeds(&["token", "create", "--role", "admin", "--url", &url]);
 }

@@ -25,31 +25,38 @@ fn start_and_write(cluster: &Cluster) -> [Node; 3] {
 }
 
 #[test]
-fn lone_restarted_node_serves_anonymous_clients_but_a_wiped_one_does_not() {
+fn lone_restarted_node_serves_only_its_admin_token_and_a_wiped_majority_waits() {
     let (cluster, other) = (three_nodes(), three_nodes());
     drop(start_and_write(&cluster));
-    fs::remove_dir_all(other.home().join("a/data")).unwrap();
-    let wiped = other.serve("a", &[]);
-    // The wiped node starts first, so it has waited longer than the restarted one.
-    wiped.url();
+    let wiped = ["a", "b"].map(|name| {
+        fs::remove_dir_all(other.home().join(name).join("data")).unwrap();
+        other.serve(name, &[])
+    });
+    // The wiped nodes start first, so they have waited longer than the restarted one.
+    wiped[0].wait_for_members(&["a", "b"]);
     let node = cluster.serve("a", &[]);
+    node.wait_for_log("serving only the admin-token");
     let read = Request::get(b"key").query("r", "1");
-    wait_for("the node to serve", || (node.send(read.clone()).body == "value").then_some(()));
+    let create = Request::raw(Method::POST, "/admin/tokens").body(r#"{"grants": [{"role": "admin"}]}"#);
+    for node in wiped.iter().chain([&node]) {
+        for request in [read.clone(), create.clone(), Request::raw(Method::POST, "/admin/layout/apply").body("")] {
+            assert!(node.send(request).json().unwrap()["detail"].as_str().unwrap().contains("not synchronized users"));
+        }
+    }
+    let own = fs::read_to_string(cluster.home().join("a/data/admin-token")).unwrap();
+    let as_admin = |request: Request| request.header(hyper::header::AUTHORIZATION, &format!("Bearer {}", own.trim()));
+    wait_for("the node to serve", || (node.send(as_admin(read.clone())).body == "value").then_some(()));
     // Writes start later than reads, because the node must first make its provisional actor durable.
-    let write = Request::put(b"new", "value").query("w", "1");
+    let write = as_admin(Request::put(b"new", "value").query("w", "1"));
     wait_for("the node to accept a write", || node.send(write.clone()).status.is_success().then_some(()));
-    assert!(wiped.send(read).json().unwrap()["detail"].as_str().unwrap().contains("not synchronized users"));
 
     // Recovering from the loss of a majority needs these commands on the survivor.
     let url = node.url();
+    let login = ["--url", &url, "--token", &own];
     assert_eq!(node.members().iter().filter(|(_, _, state)| state == "down").count(), 2);
-    succeeds(&["certs", "issue", "--dir", &path(&cluster, "cluster"), "--node", "b", "--url", &url]);
-    assert!(succeeds(&["backup", "--to", &path(&cluster, "backup"), "--r", "1", "--url", &url]).contains("2 keys"));
-    fails(&["token", "create", "--role", "admin", "--url", &url], "admin-token");
-    let own = fs::read_to_string(cluster.home().join("a/data/admin-token")).unwrap();
-    let output = fails(&["token", "create", "--role", "admin", "--token", &own, "--url", &url], "not durable yet");
-    succeeds(&["token", "list", "--token", output.lines().next().unwrap(), "--url", &url]);
-    assert_eq!(node.send(Request::get(b"key").query("r", "1")).status, 401);
+    succeeds(&[&["certs", "issue", "--dir", &path(&cluster, "cluster"), "--node", "b"][..], &login].concat());
+    let backup = succeeds(&[&["backup", "--to", &path(&cluster, "backup"), "--r", "1"][..], &login].concat());
+    assert!(backup.contains("2 keys"), "{backup}");
 }
 
 #[test]

@@ -15,7 +15,7 @@ const GRACE_PERIOD: Duration = Duration::from_secs(3);
 const HOLD_TIME: Duration = Duration::from_secs(1);
 
 /// Tracks responses from peers that have just started too. The sync completes when all of them have responded, or a
-/// majority has and the grace period is over. A response from a synced peer completes it without this type.
+/// majority has, the grace period is over, and this node has not lost its policies. A response from a synced peer completes it without this type.
 #[derive(Debug)]
 pub(super) struct InitialSync {
     me: NodeId,
@@ -23,6 +23,8 @@ pub(super) struct InitialSync {
     others: BTreeSet<NodeId>,
     /// The other nodes that have responded while unsynced themselves.
     starting: BTreeSet<NodeId>,
+    /// A majority of nodes that have lost their policies would conclude that authentication is off.
+    has_lost_policies: bool,
     /// From this time on, a majority is enough.
     grace_ends: Time,
     /// The last document of each sender that has not been merged yet, and the time until which they wait.
@@ -45,11 +47,17 @@ impl InitialSync {
             me,
             others,
             starting: BTreeSet::new(),
+            has_lost_policies: false,
             grace_ends: Time::NEVER,
             held: BTreeMap::new(),
             hold_ends: Time::NEVER,
         };
         (!sync.others.is_empty()).then_some(sync)
+    }
+
+    /// Makes the sync wait for a synced peer or for all nodes.
+    pub(super) fn on_lost_policies(&mut self) {
+        self.has_lost_policies = true;
     }
 
     /// Replaces the nodes whose responses count.
@@ -63,7 +71,7 @@ impl InitialSync {
         if node != self.me && self.others.contains(&node) {
             self.starting.insert(node);
         }
-        if self.has_majority() {
+        if self.has_majority() && !self.has_lost_policies {
             self.grace_ends = self.grace_ends.min(now + GRACE_PERIOD);
         }
     }
@@ -119,6 +127,16 @@ mod tests {
         sync.on_starting_peer(Time(6), NodeId(3));
         assert!(sync.is_complete(Time(6)));
         assert!(InitialSync::with(NodeId(1), [NodeId(1)]).is_none(), "a single node needs no sync");
+    }
+
+    #[test]
+    fn node_that_has_lost_its_policies_waits_for_all_nodes() {
+        let mut sync = InitialSync::with(NodeId(1), [1, 2, 3].map(NodeId)).unwrap();
+        sync.on_lost_policies();
+        sync.on_starting_peer(Time(0), NodeId(2));
+        assert!(!sync.is_complete(Time(u64::MAX - 1)));
+        sync.on_starting_peer(Time(0), NodeId(3));
+        assert!(sync.is_complete(Time(0)));
     }
 
     #[test]

@@ -159,6 +159,14 @@ impl PolicyReplicator {
         self
     }
 
+    /// Records that this node may have lost the cluster's policies with its disk. A majority of starting nodes then
+    /// does not complete its initial sync.
+    pub fn on_lost_policies(&mut self) {
+        if let Some(sync) = &mut self.initial_sync {
+            sync.on_lost_policies();
+        }
+    }
+
     /// Merges the entries that take effect with `layout`, at the next input. They have fixed versions, so a node that
     /// does this late overwrites no newer change.
     pub(crate) fn on_layout(&mut self, layout: &Layout) {

@@ -4,7 +4,7 @@ use super::clients::{KEYS, WAN, finish, key, prepare, send};
 use crate::live::cluster::local::Topology;
 use crate::live::faults::{network, process};
 use crate::live::harness::Harness;
-use dunlin_client::{Client, Request};
+use dunlin_client::{Client, Method, Request, Security};
 use futures_util::future::try_join_all;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
@@ -32,6 +32,8 @@ async fn cut_and_reconnect(harness: &mut Harness, client: &Client) -> Result<(),
     process::kill(harness, &east[..1])?;
     check_zones(harness, client, [&east[1..], west], "with a node down", Duration::ZERO).await?;
     process::restart(harness, &east[..1])?;
+    // A zone that restarts without a majority serves only clients with credentials.
+    let client = &enable_authentication(harness, client, west[0]).await?;
     process::kill(harness, west)?;
     process::restart(harness, west)?;
     wait_for_readiness(harness).await?;
@@ -39,10 +41,34 @@ async fn cut_and_reconnect(harness: &mut Harness, client: &Client) -> Result<(),
     check_zones(harness, client, [east, west], phase, Duration::ZERO).await?;
 
     let healed_ms = network::connect_zones(harness, SITES, WAN)?;
+    disable_authentication(client, west[0]).await?;
     harness.wait_until_ready().await?;
     harness.wait_for_convergence(healed_ms).await;
     for number in 0..KEYS {
         expect(client, number % SITES.nodes, number, phase).await?;
+    }
+    Ok(())
+}
+
+/// Creates the first token in the zone of `node`, and returns a client that uses it.
+async fn enable_authentication(harness: &Harness, client: &Client, node: usize) -> Result<Client, String> {
+    let create = Request::raw(Method::POST, "/admin/tokens").body(r#"{"grants": [{"role": "admin"}]}"#);
+    let response = client.send(create.at(node)).await.map_err(|error| error.to_string())?;
+    // No majority can confirm the token, so it is part of the error.
+    let token = response.problem().and_then(|problem| problem.token).ok_or("the response has no token")?;
+    let security = Security::default().token(&token).map_err(|error| error.to_string())?;
+    Client::with_security(harness.cluster.urls(), security).map_err(|error| error.to_string())
+}
+
+/// Lets the anonymous checks continue, once the zones have reconnected.
+async fn disable_authentication(client: &Client, node: usize) -> Result<(), String> {
+    let started = Instant::now();
+    let disable = Request::raw(Method::PUT, "/admin/auth").body(r#"{"enabled": false}"#);
+    while let Err(why) = send(client, node, disable.clone()).await {
+        if started.elapsed() >= READY_TIMEOUT {
+            return Err(why);
+        }
+        sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }
