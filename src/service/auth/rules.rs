@@ -187,6 +187,11 @@ impl AccessRules {
         recorded.max(self.policies.removed_at(&policy_of_user(name)))
     }
 
+    /// Returns the time of the recorded removal of a user that has `later` ones after it.
+    pub(crate) fn nth_latest_removal(&self, later: usize) -> Option<WallTime> {
+        Some(self.policies.version(self.removed_user_policies().get(later)?)?.time.wall())
+    }
+
     /// Returns the names of the policies that record removed users, newest first.
     pub(crate) fn removed_user_policies(&self) -> Vec<&str> {
         let mut names = Vec::from_iter(self.policies.with_prefix(REMOVED_USER).map(|(name, _)| name));

@@ -207,10 +207,21 @@ impl AccessAdmin {
             self.check_grants(&policy_of_user(name), &grants, Lifetime::Permanent)?;
             fields.insert("grants".into(), json!(grants));
         }
-        if let Some(removed_at) = self.authenticator.rules().user_removed_at(name) {
+        if let Some(removed_at) = self.last_possible_removal(name) {
             fields.insert("certificates_from".into(), json!(removed_at));
         }
         self.apply_checked(checking, self.with_authentication_on(vec![(policy_of_user(name), edit(fields))])).await
+    }
+
+    /// Returns the latest time at which an earlier user with this name may have been removed.
+    fn last_possible_removal(&self, name: &str) -> Option<WallTime> {
+        let rules = self.authenticator.rules();
+        let recorded = rules.user_removed_at(name);
+        if rules.users.contains_key(name) {
+            return recorded;
+        }
+        // Each removal that is no longer recorded preceded all those that are.
+        recorded.max(rules.nth_latest_removal(MAX_REMOVED_USERS - 1))
     }
 
     /// Removes a user, and revokes its recorded certificates.

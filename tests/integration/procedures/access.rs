@@ -7,7 +7,7 @@ use crate::support::requests::{expect, expect_problem, with_header};
 use dunlin_client::{Method, Request, Response};
 use dunlin_host::data_dir::policies::{load_policies, save_policies};
 use dunlin_model::base::{NodeId, WallTime};
-use dunlin_model::policy::KindLimit;
+use dunlin_model::policy::{KindLimit, PolicyEdit};
 use serde_json::{Map, Value, json};
 
 /// A node, used with its admin token.
@@ -272,4 +272,22 @@ fn expired_tokens_make_room_and_live_tokens_block_nothing_else() {
     }
     admin.run(&format!("token revoke {last}"));
     expect(201, admin.send(create));
+}
+
+#[test]
+fn new_user_rejects_the_certificates_from_before_the_oldest_recorded_removal() {
+    let (cluster, node) = single_node(&[]);
+    drop(node);
+    let data = cluster.home().join("a/data");
+    let mut policies = load_policies(&data).unwrap().policies;
+    let removals =
+        Vec::from_iter((0..4096).map(|user| (format!("removed-user/{user}"), PolicyEdit::Set(String::new()))));
+    policies = policies.edited(WallTime(1), NodeId(1), &removals).unwrap();
+    save_policies(&data, &policies).unwrap();
+
+    let admin = Admin::start(&cluster, "a");
+    admin.node.wait_ready();
+    admin.run("user add forgotten --role admin --no-password");
+    let stored = admin.send(Request::raw(Method::GET, "/admin/credentials")).json().unwrap();
+    assert!(stored["users"]["forgotten"]["certificates_from"].is_u64(), "{stored}");
 }
