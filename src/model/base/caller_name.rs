@@ -25,7 +25,7 @@ pub struct ScopedName {
     pub creator: Grantee,
     /// A hash of the token's prefixes.
     pub scope: u16,
-    /// Distinguishes the tokens of one creator.
+    /// Distinguishes the visitors of one creator.
     pub id: u64,
 }
 

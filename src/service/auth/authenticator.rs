@@ -292,6 +292,15 @@ impl Authenticator {
         grants.map_or(Caller::Unauthenticated, |grants| Caller::authenticated(credential.clone(), grants, freshness))
     }
 
+    /// Like [`Self::resolve`], for the owner of a transaction or an upload. These outlive the expiry of a scoped token,
+    /// because a renewed one can continue them.
+    pub(crate) fn resolve_owner(&self, credential: &Credential, now: WallTime) -> Caller {
+        let Credential::Scoped(claims) = credential else { return self.resolve(credential, now) };
+        let freshness = self.freshness();
+        let grants = claims.grants_if_renewed(&self.rules.load(), now);
+        grants.map_or(Caller::Unauthenticated, |grants| Caller::authenticated(credential.clone(), grants, freshness))
+    }
+
     /// Fails if `caller` has lost any permission since it was authenticated.
     pub fn confirm(&self, caller: &Caller, now: WallTime) -> Result<(), AccessDenied> {
         let current = self.resolve(caller.credential(), now);
@@ -312,7 +321,7 @@ impl Authenticator {
     pub(crate) fn is_revoked(&self, owner: &UploadOwner, key: &Key, now: WallTime) -> bool {
         let credential = Credential::from_recorded(&owner.credential);
         self.version_of(&credential) >= owner.version
-            && self.resolve(&credential, now).authorize_key(Role::Write, key).is_err()
+            && self.resolve_owner(&credential, now).authorize_key(Role::Write, key).is_err()
     }
 
     fn version_of(&self, credential: &Credential) -> Option<PolicyVersion> {

@@ -211,7 +211,7 @@ impl Caller {
     }
 
     /// Returns the name for logs and error messages, such as `user alice` or `token 4f1c9a7be2d05836`. It also identifies the
-    /// owner of a transaction, so each scoped token has its own, such as `user alice:scoped 5be0-07c3d1e5a9b2f648`.
+    /// owner of a transaction, so the scoped tokens of each visitor have their own, such as `user alice:scoped 5be0-07c3d1e5a9b2f648`.
     pub fn name(&self) -> &str {
         match self {
             Caller::Unrestricted | Caller::Unsynchronized => "anonymous",

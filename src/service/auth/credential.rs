@@ -69,7 +69,7 @@ impl Credential {
     }
 
     /// Returns the name of the caller.
-    pub(super) fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         match self {
             Credential::Scoped(claims) => claims.name().to_string(),
             _ => self.grantee().map_or_else(|| "unauthenticated".into(), String::from),

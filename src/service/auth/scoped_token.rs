@@ -30,7 +30,7 @@ pub struct Delegation {
 /// The contents of a scoped token. Its holder can read them.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claims {
-    /// Random. Separates the transactions and uploads of tokens with the same creator.
+    /// [`Delegation::visitor`]. Separates the transactions, uploads and idempotency keys of tokens with the same creator.
     id: u64,
     /// The user or token that created this one.
     creator: Grantee,
@@ -53,6 +53,12 @@ impl Delegation {
     pub(super) fn scope(&self) -> impl Iterator<Item = &Bytes> {
         self.prefixes.iter().chain(&self.key)
     }
+
+    /// Returns a hash of the role and the scope, which a renewed token keeps.
+    fn visitor(&self) -> u64 {
+        let hash = blake3::hash(&encode(&(self.role, &self.prefixes, &self.key)));
+        u64::from_le_bytes(hash.as_bytes().first_chunk().copied().unwrap_or_default())
+    }
 }
 
 impl Claims {
@@ -62,12 +68,14 @@ impl Claims {
         rules: &AccessRules,
         creator: Grantee,
         credential_id: Option<&str>,
-        delegation: Delegation,
+        mut delegation: Delegation,
         now: WallTime,
     ) -> Option<Claims> {
+        delegation.prefixes.sort();
+        delegation.prefixes.dedup();
         let creator_digest = Creator::find(rules, &creator, credential_id, now)?.digest;
         let credential_id = credential_id.map(str::to_owned);
-        Some(Claims { id: rand::random(), creator, credential_id, creator_digest, delegation })
+        Some(Claims { id: delegation.visitor(), creator, credential_id, creator_digest, delegation })
     }
 
     /// Returns the token: its prefix, and base64url of the claims and their MAC. Never log it.
@@ -125,9 +133,14 @@ impl Claims {
 
     /// Returns the permissions that both the token and its creator have, or `None` if the token has ended.
     pub(super) fn grants(&self, rules: &AccessRules, now: WallTime) -> Option<Vec<Grant>> {
+        if now < self.expires_at() { self.grants_if_renewed(rules, now) } else { None }
+    }
+
+    /// Like [`Self::grants`], but ignores the token's own expiry.
+    pub(super) fn grants_if_renewed(&self, rules: &AccessRules, now: WallTime) -> Option<Vec<Grant>> {
         let creator = Creator::find(rules, &self.creator, self.credential_id.as_deref(), now)?;
-        let Delegation { role, expires_at, key, .. } = &self.delegation;
-        if now >= *expires_at || creator.digest != self.creator_digest {
+        let Delegation { role, key, .. } = &self.delegation;
+        if creator.digest != self.creator_digest {
             return None;
         }
         // Even a leaked signing key must not give the admin role.

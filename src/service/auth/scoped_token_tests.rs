@@ -186,3 +186,14 @@ fn token_for_a_key_covers_no_prefix_and_follows_the_grants_of_its_creator() {
         assert_eq!(cluster.node().confirm(&holder, NOW).is_ok(), can_write);
     }
 }
+
+#[test]
+fn upload_outlives_the_expiry_of_its_token_but_not_its_creator() {
+    let mut cluster = Cluster::with_credentials();
+    let [token, ..] = cluster.tokens();
+    let owner = cluster.node().upload_owner(&cluster.holder(&token, NOW).unwrap());
+    let key = Key::new("a/b/c").unwrap();
+    assert!(!cluster.node().is_revoked(&owner, &key, EXPIRY));
+    cluster.update("user/ada", &json!({"password": "$other$hash"}));
+    assert!(cluster.node().is_revoked(&owner, &key, EXPIRY));
+}

@@ -515,9 +515,15 @@ pub async fn abort_revoked_transactions(service: &KeyValueService) {
     let run =
         |operation| service.core().execute_strong(StrongCommand::new(operation, service.config().defaults.timeout_ms));
     let is_revoked = |open: &OpenTransaction| {
-        let caller = service.authenticator().resolve(&Credential::from_recorded(&open.credential), service.now());
-        !caller.has_role(Role::Read)
-            || open.exclusive.as_ref().is_some_and(|prefix| caller.authorize(Role::Write, prefix.as_bytes()).is_err())
+        let credential = Credential::from_recorded(&open.credential);
+        match &open.exclusive {
+            // A visitor must not lock out others beyond the end of its token.
+            Some(prefix) => {
+                let caller = service.authenticator().resolve(&credential, service.now());
+                !caller.has_role(Role::Read) || caller.authorize(Role::Write, prefix.as_bytes()).is_err()
+            }
+            None => !service.authenticator().resolve_owner(&credential, service.now()).has_role(Role::Read),
+        }
     };
     loop {
         service.transaction_begins().notified().await;

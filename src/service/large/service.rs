@@ -6,7 +6,7 @@ use super::quotas::UploadQuotas;
 use super::reader::ValueReader;
 use super::store::ClusterStore;
 use super::writer::{CHUNK_BYTES, ChunkWriter, STREAM_LEASE, StreamedUpload};
-use crate::auth::{AccessDenied, Authenticator, Caller};
+use crate::auth::{AccessDenied, Authenticator, Caller, Credential};
 use crate::kv::{KeyValueService, PreparedPut, Reply, ServiceError, Ttl, ValueAttributes, WriteResponse};
 use crate::usage::{QuotaError, Quotas};
 use bytes::Bytes;
@@ -358,8 +358,8 @@ impl LargeValues {
     }
 }
 
-/// Returns how long an idle upload, its name and its outcome are kept. A scoped token cannot use them after
-/// it has expired.
+/// Returns how long an idle upload, its name and its outcome are kept. Those of a short-lived scoped token are
+/// short-lived too.
 fn upload_lifetime_ms(token_expiry: Option<WallTime>, now: WallTime) -> u64 {
     match token_expiry {
         Some(expiry) => expiry.0.saturating_sub(now.0).clamp(MIN_UPLOAD_IDLE_MS, UPLOAD_IDLE_MS),
@@ -367,9 +367,9 @@ fn upload_lifetime_ms(token_expiry: Option<WallTime>, now: WallTime) -> u64 {
     }
 }
 
-/// Hides an upload from all scoped tokens except the one that began it.
+/// Hides an upload from all scoped tokens except those of the visitor that began it.
 fn check_owner(caller: &Caller, upload: &UploadSettings) -> Result<(), UploadError> {
-    if caller.is_scoped() && caller.credential().to_string() != upload.owner.credential {
+    if caller.is_scoped() && caller.name() != Credential::from_recorded(&upload.owner.credential).name() {
         return Err(UploadError::NotFound);
     }
     Ok(())

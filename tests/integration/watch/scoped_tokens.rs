@@ -31,7 +31,9 @@ fn visitors_are_confined_and_separated_until_their_creator_is_revoked() {
         let body = json!({"prefix": ["a%/", "z/"], "role": role, "ttl": ttl});
         cluster.send(bearer(token, post("/auth/scoped-tokens", &body).at(0)))
     };
-    let [ada, eve] = [json!("1h"), json!(3600)].map(|ttl| created(create(&backend, "write", ttl), "token"));
+    let ada = created(create(&backend, "write", json!("1h")), "token");
+    let other = json!({"prefix": ["a%/", "z/", "eve/"], "role": "write", "ttl": 3600});
+    let eve = created(cluster.send(bearer(&backend, post("/auth/scoped-tokens", &other).at(0))), "token");
     for (role, ttl) in [("admin", "1h"), ("read", "none"), ("read", "0"), ("read", "31d")] {
         expect(400, create(&admin, role, json!(ttl)));
     }
@@ -153,4 +155,38 @@ fn token_for_a_key_reaches_exactly_that_key() {
     let caller = send(Request::raw(Method::GET, "/whoami")).json().unwrap();
     assert_eq!(caller["grants"], json!([]));
     assert_eq!(caller["key_grant"], json!({"role": "write", "key": "strong/1"}));
+}
+
+#[test]
+fn renewed_token_continues_the_work_of_the_expired_one() {
+    let cluster = Cluster::start_with_strong_namespace(1, |_| {});
+    let create = |prefixes: [&str; 2], role: &str, ttl: &str| {
+        let body = json!({"prefix": prefixes, "role": role, "ttl": ttl});
+        created(cluster.send(post("/auth/scoped-tokens", &body)), "token")
+    };
+    let send = |token: &str, request: &Request| cluster.send(bearer(token, request.clone()));
+    let increment = post("/txn", &json!({"then": [{"op": "increment", "key": "strong/ada/sum", "by": 100}]}));
+    let increment = with_header(increment, "idempotency-key", "deposit");
+    let starts = [
+        increment.clone(),
+        post("/transactions", &json!({"ttl": "1h"})),
+        post("/uploads", &json!({"key": "ada/file"})),
+        post("/transactions", &json!({"ttl": "1h", "exclusive": "strong/ada/held/"})),
+    ];
+    // On a slow machine, the token can expire too early.
+    let [_, transaction, upload, _] = wait_for("a token to start everything", || {
+        let first = create(["strong/ada/", "ada/"], "write", "2s");
+        let responses = starts.each_ref().map(|request| send(&first, request));
+        responses.iter().all(|response| response.status.is_success()).then_some(responses)
+    });
+    wait_for("the lock to end", || (cluster.send(Request::put(b"strong/ada/held/k", "v")).status == 201).then_some(()));
+
+    let renewed = create(["ada/", "strong/ada/"], "write", "1h");
+    expect(200, send(&renewed, &increment));
+    assert_eq!(cluster.send(Request::get(b"strong/ada/sum")).body, "100");
+    let validate = Request::raw(Method::POST, format!("/transactions/{}/validate", created(transaction, "id")));
+    expect(404, send(&create(["ada/", "strong/ada/"], "read", "1h"), &validate));
+    expect(200, send(&renewed, &validate));
+    let abort = Request::raw(Method::DELETE, format!("/uploads/{}", created(upload, "id")));
+    expect(204, send(&renewed, &abort));
 }
