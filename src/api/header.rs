@@ -23,6 +23,8 @@ pub const EXPORTED_METADATA: HeaderName = HeaderName::from_static("dunlin-export
 pub const HINTED: HeaderName = HeaderName::from_static("dunlin-hinted");
 /// Identifies a write, so that a repeat applies nothing and returns the first outcome.
 pub const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+/// The start of an [`IDEMPOTENCY_KEY`] that a client library has generated for one request. It needs no check for reuse.
+pub const AUTOMATIC_KEY_PREFIX: &str = "auto:";
 /// The cursor for the next page of an NDJSON listing.
 pub const NEXT: HeaderName = HeaderName::from_static("dunlin-next");
 /// The name of the node that sent the response.

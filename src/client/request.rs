@@ -195,7 +195,8 @@ impl Request {
     }
 
     pub(super) fn with_automatic_key(self) -> Request {
-        Request { has_automatic_key: true, ..self }.idempotency_key(&format!("{:032x}", rand::random::<u128>()))
+        let key = format!("{}{:032x}", header::AUTOMATIC_KEY_PREFIX, rand::random::<u128>());
+        Request { has_automatic_key: true, ..self }.idempotency_key(&key)
     }
 
     /// Returns whether the request is a one-shot transaction with a write in either branch.
@@ -309,7 +310,7 @@ impl Response {
     }
 
     pub(super) fn refuses_idempotency_key(&self) -> bool {
-        self.status == StatusCode::BAD_REQUEST
+        matches!(self.status, StatusCode::BAD_REQUEST | StatusCode::INSUFFICIENT_STORAGE)
             && self.problem().is_some_and(|problem| problem.parameter.as_deref() == Some("Idempotency-Key"))
     }
 

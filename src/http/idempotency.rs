@@ -1,10 +1,14 @@
 //! The `Idempotency-Key` header (draft-ietf-httpapi-idempotency-key-header).
 
 use crate::protocol::endpoint::query_values;
+use crate::protocol::path::percent_decoded;
 use crate::protocol::problem::Problem;
 use crate::protocol::request_headers::RareHeaders;
-use dunlin_api::header::{CONTEXT, EXPORTED_METADATA, IDEMPOTENCY_KEY, META_PREFIX, STORED, TTL};
+use crate::state::HttpState;
+use dunlin_api::header::{AUTOMATIC_KEY_PREFIX, CONTEXT, EXPORTED_METADATA, IDEMPOTENCY_KEY, META_PREFIX, STORED, TTL};
 use dunlin_core::replication::IdempotencyKey;
+use dunlin_model::base::ClusterVersion;
+use dunlin_model::filter::JsonText;
 use dunlin_service::auth::Caller;
 use hyper::Method;
 use hyper::header::{CONTENT_TYPE, HeaderName, IF_MATCH, IF_NONE_MATCH};
@@ -13,29 +17,80 @@ use hyper::http::request::Parts;
 /// Maximum length of an idempotency key in bytes, without quotes and escapes.
 const MAX_KEY_BYTES: usize = 255;
 
+/// Deeper JSON is compared byte by byte, because each level copies its contents.
+const MAX_JSON_DEPTH: usize = 16;
+
 /// The reason that a request within an interactive transaction cannot have the header.
 pub(crate) const IN_TRANSACTION: &str = "send it with the commit of the transaction";
 
 /// Returns the idempotency key of a request, if it has the header.
-pub(crate) fn key_of(caller: &Caller, head: &Parts, body: &[u8]) -> Result<Option<IdempotencyKey>, Problem> {
-    if head.headers.has(IDEMPOTENCY_KEY) { required_key_of(caller, head, body).map(Some) } else { Ok(None) }
+pub(crate) fn key_of(
+    state: &HttpState,
+    caller: &Caller,
+    head: &Parts,
+    body: &[u8],
+) -> Result<Option<IdempotencyKey>, Problem> {
+    if head.headers.has(IDEMPOTENCY_KEY) { required_key_of(state, caller, head, body).map(Some) } else { Ok(None) }
 }
 
 /// Like [`key_of`], for a request that has the header.
-pub(crate) fn required_key_of(caller: &Caller, head: &Parts, body: &[u8]) -> Result<IdempotencyKey, Problem> {
+pub(crate) fn required_key_of(
+    state: &HttpState,
+    caller: &Caller,
+    head: &Parts,
+    body: &[u8],
+) -> Result<IdempotencyKey, Problem> {
     let Some(key) = head.headers.first(IDEMPOTENCY_KEY).and_then(|value| parse(value.as_bytes())) else {
         let allowed = ["1 to 255 visible ASCII characters, bare or as a quoted string"];
         return Err(Problem::invalid_parameter("Idempotency-Key", "is malformed", &allowed));
     };
     let mut headers: Vec<_> = head.headers.iter().filter(|(name, _)| affects_write(&head.method, name)).collect();
     headers.sort_by(|(one, _), (other, _)| one.as_str().cmp(other.as_str()));
-    // The path is not needed, because the name of the record includes the keys.
+    // The bytes of a value count. Nodes of cluster version 4 also hash those of other bodies.
+    let is_json = head.method != Method::PUT && state.service.core().consistency().has_version(ClusterVersion::V5);
+    let json = if is_json { parse_json(body).map(|json| hash_json(&json)) } else { None };
+    let body = json.as_ref().map_or(body, |hash| hash.as_slice());
     let ttl = query_values(head, "ttl").next().unwrap_or_default();
     let mut fields = vec![head.method.as_str().as_bytes(), ttl.as_bytes(), body];
     for (name, value) in headers {
         fields.extend([name.as_str().as_bytes(), value.as_bytes()]);
     }
-    Ok(IdempotencyKey { id: hash(&[caller.name().as_bytes(), key.as_slice()]), fingerprint: hash(&fields) })
+    let fingerprint = hash(&fields);
+    let path = percent_decoded(head.uri.path()).unwrap_or_default();
+    let claim = (!key.starts_with(AUTOMATIC_KEY_PREFIX.as_bytes())).then(|| hash(&[&fingerprint, &path]));
+    Ok(IdempotencyKey { id: hash(&[caller.name().as_bytes(), key.as_slice()]), fingerprint, claim })
+}
+
+fn parse_json(text: &[u8]) -> Option<JsonText> {
+    std::str::from_utf8(text).ok()?.parse().ok().filter(|json: &JsonText| json.depth() <= MAX_JSON_DEPTH)
+}
+
+/// Returns a hash that ignores whitespace, the choice of escapes and the order of members.
+fn hash_json(json: &JsonText) -> [u8; 32] {
+    let mut hasher = blake3::Hasher::new();
+    if let Some(mut members) = json.members() {
+        // The patch of an operation can be JSON within a string.
+        if members.get("op").and_then(JsonText::string).is_some_and(|op| op == "patch")
+            && let Some(value) = members.get_mut("value")
+            && let Some(patch) = value.string().and_then(|text| parse_json(text.as_bytes()))
+        {
+            *value = patch;
+        }
+        hasher.update(b"{");
+        for (name, value) in members {
+            hasher.update(&hash(&[name.as_bytes(), &hash_json(&value)]));
+        }
+    } else if let Some(elements) = json.elements() {
+        hasher.update(b"[");
+        for element in elements {
+            hasher.update(&hash_json(&element));
+        }
+    } else if let Some(text) = json.string() {
+        hasher.update(b"\"").update(text.as_bytes());
+    } else {
+        hasher.update(json.as_str().as_bytes());
+    }
+    hasher.finalize().into()
 }
 
 fn affects_write(method: &Method, name: &HeaderName) -> bool {

@@ -254,7 +254,7 @@ impl StrongClients {
                 if let StrongOperation::Execute(transaction) = &mut command.operation {
                     let mut id = [0; 32];
                     id[..8].copy_from_slice(&request.to_le_bytes());
-                    transaction.make_idempotent(IdempotencyKey { id, fingerprint: id }, self.partitioning);
+                    transaction.make_idempotent(IdempotencyKey { id, fingerprint: id, claim: None }, self.partitioning);
                 }
                 let next = ClientRequest::Strong(command.clone());
                 (Job::Idempotent(Box::new(Idempotent { job, command, start, repeats: 0 })), next)

@@ -52,8 +52,8 @@ pub use strong_message::{
 pub(crate) use transaction::MAX_STORED_BYTES;
 pub use transaction::{
     CommitPause, Comparison, FirstUse, Hold, Idempotency, IdempotencyKey, InteractiveOperation, InteractiveRequest,
-    KeyOperation, OpenTransaction, OtherWriters, SnapshotOperation, StrongCommand, StrongOperation, StrongOutcome,
-    Transaction, TransactionError, TransactionId,
+    KeyOperation, OpenTransaction, OtherWriters, SMALL_RECORD_BYTES, SnapshotOperation, StrongCommand, StrongOperation,
+    StrongOutcome, Transaction, TransactionError, TransactionId,
 };
 pub use watch::{
     Changes, ChangesExtent, KeyPattern, LogPosition, LogRequest, LogUpdate, MAX_WATCHED_PREFIXES, NodePosition,

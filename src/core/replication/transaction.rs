@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// An upper bound on the size of a key with its content type and metadata, in bytes.
 const MAX_ATTRIBUTE_BYTES: usize = 8 << 10;
@@ -21,7 +22,7 @@ const MAX_ATTRIBUTE_BYTES: usize = 8 << 10;
 pub(crate) const MAX_STORED_BYTES: usize = MAX_TRANSACTION_BYTES + MAX_TRANSACTION_KEYS * MAX_ATTRIBUTE_BYTES;
 
 /// The size in bytes of a small idempotency record. The results of the most writes that a transaction can have fit.
-const SMALL_RECORD_BYTES: usize = 32 << 10;
+pub const SMALL_RECORD_BYTES: usize = 32 << 10;
 
 /// A client request that involves several strong keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -160,6 +161,8 @@ pub struct IdempotencyKey {
     pub id: [u8; 32],
     /// A cryptographic hash of the request. It must depend on neither the node nor any setting.
     pub fingerprint: [u8; 32],
+    /// Like `fingerprint`, but also of the request's keys. `None` if no other request can have this `id` (claim rule).
+    pub claim: Option<[u8; 32]>,
 }
 
 /// The record that a transaction writes together with its changes. If the record exists, the transaction changes nothing
@@ -384,7 +387,7 @@ pub enum TransactionError {
     #[error("cannot patch \"{key}\", so nothing was written: {1}", key = shortened_key(.0.as_bytes()))]
     Patch(KeyPrefix, Box<PatchError>),
     /// The idempotency record belongs to another request.
-    #[error("the idempotency key was used for a different request on the same keys; nothing was written")]
+    #[error("the idempotency key was used for a different request; nothing was written")]
     IdempotencyKeyReused,
     /// The idempotency record exceeds its limit, or does not fit into a register together with the changes.
     #[error(
@@ -404,7 +407,14 @@ impl IdempotencyKey {
     /// Returns the key for the next write of the same key in a batch.
     #[must_use]
     pub fn for_next_write(self) -> IdempotencyKey {
-        IdempotencyKey { id: blake3::hash(&self.id).into(), ..self }
+        IdempotencyKey { id: blake3::hash(&self.id).into(), claim: None, ..self }
+    }
+
+    /// Returns the transaction that binds the id to this request, or fails with [`TransactionError::IdempotencyKeyReused`].
+    pub fn claim_transaction(self, partitioning: Partitioning) -> Option<Transaction> {
+        let key = IdempotencyKey { fingerprint: self.claim?, ..self };
+        let record = Idempotency::new(key, partitioning, partitioning.partition_of_hash(xxh3_64(&self.id)));
+        Some(Transaction { idempotency: Some(Box::new(record)), ..Transaction::default() })
     }
 }
 

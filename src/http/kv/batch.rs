@@ -100,7 +100,7 @@ pub(super) async fn run_batch(request: ApiRequest) -> Result<Response, Problem> 
     }
     let budget = ValueBudget { shared: &request.state.batch_values, used: Mutex::default() };
     let mut executor = BatchExecutor::new(service, &request.caller);
-    if let Some(key) = idempotency::key_of(&request.caller, &request.head, &received.value)? {
+    if let Some(key) = idempotency::key_of(&request.state, &request.caller, &request.head, &received.value)? {
         if options.transaction.is_some() {
             return Err(Problem::not_idempotent(idempotency::IN_TRANSACTION));
         }

@@ -44,7 +44,7 @@ pub(super) async fn run_txn(request: ApiRequest) -> Result<Response, Problem> {
     let service = &request.state.service;
     let options = KeyQuery::parse(&TXN, request.head.uri.query())?.options;
     let received = request.read_body(MAX_BATCH_BYTES).await?;
-    let idempotency_key = idempotency::key_of(&request.caller, &request.head, &received.value)?;
+    let idempotency_key = idempotency::key_of(&request.state, &request.caller, &request.head, &received.value)?;
     let txn: Txn = batch::parse_body(&received.value).map_err(|error| malformed(&error.to_string()))?;
     let max = MAX_BATCH_OPERATIONS;
     if txn.comparisons.len().max(txn.then.len()).max(txn.otherwise.len()) > max {

@@ -115,7 +115,7 @@ async fn write_once(
         }
     };
     let value = received.as_ref().map(|received| received.value.clone()).unwrap_or_default();
-    let idempotency_key = idempotency::required_key_of(caller, head, &value)?;
+    let idempotency_key = idempotency::required_key_of(state, caller, head, &value)?;
     let operation = match head.method {
         Method::PUT => Operation::Put(request, headers::attributes(&head.headers, ttl)?, value),
         Method::PATCH => {

@@ -211,6 +211,9 @@ impl From<ServiceError> for Problem {
             ServiceError::IdempotencyUnsupported(reason) => Problem::not_idempotent(reason),
             ServiceError::ConditionInBranch => Problem::new(Code::RequestMalformed, detail),
             ServiceError::Quota(QuotaError::Exceeded { .. }) => Problem::new(Code::QuotaExceeded, detail),
+            ServiceError::Quota(QuotaError::OutcomesExceeded(_)) => {
+                Problem::new(Code::QuotaExceeded, detail).with(|details| details.parameter = Some("Idempotency-Key".into()))
+            }
             ServiceError::Quota(QuotaError::Unmeasured(_)) => Problem::transient(Code::NotReady, detail),
             ServiceError::ValueTooLarge { limit } => Problem::new(Code::ValueTooLarge, detail).limit(limit),
             ServiceError::Upload(error) => error.into(),

@@ -4,7 +4,7 @@ use arc_swap::ArcSwap;
 use dunlin_api::Consistency;
 use dunlin_core::control::{LayoutFreshness, LiveLayouts};
 use dunlin_core::replication::Failure;
-use dunlin_model::base::{Key, KeyPrefix, PartitionKey};
+use dunlin_model::base::{ClusterVersion, Key, KeyPrefix, PartitionKey};
 use dunlin_model::policy::{Namespace, Quorum};
 use dunlin_model::ring::{CounterKeys, PartitionId, PartitionKeys, PartitionRule, Partitioning};
 use std::sync::Arc;
@@ -38,6 +38,7 @@ struct Prefixes {
     counters: CounterKeys,
     /// The lowest number of replicas in any live layout.
     replicas: Option<usize>,
+    cluster_version: Option<ClusterVersion>,
 }
 
 /// The properties that a key has from the schemas of its prefixes.
@@ -76,7 +77,13 @@ impl ConsistencyMap {
             partitioning: newest.partitioning,
             counters: newest.counters.clone(),
             replicas: layouts.versions.iter().map(|layout| layout.copies()).min(),
+            cluster_version: Some(newest.cluster_version),
         }));
+    }
+
+    /// Returns whether the cluster has at least this version.
+    pub fn has_version(&self, version: ClusterVersion) -> bool {
+        self.prefixes.load().cluster_version >= Some(version)
     }
 
     /// Returns whether prefixes can have schemas that this node does not know yet, because it has lost its layouts.

@@ -16,8 +16,8 @@ use dunlin_api::{Consistency, Role};
 use dunlin_core::node::Preview;
 use dunlin_core::replication::{
     Comparison, Condition, Explain, Explanation, Failure, IdempotencyKey, InteractiveOperation, InteractiveRequest,
-    KeyOperation, OpenTransaction, OtherWriters, Outcome, ReadResult, StrongCommand, StrongOperation, StrongOutcome,
-    Transaction, TransactionError, TransactionId, WriteResult,
+    KeyOperation, OpenTransaction, OtherWriters, Outcome, ReadResult, SMALL_RECORD_BYTES, StrongCommand,
+    StrongOperation, StrongOutcome, Transaction, TransactionError, TransactionId, WriteResult,
 };
 use dunlin_model::base::limits::MAX_TIMEOUT_MS;
 use dunlin_model::base::{Key, KeyPrefix, majority};
@@ -174,7 +174,11 @@ impl<'a> Transactions<'a> {
             }
         }
         let idempotency = transaction.idempotency.clone();
-        let result = self.run_within_quotas(transaction).await;
+        let result = if idempotency.is_some() {
+            Box::pin(self.run_recorded(transaction)).await
+        } else {
+            self.run_within_quotas(transaction).await
+        };
         // A repeat needs no space, and the first request may have used the rest.
         if let Some(idempotency) = idempotency
             && matches!(result, Err(ServiceError::Quota(_)) | Ok(Outcome::Failed(Failure::DiskFull)))
@@ -183,6 +187,33 @@ impl<'a> Transactions<'a> {
             if recorded != Outcome::Failed(TransactionError::Conflict.into()) {
                 return Ok(recorded);
             }
+        }
+        result
+    }
+
+    /// Executes a transaction that has an idempotency record, once its idempotency key is bound to it (claim rule).
+    async fn run_recorded(&self, transaction: Transaction) -> Result<Outcome, ServiceError> {
+        let core = self.service.core();
+        let written = transaction.operations().filter(|(_, operation)| *operation != KeyOperation::Get);
+        let written = Vec::from_iter(written.map(|(key, _)| key));
+        let nodes = core.status().members.len();
+        let charge = self.service.quotas().charge_outcome(self.caller, &written, SMALL_RECORD_BYTES, nodes).await?;
+        let claim = self.idempotency_key.and_then(|key| key.claim_transaction(core.consistency().partitioning()));
+        let mut claimed = None;
+        if let Some(claim) = claim {
+            let command = StrongCommand::new(StrongOperation::Execute(claim), self.timeout_ms());
+            claimed = Some(core.execute_strong(command).await);
+        }
+        let result = match claimed {
+            // The request itself has not been executed.
+            Some(Outcome::Failed(Failure::OutcomeUnknown { .. })) => Ok(Outcome::Failed(Failure::Overloaded)),
+            Some(refusal @ Outcome::Failed(_)) => Ok(refusal),
+            _ => self.run_within_quotas(transaction).await,
+        };
+        match &result {
+            Ok(Outcome::Failed(Failure::OutcomeUnknown { .. })) => drop(charge),
+            Ok(outcome) => charge.settle_for(outcome),
+            Err(_) => charge.settle(0),
         }
         result
     }
@@ -370,7 +401,13 @@ impl<'a> Transactions<'a> {
                     let growing = self.growing_writes(writes).await;
                     charged = self.service.quotas().charge(self.caller, &growing).await;
                 }
-                Ok(charged?)
+                let charges = charged?;
+                if self.records_commit()? {
+                    let keys = Vec::from_iter(sizes.iter().map(|(key, _)| key));
+                    let nodes = core.status().members.len();
+                    self.service.quotas().charge_outcome(self.caller, &keys, 0, nodes).await?.settle(0);
+                }
+                Ok(charges)
             }
             // The transaction has ended. A repeated commit returns the first outcome.
             Outcome::Strong(StrongOutcome::Depth(0)) | Outcome::Failed(Failure::Transaction(_)) => Ok(Vec::new()),

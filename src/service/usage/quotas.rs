@@ -1,6 +1,7 @@
 //! Charges writes to the quotas of their namespaces.
 
 use super::display::DisplayedUsage;
+use super::outcomes::{OutcomeCharge, OutcomeLedger};
 use crate::auth::{Authenticator, Caller};
 use dunlin_core::usage::QuotaInput;
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
@@ -34,6 +35,12 @@ pub enum QuotaError {
         /// The quota in bytes.
         limit: u64,
     },
+    /// The idempotency records of recent writes to the namespace have used up this node's share of its quota.
+    #[error(
+        "the outcomes of the requests with an Idempotency-Key of the last 15 minutes exceed the quota of the namespace \
+         {0:?}; wait, omit the header, or raise max_bytes"
+    )]
+    OutcomesExceeded(KeyPrefix),
     /// The write needed a new measurement, which did not finish in time.
     #[error("the usage of the namespace {0:?} is still being measured; retry")]
     Unmeasured(KeyPrefix),
@@ -55,6 +62,7 @@ pub struct Quotas {
     exchange: Option<Arc<UsageExchange>>,
     cluster_usage: DisplayedUsage,
     local_usage: DisplayedUsage,
+    outcomes: OutcomeLedger,
     /// The keys whose writes were refused since the last [`Self::take_refusals`], each with the refusing namespace.
     refusals: Mutex<BTreeMap<Key, KeyPrefix>>,
 }
@@ -67,6 +75,7 @@ impl Quotas {
             exchange,
             cluster_usage: DisplayedUsage::default(),
             local_usage: DisplayedUsage::default(),
+            outcomes: OutcomeLedger::default(),
             refusals: Mutex::default(),
         }
     }
@@ -114,6 +123,21 @@ impl Quotas {
             }
         }
         Ok(charges)
+    }
+
+    /// Reserves room for the idempotency record of a request that writes `keys`, and whose outcome has at most `max_bytes`.
+    /// The records may take as many bytes as each quota, of which each of the `nodes` has an equal share.
+    pub(crate) async fn charge_outcome(
+        &self,
+        caller: &Caller,
+        keys: &[&Key],
+        max_bytes: usize,
+        nodes: usize,
+    ) -> Result<OutcomeCharge<'_>, QuotaError> {
+        let writes = Vec::from_iter(keys.iter().map(|key| (*key, 0)));
+        let quotas = self.bytes_by_quota(caller, &writes).into_keys();
+        let allowances = quotas.map(|(prefix, limit)| (prefix, limit / nodes.max(1) as u64)).collect();
+        self.outcomes.charge(allowances, max_bytes as u64).await.map_err(QuotaError::OutcomesExceeded)
     }
 
     /// Returns whether any quota limits the writes of `caller` to `key`.

@@ -346,7 +346,11 @@ fn every_example_succeeds_and_every_response_matches_the_document() {
                 continue;
             };
             let request = explorer.adapt(&operation, name, request_for(&token));
-            explorer.send_checked(&operation, with(request, parameter["in"].as_str().unwrap(), name, &text(example)));
+            let mut value = text(example);
+            if name == "Idempotency-Key" {
+                value = format!("{}{}", operation.method, operation.path);
+            }
+            explorer.send_checked(&operation, with(request, parameter["in"].as_str().unwrap(), name, &value));
         }
     }
 }

@@ -21,6 +21,8 @@ fn transactions_are_atomic_isolated_and_usable_through_every_node() {
     check_prefetch_and_validation(&nodes);
     check_idempotency_keys(&nodes);
     check_order_of_repeated_batch(&nodes);
+    check_identity_of_a_repeat(&nodes);
+    check_quota_of_outcomes(&nodes[0]);
     let admin = check_access(&nodes[0]);
     check_commit_after_lost_access(&nodes[0], &admin);
     check_exclusive_after_revocation(&nodes[0], &admin);
@@ -98,6 +100,43 @@ fn check_idempotency_keys([a, b, c]: &[Node; 3]) {
             "Idempotency-Key"
         );
     }
+}
+
+fn check_identity_of_a_repeat([a, b, c]: &[Node; 3]) {
+    let txn = |body: &str| once("job", Request::raw(Method::POST, "/txn").body(body.to_owned()));
+    expect(201, a.send(put("bank/job/order", "{}")));
+    let first = r#"{"then":[{"op":"increment","key":"bank/job/sum","by":5},{"op":"put","key":"bank/job/ledger/1","value":"é"},
+        {"op":"patch","key":"bank/job/order","value":"{\"a\":1,\"b\":2}"}]}"#;
+    let reordered = r#"{"then": [{"by": 5, "key": "bank/job/sum", "op": "increment"},
+        {"value": "\u00e9", "op": "put", "key": "bank/job/ledger/1"},
+        {"key": "bank/job/order", "op": "patch", "value": {"b": 2, "a": 1}}]}"#;
+    assert_eq!(expect(200, a.send(txn(first))).body, expect(200, b.send(txn(reordered))).body);
+    let batch = post("/batch", &json!({"ops": [write("bank/job/other", "x")]}));
+    for other in
+        [txn(&first.replace("ledger/1", "ledger/2")), once("job", put("bank/job/other", "x")), once("job", batch)]
+    {
+        expect_problem(422, "idempotency_key_reused", c.send(other));
+    }
+    expect(201, a.send(once("entry", put("bank/job/entry/1", "x"))));
+    expect_problem(422, "idempotency_key_reused", b.send(once("entry", put("bank/job/entry/2", "x"))));
+    assert_eq!(value(c.send(get("bank/job/sum"))), "5");
+    for key in ["bank/job/ledger/2", "bank/job/other", "bank/job/entry/2"] {
+        expect(404, c.send(get(key)));
+    }
+}
+
+fn check_quota_of_outcomes(node: &Node) {
+    expect(201, node.send(put("bank/tenant/value", &"x".repeat(30_000))));
+    expect(200, node.send(set_namespace("bank/tenant/", &json!({"max_bytes": 1 << 20}))));
+    let read =
+        json!({"then": [{"op": "get", "key": "bank/tenant/value"}, {"op": "delete", "key": "bank/tenant/none"}]});
+    let send = |number: usize| node.send(once(&format!("tenant-{number}"), post("/txn", &read)));
+    let accepted = (0..40).take_while(|number| send(*number).status == 200).count();
+    assert!((10..40).contains(&accepted), "{accepted}");
+    assert_eq!(expect_problem(507, "quota_exceeded", send(accepted))["parameter"], "Idempotency-Key");
+    expect(200, send(0));
+    expect(200, node.send(post("/txn", &read)));
+    expect(201, node.send(once("neighbor", put("bank/neighbor", "x"))));
 }
 
 fn check_order_of_repeated_batch([a, b, _]: &[Node; 3]) {

@@ -726,7 +726,10 @@ fn idempotent_transaction_applies_once_until_its_record_expires() {
         let increment = |fingerprint: u8| {
             let operation = on_four_keys(&KeyOperation::Increment { by: 1, ttl_ms: None });
             let StrongOperation::Execute(mut transaction) = operation else { unreachable!() };
-            transaction.make_idempotent(IdempotencyKey { id: [0; 32], fingerprint: [fingerprint; 32] }, partitioning);
+            transaction.make_idempotent(
+                IdempotencyKey { id: [0; 32], fingerprint: [fingerprint; 32], claim: None },
+                partitioning,
+            );
             StrongOperation::Execute(transaction)
         };
         let requests = nodes.map(|node| scene.strong_command(node, increment(1)));
