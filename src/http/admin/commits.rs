@@ -24,7 +24,7 @@ pub(super) fn routes() -> [Route; 3] {
 /// Identify the commits so far
 ///
 /// `dunlin backup --follow` compares the ids from before and after it has read the changed keys.
-#[utoipa::path(get, path = "/admin/commits", tag = "kv", responses(
+#[utoipa::path(get, path = "/admin/commits", tag = "backup", responses(
     (status = 200, description = "The id", body = Commits),
 ))]
 async fn identify_commits(request: ApiRequest) -> Result<Response, Problem> {
@@ -35,7 +35,7 @@ async fn identify_commits(request: ApiRequest) -> Result<Response, Problem> {
 /// Pause commits
 ///
 /// For three seconds, transactions that write several keys wait for up to half of their timeouts.
-#[utoipa::path(put, path = "/admin/commits/pause", tag = "kv", responses(
+#[utoipa::path(put, path = "/admin/commits/pause", tag = "backup", responses(
     (status = 204, description = "The request was sent to all nodes"),
 ))]
 async fn pause_commits(request: ApiRequest) -> Result<Response, Problem> {
@@ -46,7 +46,7 @@ async fn pause_commits(request: ApiRequest) -> Result<Response, Problem> {
 /// Resume commits
 ///
 /// Ends a pause early.
-#[utoipa::path(delete, path = "/admin/commits/pause", tag = "kv", responses(
+#[utoipa::path(delete, path = "/admin/commits/pause", tag = "backup", responses(
     (status = 204, description = "The request was sent to all nodes"),
 ))]
 async fn resume_commits(request: ApiRequest) -> Result<Response, Problem> {

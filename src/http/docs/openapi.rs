@@ -52,6 +52,7 @@ const COMMON_HEADERS: &[ResponseHeader] = &[
         (name = "status", description = "Health checks, metrics and cluster state"),
         (name = "layout", description = "Add, remove and reweight nodes"),
         (name = "access", description = "Namespaces, users and tokens"),
+        (name = "backup", description = "Follow the changes of keys for a continuous backup"),
         (name = "docs", description = "API documentation"),
     ),
     security((), ("token" = []), ("password" = []), ("certificate" = []), ("scoped_token" = []))

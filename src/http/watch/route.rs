@@ -111,7 +111,7 @@ fn event_stream(body: Body) -> Response {
 ///
 /// The keys cover every strong write that was committed before the request, and that the earlier responses did not
 /// cover. They may include unchanged keys. `dunlin backup` uses them to bring its copy up to date.
-#[utoipa::path(get, path = "/admin/changes", tag = "kv", responses(
+#[utoipa::path(get, path = "/admin/changes", tag = "backup", responses(
     (status = 200, description = "The keys, and the id for the next request", body = ChangedKeys),
 ))]
 async fn list_changes(request: ApiRequest) -> Result<Response, Problem> {
