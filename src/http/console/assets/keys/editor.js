@@ -5,10 +5,15 @@ import { fromDisplay, fromText, toDisplay } from '../lib/bytes.js';
 import { Dialog, toast } from '../lib/dialogs.js';
 import { DURATION_PATTERN, relative } from '../lib/format.js';
 import { indented, isJson, isObjectOrArray } from '../lib/json.js';
-import { html, useEffect, useMemo, useState } from '../lib/view.js';
+import { html, useEffect, useMemo, useRef, useResource, useState } from '../lib/view.js';
 import { Button, Choice, Field, Notice } from '../lib/widgets.js';
-import { encodingOf, postKey, readKey, writeKey } from './store.js';
+import { encodingOf, incrementKey, postKey, readKey, writeKey } from './store.js';
 import { asText, Value } from './value.js';
+
+const LINE_END = /\r\n?|\n/g;
+
+/** The time to compare two texts grows with the square of the number of added and removed lines. */
+const MAX_CHANGED_LINES = 2000;
 
 /**
  * `entry` is the result of `readKey`, and `sibling` the value to start from. Without them, the dialog creates a key
@@ -21,6 +26,8 @@ export function Editor({ entry, sibling, prefix, source: initialSource = 'Text',
   const [conflict, setConflict] = useState(null);
   const [progress, setProgress] = useState(null);
   const [isGenerated, setGenerated] = useState(false);
+  const suggestedName = useRef('');
+  const isInCounters = useResource(async () => prefix && (await readKey(prefix)).isCounter, []).data;
   const cancellation = useMemo(() => new AbortController(), []);
   useEffect(() => () => cancellation.abort(), []);
   // The value whose expiry and attributes stay. After a conflict, those of `sibling` are outdated.
@@ -44,9 +51,15 @@ export function Editor({ entry, sibling, prefix, source: initialSource = 'Text',
       if (isGenerated) key = await postKey(key, blob, options);
       else await writeKey(key, conflict?.key === key ? conflict : entry, blob, options);
     } catch (error) {
-      if (error.status !== 412) throw error;
-      setConflict(await readKey(key));
-      throw new Error(`Nothing was saved, because the key ${entry || conflict ? 'has changed' : 'already exists'}.`);
+      if (error.status === 412) {
+        setConflict(await readKey(key));
+        throw new Error(`Nothing was saved, because the key ${entry || conflict ? 'has changed' : 'already exists'}.`);
+      }
+      if (error.code !== 'wrong_type') throw error;
+      if (isGenerated || source === 'File') {
+        throw new Error('This key is a counter. Type its name and a whole number.', { cause: error });
+      }
+      await createCounter(key, fields);
     } finally {
       setProgress(null);
     }
@@ -66,13 +79,20 @@ export function Editor({ entry, sibling, prefix, source: initialSource = 'Text',
     },
   }) {
     const { key } = form.elements;
-    if (file && !isGenerated && key?.value === toDisplay(prefix ?? '')) key.value += toDisplay(fromText(file.name));
+    if (!file || !key || isGenerated) return;
+    const isSuggested = key.value.endsWith(suggestedName.current);
+    const folder = isSuggested ? key.value.slice(0, key.value.length - suggestedName.current.length) : key.value;
+    // A name that the user has typed stays.
+    if (folder !== toDisplay(prefix) && !/(^|\/)$/.test(folder)) return;
+    suggestedName.current = toDisplay(fromText(file.name));
+    key.value = folder + suggestedName.current;
+    setConflict(null);
   }
 
   const keptExpiry = replaced && (replaced.expires_at ? `Keep: ${relative(replaced.expires_at)}` : 'Keep: never');
   return html`
     <${Dialog} title=${entry ? `Edit ${toDisplay(entry.key)}` : 'New key'} size="wide" onSubmit=${save}
-      action=${conflict ? 'Overwrite' : 'Save'} kind=${conflict ? 'danger' : 'primary'}>
+      action="Save" overrideLabel=${conflict && 'Overwrite'} stopLabel=${progress !== null && progress < 1 && 'Stop'}>
       ${!entry && html`
         <${Field} label=${isGenerated ? 'Prefix' : 'Key'} name="key" class="mono" required=${!isGenerated}
           defaultValue=${toDisplay(prefix)} onInput=${() => setConflict(null)}
@@ -86,7 +106,7 @@ export function Editor({ entry, sibling, prefix, source: initialSource = 'Text',
           ${source === 'Text' && html`<${Button} onClick=${indent}>Indent JSON<//>`}
         </div>`}
       <div hidden=${source !== 'Text'}>
-        <${Field} label="Value">
+        <${Field} label="Value" hint=${isInCounters && 'The keys with this prefix are counters. Enter a whole number.'}>
           <textarea name="text" rows=${conflict ? 6 : 12} spellcheck=${false} autofocus=${Boolean(entry)}
             defaultValue=${original ?? ''} />
         <//>
@@ -102,6 +122,13 @@ export function Editor({ entry, sibling, prefix, source: initialSource = 'Text',
       ${progress !== null && html`<progress aria-label="Upload" value=${progress} />`}
       ${conflict && html`<${Conflict} current=${conflict} />`}
     <//>`;
+}
+
+/** A counter has no conditional writes. If two users create it at the same moment, their numbers add up. */
+async function createCounter(key, { text, ttl }) {
+  if (!/^\s*-?\d{1,15}\s*$/.test(text)) throw new Error('This key is a counter. Enter a whole number of up to 15 digits.');
+  if ((await readKey(key)).siblings.length) throw new Error('Nothing was saved, because the counter already exists.');
+  await incrementKey(key, Number(text), ttl || undefined);
 }
 
 const editableText = (sibling) => (encodingOf(sibling) ? null : asText(sibling.bytes));
@@ -128,14 +155,64 @@ function fileOf({ file, contentType }) {
 }
 
 function textOf({ text, contentType }, original) {
-  // A text area converts all line endings, so restore those of the original.
-  const withNewlines = (some) => some.replace(/\r\n?/g, '\n');
-  const edited = withNewlines(text);
-  const content =
-    edited === withNewlines(original) ? original : original.includes('\r\n') ? edited.replaceAll('\n', '\r\n') : edited;
+  const content = withLineEndsOf(original, text);
   if (/^application\/json\b/i.test(contentType) && content !== original && !isJson(content)) {
     throw new Error('The value is not valid JSON. Correct it, or change the content type.');
   }
   const detected = isObjectOrArray(content) ? 'application/json' : 'text/plain; charset=utf-8';
   return { blob: new Blob([content]), contentType: contentType || detected };
+}
+
+/**
+ * A text area converts all line ends. This gives each line the end that it has in `original`, and each changed line
+ * the end of the line that was in its place.
+ * @param {string} original
+ * @param {string} edited
+ * @returns {string}
+ */
+function withLineEndsOf(original, edited) {
+  const ends = original.match(LINE_END) ?? ['\n'];
+  const lines = edited.split(LINE_END);
+  if (new Set(ends).size === 1) return lines.join(ends[0]);
+  const origins = unchangedLines(original.split(LINE_END), lines);
+  const parts = [];
+  let origin = -1;
+  let end = '';
+  for (const [index, line] of lines.slice(0, -1).entries()) {
+    origin = origins.get(index) ?? origin + 1;
+    // After a CR, an empty line with an LF would become part of a CRLF.
+    const followsCr = line === '' && end === '\r';
+    end = ends[origin] ?? ends.at(-1);
+    if (followsCr && end === '\n') end = '\r\n';
+    parts.push(line, end);
+  }
+  return parts.join('') + lines.at(-1);
+}
+
+/**
+ * Maps the index of each unchanged line in `after` to its index in `before`, with Myers' diff algorithm.
+ * @param {string[]} before
+ * @param {string[]} after
+ * @returns {Map<number, number>}
+ */
+function unchangedLines(before, after) {
+  // For each `shift` between the two indexes, the run of equal lines that ends furthest in `before`.
+  const runs = new Map([[1, { end: 0 }]]);
+  for (let changes = 0; changes <= MAX_CHANGED_LINES; changes++) {
+    for (let shift = -changes; shift <= changes; shift += 2) {
+      const isAddition = shift === -changes || (shift !== changes && runs.get(shift - 1).end < runs.get(shift + 1).end);
+      const previous = runs.get(isAddition ? shift + 1 : shift - 1);
+      const start = isAddition ? previous.end : previous.end + 1;
+      let end = start;
+      while (end < before.length && before[end] === after[end - shift]) end++;
+      runs.set(shift, { start, end, shift, previous });
+      if (end < before.length || end - shift < after.length) continue;
+      const origins = new Map();
+      for (let run = runs.get(shift); run.previous; run = run.previous) {
+        for (let index = run.start; index < run.end; index++) origins.set(index - run.shift, index);
+      }
+      return origins;
+    }
+  }
+  throw new Error('The value has mixed line ends, and too many lines have changed to keep them. Upload it as a file.');
 }

@@ -102,8 +102,8 @@ async function runInBatch(op, key, fields) {
   if (result.status >= 300) throw new ApiError({ ...result.problem, status: result.status });
 }
 
-/** Adds the safe integer `by` to a counter. */
-export const incrementKey = (key, by) => runInBatch('increment', key, { by });
+/** Adds the safe integer `by` to a counter. `ttl` applies only if that creates it. */
+export const incrementKey = (key, by, ttl) => runInBatch('increment', key, { by, ttl });
 
 /**
  * Writes a `Blob`. `base` is the result of `readKey` that the write replaces, or undefined for a new key. Fails with

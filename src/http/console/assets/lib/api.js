@@ -17,10 +17,29 @@ let clockOffsetMs = 0;
 /** The id in the first response. The page uses no other cluster until it is reloaded. */
 let clusterId = null;
 
+/** The words of the forms for the API's names, with which the node starts its messages. */
+const FIELD_NAMES = new Map([
+  ['capacity', 'the weight'],
+  ['content_type', 'the content type'],
+  ['max_bytes', 'the quota'],
+  ['order_by', 'sorting'],
+  ['partition_segments', 'partition segments'],
+  ['ttl', 'the expiry'],
+  ['ttl_ms', 'the TTL in milliseconds'],
+]);
+
+const withFieldNames = (message) =>
+  message
+    .replace(/^where\[(\d+)\][.\w]*/, (_, index) => `condition ${Number(index) + 1}`)
+    .replace(/^indexes\[(\d+)\]/, (_, index) => `index ${Number(index) + 1}`)
+    .replace(/^r and w /, 'the read and write quorums ')
+    .replace(/^the setting blind_writes /, 'the setting for plain writes ')
+    .replace(/^\w+/, (name) => FIELD_NAMES.get(name) ?? name);
+
 /** An error response. `status` is 0 if the node did not respond. */
 export class ApiError extends Error {
   constructor({ status = 0, code, detail, title }) {
-    const message = detail || title || `the server responded with status ${status}`;
+    const message = withFieldNames(detail || title || `the server responded with status ${status}`);
     super(message[0].toUpperCase() + message.slice(1).replace(/\.?$/, '.'));
     Object.assign(this, { status, code });
   }
@@ -103,12 +122,18 @@ export async function send(method, path, body) {
 /** Sends a `Blob`, and returns the text of the response. It reports the sent fraction, which `fetch` cannot do. */
 export function upload(method, path, blob, { headers, signal, onProgress }) {
   return new Promise((resolve, reject) => {
+    signal?.throwIfAborted();
     const xhr = new XMLHttpRequest();
     headers = { ...commonHeaders(), ...headers };
     xhr.open(method, urlOf(path));
     for (const [name, value] of Object.entries(headers)) xhr.setRequestHeader(name, value);
     xhr.upload.onprogress = (event) => onProgress?.(event.loaded / event.total);
-    xhr.onerror = xhr.onabort = () => reject(noResponse(method));
+    // Sending may take any time, but the wait for the response is limited.
+    xhr.upload.onload = () => {
+      onProgress?.(1);
+      setTimeout(() => xhr.abort(), DEFAULT_TIMEOUT_MS);
+    };
+    xhr.onerror = xhr.onabort = () => reject(signal?.aborted ? new Error('The upload was stopped.') : noResponse(method));
     xhr.onload = () => {
       const error = originError(method, xhr.status, (name) => xhr.getResponseHeader(name));
       if (error) reject(error);
@@ -116,6 +141,7 @@ export function upload(method, path, blob, { headers, signal, onProgress }) {
       else reject(errorOf(xhr.status, xhr.responseText, headers.Authorization));
     };
     signal?.addEventListener('abort', () => xhr.abort());
+    onProgress?.(0);
     xhr.send(blob);
   });
 }

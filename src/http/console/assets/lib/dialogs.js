@@ -1,5 +1,6 @@
 // Modal dialogs, and the brief messages that confirm an action.
 
+import { session } from './api.js';
 import { Button, Field, Notice } from './widgets.js';
 import { html, Store, useLayoutEffect, useRef, useState, useStore } from './view.js';
 
@@ -10,7 +11,13 @@ const message = new Store(null);
 let dialogsOpened = 0;
 
 /** Shows an element that renders a `Dialog`, in place of any open one. */
-export const openDialog = (element) => current.set({ element, id: ++dialogsOpened });
+export const openDialog = (element, { outlivesSession } = {}) =>
+  current.set({ element, outlivesSession, id: ++dialogsOpened });
+
+// A dialog would cover the sign-in page, and show its content to the next user.
+session.addEventListener('change', () => {
+  if (session.value.needsLogin && !current.value?.outlivesSession) current.set(null);
+});
 
 export function toast(text, tone = 'ok') {
   const shown = { text, tone };
@@ -30,42 +37,60 @@ export function Overlays() {
 
 /**
  * A modal form. `onSubmit` receives the fields by name. The dialog closes when it succeeds, and shows the error when it
- * throws. Without `onSubmit`, the dialog can only be closed. `stopLabel` replaces Cancel while `onSubmit` runs.
+ * throws. Without `onSubmit`, the dialog can only be closed.
+ *
+ * A request that was sent cannot be taken back, so Cancel is disabled while `onSubmit` runs. If closing the dialog does
+ * stop the work, pass a `stopLabel` to replace Cancel.
+ *
+ * With an `overrideLabel`, only a separate button with that label submits. A repeated click or key press, which was
+ * meant for the previous attempt, then does nothing.
  */
-export function Dialog({ title, action, kind = 'primary', size = '', stopLabel, onSubmit, children }) {
+export function Dialog({ title, action, kind = 'primary', size = '', stopLabel, overrideLabel, onSubmit, children }) {
   const element = useRef();
   const isModified = useRef(false);
   const [{ id }] = useState(current.value);
   const [{ isBusy, error }, setState] = useState({});
   useLayoutEffect(() => element.current.showModal(), []);
+  const isLocked = Boolean(isBusy && !stopLabel);
 
-  async function submit(event) {
-    event.preventDefault();
+  async function run(form) {
     if (isBusy || !onSubmit) return;
     setState({ isBusy: true });
     try {
-      await onSubmit(Object.fromEntries(new FormData(event.target)));
+      await onSubmit(Object.fromEntries(new FormData(form)));
       element.current?.close();
     } catch (failure) {
       if (element.current) setState({ error: failure });
       else toast(failure.message, 'danger');
     }
   }
+  function submit(event) {
+    event.preventDefault();
+    if (!overrideLabel) run(event.target);
+  }
+  function override({ currentTarget: { form }, detail: clicks }) {
+    if (clicks < 2 && form.reportValidity()) run(form);
+  }
   // Escape is easy to press by accident, so it does not discard input.
-  const onCancel = (event) => isModified.current && event.preventDefault();
+  const onCancel = (event) => (isLocked || isModified.current) && event.preventDefault();
   const onClose = () => current.value?.id === id && current.set(null);
   const onKeyDown = (event) =>
     event.key === 'Enter' && (event.ctrlKey || event.metaKey) && event.currentTarget.requestSubmit();
 
   return html`
-    <dialog ref=${element} class=${size} aria-label=${title} onCancel=${onCancel} onClose=${onClose}>
+    <dialog ref=${element} class=${size} aria-label=${title} closedby=${isLocked ? 'none' : 'closerequest'}
+      onCancel=${onCancel} onClose=${onClose}>
       <form onSubmit=${submit} onInput=${() => (isModified.current = true)} onKeyDown=${onKeyDown}>
         <h2>${title}</h2>
         <div class="dialog-body">${children}</div>
         ${error && html`<${Notice} tone="danger">${error.message}<//>`}
         <footer class="actions">
-          <${Button} onClick=${() => element.current.close()}>${(isBusy && stopLabel) || (onSubmit ? 'Cancel' : 'Close')}<//>
-          ${onSubmit && html`<${Button} type="submit" kind=${kind} aria-busy=${isBusy}>${action}<//>`}
+          ${overrideLabel && !isBusy && html`<${Button} kind="danger override" onClick=${override}>${overrideLabel}<//>`}
+          <${Button} disabled=${isLocked} onClick=${() => element.current.close()}>
+            ${(isBusy && stopLabel) || (onSubmit ? 'Cancel' : 'Close')}
+          <//>
+          ${onSubmit && html`
+            <${Button} type="submit" kind=${kind} disabled=${Boolean(overrideLabel)} aria-busy=${isBusy}>${action}<//>`}
         </footer>
       </form>
     </dialog>`;
@@ -78,10 +103,12 @@ export function confirm({ title, text, action, kind = 'danger', run }) {
 
 /** Shows a secret that the node returns only once. */
 export function showSecret({ title, label, secret, text }) {
-  openDialog(html`
+  const dialog = html`
     <${Dialog} title=${title}>
       <${Field} label=${label} hint=${text}>
         <textarea readonly rows="4" value=${secret} onFocus=${(event) => event.target.select()} />
       <//>
-    <//>`);
+    <//>`;
+  // The first token turns authentication on, which can end the anonymous session.
+  openDialog(dialog, { outlivesSession: true });
 }
