@@ -13,7 +13,8 @@ const OPERATORS = [
   ['gt', '>'],
   ['ge', '≥'],
   ['starts_with', 'starts with'],
-  ['contains', 'contains'],
+  ['contains', 'contains text'],
+  ['has', 'has element'],
   ['matches', 'matches regex'],
   ['exists', 'exists'],
 ];
@@ -30,26 +31,42 @@ function rowsOf(where) {
   }
 }
 
-const pointerOf = (field) => (field.startsWith('/') ? field : `/${field}`);
+const withoutBlanks = (rows) => rows.filter(([field, , operand]) => field.trim() || operand);
 
-/** Returns `{conditions, orderBy}` for the `where` and `order` parameters of the page. */
-export function searchOf(where, order) {
-  if (!where) return {};
-  if (!order) return { conditions: conditionsOf(rowsOf(where)) };
-  // Sorting needs no condition, so a blank row does not mean an empty value here.
-  const rows = rowsOf(where).filter(([field, , operand]) => field || operand);
-  return { conditions: conditionsOf(rows), orderBy: pointerOf(toText(order) ?? '') };
+/** Accepts a JSON Pointer, `#` for the whole document, or a path such as `addr.zip`, `$.addr.zip` or `tags[0]`. */
+function pointerOf(typed) {
+  const field = typed.trim();
+  if (field.startsWith('/') || field === '#') return field;
+  const path = field.replace(/\[(\d+)\]/g, '.$1').replace(/^\$?\./, '');
+  return `/${path.replaceAll('.', '/')}`;
 }
 
-/** Returns the conditions as JSON text. Operands are copied, because parsing would round integers above 2^53. */
-function conditionsOf(rows) {
-  const conditions = rows.map(([field, operator, operand]) => {
-    const isText = !field || operator === 'starts_with' || operator === 'matches' || !isJson(operand);
-    const value = operator === 'exists' ? 'true' : isText ? JSON.stringify(operand) : operand;
-    const pointer = field && `"field":${JSON.stringify(pointerOf(field))},`;
-    return `{${pointer}${JSON.stringify(operator)}:${value}}`;
+/** Returns the operand as JSON text. It is copied, because parsing would round integers above 2^53. */
+function operandOf([field, operator, operand]) {
+  if (operator === 'exists') return 'true';
+  const needsString = operator === 'starts_with' || operator === 'contains';
+  const isLiteral = field.trim() && operator !== 'matches' && isJson(operand) && (!needsString || operand.startsWith('"'));
+  return isLiteral ? operand : JSON.stringify(operand);
+}
+
+/**
+ * Returns `{conditions, orderBy, numeral}` for the `where` and `order` parameters of the page. `conditions` is JSON
+ * text, and `numeral` is the first operand that is compared as a number.
+ */
+export function searchOf(where, order) {
+  if (!where) return {};
+  const rows = withoutBlanks(rowsOf(where));
+  const conditions = rows.map((row) => {
+    const [field, operator] = row;
+    const pointer = field.trim() && `"field":${JSON.stringify(pointerOf(field))},`;
+    // The API's `contains` looks for a substring or an element, depending on the types.
+    return `{${pointer}${JSON.stringify(operator === 'has' ? 'contains' : operator)}:${operandOf(row)}}`;
   });
-  return `[${conditions.join(',')}]`;
+  return {
+    conditions: `[${conditions.join(',')}]`,
+    orderBy: order ? pointerOf(toText(order) ?? '') : undefined,
+    numeral: rows.map(operandOf).find((operand) => /^\s*-?\d/.test(operand)),
+  };
 }
 
 export function FindForm({ where, order, onFind }) {
@@ -57,13 +74,15 @@ export function FindForm({ where, order, onFind }) {
   const setter = (row, column) => (event) => setRows(rows.with(row, rows[row].with(column, event.target.value)));
   function submit(event) {
     event.preventDefault();
-    onFind(fromText(JSON.stringify(rows)), fromText(event.target.elements.order.value));
+    // Errors refer to a condition by its position.
+    setRows(withoutBlanks(rows).length ? withoutBlanks(rows) : [EMPTY_ROW]);
+    onFind(fromText(JSON.stringify(withoutBlanks(rows))), fromText(event.target.elements.order.value.trim()));
   }
   return html`
     <form class="card find" aria-label="Find by value" onSubmit=${submit}>
       ${rows.map(([field, operator, operand], row) => html`
         <div class="input-row">
-          <input aria-label="JSON field" placeholder="Whole value, or /field" value=${field}
+          <input aria-label="JSON field" placeholder="Whole value, or a field such as addr.zip" value=${field}
             onInput=${setter(row, 0)} />
           <${Select} aria-label="Operator" options=${OPERATORS} value=${operator} onInput=${setter(row, 1)} />
           <input aria-label="Operand" placeholder="Value" disabled=${operator === 'exists'} value=${operand}

@@ -5,7 +5,7 @@ import { fromDisplay, toDisplay } from '../lib/bytes.js';
 import { openDialog } from '../lib/dialogs.js';
 import { counted, number, size } from '../lib/format.js';
 import { link, navigate } from '../lib/route.js';
-import { html, sleep, useEffect, useMemo, useRef, useResource, useState, useStore, visible } from '../lib/view.js';
+import { html, sleep, Store, useEffect, useMemo, useRef, useResource, useState, useStore, visible } from '../lib/view.js';
 import { Badge, Button, Card, Empty, Icon, Loaded, PageHeader } from '../lib/widgets.js';
 import { KeyDetail } from './detail.js';
 import { Editor } from './editor.js';
@@ -32,13 +32,20 @@ export function KeysPage({ parameters: { prefix = '', key, where, order = '', st
   const mayList = can('read', prefix);
   const listing = useResource(() => list(query, extent.pages), [extent, mayList]);
   const selected = useResource(async () => (key ? readKey(key) : null), [key]);
+  // Rises whenever the keys may have changed. Unlike a state, it does not render the page again.
+  const [revision] = useState(() => new Store(0));
+  const watchedPrefix = useRef();
 
   // A search may scan all keys, so it is not repeated for every change.
   const isLive = useWatch(mayList && !isPaused ? prefix : null, (event) => {
+    // The first event of a prefix only says that the watch has started.
+    if (event.key || watchedPrefix.current === prefix) revision.set(revision.value + 1);
+    watchedPrefix.current = prefix;
     if (!event.key || event.key === key) selected.reload();
     if (!where && affects(event, listing.data, query)) listing.reload();
   });
   function refresh() {
+    revision.set(revision.value + 1);
     listing.reload();
     selected.reload();
   }
@@ -93,7 +100,8 @@ export function KeysPage({ parameters: { prefix = '', key, where, order = '', st
         <//>
         <${Loaded} resource=${listing}>
           ${(data) => html`
-            <${Entries} key=${viewLink} ...${data} view=${view} query=${query} selected=${key} onMore=${loadMore} />`}
+            <${Entries} key=${viewLink} ...${data} view=${view} query=${query} selected=${key} revision=${revision}
+              onMore=${loadMore} />`}
         <//>
       </section>
       <div class="stack selection">
@@ -205,12 +213,16 @@ function moveFocus(event) {
   event.target.closest('li')?.[sibling]?.firstElementChild.focus();
 }
 
-function Entries({ entries, hasMore, plan, skipped, isRestricted, view, query, selected, onMore }) {
+function Entries({ entries, hasMore, plan, skipped, isRestricted, view, query, selected, revision, onMore }) {
   const { prefix, where } = view;
   if (entries.length === 0 && !hasMore && !skipped) {
     if (view.start || view.end) return html`<${Empty} icon="folder" title="No keys">Nothing was found in this range.<//>`;
     if (where)
-      return html`<${Empty} icon="search" title="No matches">No value below this prefix meets all conditions.<//>`;
+      return html`
+        <${Empty} icon="search" title="No matches">
+          No value below this prefix meets all conditions.
+          ${query.numeral && ` ${query.numeral} was compared as a number. For a string, write "${query.numeral}".`}
+        <//>`;
     return html`
       <${Empty} icon="folder" title="No keys">
         ${prefix ? 'No key starts with this prefix.' : 'The cluster is empty.'}
@@ -243,7 +255,7 @@ function Entries({ entries, hasMore, plan, skipped, isRestricted, view, query, s
         ${isRestricted ? 'You can read only these prefixes.' : summary}
         ${plan && (plan === 'index' ? ' · found with an index' : ' · found by a scan')}
         ${skipped > 0 && ` · skipped at least ${counted(skipped, 'large, encoded or invalid value')}`}
-        ${!isRestricted && (hasMore || folders > 0) && html`<div><${KeyCount} query=${query} /></div>`}
+        ${!isRestricted && (hasMore || folders > 0) && html`<div><${KeyCount} query=${query} revision=${revision} /></div>`}
       </small>
       ${hasMore && html`<${Button} onClick=${onMore}>Load more<//>`}
     </footer>`;

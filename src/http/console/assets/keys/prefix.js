@@ -3,7 +3,7 @@
 import { toDisplay } from '../lib/bytes.js';
 import { Dialog, toast } from '../lib/dialogs.js';
 import { counted, number } from '../lib/format.js';
-import { html, useEffect, useState } from '../lib/view.js';
+import { html, useEffect, useState, useStore } from '../lib/view.js';
 import { Notice } from '../lib/widgets.js';
 import { deleteKeys, keyPages, pageCounts } from './store.js';
 
@@ -35,12 +35,23 @@ function describe({ count, isComplete, error }, subject = 'prefix') {
   return isComplete ? `This ${subject} has ${counted(count, 'key')}.` : `Counting… ${number(count)} so far.`;
 }
 
-/** The node visits every key to count it, so counting starts only on request. */
-export function KeyCount({ query }) {
-  const [isActive, setActive] = useState(false);
-  const total = useCount(query, isActive);
-  if (isActive) return describe(total, query.conditions || query.start || query.end ? 'selection' : 'prefix');
-  return html`<button type="button" class="link" onClick=${() => setActive(true)}>Count all</button>`;
+/**
+ * The node visits every key to count it, so counting starts only on request. `revision` is a `Store` that changes with
+ * the keys.
+ */
+export function KeyCount({ query, revision }) {
+  const [counting, setCounting] = useState(null);
+  const start = () => setCounting({ id: (counting?.id ?? 0) + 1, since: revision.value });
+  return html`
+    ${counting && html`<${Total} key=${counting.id} query=${query} revision=${revision} since=${counting.since} />${' '}`}
+    <button type="button" class="link" onClick=${start}>${counting ? 'Count again' : 'Count all'}</button>`;
+}
+
+function Total({ query, revision, since }) {
+  const total = useCount(query, true);
+  const isOutdated = useStore(revision) !== since;
+  if (total.isComplete && isOutdated) return `The count of ${counted(total.count, 'key')} may be out of date.`;
+  return describe(total, query.conditions || query.start || query.end ? 'selection' : 'prefix');
 }
 
 /** Closing the dialog stops the deletion. After a failure, submitting it again continues. */
