@@ -1,7 +1,7 @@
 // The users and tokens, and the forms that create them.
 
 import { get, isAnonymous, sendsCredentials, serverNow, send, session, signIn } from '../lib/api.js';
-import { fromDisplay, fromPercent, toDisplay, toPercent } from '../lib/bytes.js';
+import { fromPercent, fromTypedPrefix, toDisplay, toPercent, toTypedPrefix } from '../lib/bytes.js';
 import { confirm, Dialog, openDialog, showSecret, toast } from '../lib/dialogs.js';
 import { DURATION_PATTERN, parseDuration } from '../lib/format.js';
 import { html, useResource, useState } from '../lib/view.js';
@@ -105,10 +105,14 @@ function Tokens() {
     <//>`;
 }
 
-/** Returns the grants in the format of the API, and the controls that edit them. */
+/** Returns the grants in the format of the API. Throws if a prefix is mistyped. */
+const grantsOf = (rows) =>
+  rows.map(({ role, prefix }) => ({ role, prefix: takesPrefix(role) ? toPercent(fromTypedPrefix(prefix)) : '' }));
+
+/** Returns the rows for `grantsOf`, and the controls that edit them. */
 function useGrants(initial = [{ role: isAnonymous() ? 'admin' : 'read' }]) {
   const [rows, setRows] = useState(
-    initial.map(({ role, prefix = '' }) => ({ role, prefix: toDisplay(fromPercent(prefix)) })),
+    initial.map(({ role, prefix = '' }) => ({ role, prefix: toTypedPrefix(fromPercent(prefix)) })),
   );
   const setter = (index, field) => (event) =>
     setRows(rows.with(index, { ...rows[index], [field]: event.target.value }));
@@ -130,22 +134,19 @@ function useGrants(initial = [{ role: isAnonymous() ? 'admin' : 'read' }]) {
     </fieldset>
     ${isAnonymous() && html`
       <${Notice} tone="warning">This turns authentication on. Clients without credentials will be rejected.<//>`}`;
-  const grants = rows.map(({ role, prefix }) => ({
-    role,
-    prefix: takesPrefix(role) ? toPercent(fromDisplay(prefix)) : '',
-  }));
-  return [grants, controls];
+  return [rows, controls];
 }
 
 function UserForm({ user, all, onSaved }) {
-  const [grants, grantControls] = useGrants(user?.grants);
-  const [initialGrants] = useState(grants);
+  const [rows, grantControls] = useGrants(user?.grants);
+  const [initialRows] = useState(rows);
   async function save({ name = user.name, password }) {
+    const grants = grantsOf(rows);
     if (!user && all.some((other) => other.name === name)) throw new Error('This user already exists.');
     // Without the new password, the next request of the console would be rejected.
     const needsSignIn = password && (isAnonymous() || (isCaller(`user ${name}`) && sendsCredentials()));
     // Another admin may have changed the roles, or removed the user, since the form was opened.
-    const keepsGrants = user && JSON.stringify(grants) === JSON.stringify(initialGrants);
+    const keepsGrants = user && JSON.stringify(grants) === JSON.stringify(grantsOf(initialRows));
     await send(user ? 'PATCH' : 'PUT', `admin/users/${encodeURIComponent(name)}`, {
       password: password || undefined,
       grants: keepsGrants ? undefined : grants,
@@ -167,8 +168,9 @@ function UserForm({ user, all, onSaved }) {
 }
 
 function TokenForm({ onSaved }) {
-  const [grants, grantControls] = useGrants();
+  const [rows, grantControls] = useGrants();
   async function create({ note, ttl }) {
+    const grants = grantsOf(rows);
     const needsSignIn = isAnonymous();
     const { token } = await send('POST', 'admin/tokens', { grants, note, ttl_ms: parseDuration(ttl) });
     showSecret({

@@ -1,7 +1,7 @@
 // The namespaces, and the form that creates or changes one.
 
 import { get, send } from '../lib/api.js';
-import { fromDisplay, fromPercent, toDisplay, toPercent } from '../lib/bytes.js';
+import { fromDisplay, fromPercent, fromTypedPrefix, toDisplay, toPercent } from '../lib/bytes.js';
 import { confirm, Dialog, openDialog, toast } from '../lib/dialogs.js';
 import { duration, DURATION_PATTERN, parseDuration, size } from '../lib/format.js';
 import { link } from '../lib/route.js';
@@ -70,6 +70,9 @@ export function NamespacesPage() {
       <${Button} onClick=${() => edit(namespace)}>Edit<//>
       <${Button} kind="destructive" onClick=${() => remove(namespace)}>Remove<//>`,
   };
+  // All columns together are wider than most screens.
+  const isUsed = ([, cell]) => resource.data?.some((namespace) => cell(namespace) != null);
+  const usedColumns = Object.fromEntries(Object.entries(columns).filter(isUsed));
   return html`
     <${PageHeader} title="Namespaces"
       description="Settings for the keys with a prefix. Each setting comes from the longest prefix that has it.">
@@ -79,7 +82,7 @@ export function NamespacesPage() {
       <${Loaded} resource=${resource}>
         ${(namespaces) =>
           namespaces.length
-            ? html`<${Table} rows=${namespaces} rowKey=${({ prefix }) => prefix} columns=${columns} />`
+            ? html`<${Table} rows=${namespaces} rowKey=${({ prefix }) => prefix} columns=${usedColumns} />`
             : html`<${Empty} icon="namespaces" title="No namespaces">All keys use the default settings.<//>`}
       <//>
     <//>`;
@@ -96,10 +99,8 @@ function NamespaceForm({ namespace, all, onSaved }) {
   const changesSchema = String([consistency, type, segments]) !== String([old.consistency, old.type, old.partition_segments]);
 
   async function save({ prefix: typed, ttl, sloppy, indexes, quota, ...settings }) {
-    const prefix = old.prefix ?? fromDisplay(typed);
+    const prefix = old.prefix ?? fromTypedPrefix(typed);
     if (!namespace && all.some((other) => other.prefix === prefix)) throw new Error('This namespace already exists.');
-    if (typed?.includes('*')) throw new Error('A prefix has no wildcards. Remove the *, or write \\x2a for a literal one.');
-    if (typed?.startsWith('/')) throw new Error('The key of /kv/a/b is a/b. Remove the first /, or write it as \\x2f.');
     const pointers = indexes
       .split('\n')
       .map((line) => line.trim())

@@ -54,3 +54,13 @@ export function toDisplay(bytes) {
 }
 
 export const fromDisplay = (text) => fromText(text).replace(/\\x([0-9a-fA-F]{2})/g, fromHex);
+
+/** Returns the prefix of a namespace or a grant. Throws for text that probably does not cover the intended keys. */
+export function fromTypedPrefix(text) {
+  if (text.includes('*')) throw new Error('A prefix has no wildcards. Remove the *, or write \\x2a for a literal one.');
+  if (text.startsWith('/')) throw new Error('The key of /kv/a/b is a/b. Remove the first /, or write it as \\x2f.');
+  if (/^ | $/.test(text)) throw new Error('The prefix starts or ends with a space. Remove it, or write it as \\x20.');
+  return fromDisplay(text);
+}
+
+export const toTypedPrefix = (bytes) => toDisplay(bytes).replace(/^\/|\*/g, (character) => `\\x${hex(character)}`);

@@ -1,0 +1,52 @@
+"""The forms and tables of namespaces, users and tokens."""
+
+from __future__ import annotations
+
+from playwright.sync_api import expect
+
+from harness import Cluster, Console
+
+
+def test_mistyped_prefix_of_a_grant_is_refused(admin: Console, cluster: Cluster) -> None:
+    before = cluster.request("GET", "/admin/tokens").json()
+    admin.open("access")
+    admin.button("New token").click()
+    for prefix, reason in (("app/*", "no wildcards"), ("/app/", "Remove the first /"), ("app/ ", "with a space")):
+        admin.dialog.get_by_label("Key prefix").fill(prefix)
+        admin.button("Create").click()
+        expect(admin.dialog.get_by_role("alert")).to_contain_text(reason)
+    assert cluster.request("GET", "/admin/tokens").json() == before
+
+
+def test_user_with_a_literal_star_in_a_grant_can_be_edited(admin: Console, cluster: Cluster) -> None:
+    cluster.add_user("starred", {"role": "read", "prefix": "/a%2A"})
+    admin.open("access")
+    admin.button("Edit", admin.row("Users", "starred")).click()
+    admin.dialog.get_by_label("Role", exact=True).select_option("write")
+    admin.submit("Save")
+    expect(admin.row("Users", "starred")).to_contain_text("write: /a*")
+
+
+def test_errors_use_the_words_of_the_form(admin: Console) -> None:
+    admin.open("namespaces")
+    admin.button("New namespace").click()
+    admin.dialog.get_by_label("Key prefix").fill("refused/")
+    for label, text, message in (
+        ("Default TTL", "0s", "The TTL in milliseconds must be"),
+        ("Indexes", "city", "Index 1: "),
+        ("Partition segments", "99", "Partition segments must be"),
+    ):
+        admin.dialog.get_by_label(label).fill(text)
+        admin.button("Save").click()
+        expect(admin.dialog.get_by_role("alert")).to_contain_text(message)
+        admin.dialog.get_by_label(label).clear()
+
+
+def test_buttons_of_a_wide_table_stay_in_view(admin: Console, cluster: Cluster) -> None:
+    settings = {"r": "quorum", "w": "quorum", "max_bytes": 10**9, "indexes": ["/address/city"]}
+    assert cluster.request("PUT", "/admin/namespaces/customers/europe/", settings).status < 300
+    admin.open("namespaces")
+    remove = admin.button("Remove", admin.page.get_by_role("row").filter(has_text="customers/europe/"))
+    for width in (1280, 900):
+        admin.page.set_viewport_size({"width": width, "height": 900})
+        expect(remove).to_be_in_viewport(ratio=1)
