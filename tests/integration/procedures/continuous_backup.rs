@@ -46,16 +46,19 @@ fn stopped_backup_succeeds_only_with_a_last_restore_point() {
 fn backup_recovers_from_changes_of_its_directory() {
     let (cluster, node) = single_node(&[]);
     let directory = path(&cluster, "points");
-    let remove_file = |kind: &str| {
+    let newest = |kind: &str| {
         let paths = fs::read_dir(&directory).unwrap().map(|entry| entry.unwrap());
         let last =
             paths.filter(|entry| entry.file_name().to_str().unwrap().starts_with(kind)).max_by_key(fs::DirEntry::path);
-        fs::remove_file(last.unwrap().path()).unwrap();
+        last.unwrap().path()
     };
-    let changes: [&dyn Fn(); 4] =
-        [&|| fs::remove_dir_all(&directory).unwrap(), &|| remove_file("changes"), &|| remove_file("base"), &|| {
-            fs::rename(&directory, cluster.path("rotated")).unwrap()
-        }];
+    let changes: [&dyn Fn(); 5] = [
+        &|| fs::remove_dir_all(&directory).unwrap(),
+        &|| fs::remove_file(newest("changes")).unwrap(),
+        &|| fs::remove_file(newest("base")).unwrap(),
+        &|| fs::write(newest("base"), "").unwrap(),
+        &|| fs::rename(&directory, cluster.path("rotated")).unwrap(),
+    ];
     for (number, change) in changes.into_iter().enumerate() {
         send(&node, Request::put(format!("before{number}").as_bytes(), "x"));
         let mut backup = follow(&node, &directory);

@@ -1,6 +1,7 @@
 //! `dunlin backup --follow`. After any failure it starts again from the last restore point, as after a crash.
 
 use super::directory::{is_lock_of, try_lock};
+use super::guard::FileGuard;
 use super::in_background;
 use super::journal::{FileJournal, Stored};
 use super::points::{Origin, Points};
@@ -237,7 +238,8 @@ impl Follower<'_> {
         };
         let prefix = self.origin.prefix.as_bytes();
         let source = Source { session: &self.session, quorum: &self.options.quorum, prefix, followed: vec![prefix] };
-        let mut journal = FileJournal::new(&source, self.points, &self.origin, stored);
+        let guard = FileGuard::new(self.points, self.stopping.clone());
+        let mut journal = FileJournal::new(&source, self.points, &self.origin, stored, guard);
         let mut backup = ContinuousBackup::start(&source, &mut journal, cursor).await?;
         let directory = self.points.directory();
         for count in 0.. {

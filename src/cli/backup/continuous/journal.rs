@@ -1,6 +1,7 @@
 //! Collects the changes since the last restore point in temporary runs.
 
 use super::digests::Digests;
+use super::guard::FileGuard;
 use super::in_background;
 use super::points::{Header, Origin, Points, changed_conflict_policies, policies_of};
 use crate::backup::archive::ArchiveWriter;
@@ -25,16 +26,12 @@ use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
-use std::time::SystemTime;
 
 /// The number of listing pages in one run.
 const PAGES_PER_RUN: usize = 32;
 
 /// The number of batches of reads in flight. The backup must keep up with many concurrent writers.
 const CONCURRENT_BATCHES: usize = 4;
-
-/// The names of the files are checked at least once in this many restore points.
-const POINTS_PER_CHECK: u64 = 6;
 
 /// The last restore point, as far as the next one depends on it.
 pub(super) struct Stored {
@@ -57,8 +54,7 @@ pub(super) struct FileJournal<'a> {
     started_at: WallTime,
     /// The prefixes of the unfinished restores, each with its restore point if it has one.
     restoring: BTreeMap<KeyPrefix, Option<Timestamp>>,
-    /// The modification time of the directory when its files were last known to be in place.
-    checked: Option<SystemTime>,
+    guard: FileGuard<'a>,
     /// The last credentials with their ETag. Each export of them adds a line to the audit log.
     credentials: Option<(String, StoredCredentials)>,
 }
@@ -95,7 +91,13 @@ impl Stored {
 }
 
 impl<'a> FileJournal<'a> {
-    pub(super) fn new(source: &'a Source<'a>, points: &'a Points, origin: &'a Origin, stored: Stored) -> Self {
+    pub(super) fn new(
+        source: &'a Source<'a>,
+        points: &'a Points,
+        origin: &'a Origin,
+        stored: Stored,
+        guard: FileGuard<'a>,
+    ) -> Self {
         FileJournal {
             source,
             points,
@@ -105,7 +107,7 @@ impl<'a> FileJournal<'a> {
             comparison: None,
             started_at: WallTime(0),
             restoring: BTreeMap::new(),
-            checked: None,
+            guard,
             credentials: None,
         }
     }
@@ -237,17 +239,6 @@ impl<'a> FileJournal<'a> {
         }
         pinned
     }
-
-    /// Fails if files were deleted or added, so that the next restore point would be useless.
-    fn check_directory(&self) -> io::Result<()> {
-        // The modification time is too coarse to rely on, but listing a large directory each time would be slow.
-        let is_due = self.stored.number % POINTS_PER_CHECK == 0 || self.checked != Some(self.modification_time()?);
-        if is_due && self.stored.header.is_some() { self.points.check_names(self.stored.number) } else { Ok(()) }
-    }
-
-    fn modification_time(&self) -> io::Result<SystemTime> {
-        self.points.directory().metadata()?.modified()
-    }
 }
 
 impl<'a> Journal<Source<'a>> for FileJournal<'a> {
@@ -324,9 +315,11 @@ impl<'a> Journal<Source<'a>> for FileJournal<'a> {
         let changes = std::mem::take(&mut self.changes);
         let (file, header) = in_background(move || Ok((points.write(&header, changes)?, header))).await?;
         // The thread outlasts a cancellation, so it must not publish the file.
-        self.check_directory()?;
+        if header.previous.is_some() {
+            self.guard.check(self.stored.number)?;
+        }
         file.publish(header.file_name().to_string())?;
-        self.checked = Some(self.modification_time()?);
+        self.guard.add(header.file_name())?;
         self.stored.number = header.number;
         self.stored.header = Some(header);
         self.stored.policies = policies;

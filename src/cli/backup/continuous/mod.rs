@@ -5,6 +5,7 @@
 //! | `directory` | The names of the files, and the lock of their directory |
 //! | `points` | Writes and reads restore points |
 //! | `digests` | Remembers the stored state of each key |
+//! | `guard` | Notices changes of the files by other programs |
 //! | `journal` | Collects the changes for the next restore point |
 //! | `retention` | Merges files into bases, and implements `--keep` |
 //! | `follow` | Drives [`dunlin_core::backup::ContinuousBackup`] |
@@ -13,6 +14,7 @@
 mod digests;
 mod directory;
 mod follow;
+mod guard;
 mod journal;
 mod points;
 mod restore;

@@ -194,18 +194,19 @@ impl Points {
         Ok(file)
     }
 
-    /// Fails unless the restore point with this `number` is the last one, and has all its files. Reads only the names.
-    pub(super) fn check_names(&self, number: u64) -> io::Result<()> {
-        let files = self.files()?;
+    /// Returns the files that the restore point with this `number` needs. Fails unless it is the last one, and has all of
+    /// them. Reads only the names.
+    pub(super) fn check_names(&self, number: u64) -> io::Result<Vec<FileName>> {
+        let mut files = self.files()?;
         if files.last().is_some_and(|last| last.number > number) {
             return Err(invalid("another program has added files to the backup".into()));
         }
         let base = files.iter().rposition(|file| file.kind == FileKind::Base);
-        let needed = base.and_then(|base| files.get(base..));
-        if needed.is_some_and(|files| files.is_sorted_by(|one, next| next.number - one.number == 1))
-            && files.last().is_some_and(|last| last.number == number)
+        let needed = files.split_off(base.unwrap_or(files.len()));
+        if needed.last().is_some_and(|last| last.number == number)
+            && needed.is_sorted_by(|one, next| next.number - one.number == 1)
         {
-            return Ok(());
+            return Ok(needed);
         }
         Err(invalid("files of the backup were deleted; use --keep to limit its size".into()))
     }
