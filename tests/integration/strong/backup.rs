@@ -81,6 +81,30 @@ fn backup_during_transactions_is_from_one_instant() {
 }
 
 #[test]
+fn backup_keeps_the_order_of_single_writes() {
+    let (cluster, node) = single_node(&[]);
+    expect(200, make_strong(&node, "s/"));
+    // The node also serves the large value, which is slow on a busy machine.
+    let send = |request: dunlin_client::Request| node.send(request.query("timeout", "30s"));
+    let write = |number: usize| {
+        expect(201, send(put(&format!("s/data/{number}"), "x")));
+        assert!(send(put("s/pointer", &number.to_string())).status.is_success());
+    };
+    write(0);
+    // Reading this value separates the data from the pointer in time.
+    expect(201, send(put("s/large", &"x".repeat(3 << 19))));
+    let file = cluster.path("backup");
+    let file = file.to_str().unwrap();
+    let mut backup = dunlin().args(["backup", "--to", file, "--url", &node.url()]).spawn().unwrap();
+    (1..).take_while(|_| backup.try_wait().unwrap().is_none()).for_each(write);
+    assert!(backup.wait().unwrap().success());
+
+    let (_cluster, new) = single_node(&[]);
+    run(&new, &["restore", file]);
+    expect(200, new.send(get(&format!("s/data/{}", value(new.send(get("s/pointer")))))));
+}
+
+#[test]
 fn prefix_limits_backup_and_restore() {
     let (cluster, node) = single_node(&[]);
     expect(200, make_strong(&node, "s/"));

@@ -242,7 +242,7 @@ impl Follower<'_> {
         let mut journal = FileJournal::new(&source, self.points, &self.origin, stored, guard);
         let mut backup = ContinuousBackup::start(&source, &mut journal, cursor).await?;
         let directory = self.points.directory();
-        for count in 0.. {
+        for count in 0_usize.. {
             tokio::select! {
                 result = backup.wait_until_due() => result?,
                 _ = self.stopping.wait_for(|is_stopping| *is_stopping) => {}
@@ -257,7 +257,7 @@ impl Follower<'_> {
             }
             self.must_compare = false;
             self.retry_delay = MIN_RETRY_DELAY;
-            if is_last || count % POINTS_PER_REPORT == 0 {
+            if is_last || count.is_multiple_of(POINTS_PER_REPORT) {
                 record_backup(&self.session, BackupKind::RestorePoint, prefix).await;
             }
             if is_last {
