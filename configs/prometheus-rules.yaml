@@ -183,7 +183,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: a restore is unfinished, so keys may be missing and backups are refused
+          summary: a restore is unfinished, so its keys are unavailable and backups are refused
           description: "If dunlin restore has stopped, run it again. To keep the partial data instead, run the command that dunlin cluster status shows."
 
       - alert: DunlinBackupOld

@@ -52,7 +52,7 @@ pub(crate) async fn check_no_restore(session: &Session, prefix: &[u8]) -> Result
     for restore in unfinished(session).await? {
         if restore.prefix.overlaps(&KeyPrefix::new(prefix)) {
             bail!(
-                "a restore is unfinished, so keys may be missing. If it has stopped, repeat it, or run \
+                "a restore is unfinished, so its keys are unavailable. If it has stopped, repeat it, or run \
                  `dunlin restore --abandon {}`",
                 restore.id
             );

@@ -108,7 +108,7 @@ fn status_table(status: &ClusterStatus) -> String {
     }
     for id in &status.unfinished_restores {
         let remedy = format!("If it has stopped, repeat it, or run `dunlin restore --abandon {id}`");
-        let _ = writeln!(out, "WARNING: a restore is unfinished, so keys may be missing. {remedy}");
+        let _ = writeln!(out, "WARNING: a restore is unfinished, so its keys are unavailable. {remedy}");
     }
     for problem in &status.certificate_problems {
         let _ = writeln!(out, "WARNING: {problem}");

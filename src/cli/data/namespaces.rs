@@ -140,6 +140,7 @@ pub(super) async fn import(session: &Session, mut exported: Vec<Namespace>) -> R
     let mut present: BTreeMap<_, _> =
         readable(session).await?.into_iter().map(|namespace| (namespace.prefix, namespace.settings)).collect();
     let mut patches = Patches::default();
+    let mut notes = Vec::new();
     exported.sort_by(|one, other| one.prefix.cmp(&other.prefix));
     for mut namespace in exported {
         namespace.limit_quorums(replicas);
@@ -151,10 +152,15 @@ pub(super) async fn import(session: &Session, mut exported: Vec<Namespace>) -> R
         if has_keys(session, prefix.as_bytes()).await? {
             bail!("namespace {prefix:?} needs {}, but already has keys in this cluster", Value::from(missing));
         }
+        notes.push(format!("namespace {prefix:?} has got {} from the export", Value::from(missing.clone())));
         patches.insert(&prefix, missing.clone());
         present.entry(prefix).or_default().extend(missing);
     }
-    patches.apply(session).await
+    patches.apply(session).await?;
+    for note in notes {
+        eprintln!("{note}");
+    }
+    Ok(())
 }
 
 /// Returns the settings of `wanted` that its keys do not get from the `present` namespaces.

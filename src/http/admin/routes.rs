@@ -63,18 +63,6 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::new(ADMIN, routes!(layout::resume_transfers)).errors(&[LAYOUT_ERRORS, PERSIST_ERRORS]),
         Route::new(ADMIN, routes!(layout::upgrade_cluster)).errors(&[LAYOUT_ERRORS, PERSIST_ERRORS]),
         Route::new(ADMIN, routes!(strong::force_recovery)).errors(&[BODY_ERRORS, POLICY_ERRORS, STRONG_ERRORS]),
-        Route::new(ADMIN, routes!(namespaces::list_namespaces)),
-        Route::new(READER, routes!(namespaces::list_readable_namespaces)),
-        Route::new(ADMIN, routes!(namespaces::update_namespaces)).errors(NAMESPACE_ERRORS).errors(&[&[Code::NotFound]]),
-        Route::new(ADMIN, routes!(namespaces::get_effective_settings)).errors(&[NAME_ERRORS]),
-        Route::new(ADMIN, routes!(namespaces::set_namespace)).errors(NAMESPACE_ERRORS),
-        Route::new(ADMIN, routes!(namespaces::update_namespace)).errors(NAMESPACE_ERRORS),
-        Route::new(ADMIN, routes!(namespaces::remove_namespace)).errors(&[
-            NAME_ERRORS,
-            POLICY_ERRORS,
-            STRONG_ERRORS,
-            &[Code::NotFound, Code::NamespaceNotEmpty],
-        ]),
         Route::new(ADMIN, routes!(access::get_authentication)),
         Route::new(ADMIN, routes!(access::set_authentication)).errors(&[
             BODY_ERRORS,
@@ -104,6 +92,24 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::new(ADMIN, routes!(backup::remove_restore)).errors(&[NAME_ERRORS, POLICY_ERRORS, &[Code::NotFound]]),
         Route::new(ADMIN, routes!(backup::get_restore)),
     ];
+    routes.extend(namespace_routes());
     routes.extend(commits::routes());
     routes
+}
+
+fn namespace_routes() -> Vec<Route> {
+    vec![
+        Route::new(ADMIN, routes!(namespaces::list_namespaces)),
+        Route::new(READER, routes!(namespaces::list_readable_namespaces)),
+        Route::new(ADMIN, routes!(namespaces::update_namespaces)).errors(NAMESPACE_ERRORS).errors(&[&[Code::NotFound]]),
+        Route::new(ADMIN, routes!(namespaces::get_effective_settings)).errors(&[NAME_ERRORS]),
+        Route::new(ADMIN, routes!(namespaces::set_namespace)).errors(NAMESPACE_ERRORS),
+        Route::new(ADMIN, routes!(namespaces::update_namespace)).errors(NAMESPACE_ERRORS),
+        Route::new(ADMIN, routes!(namespaces::remove_namespace)).errors(&[
+            NAME_ERRORS,
+            POLICY_ERRORS,
+            STRONG_ERRORS,
+            &[Code::NotFound, Code::NamespaceNotEmpty],
+        ]),
+    ]
 }

@@ -28,7 +28,7 @@ export function assess({ cluster, nodes, ring, hasReports }) {
   for (const warning of cluster?.limited_quorums ?? []) notes.push(`The ${warning}.`);
   for (const id of cluster?.unfinished_restores ?? []) {
     const remedy = `If it has stopped, repeat it, or run dunlin restore --abandon ${id}`;
-    notes.push(`A restore is unfinished, so keys may be missing. ${remedy}.`);
+    notes.push(`A restore is unfinished, so its keys are unavailable. ${remedy}.`);
   }
   const blocked = cluster?.layout_blocked;
   if (blocked) notes.push(`The layout change waits for ${listed(blocked.nodes)}. Remedy: ${blocked.remedy}.`);
