@@ -30,7 +30,7 @@ pub(super) enum NamespaceCommand {
     /// Change the named settings of a key prefix, and print the result
     ///
     /// Creates the namespace if necessary. Omitted options keep their values, and settings without a value are inherited
-    /// from shorter prefixes. The consistency, type and partition keys can change only while the prefix has no keys.
+    /// from shorter prefixes. A prefix with keys can become strong. Any other change of the consistency, type or partition keys needs a prefix without keys.
     Set(SetNamespace),
     /// Show the settings that apply to a key, and the namespace that each comes from
     Show(ShowSettings),

@@ -108,8 +108,22 @@ def disable_authentication(cluster: Cluster) -> None:
         assert httpx.get(url + "/kv", trust_env=False).is_success
 
 
-# These are refused until the cluster has the newest version. Version 5 has no such feature.
-NEW_FEATURES = []
+def eventual_increment(cluster: Cluster) -> None:
+    increment = {"then": [{"op": "increment", "key": "visits", "by": 2}]}
+    for _ in range(2):
+        send(cluster, "POST", "/txn", json=increment, headers={"Idempotency-Key": "a"})
+    assert send(cluster, "GET", "/kv/visits").text == "2"
+
+
+def conversion(cluster: Cluster) -> None:
+    send(cluster, "PUT", "/kv/converted/key", content="kept")
+    send(cluster, "PUT", "/admin/namespaces/converted/", json={"consistency": "strong"})
+    response = send(cluster, "GET", "/kv/converted/key")
+    assert (response.text, response.headers["Dunlin-Consistency"]) == ("kept", "strong")
+
+
+# These are refused until the cluster has the newest version.
+NEW_FEATURES = [eventual_increment, conversion]
 
 # These work between nodes of both binaries.
 SHARED_FEATURES = [

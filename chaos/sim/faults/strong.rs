@@ -6,6 +6,7 @@ use crate::node::{Nodes, SimNode};
 use crate::workload::STRONG_PREFIX;
 use crate::world::World;
 use dunlin_model::base::{KeyPrefix, Time};
+use dunlin_model::ring::{KeySchema, Layout, SchemaChange};
 use dunlin_store::Durability;
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,10 +69,18 @@ impl StrongOperator {
             world.cx.count("strong: recovery forced");
             self.base_revision = world.cx.now().0 * REVISIONS_PER_MICROSECOND;
         }
-        let next = match newest.strong_generation() {
-            None => newest.with_strong_prefix(&KeyPrefix::new(STRONG_PREFIX)),
-            Some(base) if base < self.base_revision => newest.with_forced_recovery(self.base_revision),
-            Some(_) => return,
+        let next = if newest.is_strong(STRONG_PREFIX.as_bytes()) {
+            if newest.strong.base_revision >= self.base_revision {
+                return;
+            }
+            newest.with_forced_recovery(self.base_revision)
+        } else if SchemaChange::pending_prefix(newest).is_none() {
+            let schema = KeySchema { is_strong: true, ..KeySchema::own(newest, &KeyPrefix::new(STRONG_PREFIX)) };
+            SchemaChange::begin(newest, KeyPrefix::new(STRONG_PREFIX), schema, "{}".into())
+        } else if layouts.versions.len() == 1 {
+            SchemaChange::apply(newest, 0)
+        } else {
+            return;
         };
         world.propose_layout(node, newest.version, next.expect("the successor of a valid layout is valid"));
     }
@@ -79,12 +88,15 @@ impl StrongOperator {
     /// Returns whether all live layouts of all nodes have everything that the operator has decided on.
     pub(crate) fn is_settled(&self, nodes: &Nodes) -> bool {
         let mut layouts = nodes.iter().flat_map(|node| node.metadata.layouts().versions());
-        layouts.all(|layout| layout.strong_generation() >= Some(self.base_revision))
+        layouts.all(|layout| self.is_in(layout))
     }
 
     /// Returns whether the newest layout has everything that the operator has decided on.
     pub(crate) fn is_finished(&self, world: &World) -> bool {
-        let generation = world.nodes.newest_layout().strong_generation();
-        self.restores == world.clients.cluster_restores() && generation >= Some(self.base_revision)
+        self.restores == world.clients.cluster_restores() && self.is_in(&world.nodes.newest_layout())
+    }
+
+    fn is_in(&self, layout: &Layout) -> bool {
+        layout.is_strong(STRONG_PREFIX.as_bytes()) && layout.strong.base_revision >= self.base_revision
     }
 }

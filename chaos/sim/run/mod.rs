@@ -28,7 +28,7 @@ pub use failover::{NodeFault, Slowness, failover, slow_cluster};
 pub use memory_restarts::{RestartReport, memory_restarts};
 pub use policies::policy_durability;
 pub use quotas::quota_overshoot;
-pub use ranges::{partition_key_costs, patches, ranges};
+pub use ranges::{conversion, partition_key_costs, patches, ranges};
 pub use report::Report;
 pub use restore_points::restore_points;
 pub use scaling::{Cost, ScalingOptions, ScalingReport, scaling};

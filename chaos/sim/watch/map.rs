@@ -24,7 +24,7 @@ impl WatchedMap {
 
     /// Stops comparing later events with the contexts of earlier ones. Revisions are still compared.
     pub(super) fn forget_contexts(&mut self) {
-        self.last.retain(|_, state| state.versions.iter().any(|version| version.dot.actor == Actor::STRONG));
+        self.last.retain(|key, _| self.revisions.contains_key(key));
     }
 
     /// Applies an event. Returns a description if it takes its key back to an older state.
@@ -44,7 +44,7 @@ impl WatchedMap {
         let old = self.last.insert(key.clone(), new.clone()).unwrap_or_default();
         // The read of a strong key has no context, but its revisions are ordered.
         let went_back = match new.versions.first().map(|version| version.dot) {
-            Some(dot) if dot.actor == Actor::STRONG => {
+            Some(dot) if dot.actor == Actor::STRONG && new.context == dot.into() => {
                 let highest = self.revisions.insert(key.clone(), dot.counter);
                 highest.is_some_and(|highest| dot.counter <= highest && !old.has(dot))
             }

@@ -3,6 +3,7 @@
 //! A plain write (one without a token) supersedes the values that its coordinator saw. Only the context in its response
 //! reveals these values. The contexts of tokens are recorded only for [`check_dots`](crate::checkers::check_dots).
 
+use super::copies::eventual;
 use crate::checkers::{Lineage, Superseded, covers};
 use crate::oracle::WriteId;
 use dunlin_model::causal::{Dot, DotSet, Outline, Version, WriteMode};
@@ -101,7 +102,7 @@ impl CausalHistory {
     pub(super) fn delivered(&mut self, node: usize, key: usize, context: &DotSet) {
         for (write, (put, first)) in self.replicated.get(&key).into_iter().flatten() {
             let is_new = covers(context, *put) && !self.kept.contains(write);
-            if is_new && first.context.dots().all(|dot| covers(context, dot)) {
+            if is_new && eventual(&first.context).dots().all(|dot| covers(context, dot)) {
                 self.received.insert((*write, node));
             }
         }

@@ -134,7 +134,7 @@ impl Clients {
         // With faults, requests also race with the creation of the namespace.
         let has_namespace = |(_, view): (usize, &View)| {
             let layout = if cx.config().is_fault_free() { view.layouts.oldest() } else { view.layouts.newest() };
-            layout.strong_generation().is_some()
+            layout.is_strong(STRONG_PREFIX.as_bytes())
         };
         if strong.is_some() && !nodes.views().all(has_namespace) {
             return cx.after(RETRY_DELAY, Event::Client { client });

@@ -4,27 +4,29 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dunlin_core::node::{Effect, Input};
-use dunlin_core::replication::{Command, CounterOperation, Message, Operation};
+use dunlin_core::replication::{Command, CounterOperation, Message, Operation, Step, StrongMessage, StrongRequest};
 use dunlin_model::base::{Key, NodeId, Time};
 use dunlin_model::causal::{Actor, Dot};
+use dunlin_model::register::Register;
 use dunlin_model::ring::PartitionId;
-use dunlin_store::{Body, HintBody};
+use dunlin_store::{Body, HintBody, Record};
 
 use crate::oracle::{Oracle, WriteId, write_of};
 
-/// Follows plain deletes from their clients to their coordinators. A put needs no tracking, because its value names it.
+/// Follows deletes and conditional puts without a token from their clients to their coordinators or proposers. Any other put
+/// needs no tracking, because the record of its value names it.
 #[derive(Debug, Default)]
 pub(super) struct Executions {
-    open: Vec<OpenDelete>,
-    /// The deletes that a forwarded request may carry, by its sender and id. Duplicates would multiply with each forward.
+    open: Vec<OpenWrite>,
+    /// The writes that a forwarded request may carry, by its sender and id. Duplicates would multiply with each forward.
     forwarded: BTreeMap<(NodeId, u64), BTreeSet<WriteId>>,
     /// The highest dot counter in any record so far. Only the coordinator of a write appends a higher one.
     counters: BTreeMap<(PartitionId, Actor), u64>,
 }
 
-/// A plain delete that a node has received and may still execute.
+/// A tracked write that a node has received and may still execute.
 #[derive(Debug)]
-struct OpenDelete {
+struct OpenWrite {
     node: NodeId,
     key: Key,
     write: WriteId,
@@ -34,20 +36,18 @@ struct OpenDelete {
 impl Executions {
     /// Must be called before `node` handles `input`. `write` is the write of a client's request.
     pub(super) fn on_input(&mut self, now: Time, node: NodeId, input: &Input, write: Option<WriteId>) {
-        let (command, writes) = match input {
-            Input::Command { command, .. } if is_plain_delete(command) => (command, BTreeSet::from_iter(write)),
-            Input::Message { from, message: Message::Forward { request, command, .. } } => {
-                (command, self.forwarded.get(&(*from, *request)).cloned().unwrap_or_default())
+        let (key, timeout_ms, writes) = match input {
+            Input::Command { command, .. } if is_tracked(command) => {
+                (&command.key, command.options.timeout_ms, BTreeSet::from_iter(write))
+            }
+            Input::Message { from, message } => {
+                let Some((request, key, timeout_ms)) = handed_over(message) else { return };
+                (key, timeout_ms, self.forwarded.get(&(*from, request)).cloned().unwrap_or_default())
             }
             _ => return,
         };
-        let deadline = now + Duration::from_millis(command.options.timeout_ms);
-        self.open.extend(writes.into_iter().map(|write| OpenDelete {
-            node,
-            key: command.key.clone(),
-            write,
-            deadline,
-        }));
+        let deadline = now + Duration::from_millis(timeout_ms);
+        self.open.extend(writes.into_iter().map(|write| OpenWrite { node, key: key.clone(), write, deadline }));
     }
 
     /// Must be called after `node` has fired its timers. A paused node can execute a request after its deadline.
@@ -57,11 +57,14 @@ impl Executions {
 
     /// Returns whether the effect appends a write that `node` coordinates.
     pub(super) fn on_effect(&mut self, now: Time, node: NodeId, effect: &Effect, oracle: &mut Oracle) -> bool {
-        if let Effect::Send { message: Message::Forward { request, command, .. }, .. } = effect
-            && is_plain_delete(command)
+        if let Effect::Send { message, .. } = effect
+            && let Some((request, key, _)) = handed_over(message)
         {
-            let writes = self.deletes_of(node, &command.key);
-            self.forwarded.entry((node, *request)).or_default().extend(writes);
+            let writes = self.writes_of(node, key);
+            self.forwarded.entry((node, request)).or_default().extend(writes);
+        }
+        for key in proposed(effect).iter().flat_map(|register| register.pending.keys()) {
+            self.writes_of(node, key).into_iter().for_each(|write| oracle.record_execution(write, now));
         }
         let Effect::Append { record, .. } = effect else { return false };
         let (Body::Object { key, dots, .. } | Body::Hint(HintBody { key, dots, .. })) = &record.body else {
@@ -83,19 +86,47 @@ impl Executions {
             }
         }
         if versions.iter().all(|version| version.dot != dot || version.content.is_counter()) {
-            self.deletes_of(node, key).into_iter().for_each(|delete| oracle.record_execution(delete, now));
+            self.writes_of(node, key).into_iter().for_each(|delete| oracle.record_execution(delete, now));
         }
         true
     }
 
-    fn deletes_of(&self, node: NodeId, key: &Key) -> BTreeSet<WriteId> {
+    fn writes_of(&self, node: NodeId, key: &Key) -> BTreeSet<WriteId> {
         self.open.iter().filter(|open| open.node == node && open.key == *key).map(|open| open.write).collect()
     }
 }
 
-fn is_plain_delete(command: &Command) -> bool {
-    matches!(
-        command.operation,
-        Operation::Write { content: None, seen: None, .. } | Operation::Counter(CounterOperation::Delete { .. })
-    )
+fn is_tracked(command: &Command) -> bool {
+    match &command.operation {
+        Operation::Write { content, seen: None, .. } => content.is_none() || command.operation.is_conditional(),
+        operation => matches!(operation, Operation::Counter(CounterOperation::Delete { .. })),
+    }
+}
+
+/// Returns the id, the key and the timeout of a request that passes a tracked write to another node.
+fn handed_over(message: &Message) -> Option<(u64, &Key, u64)> {
+    match message {
+        Message::Forward { request, command, .. } if is_tracked(command) => {
+            Some((*request, &command.key, command.options.timeout_ms))
+        }
+        Message::Strong(StrongMessage::Request(id, StrongRequest::ProposeOnce { step, timeout_ms, .. })) => {
+            match &**step {
+                Step::Update(update) => Some((*id, &update.key, *timeout_ms)),
+                _ => None,
+            }
+        }
+        _ => None,
+    }
+}
+
+/// Returns the register that a node proposes or accepts.
+fn proposed(effect: &Effect) -> Option<&Register> {
+    match effect {
+        Effect::Send {
+            message: Message::Strong(StrongMessage::Request(_, StrongRequest::Accept(_, register))),
+            ..
+        } => Some(register),
+        Effect::Append { record: Record { body: Body::Vote(vote), .. }, .. } => vote.accepted.as_deref(),
+        _ => None,
+    }
 }

@@ -27,9 +27,9 @@ pub(super) type OnDisks<'a> = &'a dyn Fn(&Key) -> Option<Vec<Outline>>;
 const SHARED_TOKENS: usize = 6;
 
 /// Fraction of the writes that are conditional.
-const CONDITIONAL: f64 = 0.05;
+const CONDITIONAL: f64 = 0.2;
 
-/// The same fraction in a run without faults, which checks that racing conditional writes have one winner.
+/// The same fraction in a run without faults.
 const CONDITIONAL_WITHOUT_FAULTS: f64 = 0.5;
 
 /// One request out of this many sets `explain`.
@@ -389,7 +389,7 @@ impl Workload {
         for version in state.versions.iter().filter(|version| covers(dots, version.dot)) {
             let write = write_of(&version.content.value).filter(|write| self.oracle.contains(*write));
             if let Some(write) = write.filter(|write| self.oracle.past(*write).is_none()) {
-                let sent = Replicated { live: state.live_dots(), context: eventual(&state.context) };
+                let sent = Replicated { live: state.live_dots(), context: state.context.clone() };
                 self.causal.replicated(self.oracle.write(write).key, write, version.dot, sent);
             }
         }
@@ -534,7 +534,8 @@ impl Workload {
         let known = self.oracle.causal_past(&[id].into_iter().collect());
         let live_hash = dunlin_model::causal::live_hash(result.live.dots());
         self.remember(pending, Token { context: result.context, live: result.live, live_hash, known });
-        let has_one_winner = self.config.is_fault_free() || self.config.racing;
+        // Cluster version 4 promises one winner only without faults.
+        let has_one_winner = !self.config.mixed_versions || self.config.is_fault_free() || self.config.racing;
         let second_winner = has_one_winner.then(|| check_one_winner(&self.oracle, &self.conditions, id));
         violation.into_iter().chain(second_winner.flatten()).collect()
     }

@@ -28,8 +28,8 @@ put KEY VALUE       write a value; quote it if it contains spaces and is not JSO
 post PREFIX VALUE   write a value under a new key that sorts by time, and print the key
 patch KEY JSON      apply a JSON Merge Patch (an object) or a JSON Patch (an array), and print the new value
 delete KEY          delete a key
-increment KEY [N]   add N or 1 to a strong key or a counter, and print the sum; a TTL after N applies to a new key
-touch KEY TTL       change only the expiry of a strong key
+increment KEY [N]   add N or 1 to a value or a counter, and print the sum; a TTL after N applies to a new key
+touch KEY TTL       change only the expiry of a key
 list [PREFIX]       print the keys with a prefix; also takes --start, --end, --reverse, --limit, --delimiter and --count
 find VALUE          print the keys with a value; also takes those, --prefix, --where and --order-by, like `dunlin find`
 begin               begin a transaction, or a nested one

@@ -44,7 +44,7 @@ type Line = io::Result<Option<String>>;
 /// Read and write keys at a prompt, with nested transactions
 ///
 /// The commands are get, put, post, patch, delete, increment, touch, list, find, begin, rollback, commit, help and exit.
-/// Transactions and touch need strong keys, and increment needs a strong key or a counter.
+/// Transactions need strong keys.
 ///
 /// If standard input is not a terminal, it is read as a script. The first failed command then ends the script with exit
 /// status 1. So does a transaction that is still open at the end, which is discarded.

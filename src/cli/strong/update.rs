@@ -12,10 +12,10 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 use std::process::ExitCode;
 
-/// Add to the decimal value of a strong key or a counter, and print the sum
+/// Add to a decimal value or a counter, and print the sum
 ///
 /// An absent key counts as 0. The exit status is 3 after a failure, for example if the value or the sum is not a signed
-/// 64-bit integer. After an unknown outcome, only the increment of a strong key is repeated. It counts once.
+/// 64-bit integer. After an unknown outcome, the increment is repeated and counts once, unless the key is a counter.
 #[derive(clap::Args)]
 pub(crate) struct Increment {
     /// The key
@@ -34,7 +34,7 @@ pub(crate) struct Increment {
     idempotency: IdempotencyArgs,
 }
 
-/// Change only the expiry of a strong key
+/// Change only the expiry of a key
 ///
 /// The exit status is 1 if the key has no value, and 3 after any other failure.
 #[derive(clap::Args)]

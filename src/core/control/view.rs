@@ -61,6 +61,11 @@ pub enum PeerState {
 }
 
 impl View {
+    /// Returns whether a node may hold hints. A node outside the newest layout may leave at any time and lose them.
+    pub(crate) fn may_hold_hints(&self, node: NodeId) -> bool {
+        self.layouts.newest().node(node).is_some()
+    }
+
     /// Returns the view at startup, with the replicator's layouts and without peers or namespaces.
     pub fn initial(me: NodeId, layouts: &LayoutReplicator) -> Self {
         View {

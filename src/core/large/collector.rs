@@ -319,16 +319,11 @@ impl<S: ObjectStore> Collector<S> {
         let store = &self.store;
         let completions = Completions::read(store, Attempts::Few, id, quorum).await?;
         let Some(key) = completions.key().filter(|key| !store.is_misplaced(key)) else { return Ok(Usage::default()) };
-        let is_strong = store.is_strong(&key);
-        if is_strong {
-            // A write whose condition is never true still takes a round, which decides all earlier proposals.
-            let operation =
-                Operation::Write { content: None, seen: None, condition: Condition::LiveHashIn(Vec::new()) };
-            apply(store, Attempts::Few, Command { key: key.clone(), operation, options: objects::options(quorum) })
-                .await?;
-        }
+        // A write whose condition is never true still takes a round, which decides all earlier proposals.
+        let operation = Operation::Write { content: None, seen: None, condition: Condition::LiveHashIn(Vec::new()) };
+        apply(store, Attempts::Few, Command { key: key.clone(), operation, options: objects::options(quorum) }).await?;
         let state = read(store, Attempts::Few, key.clone(), quorum).await?;
-        if !is_strong {
+        if !store.is_strong(&key) {
             // Each replica must know of every version that is superseded, or a hint could still deliver it.
             let superseded = state.context.without(&state.live_dots());
             apply(store, Attempts::Few, write(key, None, Some(superseded), quorum)).await?;

@@ -232,7 +232,6 @@ impl Candidates {
             let views = read_views(io, keys, &mut Copies::default(), &self.known, options).await?;
             self.opaque.extend(views.iter().filter(|(_, view)| view.shows_opaque_value()).map(|(key, _)| key.clone()));
             let field = order.field.clone();
-            // A strong key has at most one value.
             let locate = move |(key, view): (Key, KeyView)| {
                 Some(Candidate { term: order_term(&field, view.values.first()?.content.inline_value()?)?, key })
             };

@@ -307,8 +307,11 @@ impl Pager {
         }
         let mut items = Vec::with_capacity(views.len());
         let secret = io.signing_secret();
+        let strong = io.strong_prefixes();
         let mut add = |term, key, view| {
-            if let Some(item) = ListItem::new(key, view, self.detail, &secret) {
+            if let Some(mut item) = ListItem::new(key, view, self.detail, &secret) {
+                item.revision
+                    .take_if(|_| !strong.iter().any(|prefix| item.key.as_bytes().starts_with(prefix.as_bytes())));
                 items.push((term, item));
             }
         };

@@ -97,11 +97,12 @@ impl Shard {
         }
         if !self.is_started {
             self.is_started = true;
+            strong::cast_first_votes(&mut self.cx, &mut self.store);
             self.apply_layouts();
         }
         let Self { cx, store, .. } = self;
         match input {
-            Input::Command { request, command } if cx.is_strong(&command.key) => {
+            Input::Command { request, command } if cx.is_strong(&command.key) || strong::is_update(cx, &command) => {
                 cx.client_latency.on_start(request, now.time);
                 self.strong.start_command(cx, Origin::Client { request }, *command)
             }
@@ -170,8 +171,17 @@ impl Shard {
         cx.traces.on_message(from, &message, cx.now.time);
         match message {
             // The sender does not have the layout yet that makes the key strong (switch rule).
-            Message::Forward { request, command, .. } if cx.is_strong(&command.key) => {
+            Message::Forward { request, command, .. } if from != cx.me.node && cx.is_strong(&command.key) => {
                 cx.fail(Origin::Peer { node: from, request }, Failure::NotReady)
+            }
+            Message::Forward { request, command, forwarding } if from == cx.me.node => {
+                coordinator.start(cx, store, Origin::Task { call: request }, *command, forwarding)
+            }
+            // The sender does not have the layout yet that raises the cluster version.
+            Message::Forward { request, command, .. }
+                if command.operation.is_conditional() && strong::is_update(cx, &command) =>
+            {
+                self.strong.start_command(cx, Origin::Peer { node: from, request }, *command)
             }
             Message::Forward { request, command, forwarding } => {
                 coordinator.start(cx, store, Origin::Peer { node: from, request }, *command, forwarding)
@@ -194,7 +204,7 @@ impl Shard {
                 RequestId::Recheck(write, recheck) => coordinator.on_recheck_response(cx, from, write, recheck, reply),
                 RequestId::Handoff(id) => self.handoff.on_response(cx, store, from, id, &reply),
                 RequestId::ActorGc(id) => self.sync.actor_gc_mut().on_residual_response(from, id, &reply),
-                RequestId::Strong(id) => {
+                RequestId::Strong(id) | RequestId::StrongChange(id) => {
                     self.strong.on_message(cx, store, from, StrongMessage::Response(id, StrongResponse::Stored(reply)))
                 }
                 RequestId::Read(read) => coordinator.on_repair_response(cx, from, read, &reply),

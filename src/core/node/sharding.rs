@@ -51,6 +51,7 @@ impl Sharding {
     pub fn preferred_for(&self, operation: &StrongOperation) -> Option<usize> {
         match operation {
             StrongOperation::Execute(transaction) => transaction.operations().next().map(|(key, _)| self.of_key(key)),
+            StrongOperation::Update(update) => Some(self.of_key(&update.key)),
             StrongOperation::Continue(request) => Some(self.of_id(request.id.number)),
             _ => None,
         }

@@ -159,8 +159,8 @@ impl From<Option<u64>> for NewExpiry {
 }
 
 impl Command {
-    /// Returns whether the first primary orders this write with the conditional writes of its key. That includes a plain
-    /// delete, which leaves no version that could win a race (race rule), unless its `r` avoids other nodes or zones.
+    /// Returns whether this write must be ordered with the conditional writes of its key. That includes a plain delete, which
+    /// leaves no version that could win a race (race rule), unless its `r` avoids other nodes or zones.
     pub fn is_ordered(&self) -> bool {
         let is_plain_delete = matches!(self.operation, Operation::Write { content: None, seen: None, .. });
         let is_local = matches!(self.options.r, Quorum::Count(1) | Quorum::LocalMajority);
@@ -234,8 +234,7 @@ impl NewContent {
     }
 }
 
-/// A precondition on the live versions (RFC 9110). One primary checks all conditions of a key, so concurrent writes
-/// can each pass the check only while nodes disagree on that primary (first-primary rule).
+/// A precondition on the live versions (RFC 9110).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Condition {
     /// No precondition.
@@ -327,6 +326,16 @@ pub enum Outcome {
 }
 
 impl Outcome {
+    /// Sets the number of replicas that have responded, out of `replicas`, if this is the result of a read or write.
+    #[must_use]
+    pub fn with_copies(self, acks: usize, replicas: usize) -> Outcome {
+        match self {
+            Outcome::Read(read) => Outcome::Read(ReadResult { responses: acks, replicas, ..read }),
+            Outcome::Written(written) => Outcome::Written(WriteResult { acks, replicas, ..written }),
+            other => other,
+        }
+    }
+
     /// Separates the outcome from its explanation, if it has one.
     pub fn split_explanation(self) -> (Outcome, Option<Explanation>) {
         match self {

@@ -25,6 +25,7 @@ pub(super) const COMPACT: u8 = 0xe4;
 const FOR_READ: u8 = 0;
 const FOR_WRITE: u8 = 1;
 const FOR_STRONG_KEYS: u8 = 2;
+const FOR_STRONG_CHANGE: u8 = 3;
 
 /// The forms.
 const READ_VALUES: u8 = 0;
@@ -107,6 +108,7 @@ pub(super) fn decode(mut bytes: &[u8]) -> Option<Message> {
         FOR_READ => RequestId::Read(ReadId(take_u64(rest)?)),
         FOR_WRITE => RequestId::Write(WriteId(take_u64(rest)?)),
         FOR_STRONG_KEYS => RequestId::Strong(take_u64(rest)?),
+        FOR_STRONG_CHANGE => RequestId::StrongChange(take_u64(rest)?),
         _ => return None,
     };
     match *rest.split_off_first()? {
@@ -165,6 +167,7 @@ fn put_header(out: &mut Vec<u8>, request: RequestId, form: u8) -> Option<()> {
         RequestId::Read(_) => FOR_READ,
         RequestId::Write(_) => FOR_WRITE,
         RequestId::Strong(_) => FOR_STRONG_KEYS,
+        RequestId::StrongChange(_) => FOR_STRONG_CHANGE,
         _ => return None,
     };
     out.extend_from_slice(&[COMPACT, kind]);

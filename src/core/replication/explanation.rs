@@ -91,7 +91,7 @@ impl From<&Step> for CallKind {
     fn from(step: &Step) -> CallKind {
         let name = match step {
             Step::Get(_) | Step::Hold { .. } | Step::EndHold(_) => "read",
-            Step::Write { .. } => "write",
+            Step::Write { .. } | Step::Update(_) => "write",
             Step::Execute(_) | Step::Record(_, RecordStep::Decide(_)) => "commit",
             Step::Lock { .. } | Step::LockPrefix(..) => "lock",
             Step::Release(..) | Step::ReleasePrefixes(_) => "release",

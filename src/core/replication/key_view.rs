@@ -3,6 +3,7 @@
 use dunlin_model::base::{HybridTime, Key, WallTime};
 use dunlin_model::causal::{Actor, Content, Counter, Dot, DotSet, Filled, Token, TokenSecret, Version, is_deleted};
 use dunlin_model::policy::Namespace;
+use dunlin_model::register::ADOPTED_REVISION;
 use dunlin_store::is_opaque;
 use smallvec::SmallVec;
 use std::sync::Arc;
@@ -144,9 +145,13 @@ impl Sibling {
         Some(Sibling { dot, content: Arc::new(content), dots: states.map(|version| version.dot).collect() })
     }
 
-    /// Returns the revision of a strong value, or `None` if the value is eventual or not committed.
+    /// Returns the revision that the value has if its key is strong, or `None` if it is not committed.
     pub fn revision(&self) -> Option<u64> {
-        (self.dot.actor == Actor::STRONG).then_some(self.dot.counter)
+        match self.dot.actor {
+            Actor::STRONG => Some(self.dot.counter),
+            Actor::UNCOMMITTED => None,
+            _ => Some(ADOPTED_REVISION),
+        }
     }
 
     /// Returns whether `id` names one of the versions that this sibling stands for.

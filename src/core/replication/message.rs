@@ -323,12 +323,14 @@ pub enum RequestId {
     ActorGc(u64),
     /// A read that tests whether a primary responds, before a conditional write is forwarded to it.
     Probe(u64),
-    /// A chosen write of a strong key.
+    /// A chosen write, which supersedes the versions in its context.
     Strong(u64),
     /// A read of a chunk, whose response is bulk data.
     ChunkRead(ReadId),
     /// A copy for another site that the quorum of its write does not need. It is bulk data.
     BackgroundWrite(WriteId),
+    /// A chosen change of a strong key, which also supersedes all eventual versions (adoption rule).
+    StrongChange(u64),
 }
 
 impl RequestId {
@@ -343,7 +345,8 @@ impl RequestId {
             | RequestId::Handoff(HandoffId(number))
             | RequestId::ActorGc(number)
             | RequestId::Probe(number)
-            | RequestId::Strong(number) => number,
+            | RequestId::Strong(number)
+            | RequestId::StrongChange(number) => number,
         }
     }
 }

@@ -20,6 +20,7 @@ mod read_tally;
 mod run_message;
 mod strong_message;
 mod transaction;
+mod update;
 mod watch;
 mod write_tally;
 
@@ -49,12 +50,13 @@ pub use strong_message::{
     KeyGroup, KeyReport, Opening, RecordStep, Step, StepResult, StrongMessage, StrongRequest, StrongResponse,
     UnstoredSummary, VoteReport,
 };
-pub(crate) use transaction::MAX_STORED_BYTES;
 pub use transaction::{
     CommitPause, Comparison, FirstUse, Hold, Idempotency, IdempotencyKey, InteractiveOperation, InteractiveRequest,
     KeyOperation, OpenTransaction, OtherWriters, SMALL_RECORD_BYTES, SnapshotOperation, StrongCommand, StrongOperation,
     StrongOutcome, Transaction, TransactionError, TransactionId,
 };
+pub(crate) use transaction::{MAX_STORED_BYTES, MAX_STORED_VALUE_BYTES};
+pub use update::KeyUpdate;
 pub use watch::{
     Changes, ChangesExtent, KeyPattern, LogPosition, LogRequest, LogUpdate, MAX_WATCHED_PREFIXES, NodePosition,
     Positions, SessionBatch, Wait, WatchMessage, WatchScope, WatchedKeys, WatchedPrefixes,

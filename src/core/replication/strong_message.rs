@@ -1,6 +1,7 @@
 //! The messages that nodes exchange about strong keys. See docs/internals/strong-consistency.md.
 
 use super::transaction::{CommitPause, KeyOperation, StrongOutcome, Transaction};
+use super::update::KeyUpdate;
 use super::{Condition, Explain, Explanation, Failure, Hold, InteractiveRequest, NewContent, Outcome, StoreReply};
 use bytes::Bytes;
 use dunlin_model::base::{Key, KeyPrefix, WallTime};
@@ -240,6 +241,9 @@ pub enum Step {
     },
     /// Ends the hold with this id. Returns [`StepResult::Done`] if it has lasted until now.
     EndHold(u64),
+    /// Updates an eventual key. Returns [`StepResult::Written`] once a quorum has stored the state that the result describes, or
+    /// [`StepResult::Done`] if the step had no effect and must be sent again.
+    Update(Box<KeyUpdate>),
 }
 
 /// When the proposer responds to the step that opens an attempt.
@@ -302,6 +306,8 @@ pub enum StepResult {
     AlreadyApplied,
     /// This copy had no effect, because the step is older than the receipts. A new step must exceed this number.
     Expired(u64),
+    /// The step had no effect, because the key has kept these siblings since it became strong (adoption rule).
+    Siblings(Box<Filled>),
 }
 
 impl StrongRequest {
@@ -323,6 +329,7 @@ impl Step {
         match self {
             Step::Get(key) | Step::Write { key, .. } | Step::Lock { key, .. } => [key].into(),
             Step::Execute(transaction) => transaction.keys().into_iter().collect(),
+            Step::Update(update) => update.idempotency.iter().map(|each| &each.record).chain([&update.key]).collect(),
             _ => SmallVec::new(),
         }
     }
@@ -334,6 +341,7 @@ impl Step {
                 transaction.operations().all(|(_, operation)| *operation == KeyOperation::Get)
             }
             Step::Write { .. }
+            | Step::Update(_)
             | Step::Lock { opens_record: Some(_), .. }
             | Step::Record(_, RecordStep::Open | RecordStep::Decide(_)) => false,
             _ => true,
@@ -346,6 +354,7 @@ impl Step {
         match self {
             Step::Write { key, content, .. } => Some(key.as_bytes().len() + content.as_ref()?.bytes()),
             Step::Execute(transaction) => transaction.new_bytes(),
+            Step::Update(update) => update.new_bytes(),
             Step::Release(key, _, change) => Some(key.as_bytes().len() + change.as_ref()?.bytes()),
             Step::Record(_, RecordStep::Decide(decision)) => Some(decision_bytes(decision)),
             _ => None,

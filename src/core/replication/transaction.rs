@@ -1,6 +1,7 @@
 //! Client requests for transactions on strong keys, and their outcomes.
 
 use super::command::Condition;
+use super::update::KeyUpdate;
 use super::{ContentPatch, Explain, NewContent, Operation, Outcome};
 use bytes::Bytes;
 use dunlin_model::base::limits::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_KEYS, MAX_TRANSACTION_VALUE_BYTES};
@@ -18,13 +19,16 @@ use xxhash_rust::xxh3::xxh3_64;
 /// An upper bound on the size of a key with its content type and metadata, in bytes.
 const MAX_ATTRIBUTE_BYTES: usize = 8 << 10;
 
+/// An upper bound on the size of one change, in bytes.
+pub(crate) const MAX_STORED_VALUE_BYTES: usize = MAX_TRANSACTION_VALUE_BYTES + MAX_ATTRIBUTE_BYTES;
+
 /// An upper bound on the size of all changes of one transaction, in bytes.
 pub(crate) const MAX_STORED_BYTES: usize = MAX_TRANSACTION_BYTES + MAX_TRANSACTION_KEYS * MAX_ATTRIBUTE_BYTES;
 
 /// The size in bytes of a small idempotency record. The results of the most writes that a transaction can have fit.
 pub const SMALL_RECORD_BYTES: usize = 32 << 10;
 
-/// A client request that involves several strong keys.
+/// A client request that needs the registers, and is not a [`super::Command`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StrongCommand {
     /// The operation to perform.
@@ -47,6 +51,8 @@ impl StrongCommand {
 pub enum StrongOperation {
     /// Executes a one-shot transaction. The outcome is [`StrongOutcome::Executed`].
     Execute(Transaction),
+    /// Updates one eventual key. The outcome is the result of the operation, or [`Outcome::PreconditionFailed`].
+    Update(Box<KeyUpdate>),
     /// Starts an interactive transaction on this node. The outcome is [`StrongOutcome::Begun`].
     Begin {
         /// The only user who may use the transaction.
@@ -395,6 +401,12 @@ pub enum TransactionError {
          32 KiB; omit the idempotency key, or use a new one for a request that returns less"
     )]
     OutcomeTooLarge,
+    /// The request needs the value of a key that has several.
+    #[error(
+        "\"{}\" has concurrent values, so nothing was written; read it, and put the merged value with the returned context",
+        shortened_key(.0.as_bytes())
+    )]
+    Siblings(KeyPrefix),
 }
 
 impl TransactionError {
@@ -430,6 +442,11 @@ impl Idempotency {
         Idempotency { record, fingerprint, first_use: FirstUse::ExecuteIf(Vec::new()), max_bytes: MAX_STORED_BYTES }
     }
 
+    /// Refuses large values in the recorded outcome. Reads could otherwise fill memory, or store data outside a quota.
+    pub fn limit(&mut self) {
+        self.max_bytes = SMALL_RECORD_BYTES;
+    }
+
     /// Returns a transaction that returns the recorded outcome, or else fails with [`TransactionError::Conflict`].
     pub fn lookup(&self) -> Transaction {
         self.attach(Transaction::default(), FirstUse::ExecuteIf(vec![(self.record.clone(), Comparison::Exists)]))
@@ -455,10 +472,10 @@ impl Transaction {
         self.idempotency = Some(Box::new(Idempotency::new(key, partitioning, partition)));
     }
 
-    /// Refuses large values in the recorded outcome. Reads could otherwise fill memory, or store data outside a quota.
+    /// See [`Idempotency::limit`].
     pub fn limit_record(&mut self) {
         if let Some(idempotency) = &mut self.idempotency {
-            idempotency.max_bytes = SMALL_RECORD_BYTES;
+            idempotency.limit();
         }
     }
 
@@ -511,7 +528,7 @@ impl Transaction {
     pub(crate) fn max_stored_bytes(&self, counted: &BTreeSet<Key>) -> (Option<usize>, Vec<Key>) {
         let Some(new_bytes) = self.new_bytes() else { return (None, Vec::new()) };
         let keys: Vec<Key> = self.touched_keys().into_iter().filter(|key| !counted.contains(*key)).cloned().collect();
-        let bytes = new_bytes + keys.len() * (MAX_TRANSACTION_VALUE_BYTES + MAX_ATTRIBUTE_BYTES);
+        let bytes = new_bytes + keys.len() * MAX_STORED_VALUE_BYTES;
         if bytes > MAX_STORED_BYTES { (Some(MAX_STORED_BYTES), Vec::new()) } else { (Some(bytes), keys) }
     }
 

@@ -235,7 +235,7 @@ const CONTENT_RANGE: ResponseHeader =
 const CONDITION: ResponseHeader = header(
     "Dunlin-Condition",
     &[200, 201, 204, 400, 404, 409, 412, 413, 422, 423, 429, 503, 504, 507],
-    "How the condition was checked. With `best-effort`, racing writes have one winner while the cluster is healthy. During a fault several can succeed, and become siblings.",
+    "How the condition was checked. Racing conditional writes have one winner. With `best-effort`, which eventual keys have, a racing plain write can overwrite it.",
 );
 const EXPLAIN: ResponseHeader = header(
     "Dunlin-Explain",

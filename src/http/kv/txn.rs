@@ -14,12 +14,13 @@ use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
 use crate::routing::ApiRequest;
 use axum::response::IntoResponse;
+use dunlin_api::Role;
 use dunlin_api::{BatchOperation, BatchResult, Code, MAX_BATCH_OPERATIONS, Txn, TxnComparison, TxnResults};
 use dunlin_core::replication::Comparison;
 use dunlin_model::base::Key;
 use dunlin_service::kv::{
-    Counters, IncrementResponse, KeyValueService, Operation, OperationReply, Reply, RequestOptions, ServiceError,
-    TransactionRequest, TransactionResponse, Transactions, Update,
+    Counters, KeyValueService, Operation, OperationReply, RequestOptions, ServiceError, TransactionRequest,
+    TransactionResponse, Transactions, Update, check_idempotent,
 };
 use hyper::StatusCode;
 use serde_json::json;
@@ -56,17 +57,29 @@ pub(super) async fn run_txn(request: ApiRequest) -> Result<Response, Problem> {
     let (else_keys, otherwise) = branch("else", txn.otherwise)?;
     let then_summary = Operations::new(&request.caller, &then);
     let else_summary = Operations::new(&request.caller, &otherwise);
-    let (executed, explanation) = if let [Operation::Update(key, _, Update::Increment(by, ttl))] = then.as_slice()
+    let (executed, explanation) = if let [Operation::Update(key, _, update)] = then.as_slice()
         && comparisons.is_empty()
         && otherwise.is_empty()
         && service.is_eventual(key)
     {
         if idempotency_key.is_some() {
-            return Err(Problem::not_idempotent("it needs strong keys, and cannot protect a convergent counter"));
+            request.caller.authorize_key(Role::Write, key)?;
+            check_idempotent(service.core().consistency(), [key])?;
         }
-        let mut reply = Counters::new(service, &request.caller).increment(key.clone(), options, *by, *ttl).await;
-        let explanation = reply.explanation.take();
-        (as_transaction(reply), explanation)
+        if let Update::Increment(by, ttl) = *update
+            && service.is_counter(key)
+        {
+            let mut reply = Counters::new(service, &request.caller).increment(key.clone(), options, by, ttl).await;
+            let explanation = reply.explanation.take();
+            (as_transaction(OperationReply::Increment(reply)), explanation)
+        } else {
+            let transactions =
+                Transactions::new(service, &request.caller, &options).with_idempotency_key(idempotency_key);
+            (
+                transactions.update(key.clone(), options, *update).await.and_then(as_transaction),
+                transactions.into_explanation(),
+            )
+        }
     } else {
         options.check_strong()?;
         let transactions = Transactions::new(service, &request.caller, &options).with_idempotency_key(idempotency_key);
@@ -90,11 +103,11 @@ pub(super) async fn run_txn(request: ApiRequest) -> Result<Response, Problem> {
     Ok(response)
 }
 
-/// Unlike in a batch, the failure of the increment is the failure of the request.
-fn as_transaction(reply: Reply<IncrementResponse>) -> Result<TransactionResponse<'static>, ServiceError> {
-    match reply.result {
-        Ok(_) => Ok(TransactionResponse { succeeded: true, replies: vec![OperationReply::Increment(reply)] }),
-        Err(error) => Err(error),
+/// Unlike in a batch, the failure of the operation is the failure of the request.
+fn as_transaction(reply: OperationReply<'_>) -> Result<TransactionResponse<'_>, ServiceError> {
+    match reply.error() {
+        None => Ok(TransactionResponse { succeeded: true, replies: vec![reply] }),
+        Some(error) => Err(error.clone()),
     }
 }
 

@@ -196,15 +196,7 @@ impl From<ServiceError> for Problem {
                 Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some(name.into()))
             }
             ServiceError::WriteOfCounter => Problem::new(Code::WrongType, detail).not_applied().not_retryable(),
-            ServiceError::CounterInTransaction => Problem::new(Code::NotStrong, detail).not_applied().not_retryable(),
-            ServiceError::NotCounter(key) => {
-                let command = format!("dunlin namespace set '{}'", suggested_prefix(&key));
-                let remedies = format!(
-                    "use `{command} --type counter` for counters that stay available in a network partition, or \
-                     `{command} --consistency strong` for exact results"
-                );
-                Problem::new(Code::NotStrong, format!("{detail}; {remedies}")).not_applied().not_retryable()
-            }
+            ServiceError::CounterInTransaction | ServiceError::NeedsUpgrade(_) => Problem::new(Code::NotStrong, detail).not_applied().not_retryable(),
             ServiceError::InvalidReset(_) => {
                 Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some("reset".into()))
             }
@@ -329,6 +321,7 @@ impl From<TransactionError> for Problem {
             }
             TransactionError::Unreachable => return Problem::transient(Code::TooFewReplicas, detail),
             TransactionError::NotIncrementable(_) => Problem::new(Code::NotIncrementable, detail),
+            TransactionError::Siblings(_) => Problem::new(Code::Siblings, detail),
             TransactionError::Patch(_, error) => Problem::from(*error).with(|details| details.detail = detail),
             TransactionError::IdempotencyKeyReused => Problem::new(Code::IdempotencyKeyReused, detail),
             TransactionError::OutcomeTooLarge => Problem::not_idempotent(&detail),

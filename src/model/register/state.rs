@@ -3,16 +3,19 @@
 use super::transaction::{Attempt, KeyLock, PrefixLock, TransactionRecord, decision_bytes};
 use super::vote::{RegisterHead, Stamp};
 use crate::base::{Key, WallTime};
-use crate::causal::{Actor, Content, Dot, DotSet, Filled, Intervals, Version};
+use crate::causal::{Actor, Content, Dot, DotSet, Filled, Intervals, Version, WriteMode};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// The revision of a value that was written before its key became strong. All later ones of that key are higher.
+pub const ADOPTED_REVISION: u64 = 1;
+
 /// See [`revision_at`].
 const REVISIONS_PER_MS: u64 = 1024;
 
-/// The replicated state of one partition's strong keys, apart from the writes that are already stored.
+/// The replicated state of one partition's strong keys and conditional writes, apart from the writes that are already stored.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Register {
     /// The stamp, the last revision and the voters.
@@ -43,9 +46,12 @@ pub struct PendingWrite {
     pub change: Option<KeyChange>,
     /// The dots of all these revisions, including those that `change` has replaced.
     pub dots: DotSet,
+    /// The context of a change of an eventual key. It is empty for a strong key, whose changes supersede all versions.
+    #[serde(default, skip_serializing_if = "DotSet::is_empty")]
+    pub context: DotSet,
 }
 
-/// One write of a strong key.
+/// One write that a register has decided.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyChange {
     /// The number of the write in its partition.
@@ -57,6 +63,26 @@ pub struct KeyChange {
 /// Returns the dot under which the write with this revision is stored.
 pub fn revision_dot(revision: u64) -> Dot {
     Dot { actor: Actor::STRONG, counter: revision }
+}
+
+/// Returns the revision that clients see of a strong key (touch rule, adoption rule), or 0 if it has no value.
+pub fn revision_of(version: Option<&Version>) -> u64 {
+    version.map_or(0, |version| match (version.content.mode, version.dot.actor) {
+        (WriteMode::Touch(revision), _) => revision,
+        (_, Actor::STRONG | Actor::UNCOMMITTED) => version.dot.counter,
+        _ => ADOPTED_REVISION,
+    })
+}
+
+/// Returns the state that clients see of a strong key with this value.
+pub fn state_of(mut version: Option<Version>) -> Filled {
+    if let Some(version) = &mut version
+        && let WriteMode::Touch(revision) = version.content.mode
+    {
+        version.dot.counter = revision;
+    }
+    let context = version.as_ref().map_or(DotSet::EMPTY, |version| version.dot.into());
+    Filled { versions: version.into_iter().collect(), context }
 }
 
 /// Returns the revision at which a recovery at the time `wall` continues. It exceeds all earlier revisions unless a
@@ -125,9 +151,18 @@ impl Register {
 }
 
 impl PendingWrite {
-    /// Returns the state to replicate. Its context supersedes all earlier revisions of the key.
+    /// Returns whether this is a change of a strong key.
+    pub fn supersedes_all(&self) -> bool {
+        self.change.is_some() && self.context.is_empty()
+    }
+
+    /// Returns the state to replicate. For a strong key, its context supersedes all earlier revisions.
     pub fn state(&self) -> Filled {
-        let mut context = revisions_up_to(self.change.as_ref().map_or(0, |change| change.revision));
+        let mut context = match &self.change {
+            Some(change) if self.supersedes_all() => revisions_up_to(change.revision),
+            Some(_) => self.context.clone(),
+            None => DotSet::EMPTY,
+        };
         context.union(&self.dots);
         Filled { versions: self.change.iter().filter_map(KeyChange::version).collect(), context }
     }

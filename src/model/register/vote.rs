@@ -78,6 +78,14 @@ impl RegisterHead {
 }
 
 impl RegisterVote {
+    /// Returns the vote with which each of `owners` starts in a new cluster (generation rule).
+    pub fn first(owners: &[NodeId]) -> RegisterVote {
+        let voter = VoterId(0);
+        let head = RegisterHead { voters: owners.iter().map(|owner| (*owner, voter)).collect(), ..Default::default() };
+        let register = Register { head, voters_chosen: true, ..Register::default() };
+        RegisterVote { voter: Some(voter), promised: RegisterBallot::default(), accepted: Some(Arc::new(register)) }
+    }
+
     /// Returns whether a register of `layout`'s generation that names this acceptor on `node` is known to be chosen.
     pub fn is_voter(&self, node: NodeId, layout: &Layout) -> bool {
         self.accepted.as_ref().is_some_and(|register| {

@@ -327,11 +327,20 @@ impl Layout {
         self.strong.prefixes.iter().any(|prefix| bytes.starts_with(prefix.as_bytes()))
     }
 
-    /// Returns the generation of the registers, or `None` if no key has ever been strong. Registers outlive the last
-    /// strong prefix, so that no revision is used twice.
+    /// Returns whether any key is strong or has ever been.
+    pub fn has_had_strong_keys(&self) -> bool {
+        !self.strong.prefixes.is_empty() || self.partition_keys.revision_floor() > 0
+    }
+
+    /// Returns whether the registers decide the conditions of eventual keys. Nodes of cluster version 4 cannot take part in that.
+    pub fn decides_conditions(&self) -> bool {
+        self.cluster_version >= ClusterVersion::V5
+    }
+
+    /// Returns the generation of the registers, or `None` if the cluster has none. Registers outlive the last strong
+    /// prefix, so that no revision is used twice.
     pub fn strong_generation(&self) -> Option<u64> {
-        (!self.strong.prefixes.is_empty() || self.partition_keys.revision_floor() > 0)
-            .then_some(self.strong.base_revision)
+        (self.decides_conditions() || self.has_had_strong_keys()).then_some(self.strong.base_revision)
     }
 
     /// Returns the actor that `node` had when this layout was proposed, if it is an actor GC layout.

@@ -14,7 +14,8 @@ const SEPARATOR: u8 = b'/';
 /// The distance between two revision floors if the cluster time has moved back. One partition needs days to use it up.
 const FLOOR_MARGIN: u64 = 1 << 32;
 
-/// The settings that determine how keys are stored. They can change only while their prefix has no keys.
+/// The settings that determine how keys are stored. They can change only while their prefix has no keys, except in a
+/// [conversion](SchemaChange::is_conversion).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct KeySchema {
     /// Whether the keys are strong.
@@ -37,8 +38,11 @@ pub struct SchemaChange {
     schema: KeySchema,
     /// The policy entries with the other settings of the same request, in JSON.
     policies: String,
-    /// False while the prefix is frozen.
+    /// False while the change is pending.
     is_applied: bool,
+    /// Whether the prefix of a pending conversion still accepts writes, while its replicas catch up with each other.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_catching_up: bool,
 }
 
 /// The strong keys of a cluster. They are part of the layout, so that all nodes switch a prefix at the same version.
@@ -173,9 +177,31 @@ impl SchemaChange {
     ) -> Result<Layout, LayoutError> {
         let mut next = Self::cancel(layout)?;
         schema.set_in(&next, &prefix)?;
-        next.schema_change = Some(SchemaChange { prefix, schema, policies, is_applied: false });
+        next.schema_change = Some(SchemaChange { prefix, schema, policies, is_applied: false, is_catching_up: false });
         next.validate()?;
         Ok(next)
+    }
+
+    /// Returns whether the pending change of `layout` only makes eventual keys strong. Its prefix may then have keys.
+    pub fn is_conversion(layout: &Layout) -> bool {
+        Self::pending(layout).is_some_and(|change| {
+            let before = KeySchema::own(layout, &change.prefix);
+            layout.decides_conditions() && !before.is_strong && change.schema == KeySchema { is_strong: true, ..before }
+        })
+    }
+
+    /// Returns `layout` with a pending conversion that does not freeze its prefix yet.
+    pub fn catching_up(mut layout: Layout) -> Layout {
+        if let Some(change) = &mut layout.schema_change {
+            change.is_catching_up = true;
+        }
+        layout
+    }
+
+    /// Returns the successor of `layout` that freezes the prefix of its pending change.
+    pub fn freeze(layout: &Layout) -> Result<Layout, LayoutError> {
+        let Some(change) = Self::pending(layout) else { return Self::cancel(layout) };
+        Self::begin(layout, change.prefix.clone(), change.schema, change.policies.clone())
     }
 
     /// Returns the successor of `layout` that ends its freeze without any change.
@@ -185,7 +211,8 @@ impl SchemaChange {
         Ok(next)
     }
 
-    /// Returns the successor of `layout` in which its pending change is in effect. The frozen prefix must be empty.
+    /// Returns the successor of `layout` in which its pending change is in effect. The frozen prefix must be empty,
+    /// unless the change is a conversion.
     /// `revision_floor` should exceed all revisions so far.
     pub fn apply(layout: &Layout, revision_floor: u64) -> Result<Layout, LayoutError> {
         let Some(change) = Self::pending(layout) else { return Self::cancel(layout) };
@@ -205,6 +232,11 @@ impl SchemaChange {
 
     /// Returns the prefix that accepts no writes under `layout`.
     pub fn frozen_prefix(layout: &Layout) -> Option<&KeyPrefix> {
+        Self::pending(layout).filter(|change| !change.is_catching_up).map(|change| &change.prefix)
+    }
+
+    /// Returns the prefix whose change is neither applied nor cancelled under `layout`.
+    pub fn pending_prefix(layout: &Layout) -> Option<&KeyPrefix> {
         Self::pending(layout).map(|change| &change.prefix)
     }
 
@@ -223,6 +255,9 @@ impl SchemaChange {
         hash.update(&(self.prefix.as_bytes().len() as u64).to_le_bytes());
         hash.update(self.prefix.as_bytes());
         hash.update(self.policies.as_bytes());
+        if self.is_catching_up {
+            hash.update(&[1]);
+        }
     }
 }
 

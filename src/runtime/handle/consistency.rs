@@ -26,12 +26,14 @@ pub struct ConsistencyMap {
 struct Prefixes {
     /// The prefixes of the newest layout.
     strong: Vec<KeyPrefix>,
-    /// The prefixes that all nodes treat as strong (switch rule).
+    /// The prefixes that serve strong requests (switch rule).
     usable: Vec<KeyPrefix>,
     /// Whether a forced recovery is in progress. Each partition serves requests as soon as it has recovered.
     is_recovering: bool,
     /// Whether the node has lost its layouts, and has not received the current ones yet.
     is_outdated: bool,
+    /// See [`dunlin_model::ring::Layout::decides_conditions`].
+    decides_conditions: bool,
     /// The partition keys of the newest layout.
     partition_keys: PartitionKeys,
     partitioning: Partitioning,
@@ -73,6 +75,7 @@ impl ConsistencyMap {
             usable,
             is_recovering,
             is_outdated: layouts.freshness == LayoutFreshness::Unknown,
+            decides_conditions: newest.decides_conditions(),
             partition_keys: newest.partition_keys.clone(),
             partitioning: newest.partitioning,
             counters: newest.counters.clone(),
@@ -89,6 +92,11 @@ impl ConsistencyMap {
     /// Returns whether prefixes can have schemas that this node does not know yet, because it has lost its layouts.
     pub fn is_outdated(&self) -> bool {
         self.prefixes.load().is_outdated
+    }
+
+    /// Returns whether the cluster version allows increments, touches and idempotency keys on all keys that are not counters.
+    pub fn has_updates(&self) -> bool {
+        self.prefixes.load().decides_conditions
     }
 
     /// Returns how keys map to partitions.
@@ -184,7 +192,7 @@ impl ConsistencyMap {
         self.prefixes.load().strong.clone()
     }
 
-    /// Returns whether `key` is strong on all nodes, and no recovery is in progress.
+    /// Returns whether `key` serves strong requests, and no recovery is in progress.
     pub fn is_usable(&self, key: &[u8]) -> bool {
         let prefixes = self.prefixes.load();
         covers(&prefixes.usable, key) && !prefixes.is_recovering

@@ -169,10 +169,10 @@ impl CoreHandle {
         })
     }
 
-    /// Executes a request that involves several strong keys. Fails like [`Self::execute`].
+    /// Executes a request that needs the registers. Fails like [`Self::execute`].
     pub async fn execute_strong(&self, command: StrongCommand) -> Outcome {
         let lost = match command.operation {
-            StrongOperation::Execute(_) | StrongOperation::Continue(_) => Self::write_lost,
+            StrongOperation::Execute(_) | StrongOperation::Update(_) | StrongOperation::Continue(_) => Self::write_lost,
             StrongOperation::Begin { .. }
             | StrongOperation::ListOpen
             | StrongOperation::ListLocal

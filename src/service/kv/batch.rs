@@ -103,7 +103,7 @@ impl<'a> BatchExecutor<'a> {
                 Operation::Put(request, attributes, value) => {
                     OperationReply::Write(service.put(caller, request, attributes, value).await)
                 }
-                Operation::Update(key, options, Update::Increment(by, ttl)) if service.is_eventual(&key) => {
+                Operation::Update(key, options, Update::Increment(by, ttl)) if service.is_counter(&key) => {
                     OperationReply::Increment(Counters::new(service, caller).increment(key, options, by, ttl).await)
                 }
                 Operation::Update(key, options, update) => Transactions::new(service, caller, &options)
@@ -123,10 +123,10 @@ impl<'a> BatchExecutor<'a> {
 
 /// Returns whether `error` is the outcome in the idempotency record of a write, so that every repeat gets it too.
 fn is_recorded(error: &ServiceError) -> bool {
-    use TransactionError::{NotIncrementable, OutcomeTooLarge, Patch};
+    use TransactionError::{NotIncrementable, OutcomeTooLarge, Patch, Siblings};
     match error {
         ServiceError::Failed { failure: Failure::Transaction(error), .. } => {
-            matches!(error, NotIncrementable(_) | Patch(..) | OutcomeTooLarge)
+            matches!(error, NotIncrementable(_) | Patch(..) | OutcomeTooLarge | Siblings(_))
         }
         other => matches!(other, ServiceError::PreconditionFailed { .. }),
     }

@@ -12,7 +12,7 @@ use crate::usage::QuotaError;
 use bytes::Bytes;
 use dunlin_api::{Consistency, Role};
 use dunlin_core::replication::{CounterOperation, Failure, NewExpiry, Operation, Options, Outcome};
-use dunlin_model::base::{Key, KeyPrefix};
+use dunlin_model::base::Key;
 use dunlin_model::causal::has_value;
 use dunlin_runtime::usage::{Charge, with_charges};
 
@@ -35,7 +35,7 @@ impl<'a> Counters<'a> {
         Counters { service, caller }
     }
 
-    /// Adds `by` to an eventual key, which must be a counter. `ttl`, or else that of the namespace, applies if the key
+    /// Adds `by` to a key that must be a counter. `ttl`, or else that of the namespace, applies if the key
     /// is created.
     pub async fn increment(
         &self,
@@ -48,7 +48,8 @@ impl<'a> Counters<'a> {
         let ttl_ms = ttl.unwrap_or(Ttl::Keep).of_new_key(self.service.default_ttl_ms(&key));
         let convert = |outcome| match outcome {
             Outcome::Incremented { value, written } => {
-                let written = WriteResponse::new(*written, &self.service.secrets().signing(), &key);
+                let written =
+                    WriteResponse::new(*written, &self.service.secrets().signing(), &key, Consistency::Eventual);
                 Some(IncrementResponse { sum: *value, written })
             }
             _ => None,
@@ -78,16 +79,15 @@ impl<'a> Counters<'a> {
             return Err(ServiceError::InvalidReset("of a counter needs a decimal integer of at most 30 digits"));
         };
         let convert = |outcome| match outcome {
-            Outcome::Written(written) => Some(WriteResponse::new(written, &self.service.secrets().signing(), &key)),
+            Outcome::Written(written) => {
+                Some(WriteResponse::new(written, &self.service.secrets().signing(), &key, Consistency::Eventual))
+            }
             _ => None,
         };
-        match self.execute(&key, request.options, CounterOperation::Set { value, ttl_ms }, convert).await {
-            Err(ServiceError::NotCounter(_)) => Err(ServiceError::InvalidReset("applies only to counters")),
-            executed => executed,
-        }
+        self.execute(&key, request.options, CounterOperation::Set { value, ttl_ms }, convert).await
     }
 
-    /// Charges a write of a counter or of a strong number. A full namespace accepts it if the key has a value.
+    /// Charges a write of a counter or another increment. A full namespace accepts it if the key has a value.
     pub(super) async fn charge(&self, key: &Key, options: Options) -> Result<Vec<Charge>, QuotaError> {
         let charged = self.service.quotas().charge(self.caller, &[(key, MAX_COUNTER_BYTES)]).await;
         if matches!(charged, Err(QuotaError::Exceeded { .. })) {
@@ -113,7 +113,7 @@ impl<'a> Counters<'a> {
             return Err(failed(Failure::NotReady, service.core(), None));
         }
         if !service.is_counter(key) {
-            return Err(ServiceError::NotCounter(KeyPrefix::new(key.as_bytes())));
+            return Err(ServiceError::InvalidReset("applies only to counters"));
         }
         let mode = Mode::of(service.core(), self.caller, key, &options)?;
         let options = options.for_write(service.defaults(), &service.namespace(key));

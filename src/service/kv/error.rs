@@ -44,9 +44,12 @@ pub enum ServiceError {
         "a counter is not strong, so it cannot be part of a transaction; use POST /batch, or increment a strong key"
     )]
     CounterInTransaction,
-    /// An increment names this eventual key, which is not a counter.
-    #[error("increment needs a counter or a strong key, but \"{}\" is neither", shortened_key(.0.as_bytes()))]
-    NotCounter(KeyPrefix),
+    /// Under cluster version 4, an increment or a touch names this eventual key.
+    #[error(
+        "\"{}\" is not strong, so it supports increment and touch only after `dunlin cluster upgrade`",
+        shortened_key(.0.as_bytes())
+    )]
+    NeedsUpgrade(KeyPrefix),
     /// The request has an idempotency key, which cannot be honored for this reason.
     #[error("{0}")]
     IdempotencyUnsupported(&'static str),

@@ -84,7 +84,7 @@ pub(super) struct PreparedWrite {
     key: Key,
     mode: Mode,
     is_counter: bool,
-    options: Options,
+    pub(super) options: Options,
     pub(super) conditions: WriteConditions,
 }
 
@@ -208,6 +208,7 @@ impl KeyValueService {
                     view: KeyView::new(state, expiry_time(consistency, now), &namespace),
                     acks: Acks { count: responses, replicas, hinted },
                     is_counter: schema.is_counter,
+                    consistency,
                     secrets: &self.config.secrets,
                 };
                 response.status = response.evaluate(&conditions);
@@ -318,11 +319,11 @@ impl KeyValueService {
         {
             return Err(refusal.into());
         }
+        let consistency = mode.consistency();
         let result = match outcome {
-            Outcome::Read(read) => Ok(ReadResponse::of_operation(key.clone(), read, &self.config.secrets)),
+            Outcome::Read(read) => Ok(ReadResponse::of_operation(key.clone(), read, &self.config.secrets, consistency)),
             outcome => Err(self.write_error(&key, outcome)),
         };
-        let consistency = mode.consistency();
         Ok(Reply { result, consistency, condition: Some(ConditionMode::of(consistency)), explanation })
     }
 
@@ -454,7 +455,7 @@ impl KeyValueService {
         let result = match outcome {
             Outcome::Written(mut result) => {
                 result.created &= is_put;
-                Ok(WriteResponse::new(result, secret, key))
+                Ok(WriteResponse::new(result, secret, key, consistency))
             }
             outcome => Err(self.write_error(key, outcome)),
         };

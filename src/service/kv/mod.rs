@@ -14,6 +14,7 @@ mod attributes;
 mod batch;
 mod counters;
 mod error;
+mod idempotency;
 mod key_value;
 mod listing;
 mod mode;
@@ -22,6 +23,7 @@ mod request;
 mod response;
 mod spans;
 mod transactions;
+mod updates;
 mod uuids;
 
 pub use attributes::{

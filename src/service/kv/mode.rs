@@ -10,14 +10,22 @@ use dunlin_core::replication::{
 use dunlin_model::base::{Key, WallTime};
 use dunlin_runtime::handle::{ConsistencyMap, CoreHandle, KeySchema};
 
-/// Fails unless a request for `keys` can have an idempotency key.
+/// Fails unless a write of each of `keys` can have an idempotency key.
 pub fn check_idempotent<'k>(
     schemas: &ConsistencyMap,
     keys: impl IntoIterator<Item = &'k Key>,
 ) -> Result<(), ServiceError> {
-    if keys.into_iter().any(|key| schemas.of(key.as_bytes()) == Consistency::Eventual) {
-        let reason = "it needs strong keys; to apply another write at most once, use If-Match or If-None-Match";
-        return Err(ServiceError::IdempotencyUnsupported(reason));
+    for key in keys {
+        if schemas.is_counter(key.as_bytes()) {
+            return Err(ServiceError::IdempotencyUnsupported(
+                "it cannot protect a convergent counter; increment another key",
+            ));
+        }
+        if !schemas.has_updates() && schemas.of(key.as_bytes()) == Consistency::Eventual {
+            return Err(ServiceError::IdempotencyUnsupported(
+                "it needs strong keys until `dunlin cluster upgrade` has run",
+            ));
+        }
     }
     Ok(())
 }

@@ -36,7 +36,8 @@ pub enum OperationReply<'a> {
 }
 
 impl OperationReply<'_> {
-    pub(super) fn error(&self) -> Option<&ServiceError> {
+    /// Returns the error, if the operation has failed.
+    pub fn error(&self) -> Option<&ServiceError> {
         match self {
             OperationReply::Read(reply) => reply.result.as_ref().err(),
             OperationReply::Write(reply) => reply.result.as_ref().err(),
@@ -106,6 +107,7 @@ pub struct ReadResponse<'a> {
     pub acks: Acks,
     /// Whether the response is to a get in a counter namespace.
     pub is_counter: bool,
+    pub(super) consistency: Consistency,
     pub(super) secrets: &'a TokenSecrets,
 }
 
@@ -163,11 +165,14 @@ impl fmt::Display for Acks {
 }
 
 impl WriteResponse {
-    pub(super) fn new(result: WriteResult, secret: &TokenSecret, key: &Key) -> WriteResponse {
+    pub(super) fn new(result: WriteResult, secret: &TokenSecret, key: &Key, consistency: Consistency) -> WriteResponse {
         let WriteResult { created, context, live, acks, replicas, hinted, written_at, expires_at } = result;
         WriteResponse {
             created,
-            revision: context.of(Actor::STRONG).map(|revisions| revisions.highest()),
+            revision: context
+                .of(Actor::STRONG)
+                .filter(|_| consistency == Consistency::Strong)
+                .map(|revisions| revisions.highest()),
             context: Token::of(context, &live).sign(secret, key, &live),
             acks: Acks { count: acks, replicas, hinted },
             written_at: written_at.wall(),
@@ -178,15 +183,29 @@ impl WriteResponse {
 
 impl<'a> ReadResponse<'a> {
     /// Wraps the result of a patch or of an operation in a transaction. The core has already evaluated its expiry.
-    pub(super) fn of_operation(key: Key, read: ReadResult, secrets: &'a TokenSecrets) -> Self {
+    pub(super) fn of_operation(
+        key: Key,
+        read: ReadResult,
+        secrets: &'a TokenSecrets,
+        consistency: Consistency,
+    ) -> Self {
         let view = KeyView::new(read.state, WallTime(0), &Namespace::default());
         let acks = Acks { count: read.responses, replicas: read.replicas, hinted: read.hinted };
-        ReadResponse { key, status: ReadStatus::Ok, selection: Selection::All, view, acks, is_counter: false, secrets }
+        ReadResponse {
+            key,
+            status: ReadStatus::Ok,
+            selection: Selection::All,
+            view,
+            acks,
+            is_counter: false,
+            consistency,
+            secrets,
+        }
     }
 
     /// Returns the revision of a strong key's value, unless the value is absent or not committed.
     pub fn revision(&self) -> Option<u64> {
-        self.view.values.first()?.revision()
+        self.view.values.first()?.revision().filter(|_| self.consistency == Consistency::Strong)
     }
 
     /// Returns the selected siblings, newest first.
@@ -260,7 +279,7 @@ mod tests {
             written_at: HybridTime::from_wall(WallTime(0)),
             expires_at: Some(WallTime(1500)),
         };
-        let response = WriteResponse::new(result.clone(), &secret, &key);
+        let response = WriteResponse::new(result.clone(), &secret, &key, Consistency::Strong);
         assert_eq!((response.acks.to_string(), response.acks.hinted), ("2/3".into(), 1));
         let token = Token::verify(&[secret], &key, &response.context).unwrap();
         assert_eq!(token, Token::of(result.context, &dot(3).into()));

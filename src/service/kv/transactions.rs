@@ -7,7 +7,7 @@ use super::error::{ServiceError, failed};
 use super::key_value::KeyValueService;
 use super::mode::{Mode, Session, check_idempotent, unexpected};
 use super::preconditions::{Preconditions, WriteKind};
-use super::request::{Operation, RequestOptions, Update};
+use super::request::{Operation, RequestOptions, Update, WriteRequest};
 use super::response::{ConditionMode, OperationReply, ReadResponse, Reply, WriteResponse};
 use super::spans::CallSpans;
 use crate::auth::{ACCESS_CHECK_INTERVAL, AccessDenied, Caller, Credential};
@@ -16,8 +16,8 @@ use dunlin_api::{Consistency, Role};
 use dunlin_core::node::Preview;
 use dunlin_core::replication::{
     Comparison, Condition, Explain, Explanation, Failure, IdempotencyKey, InteractiveOperation, InteractiveRequest,
-    KeyOperation, OpenTransaction, OtherWriters, Outcome, ReadResult, SMALL_RECORD_BYTES, StrongCommand,
-    StrongOperation, StrongOutcome, Transaction, TransactionError, TransactionId, WriteResult,
+    KeyOperation, OpenTransaction, OtherWriters, Outcome, StrongCommand, StrongOperation, StrongOutcome, Transaction,
+    TransactionError, TransactionId,
 };
 use dunlin_model::base::limits::MAX_TIMEOUT_MS;
 use dunlin_model::base::{Key, KeyPrefix, majority};
@@ -33,12 +33,12 @@ const EXCLUSIVE_TIMEOUT_MS: u64 = 10_000;
 /// Executes the transaction requests of one caller.
 #[derive(Debug)]
 pub struct Transactions<'a> {
-    service: &'a KeyValueService,
-    caller: &'a Caller,
+    pub(super) service: &'a KeyValueService,
+    pub(super) caller: &'a Caller,
     timeout_ms: Option<u64>,
     explain: Explain,
-    explanation: OnceLock<Explanation>,
-    idempotency_key: Option<IdempotencyKey>,
+    pub(super) explanation: OnceLock<Explanation>,
+    pub(super) idempotency_key: Option<IdempotencyKey>,
 }
 
 /// Comparisons, and the operations to execute atomically with them. The operations must have no preconditions.
@@ -109,14 +109,18 @@ impl<'a> Transactions<'a> {
         match outcome {
             Outcome::Strong(StrongOutcome::Executed { succeeded, results }) => {
                 let keys = if succeeded { then } else { otherwise };
-                let replies = keys.into_iter().zip(results).map(|(key, outcome)| self.reply(key, outcome)).collect();
+                let replies = keys
+                    .into_iter()
+                    .zip(results)
+                    .map(|(key, outcome)| self.reply(key, outcome, Consistency::Strong))
+                    .collect();
                 Ok(TransactionResponse { succeeded, replies })
             }
             other => Err(unexpected(other, self.service.core())),
         }
     }
 
-    /// Executes a write of a strong key as a transaction with an idempotency key. The reply is the same as without one. A
+    /// Executes one write with an idempotency key. The reply is the same as without one. A
     /// read ignores the idempotency key.
     pub async fn execute_one(
         mut self,
@@ -131,36 +135,38 @@ impl<'a> Transactions<'a> {
             Operation::Update(key, options, update) => return self.update(key.clone(), *options, *update).await,
             Operation::Get(get) => return Ok(OperationReply::Read(self.service.get(self.caller, get.clone()).await)),
         };
-        let condition = self.service.prepare_write(self.caller, request.clone(), kind)?.conditions.condition;
+        let write = self.service.prepare_write(self.caller, request.clone(), kind)?;
         request.preconditions = Preconditions::default();
-        let is_conditional = condition != Condition::Always || kind == WriteKind::Patch;
+        let is_conditional = write.conditions.condition != Condition::Always || kind == WriteKind::Patch;
         let (key, operation) = self.authorize(operation)?;
-        let comparisons = vec![(key.clone(), Comparison::Condition(condition))];
-        let transaction = Transaction { comparisons, then: vec![(key.clone(), operation)], ..Transaction::default() };
-        let outcome = match self.run_once(transaction).await? {
-            Outcome::Strong(executed) => {
-                executed.into_results().pop().ok_or(ServiceError::UnexpectedOutcome { in_doubt: true })?
-            }
-            failure => failure,
+        let consistency = self.service.core().consistency().of(key.as_bytes());
+        let outcome = if consistency == Consistency::Eventual {
+            self.update_eventual(key.clone(), operation, *write).await?
+        } else {
+            let comparisons = vec![(key.clone(), Comparison::Condition(write.conditions.condition))];
+            let transaction =
+                Transaction { comparisons, then: vec![(key.clone(), operation)], ..Transaction::default() };
+            self.only_result(self.run_once(transaction).await?)
         };
         self.service.metrics().count_quorum("write", &outcome);
         if kind == WriteKind::Delete {
             self.service.quotas().on_delete(&key);
         }
-        let replicas = self.service.core().status().replicas;
-        let acks = majority(replicas);
-        let outcome = match outcome {
-            Outcome::Read(read) => Outcome::Read(ReadResult { responses: acks, replicas, ..read }),
-            Outcome::Written(written) => Outcome::Written(WriteResult { acks, replicas, ..written }),
-            failure => failure,
-        };
-        let condition = is_conditional.then_some(ConditionMode::of(Consistency::Strong));
+        let condition = is_conditional.then_some(ConditionMode::of(consistency));
         let explanation = self.explanation.take();
-        Ok(match self.reply(key, outcome) {
+        Ok(match self.reply(key, outcome, consistency) {
             OperationReply::Read(reply) => OperationReply::Read(Reply { condition, explanation, ..reply }),
             OperationReply::Write(reply) => OperationReply::Write(Reply { condition, explanation, ..reply }),
             increment @ OperationReply::Increment(_) => increment,
         })
+    }
+
+    /// Turns the outcome of a transaction with one operation into the outcome of that operation on its own.
+    pub(super) fn only_result(&self, outcome: Outcome) -> Outcome {
+        let Outcome::Strong(executed) = outcome else { return outcome };
+        let replicas = self.service.core().status().replicas;
+        let unknown = Outcome::Failed(Failure::OutcomeUnknown { required: 0, acks: 0, coordinator: None });
+        executed.into_results().pop().unwrap_or(unknown).with_copies(majority(replicas), replicas)
     }
 
     /// Executes an authorized transaction, with the idempotency key if there is one.
@@ -173,49 +179,12 @@ impl<'a> Transactions<'a> {
                 transaction.limit_record();
             }
         }
-        let idempotency = transaction.idempotency.clone();
-        let result = if idempotency.is_some() {
-            Box::pin(self.run_recorded(transaction)).await
-        } else {
-            self.run_within_quotas(transaction).await
+        let Some(idempotency) = transaction.idempotency.clone() else {
+            return self.run_within_quotas(transaction).await;
         };
-        // A repeat needs no space, and the first request may have used the rest.
-        if let Some(idempotency) = idempotency
-            && matches!(result, Err(ServiceError::Quota(_)) | Ok(Outcome::Failed(Failure::DiskFull)))
-        {
-            let recorded = self.run(StrongOperation::Execute(idempotency.lookup()), self.timeout_ms()).await;
-            if recorded != Outcome::Failed(TransactionError::Conflict.into()) {
-                return Ok(recorded);
-            }
-        }
-        result
-    }
-
-    /// Executes a transaction that has an idempotency record, once its idempotency key is bound to it (claim rule).
-    async fn run_recorded(&self, transaction: Transaction) -> Result<Outcome, ServiceError> {
-        let core = self.service.core();
         let written = transaction.operations().filter(|(_, operation)| *operation != KeyOperation::Get);
-        let written = Vec::from_iter(written.map(|(key, _)| key));
-        let nodes = core.status().members.len();
-        let charge = self.service.quotas().charge_outcome(self.caller, &written, SMALL_RECORD_BYTES, nodes).await?;
-        let claim = self.idempotency_key.and_then(|key| key.claim_transaction(core.consistency().partitioning()));
-        let mut claimed = None;
-        if let Some(claim) = claim {
-            let command = StrongCommand::new(StrongOperation::Execute(claim), self.timeout_ms());
-            claimed = Some(core.execute_strong(command).await);
-        }
-        let result = match claimed {
-            // The request itself has not been executed.
-            Some(Outcome::Failed(Failure::OutcomeUnknown { .. })) => Ok(Outcome::Failed(Failure::Overloaded)),
-            Some(refusal @ Outcome::Failed(_)) => Ok(refusal),
-            _ => self.run_within_quotas(transaction).await,
-        };
-        match &result {
-            Ok(Outcome::Failed(Failure::OutcomeUnknown { .. })) => drop(charge),
-            Ok(outcome) => charge.settle_for(outcome),
-            Err(_) => charge.settle(0),
-        }
-        result
+        let written = Vec::from_iter(written.map(|(key, _)| key.clone()));
+        Box::pin(self.run_recorded(*idempotency, &written, self.run_within_quotas(transaction))).await
     }
 
     async fn run_within_quotas(&self, transaction: Transaction) -> Result<Outcome, ServiceError> {
@@ -278,7 +247,7 @@ impl<'a> Transactions<'a> {
     }
 
     /// Executes one update on its own, or in the interactive transaction that `options` names.
-    pub(super) async fn update(
+    pub async fn update(
         &self,
         key: Key,
         options: RequestOptions,
@@ -286,7 +255,16 @@ impl<'a> Transactions<'a> {
     ) -> Result<OperationReply<'a>, ServiceError> {
         let core = self.service.core();
         let operation = Operation::Update(key.clone(), options, update);
-        let Mode::Transaction(session) = Mode::of(core, self.caller, &key, &options)? else {
+        let mode = Mode::of(core, self.caller, &key, &options)?;
+        if mode == Mode::Eventual {
+            let (key, operation) = self.authorize(operation)?;
+            let request = WriteRequest { key: key.clone(), options, preconditions: Preconditions::default() };
+            let write = self.service.prepare_write(self.caller, request, WriteKind::Patch)?;
+            let outcome = self.update_eventual(key.clone(), operation, *write).await?;
+            self.service.metrics().count_quorum("write", &outcome);
+            return Ok(self.reply(key, outcome, Consistency::Eventual));
+        }
+        let Mode::Transaction(session) = mode else {
             let request = TransactionRequest { comparisons: Vec::new(), then: vec![operation], otherwise: Vec::new() };
             return self
                 .execute(request)
@@ -303,7 +281,7 @@ impl<'a> Transactions<'a> {
         let apply = InteractiveOperation::Apply(key.clone(), operation);
         match self.run(session.operation(apply), self.timeout_ms()).await {
             Outcome::Failed(failure) => Err(failed(failure, core, None)),
-            outcome => Ok(self.reply(key, outcome)),
+            outcome => Ok(self.reply(key, outcome, Consistency::Strong)),
         }
     }
 
@@ -441,7 +419,7 @@ impl<'a> Transactions<'a> {
         Ok(self.idempotency_key.is_some() && self.caller.grants()?.iter().any(|grant| grant.role >= Role::Write))
     }
 
-    fn timeout_ms(&self) -> u64 {
+    pub(super) fn timeout_ms(&self) -> u64 {
         self.timeout_ms.unwrap_or(self.service.config().defaults.timeout_ms)
     }
 
@@ -450,7 +428,7 @@ impl<'a> Transactions<'a> {
         core.consistency().await_switch(keys, timeout_ms).await.map_err(|failure| failed(failure, core, None))
     }
 
-    async fn run(&self, operation: StrongOperation, timeout_ms: u64) -> Outcome {
+    pub(super) async fn run(&self, operation: StrongOperation, timeout_ms: u64) -> Outcome {
         let core = self.service.core();
         let mut command = StrongCommand { operation, timeout_ms, explain: self.explain };
         let spans = CallSpans::start(&mut command.explain);
@@ -515,20 +493,19 @@ impl<'a> Transactions<'a> {
         }
     }
 
-    fn reply(&self, key: Key, outcome: Outcome) -> OperationReply<'a> {
+    fn reply(&self, key: Key, outcome: Outcome, consistency: Consistency) -> OperationReply<'a> {
         let service = self.service;
-        let consistency = Consistency::Strong;
         let secrets = &service.config().secrets;
         let result = match outcome {
             Outcome::Read(read) => {
-                let result = Ok(ReadResponse::of_operation(key, read, secrets));
+                let result = Ok(ReadResponse::of_operation(key, read, secrets, consistency));
                 return OperationReply::Read(Reply { result, consistency, condition: None, explanation: None });
             }
             Outcome::Written(mut written) => {
                 if written.live.is_empty() {
                     written.created = false;
                 }
-                Ok(WriteResponse::new(written, &secrets.signing(), &key))
+                Ok(WriteResponse::new(written, &secrets.signing(), &key, consistency))
             }
             outcome => Err(service.write_error(&key, outcome)),
         };

@@ -169,7 +169,7 @@ pub(super) fn check_new_nodes(cluster: &ClusterSnapshot, next: &Layout) -> Resul
         if cluster.settings.is_encrypted() && settings.is_none_or(|settings| settings.lacks_key()) {
             return Err(Obstacle::NoKey(node.name.clone()));
         }
-        if next.strong_generation().is_some() && settings.is_some_and(|settings| !settings.can_vote()) {
+        if next.has_had_strong_keys() && settings.is_some_and(|settings| !settings.can_vote()) {
             return Err(Obstacle::NotDurable(node.name.clone()));
         }
     }

@@ -71,11 +71,11 @@ impl PrefixAdmin {
         let deadline = started + PROPOSAL_TIMEOUT + COMPLETION_TIMEOUT;
         while !is_committed() {
             let result = self.try_switch(service, switch).await;
-            let is_pending = SchemaChange::frozen_prefix(&self.layout()) == Some(prefix);
+            let is_pending = SchemaChange::pending_prefix(&self.layout()) == Some(prefix);
             match result {
                 // A concurrent request has made the same change, and its client may already be writing.
                 _ if is_committed() => {}
-                // The outcome is open for as long as the prefix is frozen.
+                // The outcome is open for as long as the change is pending.
                 _ if (is_pending || result.is_ok()) && Instant::now() >= deadline => {
                     return Err(PrefixAdminError::Incomplete);
                 }
@@ -129,7 +129,7 @@ impl PrefixAdmin {
     /// This loses the acknowledged writes that were only on lost disks, and can leave transactions partially applied.
     pub async fn force_recovery(&self, service: &KeyValueService) -> Result<u64, PrefixAdminError> {
         let before = self.view().layouts.newest().strong.clone();
-        if self.layout().strong_generation().is_none() {
+        if !self.layout().has_had_strong_keys() {
             return Err(PrefixAdminError::NothingToRecover);
         }
         let prefix = &before.prefixes.first().cloned().unwrap_or_default();
@@ -158,7 +158,8 @@ impl PrefixAdmin {
     /// Makes all keys strong if `cluster.consistency` requires it, retrying until all nodes are up, and then ends
     /// abandoned freezes. Completes only if the keys cannot become strong.
     pub async fn run(&self, service: &KeyValueService) -> ServeError {
-        let all_strong = Switch { is_strong: Some(true), ..Switch::default() };
+        // The setting of one node must not convert the keys of a cluster, because that cannot be undone.
+        let all_strong = Switch { is_strong: Some(true), needs_empty_prefix: true, ..Switch::default() };
         while self.configured == Consistency::Strong && !self.view().layouts.newest().is_strong(b"") {
             match self.switch(service, &all_strong).await {
                 Ok(()) => tracing::info!("all keys are strong now"),
@@ -196,7 +197,7 @@ impl PrefixAdmin {
                 continue;
             }
             match self.end_freeze(service, &self.view()).await {
-                Ok(()) | Err(PrefixAdminError::ChangeInProgress) => {}
+                Ok(()) | Err(PrefixAdminError::ChangeInProgress | PrefixAdminError::Incomplete) => {}
                 Err(error) => tracing::warn!(%error, "failed to complete the change of a namespace"),
             }
         }
@@ -210,8 +211,8 @@ impl PrefixAdmin {
         if switch.is_in(newest) {
             return Ok(());
         }
-        let next = self.freeze(service, newest, switch)?;
-        if SchemaChange::frozen_prefix(newest).is_some() {
+        let mut next = self.freeze(service, newest, switch)?;
+        if SchemaChange::pending_prefix(newest).is_some() {
             if let Some(blocked) = self.cluster.borrow().layout_blocked() {
                 return Err(LayoutServiceError::Blocked(blocked).into());
             }
@@ -221,7 +222,10 @@ impl PrefixAdmin {
             self.check_durability(&view)?;
         }
         if let Some(key) = self.first_key(service, &switch.prefix).await? {
-            return Err(PrefixAdminError::NotEmpty(key));
+            if switch.needs_empty_prefix || !SchemaChange::is_conversion(&next) {
+                return Err(PrefixAdminError::NotEmpty(key));
+            }
+            next = SchemaChange::catching_up(next);
         }
         // The prefix would be unusable until the other change has moved its data.
         if view.layouts.versions.len() > 1 {
@@ -249,19 +253,27 @@ impl PrefixAdmin {
         Ok(SchemaChange::begin(layout, switch.prefix.clone(), switch.schema_after(layout), policies)?)
     }
 
-    /// Applies the pending change of `view` if its prefix is empty, and otherwise cancels it (freeze rule).
+    /// Proposes the next step of the pending change of `view` (freeze rule).
     async fn end_freeze(&self, service: &KeyValueService, view: &View) -> Result<(), PrefixAdminError> {
         let newest = view.layouts.newest();
-        let Some(prefix) = SchemaChange::frozen_prefix(newest) else { return Ok(()) };
+        let Some(prefix) = SchemaChange::pending_prefix(newest) else { return Ok(()) };
         if view.layouts.versions.len() > 1 {
             return Err(PrefixAdminError::ChangeInProgress);
         }
-        // While a node is down, no listing can prove that the prefix is empty.
-        if check_nodes(view).is_ok() && find_key(service, prefix).await?.is_none() {
-            self.propose(view, SchemaChange::apply(newest, revision_at(service.now()))?).await
-        } else {
-            self.propose(view, SchemaChange::cancel(newest)?).await
-        }
+        let is_frozen = SchemaChange::frozen_prefix(newest).is_some();
+        let is_conversion = SchemaChange::is_conversion(newest);
+        let next = match check_nodes(view) {
+            // Writes continue until the node is back.
+            Err(_) if is_conversion && is_frozen => SchemaChange::catching_up(SchemaChange::freeze(newest)?),
+            Err(_) if is_conversion => return Err(PrefixAdminError::Incomplete),
+            Ok(()) if is_conversion && !is_frozen => SchemaChange::freeze(newest)?,
+            Ok(()) if is_conversion || (is_frozen && find_key(service, prefix).await?.is_none()) => {
+                SchemaChange::apply(newest, revision_at(service.now()))?
+            }
+            // While a node is down, no listing can prove that the prefix is empty.
+            _ => SchemaChange::cancel(newest)?,
+        };
+        self.propose(view, next).await
     }
 
     /// Waits until `is_done` is true. A strong `prefix` must also be strong on all nodes, with a quorum of voters in every
@@ -348,9 +360,9 @@ impl PrefixAdmin {
     }
 }
 
-/// Returns whether a prefix is frozen on all nodes.
+/// Returns whether all nodes have reached the current step of a pending change.
 fn can_end_freeze(view: &View) -> bool {
-    view.layouts.versions.len() == 1 && SchemaChange::frozen_prefix(view.layouts.newest()).is_some()
+    view.layouts.versions.len() == 1 && SchemaChange::pending_prefix(view.layouts.newest()).is_some()
 }
 
 fn check_nodes(view: &View) -> Result<(), PrefixAdminError> {

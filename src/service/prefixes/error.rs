@@ -12,7 +12,7 @@ use dunlin_model::ring::{CounterKeysError, LayoutError, PartitionRuleError};
 pub enum PrefixAdminError {
     /// The prefix has this key. Nothing was changed.
     #[error(
-        "the consistency, type and partition keys of a prefix can change only while it has no keys, but the key \"{}\" exists; choose another prefix, or export and delete its keys first",
+        "this change needs a prefix without keys, but the key \"{}\" exists; choose another prefix, or export and delete its keys first. Only `--consistency strong` on its own keeps existing keys, from cluster version 5",
         shortened_key(.0.as_bytes())
     )]
     NotEmpty(KeyPrefix),

@@ -18,13 +18,22 @@ pub struct Switch {
     pub partition_segments: Option<Option<u8>>,
     /// The change of the other settings, which takes effect together with the schema.
     pub settings: Option<PolicyEdit>,
+    /// Whether the request is refused if the prefix has keys, even if it only makes them strong.
+    pub needs_empty_prefix: bool,
 }
 
 impl Switch {
     /// Returns the request that removes a namespace.
     pub fn removal(prefix: KeyPrefix) -> Switch {
         let settings = Some(PolicyEdit::Remove);
-        Switch { prefix, is_strong: Some(false), is_counter: Some(false), partition_segments: Some(None), settings }
+        Switch {
+            prefix,
+            is_strong: Some(false),
+            is_counter: Some(false),
+            partition_segments: Some(None),
+            settings,
+            ..Switch::default()
+        }
     }
 
     /// Returns the name of the namespace's policy entry with its change, if there is one.

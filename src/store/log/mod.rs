@@ -28,8 +28,8 @@ pub(crate) mod writer;
 use crate::format::manifest::{DirectoryKind, Shutdown};
 use crate::segment::frame::EncodedRecord;
 use crate::{
-    Compaction, CompactionError, CompactionOptions, CorruptRecords, Disk, DiskError, Durability, KeySnapshot, Record,
-    RecordLocation, SegmentScrub, Sequence,
+    Body, Compaction, CompactionError, CompactionOptions, CorruptRecords, Disk, DiskError, Durability, KeySnapshot,
+    Record, RecordLocation, SegmentScrub, Sequence,
 };
 use compactions::CompactionState;
 use directory::{AppendError, LogDirectory};
@@ -79,7 +79,13 @@ impl<D: Disk> Log<D> {
             numbered.map(|(record, sequence)| record.encoded(codec, Sequence(sequence))).collect();
         let before = self.writer.active_segment();
         let locations = self.writer.write(&mut self.directory, &mut self.manifest, &encoded)?;
-        if self.manifest.current().durability == Durability::Fsync {
+        let needs_sync = match self.manifest.current().durability {
+            Durability::Fsync => true,
+            // A vote that a power loss can undo would let a condition have two winners.
+            Durability::Os => encoded.iter().any(|encoded| matches!(encoded.record.body, Body::Vote(_))),
+            Durability::Memory => false,
+        };
+        if needs_sync {
             self.writer.sync(&mut self.directory)?;
         }
         if self.writer.active_segment() != before {

@@ -3,6 +3,8 @@
 mod actor_gc;
 mod backup;
 mod client;
+mod conditions;
+mod conversion;
 mod growth;
 mod layout_change;
 mod limits;

@@ -1,11 +1,11 @@
-//! One winner: without faults, only one of several writes that require the same state of a key succeeds.
+//! One winner: only one of several writes that require the same state of a key succeeds.
 
 use crate::checkers::{Property, Violation};
 use crate::oracle::{Oracle, WriteId, WriteKind, WriteStatus};
 use dunlin_core::replication::Condition;
 use std::collections::BTreeMap;
 
-/// Checks the acknowledged write `id` in a run without faults. `conditions` has the condition of each conditional write.
+/// Checks the acknowledged write `id`. Writes whose copies may all be lost do not count. `conditions` has the condition of each conditional write.
 ///
 /// A write with an entity tag supersedes the state that the tag names, so that state never recurs. A key is absent at
 /// first, and then at most once more for each delete and each value with a TTL.
@@ -21,8 +21,7 @@ pub fn check_one_winner(oracle: &Oracle, conditions: &BTreeMap<WriteId, Conditio
         Condition::Absent => 1 + removals.count(),
         Condition::Always | Condition::Exists | Condition::LiveHashNotIn(_) => return None,
     };
-    let won = writes()
-        .filter(|(id, write)| write.status == WriteStatus::Acknowledged && conditions.get(id) == Some(condition));
+    let won = writes().filter(|(id, _)| oracle.must_survive(*id) && conditions.get(id) == Some(condition));
     let winners: Vec<WriteId> = won.map(|(id, _)| id).collect();
     if winners.len() <= allowed {
         return None;

@@ -23,9 +23,6 @@ pub(super) const BUSY_KEYS: [&str; 2] = ["strong/hot-a", "strong/counter-0"];
 
 const MAX_LATENCY: Duration = Duration::from_millis(300);
 
-/// A conditional write of an eventual key waits a second for its first primary, so that it has one winner.
-const MAX_CONDITIONAL_LATENCY: Duration = Duration::from_millis(1_600);
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Get,
@@ -77,8 +74,7 @@ impl Load {
     pub(super) fn failed_or_slow_requests(&self, victim: usize, failed_at: Time) -> Vec<String> {
         let mut violations = Vec::new();
         for Response { kind, keys, node, started, latency, failure } in self.history.borrow().iter() {
-            let limit = if *kind == Kind::ConditionalPut { MAX_CONDITIONAL_LATENCY } else { MAX_LATENCY };
-            if *node != victim && *started >= failed_at && (failure.is_some() || *latency > limit) {
+            if *node != victim && *started >= failed_at && (failure.is_some() || *latency > MAX_LATENCY) {
                 let start = format!("{:?} after node {victim} failed", started.since(failed_at));
                 let outcome = failure.as_ref().map_or("success".to_owned(), |outcome| format!("{outcome:?}"));
                 violations.push(format!("{kind:?} of {keys:?} at node {node}, {start}: {outcome} in {latency:?}"));

@@ -1,10 +1,12 @@
 //! Runs that test ranges, partition keys and patches on one table.
 
+mod conversion;
 mod locality;
 mod patches;
 mod stages;
 mod switch;
 
+pub use conversion::conversion;
 pub use locality::partition_key_costs;
 pub use patches::patches;
 pub(super) use stages::config;

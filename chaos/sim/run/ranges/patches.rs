@@ -20,7 +20,7 @@ use std::time::Duration;
 
 const CLIENTS: usize = 64;
 
-/// The number of keys that are patched under faults, one after another. A key with siblings accepts no more patches.
+/// The number of keys that are patched under faults, one after another.
 const FAULTY_KEYS: usize = 4;
 
 /// Under faults, the clients start at this interval.
@@ -52,15 +52,13 @@ fn run_stages(simulation: &mut Simulation) -> Option<()> {
     simulation.heal();
     simulation.converge();
     for (key, outcomes) in races {
-        if check(simulation, key, &outcomes)? > 1 {
-            simulation.world.cx.count("patches: siblings");
-        }
+        check(simulation, key, &outcomes)?;
     }
     let (key, outcomes) = race(simulation, FAULTY_KEYS, Duration::ZERO)?;
-    let values = check(simulation, key, &outcomes)?;
+    check(simulation, key, &outcomes)?;
     let failure = outcomes.iter().find(|outcome| !matches!(outcome, Outcome::Read(_)));
-    if values != 1 || failure.is_some() {
-        simulation.world.cx.fail(Property::Availability, format!("without faults: {values} values, {failure:?}"));
+    if failure.is_some() {
+        simulation.world.cx.fail(Property::Availability, format!("without faults: {failure:?}"));
     }
     for number in 0..PLAIN_RACES {
         race_with_plain_write(simulation, number)?;
@@ -101,7 +99,7 @@ fn race(simulation: &mut Simulation, number: usize, interval: Duration) -> Optio
     })
 }
 
-async fn create(cluster: &ClusterIo, name: &str) -> Key {
+pub(super) async fn create(cluster: &ClusterIo, name: &str) -> Key {
     let content = Some(NewContent { value: "[]".into(), ..NewContent::default() });
     let put = Operation::Write { content, seen: None, condition: Condition::Absent };
     let created = cluster.until_success(async |node| {
@@ -114,7 +112,7 @@ async fn create(cluster: &ClusterIo, name: &str) -> Key {
     created.await
 }
 
-async fn append(cluster: &ClusterIo, key: &Key, client: usize, interval: Duration) -> Outcome {
+pub(super) async fn append(cluster: &ClusterIo, key: &Key, client: usize, interval: Duration) -> Outcome {
     cluster.sleep(interval * client as u32).await;
     let Ok(node) = cluster.connect_to_any() else { return Outcome::Failed(Failure::NotReady) };
     let text = format!(r#"[{{"op": "add", "path": "/-", "value": {client}}}]"#);
@@ -129,8 +127,8 @@ async fn append(cluster: &ClusterIo, key: &Key, client: usize, interval: Duratio
     }
 }
 
-/// Compares the final values with the outcomes, and returns the number of values.
-fn check(simulation: &mut Simulation, key: Key, outcomes: &[Outcome]) -> Option<usize> {
+/// Checks that the key has one value, and compares it with the outcomes.
+pub(super) fn check(simulation: &mut Simulation, key: Key, outcomes: &[Outcome]) -> Option<()> {
     let state = run_script(simulation, "reading", async move |cluster| {
         Ok(cluster.until_success(async |node| node.get(&key, Options::default()).await).await)
     })?;
@@ -149,5 +147,8 @@ fn check(simulation: &mut Simulation, key: Key, outcomes: &[Outcome]) -> Option<
             simulation.world.cx.fail(Property::Durability, detail);
         }
     }
-    Some(values.len())
+    if values.len() != 1 {
+        simulation.world.cx.fail(Property::OneWinner, format!("the patches have left the values {values:?}"));
+    }
+    Some(())
 }

@@ -138,7 +138,7 @@ async fn list_everywhere(node: NodeIo) -> Result<Vec<Key>, ListingError> {
 }
 
 /// Repeats a proposal until it is applied in all live layouts of all nodes.
-fn change_layout(
+pub(super) fn change_layout(
     simulation: &mut Simulation,
     is_applied: impl Fn(&Layout) -> bool,
     change: impl Fn(&Layout) -> Result<Layout, LayoutError>,

@@ -174,7 +174,7 @@ impl ChunkedClients {
 
 /// Returns the keys that may be used now. A strong namespace must be empty until all nodes know of it.
 fn keys(nodes: &Nodes) -> Vec<Key> {
-    let has_namespace = nodes.views().all(|(_, view)| view.layouts.oldest().strong_generation().is_some());
+    let has_namespace = nodes.views().all(|(_, view)| view.layouts.oldest().has_had_strong_keys());
     let usable = KEYS.len() - usize::from(!has_namespace);
     KEYS[..usable].iter().map(|name| nodes.first_layout().place(Key::new(name).expect("the key is short"))).collect()
 }

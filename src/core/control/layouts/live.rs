@@ -65,10 +65,22 @@ impl LiveLayouts {
         self.versions.last().expect("there is always a live version")
     }
 
-    /// Returns the prefixes that all nodes treat as strong, in the same generation (switch rule).
+    /// Returns the prefixes that serve strong requests (switch rule).
     pub fn usable_strong_prefixes(&self) -> &[KeyPrefix] {
         let is_recovering = self.oldest().strong_generation() != self.newest().strong_generation();
-        if is_recovering && !self.is_settled() { &[] } else { &self.oldest().strong.prefixes }
+        // Under cluster version 4, the first strong prefix has no registers until the older layouts have ended.
+        let layout = if self.oldest().decides_conditions() { self.newest() } else { self.oldest() };
+        if is_recovering && !self.is_settled() { &[] } else { &layout.strong.prefixes }
+    }
+
+    /// Returns the newest live layout that all active members have acknowledged.
+    pub(crate) fn settled_layout(&self) -> &Arc<Layout> {
+        self.versions.iter().rfind(|layout| layout.version <= self.settled).unwrap_or(self.oldest())
+    }
+
+    /// Returns whether any live layout has a strong prefix.
+    pub fn has_strong_keys(&self) -> bool {
+        self.versions.iter().any(|layout| !layout.strong.prefixes.is_empty())
     }
 
     /// Returns the partition of all keys that start with `prefix`, if they share a partition key.
@@ -81,7 +93,7 @@ impl LiveLayouts {
     /// (freeze rule).
     pub(crate) fn is_writable(&self, key: &Key) -> bool {
         let newest = self.newest();
-        let settled = self.versions.iter().rfind(|layout| layout.version <= self.settled).unwrap_or(self.oldest());
+        let settled = self.settled_layout();
         let schema_in = |layout: &Layout| KeySchema::effective(layout, key.as_bytes());
         let is_settled =
             settled.version == newest.version || key.is_internal() || schema_in(settled) == schema_in(newest);

@@ -33,6 +33,17 @@ pub(crate) enum Origin {
         node: NodeId,
         request: u64,
     },
+    /// A task of this node that works with the registers, with the id of its call.
+    Task {
+        call: u64,
+    },
     /// The node itself, when it deletes expired versions. The outcome is discarded.
     Internal,
+}
+
+impl Origin {
+    /// Returns whether the command may go to another node. No command is forwarded twice.
+    pub(crate) fn may_forward(self) -> bool {
+        matches!(self, Origin::Client { .. } | Origin::Task { .. })
+    }
 }

@@ -29,7 +29,7 @@ pub(crate) use timers::{AntiEntropyTimer, CoordinatorTimer, Timer};
 pub(crate) use transfer_windows::{Reservation, TransferWindows};
 
 use crate::control::View;
-use crate::replication::{Failure, Message, Outcome, Want};
+use crate::replication::{Failure, Message, Outcome, StrongMessage, StrongResponse, Want};
 use client_latency::ClientLatency;
 use disk_monitor::DiskMonitor;
 use dunlin_model::base::{Key, NodeId, Nodes, Now, Random, Time, WallTime};
@@ -182,6 +182,10 @@ impl Context {
                 self.push(Effect::Respond { request, outcome });
             }
             Origin::Peer { node, request } => self.send(&[node], Message::ForwardResponse { request, outcome }),
+            Origin::Task { call } => self.send(
+                &[self.me.node],
+                Message::Strong(StrongMessage::Response(call, StrongResponse::Outcome(outcome))),
+            ),
             Origin::Internal => {}
         }
     }
@@ -245,11 +249,6 @@ impl Context {
     /// Returns whether this node owns the partition in any live layout version.
     pub(crate) fn is_replica(&self, partition: PartitionId) -> bool {
         self.view.owners(partition).all().contains(&self.me.node)
-    }
-
-    /// Returns whether a node may hold hints. A node outside the newest layout may leave at any time and lose them.
-    pub(crate) fn may_hold_hints(&self, node: NodeId) -> bool {
-        self.view.layouts.newest().node(node).is_some()
     }
 
     /// Returns all partitions that map to this shard, owned or not.

@@ -1,8 +1,9 @@
 //! What a write changes, and the state that it requires.
 
+use super::superseded::{condition_holds, is_counter_newer};
 use crate::replication::{Condition, ContentPatch, CounterOperation, NewContent, Operation};
 use dunlin_model::base::WallTime;
-use dunlin_model::causal::{DotSet, Filled, has_value};
+use dunlin_model::causal::{DotSet, Filled};
 
 #[derive(Debug)]
 pub(super) struct Change {
@@ -54,19 +55,8 @@ impl Change {
 
     /// Returns whether the write may replace `visible`. The `losers` have lost a race with versions in its context.
     pub(super) fn preconditions_hold(&self, visible: &Filled, losers: &DotSet, now: WallTime) -> bool {
-        // A context does not tell how much of a counter's newer version the client has seen.
-        if let (ChangeKind::Counter(_), Some(seen)) = (&self.kind, &self.seen)
-            && has_value(&visible.versions, now)
-            && !visible.live_dots().is_subset(seen)
-        {
-            return false;
-        }
-        if self.condition.holds(visible, now) {
-            return true;
-        }
-        // The winner of a race got its entity tag before it met the losers.
-        let versions = visible.versions.iter().filter(|version| !losers.contains(version.dot)).cloned().collect();
-        matches!(self.condition, Condition::LiveHashIn(_))
-            && self.condition.holds(&Filled { versions, context: DotSet::EMPTY }, now)
+        let is_counter = matches!(self.kind, ChangeKind::Counter(_));
+        !(is_counter && is_counter_newer(self.seen.as_ref(), visible, now))
+            && condition_holds(&self.condition, visible, losers, now)
     }
 }

@@ -1,4 +1,5 @@
-//! Lets one owner at a time coordinate the conditional writes of a partition (consent rule).
+//! Under cluster version 4, lets one owner at a time coordinate the conditional writes of a partition. The nodes of release 0.3.0
+//! depend on this during a rolling upgrade. See docs/internals/versions.md.
 //!
 //! Each pair of owners shares a consent, which a node keeps until the other requests it. See Carvalho and Roucairol,
 //! "On Mutual Exclusion in Computer Networks", 1983.
@@ -222,6 +223,11 @@ impl Consents {
         let awaited = self.own.iter().filter(move |(_, consent)| !self.waiting.is_empty() && !consent.is_granted);
         awaited.map(|(node, consent)| (consent.request, *node))
     }
+}
+
+/// Returns whether all nodes send this write to the same primary.
+pub(super) fn needs_first_primary(cx: &Context, command: &Command) -> bool {
+    command.is_ordered() && !cx.view.layouts.newest().decides_conditions()
 }
 
 /// Returns the node that the view prefers for the partition's conditional writes (first-primary rule).

@@ -97,7 +97,7 @@ impl Copies {
     ) -> Self {
         let replicas = cx.view.owners(partition).all();
         let mut fallbacks = cx.rank_peers(cx.view.layout().fallbacks(partition), Work::Read);
-        fallbacks.retain(|node| !replicas.contains(node) && cx.may_hold_hints(*node));
+        fallbacks.retain(|node| !replicas.contains(node) && cx.view.may_hold_hints(*node));
         fallbacks.reverse();
         Self {
             write,

@@ -4,7 +4,7 @@ use crate::node::context::Context;
 use crate::node::local::Replica;
 use crate::replication::{CopyKind, CounterOperation, Failure, NewExpiry, ReadTally, TransactionError};
 use dunlin_model::base::{Key, KeyPrefix, WallTime};
-use dunlin_model::causal::{Actor, Counter, Dot, DotSet, Filled, Increment, is_deleted};
+use dunlin_model::causal::{Counter, Dot, DotSet, Filled, Increment, is_deleted};
 
 /// While the cluster time is unconfirmed, a counter keeps its expired subtotals unless it has more subtotals than this.
 const MAX_UNCONFIRMED_SUBTOTALS: usize = 64;
@@ -47,7 +47,7 @@ impl CounterWrite<'_> {
         if self.has_complete_state() {
             state.fold(self.replica.pending_clock().gc_watermark());
         }
-        let mut seen = self.visible.context.clone().without_actor(Actor::STRONG);
+        let mut seen = self.visible.context.clone();
         match *operation {
             CounterOperation::Increment { by, ttl_ms } => {
                 for version in &self.visible.versions {
@@ -68,9 +68,7 @@ impl CounterWrite<'_> {
                 state.assign(self.dot(), now, value, NewExpiry::Ttl(ttl_ms).time(now, None));
             }
             // The client may have seen increments whose amounts only another primary knows.
-            CounterOperation::Delete { seen: Some(ref token), .. }
-                if !token.clone().without_actor(Actor::STRONG).is_subset(&seen) =>
-            {
+            CounterOperation::Delete { seen: Some(ref token), .. } if !token.is_subset(&seen) => {
                 return Err(Failure::NotReady);
             }
             CounterOperation::Delete { .. } if state.is_empty() => {}

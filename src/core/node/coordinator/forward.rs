@@ -5,10 +5,11 @@
 //! the write, and has no copy that it could apply later. If no primary responds for half of the timeout while enough
 //! fallbacks do, the network is partitioned, and this node coordinates a sloppy write as a fallback.
 //!
-//! A conditional write or a plain delete tries the primaries in preference order, so that all nodes choose the same one
+//! Under cluster version 4, a conditional write or a plain delete tries the primaries in preference order, so that all nodes choose the same one
 //! (first-primary rule). Its probe also reads the contexts of the primaries that are nearer, which usually saves the
 //! coordinator that round trip. Other writes share one probe per primary and instant.
 
+use super::consents::needs_first_primary;
 use crate::control::View;
 use crate::node::context::{Awaited, Context, CoordinatorTimer, ForwardId, NodeEvent, Origin, Work};
 use crate::replication::{
@@ -51,6 +52,8 @@ struct Forward {
     local: LocalAttempt,
     /// Whether this node coordinates as a fallback if no primary responds to its probe.
     may_fall_back: bool,
+    /// See [`needs_first_primary`].
+    is_ordered: bool,
 }
 
 /// The request that a forward is waiting for.
@@ -91,7 +94,8 @@ impl Forwards {
         let partition = cx.partition_of(&command.key);
         let Options { r, w, .. } = command.options;
         let primaries = cx.primaries(partition);
-        let mut untried = if command.is_ordered() {
+        let is_ordered = needs_first_primary(cx, &command);
+        let mut untried = if is_ordered {
             let is_usable =
                 |node: &NodeId| if *node == cx.me.node { local == LocalAttempt::InOrder } else { cx.view.is_up(*node) };
             let mut usable: Vec<NodeId> = primaries.iter().copied().filter(is_usable).collect();
@@ -116,7 +120,7 @@ impl Forwards {
         let may_fall_back = cx.primaries(partition).len() > 1
             && local == LocalAttempt::LastResort
             && command.operation.adds_value()
-            && !command.is_ordered()
+            && !is_ordered
             && !cx.is_replica(partition)
             && may_be_fallback(cx, &command.options);
         let forward = Forward {
@@ -131,6 +135,7 @@ impl Forwards {
             forwarding,
             local,
             may_fall_back,
+            is_ordered,
         };
         self.attempt(cx, forward).map(|(_, command)| command)
     }
@@ -153,7 +158,7 @@ impl Forwards {
         let now = cx.now.time;
         let mut probe = id;
         forward.forwarding.contexts = Vec::new();
-        if forward.command.is_ordered() {
+        if forward.is_ordered {
             forward.forwarding.layout = cx.view.layout().version;
             let is_nearer =
                 |node: &NodeId| cx.view.is_up(*node) && cx.view.distance(*node) < cx.view.distance(forward.to);
@@ -196,7 +201,7 @@ impl Forwards {
         for (other, forward) in self.open.range(id..) {
             if forward.to == from && matches!(forward.stage, Stage::Probing { probe, .. } if probe == id) {
                 ready.push(*other);
-                if forward.command.is_ordered() {
+                if forward.is_ordered {
                     break;
                 }
             }
@@ -354,7 +359,7 @@ impl Forwards {
 
 /// Returns whether this node may coordinate a write although it is no replica.
 pub(super) fn may_be_fallback(cx: &Context, options: &Options) -> bool {
-    options.sloppiness.of(options.w) == Sloppiness::Sloppy && cx.may_hold_hints(cx.me.node)
+    options.sloppiness.of(options.w) == Sloppiness::Sloppy && cx.view.may_hold_hints(cx.me.node)
 }
 
 fn probe_timeout(cx: &Context, command: &Command, primary: NodeId) -> Duration {

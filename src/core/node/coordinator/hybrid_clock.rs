@@ -8,14 +8,14 @@ use dunlin_model::base::{HybridTime, WallTime};
 const MAX_FOLLOWED_SKEW_MS: u64 = 4 * MAX_SKEW_MS;
 
 #[derive(Debug, Default)]
-pub(super) struct HybridClock {
+pub(crate) struct HybridClock {
     last: HybridTime,
 }
 
 impl HybridClock {
     /// Returns a timestamp that is at least `wall`, and later than the previous one and than all plausible ones in
     /// `seen`.
-    pub(super) fn next(&mut self, wall: WallTime, seen: impl Iterator<Item = HybridTime>) -> HybridTime {
+    pub(crate) fn next(&mut self, wall: WallTime, seen: impl Iterator<Item = HybridTime>) -> HybridTime {
         let limit = HybridTime::from_wall(WallTime(wall.0.saturating_add(MAX_FOLLOWED_SKEW_MS)));
         let latest = seen.filter(|time| *time <= limit).fold(self.last.min(limit), HybridTime::max);
         self.last = HybridTime::from_wall(wall).max(HybridTime(latest.0 + 1));

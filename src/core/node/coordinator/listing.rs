@@ -5,13 +5,12 @@ use crate::control::ReadQuorum;
 use crate::control::View;
 use crate::node::context::{Awaited, Context, Effect, NodeLimit, Permit};
 use crate::node::local::ReadablePartitions;
-use crate::node::strong::{has_expired, read_result};
 use crate::replication::{
     Assignment, Failure, ListCommand, ListMessage, ListingTally, MAX_PAGE_KEYS, Message, Options, Outcome, ReadRepair,
     Sloppiness, Uncovered,
 };
 use dunlin_model::base::{NodeId, Nodes, Now, Random, Time};
-use dunlin_model::causal::Actor;
+use dunlin_model::register::state_of;
 use dunlin_model::ring::PartitionId;
 use dunlin_store::{CopyRequest, KeyCopy, KeyPage, KeyQuery};
 use std::collections::{BTreeMap, BTreeSet};
@@ -192,10 +191,10 @@ fn prepare_copies(cx: &ListingContext<'_>, copies: &mut Vec<KeyCopy>) {
         if !layout.is_strong(key.as_bytes()) {
             return true;
         }
-        // See the no-mixing rule and the strong-expiry rule.
+        // See the adoption rule and the strong-expiry rule.
         let is_usable =
-            matches!(&*state.versions, [only] if only.dot.actor == Actor::STRONG && !has_expired(only, wall));
-        *state = read_result(state.versions.pop()).state;
+            matches!(&*state.versions, [only] if !only.content.is_counter() && !only.content.has_expired(wall));
+        *state = state_of(state.versions.pop());
         is_usable
     });
 }

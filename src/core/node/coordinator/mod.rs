@@ -15,7 +15,12 @@ mod read_repair;
 mod superseded;
 mod write;
 
+pub(crate) use hybrid_clock::HybridClock;
 pub(crate) use listing::{ListingContext, Listings};
+pub(crate) use quorum::write_quorums;
+pub(crate) use superseded::{
+    check_siblings, condition_holds, conflicts_of, expiry_source, is_counter_newer, race_losers,
+};
 
 use crate::control::{ActorGcMode, View};
 use crate::node::context::{Context, CoordinatorTimer, ForwardId, NodeEvent, Origin, Work};
@@ -24,7 +29,7 @@ use crate::replication::{
     Command, Eligibility, Failure, Forwarding, Message, Operation, Outcome, ReadId, ReadReply, RequestId, StoreReply,
     TallyRow, WriteId,
 };
-use consents::{Consents, WaitingWrite, first_primary, request_prefetch};
+use consents::{Consents, WaitingWrite, first_primary, needs_first_primary, request_prefetch};
 use copies::{Copies, NewVersion};
 use dunlin_model::base::limits::MAX_OPEN_COMMANDS;
 use dunlin_model::base::{IdMap, Key, NodeId};
@@ -32,8 +37,6 @@ use dunlin_model::causal::Actor;
 use dunlin_model::ring::PartitionId;
 use dunlin_store::DiskSpace;
 use forward::{Forwards, LocalAttempt, may_be_fallback};
-use hybrid_clock::HybridClock;
-use quorum::write_quorums;
 use read::Read;
 use std::collections::BTreeMap;
 use write::Write;
@@ -94,7 +97,7 @@ impl Coordinator {
     }
 
     /// Coordinates a write on this node if it is eligible. Otherwise forwards a client's write and refuses any other.
-    /// A client's conditional write is also forwarded if an earlier primary is up (first-primary rule).
+    /// Under cluster version 4, a client's conditional write is also forwarded if an earlier primary is up.
     pub(crate) fn start_write(
         &mut self,
         cx: &mut Context,
@@ -104,7 +107,7 @@ impl Coordinator {
         forwarding: Forwarding,
     ) {
         let partition = cx.partition_of(&command.key);
-        let quorums = match write_quorums(cx, partition, &command.options, forwarding.zone_or(cx.view.zone())) {
+        let quorums = match write_quorums(&cx.view, partition, &command.options, forwarding.zone_or(cx.view.zone())) {
             Ok(quorums) => quorums,
             Err(failure) => return cx.fail(origin, failure),
         };
@@ -126,15 +129,14 @@ impl Coordinator {
         // A peer needs this node's consent before it can race with a plain delete, and a grant waits for open deletes.
         let has_other_coordinators = || self.consents.get(&partition).is_some_and(Consents::has_other_coordinators);
         let may_race = command.operation.is_conditional()
-            || (command.is_ordered() && (has_other_coordinators() || cx.view.is_slow(cx.me.node)));
-        let needs_first_primary = may_race && matches!(origin, Origin::Client { .. });
-        if is_able && !needs_first_primary {
+            || (needs_first_primary(cx, &command) && (has_other_coordinators() || cx.view.is_slow(cx.me.node)));
+        if is_able && !(may_race && origin.may_forward()) {
             return self.coordinate(cx, store, origin, command, quorums, forwarding);
         }
         match origin {
             Origin::Peer { .. } if !has_space => cx.fail(origin, Failure::DiskFull),
             Origin::Peer { .. } | Origin::Internal => cx.fail(origin, Failure::NotReady),
-            Origin::Client { .. } => {
+            Origin::Client { .. } | Origin::Task { .. } => {
                 if command.operation.is_conditional() {
                     request_prefetch(cx, partition);
                 }
@@ -154,7 +156,7 @@ impl Coordinator {
             return cx.fail(origin, Failure::NotReady);
         }
         let partition = cx.partition_of(&command.key);
-        let quorums = match write_quorums(cx, partition, &command.options, cx.view.zone()) {
+        let quorums = match write_quorums(&cx.view, partition, &command.options, cx.view.zone()) {
             Ok(quorums) => quorums,
             Err(failure) => return cx.fail(origin, failure),
         };
@@ -165,7 +167,7 @@ impl Coordinator {
         self.coordinate(cx, store, origin, command, quorums, Forwarding::default());
     }
 
-    /// Opens a write on this node. A conditional write first needs the consents of the other owners (consent rule).
+    /// Opens a write on this node. A conditional write first needs the consents of the other owners.
     fn coordinate(
         &mut self,
         cx: &mut Context,
@@ -235,12 +237,14 @@ impl Coordinator {
         for WaitingWrite { origin, command, forwarding, since } in consents.take_ready(cx, partition) {
             self.waiting_writes -= 1;
             // The layout may have changed during the wait (freeze rule, switch rule).
-            let is_writable = cx.view.layouts.is_writable(&command.key) && !cx.is_strong(&command.key);
+            let is_writable = cx.view.layouts.is_writable(&command.key)
+                && !cx.is_strong(&command.key)
+                && needs_first_primary(cx, &command);
             if !is_writable || (since < cx.now.time && !cx.is_replica(partition)) {
                 cx.fail(origin, Failure::NotReady);
                 continue;
             }
-            match write_quorums(cx, partition, &command.options, forwarding.zone_or(cx.view.zone())) {
+            match write_quorums(&cx.view, partition, &command.options, forwarding.zone_or(cx.view.zone())) {
                 Ok(quorums) => self.open_write(cx, store, origin, command, quorums, forwarding),
                 Err(failure) => cx.fail(origin, failure),
             }
@@ -294,7 +298,7 @@ impl Coordinator {
         let Some(write) = self.remove_write(cx, id) else { return };
         let Some(origin) = write.origin() else { return };
         if matches!(failure, Failure::NotReady | Failure::DiskFull)
-            && matches!(origin, Origin::Client { .. })
+            && origin.may_forward()
             && let Some(command) = write.into_retry(cx.now.time)
             && self.forwards.start(cx, origin, command, LocalAttempt::Failed).is_none()
         {
@@ -381,7 +385,8 @@ impl Coordinator {
                 self.step_write(cx, id, |write, cx, clock| write.on_context(cx, store, clock, from, reply))
             }
             RequestId::Probe(id) => self.forwards.on_probe_response(cx, from, ForwardId(id), reply),
-            RequestId::Recheck(..) | RequestId::Handoff(_) | RequestId::ActorGc(_) | RequestId::Strong(_) => {}
+            RequestId::Recheck(..) | RequestId::Handoff(_) | RequestId::ActorGc(_) => {}
+            RequestId::Strong(_) | RequestId::StrongChange(_) => {}
         }
     }
 

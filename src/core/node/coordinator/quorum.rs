@@ -1,6 +1,6 @@
 //! Quorums. During a layout change, a write needs a quorum in every live layout version.
 
-use crate::node::context::Context;
+use crate::control::View;
 use crate::replication::{Failure, Options, Sloppiness, TallyRow};
 use dunlin_model::base::{NodeId, Nodes};
 use dunlin_model::ring::PartitionId;
@@ -8,25 +8,25 @@ use dunlin_model::ring::PartitionId;
 /// Returns the owners and the required number of copies for each live layout version.
 ///
 /// Fails if `w` exceeds the number of owners, or if too few nodes are up to reach it.
-pub(super) fn write_quorums(
-    cx: &Context,
+pub(crate) fn write_quorums(
+    view: &View,
     partition: PartitionId,
     options: &Options,
     zone: &str,
 ) -> Result<Vec<TallyRow>, Failure> {
-    let owners = cx.view.owners(partition);
+    let owners = view.owners(partition);
     let is_usable = |node: &&NodeId| {
         options.sloppiness.of(options.w) == Sloppiness::Sloppy
             && !owners.all().contains(node)
-            && cx.may_hold_hints(**node)
+            && view.may_hold_hints(**node)
     };
-    let mut rows = Vec::with_capacity(cx.view.layouts.versions.len());
-    for layout in &cx.view.layouts.versions {
+    let mut rows = Vec::with_capacity(view.layouts.versions.len());
+    for layout in &view.layouts.versions {
         let row = owners.write_quorum(layout, options.w, zone)?;
-        let mut reachable = row.replicas.iter().filter(|node| cx.view.is_up(**node)).count();
+        let mut reachable = row.replicas.iter().filter(|node| view.is_up(**node)).count();
         if reachable < row.required {
-            let fallbacks = cx.view.layout().fallbacks(partition).iter().filter(is_usable);
-            reachable += fallbacks.filter(|node| cx.view.is_up(**node)).count();
+            let fallbacks = view.layout().fallbacks(partition).iter().filter(is_usable);
+            reachable += fallbacks.filter(|node| view.is_up(**node)).count();
         }
         if reachable < row.required {
             return Err(Failure::TooFewReplicas { required: row.required, reachable });

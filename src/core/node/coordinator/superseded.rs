@@ -1,11 +1,12 @@
 //! How a write depends on the versions that it supersedes.
 
+use crate::control::View;
 use crate::node::context::{Context, NodeEvent};
 use crate::node::local::Replica;
-use crate::replication::{ContentPatch, Failure, KeyView, NewContent, TransactionError};
+use crate::replication::{Condition, ContentPatch, Failure, KeyView, NewContent, TransactionError};
 use dunlin_model::base::limits::{MAX_SIBLING_BYTES, MAX_SIBLINGS};
 use dunlin_model::base::{HybridTime, Key, WallTime};
-use dunlin_model::causal::{Content, DotSet, Filled, Version, WriteMode, bytes_of_all};
+use dunlin_model::causal::{Content, DotSet, Filled, Version, WriteMode, bytes_of_all, has_value};
 use dunlin_model::filter::PatchError;
 use dunlin_model::policy::Conflicts;
 use std::cmp::Reverse;
@@ -32,7 +33,7 @@ pub(super) fn patched_content(
 /// Returns the version whose expiry a write with the context `seen` keeps. Of the values that a read returns and the write
 /// supersedes, it is the last to expire, so that merging siblings never shortens the life of their data. An outdated
 /// context may cover none of them, and their successors then decide.
-pub(super) fn expiry_source<'a>(
+pub(crate) fn expiry_source<'a>(
     visible: &'a Filled,
     seen: &DotSet,
     wall: WallTime,
@@ -50,16 +51,16 @@ pub(super) fn expiry_source<'a>(
 }
 
 /// Returns the conflict policy of a key.
-pub(super) fn conflicts_of(cx: &Context, key: &Key) -> Conflicts {
+pub(crate) fn conflicts_of(view: &View, key: &Key) -> Conflicts {
     if key.is_internal() {
         return Conflicts::Siblings;
     }
-    cx.view.namespaces.effective(key.as_bytes()).and_then(|namespace| namespace.conflicts).unwrap_or_default()
+    view.namespaces.effective(key.as_bytes()).and_then(|namespace| namespace.conflicts).unwrap_or_default()
 }
 
 /// Returns the `versions` that one of them in `seen` has overwritten. A write with that context must supersede them too, or
 /// they would return (race rule).
-pub(super) fn race_losers<'a>(
+pub(crate) fn race_losers<'a>(
     conflicts: Conflicts,
     versions: impl Iterator<Item = &'a Version> + Clone,
     seen: &DotSet,
@@ -67,6 +68,22 @@ pub(super) fn race_losers<'a>(
     let winners = versions.clone().filter(|version| seen.contains(version.dot));
     let losers = versions.filter(|loser| winners.clone().any(|winner| conflicts.overwrites(winner, loser)));
     losers.map(|loser| loser.dot).collect()
+}
+
+/// Returns whether `condition` holds for `visible`. The `losers` have lost a race with versions in the write's context.
+pub(crate) fn condition_holds(condition: &Condition, visible: &Filled, losers: &DotSet, now: WallTime) -> bool {
+    if condition.holds(visible, now) {
+        return true;
+    }
+    // The winner of a race got its entity tag before it met the losers.
+    let versions = visible.versions.iter().filter(|version| !losers.contains(version.dot)).cloned().collect();
+    matches!(condition, Condition::LiveHashIn(_)) && condition.holds(&Filled { versions, context: DotSet::EMPTY }, now)
+}
+
+/// Returns whether a counter has changed since the context `seen`, which does not tell how much of a newer version the
+/// client has seen.
+pub(crate) fn is_counter_newer(seen: Option<&DotSet>, visible: &Filled, now: WallTime) -> bool {
+    seen.is_some_and(|seen| has_value(&visible.versions, now) && !visible.live_dots().is_subset(seen))
 }
 
 /// Returns whether [`race_losers`] needs versions of `visible` whose values are not in `own`.
@@ -98,7 +115,7 @@ pub(super) fn check_contexts(
 
 /// Rejects a put that would leave too many or too large siblings (sibling-limit rule). A delete always passes, and so
 /// does a plain put, which supersedes all of `own`.
-pub(super) fn check_siblings(content: Option<&NewContent>, own: &Filled, seen: &DotSet) -> Result<(), Failure> {
+pub(crate) fn check_siblings(content: Option<&NewContent>, own: &Filled, seen: &DotSet) -> Result<(), Failure> {
     let Some(content) = content else { return Ok(()) };
     let surviving = || own.versions.iter().filter(|version| !seen.contains(version.dot));
     if surviving().count() >= MAX_SIBLINGS {

@@ -9,6 +9,7 @@
 //! copy or a hint.
 
 use super::change::{Change, ChangeKind};
+use super::consents::needs_first_primary;
 use super::context_read::{ContextProgress, ContextRead, Dependency};
 use super::copies::{Copies, NewVersion};
 use super::counter::{CounterUpdate, CounterWrite};
@@ -38,7 +39,7 @@ pub(super) struct Write {
     key: Key,
     partition: PartitionId,
     change: Change,
-    /// See [`Command::is_ordered`].
+    /// See [`needs_first_primary`].
     is_ordered: bool,
     dependency: Dependency,
     options: Options,
@@ -83,7 +84,7 @@ impl Write {
         quorums: Vec<TallyRow>,
         forwarding: Forwarding,
     ) -> Option<Box<Write>> {
-        let is_ordered = command.is_ordered();
+        let is_ordered = needs_first_primary(cx, &command);
         let Command { key, operation, options } = command;
         let dependency = Dependency::of(&operation, &options);
         let change = Change::of(operation)?;
@@ -165,7 +166,7 @@ impl Write {
             && self.change.seen.as_ref().is_some_and(|seen| *seen != DotSet::EMPTY)
             && self.copies.role() == CopyKind::Primary
             && !matches!(self.options.r, Quorum::Count(1) | Quorum::LocalMajority)
-            && conflicts_of(cx, &self.key) != Conflicts::Siblings
+            && conflicts_of(&cx.view, &self.key) != Conflicts::Siblings
     }
 
     pub(super) fn on_context(
@@ -212,7 +213,6 @@ impl Write {
             let rivals = || contexts.merged().versions.iter().map(|version| version.dot);
             let supersedes = |dot: Dot| {
                 self.dependency == Dependency::Context
-                    && dot.actor != Actor::STRONG
                     && self.change.seen.as_ref().is_none_or(|seen| rivals().chain([dot]).all(|dot| seen.contains(dot)))
             };
             store.prepare_write(cx, self.partition, &self.key, self.id, supersedes)
@@ -263,7 +263,7 @@ impl Write {
                 return self.read_values(cx, store, clock);
             }
             let known = own.versions.iter().chain(visible.versions.iter().filter(|_| has_values));
-            losers = race_losers(conflicts_of(cx, &self.key), known, seen);
+            losers = race_losers(conflicts_of(&cx.view, &self.key), known, seen);
         }
         if !self.change.preconditions_hold(&visible, &losers, cx.now.wall) {
             if let Some(origin) = self.origin.take() {
@@ -339,8 +339,7 @@ impl Write {
         losers: &DotSet,
         written_at: HybridTime,
     ) -> Result<Draft, Failure> {
-        // With an outdated layout, this node may not know that the key is strong (no-mixing rule).
-        let mut seen = self.change.seen.clone().unwrap_or_else(|| visible.context.clone()).without_actor(Actor::STRONG);
+        let mut seen = self.change.seen.clone().unwrap_or_else(|| visible.context.clone());
         seen.union(losers);
         check_contexts(cx, replica, &seen, &visible.context)?;
         check_siblings(self.change.content(), own, &seen)?;
@@ -356,7 +355,7 @@ impl Write {
         visible: &Filled,
         written_at: HybridTime,
     ) -> Result<Draft, Failure> {
-        let seen = visible.context.clone().without_actor(Actor::STRONG);
+        let seen = visible.context.clone();
         check_contexts(cx, replica, &seen, &visible.context)?;
         let content = patched_content(cx, &self.key, patch, visible, written_at)?;
         Ok(Draft { expires_at: content.expires_at, content: Some(Arc::new(content)), seen })
@@ -392,7 +391,7 @@ impl Write {
         let content = content.take()?;
         let mut previous = None;
         if content.keeps_expiry() {
-            previous = expiry_source(visible, seen, cx.now.wall, conflicts_of(cx, &self.key));
+            previous = expiry_source(visible, seen, cx.now.wall, conflicts_of(&cx.view, &self.key));
         }
         Some(Arc::new(Content { mode, ..content.stamp(written_at, cx.now.wall, previous) }))
     }

@@ -33,15 +33,15 @@ pub(crate) use restore_check::RestoredClock;
 use crate::control::{LayoutFreshness, Ownership, StoreCheck};
 use crate::large::Entry;
 use crate::node::context::{Context, NodeEvent};
-use crate::replication::{ClockReport, NewContent, WriteId};
+use crate::replication::{ClockReport, NewContent, RequestId, WriteId};
 use appends::Appends;
 use dunlin_model::base::limits::{MAX_OBJECT_BYTES, MAX_WAITING_PER_KEY};
 use dunlin_model::base::{Key, NodeId};
 use dunlin_model::causal::{Actor, Dot, DotSet, Filled, bytes_of_all, is_deleted};
 use dunlin_model::ring::{Layout, PartitionId};
 use dunlin_store::{
-    Body, DiskSpace, PartitionTable, PreviousEntry, Record, RecordLocation, RecordOwner, Recovered, Relocation,
-    Sequence,
+    Body, DiskSpace, OpenOutcome, PartitionTable, PreviousEntry, Record, RecordLocation, RecordOwner, Recovered,
+    Relocation, Sequence,
 };
 use hash_range::FullSyncRanges;
 use loads::Loads;
@@ -67,6 +67,8 @@ pub(crate) struct LocalStore {
     space: DiskSpace,
     /// Set from the discovery of corruption until the actor has been rotated. No dots are allocated meanwhile.
     awaits_rotation: bool,
+    /// Whether the store was created for a new cluster, by this process.
+    is_genesis: bool,
 }
 
 impl LocalStore {
@@ -81,6 +83,9 @@ impl LocalStore {
             restore_check: RestoreCheck::new(recovered),
             space: DiskSpace::default(),
             awaits_rotation: false,
+            is_genesis: recovered.outcome == OpenOutcome::New
+                && recovered.complete_by_default
+                && recovered.tables.is_empty(),
         }
     }
 
@@ -107,6 +112,11 @@ impl LocalStore {
     /// Returns the partitions whose durable state or health may have changed since the last call.
     pub(crate) fn take_changed(&mut self) -> Vec<PartitionId> {
         self.replicas.take_changed()
+    }
+
+    /// Returns whether no earlier store of this node can have voted.
+    pub(crate) fn is_genesis(&self) -> bool {
+        self.is_genesis
     }
 
     /// Returns whether a partition without state counts as complete.
@@ -314,7 +324,7 @@ impl LocalStore {
         merge: Merge,
         base: Result<Base, UpdateError>,
     ) -> Result<Merged, UpdateError> {
-        let Merge { partition, key, state, dots, origin } = merge;
+        let Merge { partition, key, mut state, dots, origin } = merge;
         let mut base = base?;
         if matches!(origin, MergeOrigin::Peer(_)) && !self.accepts_writes(cx, partition) {
             return Err(UpdateError::Unreadable);
@@ -326,6 +336,12 @@ impl LocalStore {
         let superseded = base.superseded;
         let previous = base.previous.clone();
         let mut before = replica.fill_pending(base);
+        // Every replica has the same versions from before the key became strong (adoption rule).
+        if matches!(origin, MergeOrigin::Peer(PendingAck { request: Some(RequestId::StrongChange(_)), .. })) {
+            for version in before.versions.iter().filter(|version| version.dot.actor != Actor::STRONG) {
+                state.context.insert(version.dot);
+            }
+        }
         if self.full_syncs.is_running(partition) {
             before.context.union(&self.full_syncs.context_of(partition, key.hash64()));
         }

@@ -17,7 +17,7 @@ use crate::control::Ownership;
 use crate::node::context::{AntiEntropyTimer, Context, Effect, Timer};
 use crate::node::local::{Completion, LocalStore, Replica};
 use crate::replication::ClockReport;
-use dunlin_model::base::{NodeId, majority};
+use dunlin_model::base::{Key, NodeId, majority};
 use dunlin_model::causal::DotSet;
 use dunlin_model::ring::{PartitionId, SchemaChange};
 use dunlin_store::Body;
@@ -66,7 +66,7 @@ pub(crate) enum Transition {
 
 impl Rebalance {
     /// Returns whether the view has a new layout revision. The caller must then apply each partition's [`Transition`].
-    pub(crate) fn start_revision(&mut self, cx: &Context, store: &mut LocalStore) -> bool {
+    pub(crate) fn start_revision(&mut self, cx: &mut Context, store: &mut LocalStore) -> bool {
         if self.started == cx.view.layouts.revision {
             return false;
         }
@@ -121,14 +121,19 @@ impl Rebalance {
     /// new layout may query any majority of them, or of those in this node's zone.
     pub(crate) fn awaits_handover(&self, cx: &Context, partition: PartitionId) -> bool {
         let newest = cx.view.layouts.newest();
+        let is_conversion = is_converting(cx, partition);
         let is_covered = |handover: &Handover| {
+            if is_conversion {
+                return newest.primaries(partition).iter().all(|owner| handover.covered_by.contains(owner));
+            }
             let has_majority = |owners: &[NodeId]| {
                 owners.iter().filter(|owner| handover.covered_by.contains(owner)).count() >= majority(owners.len())
             };
             has_majority(newest.primaries(partition))
                 && has_majority(&newest.local_primaries(partition, cx.view.zone()))
         };
-        cx.view.owners(partition).must_hand_over() && !self.handovers.get(&partition).is_some_and(is_covered)
+        (is_conversion || cx.view.owners(partition).must_hand_over())
+            && !self.handovers.get(&partition).is_some_and(is_covered)
     }
 
     /// Records that a new owner has all data of a partition that this node hands over, if its clock shows so.
@@ -210,15 +215,21 @@ impl Rebalance {
 
     /// Records the durable clocks of the partitions that this node hands over. This waits until all nodes use the
     /// newest layout, because any write acknowledged after that has also reached the new owners.
-    fn start_handovers(&mut self, cx: &Context, store: &mut LocalStore) {
+    fn start_handovers(&mut self, cx: &mut Context, store: &mut LocalStore) {
         let version = cx.view.layouts.newest().version;
         self.handovers.retain(|_, handover| handover.version == version);
         if !cx.view.layouts.is_settled() {
             return;
         }
         for partition in cx.shard_partitions() {
-            if !cx.view.owners(partition).must_hand_over() || self.handovers.contains_key(&partition) {
+            let is_conversion = is_converting(cx, partition);
+            if !(is_conversion || cx.view.owners(partition).must_hand_over()) || self.handovers.contains_key(&partition)
+            {
                 continue;
+            }
+            // The writes of the prefix wait until the clocks have been compared.
+            if is_conversion {
+                cx.timers.set(cx.now.time, AntiEntropyTimer::Round);
             }
             // A replica that reads rely on must be complete first. Any other one need not be, because the writes it
             // acknowledged also have a quorum in the version that reads use.
@@ -244,18 +255,26 @@ impl Rebalance {
         // If the old version ended earlier, the leaving voters would take the quorum with them (voter-handover rule).
         let has_vote = |partition| {
             let is_handed_over = |replica: &Replica| replica.table().vote.is_handed_over(cx.me.node, newest, partition);
-            newest.strong_generation().is_none() || store.get(partition).is_some_and(is_handed_over)
+            cx.view.layouts.versions.len() == 1
+                || newest.strong_generation().is_none()
+                || store.get(partition).is_some_and(is_handed_over)
         };
         !holds_data && owned.all(|partition| has_data(partition) && has_vote(partition))
     }
 }
 
-/// Returns whether a hint or a register has a write of a frozen key, which a listing could miss (freeze rule).
+/// Returns whether all other owners need this node's data of a partition, before eventual keys become strong (adoption rule).
+fn is_converting(cx: &Context, partition: PartitionId) -> bool {
+    let layouts = &cx.view.layouts;
+    layouts.versions.len() > 1
+        && SchemaChange::is_conversion(layouts.newest())
+        && layouts.newest().is_primary(partition, cx.me.node)
+}
+
+/// Returns whether a hint or a register has a write that a change of its schema could miss (freeze rule).
 fn has_unstored_frozen_write(cx: &Context, store: &LocalStore) -> bool {
     let newest = cx.view.layouts.newest();
-    if SchemaChange::frozen_prefix(newest).is_none() {
-        return false;
-    }
+    let Some(prefix) = SchemaChange::pending_prefix(newest) else { return false };
     for (partition, replica) in store.replicas() {
         if let Some(register) = &replica.pending_vote().accepted
             && newest.is_primary(partition, cx.me.node)
@@ -265,8 +284,9 @@ fn has_unstored_frozen_write(cx: &Context, store: &LocalStore) -> bool {
             return true;
         }
     }
+    let is_affected = |key: &Key| !key.is_internal() && key.as_bytes().starts_with(prefix.as_bytes());
     store.hints().is_under_review()
-        || store.hints().iter().any(|(_, hint)| newest.is_frozen(hint.key()) && hint.is_undelivered())
+        || store.hints().iter().any(|(_, hint)| is_affected(hint.key()) && hint.is_undelivered())
 }
 
 /// Returns whether a gained partition is durably incomplete, or a lost partition's clock is durably empty.

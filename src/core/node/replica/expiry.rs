@@ -163,7 +163,14 @@ impl Expiry {
         }
         cx.emit(NodeEvent::VersionExpired);
         let expired: DotSet = expiring.filter(|(at, _)| *at <= cx.now.wall).map(|(_, dot)| dot).collect();
-        if expired.of(Actor::STRONG).is_some() {
+        let needs_step = if cx.view.layouts.newest().decides_conditions() {
+            let is_whole =
+                state.versions.iter().all(|version| !version.content.is_counter() && expired.contains(version.dot));
+            is_whole && (cx.is_strong(&key) || key.is_idempotency_record())
+        } else {
+            expired.of(Actor::STRONG).is_some()
+        };
+        if needs_step {
             return Some(Cleanup::Strong(key));
         }
         // A deleted counter beside a value of a later schema would never be purged, so it is removed like an expired value.

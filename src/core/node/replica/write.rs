@@ -58,7 +58,8 @@ impl ReplicaService {
             return refuse(cx, ack, refusal);
         }
         let ReplicateRequest { key, state, dots, hint_for, .. } = request;
-        if cx.is_replica(partition) {
+        // A proposer keeps a hint itself if there is no fallback.
+        if cx.is_replica(partition) && (from != cx.me.node || hint_for.is_empty()) {
             if let Some(result) = store.merge(cx, Merge { partition, key, state, dots, origin: MergeOrigin::Peer(ack) })
             {
                 self.on_merge_result(cx, ack, result);
@@ -149,13 +150,13 @@ fn check_request(
         hint_for.is_empty()
             || (*layout <= newest.version && newest.is_primary(partition, cx.me.node) && cx.is_primary(partition))
     } else {
-        !hint_for.is_empty() && cx.may_hold_hints(cx.me.node)
+        !hint_for.is_empty() && cx.view.may_hold_hints(cx.me.node)
     };
     if accepted { Ok(()) } else { Err(Refusal::NotOwner) }
 }
 
 fn pending_ack(cx: &Context, to: NodeId, request: &ReplicateRequest) -> PendingAck {
-    let is_strong_delete =
-        matches!(request.request, Some(RequestId::Strong(_))) && PendingWrite::is_delete(&request.state);
+    let is_strong_delete = matches!(request.request, Some(RequestId::Strong(_) | RequestId::StrongChange(_)))
+        && PendingWrite::is_delete(&request.state);
     PendingAck { to, request: request.request, actor: cx.me.actor, is_strong_delete }
 }

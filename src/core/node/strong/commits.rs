@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Returns the sum of the commit counts of all registers, offset by a hash of their generations.
 pub(super) async fn count(request: &Request) -> Result<Outcome, Failure> {
-    if request.io().view().layouts.newest().strong_generation().is_none() {
+    if request.io().view().layouts.newest().strong.prefixes.is_empty() {
         return Ok(Outcome::Strong(StrongOutcome::Commits(Some(0))));
     }
     let mut sum = 0u64;

@@ -1,7 +1,7 @@
 //! Keeps strong requests from using a key under its old schema (freeze rule).
 
 use crate::control::LiveLayouts;
-use crate::replication::{Failure, RecordStep, Step};
+use crate::replication::{Failure, KeyOperation, KeyUpdate, RecordStep, Step};
 use dunlin_model::base::{Key, NodeId};
 use dunlin_model::ring::SchemaChange;
 use std::sync::{Arc, Weak};
@@ -24,6 +24,7 @@ impl Freeze {
             Step::Lock { key, writes: 0, .. } => is_current(layouts, key),
             Step::Write { key, .. } | Step::Lock { key, .. } => is_writable(key),
             Step::Execute(transaction) => transaction.keys().into_iter().all(is_writable),
+            Step::Update(update) => may_update(layouts, update),
             Step::Record(_, RecordStep::Decide(decision)) => decision
                 .iter()
                 .all(|(key, change)| if change.is_some() { is_writable(key) } else { is_current(layouts, key) }),
@@ -51,6 +52,14 @@ impl Freeze {
 /// node may have an outdated layout, because layout changes do not wait for it.
 pub(super) fn may_read(layouts: &LiveLayouts, caller: NodeId, key: &Key) -> bool {
     layouts.newest().node(caller).is_some() || is_current(layouts, key)
+}
+
+/// Returns whether the schema of its key allows `update`. The sender may have had an older layout.
+pub(super) fn may_update(layouts: &LiveLayouts, KeyUpdate { key, operation, .. }: &KeyUpdate) -> bool {
+    let newest = layouts.newest();
+    layouts.is_writable(key)
+        && !newest.is_strong(key.as_bytes())
+        && (*operation == KeyOperation::Delete || !newest.counters.covers(key.as_bytes()))
 }
 
 /// Returns whether `key` is still strong, and still in its partition.

@@ -1,9 +1,10 @@
-//! Strong keys and transactions. See docs/internals/strong-consistency.md.
+//! Strong keys, transactions and the conditions of eventual keys. See docs/internals/strong-consistency.md.
 //!
 //! | File | Responsibility |
 //! |---|---|
 //! | `consensus` | Replicates and reads the register of each partition |
 //! | `transaction` | Coordinates client requests and transactions |
+//! | `eventual` | Coordinates the updates of eventual keys |
 //! | `commits` | Counts and pauses commits for continuous backups |
 //! | `freeze` | Refuses the steps that would use a key under its old schema |
 //! | `listing` | Reads the registers for listings |
@@ -14,30 +15,35 @@
 
 mod commits;
 mod consensus;
+mod eventual;
 mod freeze;
 mod listing;
 mod sweep;
 mod transaction;
 
-pub(crate) use consensus::acceptor::{is_vote_missing, on_key_loaded, on_vote_durable, on_vote_failed};
-pub(crate) use consensus::evaluate::{has_expired, read_result};
+pub(crate) use consensus::acceptor::{
+    cast_first_votes, is_vote_missing, on_key_loaded, on_vote_durable, on_vote_failed,
+};
+pub(crate) use eventual::is_update;
 pub use transaction::preview::Preview;
 
 use crate::control::View;
 use crate::node::context::{Context, NodeEvent, Origin};
 use crate::node::local::{LocalStore, StrongCaller};
 use crate::replication::{
-    Command, Explain, Failure, InteractiveOperation, Outcome, Step, StepResult, StrongCommand, StrongMessage,
-    StrongOperation, StrongOutcome, StrongRequest, StrongResponse,
+    Command, Explain, Failure, InteractiveOperation, KeyOperation, KeyUpdate, Options, Outcome, Step, StepResult,
+    StrongCommand, StrongMessage, StrongOperation, StrongOutcome, StrongRequest, StrongResponse,
 };
 use consensus::executor::Executor;
-use consensus::proposer::{Proposal, ProposerHandle};
+use consensus::proposal::Proposal;
+use consensus::proposer::ProposerHandle;
 use consensus::request::Request;
 use consensus::{acceptor, executor, proposer, read};
 use dunlin_model::base::limits::MAX_OPEN_COMMANDS;
 use dunlin_model::base::{Key, NodeId};
 use dunlin_model::register::{StepId, highest_revision};
 use dunlin_model::ring::PartitionId;
+use dunlin_store::Durability;
 use freeze::Freeze;
 use futures_util::FutureExt;
 use std::collections::BTreeMap;
@@ -96,8 +102,14 @@ impl Strong {
         }
     }
 
-    /// Starts a client's read or write of a strong key.
+    /// Starts a client's read or write of a strong key, or a command for which [`is_update`] holds.
     pub(crate) fn start_command(&mut self, cx: &mut Context, origin: Origin, command: Command) {
+        if !cx.is_strong(&command.key) {
+            let Options { timeout_ms, explain, .. } = command.options;
+            return self.start(cx, origin, timeout_ms, explain, |request| async move {
+                eventual::execute_command(&request, command).await
+            });
+        }
         let Command { key, operation, options } = command;
         let coordinator = self.transactions.coordinator.clone();
         self.start(cx, origin, options.timeout_ms, options.explain, |request| async move {
@@ -108,10 +120,17 @@ impl Strong {
     /// Starts a client's request that involves several keys.
     pub(crate) fn start_strong_command(&mut self, cx: &mut Context, origin: Origin, command: StrongCommand) {
         let transactions = self.transactions.clone();
+        let durability = cx.config.durability;
         self.start(cx, origin, command.timeout_ms, command.explain, |request| async move {
             match command.operation {
                 StrongOperation::Execute(transaction) => {
                     transactions.coordinator.execute(&request, transaction).await.map(Outcome::Strong)
+                }
+                StrongOperation::Update(mut update) => {
+                    if durability == Durability::Memory {
+                        update.idempotency.iter_mut().for_each(|idempotency| idempotency.limit());
+                    }
+                    eventual::execute(&request, *update).boxed().await
                 }
                 StrongOperation::Begin { user, credential, ttl_ms, exclusive, prefetch } => {
                     interactive::begin(
@@ -283,7 +302,7 @@ impl Strong {
             let proposer = self.proposers.entry(partition).or_insert_with(spawn);
             // The proposer finds the trace by its caller.
             io.for_request(caller.into(), explain);
-            proposer.submit(proposal, promised, last_stored);
+            proposer.submit(io, Box::new(proposal), promised, last_stored);
         });
     }
 
@@ -327,19 +346,27 @@ impl Strong {
 
 /// Checks whether this node should propose a step. Otherwise the caller tries the next owner.
 fn check_step(cx: &Context, store: &LocalStore, partition: PartitionId, step: &Step) -> Result<(), Failure> {
-    let has_strong_keys = cx.view.layouts.newest().strong_generation().is_some();
+    let has_registers = cx.view.layouts.newest().strong_generation().is_some();
     // The proposer's clock decides when a key expires (strong-expiry rule).
-    if !cx.is_replica(partition) || !has_strong_keys || cx.view.time.is_measuring {
+    if !cx.is_replica(partition) || !has_registers || cx.view.time.is_measuring {
         return Err(Failure::NotReady);
     }
     // The coordinator of a two-phase commit checks the space, because a decided write must be released.
-    if matches!(step, Step::Write { .. } | Step::Execute(_))
+    if matches!(step, Step::Write { .. } | Step::Execute(_) | Step::Update(_))
         && step.new_bytes().is_some()
         && cx.view.lacks_space(partition)
     {
         return Err(Failure::DiskFull);
     }
-    if matches!(step, Step::Write { content: Some(content), .. } if !store.may_create(cx, partition, content)) {
+    let content = match step {
+        Step::Write { content, .. } => content.as_ref(),
+        Step::Update(update) => match &**update {
+            KeyUpdate { operation: KeyOperation::Put(content), .. } => Some(content),
+            _ => None,
+        },
+        _ => None,
+    };
+    if content.is_some_and(|content| !store.may_create(cx, partition, content)) {
         return Err(Failure::NotReady);
     }
     Ok(())

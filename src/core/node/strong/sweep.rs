@@ -4,9 +4,10 @@
 //! Every owner sweeps its own copy of each register. A lease is measured with the local monotonic clock, from the time
 //! at which this node first saw the record in its current state, so wall clocks do not affect it.
 
-use super::consensus::acceptor::may_vote;
-use super::consensus::executor::{Executor, Io};
+use super::consensus::acceptor::{is_vote_missing, may_vote};
+use super::consensus::executor::{Executor, Io, lock};
 use super::consensus::request::Request;
+use super::consensus::voters::has_lasting_voter_id;
 use super::transaction::commit;
 use super::transaction::exclusive::PrefixReleaser;
 use crate::node::context::{Context, Timer, transfer_time};
@@ -18,7 +19,7 @@ use dunlin_model::register::{Attempt, Register, RegisterVote, TransactionRecord}
 use dunlin_model::ring::PartitionId;
 use futures_util::FutureExt;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// Time between two scans while any register has work left.
@@ -37,6 +38,9 @@ const MAX_RUNNING_JOBS: usize = 128;
 /// The smallest share of a shard, so that a few jobs that time out do not block the others.
 const MIN_JOBS_PER_SHARD: usize = 8;
 
+/// Changing the voters of a register takes up to this many round trips.
+const VOTER_ROUND_TRIPS: u32 = 8;
+
 /// The unfinished work that one shard has observed.
 #[derive(Debug, Default)]
 pub(super) struct Sweep {
@@ -44,6 +48,16 @@ pub(super) struct Sweep {
     due: BTreeMap<Subject, Time>,
     /// Each job in progress holds a clone.
     running: Arc<()>,
+    voter_jobs: Arc<Mutex<VoterJobs>>,
+}
+
+/// Limits how many registers change their voters at once. A layout change affects all of them, and their rounds would time
+/// out and preempt each other if a node could not keep up.
+#[derive(Debug, Default)]
+struct VoterJobs {
+    running: usize,
+    /// The limit, minus [`MIN_JOBS_PER_SHARD`]. It grows with each quick job, and is halved by each slow one.
+    extra: usize,
 }
 
 /// Identifies unfinished work. Progress changes the identity, which restarts the wait.
@@ -72,7 +86,7 @@ pub(super) enum Job {
 type Found = BTreeMap<Subject, (Duration, Job)>;
 
 impl Sweep {
-    /// Ensures that a scan runs soon, if the cluster has strong keys.
+    /// Ensures that a scan runs soon, if the cluster has registers.
     pub(super) fn schedule(cx: &mut Context) {
         let is_scheduled = cx.timers.deadline(Timer::StrongSweep) != Time::NEVER;
         if !is_scheduled && cx.view.layouts.newest().strong_generation().is_some() {
@@ -97,7 +111,7 @@ impl Sweep {
         let blank = RegisterVote::default();
         for partition in cx.owned_partitions().into_iter().filter(|partition| may_vote(cx, store, *partition)) {
             let vote = store.get(partition).map_or(&blank, |replica| &replica.table().vote);
-            if needs_voter_change(cx, partition, vote) {
+            if needs_voter_change(cx, store, partition, vote) {
                 found
                     .insert(Subject::Voters(partition), (Duration::ZERO, Job::Step(partition, Box::new(Step::Enroll))));
             }
@@ -122,27 +136,55 @@ impl Sweep {
         // A layout change can affect every partition at once, and must not delay the end of a lease.
         due.sort_by_key(|(at, subject, _)| (matches!(subject, Subject::Voters(_)), *at));
         let limit = (MAX_RUNNING_JOBS / cx.me.shards).max(MIN_JOBS_PER_SHARD);
-        due.truncate(limit.saturating_sub(Arc::strong_count(&self.running) - 1));
+        let others = due.iter().filter(|(_, subject, _)| !matches!(subject, Subject::Voters(_))).count();
+        let allowed = others + lock(&self.voter_jobs).free();
+        due.truncate(limit.saturating_sub(Arc::strong_count(&self.running) - 1).min(allowed));
         self.due.extend(due.iter().map(|(_, subject, _)| (*subject, now + TIMEOUT)));
         if !self.due.is_empty() {
             Self::schedule(cx);
         }
         executor.enter(cx, |io| {
-            for (_, _, job) in due {
+            for (_, subject, job) in due {
                 let running = Arc::clone(&self.running);
-                io.spawn(job.run(io.clone(), releaser.clone()).map(move |()| drop(running)));
+                let job = job.run(io.clone(), releaser.clone()).map(move |()| drop(running));
+                match subject {
+                    Subject::Voters(_) => io.spawn(VoterJobs::count(&self.voter_jobs, io, job)),
+                    _ => io.spawn(job),
+                }
             }
         });
     }
 }
 
-/// Returns whether this node is a newest owner whose register has the wrong voters, and a proposer could change that.
-/// The result can only change with a vote or the view.
-fn needs_voter_change(cx: &Context, partition: PartitionId, vote: &RegisterVote) -> bool {
+impl VoterJobs {
+    fn free(&self) -> usize {
+        (MIN_JOBS_PER_SHARD + self.extra).saturating_sub(self.running)
+    }
+
+    /// Counts `job` as running until it completes, and adjusts the limit to its duration.
+    fn count<F: Future>(jobs: &Arc<Mutex<VoterJobs>>, io: &Io, job: F) -> impl Future<Output = ()> + use<F> {
+        let jobs = Arc::clone(jobs);
+        let io = io.clone();
+        let slow_at = io.after(GRACE_PERIOD + io.view().farthest_site() * VOTER_ROUND_TRIPS);
+        lock(&jobs).running += 1;
+        job.map(move |_| {
+            let mut jobs = lock(&jobs);
+            jobs.running -= 1;
+            jobs.extra = if io.now().time < slow_at { MAX_RUNNING_JOBS.min(jobs.extra + 1) } else { jobs.extra / 2 };
+        })
+    }
+}
+
+/// Returns whether this node is a newest owner whose register has the wrong voters, or a leaving owner without its vote,
+/// and a proposer could change that. The result can only change with a vote or the view.
+fn needs_voter_change(cx: &Context, store: &LocalStore, partition: PartitionId, vote: &RegisterVote) -> bool {
     let layouts = &cx.view.layouts;
     let me = cx.me.node;
     let owners = layouts.newest().primaries(partition);
-    if !owners.contains(&me) || vote.is_handed_over(me, layouts.newest(), partition) {
+    if !owners.contains(&me) {
+        return cx.is_primary(partition) && is_vote_missing(cx, store, partition);
+    }
+    if vote.is_handed_over(me, layouts.newest(), partition) {
         return false;
     }
     let all_up = owners.iter().all(|owner| cx.view.is_up(*owner));
@@ -153,7 +195,9 @@ fn needs_voter_change(cx: &Context, partition: PartitionId, vote: &RegisterVote)
     }
     let has_dead_voter =
         register.is_some_and(|found| found.head.voters.keys().any(|node| layouts.declared_dead(*node)));
-    all_up || has_dead_voter || !vote.is_voter(me, layouts.newest())
+    // The new owners cannot become voters until all nodes have acknowledged their layout, which may take days.
+    let may_join = has_lasting_voter_id(layouts, partition, me) && !vote.is_voter(me, layouts.newest());
+    (all_up && layouts.is_settled()) || has_dead_voter || may_join
 }
 
 fn find_work(cx: &Context, partition: PartitionId, register: &Register, found: &mut Found) {
@@ -164,7 +208,7 @@ fn find_work(cx: &Context, partition: PartitionId, register: &Register, found: &
         let delay = GRACE_PERIOD * (1 + rank as u32) + transfer_time(register.bytes() * register.head.voters.len());
         found.insert(Subject::Pending(partition, oldest.counter), (delay, job));
     }
-    let key_locks = register.locks.iter().map(|(key, lock)| (lock.attempt, Some(key.clone())));
+    let key_locks = register.locks.iter().map(|(key, held)| (held.attempt, Some(key.clone())));
     for (attempt, key) in key_locks.chain(register.prefix_locks.keys().map(|attempt| (*attempt, None))) {
         let entry = found.entry(Subject::Locks(attempt)).or_insert((GRACE_PERIOD, Job::Resolve(attempt, Vec::new())));
         if let (_, Job::Resolve(_, locks)) = entry {

@@ -14,7 +14,8 @@ const STEP_MS: u64 = 100_000;
 fn rounds(scene: &mut Scene, requester: NodeId, count: usize) -> Vec<Message> {
     let (nodes, mut sent) = (scene.primaries(), Vec::new());
     for _ in 0..count {
-        while scene.recipients(requester).is_empty() {
+        let is_round = |packet: &Packet| matches!(packet.message, Message::AntiEntropy(_));
+        while !nodes.iter().any(|to| scene.packets(requester, *to).iter().any(is_round)) {
             scene.settle();
             scene.wait(STEP_MS);
         }

@@ -173,7 +173,7 @@ fn corrupt_partition_refuses_replicated_writes() {
     let mut scene = Scene::of(3);
     let [a, b, _] = scene.primaries();
     scene.run(b, put("k", "1"));
-    scene.command(b, delete("k"));
+    scene.command(b, put("k", "2"));
     scene.flush(b);
     scene.deliver(b, a);
     scene.deliver(a, b);

@@ -113,7 +113,8 @@ fn idle_expiry_shares_the_anti_entropy_wake_ups() {
     let [leader, others @ ..] = scene.primaries();
     scene.set_anti_entropy_interval(Duration::from_secs(1));
     scene.restart(leader);
-    scene.wait(1);
+    // The registers are checked once after a start.
+    scene.wait(101);
     let rounds = |scene: &mut Scene| others.iter().map(|other| scene.lose(leader, *other).len()).sum::<usize>();
     rounds(&mut scene);
     assert_eq!(scene.wake_ups(leader, 60), rounds(&mut scene));

@@ -205,7 +205,8 @@ fn contended_transactions_share_their_rounds_and_reads_need_none() {
     let (before, increment) = (rounds(&mut scene), KeyOperation::Increment { by: 1, ttl_ms: None });
     let requests: Vec<_> =
         (0..150).map(|number| scene.strong_command(nodes[number % 3], on_four_keys(&increment))).collect();
-    run_for(&mut scene, 200, &[]);
+    // The keys stop counting as contended, and the registers become idle.
+    run_for(&mut scene, 4_000, &[]);
     let count = |outcome: Outcome| {
         let Outcome::Strong(executed) = outcome else { panic!("{outcome:?}") };
         let counts: BTreeSet<_> = executed.into_results().iter().flat_map(values).collect();

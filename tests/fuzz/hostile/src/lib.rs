@@ -34,7 +34,7 @@ pub use requests::REQUESTS;
 pub use scoped_token::SCOPED_TOKEN;
 pub use settings::SETTINGS;
 pub use support::messages::{counter_messages, messages, page_messages};
-pub use support::metadata::metadata_messages;
+pub use support::metadata::{metadata_messages, update_messages};
 pub use support::patches::patch_messages;
 pub use support::quotas::quota_messages;
 pub use support::watches::watch_messages;

@@ -1,12 +1,13 @@
 //! The CASPaxos acceptor. It decides on its pending vote, and responds from its durable vote (acceptor rule).
 
+use super::read::is_covered;
 use crate::control::StoreCheck;
 use crate::node::context::Context;
 use crate::node::local::{Completion, Found, LocalStore, ReadTag, Replica, StrongCaller, VotePhase};
 use crate::replication::{KeyReport, Message, StrongMessage, StrongResponse, UnstoredSummary, VoteReport};
 use dunlin_model::base::Key;
 use dunlin_model::causal::{Actor, DotSet, Filled};
-use dunlin_model::register::{Register, RegisterBallot, RegisterVote, VoterId, revision_dot, revisions_up_to};
+use dunlin_model::register::{Register, RegisterBallot, RegisterVote, VoterId, revision_dot};
 use dunlin_model::ring::PartitionId;
 use dunlin_store::{Body, DiskSpace, Durability};
 use std::collections::BTreeSet;
@@ -18,13 +19,21 @@ pub(crate) fn respond(cx: &mut Context, caller: StrongCaller, response: StrongRe
 
 /// Returns whether this node may vote on a partition's register and report its vote.
 ///
-/// Its store must keep all votes across a power loss, or lose the voter id with them. Its peers must have confirmed that
-/// the disk was not rolled back.
+/// Its peers must have confirmed that the disk was not rolled back.
 pub(crate) fn may_vote(cx: &Context, store: &LocalStore, partition: PartitionId) -> bool {
     cx.is_replica(partition)
         && cx.view.store_check == StoreCheck::Confirmed
-        && cx.config.durability != Durability::Os
         && !store.get(partition).is_some_and(Replica::is_corrupt)
+}
+
+/// Gives the partitions of a new cluster their registers, so that no owner must be up to create them (generation rule).
+pub(crate) fn cast_first_votes(cx: &mut Context, store: &mut LocalStore) {
+    let layout = Arc::clone(cx.view.layouts.newest());
+    if store.is_genesis() && layout.version == 1 && layout.decides_conditions() {
+        for partition in cx.owned_partitions() {
+            store.append(cx, partition, Body::Vote(RegisterVote::first(layout.primaries(partition))), Completion::None);
+        }
+    }
 }
 
 pub(crate) fn prepare(
@@ -153,11 +162,12 @@ pub(crate) fn on_key_loaded(
         Some((key, state)) => {
             let replica = store.replica(partition);
             let mut report = report(&replica.table().vote, |register| key_report(register, &key));
-            report.detail.stored = if replica.is_healthy() { Some(strong_part(state)) } else { None };
+            let state = if cx.view.layouts.newest().decides_conditions() { state } else { strong_part(state) };
+            report.detail.stored = replica.is_healthy().then_some(state);
             let KeyReport { change, stored, irrelevant, .. } = &mut report.detail;
-            let is_covered =
-                |state: &Filled| revisions_up_to(report.head.revision).is_subset_of_union(&state.context, irrelevant);
-            if change.is_some() && stored.as_ref().is_some_and(is_covered) {
+            if change.is_some()
+                && stored.as_ref().is_some_and(|state| is_covered(state, report.head.revision, irrelevant))
+            {
                 *change = None;
             }
             StrongResponse::Read(Box::new(report))
@@ -176,8 +186,7 @@ fn key_report(register: &Register, key: &Key) -> KeyReport {
     }
 }
 
-/// Removes the versions and dots of eventual writes, which a node with an outdated layout may have made (no-mixing
-/// rule).
+/// Removes the versions and dots of eventual writes. A node of cluster version 4 would take any leftover for a strong value.
 fn strong_part(mut state: Filled) -> Filled {
     state.versions.retain(|version| version.dot.actor == Actor::STRONG);
     let mut context = DotSet::EMPTY;

@@ -1,7 +1,7 @@
 //! Selects the steps of one round.
 
-use super::proposer::Proposal;
-use crate::replication::{RecordStep, Step};
+use super::proposal::Proposal;
+use crate::replication::{KeyOperation, MAX_STORED_VALUE_BYTES, RecordStep, Step};
 use std::collections::{BTreeSet, VecDeque};
 
 /// Maximum number of steps per round.
@@ -19,13 +19,19 @@ pub(super) fn take_batch(queue: &mut VecDeque<Proposal>, mut bytes: usize) -> Ve
     let mut batch = Vec::new();
     let mut touched = BTreeSet::new();
     for proposal in std::mem::take(queue) {
-        let (added, newly_touched) = match proposal.step() {
+        let (added, newly_touched) = match &proposal.step {
             Step::Execute(transaction) => transaction.max_stored_bytes(&touched),
+            Step::Update(update)
+                if matches!(update.operation, KeyOperation::Touch(_) | KeyOperation::Patch(_))
+                    && !touched.contains(&update.key) =>
+            {
+                (update.new_bytes().map(|bytes| bytes + MAX_STORED_VALUE_BYTES), vec![update.key.clone()])
+            }
             // Only an idempotency record can be larger, and decided records must not block its release either.
             step @ Step::Release(..) => (step.new_bytes().map(|bytes| bytes.min(RELEASE_BYTES)), Vec::new()),
             step => (step.new_bytes(), Vec::new()),
         };
-        let is_release = matches!(proposal.step(), Step::Release(..));
+        let is_release = matches!(&proposal.step, Step::Release(..));
         let max_bytes = MAX_REGISTER_BYTES - if is_release { 0 } else { RELEASE_BYTES };
         if batch.len() < MAX_BATCH_STEPS && added.is_none_or(|added| bytes + added <= max_bytes) {
             bytes += added.unwrap_or_default();
@@ -43,7 +49,7 @@ pub(super) fn take_batch(queue: &mut VecDeque<Proposal>, mut bytes: usize) -> Ve
 fn sort(batch: &mut [Proposal]) {
     let mut ending = BTreeSet::new();
     for proposal in batch.iter() {
-        match proposal.step() {
+        match &proposal.step {
             Step::Release(_, attempt, _) | Step::Record(attempt, RecordStep::Decide(_) | RecordStep::Abort) => {
                 ending.insert(*attempt);
             }
@@ -51,7 +57,7 @@ fn sort(batch: &mut [Proposal]) {
             _ => {}
         }
     }
-    batch.sort_by_key(|proposal| match proposal.step() {
+    batch.sort_by_key(|proposal| match &proposal.step {
         // A blocked step is sent together with this release, and may arrive before it.
         Step::ReleasePrefixes(_) => (0, None),
         // A lock that moved behind its own release would remain.

@@ -1,17 +1,23 @@
 //! Applies steps to a register. This is the state machine that CASPaxos replicates.
 
-use super::evaluate::{check_condition, evaluate_once, has_expired, record_bytes, stamp, write_result};
+use super::evaluate::{
+    Changes, Evaluated, Values, check_condition, evaluate_once, has_expired, record_bytes, record_once, sole_value,
+    stamp, write_result,
+};
+use super::update::Evaluation;
+use crate::control::View;
 use crate::replication::{
-    Condition, NewContent, Outcome, RecordStep, Step, StepResult, Transaction, TransactionError, WriteResult,
+    Comparison, Condition, Failure, Idempotency, KeyOperation, KeyUpdate, NewContent, Options, Outcome, RecordStep,
+    Step, StepResult, Transaction, TransactionError, WriteResult,
 };
 use dunlin_model::base::{Key, KeyPrefix, Shares, WallTime};
-use dunlin_model::causal::{DotSet, Version};
+use dunlin_model::causal::{Actor, DotSet, Filled, Version};
 use dunlin_model::register::{
-    Attempt, Decision, KeyChange, KeyLock, MAX_RESULT_BYTES, PrefixLock, Receipt, Receipts, Register, StepId,
-    TransactionRecord, are_several, decided_keys, revision_at, revision_dot, revisions_up_to,
+    ADOPTED_REVISION, Attempt, Decision, KeyChange, KeyLock, MAX_RESULT_BYTES, PrefixLock, Receipt, Receipts, Register,
+    StepId, TransactionRecord, are_several, decided_keys, revision_at, revision_dot, revisions_up_to,
 };
-use dunlin_model::ring::Layout;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// Maximum number of exclusive transactions of each kind in a register. Each adds to every round.
 const MAX_PREFIX_LOCKS: usize = 64;
@@ -27,11 +33,10 @@ const MAX_RECORDED_BYTES: usize = 1 << 20;
 #[derive(Debug)]
 pub(super) struct Edit {
     register: Register,
-    /// The values that the steps' keys had before this round.
-    loaded: BTreeMap<Key, Option<Version>>,
+    /// The states that the steps' keys had before this round.
+    loaded: BTreeMap<Key, Filled>,
     wall: WallTime,
-    /// The revision floor of the newest layout.
-    revision_floor: u64,
+    view: Arc<View>,
     /// Decoded for the first step that has an id.
     receipts: Option<Receipts>,
     /// Counts toward [`MAX_RECORDED_BYTES`].
@@ -40,22 +45,16 @@ pub(super) struct Edit {
 
 impl Edit {
     /// Starts from `register`, without the pending writes whose dots are `stored`.
-    pub(super) fn new(mut register: Register, stored: &DotSet, wall: WallTime, layout: &Layout) -> Edit {
+    pub(super) fn new(mut register: Register, stored: &DotSet, wall: WallTime, view: Arc<View>) -> Edit {
         register.pending.retain(|_, write| {
             if write.change.as_ref().is_some_and(|change| stored.contains(revision_dot(change.revision))) {
                 write.change = None;
+                write.context = DotSet::EMPTY;
             }
             write.dots = write.dots.difference(stored);
             !write.dots.is_empty()
         });
-        Edit {
-            register,
-            loaded: BTreeMap::new(),
-            wall,
-            revision_floor: layout.partition_keys.revision_floor(),
-            receipts: None,
-            recorded_bytes: 0,
-        }
+        Edit { register, loaded: BTreeMap::new(), wall, view, receipts: None, recorded_bytes: 0 }
     }
 
     pub(super) fn register(&self) -> &Register {
@@ -69,9 +68,9 @@ impl Edit {
         self.register
     }
 
-    /// Provides the value of a key. Must be called for [`Step::keys_to_load`] before the step is applied.
-    pub(super) fn load(&mut self, key: Key, version: Option<Version>) {
-        self.loaded.insert(key, version);
+    /// Provides the state of a key. Must be called for [`Step::keys_to_load`] before the step is applied.
+    pub(super) fn load(&mut self, key: Key, state: Filled) {
+        self.loaded.insert(key, state);
     }
 
     /// Applies a step, unless the register has applied a step with the same id (at-most-once rule).
@@ -106,7 +105,8 @@ impl Edit {
         self.skip_to_floor(&step);
         match step {
             Step::Get(key) => self.state_of(&key),
-            Step::Write { key, content, condition } => self.write(key, content, &condition),
+            Step::Write { key, content, condition } => self.write(key, content, condition),
+            Step::Update(update) => self.update(&update),
             Step::Execute(transaction) => self.execute(&transaction),
             Step::Lock { key, attempt, writes, opens_record } => {
                 if opens_record.is_some() {
@@ -130,7 +130,7 @@ impl Edit {
     fn value_of(&mut self, key: &Key) -> Option<Version> {
         let version = match self.register.pending.get(key).and_then(|write| write.change.as_ref()) {
             Some(change) => change.version(),
-            None => self.loaded.get(key).cloned().flatten(),
+            None => sole_value(self.loaded.get(key)?, self.wall).ok().flatten(),
         }?;
         if has_expired(&version, self.wall) && !self.register.locks.contains_key(key) {
             let revision = self.next_revision();
@@ -140,11 +140,24 @@ impl Edit {
         Some(version)
     }
 
-    /// Skips the revisions that a key which `step` may write could have had in its old partition (revision-floor rule).
+    /// Returns the values of a strong key that has several (adoption rule).
+    fn siblings_of(&self, key: &Key) -> Option<Box<Filled>> {
+        let state = self.loaded.get(key).filter(|state| state.versions.len() > 1)?;
+        let is_replaced = self.register.pending.get(key).is_some_and(|write| write.change.is_some());
+        sole_value(state, self.wall).err().filter(|_| !is_replaced)
+    }
+
+    /// Skips the revisions that a key which `step` may write could have had in its old partition (revision-floor rule),
+    /// or before it became strong.
     /// They are stored like unused revisions of a lock, so that the coverage rule does not wait for them.
     fn skip_to_floor(&mut self, step: &Step) {
         let last = self.register.head.revision;
-        if last >= self.revision_floor {
+        let mut floor = self.view.layouts.newest().partition_keys.revision_floor();
+        let is_adopted = |state: &Filled| state.versions.iter().any(|version| version.dot.actor != Actor::STRONG);
+        if last < ADOPTED_REVISION && self.loaded.values().any(is_adopted) {
+            floor = floor.max(ADOPTED_REVISION);
+        }
+        if last >= floor {
             return;
         }
         let written = match step {
@@ -153,13 +166,16 @@ impl Edit {
             _ => return,
         };
         if let Some(key) = written.into_iter().next() {
-            let skipped = revisions_up_to(self.revision_floor).difference(&revisions_up_to(last));
+            let skipped = revisions_up_to(floor).difference(&revisions_up_to(last));
             self.register.pending.entry(key.clone()).or_default().dots.union(&skipped);
-            self.register.head.revision = self.revision_floor;
+            self.register.head.revision = floor;
         }
     }
 
     fn state_of(&mut self, key: &Key) -> StepResult {
+        if let Some(siblings) = self.siblings_of(key) {
+            return StepResult::Siblings(siblings);
+        }
         let lock = self.register.locks.get(key).filter(|lock| lock.writes > 0).copied();
         StepResult::Key { version: self.value_of(key), lock, prefix_locks: Vec::new() }
     }
@@ -172,7 +188,10 @@ impl Edit {
     fn add_pending(&mut self, key: Key, revision: u64, change: Option<KeyChange>) {
         let write = self.register.pending.entry(key).or_default();
         write.dots.insert(revision_dot(revision));
-        write.change = change.or(write.change.take());
+        if change.is_some() {
+            write.change = change;
+            write.context = DotSet::EMPTY;
+        }
     }
 
     /// Returns the result for a step that conflicts with a prefix lock of an attempt other than `own`.
@@ -233,21 +252,28 @@ impl Edit {
         others.filter_map(|(holder, lock)| Some((*holder, lock.matching(*holder, key.as_bytes())?))).collect()
     }
 
-    fn write(&mut self, key: Key, content: Option<NewContent>, condition: &Condition) -> StepResult {
+    fn write(&mut self, key: Key, content: Option<NewContent>, condition: Condition) -> StepResult {
         if let Some(conflict) = self.prefix_conflict(None, &key) {
             return conflict;
         }
         if let Some(lock) = self.register.locks.get(&key) {
             return StepResult::KeyLocked(lock.attempt);
         }
+        let acks = self.register.head.quorum();
+        let replicas = self.register.head.voters.len();
+        if let Some(siblings) = self.siblings_of(&key) {
+            let operation = content.map_or(KeyOperation::Delete, KeyOperation::Put);
+            let update = KeyUpdate::new(key, operation, condition, &Options::default());
+            let (result, changes) = self.evaluate_update(&update, &siblings);
+            self.add_changes(changes);
+            return StepResult::Written(only_result(result).with_copies(acks, replicas));
+        }
         let before = self.value_of(&key);
-        if let Some(failed) = check_condition(condition, before.clone()) {
+        if let Some(failed) = check_condition(&condition, before.clone()) {
             return StepResult::Written(failed);
         }
         let revision = self.next_revision();
         let change = KeyChange { revision, content: content.map(|content| stamp(content, before.as_ref(), self.wall)) };
-        let acks = self.register.head.quorum();
-        let replicas = self.register.head.voters.len();
         let written = write_result(before.as_ref(), &change, self.wall);
         self.add_pending(key, revision, Some(change));
         StepResult::Written(Outcome::Written(WriteResult { acks, replicas, ..written }))
@@ -258,28 +284,84 @@ impl Edit {
         if let Some(lock) = keys.iter().find_map(|key| self.register.locks.get(*key)) {
             return StepResult::KeyLocked(lock.attempt);
         }
-        let values = keys.into_iter().filter_map(|key| Some((key.clone(), self.value_of(key)?))).collect();
-        let mut revision = self.register.head.revision;
-        let next_revision = |_: &Key| {
-            revision = revision.saturating_add(1);
-            revision
+        let (result, changes) = match keys.iter().find_map(|key| Some((*key, self.siblings_of(key)?))) {
+            None => {
+                let values = self.values_of(keys);
+                evaluate_once(transaction, &values, self.following_revisions(), self.wall)
+            }
+            Some((key, siblings)) => match single_write(transaction) {
+                Some(update) => self.evaluate_update(&update, &siblings),
+                None => (Err(TransactionError::Siblings(KeyPrefix::new(key.as_bytes()))), Changes::new()),
+            },
         };
-        let (result, changes) = evaluate_once(transaction, &values, next_revision, self.wall);
         if let Some(conflict) = changes.keys().find_map(|key| self.prefix_conflict(None, key)) {
             return conflict;
         }
-        if let Some(bytes) = record_bytes(transaction, &changes) {
-            if self.recorded_bytes + bytes > MAX_RECORDED_BYTES {
-                return StepResult::Done;
-            }
-            self.recorded_bytes += bytes;
+        if !self.reserve_record(transaction.idempotency.as_deref(), &changes) {
+            return StepResult::Done;
         }
+        self.add_changes(changes);
+        StepResult::Written(result.map_or_else(|error| Outcome::Failed(error.into()), Outcome::Strong))
+    }
+
+    fn update(&mut self, update: &KeyUpdate) -> StepResult {
+        let key = &update.key;
+        let mut visible = self.loaded.get(key).cloned().unwrap_or_default();
+        let pending = self.register.pending.get(key).filter(|write| write.change.is_some());
+        if let Some(write) = pending {
+            visible = visible.merge(&write.state());
+        }
+        let mut context = Evaluation::new(&self.view, update, &visible, self.wall).superseded();
+        // A register has one change of each key, so a version that remains as a sibling must leave it first.
+        let spares_pending = pending.is_some_and(|write| !write.state().live_dots().is_subset(&context));
+        let (result, changes) = self.evaluate_update(update, &visible);
+        let revision = changes.get(key).map(|change| change.revision);
+        if (spares_pending && revision.is_some()) || !self.reserve_record(update.idempotency.as_deref(), &changes) {
+            return StepResult::Done;
+        }
+        self.add_changes(changes);
+        if let Some((revision, write)) = revision.zip(self.register.pending.get_mut(key)) {
+            context.insert(revision_dot(revision));
+            write.context = context;
+        }
+        StepResult::Written(only_result(result))
+    }
+
+    fn evaluate_update(&mut self, update: &KeyUpdate, visible: &Filled) -> (Evaluated, Changes) {
+        let idempotency = update.idempotency.as_deref();
+        let records = self.values_of(idempotency.map(|each| &each.record));
+        let evaluation = Evaluation::new(&self.view, update, visible, self.wall);
+        record_once(idempotency, &records, self.following_revisions(), self.wall, |next| evaluation.run(next))
+    }
+
+    fn values_of<'a>(&mut self, keys: impl IntoIterator<Item = &'a Key>) -> Values {
+        keys.into_iter().filter_map(|key| Some((key.clone(), self.value_of(key)?))).collect()
+    }
+
+    /// Returns a source of the next revisions. Only [`Self::add_changes`] uses them up.
+    fn following_revisions(&self) -> impl FnMut(&Key) -> u64 + use<> {
+        let mut revision = self.register.head.revision;
+        move |_| {
+            revision = revision.saturating_add(1);
+            revision
+        }
+    }
+
+    /// Returns whether this round has room for the idempotency record among `changes`, if there is one.
+    fn reserve_record(&mut self, idempotency: Option<&Idempotency>, changes: &Changes) -> bool {
+        let bytes = self.recorded_bytes + record_bytes(idempotency, changes).unwrap_or_default();
+        if bytes <= MAX_RECORDED_BYTES {
+            self.recorded_bytes = bytes;
+        }
+        bytes <= MAX_RECORDED_BYTES
+    }
+
+    fn add_changes(&mut self, changes: Changes) {
         self.count_commit(changes.keys());
         for (key, change) in changes {
             self.register.head.revision = self.register.head.revision.max(change.revision);
             self.add_pending(key, change.revision, Some(change));
         }
-        StepResult::Written(result.map_or_else(|error| Outcome::Failed(error.into()), Outcome::Strong))
     }
 
     fn count_commit<'a>(&mut self, changed: impl Iterator<Item = &'a Key>) {
@@ -289,6 +371,9 @@ impl Edit {
     }
 
     fn lock(&mut self, key: &Key, attempt: Attempt, writes: u16) -> StepResult {
+        if let Some(siblings) = self.siblings_of(key) {
+            return StepResult::Siblings(siblings);
+        }
         let version = self.value_of(key);
         let revision = &mut self.register.head.revision;
         let lock = *self.register.locks.entry(key.clone()).or_insert_with(|| {
@@ -359,5 +444,24 @@ impl Edit {
             None => self.register.records.remove(&attempt),
         };
         StepResult::Record(before)
+    }
+}
+
+/// Returns the update that has the effect of `transaction`, if that is one write with an idempotency key.
+fn single_write(transaction: &Transaction) -> Option<KeyUpdate> {
+    let ([(_, Comparison::Condition(condition))], [(key, operation)], Some(_)) =
+        (transaction.comparisons.as_slice(), transaction.then.as_slice(), &transaction.idempotency)
+    else {
+        return None;
+    };
+    let update = KeyUpdate::new(key.clone(), operation.clone(), condition.clone(), &Options::default());
+    Some(KeyUpdate { idempotency: transaction.idempotency.clone(), ..update })
+}
+
+/// Returns the result of the one operation of an update.
+fn only_result(evaluated: Evaluated) -> Outcome {
+    match evaluated {
+        Ok(outcome) => outcome.into_results().pop().unwrap_or(Outcome::Failed(Failure::NotReady)),
+        Err(error) => Outcome::Failed(error.into()),
     }
 }

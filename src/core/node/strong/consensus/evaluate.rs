@@ -1,33 +1,55 @@
 //! The effects and results of operations on strong keys, given their current values.
 
 use crate::replication::{
-    Comparison, Condition, FirstUse, Idempotency, KeyOperation, MAX_STORED_BYTES, NewContent, NewExpiry, Outcome,
-    ReadResult, StrongOutcome, Transaction, TransactionError, WriteResult,
+    Comparison, Condition, FirstUse, Idempotency, KeyOperation, KeyView, MAX_STORED_BYTES, NewContent, NewExpiry,
+    Outcome, ReadResult, StrongOutcome, Transaction, TransactionError, WriteResult,
 };
 use dunlin_model::base::limits::{IDEMPOTENCY_RECORD_TTL_MS, MAX_TRANSACTION_BYTES};
 use dunlin_model::base::{HybridTime, Key, KeyPrefix, WallTime};
-use dunlin_model::causal::{COUNTER_CONTENT_TYPE, Content, DotSet, Filled, Version, WriteMode};
-use dunlin_model::register::{KeyChange, revision_dot};
+use dunlin_model::causal::{COUNTER_CONTENT_TYPE, Content, Dot, DotSet, Filled, Version, Versions, WriteMode};
+use dunlin_model::policy::Namespace;
+use dunlin_model::register::{KeyChange, revision_dot, revision_of, state_of};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The values of those keys that have one.
 pub(crate) type Values = BTreeMap<Key, Version>;
 
+/// The new values of the keys that a transaction writes.
+pub(crate) type Changes = BTreeMap<Key, KeyChange>;
+
 /// The outcome of a transaction, as its idempotency record stores it.
-type Evaluated = Result<StrongOutcome, TransactionError>;
+pub(super) type Evaluated = Result<StrongOutcome, TransactionError>;
 
 /// Like [`evaluate`], but also reads or writes the idempotency record (idempotency rule). An error can therefore have a
 /// change too. The changes have the first results of `next_revision`, and any later results are unused.
 pub(crate) fn evaluate_once(
     transaction: &Transaction,
     values: &Values,
-    mut next_revision: impl FnMut(&Key) -> u64,
+    next_revision: impl FnMut(&Key) -> u64,
     wall: WallTime,
-) -> (Evaluated, BTreeMap<Key, KeyChange>) {
-    let Some(idempotency) = transaction.idempotency.as_deref() else {
-        return split(evaluate(transaction, values, next_revision, wall));
-    };
+) -> (Evaluated, Changes) {
+    record_once(transaction.idempotency.as_deref(), values, next_revision, wall, |next_revision| {
+        if let [(key, Comparison::Condition(condition))] = transaction.comparisons.as_slice()
+            && transaction.idempotency.is_some()
+            && let Some(failed) = check_condition(condition, values.get(key).cloned())
+        {
+            // A single write needs only the hash of the current value, so the record omits that value.
+            return Ok((StrongOutcome::Executed { succeeded: false, results: vec![failed] }, Changes::new()));
+        }
+        evaluate(transaction, values, next_revision, wall)
+    })
+}
+
+/// Calls `execute` and adds a record of its outcome to the changes, unless `values` has that record already.
+pub(super) fn record_once<N: FnMut(&Key) -> u64>(
+    idempotency: Option<&Idempotency>,
+    values: &Values,
+    mut next_revision: N,
+    wall: WallTime,
+    execute: impl FnOnce(N) -> Result<(StrongOutcome, Changes), TransactionError>,
+) -> (Evaluated, Changes) {
+    let Some(idempotency) = idempotency else { return split(execute(next_revision)) };
     if let Some(record) = values.get(&idempotency.record) {
         return (recorded_outcome(idempotency, record), BTreeMap::new());
     }
@@ -40,13 +62,8 @@ pub(crate) fn evaluate_once(
     let revision = next_revision(&idempotency.record);
     let (mut result, mut changes) = if idempotency.first_use == FirstUse::Fence {
         (Err(TransactionError::NotFound), BTreeMap::new())
-    } else if let [(key, Comparison::Condition(condition))] = transaction.comparisons.as_slice()
-        && let Some(failed) = check_condition(condition, values.get(key).cloned())
-    {
-        // A single write needs only the hash of the current value, so the record omits that value.
-        (Ok(StrongOutcome::Executed { succeeded: false, results: vec![failed] }), BTreeMap::new())
     } else {
-        split(evaluate(transaction, values, next_revision, wall))
+        split(execute(next_revision))
     };
     let room = MAX_STORED_BYTES.saturating_sub(changes.values().map(KeyChange::bytes).sum()).min(idempotency.max_bytes);
     let mut content = record_content(idempotency, &result, wall);
@@ -59,9 +76,7 @@ pub(crate) fn evaluate_once(
     (result, changes)
 }
 
-fn split(
-    evaluated: Result<(StrongOutcome, BTreeMap<Key, KeyChange>), TransactionError>,
-) -> (Evaluated, BTreeMap<Key, KeyChange>) {
+fn split(evaluated: Result<(StrongOutcome, Changes), TransactionError>) -> (Evaluated, Changes) {
     match evaluated {
         Ok((outcome, changes)) => (Ok(outcome), changes),
         Err(error) => (Err(error), BTreeMap::new()),
@@ -84,9 +99,9 @@ fn recorded_outcome(idempotency: &Idempotency, record: &Version) -> Evaluated {
     }
 }
 
-/// Returns the size in bytes of the idempotency record among the `changes` of `transaction`, if there is one.
-pub(crate) fn record_bytes(transaction: &Transaction, changes: &BTreeMap<Key, KeyChange>) -> Option<usize> {
-    changes.get(&transaction.idempotency.as_ref()?.record).map(KeyChange::bytes)
+/// Returns the size in bytes of the idempotency record among `changes`, if there is one.
+pub(crate) fn record_bytes(idempotency: Option<&Idempotency>, changes: &Changes) -> Option<usize> {
+    changes.get(&idempotency?.record).map(KeyChange::bytes)
 }
 
 /// Returns the outcome and the changes of a transaction. `next_revision` is called once for each changed key.
@@ -95,7 +110,7 @@ pub(crate) fn evaluate(
     values: &Values,
     mut next_revision: impl FnMut(&Key) -> u64,
     wall: WallTime,
-) -> Result<(StrongOutcome, BTreeMap<Key, KeyChange>), TransactionError> {
+) -> Result<(StrongOutcome, Changes), TransactionError> {
     let succeeded = transaction.comparisons.iter().all(|(key, comparison)| holds(comparison, values.get(key)));
     let mut changes = BTreeMap::<Key, KeyChange>::new();
     let mut results = Vec::new();
@@ -172,14 +187,6 @@ pub(crate) fn content_after(
     Ok(Some(Some(content)))
 }
 
-/// Returns the revision that clients see (touch rule), or 0 for a key without a value.
-pub(crate) fn revision_of(version: Option<&Version>) -> u64 {
-    version.map_or(0, |version| match version.content.mode {
-        WriteMode::Touch(revision) => revision,
-        _ => version.dot.counter,
-    })
-}
-
 fn holds(comparison: &Comparison, version: Option<&Version>) -> bool {
     match comparison {
         Comparison::Value(value) => {
@@ -188,6 +195,26 @@ fn holds(comparison: &Comparison, version: Option<&Version>) -> bool {
         Comparison::Revision(revision) => revision_of(version) == *revision,
         Comparison::Exists => version.is_some(),
         Comparison::Condition(condition) => check_condition(condition, version.cloned()).is_none(),
+    }
+}
+
+/// Returns the only value in the stored `state` of a strong key, which may have expired. Fails with the visible siblings if
+/// the key has kept several since it was eventual (adoption rule).
+pub(super) fn sole_value(state: &Filled, wall: WallTime) -> Result<Option<Version>, Box<Filled>> {
+    let mut ordinary = state.versions.iter().filter(|version| !version.content.is_counter());
+    if state.versions.len() <= 1 {
+        return Ok(ordinary.next().cloned());
+    }
+    let view = KeyView::new(state.clone(), wall, &Namespace::default());
+    match view.values.as_slice() {
+        [] => Ok(ordinary.find(|version| has_expired(version, wall)).cloned()),
+        [_, _, ..] if !view.newest_wins => {
+            let is_shown = |dot: Dot| view.values.iter().any(|sibling| sibling.dots.contains(&dot));
+            let versions: Versions = ordinary.filter(|version| is_shown(version.dot)).cloned().collect();
+            let context = versions.iter().map(|version| version.dot).collect();
+            Err(Box::new(Filled { versions, context }))
+        }
+        [newest, ..] => Ok(Some(Version { dot: newest.dot, content: Arc::clone(&newest.content) })),
     }
 }
 
@@ -207,14 +234,6 @@ pub(crate) fn check_condition(condition: &Condition, current: Option<Version>) -
         return None;
     }
     Some(Outcome::PreconditionFailed { live_hash: state.live_hash() })
-}
-
-fn state_of(mut version: Option<Version>) -> Filled {
-    if let Some(version) = &mut version {
-        version.dot.counter = revision_of(Some(version));
-    }
-    let context = version.as_ref().map_or(DotSet::EMPTY, |version| version.dot.into());
-    Filled { versions: version.into_iter().collect(), context }
 }
 
 /// Returns the result of a read that found `version`, without acknowledgement counts.

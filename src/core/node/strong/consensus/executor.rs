@@ -9,7 +9,7 @@ use super::trace::{TraceScope, Traces};
 use crate::control::View;
 use crate::node::context::{Awaited, Context, Liveness, NodeEvent, Origin, Peers, Timer};
 use crate::node::local::StrongCaller;
-use crate::replication::{Explain, Message, Outcome, StrongMessage, StrongRequest, StrongResponse};
+use crate::replication::{Command, Explain, Message, Outcome, StrongMessage, StrongRequest, StrongResponse};
 use bytes::Bytes;
 use dunlin_model::base::{Key, NodeId, NodeMap, Nodes, Now, Random, Time};
 use dunlin_model::register::{StepId, revision_at};
@@ -314,6 +314,21 @@ impl Io {
         call
     }
 
+    /// Passes a command for an eventual key to the coordinator of this node. Returns `None` if its outcome is overdue.
+    pub(crate) async fn coordinate(&self, command: Command) -> Option<Outcome> {
+        let deadline = self.after(2 * Duration::from_millis(command.options.timeout_ms));
+        let forward = |request| Message::Forward { request, command: command.into(), forwarding: Default::default() };
+        match self.call_with(&[self.view().me], forward, deadline).next().await? {
+            (_, StrongResponse::Outcome(outcome)) => Some(outcome),
+            _ => None,
+        }
+    }
+
+    /// Sends a message that has no response.
+    pub(crate) fn send(&self, to: NodeId, message: Message) {
+        self.lock().outputs.push(Output::Send(Nodes::from_slice(&[to]), message));
+    }
+
     /// Sends a request that a node can answer at once. Until it sends any response, it may become unresponsive.
     pub(crate) fn probe(&self, node: NodeId, deadline: Time) -> Call {
         let now = self.now().time;
@@ -426,11 +441,18 @@ impl Io {
 
     /// Returns the owners of a partition that are up, in the order in which they should propose its steps.
     pub(crate) fn proposers(&self, partition: PartitionId) -> Nodes {
+        let mut owners = self.preferred_proposers(partition);
         let environment = self.lock();
-        let view = &environment.view;
+        owners.sort_by_key(|owner| environment.is_unresponsive(*owner));
+        owners
+    }
+
+    /// Like [`Self::proposers`], in the order on which all nodes with the same view agree.
+    pub(crate) fn preferred_proposers(&self, partition: PartitionId) -> Nodes {
+        let view = self.view();
         let mut owners = Nodes::from_slice(view.owners(partition).all());
         owners.retain(|owner| view.is_up(*owner));
-        owners.sort_by_key(|owner| (environment.is_unresponsive(*owner), view.is_slow(*owner)));
+        owners.sort_by_key(|owner| view.is_slow(*owner));
         owners
     }
 

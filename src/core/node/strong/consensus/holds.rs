@@ -6,7 +6,7 @@
 use super::edit::Edit;
 use super::evaluate::{has_expired, read_result};
 use super::executor::Io;
-use super::proposer::Proposal;
+use super::proposal::Proposal;
 use crate::replication::{Hold, Outcome, Step, StepResult};
 use bytes::Bytes;
 use dunlin_model::base::{Key, Time, WallTime};
@@ -90,7 +90,7 @@ impl Holds {
             due = due.min(self.cooldown_end);
         }
         for proposal in std::mem::take(&mut self.waiting) {
-            let must_wait = match proposal.step() {
+            let must_wait = match &proposal.step {
                 // Overlapping holds would starve the writes.
                 Step::Hold { .. } => self.blocking_since.is_some() || now < self.cooldown_end,
                 step => self.granted.values().any(|hold| hold.blocks(step)),
@@ -104,7 +104,7 @@ impl Holds {
     /// next hold must be cancelled, which is never if no write is blocked.
     fn end_holds(&mut self, now: Time) -> Time {
         for proposal in &self.waiting {
-            if let Step::EndHold(id) = proposal.step()
+            if let Step::EndHold(id) = &proposal.step
                 && let Some(hold) = self.granted.get_mut(id)
             {
                 hold.has_ended = true;
@@ -112,8 +112,8 @@ impl Holds {
         }
         let mut due = Time::NEVER;
         self.granted.retain(|_, hold| {
-            let blocked = self.waiting.iter().filter(|proposal| hold.blocks(proposal.step()));
-            let Some(urgent_at) = blocked.map(Proposal::urgent_at).min() else {
+            let blocked = self.waiting.iter().filter(|proposal| hold.blocks(&proposal.step));
+            let Some(urgent_at) = blocked.map(|proposal| proposal.urgent_at).min() else {
                 return now < hold.lease_end + MAX_IDLE_TIME;
             };
             let cancel_at = urgent_at.min(hold.lease_end);

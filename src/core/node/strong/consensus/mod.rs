@@ -3,12 +3,12 @@
 //! | File | Responsibility |
 //! |---|---|
 //! | `acceptor` | Votes on registers and reports them to readers |
-//! | `proposer` | Runs the Paxos rounds of one partition |
+//! | `proposal`, `proposer` | Runs the Paxos rounds of one partition |
 //! | `batch` | Selects the steps of one round |
 //! | `backoff` | Lengthens a proposer's timeouts and pauses while its rounds fail |
-//! | `edit`, `evaluate`, `voters` | Compute the next register |
+//! | `edit`, `evaluate`, `update`, `voters` | Compute the next register |
 //! | `holds` | Delays writes while a listing reads a snapshot |
-//! | `replicate` | Stores chosen writes as ordinary objects |
+//! | `replicate` | Stores chosen writes as ordinary objects, and responds to updates |
 //! | `read` | Reads registers from a quorum |
 //! | `request` | Sends the steps of a client request |
 //! | `losses` | Remembers the partitions that need a forced recovery |
@@ -22,9 +22,11 @@ pub(super) mod evaluate;
 pub(super) mod executor;
 mod holds;
 mod losses;
+pub(super) mod proposal;
 pub(super) mod proposer;
 pub(super) mod read;
 mod replicate;
 pub(super) mod request;
 mod trace;
-mod voters;
+mod update;
+pub(super) mod voters;

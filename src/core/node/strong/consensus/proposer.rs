@@ -8,23 +8,24 @@ use super::edit::Edit;
 use super::executor::Io;
 use super::holds::Holds;
 use super::losses::Loss;
+use super::proposal::Proposal;
+use super::read::{self, LoadError};
+use super::replicate::{Replication, Waiter};
 use super::voters::{
-    Voters, check_majority, check_reachable, first_register, has_lasting_voter_id, may_rebuild, next_voters,
-    too_few_voters,
+    Voters, check_majority, check_reachable, first_register, has_lasting_voter_id, is_rebuildable, may_rebuild,
+    next_voters, too_few_voters,
 };
-use super::{read, replicate};
 use crate::node::context::{NodeConfig, NodeEvent, transfer_time};
-use crate::node::local::StrongCaller;
 use crate::replication::{Failure, Opening, RecordStep, Step, StepResult, StrongRequest, StrongResponse};
-use dunlin_model::base::Time;
-use dunlin_model::causal::DotSet;
-use dunlin_model::register::{Register, RegisterBallot, RegisterVote, Stamp, StepId, revision_at};
+use dunlin_model::base::{Key, Time, majority};
+use dunlin_model::causal::{DotSet, Filled};
+use dunlin_model::register::{Register, RegisterBallot, RegisterVote, Stamp, revision_at};
 use dunlin_model::ring::PartitionId;
 use dunlin_store::Durability;
 use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
 use futures_util::future::{Either, join_all, pending, select};
 use futures_util::{FutureExt, StreamExt};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,22 +50,6 @@ const NO_MAJORITY_PAUSE: Duration = Duration::from_millis(250);
 
 /// The pause while the register is too full for any waiting step.
 const FULL_REGISTER_PAUSE: Duration = Duration::from_millis(10);
-
-/// A step and the task that waits for its result.
-#[derive(Debug)]
-pub(crate) struct Proposal {
-    caller: StrongCaller,
-    step: Step,
-    id: Option<StepId>,
-    /// From then on, the step does not wait for a hold.
-    urgent_at: Time,
-    /// If no round has included the step by then, it is refused, so that the caller learns that nothing was written.
-    refuse_at: Time,
-    /// The caller stops waiting then.
-    deadline: Time,
-    /// Dropped with the proposal, so that a freeze can wait for it.
-    _admission: Arc<()>,
-}
 
 /// Submits steps to a running proposer.
 #[derive(Debug, Clone)]
@@ -107,6 +92,8 @@ struct Proposer {
     deferred: Vec<(Time, Step)>,
     /// Steps that were proposed under a stamp which is not known to be chosen, with their results.
     in_doubt: Vec<(Stamp, Proposal, StepResult)>,
+    /// Chosen steps that wait until the voters stop changing, so that their callers do not start more work meanwhile.
+    enrolling: Vec<Proposal>,
     /// The dots of pending writes that are being stored, and of those that a majority has stored.
     storing: DotSet,
     stored: DotSet,
@@ -116,6 +103,8 @@ struct Proposer {
     /// The acceptors of the last round.
     responders: Voters,
     maintenance: Maintenance,
+    /// Whether no owner has one of the revisions, so that the next ballot must rebuild the register.
+    has_lost_revision: bool,
     backoff: Backoff,
 }
 
@@ -135,11 +124,13 @@ pub(crate) fn spawn(io: &Io, partition: PartitionId, config: NodeConfig) -> Prop
         holds: Holds::default(),
         deferred: Vec::new(),
         in_doubt: Vec::new(),
+        enrolling: Vec::new(),
         storing: DotSet::EMPTY,
         stored: DotSet::EMPTY,
         unchanged_since: Default::default(),
         responders: Voters::new(),
         maintenance: Maintenance::None,
+        has_lost_revision: false,
         backoff: Backoff::default(),
     };
     // The task's memory stays allocated while it is idle. An `async fn` that takes `self` would store the proposer twice.
@@ -147,38 +138,24 @@ pub(crate) fn spawn(io: &Io, partition: PartitionId, config: NodeConfig) -> Prop
     ProposerHandle(sender)
 }
 
-impl Proposal {
-    pub(crate) fn new(
-        caller: StrongCaller,
-        step: Step,
-        id: Option<StepId>,
-        now: Time,
-        timeout: Duration,
-        admission: Arc<()>,
-    ) -> Proposal {
-        Proposal {
-            caller,
-            step,
-            id,
-            urgent_at: now + timeout / 3,
-            refuse_at: now + timeout / 4 * 3,
-            deadline: now + timeout,
-            _admission: admission,
-        }
-    }
-
-    pub(super) fn step(&self) -> &Step {
-        &self.step
-    }
-
-    pub(super) fn urgent_at(&self) -> Time {
-        self.urgent_at
-    }
-}
-
 impl ProposerHandle {
-    pub(crate) fn submit(&self, proposal: Proposal, promised: RegisterBallot, last_stored: u64) {
-        self.send(Input::Submit(Box::new(proposal), promised, last_stored));
+    /// Queues a step. An update first reads its key, which would delay all other steps if it were part of a round.
+    pub(crate) fn submit(&self, io: &Io, mut proposal: Box<Proposal>, promised: RegisterBallot, last_stored: u64) {
+        let Step::Update(update) = &proposal.step else {
+            return self.send(Input::Submit(proposal, promised, last_stored));
+        };
+        // The other half of the time is for the round, or for another proposer.
+        let deadline = io.after(proposal.deadline.since(io.now().time) / 2);
+        let read = read::read_eventual(io.clone(), update.key.clone(), update.r, deadline);
+        let handle = self.clone();
+        let task_io = io.clone();
+        io.spawn(read.map(move |read| match read {
+            Ok(state) => {
+                proposal.known = Some(Box::new(state));
+                handle.send(Input::Submit(proposal, promised, last_stored));
+            }
+            Err(failure) => proposal.reply(&task_io, Err(failure)),
+        }));
     }
 
     fn send(&self, input: Input) {
@@ -192,6 +169,9 @@ impl Proposer {
         loop {
             while let Some(Some(input)) = self.inputs.next().now_or_never() {
                 self.receive(input);
+            }
+            if self.maintenance != Maintenance::ChangeVoters {
+                self.enrolling.drain(..).for_each(|proposal| proposal.reply(&self.io, Ok(StepResult::Done)));
             }
             let admit_at = self.holds.admit(&mut self.queue, self.io.now().time);
             if self.queue.is_empty() && self.in_doubt.is_empty() && self.maintenance == Maintenance::None {
@@ -222,7 +202,7 @@ impl Proposer {
                 // After a rejection the steps get another round. Without a quorum, waiting would not help.
                 if matches!(failure, Failure::TooFewReplicas { .. }) {
                     for proposal in std::mem::take(&mut self.queue) {
-                        self.reply(&proposal, Err(failure.clone()));
+                        proposal.reply(&self.io, Err(failure.clone()));
                     }
                 }
                 if check_majority(&self.io.view(), self.partition).is_ok() {
@@ -246,10 +226,10 @@ impl Proposer {
         let queued = self.queue.len() + self.deferred.len() + self.holds.waiting();
         match input {
             Input::Submit(proposal, ..) if queued >= MAX_QUEUED_STEPS => {
-                self.reply(&proposal, Err(Failure::Overloaded));
+                proposal.reply(&self.io, Err(Failure::Overloaded));
             }
             Input::Submit(proposal, ..) if matches!(proposal.step, Step::Record(_, RecordStep::Remove)) => {
-                self.reply(&proposal, Ok(StepResult::Record(None)));
+                proposal.reply(&self.io, Ok(StepResult::Record(None)));
                 self.deferred.push((self.io.after(MAX_DEFERRAL), proposal.step));
             }
             Input::Submit(proposal, promised, last_stored) => {
@@ -274,10 +254,6 @@ impl Proposer {
         }
     }
 
-    fn reply(&self, proposal: &Proposal, result: Result<StepResult, Failure>) {
-        self.io.reply(proposal.caller, StrongResponse::Proposed(result));
-    }
-
     fn drop_overdue(&mut self) {
         let now = self.io.now().time;
         self.in_doubt.retain(|(_, proposal, _)| proposal.deadline > now);
@@ -285,7 +261,7 @@ impl Proposer {
             if proposal.refuse_at > now {
                 self.queue.push_back(proposal);
             } else {
-                self.reply(&proposal, Err(Failure::Overloaded));
+                proposal.reply(&self.io, Err(Failure::Overloaded));
             }
         }
     }
@@ -310,9 +286,10 @@ impl Proposer {
         let layouts = &view.layouts;
         let owners = view.owners(self.partition).all();
         let generation = layouts.newest().strong_generation().ok_or(Failure::NotReady)?;
-        // In memory, all owners may have forgotten the earlier ballots and revisions. The clock exceeds both.
-        let in_memory = self.config.durability == Durability::Memory;
-        let floor = if in_memory { revision_at(self.io.now().wall) } else { 0 };
+        // Before a rebuild, all owners may have forgotten the earlier ballots and revisions. The clock exceeds both.
+        let is_rebuildable = is_rebuildable(layouts, self.config.durability);
+        let has_lost_revision = std::mem::take(&mut self.has_lost_revision);
+        let floor = if is_rebuildable { revision_at(self.io.now().wall) } else { 0 };
         let ballot = RegisterBallot {
             generation,
             number: floor.max(self.highest_ballot.number.saturating_add(1)),
@@ -335,7 +312,9 @@ impl Proposer {
                 all
             });
             let current = highest.as_deref().filter(|register| register.head.generation() == generation);
-            if let Some(found) = current.filter(|found| found.head.has_quorum(voters.iter().map(|(n, v)| (*n, *v)))) {
+            if let Some(found) = current.filter(|found| found.head.has_quorum(voters.iter().map(|(n, v)| (*n, *v))))
+                && !has_lost_revision
+            {
                 let mut register = found.clone();
                 register.ancestry.push(found.head.stamp);
                 register.ancestry.drain(..register.ancestry.len().saturating_sub(MAX_ANCESTRY));
@@ -346,7 +325,7 @@ impl Proposer {
             // from all owners (generation rule).
             let may_start = current.is_none() && layouts.oldest().strong_generation() != Some(generation);
             let has_all = view.owners(self.partition).living().all(|owner| voters.contains_key(&owner));
-            let is_lost = in_memory && may_rebuild(highest.as_deref(), &voters, layouts, self.partition);
+            let is_lost = is_rebuildable && may_rebuild(highest.as_deref(), &voters, layouts, self.partition);
             if let Some(stored) = &all_stored
                 && (may_start || is_lost)
                 && has_all
@@ -365,8 +344,10 @@ impl Proposer {
                 }
                 let key_range = (layouts.newest().partitioning, self.partition);
                 let superseded = superseded.unwrap_or_default();
+                let is_first = may_start && self.config.durability != Durability::Memory;
+                let base_revision = if is_first { generation } else { generation.max(floor) };
                 let mut register =
-                    first_register(highest.as_deref(), stored, &superseded, &voters, generation.max(floor), key_range);
+                    first_register(highest.as_deref(), stored, &superseded, &voters, base_revision, key_range);
                 register.head.voters.retain(|node, _| layouts.newest().is_primary(self.partition, *node));
                 register.head.stamp = Stamp { ballot, round: 0 };
                 return Ok(register);
@@ -397,7 +378,7 @@ impl Proposer {
         let generation = self.io.view().layouts.newest().strong_generation();
         let is_current =
             |ballot: RegisterBallot| ballot >= self.highest_ballot && Some(ballot.generation) == generation;
-        self.register.clone().filter(|register| is_current(register.head.stamp.ballot))
+        self.register.clone().filter(|register| is_current(register.head.stamp.ballot) && !self.has_lost_revision)
     }
 
     /// Returns the register to build on, and wins a new ballot first if necessary.
@@ -433,7 +414,7 @@ impl Proposer {
         let mut edit = self.edit(&current, &DotSet::EMPTY);
         let batch = take_batch(&mut self.queue, 0);
         for proposal in self.load_values(&current, &mut edit, batch).await {
-            self.reply(&proposal, Ok(edit.apply_once(proposal.step.clone(), proposal.id)));
+            proposal.reply(&self.io, Ok(edit.apply_once(proposal.step.clone(), proposal.id)));
         }
         self.register = Some(Arc::new(edit.finish()));
         // If a coordinator fails, the sweep must see its record.
@@ -488,25 +469,38 @@ impl Proposer {
     }
 
     fn edit(&self, current: &Register, stored: &DotSet) -> Edit {
-        Edit::new(current.clone(), stored, self.io.now().wall, self.io.view().layouts.newest())
+        Edit::new(current.clone(), stored, self.io.now().wall, self.io.view())
     }
 
     /// Loads the values that `batch` needs into `edit`. Refuses the steps whose value is unavailable, and returns the
     /// others.
-    async fn load_values(&self, current: &Register, edit: &mut Edit, mut batch: Vec<Proposal>) -> Vec<Proposal> {
-        let keys: BTreeSet<_> = batch.iter().flat_map(|proposal| proposal.step.keys_to_load()).cloned().collect();
-        let deadline = self.phase_deadline();
-        let loads: Vec<_> = keys.iter().map(|key| read::load(&self.io, current, key, deadline)).collect();
-        let values = join_all(loads).await;
-        for (key, value) in keys.into_iter().zip(values) {
-            match value {
-                Ok(version) => edit.load(key, version),
-                Err(failure) => {
-                    let refused = batch.extract_if(.., |proposal| proposal.step.keys_to_load().contains(&&key));
-                    for proposal in refused {
-                        self.reply(&proposal, Err(failure.clone()));
-                    }
+    async fn load_values(&mut self, current: &Register, edit: &mut Edit, mut batch: Vec<Proposal>) -> Vec<Proposal> {
+        let mut known = BTreeMap::<Key, Option<Filled>>::new();
+        for proposal in &batch {
+            for key in proposal.step.keys_to_load() {
+                let merged = known.entry(key.clone()).or_default();
+                if let Some(read) = proposal.known.as_ref().filter(|_| !key.is_idempotency_record()) {
+                    *merged = Some(merged.take().unwrap_or_default().merge(read));
                 }
+            }
+        }
+        let deadline = self.phase_deadline();
+        let view = self.io.view();
+        let loads: Vec<_> =
+            known.iter_mut().map(|(key, known)| read::load(&self.io, current, key, known.take(), deadline)).collect();
+        let states = join_all(loads).await;
+        for (key, state) in known.into_keys().zip(states) {
+            match state {
+                Ok(state) => {
+                    edit.load(key, state);
+                    continue;
+                }
+                Err(LoadError::Unavailable) => {}
+                Err(LoadError::LostRevision) if !view.layouts.has_strong_keys() => self.has_lost_revision = true,
+                Err(LoadError::LostRevision) => self.io.report_loss(&view, self.partition, Loss::Revision),
+            }
+            for proposal in batch.extract_if(.., |proposal| proposal.step.keys_to_load().contains(&&key)) {
+                proposal.reply(&self.io, Err(Failure::NotReady));
             }
         }
         batch
@@ -530,8 +524,8 @@ impl Proposer {
         }
         self.io.emit(NodeEvent::StrongRoundChosen);
         self.backoff.reset();
-        self.resolve_doubts(&next);
-        self.store_pending(&next);
+        let waiters = self.resolve_doubts(&next);
+        self.store_pending(&next, waiters);
         if maintenance == Maintenance::ChangeVoters {
             while let Some((node, response)) = call.next_responsive().await {
                 match response {
@@ -552,47 +546,55 @@ impl Proposer {
         Ok(())
     }
 
-    /// Learns from the ancestry of a chosen register which earlier steps it includes (at-most-once rule).
-    fn resolve_doubts(&mut self, chosen: &Register) {
+    /// Learns from the ancestry of a chosen register which earlier steps it includes (at-most-once rule). Responds to
+    /// them, except to the updates, which it returns by key.
+    fn resolve_doubts(&mut self, chosen: &Register) -> BTreeMap<Key, Vec<Waiter>> {
+        let mut waiters = BTreeMap::<Key, Vec<Waiter>>::new();
         let line = || chosen.ancestry.iter().chain([&chosen.head.stamp]);
         for (stamp, proposal, result) in std::mem::take(&mut self.in_doubt) {
             let is_ancestor = line().any(|last| last.ballot == stamp.ballot && last.round >= stamp.round);
             if is_ancestor {
-                self.reply(&proposal, Ok(result));
+                match (&proposal.step, result) {
+                    (Step::Update(update), StepResult::Written(outcome)) => {
+                        waiters.entry(update.key.clone()).or_default().push(Waiter { proposal, outcome })
+                    }
+                    (Step::Enroll, _) => self.enrolling.push(proposal),
+                    (_, result) => proposal.reply(&self.io, Ok(result)),
+                }
             } else if line().any(|last| last.ballot <= stamp.ballot) {
                 self.queue.push_back(proposal);
             } else {
                 let required = chosen.head.quorum();
-                self.reply(&proposal, Err(Failure::OutcomeUnknown { required, acks: 0, coordinator: None }));
+                proposal.reply(&self.io, Err(Failure::OutcomeUnknown { required, acks: 0, coordinator: None }));
             }
         }
+        waiters
     }
 
-    /// Starts storing the pending writes of a chosen register, unless that is in progress or done.
-    fn store_pending(&mut self, chosen: &Register) {
+    /// Starts storing the pending writes of a chosen register, unless that is in progress or done. The `waiters` get their
+    /// results once a quorum read would show them.
+    fn store_pending(&mut self, chosen: &Register, mut waiters: BTreeMap<Key, Vec<Waiter>>) {
         // In the order of their revisions, the writes leave no gaps in the clocks and need no residual contexts.
         let mut pending = Vec::from_iter(&chosen.pending);
         pending.sort_by_key(|(_, write)| write.change.as_ref().map(|change| change.revision));
         for (key, write) in pending {
-            if write.dots.difference(&self.stored).is_subset(&self.storing) {
+            let unstored = write.dots.difference(&self.stored);
+            let is_new = !unstored.is_subset(&self.storing);
+            if unstored.is_empty() || !(is_new || waiters.contains_key(key)) {
                 continue;
             }
             self.storing.union(&write.dots);
-            let io = self.io.clone();
             let handle = self.handle.clone();
-            let partition = self.partition;
-            let key = key.clone();
-            let write = write.clone();
             let stamp = chosen.head.stamp;
-            let large_bytes = self.config.slow_transfer_bytes;
-            self.io.spawn(async move {
-                let is_stored = replicate::store(&io, partition, stamp, key, &write, large_bytes).await;
-                handle.send(if is_stored {
-                    Input::Stored(stamp.ballot, write.dots)
-                } else {
-                    Input::NotStored(write.dots)
-                });
-            });
+            let dots = write.dots.clone();
+            let replication = Replication::new(&self.io, &self.config, (self.partition, stamp), key, write);
+            self.io.spawn(replication.run(waiters.remove(key).unwrap_or_default(), move |is_stored| {
+                handle.send(if is_stored { Input::Stored(stamp.ballot, dots) } else { Input::NotStored(dots) });
+            }));
+        }
+        let replicas = self.io.view().layout().copies();
+        for waiter in waiters.into_values().flatten() {
+            waiter.reply(&self.io, majority(replicas), replicas);
         }
     }
 }

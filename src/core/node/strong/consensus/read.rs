@@ -1,25 +1,30 @@
 //! Reads registers and stored states from the owners, without a Paxos round.
 
+use super::evaluate::sole_value;
 use super::executor::Io;
-use super::losses::Loss;
 use super::voters::Voters;
-use crate::replication::{Failure, KeyReport, StrongRequest, StrongResponse, VoteReport};
+use crate::replication::{
+    Command, Failure, KeyReport, Operation, Options, Outcome, Quorum, StrongRequest, StrongResponse, VoteReport,
+};
 use bytes::Bytes;
-use dunlin_model::base::{Key, NodeId, NodeMap, Time, majority};
+use dunlin_model::base::{Key, NodeId, NodeMap, Time, WallTime, majority};
 use dunlin_model::causal::{DotSet, Filled, Version};
 use dunlin_model::register::{
-    KeyLock, Register, RegisterHead, Stamp, VoterId, highest_revision, revision_dot, revisions_up_to,
+    KeyLock, PendingWrite, Register, RegisterHead, Stamp, VoterId, highest_revision, revision_dot, revisions_up_to,
 };
 use dunlin_model::ring::PartitionId;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 /// The committed state of a strong key.
 #[derive(Debug, Clone)]
 pub(crate) struct KeyState {
     /// The value, unless the key has none.
     pub(crate) version: Option<Version>,
+    /// The values, if the key has several (adoption rule).
+    pub(crate) siblings: Option<Box<Filled>>,
     /// The lock of a transaction that may write the key.
     pub(crate) lock: Option<KeyLock>,
     /// The stamp of the register that proves this state, unless it was read with a step.
@@ -39,24 +44,29 @@ pub(crate) async fn read_key(io: &Io, key: &Key, deadline: Time) -> Option<KeySt
         let (node, response) = if has_majority { call.next_responsive().boxed().await } else { call.next().await }?;
         let StrongResponse::Read(report) = response else { continue };
         reports.insert(node, *report);
-        if let Some(state) = proven_state(&reports) {
+        if let Some(state) = proven_state(&reports, io.now().wall) {
             return Some(state);
         }
     }
 }
 
-fn proven_state(reports: &NodeMap<VoteReport<KeyReport>>) -> Option<KeyState> {
+fn proven_state(reports: &NodeMap<VoteReport<KeyReport>>, wall: WallTime) -> Option<KeyState> {
     let VoteReport { head, detail, .. } = highest_of_quorum(reports)?;
     let same_stamp = reports.iter().filter(|(_, report)| report.head.stamp == head.stamp);
-    let version = match &detail.change {
+    let value = match &detail.change {
         // A pending write that is not chosen may still be undone.
-        Some(change) if is_quorum(head, same_stamp) => change.version(),
+        Some(change) if is_quorum(head, same_stamp) => Ok(change.version()),
         _ => {
             let states = reports.values().filter_map(|report| report.detail.stored.as_ref());
-            stored_version(states, head.revision, &detail.irrelevant)?
+            let merged = states.fold(Filled::default(), Filled::merge);
+            sole_value(Some(&merged).filter(|merged| is_covered(merged, head.revision, &detail.irrelevant))?, wall)
         }
     };
-    Some(KeyState { version, lock: detail.lock, stamp: Some(head.stamp) })
+    let (version, siblings) = match value {
+        Ok(version) => (version, None),
+        Err(siblings) => (None, Some(siblings)),
+    };
+    Some(KeyState { version, siblings, lock: detail.lock, stamp: Some(head.stamp) })
 }
 
 /// Returns the report with the highest register, provided that a quorum of that register's voters has reported. That
@@ -71,43 +81,82 @@ fn is_quorum<'a, T: 'a>(head: &RegisterHead, reports: impl Iterator<Item = (&'a 
     head.has_quorum(current.filter_map(|(node, report)| Some((*node, report.voter?))))
 }
 
-/// Returns the value in the merged `states` of a key, or `None` if they may lack one of the revisions up to `revision`
-/// (coverage rule).
-fn stored_version<'a>(
-    states: impl Iterator<Item = &'a Filled>,
-    revision: u64,
-    irrelevant: &DotSet,
-) -> Option<Option<Version>> {
-    let mut merged = states.fold(Filled::default(), Filled::merge);
-    let is_covered = revisions_up_to(revision).is_subset_of_union(&merged.context, irrelevant);
-    is_covered.then(|| merged.versions.pop())
+/// Returns whether the `state` of a key includes all relevant revisions up to `revision` (coverage rule).
+pub(super) fn is_covered(state: &Filled, revision: u64, irrelevant: &DotSet) -> bool {
+    revisions_up_to(revision).is_subset_of_union(&state.context, irrelevant)
 }
 
-/// Returns the value that a key has in a proposer's `register`. Tries the local replica first.
-pub(crate) async fn load(io: &Io, register: &Register, key: &Key, deadline: Time) -> Result<Option<Version>, Failure> {
-    if let Some(change) = register.pending.get(key).and_then(|write| write.change.as_ref()) {
-        return Ok(change.version());
+/// Reads an eventual key from `r` replicas, and from at least a majority, through the coordinator of this node.
+pub(super) async fn read_eventual(io: Io, key: Key, r: Quorum, deadline: Time) -> Result<Filled, Failure> {
+    let read = async |r: Quorum, timeout: Duration| {
+        let options = Options { r, timeout_ms: timeout.as_millis() as u64, ..Options::default() };
+        match io.coordinate(Command { key: key.clone(), operation: Operation::Get, options }).await {
+            Some(Outcome::Read(read)) => Ok(read.state),
+            Some(Outcome::Failed(Failure::ReadTimeout { required, responses })) => {
+                Err(Failure::TooFewReplicas { required, reachable: responses })
+            }
+            Some(Outcome::Failed(failure)) => Err(failure),
+            _ => Err(Failure::NotReady),
+        }
+    };
+    let remaining = || deadline.since(io.now().time);
+    let replicas = io.view().layout().copies();
+    // Beyond a majority, a write does not fail because of a replica that is down (plain-write rule).
+    if r != Quorum::LocalMajority
+        && r.of(replicas) > Some(majority(replicas))
+        && let Ok(state) = read(r, remaining() / 4).await
+    {
+        return Ok(state);
+    }
+    read(Quorum::Majority, remaining()).await
+}
+
+/// Why the state of a key could not be loaded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum LoadError {
+    /// Too few complete replicas have responded.
+    Unavailable,
+    /// All owners have responded, and a revision is on none of them.
+    LostRevision,
+}
+
+/// Returns the state that a key has in a proposer's `register`. Tries the local replica first. `known` is the result of
+/// the quorum reads of an eventual key, and often suffices.
+pub(super) async fn load(
+    io: &Io,
+    register: &Register,
+    key: &Key,
+    known: Option<Filled>,
+    deadline: Time,
+) -> Result<Filled, LoadError> {
+    let pending = register.pending.get(key).filter(|write| write.change.is_some()).map(PendingWrite::state);
+    let is_known = known.is_some();
+    let mut merged = match (known, pending) {
+        (None, Some(pending)) => return Ok(pending),
+        (known, pending) => pending.iter().fold(known.unwrap_or_default(), Filled::merge),
+    };
+    let irrelevant = register.revisions_irrelevant_to(key);
+    let revision = register.head.revision;
+    if is_known && is_covered(&merged, revision, &irrelevant) {
+        return Ok(merged);
     }
     let view = io.view();
-    let irrelevant = register.revisions_irrelevant_to(key);
-    let partition = view.layout().partitioning.of(key);
-    let owners = view.owners(partition).all();
-    let mut states = Vec::new();
+    let owners = view.owners(view.layout().partitioning.of(key)).all();
+    let mut responses = 0;
     for nodes in [&[view.me], owners] {
-        states.clear();
+        responses = 0;
         let mut call = io.call(nodes, StrongRequest::Read(key.clone()), deadline);
         while let Some((_, response)) = call.next().await {
             let StrongResponse::Read(report) = response else { continue };
-            states.extend(report.detail.stored);
-            if let Some(version) = stored_version(states.iter(), register.head.revision, &irrelevant) {
-                return Ok(version);
+            let Some(stored) = report.detail.stored else { continue };
+            responses += 1;
+            merged = merged.merge(&stored);
+            if is_covered(&merged, revision, &irrelevant) {
+                return Ok(merged);
             }
         }
     }
-    if states.len() == owners.len() {
-        io.report_loss(&view, partition, Loss::Revision);
-    }
-    Err(Failure::NotReady)
+    Err(if responses == owners.len() { LoadError::LostRevision } else { LoadError::Unavailable })
 }
 
 /// Returns the pending and reserved revisions of `register` that the stored state of their key covers on one of `owners`.

@@ -136,7 +136,7 @@ impl Request {
         if self.io.view().layouts.newest().is_misplaced(key) { Err(Failure::NotReady) } else { Ok(()) }
     }
 
-    /// Checks that all keys with `prefix` are strong, and that no node can still treat them as eventual (switch rule).
+    /// Checks that all keys with `prefix` are strong, and that their registers exist (switch rule).
     pub(crate) fn check_strong(&self, prefix: &[u8]) -> Result<(), Failure> {
         let view = self.io.view();
         let oldest = view.layouts.oldest();
@@ -144,7 +144,7 @@ impl Request {
         if !newest.is_strong(prefix) {
             return Err(TransactionError::NotStrong(KeyPrefix::new(prefix)).into());
         }
-        let is_usable = oldest.is_strong(prefix)
+        let is_usable = (oldest.is_strong(prefix) || oldest.decides_conditions())
             && (oldest.strong_generation() == newest.strong_generation() || view.layouts.is_settled());
         if is_usable { Ok(()) } else { Err(Failure::NotReady) }
     }
@@ -198,7 +198,9 @@ impl Request {
         let is_speculative = matches!(step, Step::Lock { opens_record: Some(Opening::Speculative), .. });
         let may_repeat = step.is_repeatable() || (id.is_some() && !is_speculative);
         let mut copies = Copies::new(&self.io);
-        for owner in self.io.proposers(partition) {
+        // No client waits for a change of voters, and a second proposer would only preempt a busy one.
+        let is_patient = *step == Step::Enroll;
+        for owner in if is_patient { self.io.preferred_proposers(partition) } else { self.io.proposers(partition) } {
             if !self.io.view().is_up(owner) || self.remaining() < MIN_STEP_TIME {
                 continue;
             }
@@ -212,7 +214,7 @@ impl Request {
                 None => StrongRequest::Propose { partition, step: step.clone(), timeout_ms, explain },
             };
             copies.calls.push((owner, self.io.call(&[owner], request, self.io.after(timeout))));
-            if may_repeat || is_speculative {
+            if (may_repeat && !is_patient) || is_speculative {
                 select(poll_fn(|cx| copies.poll(cx, Some(owner))), pin!(self.io.await_unresponsive(&[owner]))).await;
             } else {
                 poll_fn(|cx| copies.poll(cx, None)).await;
@@ -407,8 +409,18 @@ impl Request {
         }
     }
 
-    /// Returns the latest committed state of a key. Never waits for a transaction (reader rule).
+    /// Like [`Self::get_all`], but fails if the key has siblings.
     pub(crate) async fn get(&self, key: &Key) -> Result<KeyState, Failure> {
+        match self.get_all(key).await? {
+            KeyState { siblings: Some(_), .. } => {
+                Err(TransactionError::Siblings(KeyPrefix::new(key.as_bytes())).into())
+            }
+            state => Ok(state),
+        }
+    }
+
+    /// Returns the latest committed state of a key. Never waits for a transaction (reader rule).
+    pub(crate) async fn get_all(&self, key: &Key) -> Result<KeyState, Failure> {
         loop {
             let state = self.read_state(key).await?;
             let Some(lock) = state.lock else { return Ok(state) };
@@ -436,7 +448,8 @@ impl Request {
             Either::Right((result, _)) => result,
         };
         match result? {
-            StepResult::Key { version, lock, .. } => Ok(KeyState { version, lock, stamp: None }),
+            StepResult::Key { version, lock, .. } => Ok(KeyState { version, siblings: None, lock, stamp: None }),
+            StepResult::Siblings(all) => Ok(KeyState { version: None, siblings: Some(all), lock: None, stamp: None }),
             _ => Err(Failure::NotReady),
         }
     }

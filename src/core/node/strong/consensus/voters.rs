@@ -8,6 +8,7 @@ use dunlin_model::register::{
     PendingWrite, Receipts, Register, VoterId, highest_revision, revision_dot, revisions_up_to,
 };
 use dunlin_model::ring::{PartitionId, Partitioning};
+use dunlin_store::Durability;
 use std::collections::BTreeMap;
 
 pub(super) type Voters = BTreeMap<NodeId, VoterId>;
@@ -34,7 +35,11 @@ pub(super) fn next_voters(
     let gone = voters.iter().find(|(node, voter)| is_gone(**node, voter)).map(|(node, _)| *node);
     let mut missing = owners.iter().filter(|owner| !voters.contains_key(owner)).peekable();
     let has_all_owners = missing.peek().is_none();
-    let joining = missing.find_map(|owner| Some((*owner, *responders.get(owner)?)));
+    // While a layout change cannot finish, a leaving owner that has lost its vote is still needed.
+    let former =
+        view.owners(partition).primaries().iter().filter(|owner| !has_all_owners && !voters.contains_key(owner));
+    let mut candidates = missing.chain(former).filter(|owner| view.owners(partition).is_living(**owner));
+    let joining = candidates.find_map(|owner| Some((*owner, *responders.get(owner)?)));
     let leaving = voters.keys().copied().find(|node| has_all_owners && !owners.contains(node));
     match (gone, joining) {
         (Some(node), _) if voters.len() > 1 => voters.remove(&node),
@@ -47,17 +52,23 @@ pub(super) fn next_voters(
 /// Returns whether `node` keeps the voter id that it reports under `layouts`, so that it may become a voter.
 ///
 /// A node discards its id when it gains or loses a partition. It has done so once it has acknowledged that layout.
-pub(super) fn has_lasting_voter_id(layouts: &LiveLayouts, partition: PartitionId, node: NodeId) -> bool {
-    layouts.newest().is_primary(partition, node)
+pub(crate) fn has_lasting_voter_id(layouts: &LiveLayouts, partition: PartitionId, node: NodeId) -> bool {
+    [layouts.newest(), layouts.read_layout()].iter().any(|layout| layout.is_primary(partition, node))
         && layouts.owned_since(partition, node).is_some_and(|since| since <= layouts.settled_version())
 }
 
-/// Returns whether an in-memory cluster replaces a register that has no quorum among `voters`, the current voter ids of
-/// all owners (rebuild rule). `highest` is the highest register that any owner has.
+/// Returns whether a register can be replaced without an operator (rebuild rule). Without strong keys, it has no write that
+/// was acknowledged and is not stored.
+pub(super) fn is_rebuildable(layouts: &LiveLayouts, durability: Durability) -> bool {
+    durability == Durability::Memory || !layouts.has_strong_keys()
+}
+
+/// Returns whether to replace a [rebuildable](is_rebuildable) register that has no quorum among `voters`, the current voter
+/// ids of all owners. `highest` is the highest register that any owner has.
 ///
 /// If no voter is left, there is nothing to wait for. If all owners in this generation's layouts were voters and half
 /// are left, those know every chosen write. Otherwise an operator must accept that the remaining voters may have
-/// outdated values.
+/// outdated values of strong keys.
 pub(super) fn may_rebuild(
     highest: Option<&Register>,
     voters: &Voters,
@@ -67,9 +78,12 @@ pub(super) fn may_rebuild(
     let generation = layouts.newest().strong_generation();
     let current = || layouts.versions.iter().filter(|layout| layout.strong_generation() == generation);
     let owners = voters.keys().filter(|node| current().any(|layout| layout.is_primary(partition, **node))).count();
-    highest.is_none_or(|Register { head, .. }| {
+    highest.is_none_or(|Register { head, layout, .. }| {
         let left = head.voters.iter().filter(|(node, voter)| voters.get(node) == Some(voter)).count();
-        Some(head.generation()) <= generation && (left == 0 || (2 * left == owners && head.voters.len() == owners))
+        // A register that has followed a newer layout may have voters that this proposer does not know.
+        let is_disposable = !layouts.has_strong_keys() && *layout <= layouts.newest().version;
+        Some(head.generation()) <= generation
+            && (is_disposable || left == 0 || (2 * left == owners && head.voters.len() == owners))
     })
 }
 
@@ -124,7 +138,7 @@ pub(super) fn first_register(
         // A write without a change leaves its key untouched, so any key of the partition can carry it.
         let mut keys = (0_u64..).filter_map(|number| Key::new(number.to_be_bytes()).ok());
         let key = keys.find(|key| partitioning.of(key) == partition && !register.pending.contains_key(key));
-        register.pending.extend(key.map(|key| (key, PendingWrite { change: None, dots: lost })));
+        register.pending.extend(key.map(|key| (key, PendingWrite { dots: lost, ..PendingWrite::default() })));
     }
     register
 }
@@ -179,7 +193,7 @@ mod tests {
         unchosen.head.revision = 2;
         unchosen.head.voters = voters(&[(1, 10), (2, 20), (3, 30), (4, 40), (5, 50)]);
         let change = Some(KeyChange { revision: 2, content: None });
-        unchosen.pending.insert(key.clone(), PendingWrite { change, dots: revisions_up_to(2) });
+        unchosen.pending.insert(key.clone(), PendingWrite { change, dots: revisions_up_to(2), context: DotSet::EMPTY });
         // The lost majority used revision 1 for another key, which only one of the survivors may have.
         let stored = revisions_up_to(1);
         let survivors = voters(&[(1, 10), (2, 20)]);

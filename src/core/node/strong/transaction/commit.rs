@@ -273,6 +273,7 @@ impl Locked {
                 self.values.extend(version.map(|version| (key.clone(), version)));
                 Ok(lock.first_revision)
             }
+            Ok(StepResult::Siblings(_)) => Err(TransactionError::Siblings(KeyPrefix::new(key.as_bytes())).into()),
             Ok(_) => Err(TransactionError::Contended.into()),
             Err(failure) => Err(as_unwritten(failure)),
         };
@@ -316,7 +317,7 @@ impl Locked {
             };
             let (result, changes) = evaluate_once(member.transaction(), &values, next_revision, io.now().wall);
             // The sizes of idempotency records are known only now. The queue repeats the members that do not fit.
-            recorded_bytes += record_bytes(member.transaction(), &changes).unwrap_or_default();
+            recorded_bytes += record_bytes(member.transaction().idempotency.as_deref(), &changes).unwrap_or_default();
             if recorded_bytes > MAX_BATCH_BYTES && !results.is_empty() {
                 results.push((Err(Failure::from(TransactionError::Contended)), Vec::new()));
                 continue;

@@ -10,7 +10,7 @@ use super::queue::{Executed, Member, Queue};
 use super::snapshot;
 use crate::node::context::NodeEvent;
 use crate::node::local::StrongCaller;
-use crate::node::strong::consensus::evaluate::read_result;
+use crate::node::strong::consensus::read::KeyState;
 use crate::node::strong::consensus::request::{Request, as_write_failure};
 use crate::replication::{
     Comparison, Condition, ContentPatch, Failure, KeyGroup, KeyOperation, NewContent, Opening, Operation, Outcome,
@@ -19,7 +19,7 @@ use crate::replication::{
 };
 use dunlin_model::base::limits::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_KEYS, MAX_TRANSACTION_VALUE_BYTES};
 use dunlin_model::base::{Key, NodeId, Now, majority};
-use dunlin_model::register::{Attempt, are_several};
+use dunlin_model::register::{Attempt, are_several, state_of};
 use dunlin_model::ring::PartitionId;
 use dunlin_store::Durability;
 use futures_util::FutureExt;
@@ -87,8 +87,9 @@ impl Coordinator {
         match operation {
             Operation::Get => {
                 let replicas = request.io().view().layout().copies();
-                let result = read_result(request.get(&key).await?.version);
-                Ok(Outcome::Read(ReadResult { responses: majority(replicas), replicas, ..result }))
+                let KeyState { version, siblings, .. } = request.get_all(&key).await?;
+                let state = siblings.map_or_else(|| state_of(version), |siblings| *siblings);
+                Ok(Outcome::Read(ReadResult { state, responses: majority(replicas), replicas, hinted: 0 }))
             }
             // Only eventual keys can be convergent counters.
             Operation::Counter(_) => Err(Failure::NotReady),

@@ -8,9 +8,7 @@ use super::exclusive::{Exclusive, PrefixReleaser};
 use super::open_transactions::{OpenTransactions, Waiting};
 use super::recorded_commit::record_of;
 use super::write_buffer::WriteBuffer;
-use crate::node::strong::consensus::evaluate::{
-    check_condition, content_after, read_result, revision_of, write_result,
-};
+use crate::node::strong::consensus::evaluate::{check_condition, content_after, read_result, write_result};
 use crate::node::strong::consensus::executor::Io;
 use crate::node::strong::consensus::request::{Request, as_unwritten};
 use crate::replication::{
@@ -21,7 +19,7 @@ use crate::replication::{
 use dunlin_model::base::limits::MAX_TRANSACTION_KEYS;
 use dunlin_model::base::{Key, KeyPrefix, Tenant, WallTime, majority};
 use dunlin_model::causal::{Actor, Content, Dot, DotSet, Version};
-use dunlin_model::register::KeyChange;
+use dunlin_model::register::{KeyChange, revision_of};
 use futures_channel::mpsc::Receiver;
 use futures_util::StreamExt;
 use futures_util::future::{Either, select};

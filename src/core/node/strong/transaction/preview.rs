@@ -1,8 +1,9 @@
 //! Predicts how a transaction changes the size of the data, so that a full namespace can accept it.
 
-use crate::node::strong::consensus::evaluate::{Values, evaluate, revision_of};
+use crate::node::strong::consensus::evaluate::{Values, evaluate};
 use crate::replication::{Comparison, FirstUse, KeyOperation, Outcome, StrongOutcome, Transaction, TransactionError};
 use dunlin_model::base::{Key, WallTime};
+use dunlin_model::register::revision_of;
 
 /// The effect that a transaction would have had on a snapshot of its keys.
 #[derive(Debug)]

@@ -256,10 +256,10 @@ fn retry_skips_primaries_that_have_gone_down() {
 
 #[test]
 fn late_quorum_failure_is_not_retried() {
-    let mut scene = Scene::of(4);
+    let mut scene = Scene::of(4).at_version_4();
     let [_, b, c] = scene.primaries();
     let [f] = scene.fallbacks();
-    scene.acquire_consents();
+    scene.prepare_conditions();
     let request = scene.command(f, put("k", "1").only_if(Condition::Absent));
     for _ in 0..2 {
         scene.settle_without(&[b, c]);

@@ -3,6 +3,7 @@
 mod chunks;
 mod conditions;
 mod confirmation;
+mod consents;
 mod costs;
 mod counters;
 mod explain;
@@ -13,5 +14,6 @@ mod partition_pages;
 mod races;
 mod reads;
 mod strict_quorums;
+mod updates;
 mod writes;
 mod zones;

@@ -10,7 +10,7 @@ use dunlin_model::policy::Namespace;
 fn race(ms: u64) -> (Scene, WriteResult) {
     let mut scene = Scene::of(3);
     let [a, _, c] = scene.primaries();
-    scene.acquire_consents();
+    scene.prepare_conditions();
     let mut write = |at: NodeId, without: NodeId, value, delay| {
         let mut wall = scene.wall_clock();
         wall.0 += delay;

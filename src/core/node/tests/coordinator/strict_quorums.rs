@@ -6,17 +6,19 @@ use dunlin_model::causal::DotSet;
 
 #[test]
 fn plain_delete_fails_rather_than_miss_an_acknowledged_write() {
-    let mut scene = Scene::of(3);
-    let [a, b, c] = scene.primaries();
-    scene.command(b, put("k", "1"));
-    scene.settle_without(&[a]);
-    let request = scene.command(a, delete("k"));
-    for _ in 0..11 {
+    for mut scene in [Scene::of(3), Scene::of(3).at_version_4()] {
+        let [a, b, c] = scene.primaries();
+        scene.command(b, put("k", "1"));
+        scene.settle_without(&[a]);
+        let request = scene.command(a, delete("k"));
+        for _ in 0..20 {
+            scene.settle_without(&[b, c]);
+            scene.wait(100);
+        }
         scene.settle_without(&[b, c]);
-        scene.wait(100);
+        failure(scene.outcome(request));
+        assert_eq!(values(&scene.run(b, get("k"))), ["1"]);
     }
-    scene.settle();
-    assert!(matches!(failure(scene.outcome(request)), Failure::TooFewReplicas { .. }));
 }
 
 #[test]

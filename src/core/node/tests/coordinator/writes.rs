@@ -142,7 +142,7 @@ fn second_write_builds_on_the_pending_first_write() {
 fn conditions_are_checked_against_a_quorum() {
     let mut scene = Scene::of(3);
     let [a, b, c] = scene.primaries();
-    scene.acquire_consents();
+    scene.prepare_conditions();
     let first = scene.command(a, put("k", "1").only_if(Condition::Absent));
     scene.settle_without(&[c]);
     let live_hash = match scene.outcome(first) {
@@ -417,6 +417,11 @@ fn plain_write_waits_for_a_context_request_in_flight() {
     scene.settle_without(&[a]);
     written(scene.outcome(request).unwrap());
     scene.wipe(b);
+    // `b` gets its vote back before the write starts, but no data.
+    scene.isolate(b);
+    scene.wait(100);
+    scene.settle();
+    assert!(!scene.is_complete(b));
     scene.isolate(b);
     // `a` has missed the write, `b` is bootstrapping, and `c` has it. The first request and the hedge query both.
     let request = scene.command(a, put("k", "2"));

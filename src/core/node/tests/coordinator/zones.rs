@@ -52,7 +52,7 @@ fn run_without(scene: &mut Scene, cut_off: &[NodeId], at: NodeId, command: Comma
 #[test]
 fn requests_take_the_documented_number_of_round_trips_through_every_node() {
     let (mut scene, one) = (Scene::in_zones("aabbcc", 3), Quorum::Count(1));
-    scene.acquire_consents();
+    scene.prepare_conditions();
     for node in (1..=6).map(NodeId) {
         let commands = [
             put("k", "1"),
@@ -65,21 +65,21 @@ fn requests_take_the_documented_number_of_round_trips_through_every_node() {
         assert_eq!(commands.map(|command| round_trips(&mut scene, node, command)), [2, 1, 1, 1, 0, 0]);
         let Outcome::Read(read) = scene.run(node, get("k")) else { panic!() };
         assert_eq!(round_trips(&mut scene, node, put("k", "5").with_context(&read.state.context)), 2);
-        assert!(round_trips(&mut scene, node, put("k", "5").only_if(Condition::Exists)) <= 3);
+        assert!(round_trips(&mut scene, node, put("k", "5").only_if(Condition::Exists)) <= 4);
     }
 }
 
 #[test]
-fn first_conditional_write_takes_three_round_trips_through_every_node() {
+fn first_conditional_write_takes_at_most_five_round_trips_through_every_node() {
     for node in (1..=6).map(NodeId) {
         let mut scene = Scene::in_zones("aabbcc", 3);
-        assert_eq!(round_trips(&mut scene, node, put("k", "1").only_if(Condition::Absent)), 3, "{node}");
+        assert!((4..=5).contains(&round_trips(&mut scene, node, put("k", "1").only_if(Condition::Absent))), "{node}");
     }
 }
 
 #[test]
 fn forwarded_context_is_ignored_if_a_delete_has_ended_before_the_grant() {
-    let mut scene = Scene::in_zones("abc", 3);
+    let mut scene = Scene::in_zones("abc", 3).at_version_4();
     let [a, b, c] = scene.primaries();
     written(scene.run(a, put("k", "1")));
     let request = scene.command(c, put("k", "2").only_if(Condition::Exists));
@@ -109,9 +109,9 @@ fn near_replica_is_avoided_only_when_the_distance_does_not_explain_its_silence()
 
 #[test]
 fn condition_is_checked_against_the_contexts_that_were_forwarded() {
-    let mut scene = Scene::in_zones("abc", 3);
+    let mut scene = Scene::in_zones("abc", 3).at_version_4();
     let [a, b, c] = scene.primaries();
-    scene.acquire_consents();
+    scene.prepare_conditions();
     scene.down(b, a);
     written(run_without(&mut scene, &[a], b, put("k", "1")));
     let outcome = scene.run(c, put("k", "2").only_if(Condition::Absent));

@@ -1,8 +1,10 @@
 //! Reads, writes and bootstrap while a layout change moves a partition between nodes.
 
+mod conversion;
 mod dead_owners;
 mod freeze;
 mod precopy;
+mod voters;
 
 use super::scene::{CommandExt, PARTITION, Scene, failure, get, put, put_sibling, values, written};
 use crate::control::{LiveLayouts, TransferMode};
@@ -473,13 +475,20 @@ fn failed_transfer_reports_its_error() {
     let ([a, b], to) = (change.kept, change.to);
     change.scene.run(a, put("k", "1"));
     change.settle_both();
-    change.scene.wait(5_000);
+    // Votes must not stall the disks.
+    let wait = |change: &mut Move| {
+        for _ in 0..10 {
+            change.scene.wait(500);
+            change.nodes().into_iter().for_each(|node| change.scene.flush(node));
+        }
+    };
+    wait(&mut change);
     for source in [a, b] {
         change.scene.deliver(to, source);
         change.scene.deliver(source, to);
     }
     // The page request gets no response.
-    change.scene.wait(5_000);
+    wait(&mut change);
     let failed: Vec<Transfer> = change.scene.status(to).transfers.into_values().collect();
     assert!(
         matches!(&failed[..], [Transfer { retries: 1, last_error: Some(TransferError::Timeout), .. }]),

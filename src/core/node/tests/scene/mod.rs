@@ -10,7 +10,7 @@ use crate::node::{
     WaitTarget,
 };
 use crate::replication::{Command, Condition, ListCommand, Message, Outcome, StrongCommand, StrongOperation};
-use dunlin_model::base::{ClusterId, Key, NodeId, Now, Time, WallTime};
+use dunlin_model::base::{ClusterId, ClusterVersion, Key, NodeId, Now, Time, WallTime};
 use dunlin_model::causal::{Actor, DotSet, entry_hash};
 use dunlin_model::ring::{Layout, LayoutNode, PartitionId, Partitioning};
 use dunlin_store::{
@@ -132,6 +132,14 @@ impl Scene {
     /// Recreates a new scene without space for hints, so that a missed write reaches a replica only by repair.
     pub(super) fn without_hints(mut self) -> Self {
         self.config.hint_bytes = 0;
+        self.nodes.clear();
+        self.generation = 0;
+        self.open_all()
+    }
+
+    /// Recreates a new scene under the cluster version of release 0.3.0.
+    pub(super) fn at_version_4(mut self) -> Self {
+        self.layout = Arc::new(Layout { cluster_version: ClusterVersion::V4, ..Layout::clone(&self.layout) });
         self.nodes.clear();
         self.generation = 0;
         self.open_all()
@@ -381,8 +389,8 @@ impl Scene {
         self.outcome(request).expect("the command must have an outcome once the scene is idle")
     }
 
-    /// Lets the first primary acquire the consents for conditional writes.
-    pub(super) fn acquire_consents(&mut self) {
+    /// Lets the first primary win the ballot for conditional writes, or acquire their consents.
+    pub(super) fn prepare_conditions(&mut self) {
         self.run(self.primaries()[0], delete("absent").only_if(Condition::Exists));
     }
 
@@ -745,9 +753,12 @@ impl Scene {
         }
     }
 
-    /// Advances time until every node has started an anti-entropy round. No message is delivered.
+    /// Advances time until every node has started an anti-entropy round. No message is delivered. Time jumps, because a
+    /// disk would count as stalled if a vote waited for it that long.
     pub(super) fn start_round(&mut self) {
-        self.wait(500_000);
+        let jump = Duration::from_secs(500);
+        self.now = Now { time: self.now.time + jump, wall: WallTime(self.now.wall.0 + jump.as_millis() as u64) };
+        self.nodes.keys().copied().collect::<Vec<_>>().into_iter().for_each(|id| self.feed(id, Input::Tick));
     }
 
     /// Advances time like [`Scene::wait`] and returns how many wake-ups the node requested.
@@ -769,7 +780,7 @@ impl Scene {
     /// Runs enough anti-entropy rounds for all nodes to compare with each other.
     pub(super) fn anti_entropy(&mut self) {
         for _ in 0..8 {
-            self.wait(ANTI_ENTROPY_INTERVAL.as_millis() as u64 * 5 / 4);
+            self.start_round();
             self.settle();
         }
     }

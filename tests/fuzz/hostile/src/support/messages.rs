@@ -43,11 +43,11 @@ pub(crate) fn key(text: &str) -> Key {
     Key::new(text).unwrap()
 }
 
-fn dots() -> DotSet {
+pub(crate) fn dots() -> DotSet {
     [dot(1, 1), dot(1, 2), dot(1, 5), dot(2, 9)].into_iter().collect()
 }
 
-fn state() -> Filled {
+pub(crate) fn state() -> Filled {
     let content = Content {
         value: b"value"[..].into(),
         content_type: "text/plain".into(),
@@ -185,7 +185,7 @@ pub(crate) fn vote() -> RegisterVote {
         voters_chosen: true,
         layout: 1,
         ancestry: vec![Stamp::default()],
-        pending: [(key.clone(), PendingWrite { change, dots: revision_dot(3).into() })].into(),
+        pending: [(key.clone(), PendingWrite { change, dots: revision_dot(3).into(), context: DotSet::EMPTY })].into(),
         locks: [(key, KeyLock { attempt: ATTEMPT, first_revision: 4, writes: 1 })].into(),
         prefix_locks: [(open, PrefixLock::hashed(open, b"s/locked/"))].into(),
         records: [(ATTEMPT, decided), (open, TransactionRecord::Open { renewals: 1 })].into(),

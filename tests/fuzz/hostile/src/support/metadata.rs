@@ -1,9 +1,10 @@
-//! The messages that require cluster version 4.
+//! The messages that require cluster version 4 or 5.
 
-use super::messages::{documents, layout_update, layouts, strong_key, vote};
+use super::messages::{documents, dots, layout_update, layouts, state, strong_key, vote};
 use dunlin_core::replication::{
-    CommitPause, Explain, IdempotencyKey, KeyOperation, LayoutMessage, Message, PolicyMessage, Step, StepResult,
-    StrongMessage, StrongRequest, StrongResponse, TimeMessage, Transaction,
+    CommitPause, Condition, Explain, IdempotencyKey, KeyOperation, KeyUpdate, LayoutMessage, Message, Options,
+    PolicyMessage, ReplicateRequest, RequestId, Step, StepResult, StrongMessage, StrongRequest, StrongResponse,
+    TimeMessage, Transaction, TransactionError,
 };
 use dunlin_model::base::{ClusterVersion, KeyPrefix};
 use dunlin_model::register::{Receipts, Register, StepId};
@@ -44,5 +45,37 @@ pub fn metadata_messages() -> Vec<Message> {
         Message::Time(TimeMessage::Lag { percent: 90, slow_for_ms: 100 }),
         Message::ConsentPrefetch { partition: PartitionId(1) },
         request(StrongRequest::PauseCommits(CommitPause::Start)),
+    ]
+}
+
+/// Returns the messages of an update and a conversion, which require cluster version 5.
+pub fn update_messages() -> Vec<Message> {
+    let (key, partition) = strong_key();
+    let layout = Layout { cluster_version: ClusterVersion::V5, ..Layout::clone(&layouts()[0]) };
+    let schema = KeySchema { is_strong: true, ..KeySchema::default() };
+    let pending = SchemaChange::begin(&layout, KeyPrefix::new("chat/"), schema, "{}".into()).unwrap();
+    let mut update = KeyUpdate::new(key.clone(), KeyOperation::Touch(Some(5)), Condition::Exists, &Options::default());
+    update.seen = Some(dots());
+    update.make_idempotent(IdempotencyKey { id: [1; 32], fingerprint: [2; 32], claim: None }, layout.partitioning);
+    let mut register = Register::clone(&vote().accepted.unwrap());
+    register.pending.values_mut().for_each(|write| write.context = dots());
+    let request = |request| Message::Strong(StrongMessage::Request(1, request));
+    let response = |result| Message::Strong(StrongMessage::Response(1, StrongResponse::Proposed(result)));
+    let id = StepId { sender: 7, number: 9, first_open: 8 };
+    let step = Step::Update(update.into()).into();
+    vec![
+        Message::Layout(LayoutMessage::Update(layout_update(&[Arc::new(SchemaChange::catching_up(pending))], 2))),
+        request(StrongRequest::ProposeOnce { id, partition, step, timeout_ms: 500, explain: Explain::No }),
+        request(StrongRequest::Accept(partition, register.into())),
+        response(Ok(StepResult::Siblings(state().into()))),
+        response(Err(TransactionError::Siblings(KeyPrefix::new("k")).into())),
+        Message::Replicate(ReplicateRequest {
+            request: Some(RequestId::StrongChange(1)),
+            key,
+            state: state(),
+            dots: dots(),
+            hint_for: Vec::new(),
+            layout: 1,
+        }),
     ]
 }

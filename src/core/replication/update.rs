@@ -1,0 +1,67 @@
+//! The writes of one eventual key that the register of its partition decides.
+
+use super::command::{Command, Condition, CounterOperation, Operation};
+use super::options::Options;
+use super::transaction::{Idempotency, IdempotencyKey, KeyOperation, Transaction};
+use dunlin_model::base::Key;
+use dunlin_model::causal::DotSet;
+use dunlin_model::policy::Quorum;
+use dunlin_model::ring::Partitioning;
+use serde::{Deserialize, Serialize};
+
+/// A write that depends on the current state of one key. It sees every write that was acknowledged before it started, and
+/// all earlier updates (update rule).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyUpdate {
+    /// The key.
+    pub key: Key,
+    /// The write. A delete also applies to a counter.
+    pub operation: KeyOperation,
+    /// The precondition.
+    pub condition: Condition,
+    /// The client's context, which selects the versions to supersede. With `None`, all are superseded.
+    pub seen: Option<DotSet>,
+    /// Makes the update safe to repeat.
+    pub idempotency: Option<Box<Idempotency>>,
+    /// The replicas to read, if they are more than a majority.
+    pub r: Quorum,
+    /// The copies to wait for, in addition to a majority.
+    pub w: Quorum,
+    /// The zone of the node that has received the request, if `w` is a local quorum.
+    pub zone: String,
+}
+
+impl KeyUpdate {
+    /// Returns an update without a context, which has the quorums of `options`.
+    pub fn new(key: Key, operation: KeyOperation, condition: Condition, options: &Options) -> KeyUpdate {
+        let Options { r, w, .. } = *options;
+        KeyUpdate { key, operation, condition, seen: None, idempotency: None, r, w, zone: String::new() }
+    }
+
+    /// Returns the update that has the effect of `command`, or `None` for a read or an increment of a counter.
+    pub fn of(Command { key, operation, options }: Command) -> Option<KeyUpdate> {
+        let (operation, seen, condition) = match operation {
+            Operation::Write { content, seen, condition } => {
+                (content.map_or(KeyOperation::Delete, KeyOperation::Put), seen, condition)
+            }
+            Operation::Patch(patch, condition) => (KeyOperation::Patch(patch), None, condition),
+            Operation::Counter(CounterOperation::Delete { seen, condition }) => (KeyOperation::Delete, seen, condition),
+            Operation::Get | Operation::Counter(_) => return None,
+        };
+        Some(KeyUpdate { seen, ..KeyUpdate::new(key, operation, condition, &options) })
+    }
+
+    /// Adds the idempotency record that a transaction on the key would have. A repeat thus finds it after the key has
+    /// become strong.
+    pub fn make_idempotent(&mut self, key: IdempotencyKey, partitioning: Partitioning) {
+        let mut write = Transaction { then: vec![(self.key.clone(), KeyOperation::Delete)], ..Transaction::default() };
+        write.make_idempotent(key, partitioning);
+        self.idempotency = write.idempotency;
+    }
+
+    /// Returns an upper bound in bytes on the new data, or `None` if the update stores no value. The value that a patch or a touch
+    /// stores again is unknown, and not included.
+    pub fn new_bytes(&self) -> Option<usize> {
+        Some(self.key.as_bytes().len() + self.operation.new_bytes()?)
+    }
+}
