@@ -101,6 +101,8 @@ pub enum Code {
     RangeNotSatisfiable,
     /// Value lacks a chunk.
     ValueIncomplete,
+    /// Query cannot examine some values.
+    ValuesSkipped,
 }
 
 /// An error (RFC 9457). The optional fields depend on `code`.
@@ -234,6 +236,7 @@ impl Code {
                 ("range_not_satisfiable", Status::RANGE_NOT_SATISFIABLE, "Range is outside the value")
             }
             Code::ValueIncomplete => ("value_incomplete", Status::INTERNAL_SERVER_ERROR, "Value lacks a chunk"),
+            Code::ValuesSkipped => ("values_skipped", Status::UNPROCESSABLE_ENTITY, "Query cannot examine some values"),
             Code::NotStrong => ("not_strong", Status::BAD_REQUEST, "Key is not in a strong namespace"),
             Code::NamespaceNotEmpty => ("namespace_not_empty", Status::CONFLICT, "Namespace has keys"),
             Code::Locked => ("locked", Status::LOCKED, "Key is locked by an exclusive transaction"),

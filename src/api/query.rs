@@ -64,6 +64,9 @@ pub struct Query {
     /// Include values and context tokens.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub values: Option<bool>,
+    /// Count the values that cannot be examined in `skipped`, instead of failing with `values_skipped`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub allow_skipped: Option<bool>,
     /// Read quorum: a number, `one`, `quorum`, `local_quorum` or `all`.
     #[schema(value_type = Option<NumberOrText>)]
     #[serde(skip_serializing_if = "Option::is_none")]

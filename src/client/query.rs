@@ -62,6 +62,7 @@ pub struct Query {
     is_reverse: bool,
     is_count: bool,
     has_values: bool,
+    allows_skipped: bool,
     limit: Option<usize>,
     page_size: Option<usize>,
 }
@@ -195,6 +196,16 @@ impl Query {
         Query { has_values: true, ..self }
     }
 
+    /// Accepts a result that lacks the values that cannot be examined, instead of failing with `values_skipped`.
+    pub fn allow_skipped(self) -> Query {
+        Query { allows_skipped: true, ..self }
+    }
+
+    /// Returns whether the query has [`Query::allow_skipped`].
+    pub fn allows_skipped(&self) -> bool {
+        self.allows_skipped
+    }
+
     /// Makes each page return only its [`QueryPage::count`]. The node then chooses the page size.
     pub fn count_only(self) -> Query {
         Query { is_count: true, has_values: false, ..self }
@@ -232,6 +243,7 @@ impl Query {
             reverse: self.is_reverse.then_some(true),
             count: self.is_count.then_some(true),
             values: self.has_values.then_some(true),
+            allow_skipped: self.allows_skipped.then_some(true),
             limit: self.page_limit().map(|keys| u32::try_from(keys).unwrap_or(u32::MAX)),
             ..api::Query::default()
         });

@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dunlin import AsyncClient, Client, Condition, Entry, Get, errors
 
 IS_ASYNC = sys.argv[1] == "async"
-ERRORS = {errors.Unavailable: "unavailable", errors.ValuesSkipped: "values_skipped"}
+ERRORS = {errors.Unavailable: "unavailable"}
 CONDITIONS = {"absent": Condition.ABSENT, "present": Condition.PRESENT}
 
 

@@ -6,7 +6,7 @@ export type Schemas = components["schemas"];
 export type Problem = Schemas["Problem"];
 
 /** The code of an error response, or of a failure that the client has detected. */
-export type ErrorCode = Schemas["Code"] | "unreachable" | "misdirected" | "unreadable" | "values_skipped";
+export type ErrorCode = Schemas["Code"] | "unreachable" | "misdirected" | "unreadable";
 
 /** The base class of the client's errors. Unless it is an `OutcomeUnknownError`, the request has written nothing. */
 export class DunlinError extends Error {

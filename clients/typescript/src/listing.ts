@@ -1,6 +1,6 @@
 import { BATCH_CONCURRENCY } from "./batch.js";
 import { checkFields } from "./checks.js";
-import { DunlinError, errorOf, OutcomeUnknownError, type Schemas } from "./errors.js";
+import { errorOf, OutcomeUnknownError, type Schemas } from "./errors.js";
 import type { Reply } from "./http.js";
 import { stringify } from "./json.js";
 import type { QueryOptions } from "./options.js";
@@ -16,7 +16,7 @@ async function* pages(transport: Transport, options: QueryOptions, fields: { val
   const { prefix, start, end, reverse, where, orderBy, onSkipped, signal } = options;
   if (end === "") throw new TypeError("end is empty: pass a key, or omit it for no upper bound");
   for (const condition of where ?? []) checkFields(condition, WHERE_FIELDS);
-  const query = { ...fields, prefix, start, end, reverse, where, order_by: orderBy };
+  const query = { ...fields, prefix, start, end, reverse, where, order_by: orderBy, allow_skipped: onSkipped && true };
   let remaining = options.limit ?? Infinity;
   let cursor: string | undefined;
   while (remaining !== 0) {
@@ -24,11 +24,7 @@ async function* pages(transport: Transport, options: QueryOptions, fields: { val
     const body = stringify({ ...query, cursor, limit });
     const read = readJson<Schemas["Page"]>;
     const page = await transport.send({ method: "POST", path: "/query", body, effect: "none", signal, read });
-    if (page.skipped) {
-      const message = `the query could not examine ${page.skipped} values: set onSkipped to accept a partial result`;
-      if (!onSkipped) throw new DunlinError("values_skipped", message);
-      onSkipped(page.skipped);
-    }
+    if (page.skipped) onSkipped?.(page.skipped);
     remaining -= Number(page.count ?? page.items?.length ?? 0);
     yield page;
     if (page.next === undefined) return;

@@ -91,6 +91,7 @@ pub(super) async fn print_listing(
     if result.is_count() {
         query = query.count_only();
     }
+    let allows_skipped = query.allows_skipped();
     let mut pages = Pages::of_query(&session, result.apply(query), parameters);
     let mut count = 0;
     let mut skipped = 0;
@@ -114,8 +115,11 @@ pub(super) async fn print_listing(
         let line = if format == ItemFormat::Json { json!({"count": count}) } else { json!(count) };
         writeln!(output.stdout, "{line}")?;
     }
-    if skipped > 0 {
-        return failed(&mut output, skipped_warning(skipped));
+    match skipped {
+        0 => {}
+        _ if allows_skipped => writeln!(output.stderr, "warning: {}", skipped_warning(skipped))?,
+        // A node of release 0.3.0 does not refuse the query.
+        _ => return failed(&mut output, skipped_warning(skipped)),
     }
     Ok(Exit::Done)
 }

@@ -56,6 +56,9 @@ pub(crate) struct QueryArgs {
     /// Sort by this indexed field, e.g. /score. Keys without it are omitted
     #[arg(long, value_name = "FIELD", group = "filter")]
     order_by: Option<String>,
+    /// Print the other matches if some values are above 1 MiB, compressed or invalid JSON, instead of failing
+    #[arg(long)]
+    allow_skipped: bool,
 }
 
 impl QueryArgs {
@@ -67,6 +70,9 @@ impl QueryArgs {
         }
         if let Some(field) = &self.order_by {
             query = query.order_by(field);
+        }
+        if self.allow_skipped {
+            query = query.allow_skipped();
         }
         self.conditions.iter().cloned().fold(query, Query::condition)
     }

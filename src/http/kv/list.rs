@@ -76,7 +76,7 @@ async fn respond(request: ApiRequest, query: ListQuery) -> Result<Response, Prob
     let ApiRequest { state, caller, head, .. } = request;
     let accept = Accept::parse(&head.headers);
     let is_ndjson = accept.prefers(NDJSON, "application/json") || !accept.allows("application/json");
-    let ListQuery { mut request, limit, is_count, field_paths } = query;
+    let ListQuery { mut request, limit, is_count, allows_skipped, field_paths } = query;
     request.options = headers::in_transaction(request.options, &head.headers)?;
     let mut listing = state.service.list(&caller, &request)?;
     let is_query = request.filter.is_some() || head.method == Method::POST;
@@ -88,8 +88,13 @@ async fn respond(request: ApiRequest, query: ListQuery) -> Result<Response, Prob
         }
         error => Problem::from(error),
     };
+    let checked = move |page: ListPage| match page.skipped {
+        1.. if !allows_skipped => Err(ServiceError::ValuesSkipped(page.skipped)),
+        _ => Ok(page),
+    };
     let mut response = if is_count {
         let (count, last) = listing.count(limit.unwrap_or(usize::MAX)).await.map_err(problem)?;
+        let last = checked(last)?;
         let count = Count {
             count: count as u64,
             next: cursor(last.next.as_deref()),
@@ -98,10 +103,10 @@ async fn respond(request: ApiRequest, query: ListQuery) -> Result<Response, Prob
         };
         response::json(StatusCode::OK, &count)
     } else if is_ndjson {
-        let first = listing.next_page(limit.unwrap_or(CHUNK_ITEMS)).await.map_err(problem)?;
+        let first = listing.next_page(limit.unwrap_or(CHUNK_ITEMS)).await.and_then(checked).map_err(problem)?;
         let next = cursor(first.next.as_deref());
         if next.is_some() && limit.is_none() && head.method != Method::HEAD {
-            let chunks = chunks(Arc::clone(&state), listing, first, request.direction);
+            let chunks = chunks(Arc::clone(&state), listing, first, request.direction, checked);
             response::with_body(StatusCode::OK, NDJSON, Body::from_stream(chunks))
         } else {
             let mut response = response::with_body(StatusCode::OK, NDJSON, lines(first, request.direction, &state));
@@ -111,7 +116,7 @@ async fn respond(request: ApiRequest, query: ListQuery) -> Result<Response, Prob
             response
         }
     } else {
-        let page = listing.next_page(limit.unwrap_or(DEFAULT_LIMIT)).await.map_err(problem)?;
+        let page = listing.next_page(limit.unwrap_or(DEFAULT_LIMIT)).await.and_then(checked).map_err(problem)?;
         let mut page =
             Page { next: cursor(page.next.as_deref()), plan: plan.map(Into::into), ..json_page(page, &state) };
         if !request.delimiter.is_empty() {
@@ -185,11 +190,12 @@ fn chunks(
     listing: Listing,
     first: ListPage,
     direction: Direction,
+    checked: impl Fn(ListPage) -> Result<ListPage, ServiceError> + Copy,
 ) -> impl Stream<Item = Result<Bytes, ServiceError>> {
     stream::unfold((state, listing, Step::Send(first)), move |(state, mut listing, step)| async move {
         let page = match step {
             Step::Send(page) => Ok(page),
-            Step::Fetch => listing.next_page_with_retries(CHUNK_ITEMS).await,
+            Step::Fetch => listing.next_page_with_retries(CHUNK_ITEMS).await.and_then(checked),
             Step::Abort(error) => {
                 // Lets the connection send the line with the problem first.
                 tokio::task::yield_now().await;

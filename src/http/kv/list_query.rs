@@ -25,7 +25,7 @@ const KEY_CURSOR: u8 = 1;
 const RANGE_CURSOR: u8 = 2;
 
 /// The fields of the body of `POST /query`.
-const JSON_FIELDS: [&str; 20] = [
+const JSON_FIELDS: [&str; 21] = [
     "where",
     "value",
     "value_b64",
@@ -43,6 +43,7 @@ const JSON_FIELDS: [&str; 20] = [
     "cursor",
     "limit",
     "values",
+    "allow_skipped",
     "r",
     "sloppy",
     "timeout",
@@ -57,6 +58,7 @@ pub(super) struct ListQuery {
     pub(super) request: ListRequest,
     pub(super) limit: Option<usize>,
     pub(super) is_count: bool,
+    pub(super) allows_skipped: bool,
     /// The place in the request of each condition of the filter.
     pub(super) field_paths: Vec<String>,
 }
@@ -129,6 +131,7 @@ impl ListQuery {
             ("reverse", "true") => request.direction = Direction::Descending,
             ("reverse", "false") => request.direction = Direction::Ascending,
             ("count", text @ ("true" | "false")) => self.is_count = text == "true",
+            ("allow_skipped", text) => self.allows_skipped = text == "true",
             ("order_by", text) => {
                 request.order_by = Some(Pointer::try_from(text.to_owned()).map_err(|error| invalid_at(name, error))?);
             }
@@ -194,9 +197,13 @@ fn parameter_bytes(name: &str, value: Value) -> Result<Vec<u8>, Problem> {
             STANDARD.decode(text).map_err(|error| invalid_at(name, format!("invalid base64: {error}")))
         }
         ("limit" | "r" | "timeout", Value::Number(number)) => Ok(number.to_string().into_bytes()),
-        ("values" | "sloppy" | "reverse" | "count", Value::Bool(flag)) => Ok(flag.to_string().into_bytes()),
+        ("values" | "sloppy" | "reverse" | "count" | "allow_skipped", Value::Bool(flag)) => {
+            Ok(flag.to_string().into_bytes())
+        }
         ("limit", _) => Err(invalid_at(name, "must be a number")),
-        ("values" | "sloppy" | "reverse" | "count", _) => Err(invalid_at(name, "must be true or false")),
+        ("values" | "sloppy" | "reverse" | "count" | "allow_skipped", _) => {
+            Err(invalid_at(name, "must be true or false"))
+        }
         _ if JSON_FIELDS.contains(&name) => Err(invalid_at(name, "must be a string")),
         _ => Err(Problem::new(
             Code::ParameterUnknown,

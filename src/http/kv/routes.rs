@@ -95,7 +95,7 @@ pub(crate) fn routes() -> Vec<Route> {
             .errors(&[
                 BODY_ERRORS,
                 QUORUM_ERRORS,
-                &[Code::ParameterInvalid, Code::NotAcceptable, Code::TransactionNotFound],
+                &[Code::ParameterInvalid, Code::NotAcceptable, Code::TransactionNotFound, Code::ValuesSkipped],
             ])
             .also_returns(NDJSON)
             .headers(&[NEXT]),

@@ -220,6 +220,7 @@ impl From<ServiceError> for Problem {
             ServiceError::IndexRequired { .. } => {
                 Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some("order_by".into()))
             }
+            ServiceError::ValuesSkipped(_) => Problem::new(Code::ValuesSkipped, detail).not_retryable(),
             ServiceError::InvalidPattern(_) => Problem::new(Code::ParameterInvalid, detail),
             ServiceError::TooManyListings | ServiceError::FilterTimeout => Problem::new(Code::Overloaded, detail).retryable(),
             ServiceError::ChangeBlocked(_) => Problem::transient(Code::NotReady, format!("{detail}; {SAFE_TO_RETRY}")),

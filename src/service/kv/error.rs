@@ -90,6 +90,12 @@ pub enum ServiceError {
     /// A regular expression of a listing's filter does not compile.
     #[error(transparent)]
     InvalidPattern(#[from] PatternError),
+    /// A query may lack matches, and its request does not allow that.
+    #[error(
+        "the query cannot examine at least {0} of the values, because they are above 1 MiB, compressed or invalid JSON; \
+         narrow its prefix, or accept a partial result with allow_skipped"
+    )]
+    ValuesSkipped(usize),
     /// A query is ordered by a field that has no index for its whole prefix.
     #[error("order_by needs an index on the field that covers the whole prefix; create it with `{command}`")]
     IndexRequired {

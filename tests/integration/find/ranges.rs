@@ -63,6 +63,7 @@ fn queries_report_the_values_that_they_cannot_examine() {
     cluster.write_all([put("k/a", &json!({"n": 1})), large, put("k/c", &json!({"n": 1})), encoded]);
     let skipped = |mut query: Value| {
         query["prefix"] = json!("k/");
+        query["allow_skipped"] = json!(true);
         let mut sum = 0;
         loop {
             let page = ok(&cluster.send(post("/query", &query)));
@@ -81,9 +82,20 @@ fn queries_report_the_values_that_they_cannot_examine() {
         assert_eq!(skipped(json!({"value": "x"})), 0);
     }
     assert_eq!(skipped(json!({"order_by": "/n", "limit": 1})), 2);
-    let output = dunlin().args(["find", "--where", "/n!=null", "--url", &cluster.urls[0]]).output().unwrap();
-    assert_eq!((output.status.code(), &output.stdout[..]), (Some(3), &b"k/a\nk/c\n"[..]));
-    assert!(String::from_utf8_lossy(&output.stderr).contains("skipped at least 2"), "{output:?}");
+    let ones = json!([{"field": "/n", "eq": 1}]);
+    for query in
+        [json!({"where": ones}), json!({"where": ones, "count": true}), json!({"prefix": "k/", "order_by": "/n"})]
+    {
+        for accept in ["application/json", "application/x-ndjson"] {
+            expect_problem(422, "values_skipped", cluster.send(with_header(post("/query", &query), "accept", accept)));
+        }
+    }
+    for (more, status, keys) in [(None, 3, ""), (Some("--allow-skipped"), 0, "k/a\nk/c\n")] {
+        let find = ["find", "--where", "/n!=null", "--url", &cluster.urls[0]];
+        let output = dunlin().args(find).args(more).output().unwrap();
+        assert_eq!((output.status.code(), &output.stdout[..]), (Some(status), keys.as_bytes()));
+        assert!(String::from_utf8_lossy(&output.stderr).contains("at least 2"), "{output:?}");
+    }
     cluster.write_all([put("k/b", &json!({})), Request::delete(b"k/d")]);
     assert_eq!(skipped(json!({"order_by": "/n"})), 0);
 }

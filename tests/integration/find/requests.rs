@@ -80,7 +80,8 @@ fn check_siblings_and_expiry(cluster: &Cluster) {
     for (indexes, plan) in [(json!([]), "scan"), (json!(["", "/a"]), "index")] {
         ok(&cluster.send(set_namespace("s/", &json!({"indexes": indexes}))));
         let find = |a: u8, b: u8| {
-            let query = json!({"prefix": "s/", "where": [{"field": "/b", "eq": b}, {"field": "/a", "eq": a}]});
+            let conditions = json!([{"field": "/b", "eq": b}, {"field": "/a", "eq": a}]);
+            let query = json!({"prefix": "s/", "where": conditions, "allow_skipped": true});
             let page = ok(&cluster.send(post("/query", &query)));
             assert_eq!(page["plan"], plan);
             assert_eq!(page["skipped"], 5, "the chunked value and the invalid JSON");
@@ -97,8 +98,10 @@ fn check_siblings_and_expiry(cluster: &Cluster) {
             (1, &json!("/w=="), &json!(plan))
         );
     }
-    let lines =
-        cluster.send(post("/query", &json!({"where": [{"contains": "2"}]})).header(ACCEPT, "application/x-ndjson"));
+    let lines = cluster.send(
+        post("/query", &json!({"where": [{"contains": "2"}], "allow_skipped": true}))
+            .header(ACCEPT, "application/x-ndjson"),
+    );
     assert_eq!(String::from_utf8_lossy(&lines.body).lines().skip(2).collect::<String>(), r#"{"skipped":5}"#);
 }
 

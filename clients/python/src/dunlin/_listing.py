@@ -9,7 +9,6 @@ from types import EllipsisType
 from typing import Any, TypeAlias
 
 from ._translation import bytes_field
-from .errors import ValuesSkipped
 from .values import Folder, check_type, key_bytes, key_text
 
 Where: TypeAlias = Iterable[Mapping[str, object]]
@@ -80,18 +79,14 @@ class Listing:
             body |= bytes_field("value", self.value)
         if self.order_by is not None:
             body["order_by"] = self.order_by
+        if self.on_skipped is not None:
+            body["allow_skipped"] = True
         return body
 
     def advance(self, page: Mapping[str, Any]) -> None:
         """Moves past a page."""
         self.cursor = page.get("next")
-        if skipped := page.get("skipped"):
-            if self.on_skipped is None:
-                raise ValuesSkipped(
-                    f"the query could not examine at least {skipped} of the values, because they are above 1 MiB, "
-                    "compressed or invalid JSON: pass on_skipped to accept a partial result",
-                    members={"skipped": skipped},
-                )
+        if self.on_skipped is not None and (skipped := page.get("skipped")):
             self.skipped += skipped
             self.on_skipped(skipped)
         # The cursor contains the bounds.

@@ -125,8 +125,8 @@ class ValueOmitted(DunlinError):
     """A value was too large for the response that lists it. Read it with `stream` or `get_file`."""
 
 
-class ValuesSkipped(DunlinError):
-    """A query could not examine at least `members["skipped"]` values, so it may have missed a match."""
+class ValuesSkipped(DunlinError, code="values_skipped"):
+    """A query could not examine a value, so it may have missed a match. `on_skipped` accepts a partial result."""
 
 
 class LimitExceeded(DunlinError, code="limit_exceeded"):

@@ -195,7 +195,7 @@ export function folderOf(key, prefix) {
 async function* pagesOf({ prefix, start, end, reverse, conditions, orderBy }, fields) {
   async function fetchPage(keys, others) {
     if (!conditions) return get(`kv${queryOf({ ...keys, ...others })}`);
-    const json = { ...others, order_by: orderBy };
+    const json = { ...others, order_by: orderBy, allow_skipped: true };
     for (const [name, bytes] of Object.entries(keys)) if (bytes) json[`${name}_b64`] = btoa(bytes);
     const body = `${JSON.stringify(json).slice(0, -1)},"where":${conditions}}`;
     return (await request('POST', 'query', { headers: { 'Content-Type': 'application/json' }, body })).json();
