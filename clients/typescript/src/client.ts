@@ -252,7 +252,7 @@ export class Dunlin {
     });
   }
 
-  /** Adds to a counter or a strong key, and returns the sum. `ttl` applies if the key is created. */
+  /** Adds to a counter or a decimal value, and returns the sum. `ttl` applies if the key is created. */
   async increment(key: string, by: number | bigint = 1, options: Expiry & Repeatable = {}): Promise<bigint> {
     checkFields(options, ["ttl", ...REPEATABLE]);
     const { ttl, ...others } = options;
@@ -260,13 +260,13 @@ export class Dunlin {
     return results[0] as bigint;
   }
 
-  /** Makes a strong key expire in `ttl` milliseconds, and keeps its value. Throws `not_found` if it is absent. */
+  /** Makes a key expire in `ttl` milliseconds, and keeps its value. Throws `not_found` if it is absent. */
   async touch(key: string, ttl: number | "none", options: Repeatable = {}): Promise<Written> {
     const { results } = await this.transact({ then: [{ op: "touch", key, ttl }] }, options);
     return results[0] as Written;
   }
 
-  /** Returns the sum of a counter or a strong key, or 0 if the key is absent. */
+  /** Returns the sum of a counter or a decimal value, or 0 if the key is absent. */
   async getCounter(key: string, options: Abortable = {}): Promise<bigint> {
     const entry = await this.get(key, options);
     if (!entry) return 0n;

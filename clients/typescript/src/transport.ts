@@ -98,7 +98,7 @@ export class Transport {
     const retryFor = request.retryFor ?? this.retryFor;
     let lastStart = performance.now() + retryFor;
     const isAutomatic = request.idempotencyKey === undefined;
-    let key = request.idempotencyKey ?? (request.idempotency === "automatic" ? randomId() : undefined);
+    let key = request.idempotencyKey ?? (request.idempotency === "automatic" ? automaticKey() : undefined);
     let undecided = isAutomatic ? request.key : undefined;
     let firstSentAt = 0;
     let doubt: DunlinError | undefined;
@@ -122,7 +122,7 @@ export class Transport {
         url = nodes.current;
         if (undecided !== undefined) {
           const isStrong = nodes.strongKeys.predict(undecided) ?? (await this.#isStrong(url, request, common));
-          if (isStrong) key = randomId();
+          if (isStrong) key = automaticKey();
           undecided = undefined;
         }
         // A browser cannot tell a refused connection from a lost response, and no client can detect a frozen node.
@@ -316,10 +316,10 @@ function finalError(cause: unknown, doubt?: DunlinError): unknown {
   return new OutcomeUnknownError("outcome_unknown", message, doubt.problem, { cause });
 }
 
-/** Returns 128 random bits as hexadecimal digits. `crypto.randomUUID` is absent on pages without HTTPS. */
-function randomId(): string {
+/** The prefix saves the node a check for reuse. `crypto.randomUUID` is absent on pages without HTTPS. */
+function automaticKey(): string {
   const bytes = crypto.getRandomValues(new Uint8Array(16));
-  return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
+  return `auto:${Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("")}`;
 }
 
 /** Ends each pair with `&`. */

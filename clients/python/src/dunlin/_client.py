@@ -89,7 +89,7 @@ class Client(Connection):
         context: an earlier `Entry` or its token. The write supersedes only the values that it covers, and concurrent
         writes remain as siblings. By default, the write supersedes all current values.
         only_if: an `Entry` that must be unchanged, `Condition.ABSENT` or `Condition.PRESENT`. Raises
-        `PreconditionFailed` if the condition is false. During a fault, only a strong key guarantees one winner.
+        `PreconditionFailed` if the condition is false.
         ttl: seconds, or a timedelta, until the value expires. "keep" keeps the expiry of the superseded value, and
         "none" overrides the default of the namespace.
         headers: `Content-Encoding`, `Content-Disposition`, `Content-Language` or `Cache-Control`, to store with the
@@ -145,7 +145,7 @@ class Client(Connection):
     def increment(
         self, key: str | bytes, by: int = 1, *, ttl: PutTtl | None = None, idempotency_key: str | None = None
     ) -> int:
-        """Adds to the decimal value of a strong key or a counter, and returns the sum. An absent key counts as 0.
+        """Adds to the decimal value of a key or to a counter, and returns the sum. An absent key counts as 0.
 
         The sum of a convergent counter may lack concurrent increments. Its increment is never repeated after an
         unknown outcome, even with `repeat_writes`.
@@ -182,7 +182,7 @@ class Client(Connection):
     def touch(
         self, key: str | bytes, ttl: Ttl | Literal["none"], *, idempotency_key: str | None = None
     ) -> Written:
-        """Makes a strong key expire `ttl` from now, and keeps its value and revision. Raises `NotFound` if absent."""
+        """Makes a key expire `ttl` from now, and keeps its value and revision. Raises `NotFound` if absent."""
         operations = self._operations.with_idempotency_key(idempotency_key)
         return cast(Written, self._run(operations.apply(Touch(key, ttl))))
 

@@ -396,7 +396,7 @@ def deliver(request: Request, nodes: Nodes, options: Options, after: float = 0.0
             else:
                 outcome = yield from nodes.send(Attempt(url, request, after))
             after = 0.0
-            while _is_bad_request(outcome) and (reduced := (yield from _without_option(url, request, outcome, nodes))):
+            while _may_name_option(outcome) and (reduced := (yield from _without_option(url, request, outcome, nodes))):
                 # During an upgrade, another node may have accepted the idempotency key.
                 if in_doubt and not _is_repeatable(reduced, options):
                     break
@@ -468,8 +468,8 @@ def _record_kind(request: Request, response: Response, nodes: Nodes) -> None:
             nodes.strong_keys.record(request.key, is_strong=is_strong)
 
 
-def _is_bad_request(outcome: Outcome) -> bool:
-    return isinstance(outcome, Response) and outcome.status == 400
+def _may_name_option(outcome: Outcome) -> bool:
+    return isinstance(outcome, Response) and outcome.status in (400, 507)
 
 
 def _check_headers(headers: Mapping[str, str]) -> None:

@@ -54,7 +54,8 @@ class AutomaticKeys:
         """Returns a new key, unless the cluster has just refused one for `scope`."""
         if scope is not None and time.monotonic() < self._refused_until.get(scope, 0.0):
             return None
-        return IdempotencyKey(os.urandom(16).hex(), is_automatic=True, scope=scope)
+        # The prefix tells the node that no other request has this key, which saves a consensus round.
+        return IdempotencyKey("auto:" + os.urandom(16).hex(), is_automatic=True, scope=scope)
 
     def refused(self, key: IdempotencyKey) -> None:
         """Records that the cluster has refused the header."""

@@ -159,7 +159,7 @@ class DunlinCache(BaseCache):
             return replace(_winner(siblings), expires_at=expiry, metadata={})
 
         try:
-            with suppress(errors.NotStrong):
+            with suppress(errors.NotStrong, errors.SiblingsFound):
                 self._db.touch(stored_key, seconds or "none")
                 return True
             self._db.update(stored_key, with_new_expiry)
