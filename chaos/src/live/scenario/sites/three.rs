@@ -23,9 +23,9 @@ const REQUESTS: [(&str, u32, Build); 8] = [
     ("PUT r=1", 1, |key, _| Request::put(key, "b").query("r", "1")),
     ("PUT with a context", 2, |key, read| Request::put(key, "c").context(read.context().unwrap_or_default())),
     ("default PUT", 2, |key, _| Request::put(key, "d")),
-    // The coordinator of each partition first needs the consents of the other owners (consent rule).
-    ("first If-Match PUT", 3, |key, read| put_if_match(key, "e", read)),
-    ("If-Match PUT", 3, |key, read| put_if_match(key, "f", read)),
+    // The proposer of each partition first needs a ballot (prepare rule).
+    ("first If-Match PUT", 5, |key, read| put_if_match(key, "e", read)),
+    ("If-Match PUT", 4, |key, read| put_if_match(key, "f", read)),
 ];
 
 fn put_if_match(key: &[u8], value: &'static str, read: &Response) -> Request {
