@@ -155,7 +155,7 @@ impl RequestOptions {
 
     /// Returns the options of a listing that sees what a GET sees in its own namespace and in each of the `others`,
     /// given their defaults. Unless it chooses `r`, a client with `sloppy=false` needs all keys, and gets a majority.
-    pub(super) fn for_listing(self, own: Options, others: impl Iterator<Item = Options>, replicas: usize) -> Options {
+    pub(crate) fn for_listing(self, own: Options, others: impl Iterator<Item = Options>, replicas: usize) -> Options {
         let majority = Options { r: Quorum::Majority, ..own };
         let floor = (self.sloppiness == Some(Sloppiness::Strict)).then_some(majority);
         let others = others.chain(floor).map(|defaults| self.for_read(defaults));

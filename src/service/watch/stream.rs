@@ -7,7 +7,7 @@ use crate::kv::RequestOptions;
 use crate::kv::{KeyValueService, ListDetail, ListItem, ListRequest, Listing, ServiceError};
 use dunlin_api::Role;
 use dunlin_core::node::{Watch, WatchEvent, WatchStart};
-use dunlin_core::replication::{Failure, WatchedPrefixes};
+use dunlin_core::replication::{Failure, Options, WatchedPrefixes};
 use dunlin_model::base::Key;
 use dunlin_runtime::telemetry::metrics::ActiveWatcher;
 use std::time::Duration;
@@ -72,8 +72,7 @@ impl EventStream {
         let Some(_reservation) = Reservation::new(io.prefix_memory(), &prefixes) else {
             return Err(ServiceError::Failed { failure: Failure::Overloaded, coordinator: None, context: None });
         };
-        let watch = Watch::new(prefixes, start)
-            .with_get_options(|prefix| RequestOptions::default().for_read(service.defaults_of(prefix)));
+        let watch = Watch::new(prefixes, start).with_get_options(|prefix| get_options(service, prefix));
         let _counted = service.metrics().watches().start();
         Ok(EventStream { watch, io, caller, listing, failing_since: None, _counted, _reservation })
     }
@@ -127,6 +126,13 @@ impl EventStream {
             WatchEvent::Reset => Event::Reset,
         }
     }
+}
+
+/// Returns the strictest options that a GET of a key under `prefix` has by default.
+fn get_options(service: &KeyValueService, prefix: &[u8]) -> Options {
+    let rules = service.authenticator().rules();
+    let nested = rules.namespaces.within(prefix).map(|nested| service.defaults_of(nested.as_bytes()));
+    RequestOptions::default().for_listing(service.defaults_of(prefix), nested, service.core().status().replicas)
 }
 
 fn authorize(service: &KeyValueService, caller: &Caller, prefixes: &WatchedPrefixes) -> Result<(), AccessDenied> {
