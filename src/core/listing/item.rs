@@ -1,7 +1,7 @@
 //! The items of a listing.
 
 use crate::replication::{KeyView, Sibling};
-use dunlin_model::base::{Key, WallTime};
+use dunlin_model::base::{Key, KeyPrefix, WallTime};
 use dunlin_model::causal::TokenSecret;
 
 /// What a listing returns for each key.
@@ -48,15 +48,23 @@ pub struct ListedValues {
 
 impl ListItem {
     /// Returns the item for a key, or `None` if the key has no visible value. `secret` signs its context token.
-    pub fn new(key: Key, view: KeyView, detail: ListDetail, secret: &TokenSecret) -> Option<ListItem> {
+    /// Only a key under one of the `strong` prefixes has a revision.
+    pub fn new(
+        key: Key,
+        view: KeyView,
+        detail: ListDetail,
+        secret: &TokenSecret,
+        strong: &[KeyPrefix],
+    ) -> Option<ListItem> {
         let newest = view.values.first()?;
+        let is_strong = strong.iter().any(|prefix| key.as_bytes().starts_with(prefix.as_bytes()));
         Some(ListItem {
             size: newest.content.size().saturating_add(view.omitted_bytes),
             content_type: newest.content.content_type.clone(),
             modified: newest.content.written_at.wall(),
             expires_at: newest.content.expires_at,
             sibling_count: view.values.len(),
-            revision: newest.revision(),
+            revision: newest.revision().filter(|_| is_strong),
             values: match detail {
                 ListDetail::Summary => None,
                 ListDetail::Values => Some(ListedValues::new(&key, view, secret)),

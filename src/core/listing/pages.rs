@@ -309,9 +309,7 @@ impl Pager {
         let secret = io.signing_secret();
         let strong = io.strong_prefixes();
         let mut add = |term, key, view| {
-            if let Some(mut item) = ListItem::new(key, view, self.detail, &secret) {
-                item.revision
-                    .take_if(|_| !strong.iter().any(|prefix| item.key.as_bytes().starts_with(prefix.as_bytes())));
+            if let Some(item) = ListItem::new(key, view, self.detail, &secret, &strong) {
                 items.push((term, item));
             }
         };

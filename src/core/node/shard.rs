@@ -383,6 +383,7 @@ impl Shard {
     fn on_view(&mut self, view: Arc<View>) {
         let Self { cx, store, .. } = self;
         let previous = std::mem::replace(&mut cx.view, view);
+        strong::cast_first_votes(cx, store);
         self.strong.on_view_change(cx, &previous);
         let peers: BTreeSet<NodeId> = previous.peers.keys().chain(cx.view.peers.keys()).copied().collect();
         for peer in peers {

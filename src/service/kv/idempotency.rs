@@ -7,52 +7,50 @@ use dunlin_core::replication::{
 };
 use dunlin_model::base::Key;
 
-impl Transactions<'_> {
-    /// Executes `write`, which changes the keys `written` and stores `record`.
-    pub(super) async fn run_recorded(
-        &self,
-        record: Idempotency,
-        written: &[Key],
-        write: impl Future<Output = Result<Outcome, ServiceError>>,
-    ) -> Result<Outcome, ServiceError> {
-        let result = self.run_claimed(written, write).await;
-        // A repeat needs no space, and the first request may have used the rest.
-        if matches!(result, Err(ServiceError::Quota(_)) | Ok(Outcome::Failed(Failure::DiskFull))) {
-            let recorded = self.run(StrongOperation::Execute(record.lookup()), self.timeout_ms()).await;
-            if recorded != Outcome::Failed(TransactionError::Conflict.into()) {
-                return Ok(recorded);
-            }
+/// Executes `write`, which changes the keys `written` and stores `record`.
+pub(super) async fn run_recorded(
+    api: &Transactions<'_>,
+    record: Idempotency,
+    written: &[Key],
+    write: impl Future<Output = Result<Outcome, ServiceError>>,
+) -> Result<Outcome, ServiceError> {
+    let result = run_claimed(api, written, write).await;
+    // A repeat needs no space, and the first request may have used the rest.
+    if matches!(result, Err(ServiceError::Quota(_)) | Ok(Outcome::Failed(Failure::DiskFull))) {
+        let recorded = api.run(StrongOperation::Execute(record.lookup()), api.timeout_ms()).await;
+        if recorded != Outcome::Failed(TransactionError::Conflict.into()) {
+            return Ok(recorded);
         }
-        result
     }
+    result
+}
 
-    /// Executes `write` once the idempotency key is bound to it (claim rule).
-    async fn run_claimed(
-        &self,
-        written: &[Key],
-        write: impl Future<Output = Result<Outcome, ServiceError>>,
-    ) -> Result<Outcome, ServiceError> {
-        let core = self.service.core();
-        let written = Vec::from_iter(written);
-        let nodes = core.status().members.len();
-        let charge = self.service.quotas().charge_outcome(self.caller, &written, SMALL_RECORD_BYTES, nodes).await?;
-        let claim = self.idempotency_key.and_then(|key| key.claim_transaction(core.consistency().partitioning()));
-        let mut claimed = None;
-        if let Some(claim) = claim {
-            let command = StrongCommand::new(StrongOperation::Execute(claim), self.timeout_ms());
-            claimed = Some(core.execute_strong(command).await);
-        }
-        let result = match claimed {
-            // The request itself has not been executed.
-            Some(Outcome::Failed(Failure::OutcomeUnknown { .. })) => Ok(Outcome::Failed(Failure::Overloaded)),
-            Some(refusal @ Outcome::Failed(_)) => Ok(refusal),
-            _ => write.await,
-        };
-        match &result {
-            Ok(Outcome::Failed(Failure::OutcomeUnknown { .. })) => drop(charge),
-            Ok(outcome) => charge.settle_for(outcome),
-            Err(_) => charge.settle(0),
-        }
-        result
+/// Executes `write` once the idempotency key is bound to it (claim rule).
+async fn run_claimed(
+    api: &Transactions<'_>,
+    written: &[Key],
+    write: impl Future<Output = Result<Outcome, ServiceError>>,
+) -> Result<Outcome, ServiceError> {
+    let core = api.service.core();
+    let written = Vec::from_iter(written);
+    let nodes = core.status().members.len();
+    let charge = api.service.quotas().charge_outcome(api.caller, &written, SMALL_RECORD_BYTES, nodes).await?;
+    let claim = api.idempotency_key.and_then(|key| key.claim_transaction(core.consistency().partitioning()));
+    let mut claimed = None;
+    if let Some(claim) = claim {
+        let command = StrongCommand::new(StrongOperation::Execute(claim), api.timeout_ms());
+        claimed = Some(core.execute_strong(command).await);
     }
+    let result = match claimed {
+        // The request itself has not been executed.
+        Some(Outcome::Failed(Failure::OutcomeUnknown { .. })) => Ok(Outcome::Failed(Failure::Overloaded)),
+        Some(refusal @ Outcome::Failed(_)) => Ok(refusal),
+        _ => write.await,
+    };
+    match &result {
+        Ok(Outcome::Failed(Failure::OutcomeUnknown { .. })) => drop(charge),
+        Ok(outcome) => charge.settle_for(outcome),
+        Err(_) => charge.settle(0),
+    }
+    result
 }

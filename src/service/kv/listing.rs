@@ -150,7 +150,13 @@ impl Listing {
     /// Returns the item that this listing has for a key in `state`, or `None` if the key has no visible value.
     pub fn item_of(&self, key: Key, state: Filled) -> Option<ListItem> {
         let view = self.node.view_of(&key, state);
-        ListItem::new(key, view, self.pager.detail(), &self.node.secrets.signing())
+        ListItem::new(
+            key,
+            view,
+            self.pager.detail(),
+            &self.node.secrets.signing(),
+            &self.node.core.consistency().strong_prefixes(),
+        )
     }
 }
 

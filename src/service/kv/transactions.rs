@@ -4,12 +4,14 @@ use super::Ttl;
 use super::attributes::content_patch;
 use super::counters::{Counters, MAX_COUNTER_BYTES};
 use super::error::{ServiceError, failed};
+use super::idempotency::run_recorded;
 use super::key_value::KeyValueService;
 use super::mode::{Mode, Session, check_idempotent, unexpected};
 use super::preconditions::{Preconditions, WriteKind};
 use super::request::{Operation, RequestOptions, Update, WriteRequest};
 use super::response::{ConditionMode, OperationReply, ReadResponse, Reply, WriteResponse};
 use super::spans::CallSpans;
+use super::updates::update_eventual;
 use crate::auth::{ACCESS_CHECK_INTERVAL, AccessDenied, Caller, Credential};
 use crate::usage::QuotaError;
 use dunlin_api::{Consistency, Role};
@@ -141,7 +143,7 @@ impl<'a> Transactions<'a> {
         let (key, operation) = self.authorize(operation)?;
         let consistency = self.service.core().consistency().of(key.as_bytes());
         let outcome = if consistency == Consistency::Eventual {
-            self.update_eventual(key.clone(), operation, *write).await?
+            update_eventual(&self, key.clone(), operation, *write).await?
         } else {
             let comparisons = vec![(key.clone(), Comparison::Condition(write.conditions.condition))];
             let transaction =
@@ -184,7 +186,7 @@ impl<'a> Transactions<'a> {
         };
         let written = transaction.operations().filter(|(_, operation)| *operation != KeyOperation::Get);
         let written = Vec::from_iter(written.map(|(key, _)| key.clone()));
-        Box::pin(self.run_recorded(*idempotency, &written, self.run_within_quotas(transaction))).await
+        Box::pin(run_recorded(self, *idempotency, &written, self.run_within_quotas(transaction))).await
     }
 
     async fn run_within_quotas(&self, transaction: Transaction) -> Result<Outcome, ServiceError> {
@@ -260,7 +262,7 @@ impl<'a> Transactions<'a> {
             let (key, operation) = self.authorize(operation)?;
             let request = WriteRequest { key: key.clone(), options, preconditions: Preconditions::default() };
             let write = self.service.prepare_write(self.caller, request, WriteKind::Patch)?;
-            let outcome = self.update_eventual(key.clone(), operation, *write).await?;
+            let outcome = update_eventual(self, key.clone(), operation, *write).await?;
             self.service.metrics().count_quorum("write", &outcome);
             return Ok(self.reply(key, outcome, Consistency::Eventual));
         }

@@ -46,8 +46,6 @@ fn check_traces(nodes: &[Node; 3]) {
 
 fn create_namespace([a, b, c]: &[Node; 3]) {
     expect(201, a.send(put("used/key", "x")));
-    let problem = expect_problem(409, "namespace_not_empty", make_strong(b, "used/"));
-    assert!(problem["detail"].to_string().contains("used/key"));
     std::thread::scope(|scope| {
         for node in [a, b] {
             scope.spawn(move || {

@@ -131,7 +131,7 @@ fn restore_applies_partition_keys_for_another_number_of_partitions() {
     let new = larger.serve("a", &[]);
     expect(200, new.wait_ready().send(set_namespace("chat/", &json!({"compression": "lz4"}))));
     expect(201, new.send(put("chat/other", "x")));
-    assert!(run(&new, &["restore", file]).unwrap_err().contains("only while it has no keys"));
+    assert!(run(&new, &["restore", file]).unwrap_err().contains("needs a prefix without keys"));
     expect(204, new.send(delete("chat/other")));
     run(&new, &["restore", file]).unwrap();
     assert_eq!(listed_keys(new.send(list("chat/r/"))), keys);

@@ -350,7 +350,8 @@ fn check_increment_and_touch([a, b, c]: &[Node; 3]) {
     assert_eq!(value(c.send(get("bank/count"))), "-2");
     assert_eq!(depth(c.send(step(id, "commit"))), 0);
     assert_eq!(value(c.send(get("bank/count"))), "1");
-    assert_eq!(result(a.send(batch(json!({"op": "increment", "key": "other"}))))["problem"]["code"], "not_strong");
+    let eventual = within(&begin(a, &Value::Null), batch(json!({"op": "increment", "key": "other"})));
+    assert_eq!(result(a.send(eventual))["problem"]["code"], "not_strong");
 }
 
 fn check_prefetch_and_validation([a, b, _]: &[Node; 3]) {

@@ -230,7 +230,7 @@ pub(super) fn needs_first_primary(cx: &Context, command: &Command) -> bool {
     command.is_ordered() && !cx.view.layouts.newest().decides_conditions()
 }
 
-/// Returns the node that the view prefers for the partition's conditional writes (first-primary rule).
+/// Returns the node that the view prefers for the partition's conditional writes (consent rule).
 pub(super) fn first_primary(cx: &Context, partition: PartitionId) -> Option<NodeId> {
     cx.primaries(partition)
         .iter()

@@ -6,7 +6,7 @@
 //! fallbacks do, the network is partitioned, and this node coordinates a sloppy write as a fallback.
 //!
 //! Under cluster version 4, a conditional write or a plain delete tries the primaries in preference order, so that all nodes choose the same one
-//! (first-primary rule). Its probe also reads the contexts of the primaries that are nearer, which usually saves the
+//! (consent rule). Its probe also reads the contexts of the primaries that are nearer, which usually saves the
 //! coordinator that round trip. Other writes share one probe per primary and instant.
 
 use super::consents::needs_first_primary;

@@ -114,9 +114,9 @@ impl LocalStore {
         self.replicas.take_changed()
     }
 
-    /// Returns whether no earlier store of this node can have voted.
-    pub(crate) fn is_genesis(&self) -> bool {
-        self.is_genesis
+    /// Returns whether no earlier store of this node can have voted. Only the first call can return true.
+    pub(crate) fn take_genesis(&mut self) -> bool {
+        std::mem::take(&mut self.is_genesis)
     }
 
     /// Returns whether a partition without state counts as complete.
