@@ -176,7 +176,8 @@ export interface components {
       | "transaction_too_large"
       | "part_missing"
       | "range_not_satisfiable"
-      | "value_incomplete";
+      | "value_incomplete"
+      | "values_skipped";
     Limit: number | string;
   };
   responses: never;
