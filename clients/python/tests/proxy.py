@@ -38,11 +38,11 @@ class Proxy:
 
 
 def refuse_idempotency_keys(url: str, respond: Callable[[Call], Reply]) -> Callable[[Call], Reply]:
-    """Makes the node at `url` refuse the header, as it does for eventual keys. Other requests go to `respond`."""
+    """Makes the node at `url` refuse the header, as it does for counters. Other requests go to `respond`."""
 
     def refuse(call: Call) -> Reply:
         if "idempotency-key" in call.headers:
-            return Call("DELETE", "/kv/eventual", {"idempotency-key": "a"}, b"").forward(url)
+            return Call("DELETE", "/kv/eventual", {"idempotency-key": "too long" * 100}, b"").forward(url)
         return respond(call)
 
     return refuse

@@ -82,12 +82,12 @@ def test_clear_leaves_other_caches(cache: DunlinCache, cluster: Cluster, prefix:
 def test_set_wins_over_a_concurrent_touch(cluster: Cluster, key: str) -> None:
     cache = cache_at(cluster, key)
     cache.set("a", "old")
-    cache.touch("a")
+    cache.set("b", "new")
     with Client(cluster.urls) as db:
-        touched = db.get(f"{key}::1:a")
-        cache.set("a", "new")
-        db.put(touched.key, touched.only, context=touched)
-        assert len(db.get(touched.key).siblings) == 2
+        untouched = db.get(f"{key}::1:a")
+        cache.touch("a")
+        db.put(untouched.key, db.get(f"{key}::1:b").only, context=untouched)
+        assert len(db.get(untouched.key).siblings) == 2
     assert cache.get("a") == "new"
 
 

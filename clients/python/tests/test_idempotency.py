@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 from dev_cluster import Cluster
-from proxy import Call, Reply, proxy
+from proxy import Call, Reply, proxy, refuse_idempotency_keys
 
 from dunlin import Client, Compare, Condition, Increment, Put, errors
 from dunlin.django import DunlinCache
@@ -58,9 +58,10 @@ def test_update_of_a_strong_key_applies_once(connect: Any, lossy: str, key: str)
 
 
 def test_explicit_key_is_never_dropped(cluster: Cluster, key: str) -> None:
-    with Client(cluster.urls) as db:
+    old_node = refuse_idempotency_keys(cluster.urls[0], lambda call: call.forward(cluster.urls[0]))
+    with proxy(old_node) as front, Client(front.url) as db:
         with pytest.raises(errors.ParameterInvalid):
-            db.put(key, "eventual", idempotency_key="a")
+            db.put(key, "", idempotency_key="a")
         with pytest.raises(ValueError, match="in parts"):
             db.put("strong/" + key, bytes(5 << 20), idempotency_key="a")
         with pytest.raises(ValueError, match="in a transaction"), db.transaction():
