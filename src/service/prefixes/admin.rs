@@ -106,11 +106,13 @@ impl PrefixAdmin {
             if switch.is_in(&layout) {
                 continue;
             }
-            self.freeze(service, &layout, switch)?;
+            let begun = self.freeze(service, &layout, switch)?;
             if switch.is_strong == Some(true) {
                 self.check_durability(&cluster.view)?;
             }
-            if let Some(key) = self.first_key(service, &switch.prefix).await? {
+            if !switch.keeps_keys(&begun)
+                && let Some(key) = self.first_key(service, &switch.prefix).await?
+            {
                 return Err(PrefixAdminError::NotEmpty(key));
             }
             layout = Arc::new(switch.schema_after(&layout).set_in(&layout, &switch.prefix)?);
@@ -222,7 +224,7 @@ impl PrefixAdmin {
             self.check_durability(&view)?;
         }
         if let Some(key) = self.first_key(service, &switch.prefix).await? {
-            if switch.needs_empty_prefix || !SchemaChange::is_conversion(&next) {
+            if !switch.keeps_keys(&next) {
                 return Err(PrefixAdminError::NotEmpty(key));
             }
             next = SchemaChange::catching_up(next);

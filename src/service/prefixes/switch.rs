@@ -2,7 +2,7 @@
 
 use dunlin_model::base::KeyPrefix;
 use dunlin_model::policy::{PolicyEdit, namespace_entry_name};
-use dunlin_model::ring::{KeySchema, Layout};
+use dunlin_model::ring::{KeySchema, Layout, SchemaChange};
 use serde_json::Value;
 
 /// A request to change the schema of a prefix. A setting that is `None` keeps its value.
@@ -23,6 +23,11 @@ pub struct Switch {
 }
 
 impl Switch {
+    /// Returns whether the prefix may have keys, given the layout that begins this request.
+    pub(super) fn keeps_keys(&self, begun: &Layout) -> bool {
+        !self.needs_empty_prefix && SchemaChange::is_conversion(begun)
+    }
+
     /// Returns the request that removes a namespace.
     pub fn removal(prefix: KeyPrefix) -> Switch {
         let settings = Some(PolicyEdit::Remove);

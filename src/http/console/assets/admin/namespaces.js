@@ -165,7 +165,7 @@ function NamespaceForm({ namespace, all, onSaved }) {
         value=${segments} onInput=${(event) => setSegments(event.target.value)} />
       ${changesSchema && html`
         <${Notice} tone="warning">
-          The consistency, the type and the partition segments can change only while the prefix has no keys.
+          A prefix with keys can become strong, and then stays so. Its type and partition segments cannot change.
         <//>`}
       ${consistency !== 'strong' && html`
         <div class="field-row">${quorum('Read quorum', 'r')}${quorum('Write quorum', 'w')}</div>
