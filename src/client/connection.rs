@@ -170,7 +170,7 @@ impl Client {
         security: Security,
         id: Option<ClusterId>,
     ) -> Result<Client, ClientError> {
-        let bases = urls.into_iter().map(|url| base(url.into())).collect::<Result<Vec<String>, ClientError>>()?;
+        let bases = urls.into_iter().map(|url| base(&url.into())).collect::<Result<Vec<String>, ClientError>>()?;
         if bases.is_empty() {
             return Err(ClientError::Url(String::new()));
         }
@@ -511,7 +511,7 @@ fn cause(error: &dyn std::error::Error) -> String {
 }
 
 /// Checks that `url` has only a scheme and an authority, and strips any trailing slash.
-fn base(url: String) -> Result<String, ClientError> {
+fn base(url: &str) -> Result<String, ClientError> {
     let usable = url.parse::<Uri>().ok().filter(|uri| {
         matches!(uri.scheme_str(), Some("http" | "https"))
             && uri.host().is_some_and(|host| !host.is_empty())
@@ -519,7 +519,7 @@ fn base(url: String) -> Result<String, ClientError> {
     });
     match usable {
         Some(uri) if uri.query().is_none() && !url.contains('@') => Ok(url.trim_end_matches('/').to_owned()),
-        _ => Err(ClientError::Url(without_secrets(&url))),
+        _ => Err(ClientError::Url(without_secrets(url))),
     }
 }
 
@@ -569,11 +569,11 @@ mod tests {
 
     #[test]
     fn node_url_has_only_scheme_and_authority() {
-        assert_eq!(base("http://127.0.0.1:8101/".into()).as_deref(), Ok("http://127.0.0.1:8101"));
-        assert_eq!(base("http://[::1]:8101".into()).as_deref(), Ok("http://[::1]:8101"));
-        assert_eq!(base("https://a".into()).as_deref(), Ok("https://a"));
+        assert_eq!(base("http://127.0.0.1:8101/").as_deref(), Ok("http://127.0.0.1:8101"));
+        assert_eq!(base("http://[::1]:8101").as_deref(), Ok("http://[::1]:8101"));
+        assert_eq!(base("https://a").as_deref(), Ok("https://a"));
         for url in ["", "127.0.0.1:8101", "http://a/kv", "http://a?x", "ftp://a"] {
-            assert!(base(url.into()).is_err(), "{url}");
+            assert!(base(url).is_err(), "{url}");
         }
         assert!(Client::new(Vec::<String>::new()).is_err());
     }

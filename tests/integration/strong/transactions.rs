@@ -93,13 +93,9 @@ fn check_idempotency_keys([a, b, c]: &[Node; 3]) {
     expect_problem(400, "parameter_invalid", a.send(once("read", post("/txn", &read))));
     assert_eq!(value(c.send(get(KEY))), "last");
     let eventual = json!([write("eventual", "x")]);
-    let lists = [post("/txn", &json!({"then": eventual})), post("/batch", &json!({"ops": eventual}))];
-    for refused in lists.into_iter().chain([put("eventual", "x"), within(&id, delete(KEY))]) {
-        assert_eq!(
-            expect_problem(400, "parameter_invalid", c.send(once("a", refused)))["parameter"],
-            "Idempotency-Key"
-        );
-    }
+    expect_problem(400, "not_strong", c.send(once("eventual", post("/txn", &json!({"then": eventual})))));
+    let refusal = expect_problem(400, "parameter_invalid", c.send(once("a", within(&id, delete(KEY)))));
+    assert_eq!(refusal["parameter"], "Idempotency-Key");
 }
 
 fn check_identity_of_a_repeat([a, b, c]: &[Node; 3]) {

@@ -12,8 +12,8 @@ use super::proposal::Proposal;
 use super::read::{self, LoadError};
 use super::replicate::{Replication, Waiter};
 use super::voters::{
-    Voters, check_majority, check_reachable, first_register, has_lasting_voter_id, is_rebuildable, may_rebuild,
-    next_voters, too_few_voters,
+    Voters, check_majority, check_reachable, continued, first_register, has_lasting_voter_id, is_rebuildable,
+    may_rebuild, next_voters, too_few_voters,
 };
 use crate::node::context::{NodeConfig, NodeEvent, transfer_time};
 use crate::replication::{Failure, Opening, RecordStep, Step, StepResult, StrongRequest, StrongResponse};
@@ -41,9 +41,6 @@ const MAX_IDLE_REGISTER_BYTES_IN_MEMORY: usize = 2 << 10;
 
 /// The longest time for which a deferred step waits for a round. The sweep waits longer.
 const MAX_DEFERRAL: Duration = Duration::from_millis(600);
-
-/// Number of earlier ballots that a register remembers. The outcome of a round under an older ballot is unknown.
-const MAX_ANCESTRY: usize = 8;
 
 /// The pause between rounds while no majority is up. A new step ends it.
 const NO_MAJORITY_PAUSE: Duration = Duration::from_millis(250);
@@ -315,11 +312,7 @@ impl Proposer {
             if let Some(found) = current.filter(|found| found.head.has_quorum(voters.iter().map(|(n, v)| (*n, *v))))
                 && !has_lost_revision
             {
-                let mut register = found.clone();
-                register.ancestry.push(found.head.stamp);
-                register.ancestry.drain(..register.ancestry.len().saturating_sub(MAX_ANCESTRY));
-                register.head.stamp = Stamp { ballot, round: 0 };
-                return Ok(register);
+                return Ok(continued(found, ballot));
             }
             // A generation starts only while the layout that introduces it is being applied, and only with promises
             // from all owners (generation rule).

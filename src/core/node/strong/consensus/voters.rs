@@ -5,11 +5,14 @@ use crate::replication::Failure;
 use dunlin_model::base::{Key, NodeId, majority};
 use dunlin_model::causal::DotSet;
 use dunlin_model::register::{
-    PendingWrite, Receipts, Register, VoterId, highest_revision, revision_dot, revisions_up_to,
+    PendingWrite, Receipts, Register, RegisterBallot, Stamp, VoterId, highest_revision, revision_dot, revisions_up_to,
 };
 use dunlin_model::ring::{PartitionId, Partitioning};
 use dunlin_store::Durability;
 use std::collections::BTreeMap;
+
+/// Number of earlier ballots that a register remembers. The outcome of a round under an older ballot is unknown.
+const MAX_ANCESTRY: usize = 8;
 
 pub(super) type Voters = BTreeMap<NodeId, VoterId>;
 
@@ -85,6 +88,15 @@ pub(super) fn may_rebuild(
         Some(head.generation()) <= generation
             && (is_disposable || left == 0 || (2 * left == owners && head.voters.len() == owners))
     })
+}
+
+/// Returns the register from which the winner of `ballot` continues, given the highest one that a quorum has.
+pub(super) fn continued(found: &Register, ballot: RegisterBallot) -> Register {
+    let mut register = found.clone();
+    register.ancestry.push(found.head.stamp);
+    register.ancestry.drain(..register.ancestry.len().saturating_sub(MAX_ANCESTRY));
+    register.head.stamp = Stamp { ballot, round: 0 };
+    register
 }
 
 /// Returns the first register of a generation, or a rebuilt one. `highest` is the highest register that any owner has, and `stored` the
