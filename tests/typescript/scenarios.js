@@ -155,8 +155,9 @@ const SCENARIOS = {
     inject(/batch/, loseResponse);
     await fails(() => db.batch([increment]), OutcomeUnknownError);
     equal(await db.getCounter(increment.key), 3n);
-    const invalid = { op: "increment", key: "eventual" };
-    await fails(() => db.batch([invalid]), "not_strong");
+    await db.put("not-a-number", "text");
+    const invalid = { op: "increment", key: "not-a-number" };
+    await fails(() => db.batch([invalid]), "not_incrementable");
     await fails(() => db.batch([invalid, increment]), OutcomeUnknownError);
   },
 
