@@ -83,7 +83,12 @@ impl KeyWriter<'_> {
             && has_one_value(&self.send(|| Request::head(key)).await?)
         {
             // Readers must not see the older values in passing.
-            return self.write_first(newest).await.map(|()| Replaced::NewestOnly);
+            self.write_first(newest).await?;
+            return Err(ReplaceError::Unfit(format!(
+                "only the newest of its {} siblings was written, because a strong key or a counter takes one value; the \
+                 others remain in the file, and need a key that is eventual",
+                live.len()
+            )));
         }
         // Oldest first, so that the order by modification time is preserved.
         let mut siblings = live.iter().take(MAX_SIBLINGS).rev();

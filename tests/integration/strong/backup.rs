@@ -41,7 +41,9 @@ fn restore_keeps_keys_strong_and_revisions_increasing() {
     expect(409, new.send(get("e/key")));
 
     let (_cluster, all_strong) = single_node(&["--consistency", "strong"]);
-    let report = run(&all_strong, &["restore", file]);
+    let partial = dunlin().args(["restore", file, "--url", &all_strong.url()]).output().unwrap();
+    let report = String::from_utf8(partial.stderr).unwrap();
+    assert!(!partial.status.success(), "{report}");
     assert!(report.contains("setting w is left out") && report.contains("only the newest"), "{report}");
     assert_eq!(value(all_strong.send(get("e/key"))), "newer");
 }
