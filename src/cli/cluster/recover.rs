@@ -14,7 +14,7 @@ A forced recovery rebuilds the state of all strong keys from the disks that rema
   - A transaction can be left partially applied.
   - A write whose outcome was unknown can take effect.
 
-Strong keys are unavailable until it completes. Eventual keys are not affected.";
+Strong keys and conditional writes are unavailable until it completes. Eventual keys lose nothing.";
 
 /// Make strong keys usable again after most replicas have lost their disks
 ///

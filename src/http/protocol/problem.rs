@@ -263,8 +263,8 @@ impl From<Failure> for Problem {
             Failure::TooFewReplicas { required, reachable } => {
                 let detail = format!(
                     "only {reachable} of {required} required replicas are reachable within the timeout; {SAFE_TO_RETRY}; \
-                     with sloppy=true, eventual keys stay readable and writable without a majority, but reads can then \
-                     miss acknowledged writes, and deleted keys can return"
+                     plain reads and writes of eventual keys can do without a majority, with sloppy=true or, if too few \
+                     nodes are up, with r=1 and w=1; reads can then miss acknowledged writes, and deleted keys can return"
                 );
                 Problem::transient(Code::TooFewReplicas, detail).with(|details| {
                     details.required = Some(required);

@@ -61,7 +61,9 @@ fn needing_recovery(node: &NodeStatus) -> Option<Unavailable> {
     node.needs_recovery.first()?;
     Some(Unavailable {
         partitions: node.needs_recovery.iter().map(|partition| partition.0).collect(),
-        problem: "strong keys have lost a write or their votes on most replicas".into(),
+        problem:
+            "strong keys have lost a write or their votes on most replicas, which also stops all conditional writes"
+                .into(),
         remedy: "run `dunlin cluster recover`, which accepts that loss".into(),
     })
 }
