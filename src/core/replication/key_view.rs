@@ -129,7 +129,11 @@ impl KeyView {
         let mut context = if returned == self.live {
             self.context.clone()
         } else {
-            self.context.without(&self.live.difference(&returned))
+            let mut spared = self.live.difference(&returned);
+            // A write with the dot of a renewed version supersedes the renewal too (renewal rule).
+            let others = self.values.iter().filter(|value| !returned.contains(value.dot));
+            spared.union(&others.filter_map(|value| value.content.renewed()).collect());
+            self.context.without(&spared)
         };
         context.union(&returned);
         Token { context, live_hash: self.live_hash }.sign(secret, key, &returned)

@@ -37,7 +37,7 @@ pub struct Content {
 
 /// How a version was written, which decides how readers treat its siblings.
 ///
-/// Serialized as `true`, `false`, nil, a number or `[]`, which is shorter than the name of the variant.
+/// Serialized as `true`, `false`, nil, a number, a dot or `[]`, which is shorter than the name of the variant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(from = "Option<EncodedMode>", into = "Option<EncodedMode>")]
 pub enum WriteMode {
@@ -49,6 +49,8 @@ pub enum WriteMode {
     Conditional,
     /// Only the expiry of a strong key was changed. Clients still see this earlier revision.
     Touch(u64),
+    /// Only the expiry of an eventual key was changed. Whoever has seen this earlier version has seen the value (renewal rule).
+    Renewal(Dot),
     /// The value is an encoded [`super::Counter`], which readers join with its siblings. The expiry time only schedules
     /// its cleanup.
     Counter,
@@ -59,6 +61,7 @@ pub enum WriteMode {
 enum EncodedMode {
     IsPlain(bool),
     Touch(u64),
+    Renewal(Dot),
     Counter([(); 0]),
 }
 
@@ -68,6 +71,7 @@ impl From<Option<EncodedMode>> for WriteMode {
             Some(EncodedMode::IsPlain(true)) => WriteMode::Plain,
             Some(EncodedMode::IsPlain(false)) => WriteMode::WithContext,
             Some(EncodedMode::Touch(revision)) => WriteMode::Touch(revision),
+            Some(EncodedMode::Renewal(dot)) => WriteMode::Renewal(dot),
             Some(EncodedMode::Counter([])) => WriteMode::Counter,
             None => WriteMode::Conditional,
         }
@@ -79,6 +83,7 @@ impl From<WriteMode> for Option<EncodedMode> {
         match mode {
             WriteMode::Plain | WriteMode::WithContext => Some(EncodedMode::IsPlain(mode == WriteMode::Plain)),
             WriteMode::Touch(revision) => Some(EncodedMode::Touch(revision)),
+            WriteMode::Renewal(dot) => Some(EncodedMode::Renewal(dot)),
             WriteMode::Counter => Some(EncodedMode::Counter([])),
             WriteMode::Conditional => None,
         }
@@ -183,10 +188,15 @@ impl Content {
         (self.mode, &self.value, &self.chunks, &self.content_type, &self.metadata)
     }
 
+    /// Returns the dot of the version whose expiry this one has changed, if it is a [`WriteMode::Renewal`].
+    pub fn renewed(&self) -> Option<Dot> {
+        if let WriteMode::Renewal(dot) = self.mode { Some(dot) } else { None }
+    }
+
     /// Returns whether this is a plain write that has raced with the conditional write or patch `other`. Because `other`
     /// has not seen it, the only serial order has the plain write last (race rule).
     pub fn wins_race_with(&self, other: &Content) -> bool {
-        (self.mode, other.mode) == (WriteMode::Plain, WriteMode::Conditional)
+        matches!((self.mode, other.mode), (WriteMode::Plain, WriteMode::Conditional | WriteMode::Renewal(_)))
             && self.written_at.wall().0.abs_diff(other.written_at.wall().0) <= MAX_RACE_MS
     }
 

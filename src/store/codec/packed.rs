@@ -74,7 +74,7 @@ pub(super) fn pack(record: &Record) -> Option<Vec<u8>> {
             WriteMode::WithContext => 0,
             WriteMode::Conditional => CONDITIONAL,
             WriteMode::Counter => COUNTER,
-            WriteMode::Touch(_) => return None,
+            WriteMode::Touch(_) | WriteMode::Renewal(_) => return None,
         };
     let mut out = Vec::with_capacity(MAX_OTHER_BYTES + key.len() + content.bytes());
     out.extend_from_slice(&[MARK, flags]);

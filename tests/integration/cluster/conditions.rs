@@ -14,6 +14,32 @@ fn alone(operation: &Value) -> Request {
     Request::raw(Method::POST, "/txn").json(&json!({"then": [operation]}))
 }
 
+fn check_writes_from_before_a_touch(node: &Node) {
+    let read = || node.send(Request::get(b"session"));
+    let touched = || {
+        assert!(node.send(Request::put(b"session", "old")).status.is_success());
+        let before = read();
+        for _ in 0..2 {
+            expect(200, node.send(alone(&json!({"op": "touch", "key": "session", "ttl": "1h"}))));
+        }
+        before
+    };
+    expect(204, node.send(Request::delete(b"session").context(touched().context().unwrap())));
+    expect(404, read());
+    expect(204, node.send(Request::delete(b"session").header(IF_MATCH, touched().header("etag").unwrap())));
+    expect(404, read());
+    expect(204, node.send(Request::put(b"session", "new").context(touched().context().unwrap())));
+    assert_eq!(expect(200, read()).body, "new");
+
+    // These contexts have never covered the touched value.
+    touched();
+    let none = node.send(Request::get(b"session").query("sibling", "none"));
+    let other = Request::put(b"session", "other").context(none.context().unwrap()).header(IF_MATCH, "*");
+    let other = expect(204, node.send(other));
+    expect(204, node.send(Request::delete(b"session").context(other.context().unwrap())));
+    assert_eq!(expect(200, read()).body, "old");
+}
+
 fn check_updates(node: &Node) {
     expect(201, node.send(create("ada")));
     expect(412, node.send(create("bob")));
@@ -27,6 +53,8 @@ fn check_updates(node: &Node) {
     let touched = expect(200, node.send(Request::get(b"visits")));
     assert_eq!(touched.body, "5");
     assert!(touched.headers.contains_key("dunlin-expires-at") && !touched.headers.contains_key("dunlin-revision"));
+
+    check_writes_from_before_a_touch(node);
 
     let once = |value| Request::put(b"once", value).idempotency_key("b");
     expect(201, node.send(once("first")));

@@ -6,7 +6,7 @@ use crate::node::local::Replica;
 use crate::replication::{Condition, ContentPatch, Failure, KeyView, NewContent, TransactionError};
 use dunlin_model::base::limits::{MAX_SIBLING_BYTES, MAX_SIBLINGS};
 use dunlin_model::base::{HybridTime, Key, WallTime};
-use dunlin_model::causal::{Content, DotSet, Filled, Version, WriteMode, bytes_of_all, has_value};
+use dunlin_model::causal::{Actor, Content, DotSet, Filled, Version, WriteMode, bytes_of_all, has_value};
 use dunlin_model::filter::PatchError;
 use dunlin_model::policy::Conflicts;
 use std::cmp::Reverse;
@@ -59,14 +59,17 @@ pub(crate) fn conflicts_of(view: &View, key: &Key) -> Conflicts {
 }
 
 /// Returns the `versions` that one of them in `seen` has overwritten. A write with that context must supersede them too, or
-/// they would return (race rule).
+/// they would return (race rule). The same holds for a version that has only changed the expiry of one in `seen` (renewal rule).
 pub(crate) fn race_losers<'a>(
     conflicts: Conflicts,
     versions: impl Iterator<Item = &'a Version> + Clone,
     seen: &DotSet,
 ) -> DotSet {
     let winners = versions.clone().filter(|version| seen.contains(version.dot));
-    let losers = versions.filter(|loser| winners.clone().any(|winner| conflicts.overwrites(winner, loser)));
+    let losers = versions.filter(|loser| {
+        loser.content.renewed().is_some_and(|dot| seen.contains(dot))
+            || winners.clone().any(|winner| conflicts.overwrites(winner, loser))
+    });
     losers.map(|loser| loser.dot).collect()
 }
 
@@ -75,8 +78,12 @@ pub(crate) fn condition_holds(condition: &Condition, visible: &Filled, losers: &
     if condition.holds(visible, now) {
         return true;
     }
-    // The winner of a race got its entity tag before it met the losers.
-    let versions = visible.versions.iter().filter(|version| !losers.contains(version.dot)).cloned().collect();
+    // The winner of a race got its entity tag before it met the losers, and a touched value before the touch.
+    let earlier = |version: &Version| match version.content.renewed() {
+        Some(dot) => Some(Version { dot, ..version.clone() }),
+        None => (!losers.contains(version.dot)).then(|| version.clone()),
+    };
+    let versions = visible.versions.iter().filter_map(earlier).collect();
     matches!(condition, Condition::LiveHashIn(_)) && condition.holds(&Filled { versions, context: DotSet::EMPTY }, now)
 }
 
@@ -89,7 +96,9 @@ pub(crate) fn is_counter_newer(seen: Option<&DotSet>, visible: &Filled, now: Wal
 /// Returns whether [`race_losers`] needs versions of `visible` whose values are not in `own`.
 pub(super) fn lacks_rivals(own: &Filled, visible: &Filled, seen: &DotSet) -> bool {
     let dots = || visible.versions.iter().map(|version| version.dot);
-    dots().any(|dot| !own.has(dot)) && dots().any(|dot| seen.contains(dot)) && dots().any(|dot| !seen.contains(dot))
+    // Only a version from the register can be a renewal.
+    let may_have_loser = dots().any(|dot| seen.contains(dot) || dot.actor == Actor::STRONG);
+    dots().any(|dot| !own.has(dot)) && may_have_loser && dots().any(|dot| !seen.contains(dot))
 }
 
 /// Rejects a write whose contexts show that the cluster or this node's store has been rolled back.

@@ -42,7 +42,10 @@ impl<'a> Evaluation<'a> {
         let Some(seen) = self.update.seen.as_ref().filter(|_| self.counter_epoch.is_none()) else {
             return self.visible.context.clone();
         };
-        let spared = self.visible.live_dots().difference(seen).difference(&self.losers);
+        let mut spared = self.visible.live_dots().difference(seen).difference(&self.losers);
+        let versions = self.visible.versions.iter().filter(|version| spared.contains(version.dot));
+        let renewed: DotSet = versions.filter_map(|version| version.content.renewed()).collect();
+        spared.union(&renewed);
         let mut superseded = self.visible.context.without(&spared);
         superseded.union(seen);
         superseded
@@ -99,10 +102,14 @@ impl<'a> Evaluation<'a> {
                 Ok(Some(Some(Content { mode, ..new.clone().stamp(written_at, self.wall, previous) })))
             }
             KeyOperation::Get | KeyOperation::Increment { .. } | KeyOperation::Touch(_) | KeyOperation::Patch(_) => {
-                // A plain put that this write has not seen must win the race.
-                let conditional =
-                    |content| Content { mode: WriteMode::Conditional, written_at, ..Arc::unwrap_or_clone(content) };
-                let content = content_after(key, operation, self.current()?.as_ref(), self.wall)?;
+                let current = self.current()?;
+                // In both modes, a plain put that this write has not seen wins the race.
+                let mode = match (operation, &current) {
+                    (KeyOperation::Touch(_), Some(old)) => WriteMode::Renewal(old.content.renewed().unwrap_or(old.dot)),
+                    _ => WriteMode::Conditional,
+                };
+                let conditional = |content| Content { mode, written_at, ..Arc::unwrap_or_clone(content) };
+                let content = content_after(key, operation, current.as_ref(), self.wall)?;
                 Ok(content.map(|content| content.map(conditional)))
             }
         }

@@ -2,7 +2,8 @@
 
 use crate::node::tests::scene::{CommandExt, Scene, delete, get, put, values, written};
 use crate::replication::{
-    Command, Condition, IdempotencyKey, KeyOperation, KeyUpdate, Message, Options, Outcome, Quorum, StrongOperation,
+    Command, Condition, IdempotencyKey, KeyOperation, KeyUpdate, Message, Options, Outcome, Overlap, Quorum,
+    StrongOperation,
 };
 use dunlin_model::base::{NodeId, Random};
 use dunlin_model::causal::DotSet;
@@ -120,6 +121,20 @@ fn conditional_writes_with_a_context_keep_the_versions_that_it_spares() {
         ["1", "2"].map(|value| scene.command(a, put("k", value).with_context(&context).only_if(Condition::Exists)));
     assert_eq!(count_winners(&finish(&mut scene, &requests, &[]).0), 2);
     assert_eq!(values(&scene.run(a, get("k"))), ["1", "2"]);
+}
+
+#[test]
+fn context_from_before_a_touch_supersedes_the_value() {
+    let mut scene = Scene::of(3);
+    let [a, _, c] = scene.primaries();
+    let context = written(scene.run(a, put("k", "session"))).context;
+    let touch = KeyUpdate::new(get("k").key, KeyOperation::Touch(Some(60_000)), Condition::Always, &Options::default());
+    let request = scene.strong_command(a, StrongOperation::Update(touch.into()));
+    finish(&mut scene, &[request], &[c]);
+    // This replica has not stored the touch yet.
+    let logout = delete("k").with_context(&context).with(|options| options.overlap = Overlap::Majority);
+    written(run(&mut scene, c, logout));
+    assert!(values(&scene.run(a, get("k"))).is_empty());
 }
 
 #[test]
