@@ -346,8 +346,10 @@ fn check_increment_and_touch([a, b, c]: &[Node; 3]) {
     assert_eq!(value(c.send(get("bank/count"))), "-2");
     assert_eq!(depth(c.send(step(id, "commit"))), 0);
     assert_eq!(value(c.send(get("bank/count"))), "1");
-    let eventual = within(&begin(a, &Value::Null), batch(json!({"op": "increment", "key": "other"})));
+    let id = &begin(a, &Value::Null);
+    let eventual = within(id, batch(json!({"op": "increment", "key": "other"})));
     assert_eq!(result(a.send(eventual))["problem"]["code"], "not_strong");
+    assert_eq!(depth(a.send(step(id, "rollback"))), 0);
 }
 
 fn check_prefetch_and_validation([a, b, _]: &[Node; 3]) {
