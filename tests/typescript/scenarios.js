@@ -155,7 +155,7 @@ const SCENARIOS = {
     inject(/batch/, loseResponse);
     await fails(() => db.batch([increment]), OutcomeUnknownError);
     equal(await db.getCounter(increment.key), 3n);
-    await db.put("not-a-number", "text");
+    await db.set("not-a-number", "text");
     const invalid = { op: "increment", key: "not-a-number" };
     await fails(() => db.batch([invalid]), "not_incrementable");
     await fails(() => db.batch([invalid, increment]), OutcomeUnknownError);

@@ -87,7 +87,7 @@ def test_set_wins_over_a_concurrent_touch(cluster: Cluster, key: str) -> None:
         untouched = db.get(f"{key}::1:a")
         cache.touch("a")
         db.put(untouched.key, db.get(f"{key}::1:b").only, context=untouched)
-        assert len(db.get(untouched.key).siblings) == 2
+        assert len(db.get(untouched.key).siblings) == 1
     assert cache.get("a") == "new"
 
 
