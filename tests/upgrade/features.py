@@ -111,7 +111,7 @@ def disable_authentication(cluster: Cluster) -> None:
 def eventual_increment(cluster: Cluster) -> None:
     increment = {"then": [{"op": "increment", "key": "visits", "by": 2}]}
     for _ in range(2):
-        send(cluster, "POST", "/txn", json=increment, headers={"Idempotency-Key": "a"})
+        send(cluster, "POST", "/txn", json=increment, headers={"Idempotency-Key": "visits"})
     assert send(cluster, "GET", "/kv/visits").text == "2"
 
 
