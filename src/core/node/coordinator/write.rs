@@ -262,7 +262,9 @@ impl Write {
             if !has_values && lacks_rivals(&own, &visible, seen) && self.seeks_losers(cx) {
                 return self.read_values(cx, store, clock);
             }
-            let known = own.versions.iter().chain(visible.versions.iter().filter(|_| has_values));
+            // A version that only this replica still has must not win a race against its own successor.
+            let current = own.versions.iter().filter(|version| visible.has(version.dot));
+            let known = current.chain(visible.versions.iter().filter(|_| has_values));
             losers = race_losers(conflicts_of(&cx.view, &self.key), known, seen);
         }
         if !self.change.preconditions_hold(&visible, &losers, cx.now.wall) {

@@ -138,6 +138,19 @@ fn context_from_before_a_touch_supersedes_the_value() {
 }
 
 #[test]
+fn context_from_before_a_conditional_write_spares_it() {
+    let mut scene = Scene::of(3);
+    let [a, _, c] = scene.primaries();
+    let context = written(scene.run(a, put("k", "0"))).context;
+    let request = scene.command(a, put("k", "1").only_if(Condition::Exists));
+    assert_eq!(count_winners(&finish(&mut scene, &[request], &[c]).0), 1);
+    // This replica still has the first value.
+    let late = put("k", "2").with_context(&context).with(|options| options.overlap = Overlap::Majority);
+    written(run(&mut scene, c, late));
+    assert_eq!(values(&scene.run(a, get("k"))), ["1", "2"]);
+}
+
+#[test]
 fn replica_that_is_down_gets_a_hint() {
     for nodes in [3, 4] {
         let mut scene = Scene::of(nodes);
