@@ -32,6 +32,9 @@ pub enum ValueType {
     Counter,
 }
 
+/// The settings of a namespace that are stored in the layout. [`Namespace::FIELDS`] has the others.
+pub const SCHEMA_FIELDS: [&str; 3] = ["consistency", "partition_segments", "type"];
+
 /// The settings of a namespace.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct NamespaceRequest {
@@ -66,11 +69,14 @@ impl NamespacePatch {
 }
 
 /// Changes of several namespaces.
-#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NamespaceChanges {
     /// The changes by percent-encoded prefix. Other namespaces are kept.
     pub namespaces: BTreeMap<String, NamespacePatch>,
+    /// The percent-encoded prefixes of namespaces to remove first, if they exist.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub remove: Vec<String>,
     /// Only check the changes, and return the settings that they would lead to.
     #[serde(default)]
     pub dry_run: bool,

@@ -1,8 +1,10 @@
 //! `dunlin namespace`, `dunlin auth`, `dunlin user` and `dunlin token`: per-prefix settings and access control.
 
+use crate::namespace_file::{Apply, Listing};
 use crate::process::consistency::consistency_parser;
 use crate::process::exit::usage;
 use crate::process::password::read_password;
+use crate::process::prefix::new_prefix;
 use crate::process::table::columns;
 use crate::remote::admin::AdminArgs;
 use crate::remote::login::Secret;
@@ -34,8 +36,15 @@ pub(super) enum NamespaceCommand {
     Set(SetNamespace),
     /// Show the settings that apply to a key, and the namespace that each comes from
     Show(ShowSettings),
-    /// List all namespaces
+    /// List all namespaces, with the settings that they have
     List(Listed),
+    /// Print all namespaces as a TOML file for `dunlin namespace apply` and `dunlin dev --namespaces`
+    Export(Listed),
+    /// Make the namespaces match a TOML file, and print the difference
+    ///
+    /// A namespace loses the settings that the file omits. All changes are checked before the first one is made, and the
+    /// command can be repeated.
+    Apply(Apply),
     /// Remove the settings for a key prefix; the keys are not deleted
     Remove(RemoveNamespace),
 }
@@ -262,7 +271,9 @@ impl NamespaceCommand {
         match self {
             Self::Set(set) => set.run(),
             Self::Show(ShowSettings { key, admin }) => admin.print(&namespace_path(&key), settings_table),
-            Self::List(Listed { admin }) => admin.print("/admin/namespaces", namespace_table),
+            Self::List(Listed { admin }) => admin.print("/admin/namespaces", Listing::to_table),
+            Self::Export(Listed { admin }) => admin.print("/admin/namespaces", Listing::to_toml),
+            Self::Apply(apply) => apply.run(),
             Self::Remove(RemoveNamespace { prefix, admin }) => {
                 let Namespaces { namespaces, .. } = admin.request(Method::GET, "/admin/namespaces", None)?;
                 admin.request::<()>(Method::DELETE, &namespace_path(&prefix), None)?;
@@ -289,7 +300,8 @@ impl SetNamespace {
             }
         }
         let set: Value = admin.request(Method::PATCH, &namespace_path(prefix), Some(json!(changes).to_string()))?;
-        admin.show(&set, &namespace_table(&json!({"namespaces": [set], "used_bytes": used_bytes})))?;
+        let listing: Listing = serde_json::from_value(json!({"namespaces": [set], "used_bytes": used_bytes}))?;
+        admin.show(&set, &listing.to_table())?;
         report_reach(admin, prefix, &namespaces)
     }
 
@@ -451,22 +463,6 @@ const SETTINGS: [&str; 12] = [
     "partition-segments",
 ];
 
-const NAMESPACE_COLUMNS: [&str; 14] = [
-    "prefix",
-    "conflicts",
-    "blind_writes",
-    "ttl_ms",
-    "r",
-    "w",
-    "sloppy",
-    "compression",
-    "consistency",
-    "indexes",
-    "used_bytes",
-    "max_bytes",
-    "partition_segments",
-    "type",
-];
 const USER_COLUMNS: [&str; 3] = ["name", "grants", "has_password"];
 const TOKEN_COLUMNS: [&str; 6] = ["id", "grants", "created_at", "expires_at", "created_by", "note"];
 
@@ -489,16 +485,6 @@ fn user_path(name: &str) -> String {
 
 fn namespace_path(prefix: &KeyPrefix) -> String {
     format!("/admin/namespaces/{}", escaped(prefix.as_bytes()))
-}
-
-fn namespace_table(response: &Value) -> String {
-    let mut joined = response.clone();
-    let namespaces = joined.get_mut("namespaces").and_then(Value::as_array_mut).into_iter().flatten();
-    for namespace in namespaces.filter_map(Value::as_object_mut) {
-        let used = namespace.get("prefix").and_then(|prefix| response.get("used_bytes")?.get(prefix.as_str()?));
-        namespace.insert("used_bytes".into(), json!(used));
-    }
-    table(&joined, "namespaces", &NAMESPACE_COLUMNS)
 }
 
 fn settings_table(response: &EffectiveSettings) -> String {
@@ -538,19 +524,6 @@ fn cell(value: Option<&Value>) -> String {
 /// Parses an enum from the name that it has in the HTTP API.
 fn named<T: DeserializeOwned>(text: &str) -> Result<T> {
     Ok(serde_json::from_value(Value::from(text))?)
-}
-
-/// Parses the prefix of a namespace or grant, which users may mistake for a pattern or a URL path.
-fn new_prefix(text: &str) -> Result<KeyPrefix> {
-    if let Some((start, _)) = text.split_once('*') {
-        return Err(anyhow!(
-            "a prefix has no wildcards: use '{start}' for all keys that start with it, or %2A for a literal *"
-        ));
-    }
-    if text.starts_with('/') {
-        eprintln!("warning: '{text}' matches only keys that start with a slash, and the key of /kv/a/b is a/b");
-    }
-    Ok(text.parse()?)
 }
 
 fn new_grant(text: &str) -> Result<Grant> {

@@ -19,6 +19,7 @@ mod data;
 mod dev;
 mod inspect;
 mod man;
+mod namespace_file;
 mod reach;
 mod remote;
 mod serve;

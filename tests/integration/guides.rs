@@ -40,6 +40,12 @@ printf '%s\n' 'begin strong/' 'post strong/a/ x' 'list --delimiter /' 'find x --
 }
 
 #[test]
+fn namespace_file_examples_print_what_the_guide_says() {
+    let cluster = Cluster::start(1, |_| {});
+    assert_eq!(run_examples(include_str!("../../docs/guide/namespace-file.md"), &cluster.urls[0]), 3);
+}
+
+#[test]
 fn large_value_examples_print_what_the_guide_says() {
     let cluster = Cluster::start(1, |_| {});
     assert!(run_examples(include_str!("../../docs/guide/large-values.md"), &cluster.urls[0]) > 5);

@@ -74,7 +74,7 @@ impl StrongOperator {
                 return;
             }
             newest.with_forced_recovery(self.base_revision)
-        } else if SchemaChange::pending_prefix(newest).is_none() {
+        } else if !SchemaChange::is_pending(newest) {
             let schema = KeySchema { is_strong: true, ..KeySchema::own(newest, &KeyPrefix::new(STRONG_PREFIX)) };
             SchemaChange::begin(newest, KeyPrefix::new(STRONG_PREFIX), schema, "{}".into())
         } else if layouts.versions.len() == 1 {

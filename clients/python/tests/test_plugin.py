@@ -53,6 +53,13 @@ def executable(path: Path, commands: str = "") -> str:
     return str(path)
 
 
+def test_node_has_the_namespaces_of_a_file(tmp_path: Path) -> None:
+    (tmp_path / "shop.toml").write_text('[namespaces."orders/"]\nconsistency = "strong"\n')
+    (tmp_path / "pytest.ini").write_text("[pytest]\ndunlin_namespaces = shop.toml\n")
+    test = "def test_strong(dunlin_client):\n    assert dunlin_client.put('orders/1', 'x').revision\n"
+    assert start_pytest(tmp_path, test, "-p", "dunlin.testing").wait() == 0
+
+
 def test_parallel_tests_have_their_own_nodes(tmp_path: Path, nodes: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("DUNLIN_NODE_DATA_DIR", str(tmp_path / "real-data"))
     assert start_pytest(tmp_path, ISOLATED_TESTS, "-n", "2", "-p", "dunlin.testing").wait() == 0

@@ -11,6 +11,8 @@ const MAX_LOG_LENGTH = 10_000;
 export interface ClusterOptions {
   /** The default is 1. */
   nodes?: number;
+  /** The path of a file for `dunlin namespace apply`. */
+  namespaces?: string;
   /** Further arguments of `dunlin dev`. */
   args?: string[];
   /** Settings as environment variables. The nodes inherit no variable that starts with `DUNLIN_`. */
@@ -25,11 +27,12 @@ export interface TemporaryCluster {
 
 /** Starts an empty cluster on free loopback ports, with the binary in `DUNLIN_BINARY`, or else `dunlin` on the `PATH`. */
 export async function temporaryCluster(options: ClusterOptions = {}): Promise<TemporaryCluster> {
-  const { nodes = 1, args = [], env } = options;
+  const { nodes = 1, namespaces, args = [], env } = options;
   const binary = process.env.DUNLIN_BINARY || "dunlin";
   // Those variables can name the data directory or the cluster of a real node.
   const inherited = Object.entries(process.env).filter(([name]) => !name.startsWith("DUNLIN_"));
   const fixed = ["--nodes", `${nodes}`, "--partitions", "16", "--http-port", "0", "--exit-with-parent"];
+  if (namespaces !== undefined) fixed.push(`--namespaces=${namespaces}`);
   // If the whole process group of the tests is killed, `dunlin dev` must survive to delete the data.
   const dev = spawn(binary, ["dev", ...fixed, ...args], {
     env: { ...Object.fromEntries(inherited), ...env },

@@ -99,12 +99,12 @@ impl Patches {
 
     /// Fails if the cluster would refuse the changes.
     pub(crate) async fn check(&self, session: &Session) -> Result<()> {
-        send(session, &NamespaceChanges { namespaces: self.0.clone(), dry_run: true, must_exist: false }).await
+        send(session, &NamespaceChanges { namespaces: self.0.clone(), dry_run: true, ..Default::default() }).await
     }
 
     /// Makes the changes, unless the cluster refuses any of them.
     pub(crate) async fn apply(&self, session: &Session) -> Result<()> {
-        send(session, &NamespaceChanges { namespaces: self.0.clone(), dry_run: false, must_exist: false }).await
+        send(session, &NamespaceChanges { namespaces: self.0.clone(), ..Default::default() }).await
     }
 }
 

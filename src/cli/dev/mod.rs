@@ -12,6 +12,7 @@ mod readiness;
 mod restarted;
 
 use crate::cluster::ShardingFile;
+use crate::namespace_file::NamespaceFile;
 use crate::process::block_on::{block_on, cannot_start};
 use crate::process::consistency::consistency_parser;
 use crate::process::exit::usage;
@@ -21,6 +22,7 @@ use anyhow::{Result, anyhow};
 use directory::{DevDirectory, DevNode};
 use dunlin_api::Consistency;
 use dunlin_host::settings::Durability;
+use dunlin_model::base::KeyPrefix;
 use dunlin_model::ring::Partitioning;
 pub(super) use local::LocalCluster;
 use namespace::DEFAULT_STRONG_PREFIX;
@@ -64,6 +66,9 @@ pub(super) struct Dev {
     /// Strong makes all keys strong, and eventual creates no strong namespace [default: the keys under strong/ are strong]
     #[arg(long, value_parser = consistency_parser())]
     consistency: Option<Consistency>,
+    /// Apply this TOML file before the cluster is ready, like `dunlin namespace apply`
+    #[arg(long, value_name = "FILE")]
+    namespaces: Option<PathBuf>,
     /// Keep keys and values in memory only. A cluster in DIR keeps the mode that it was created with
     #[arg(long)]
     memory: bool,
@@ -78,6 +83,7 @@ impl Dev {
         if sharding.iter().flat_map(ShardingFile::nodes).count() > MAX_NODES as usize {
             return Err(usage(format!("a development cluster can have at most {MAX_NODES} nodes")));
         }
+        let file = self.namespaces.as_deref().map(NamespaceFile::load).transpose().map_err(usage)?;
         let mut home = DevDirectory::open(self.data)?;
         if let Some(count) = self.partitions {
             home.set_partitioning(Partitioning::new(count).map_err(usage)?);
@@ -93,12 +99,17 @@ impl Dev {
             eprintln!("dunlin dev: {warning}");
         }
         let parent = if self.exit_with_parent { Parent::ExitWith } else { Parent::Ignore };
-        block_on(supervise(&nodes, self.consistency, parent)).map_err(|error| cannot_start(&error))?
+        block_on(supervise(&nodes, self.consistency, file.as_ref(), parent)).map_err(|error| cannot_start(&error))?
     }
 }
 
 /// Runs the nodes until a shutdown is requested. Fails if a node exits before the cluster is ready.
-async fn supervise(nodes: &[DevNode], consistency: Option<Consistency>, parent: Parent) -> Result<()> {
+async fn supervise(
+    nodes: &[DevNode],
+    consistency: Option<Consistency>,
+    file: Option<&NamespaceFile>,
+    parent: Parent,
+) -> Result<()> {
     let mut signals = Signals::with_hangups().map_err(|error| anyhow!("cannot install signal handlers: {error}"))?;
     let mut shutdown = pin!(async {
         tokio::select! {
@@ -111,7 +122,7 @@ async fn supervise(nodes: &[DevNode], consistency: Option<Consistency>, parent: 
     let ended = tokio::select! {
         () = &mut shutdown => Startup::Interrupted,
         exited = processes.next_exit() => Startup::NodeExited(exited),
-        prepared = prepare(&client, nodes, consistency) => prepared.map_or_else(Startup::Failed, |()| Startup::Ready),
+        prepared = prepare(&client, nodes, consistency, file) => prepared.map_or_else(Startup::Failed, |()| Startup::Ready),
     };
     // A stopping node would wait for the idle connections of this client.
     drop(client);
@@ -131,20 +142,30 @@ async fn supervise(nodes: &[DevNode], consistency: Option<Consistency>, parent: 
     result
 }
 
-/// Waits until the nodes are ready, and creates the strong namespace.
-async fn prepare(client: &dunlin_client::Client, nodes: &[DevNode], consistency: Option<Consistency>) -> Result<()> {
+/// Waits until the nodes are ready, and creates the namespaces.
+async fn prepare(
+    client: &dunlin_client::Client,
+    nodes: &[DevNode],
+    consistency: Option<Consistency>,
+    file: Option<&NamespaceFile>,
+) -> Result<()> {
     readiness::wait(client, nodes).await;
-    match (nodes.first(), consistency) {
-        (None, _) | (_, Some(Consistency::Eventual)) => Ok(()),
-        (Some(node), Some(Consistency::Strong)) => namespace::create_strong(node, "").await,
-        (Some(node), None) => {
-            // The user did not ask for this namespace, so the cluster is still useful without it.
-            if let Err(reason) = namespace::create_strong(node, DEFAULT_STRONG_PREFIX).await {
-                eprintln!("dunlin dev: {reason}");
-            }
-            Ok(())
-        }
+    let Some(node) = nodes.first() else { return Ok(()) };
+    if consistency == Some(Consistency::Strong) {
+        namespace::create_strong(node, "").await?;
     }
+    if let Some(file) = file {
+        namespace::apply(node, file).await?;
+    }
+    let is_in_file = file.is_some_and(|file| file.contains(&KeyPrefix::new(DEFAULT_STRONG_PREFIX)));
+    // The user did not ask for this namespace, so the cluster is still useful without it.
+    if consistency.is_none()
+        && !is_in_file
+        && let Err(reason) = namespace::create_strong(node, DEFAULT_STRONG_PREFIX).await
+    {
+        eprintln!("dunlin dev: {reason}");
+    }
+    Ok(())
 }
 
 /// The outcome of the startup phase.

@@ -8,6 +8,7 @@ pub(super) mod consistency;
 pub(super) mod exit;
 pub(super) mod optimization;
 pub(super) mod password;
+pub(super) mod prefix;
 pub(super) mod shutdown;
 pub(super) mod state;
 pub(super) mod stdout;

@@ -2,36 +2,34 @@
 
 use super::strong::invalid;
 use crate::protocol::problem::Problem;
-use dunlin_api::{Code, Consistency, NamespaceInfo, NamespacePatch, ValueType};
+use dunlin_api::{Code, Consistency, NamespaceInfo, NamespacePatch, SCHEMA_FIELDS, ValueType};
 use dunlin_core::replication::Failure;
 use dunlin_model::policy::{INHERITS_FIELD, KeyPrefix, Namespace, PolicyEdit};
 use dunlin_model::ring::{KeySchema, Layout, PartitionRuleError};
 use dunlin_service::policies::AccessAdmin;
 use dunlin_service::prefixes::{PrefixAdminError, Switch};
 use serde_json::{Map, Value};
-use std::collections::BTreeMap;
-
-/// The settings that are stored in the layout.
-pub(super) const SCHEMA_FIELDS: [&str; 3] = ["consistency", "partition_segments", "type"];
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Changes that are valid together.
 pub(super) struct NamespacePlan {
-    /// Shorter prefixes come first, so that longer ones inherit their schemas.
+    /// The removals come first. Then shorter prefixes precede longer ones, which inherit their schemas.
     pub(super) switches: Vec<Switch>,
     /// The changed namespaces as they will be.
     pub(super) results: Vec<NamespaceInfo>,
 }
 
 impl NamespacePlan {
-    /// Checks `patches` for a cluster with `layout`, whose namespaces have the own `settings`. `edit` makes the change of
-    /// a policy entry from its fields.
+    /// Checks `removals` and `patches` for a cluster with `layout`, whose namespaces have the own `settings`. `edit` makes
+    /// the change of a policy entry from its fields.
     pub(super) fn new(
         mut layout: Layout,
         mut settings: BTreeMap<KeyPrefix, Namespace>,
+        removals: &BTreeSet<KeyPrefix>,
         patches: BTreeMap<KeyPrefix, NamespacePatch>,
         edit: impl Fn(&KeyPrefix, Map<String, Value>) -> PolicyEdit,
     ) -> Result<NamespacePlan, Problem> {
-        let mut switches = Vec::new();
+        let mut switches = remove(removals, &mut layout, &mut settings)?;
         for (prefix, mut patch) in patches {
             check_names(&patch)?;
             // The entry also gets the schema, because the layout does not record a request for an inherited one.
@@ -47,7 +45,7 @@ impl NamespacePlan {
             switches.push(Switch { settings: Some(edit(&prefix, fields)), ..switch });
         }
         let mut results = Vec::new();
-        for Switch { prefix, .. } in &switches {
+        for Switch { prefix, .. } in switches.iter().skip(removals.len()) {
             let schema = KeySchema::effective(&layout, prefix.as_bytes());
             let is_within = |(inner, _): &(&KeyPrefix, _)| inner.as_bytes().starts_with(prefix.as_bytes());
             for (inner, own) in settings.range(prefix.clone()..).take_while(is_within) {
@@ -63,6 +61,22 @@ impl NamespacePlan {
         }
         Ok(NamespacePlan { switches, results })
     }
+}
+
+/// Takes namespaces out of `layout` and `settings`, and returns the switches that do so.
+fn remove(
+    prefixes: &BTreeSet<KeyPrefix>,
+    layout: &mut Layout,
+    settings: &mut BTreeMap<KeyPrefix, Namespace>,
+) -> Result<Vec<Switch>, PrefixAdminError> {
+    let switches = Vec::from_iter(prefixes.iter().rev().cloned().map(Switch::removal));
+    for switch in &switches {
+        if !switch.is_in(layout) {
+            *layout = switch.schema_after(layout).set_in(layout, &switch.prefix)?;
+        }
+        settings.remove(&switch.prefix);
+    }
+    Ok(switches)
 }
 
 /// `Namespace` ignores unknown fields so that it can read policies from newer nodes. Here they are likely to be typos.

@@ -1,7 +1,7 @@
 //! `/admin/namespaces`.
 
 use super::access::{check_no_wildcard, parse_json, policy_admin};
-use super::namespace_plan::{NamespacePlan, SCHEMA_FIELDS};
+use super::namespace_plan::NamespacePlan;
 use super::strong::invalid;
 use crate::audit::{with_change, without_audit};
 use crate::protocol::problem::Problem;
@@ -9,7 +9,7 @@ use crate::protocol::response::{self, Response};
 use crate::routing::ApiRequest;
 use dunlin_api::{
     Code, Consistency, EffectiveSetting, EffectiveSettings, NamespaceChanges, NamespaceInfo, NamespaceList,
-    NamespacePatch, NamespaceRequest, Namespaces, Role, ValueType,
+    NamespacePatch, NamespaceRequest, Namespaces, Role, SCHEMA_FIELDS, ValueType,
 };
 use dunlin_core::replication::{Options, Sloppiness};
 use dunlin_model::policy::{KeyPrefix, MAX_DOCUMENT_BYTES, Namespace, PolicyEdit};
@@ -56,10 +56,10 @@ pub(super) async fn list_readable_namespaces(request: ApiRequest) -> Result<Resp
     Ok(response::json(StatusCode::OK, &NamespaceList { namespaces }))
 }
 
-/// Change settings of several namespaces
+/// Change or remove several namespaces
 ///
 /// Each namespace changes as with its own PATCH, but all are checked together before the first one changes. Schemas then
-/// change one at a time, so repeat a request that fails after its checks. Without them, the request is atomic.
+/// change in groups, so repeat a request that fails after its checks. Without them, the request is atomic.
 #[utoipa::path(
     patch, path = "/admin/namespaces", tag = "access",
     request_body(content = NamespaceChanges, example = json!({"namespaces": {"logs-": {"ttl_ms": 600000}}, "dry_run": true})),
@@ -68,8 +68,9 @@ pub(super) async fn list_readable_namespaces(request: ApiRequest) -> Result<Resp
 pub(super) async fn update_namespaces(request: ApiRequest) -> Result<Response, Problem> {
     let service = &request.state.service;
     let body = request.read_trusted_body(MAX_DOCUMENT_BYTES).await?;
-    let NamespaceChanges { namespaces, dry_run, must_exist } = parse_json(&body.value)?;
+    let NamespaceChanges { namespaces, remove, dry_run, must_exist } = parse_json(&body.value)?;
     let existing = all_prefixes(service);
+    let removals = remove.iter().map(|text| parse_prefix(text)).collect::<Result<BTreeSet<_>, _>>()?;
     let mut patches = BTreeMap::new();
     for (text, patch) in namespaces {
         check_no_wildcard(&text)?;
@@ -77,12 +78,12 @@ pub(super) async fn update_namespaces(request: ApiRequest) -> Result<Response, P
         if must_exist && !existing.contains(&prefix) {
             return Err(AccessError::NotFound(format!("namespace {prefix:?}")).into());
         }
-        if patches.insert(prefix.clone(), patch).is_some() {
+        if patches.insert(prefix.clone(), patch).is_some() || removals.contains(&prefix) {
             return Err(invalid("namespaces", format!("the prefix {prefix:?} occurs twice")));
         }
     }
-    let change = json!({"namespaces": patches});
-    let NamespacePlan { switches, results } = plan(&request, patches, |prefix, fields| {
+    let change = json!({"namespaces": patches, "removed": removals});
+    let NamespacePlan { switches, results } = plan(&request, &removals, patches, |prefix, fields| {
         // An update loses against a concurrent removal, but needs an entry, which a prefix with only a schema lacks.
         let has_entry = service.authenticator().rules().namespaces.get(prefix).is_some();
         if must_exist && has_entry { PolicyEdit::Update(fields) } else { PolicyEdit::Upsert(fields) }
@@ -92,7 +93,7 @@ pub(super) async fn update_namespaces(request: ApiRequest) -> Result<Response, P
         return Ok(without_audit(response::json(StatusCode::OK, &NamespaceList { namespaces: results })));
     }
     execute(&request, &switches).await?;
-    let namespaces = switches.into_iter().map(|switch| describe(service, switch.prefix)).collect();
+    let namespaces = results.into_iter().map(|planned| describe(service, planned.prefix)).collect();
     Ok(with_change(response::json(StatusCode::OK, &NamespaceList { namespaces }), change))
 }
 
@@ -201,7 +202,8 @@ async fn patch_namespace(request: &ApiRequest, patch: NamespacePatch) -> Result<
     let prefix = prefix(request)?;
     let mut change = patch.0.clone();
     change.retain(|name, _| SCHEMA_FIELDS.contains(&name.as_str()));
-    let plan = plan(request, [(prefix.clone(), patch)].into(), |_, fields| PolicyEdit::Upsert(fields))?;
+    let plan =
+        plan(request, &BTreeSet::new(), [(prefix.clone(), patch)].into(), |_, fields| PolicyEdit::Upsert(fields))?;
     execute(request, &plan.switches).await?;
     let info = describe(&request.state.service, prefix);
     change.extend([("namespace".into(), json!(info.prefix)), ("rules".into(), json!(info.settings))]);
@@ -210,6 +212,7 @@ async fn patch_namespace(request: &ApiRequest, patch: NamespacePatch) -> Result<
 
 fn plan(
     request: &ApiRequest,
+    removals: &BTreeSet<KeyPrefix>,
     patches: BTreeMap<KeyPrefix, NamespacePatch>,
     edit: impl Fn(&KeyPrefix, Map<String, Value>) -> PolicyEdit,
 ) -> Result<NamespacePlan, Problem> {
@@ -218,7 +221,7 @@ fn plan(
     for (prefix, stored) in service.authenticator().rules().namespaces.iter() {
         settings.insert(prefix.clone(), service.core().consistency().applicable(prefix.as_bytes(), stored.clone()));
     }
-    NamespacePlan::new(Layout::clone(&request.state.admin()?.prefixes.layout()), settings, patches, edit)
+    NamespacePlan::new(Layout::clone(&request.state.admin()?.prefixes.layout()), settings, removals, patches, edit)
 }
 
 async fn execute(request: &ApiRequest, switches: &[Switch]) -> Result<(), Problem> {
@@ -226,8 +229,8 @@ async fn execute(request: &ApiRequest, switches: &[Switch]) -> Result<(), Proble
     let access = policy_admin(request)?;
     for switch in switches {
         access.convert_namespaces(&switch.prefix, &node_defaults(service), service.core().consistency()).await?;
-        request.state.admin()?.prefixes.switch(service, switch).await?;
     }
+    request.state.admin()?.prefixes.switch(service, switches).await?;
     // The settings are already in force if this request has changed the schema, but another request may have done that.
     Ok(access.edit_namespaces(switches).await?)
 }

@@ -303,8 +303,7 @@ impl Layout {
 
     /// Returns whether `key` is a client's key whose schema is being changed (freeze rule).
     pub fn is_frozen(&self, key: &Key) -> bool {
-        SchemaChange::frozen_prefix(self)
-            .is_some_and(|prefix| !key.is_internal() && key.as_bytes().starts_with(prefix.as_bytes()))
+        SchemaChange::is_freezing(self) && SchemaChange::affects(self, key)
     }
 
     /// Returns the key with the partition key that the rules give it, if any.

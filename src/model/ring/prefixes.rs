@@ -27,7 +27,7 @@ pub struct KeySchema {
     pub partition_segments: Option<u8>,
 }
 
-/// A change of the schema of one prefix. The prefix accepts no writes until a later layout applies or cancels the change
+/// A change of the schemas of some prefixes. They accept no writes until a later layout applies or cancels the change
 /// (freeze rule).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SchemaChange {
@@ -40,9 +40,15 @@ pub struct SchemaChange {
     policies: String,
     /// False while the change is pending.
     is_applied: bool,
-    /// Whether the prefix of a pending conversion still accepts writes, while its replicas catch up with each other.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    is_catching_up: bool,
+    /// Whether a pending conversion still allows writes, while the replicas catch up with each other. Omitted if false,
+    /// unless `further` follows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    is_catching_up: Option<bool>,
+    /// Other prefixes with their new schemas, which are set in this order. Omitted if empty, as always before cluster
+    /// version 5.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<Vec<Value>>)]
+    further: Vec<(KeyPrefix, KeySchema)>,
 }
 
 /// The strong keys of a cluster. They are part of the layout, so that all nodes switch a prefix at the same version.
@@ -147,6 +153,12 @@ impl KeySchema {
         }
     }
 
+    /// Returns whether this schema only makes the eventual keys of `prefix` strong. The prefix may then have keys.
+    pub fn converts(self, layout: &Layout, prefix: &KeyPrefix) -> bool {
+        let before = KeySchema::own(layout, prefix);
+        layout.decides_conditions() && !before.is_strong && self == KeySchema { is_strong: true, ..before }
+    }
+
     /// Returns the successor of `layout` in which `prefix` has this schema. Only [`SchemaChange`] makes that safe beside
     /// writes. Fails if the schema conflicts with another prefix or exceeds a limit.
     pub fn set_in(self, layout: &Layout, prefix: &KeyPrefix) -> Result<Layout, LayoutError> {
@@ -175,33 +187,42 @@ impl SchemaChange {
         schema: KeySchema,
         policies: String,
     ) -> Result<Layout, LayoutError> {
+        Self::begin_several(layout, (prefix, schema), Vec::new(), policies)
+    }
+
+    /// Like [`Self::begin`], for different prefixes that change together. Any `further` one requires cluster version 5.
+    pub fn begin_several(
+        layout: &Layout,
+        (prefix, schema): (KeyPrefix, KeySchema),
+        further: Vec<(KeyPrefix, KeySchema)>,
+        policies: String,
+    ) -> Result<Layout, LayoutError> {
+        let is_catching_up = if further.is_empty() { None } else { Some(false) };
+        let change = SchemaChange { prefix, schema, policies, is_applied: false, is_catching_up, further };
         let mut next = Self::cancel(layout)?;
-        schema.set_in(&next, &prefix)?;
-        next.schema_change = Some(SchemaChange { prefix, schema, policies, is_applied: false, is_catching_up: false });
+        change.set_in(&next)?;
+        next.schema_change = Some(change);
         next.validate()?;
         Ok(next)
     }
 
-    /// Returns whether the pending change of `layout` only makes eventual keys strong. Its prefix may then have keys.
+    /// Returns whether the pending change of `layout` only [converts](KeySchema::converts) prefixes.
     pub fn is_conversion(layout: &Layout) -> bool {
-        Self::pending(layout).is_some_and(|change| {
-            let before = KeySchema::own(layout, &change.prefix);
-            layout.decides_conditions() && !before.is_strong && change.schema == KeySchema { is_strong: true, ..before }
-        })
+        Self::pending(layout).is_some_and(|change| change.schemas().all(|(prefix, new)| new.converts(layout, prefix)))
     }
 
-    /// Returns `layout` with a pending conversion that does not freeze its prefix yet.
+    /// Returns `layout` with a pending conversion that does not freeze its prefixes yet.
     pub fn catching_up(mut layout: Layout) -> Layout {
         if let Some(change) = &mut layout.schema_change {
-            change.is_catching_up = true;
+            change.is_catching_up = Some(true);
         }
         layout
     }
 
-    /// Returns the successor of `layout` that freezes the prefix of its pending change.
+    /// Returns the successor of `layout` that freezes the prefixes of its pending change.
     pub fn freeze(layout: &Layout) -> Result<Layout, LayoutError> {
-        let Some(change) = Self::pending(layout) else { return Self::cancel(layout) };
-        Self::begin(layout, change.prefix.clone(), change.schema, change.policies.clone())
+        let Some(change) = Self::pending(layout).cloned() else { return Self::cancel(layout) };
+        Self::begin_several(layout, (change.prefix, change.schema), change.further, change.policies)
     }
 
     /// Returns the successor of `layout` that ends its freeze without any change.
@@ -211,18 +232,20 @@ impl SchemaChange {
         Ok(next)
     }
 
-    /// Returns the successor of `layout` in which its pending change is in effect. The frozen prefix must be empty,
+    /// Returns the successor of `layout` in which its pending change is in effect. The frozen prefixes must be empty,
     /// unless the change is a conversion.
     /// `revision_floor` should exceed all revisions so far.
     pub fn apply(layout: &Layout, revision_floor: u64) -> Result<Layout, LayoutError> {
         let Some(change) = Self::pending(layout) else { return Self::cancel(layout) };
-        let SchemaChange { prefix, schema, .. } = change;
-        let mut next = schema.set_in(layout, prefix)?;
+        let mut next = change.set_in(layout)?;
         next.schema_change = Some(SchemaChange { is_applied: true, ..change.clone() });
-        // A key that stops being strong can move to another partition before it becomes strong again.
-        let may_move = KeySchema::own(layout, prefix).partition_segments != schema.partition_segments
-            || !next.is_strong(prefix.as_bytes());
-        if may_move && layout.strong.prefixes.iter().any(|strong| strong.overlaps(prefix)) {
+        let may_move_strong_keys = |(prefix, schema): (&KeyPrefix, KeySchema)| {
+            // A key that stops being strong can move to another partition before it becomes strong again.
+            let may_move = KeySchema::own(layout, prefix).partition_segments != schema.partition_segments
+                || !next.is_strong(prefix.as_bytes());
+            may_move && layout.strong.prefixes.iter().any(|strong| strong.overlaps(prefix))
+        };
+        if change.schemas().any(may_move_strong_keys) {
             let last = layout.partition_keys.revision_floor.max(layout.strong.base_revision);
             next.partition_keys.revision_floor =
                 if revision_floor > last { revision_floor } else { last.saturating_add(FLOOR_MARGIN) };
@@ -230,14 +253,24 @@ impl SchemaChange {
         Ok(next)
     }
 
-    /// Returns the prefix that accepts no writes under `layout`.
-    pub fn frozen_prefix(layout: &Layout) -> Option<&KeyPrefix> {
-        Self::pending(layout).filter(|change| !change.is_catching_up).map(|change| &change.prefix)
+    /// Returns whether `layout` has a change that is neither applied nor cancelled.
+    pub fn is_pending(layout: &Layout) -> bool {
+        Self::pending(layout).is_some()
     }
 
-    /// Returns the prefix whose change is neither applied nor cancelled under `layout`.
-    pub fn pending_prefix(layout: &Layout) -> Option<&KeyPrefix> {
-        Self::pending(layout).map(|change| &change.prefix)
+    /// Returns whether the [pending prefixes](Self::pending_prefixes) accept no writes under `layout`.
+    pub fn is_freezing(layout: &Layout) -> bool {
+        Self::pending(layout).is_some_and(|change| change.is_catching_up != Some(true))
+    }
+
+    /// Returns the prefixes of the pending change of `layout`.
+    pub fn pending_prefixes(layout: &Layout) -> impl Iterator<Item = &KeyPrefix> {
+        Self::pending(layout).into_iter().flat_map(Self::schemas).map(|(prefix, _)| prefix)
+    }
+
+    /// Returns whether `key` is a client's key with one of the [pending prefixes](Self::pending_prefixes).
+    pub fn affects(layout: &Layout, key: &Key) -> bool {
+        !key.is_internal() && Self::pending_prefixes(layout).any(|prefix| key.as_bytes().starts_with(prefix.as_bytes()))
     }
 
     /// Returns the policy entries that every node must merge before it acknowledges `layout`, in JSON.
@@ -249,13 +282,33 @@ impl SchemaChange {
         layout.schema_change.as_ref().filter(|change| !change.is_applied)
     }
 
+    fn schemas(&self) -> impl Iterator<Item = (&KeyPrefix, KeySchema)> {
+        std::iter::once((&self.prefix, self.schema))
+            .chain(self.further.iter().map(|(prefix, schema)| (prefix, *schema)))
+    }
+
+    /// Returns the successor of `layout` with all new schemas.
+    fn set_in(&self, layout: &Layout) -> Result<Layout, LayoutError> {
+        let mut next = self.schema.set_in(layout, &self.prefix)?;
+        for (prefix, schema) in &self.further {
+            next = Layout { version: next.version, ..schema.set_in(&next, prefix)? };
+        }
+        Ok(next)
+    }
+
     pub(super) fn hash(&self, hash: &mut Xxh3) {
-        let KeySchema { is_strong, is_counter, partition_segments } = self.schema;
-        hash.update(&[self.is_applied.into(), is_strong.into(), is_counter.into(), partition_segments.unwrap_or(0)]);
-        hash.update(&(self.prefix.as_bytes().len() as u64).to_le_bytes());
-        hash.update(self.prefix.as_bytes());
+        for (prefix, KeySchema { is_strong, is_counter, partition_segments }) in self.schemas() {
+            hash.update(&[
+                self.is_applied.into(),
+                is_strong.into(),
+                is_counter.into(),
+                partition_segments.unwrap_or(0),
+            ]);
+            hash.update(&(prefix.as_bytes().len() as u64).to_le_bytes());
+            hash.update(prefix.as_bytes());
+        }
         hash.update(self.policies.as_bytes());
-        if self.is_catching_up {
+        if self.is_catching_up == Some(true) {
             hash.update(&[1]);
         }
     }
@@ -482,6 +535,24 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn several_prefixes_are_frozen_and_changed_by_one_layout_each() {
+        let first = layout(4, 1, nodes(1));
+        let begin = |schema| {
+            let further = vec![(KeyPrefix::new("b/"), schema)];
+            SchemaChange::begin_several(&first, (KeyPrefix::new("a/"), STRONG), further, "{}".into()).unwrap()
+        };
+        let counter = KeySchema { is_counter: true, ..KeySchema::default() };
+        let frozen = begin(counter);
+        assert_eq!(["a/1", "b/1", "c/1"].map(|key| frozen.is_frozen(&Key::new(key).unwrap())), [true, true, false]);
+        assert!(SchemaChange::is_conversion(&begin(STRONG)) && !SchemaChange::is_conversion(&frozen));
+        assert_ne!(frozen.hash(), begin(STRONG).hash());
+        assert_eq!(rmp_serde::from_slice::<Layout>(&rmp_serde::to_vec(&frozen).unwrap()).unwrap(), frozen);
+        let active = SchemaChange::apply(&frozen, 0).unwrap();
+        assert_eq!(active.version, first.version + 2);
+        assert!(active.is_strong(b"a/") && active.counters.covers(b"b/"));
     }
 
     #[test]

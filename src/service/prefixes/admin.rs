@@ -1,6 +1,7 @@
 //! Proposes the layouts that change the strong keys, the counters and the partition keys.
 
 use super::error::PrefixAdminError;
+use super::group::Group;
 use super::switch::{Switch, loses_requested_schema};
 use crate::auth::Caller;
 use crate::kv::{KeyValueService, ListRequest, RequestOptions, ServiceError};
@@ -35,6 +36,10 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The time for which a node leaves a freeze to the request that has begun it, and to each node before it.
 const TAKEOVER_DELAY: Duration = Duration::from_secs(3);
 
+/// Maximum number of prefixes that one layout changes. Each node saves the layouts and the policies once for all of them,
+/// but all later layouts have their policy entries, until the next change of a schema.
+const MAX_PREFIXES_PER_CHANGE: usize = 64;
+
 /// Timeout of each request to the other nodes, in milliseconds.
 const STEP_TIMEOUT_MS: u64 = 5_000;
 
@@ -58,20 +63,47 @@ impl PrefixAdmin {
         Self { control, cluster, durability: settings.storage.durability, configured: settings.cluster.consistency }
     }
 
-    /// Changes the schema of a prefix, and returns once its keys are usable. If the prefix has that schema already, the call
-    /// succeeds without changing the other settings.
-    pub async fn switch(&self, service: &KeyValueService, switch: &Switch) -> Result<(), PrefixAdminError> {
-        let prefix = &switch.prefix;
-        let is_committed = || switch.is_in(self.view().layouts.newest());
-        // A change of only the other settings must work in a minority.
-        if switch.is_strong != Some(true) && is_committed() && switch.is_in(self.view().layouts.oldest()) {
-            return Ok(());
+    /// Changes the schemas of different prefixes in this order, and returns once their keys are usable. The other settings
+    /// of a prefix that has its schema already are not changed.
+    pub async fn switch(&self, service: &KeyValueService, switches: &[Switch]) -> Result<(), PrefixAdminError> {
+        let mut rest = switches;
+        while let Some((first, later)) = rest.split_first() {
+            let deadline = Instant::now() + PROPOSAL_TIMEOUT + COMPLETION_TIMEOUT;
+            let was_committed = first.is_in(&self.layout());
+            self.commit(service, first, later, switches).await?;
+            let newest = self.layout();
+            let (made, remaining) = rest.split_at(1 + later.iter().take_while(|next| next.is_in(&newest)).count());
+            rest = remaining;
+            let are_in = |layout: &Layout| made.iter().all(|switch| switch.is_in(layout));
+            let strong = made.iter().find(|switch| switch.is_strong == Some(true));
+            // A change of only the other settings must work in a minority.
+            if strong.is_none() && was_committed && are_in(self.view().layouts.oldest()) {
+                continue;
+            }
+            // Layout changes do not wait for gateways.
+            let is_done = || {
+                let oldest = Arc::clone(self.view().layouts.oldest());
+                (oldest.version >= newest.version || are_in(&oldest)) && self.gateways_have(newest.version)
+            };
+            self.await_completion(service, &strong.unwrap_or(first).prefix, deadline, is_done).await?;
         }
+        Ok(())
+    }
+
+    /// Returns once the newest layout has `switch`, and perhaps some of the `later` ones. The request consists of `all`.
+    async fn commit(
+        &self,
+        service: &KeyValueService,
+        switch: &Switch,
+        later: &[Switch],
+        all: &[Switch],
+    ) -> Result<(), PrefixAdminError> {
+        let is_committed = || switch.is_in(self.view().layouts.newest());
         let started = Instant::now();
         let deadline = started + PROPOSAL_TIMEOUT + COMPLETION_TIMEOUT;
         while !is_committed() {
-            let result = self.try_switch(service, switch).await;
-            let is_pending = SchemaChange::pending_prefix(&self.layout()) == Some(prefix);
+            let result = self.try_switch(service, switch, later, all).await;
+            let is_pending = SchemaChange::pending_prefixes(&self.layout()).any(|prefix| *prefix == switch.prefix);
             match result {
                 // A concurrent request has made the same change, and its client may already be writing.
                 _ if is_committed() => {}
@@ -87,13 +119,7 @@ impl PrefixAdmin {
                 _ => pause().await,
             }
         }
-        let version = self.view().layouts.newest().version;
-        // Layout changes do not wait for gateways.
-        let is_done = || {
-            let oldest = Arc::clone(self.view().layouts.oldest());
-            (oldest.version >= version || switch.is_in(&oldest)) && self.gateways_have(version)
-        };
-        self.await_completion(service, prefix, deadline, is_done).await
+        Ok(())
     }
 
     /// Fails if one of `switches` would be refused at present, when they are made in this order. Changes nothing.
@@ -106,16 +132,16 @@ impl PrefixAdmin {
             if switch.is_in(&layout) {
                 continue;
             }
-            let begun = self.freeze(service, &layout, switch)?;
+            let next = self.layout_after(service, &layout, switch, switches)?;
             if switch.is_strong == Some(true) {
                 self.check_durability(&cluster.view)?;
             }
-            if !switch.keeps_keys(&begun)
+            if !switch.keeps_keys(&layout)
                 && let Some(key) = self.first_key(service, &switch.prefix).await?
             {
                 return Err(PrefixAdminError::NotEmpty(key));
             }
-            layout = Arc::new(switch.schema_after(&layout).set_in(&layout, &switch.prefix)?);
+            layout = Arc::new(next);
         }
         Ok(())
     }
@@ -163,7 +189,7 @@ impl PrefixAdmin {
         // The setting of one node must not convert the keys of a cluster, because that cannot be undone.
         let all_strong = Switch { is_strong: Some(true), needs_empty_prefix: true, ..Switch::default() };
         while self.configured == Consistency::Strong && !self.view().layouts.newest().is_strong(b"") {
-            match self.switch(service, &all_strong).await {
+            match self.switch(service, std::slice::from_ref(&all_strong)).await {
                 Ok(()) => tracing::info!("all keys are strong now"),
                 // This error names a key, which must not reach the log in in-memory mode.
                 Err(PrefixAdminError::NotEmpty(_)) if self.durability == Durability::Memory => {
@@ -206,70 +232,105 @@ impl PrefixAdmin {
         std::future::pending().await
     }
 
-    /// Proposes the next layout on the way to `switch`.
-    async fn try_switch(&self, service: &KeyValueService, switch: &Switch) -> Result<(), PrefixAdminError> {
+    /// Proposes the next layout on the way to `switch`. As many of the `later` ones as possible change with it.
+    async fn try_switch(
+        &self,
+        service: &KeyValueService,
+        switch: &Switch,
+        later: &[Switch],
+        all: &[Switch],
+    ) -> Result<(), PrefixAdminError> {
         let view = self.view();
         let newest = view.layouts.newest();
         if switch.is_in(newest) {
             return Ok(());
         }
-        let mut next = self.freeze(service, newest, switch)?;
-        if SchemaChange::pending_prefix(newest).is_some() {
+        let mut after = self.layout_after(service, newest, switch, all)?;
+        if SchemaChange::is_pending(newest) {
             if let Some(blocked) = self.cluster.borrow().layout_blocked() {
                 return Err(LayoutServiceError::Blocked(blocked).into());
             }
             return self.end_freeze(service, &view).await;
         }
-        if switch.is_strong == Some(true) {
-            self.check_durability(&view)?;
-        }
-        if let Some(key) = self.first_key(service, &switch.prefix).await? {
-            if !switch.keeps_keys(&next) {
-                return Err(PrefixAdminError::NotEmpty(key));
-            }
-            next = SchemaChange::catching_up(next);
-        }
+        let mut group = Group::new(switch, newest, self.kept_key(service, newest, switch).await?.as_ref());
         // The prefix would be unusable until the other change has moved its data.
         if view.layouts.versions.len() > 1 {
             return Err(PrefixAdminError::ChangeInProgress);
         }
-        self.propose(&view, next).await
+        let max_prefixes = if newest.decides_conditions() { MAX_PREFIXES_PER_CHANGE } else { 1 };
+        for next in later {
+            if group.prefix_count() == max_prefixes {
+                break;
+            }
+            if !next.is_in(&after) {
+                let following = self.layout_after(service, &after, next, all)?;
+                if !group.add(Group::new(next, &after, self.kept_key(service, &after, next).await?.as_ref())) {
+                    break;
+                }
+                after = following;
+            }
+        }
+        let policies = Arc::clone(&self.cluster.borrow().policies);
+        let edited = policies.edited(service.now(), view.me, group.edits())?;
+        self.propose(&view, group.begin(newest, json!(edited.changes_since(&policies)).to_string())?).await
     }
 
-    /// Returns the successor of `layout` that begins `switch`.
-    fn freeze(&self, service: &KeyValueService, layout: &Layout, switch: &Switch) -> Result<Layout, PrefixAdminError> {
+    /// Returns the successor of `layout` that has `switch`, which is one of `all`. Does not check the keys.
+    fn layout_after(
+        &self,
+        service: &KeyValueService,
+        layout: &Layout,
+        switch: &Switch,
+        all: &[Switch],
+    ) -> Result<Layout, PrefixAdminError> {
         if self.configured == Consistency::Strong && switch.prefix.is_empty() && switch.is_strong == Some(false) {
             return Err(PrefixAdminError::ConfiguredStrong);
         }
         let cluster = Arc::clone(&self.cluster.borrow());
         let after = switch.schema_after(layout).set_in(layout, &switch.prefix)?;
-        for (inner, _) in service.authenticator().rules().namespaces.iter() {
+        for inner in service.authenticator().rules().namespaces.within(switch.prefix.as_bytes()) {
             let entry = cluster.policies.get(&namespace_entry_name(inner)).unwrap_or_default();
-            if *inner != switch.prefix && loses_requested_schema(inner, entry, layout, &after) {
+            let own = all.iter().find(|own| own.prefix == *inner);
+            if *inner != switch.prefix && loses_requested_schema(inner, entry, own, layout, &after) {
                 return Err(PrefixAdminError::RequestedInside(inner.clone()));
             }
         }
-        let edits = Vec::from_iter(switch.settings.clone().map(|edit| (namespace_entry_name(&switch.prefix), edit)));
-        let edited = cluster.policies.edited(service.now(), cluster.view.me, &edits)?;
-        let policies = json!(edited.changes_since(&cluster.policies)).to_string();
-        Ok(SchemaChange::begin(layout, switch.prefix.clone(), switch.schema_after(layout), policies)?)
+        Ok(after)
+    }
+
+    /// Returns a key that `switch` converts if it follows `layout`. Fails if the keys or the nodes do not allow it.
+    async fn kept_key(
+        &self,
+        service: &KeyValueService,
+        layout: &Layout,
+        switch: &Switch,
+    ) -> Result<Option<KeyPrefix>, PrefixAdminError> {
+        if switch.is_strong == Some(true) {
+            self.check_durability(&self.view())?;
+        }
+        match self.first_key(service, &switch.prefix).await? {
+            Some(key) if !switch.keeps_keys(layout) => Err(PrefixAdminError::NotEmpty(key)),
+            key => Ok(key),
+        }
     }
 
     /// Proposes the next step of the pending change of `view` (freeze rule).
     async fn end_freeze(&self, service: &KeyValueService, view: &View) -> Result<(), PrefixAdminError> {
         let newest = view.layouts.newest();
-        let Some(prefix) = SchemaChange::pending_prefix(newest) else { return Ok(()) };
+        if !SchemaChange::is_pending(newest) {
+            return Ok(());
+        }
         if view.layouts.versions.len() > 1 {
             return Err(PrefixAdminError::ChangeInProgress);
         }
-        let is_frozen = SchemaChange::frozen_prefix(newest).is_some();
+        let is_frozen = SchemaChange::is_freezing(newest);
         let is_conversion = SchemaChange::is_conversion(newest);
         let next = match check_nodes(view) {
             // Writes continue until the node is back.
             Err(_) if is_conversion && is_frozen => SchemaChange::catching_up(SchemaChange::freeze(newest)?),
             Err(_) if is_conversion => return Err(PrefixAdminError::Incomplete),
             Ok(()) if is_conversion && !is_frozen => SchemaChange::freeze(newest)?,
-            Ok(()) if is_conversion || (is_frozen && find_key(service, prefix).await?.is_none()) => {
+            Ok(()) if is_conversion || (is_frozen && are_empty(service, newest).await?) => {
                 SchemaChange::apply(newest, revision_at(service.now()))?
             }
             // While a node is down, no listing can prove that the prefix is empty.
@@ -364,7 +425,7 @@ impl PrefixAdmin {
 
 /// Returns whether all nodes have reached the current step of a pending change.
 fn can_end_freeze(view: &View) -> bool {
-    view.layouts.versions.len() == 1 && SchemaChange::pending_prefix(view.layouts.newest()).is_some()
+    view.layouts.versions.len() == 1 && SchemaChange::is_pending(view.layouts.newest())
 }
 
 fn check_nodes(view: &View) -> Result<(), PrefixAdminError> {
@@ -388,6 +449,16 @@ fn is_transient(error: &PrefixAdminError) -> bool {
 /// The jitter keeps nodes that propose the same change from preempting each other.
 async fn pause() {
     sleep(RETRY_INTERVAL.mul_f64(rand::random_range(0.5..1.5))).await;
+}
+
+/// Returns whether no replica has a key with a pending prefix of `layout`.
+async fn are_empty(service: &KeyValueService, layout: &Layout) -> Result<bool, ServiceError> {
+    for prefix in Vec::from_iter(SchemaChange::pending_prefixes(layout)) {
+        if find_key(service, prefix).await?.is_some() {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Returns the first key with `prefix` on any replica.

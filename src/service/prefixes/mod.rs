@@ -4,6 +4,7 @@
 
 mod admin;
 mod error;
+mod group;
 mod switch;
 
 pub use admin::PrefixAdmin;

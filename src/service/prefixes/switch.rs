@@ -2,7 +2,7 @@
 
 use dunlin_model::base::KeyPrefix;
 use dunlin_model::policy::{PolicyEdit, namespace_entry_name};
-use dunlin_model::ring::{KeySchema, Layout, SchemaChange};
+use dunlin_model::ring::{KeySchema, Layout};
 use serde_json::Value;
 
 /// A request to change the schema of a prefix. A setting that is `None` keeps its value.
@@ -23,9 +23,9 @@ pub struct Switch {
 }
 
 impl Switch {
-    /// Returns whether the prefix may have keys, given the layout that begins this request.
-    pub(super) fn keeps_keys(&self, begun: &Layout) -> bool {
-        !self.needs_empty_prefix && SchemaChange::is_conversion(begun)
+    /// Returns whether the prefix may have keys if this request follows `layout`.
+    pub(super) fn keeps_keys(&self, layout: &Layout) -> bool {
+        !self.needs_empty_prefix && self.schema_after(layout).converts(layout, &self.prefix)
     }
 
     /// Returns the request that removes a namespace.
@@ -68,12 +68,21 @@ impl Switch {
     }
 }
 
-/// Returns whether the namespace `prefix` loses a consistency or type that its policy `entry` has requested.
-pub(super) fn loses_requested_schema(prefix: &KeyPrefix, entry: &str, before: &Layout, after: &Layout) -> bool {
+/// Returns whether the namespace `prefix` loses a consistency or type that its policy `entry` has requested, and that
+/// its `own` switch does not decide anew.
+pub(super) fn loses_requested_schema(
+    prefix: &KeyPrefix,
+    entry: &str,
+    own: Option<&Switch>,
+    before: &Layout,
+    after: &Layout,
+) -> bool {
+    let keeps_consistency = own.is_none_or(|own| own.is_strong.is_none());
+    let keeps_type = own.is_none_or(|own| own.is_counter.is_none());
     let [before, after] = [before, after].map(|layout| KeySchema::effective(layout, prefix.as_bytes()));
     let has_requested = |name: &str, value: &str| {
         serde_json::from_str::<Value>(entry).is_ok_and(|entry| entry.get(name).is_some_and(|found| found == value))
     };
-    (before.is_strong && !after.is_strong && has_requested("consistency", "strong"))
-        || (before.is_counter && !after.is_counter && has_requested("type", "counter"))
+    (before.is_strong && !after.is_strong && keeps_consistency && has_requested("consistency", "strong"))
+        || (before.is_counter && !after.is_counter && keeps_type && has_requested("type", "counter"))
 }

@@ -6,6 +6,7 @@ mod continuous_backup;
 mod drain;
 mod export;
 mod golden;
+mod namespace_file;
 mod namespaces;
 mod restarts;
 mod restore;

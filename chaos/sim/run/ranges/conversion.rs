@@ -155,9 +155,9 @@ fn convert(simulation: &mut Simulation) -> Option<()> {
     let is_strong = |layout: &Layout| layout.is_strong(TABLE_PREFIX.as_bytes());
     let schema = KeySchema { is_strong: true, ..KeySchema::default() };
     let begin = |layout: &Layout| SchemaChange::begin(layout, KeyPrefix::new(TABLE_PREFIX), schema, "{}".into());
-    let is_pending = |layout: &Layout| SchemaChange::pending_prefix(layout).is_some();
+    let is_pending = |layout: &Layout| SchemaChange::is_pending(layout);
     change_layout(simulation, is_pending, |layout| begin(layout).map(SchemaChange::catching_up))?;
-    change_layout(simulation, |layout| SchemaChange::frozen_prefix(layout).is_some(), SchemaChange::freeze)?;
+    change_layout(simulation, SchemaChange::is_freezing, SchemaChange::freeze)?;
     change_layout(simulation, is_strong, |layout| SchemaChange::apply(layout, 0))
 }
 

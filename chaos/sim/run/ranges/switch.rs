@@ -50,9 +50,8 @@ pub(super) fn change_schema(simulation: &mut Simulation, schema: KeySchema) -> O
             }
             Ok(())
         })?;
-        let is_frozen = |layout: &Layout| SchemaChange::frozen_prefix(layout).is_some();
-        let freeze =
-            |layout: &Layout| SchemaChange::begin(layout, KeyPrefix::new(TABLE_PREFIX), schema, policies.clone());
+        let is_frozen = SchemaChange::is_freezing;
+        let freeze = |layout: &Layout| begin(layout, schema, policies.clone());
         let mut is_written = false;
         if attempt == 0 {
             propose(simulation, is_frozen, freeze);
@@ -84,6 +83,16 @@ pub(super) fn change_schema(simulation: &mut Simulation, schema: KeySchema) -> O
     }
     simulation.world.cx.fail(Property::NoResurrection, format!("the deleted keys {keys:?} prevent the switch"));
     None
+}
+
+/// Freezes the table. In every other layout, it is the second prefix of the change.
+fn begin(layout: &Layout, schema: KeySchema, policies: String) -> Result<Layout, LayoutError> {
+    let table = KeyPrefix::new(TABLE_PREFIX);
+    if layout.decides_conditions() && layout.version.is_multiple_of(2) {
+        let unused = (KeyPrefix::new("unused/"), KeySchema::default());
+        return SchemaChange::begin_several(layout, unused, vec![(table, schema)], policies);
+    }
+    SchemaChange::begin(layout, table, schema, policies)
 }
 
 /// Returns a change of a policy that no earlier request has made.

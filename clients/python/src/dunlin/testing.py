@@ -28,10 +28,16 @@ class StartupError(RuntimeError):
     """The `dunlin` binary was not found, or its node did not become ready."""
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    """Declares the plugin's setting."""
+    parser.addini("dunlin_namespaces", "a file for `dunlin namespace apply`, relative to the root directory")
+
+
 @pytest.fixture
-def dunlin_url() -> Iterator[str]:
+def dunlin_url(pytestconfig: pytest.Config) -> Iterator[str]:
     """The URL of a new, empty Dunlin node that only this test uses. The keys under `strong/` are strong."""
-    with temporary_node() as url:
+    file = pytestconfig.getini("dunlin_namespaces")
+    with temporary_node(namespaces=pytestconfig.rootpath / file if file else None) as url:
         yield url
 
 
@@ -43,17 +49,25 @@ def dunlin_client(dunlin_url: str) -> Iterator[Client]:
 
 
 @contextmanager
-def temporary_node(*options: str, env: Mapping[str, str] | None = None, timeout: float = 60) -> Iterator[str]:
+def temporary_node(
+    *options: str,
+    namespaces: str | os.PathLike[str] | None = None,
+    env: Mapping[str, str] | None = None,
+    timeout: float = 60,
+) -> Iterator[str]:
     """Starts a node on a free loopback port, and yields its URL once it is ready. Raises `StartupError` otherwise.
 
     The node stops and its data is deleted at the end of the block, or when this process is killed.
 
     options: further arguments of `dunlin dev`, such as `"--consistency", "strong"`.
+    namespaces: a file for `dunlin namespace apply`.
     env: settings as environment variables. The node does not inherit variables that start with `DUNLIN_`, because they
         can name the data directory or the cluster of a real node.
     timeout: the seconds to wait until the node is ready.
     """
     binary = find_binary()
+    if namespaces is not None:
+        options += (f"--namespaces={os.fspath(namespaces)}",)
     environment = {name: value for name, value in os.environ.items() if not name.startswith("DUNLIN_")}
     environment.update(env or {})
     with (

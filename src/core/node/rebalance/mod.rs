@@ -17,7 +17,7 @@ use crate::control::Ownership;
 use crate::node::context::{AntiEntropyTimer, Context, Effect, Timer};
 use crate::node::local::{Completion, LocalStore, Replica};
 use crate::replication::ClockReport;
-use dunlin_model::base::{Key, NodeId, majority};
+use dunlin_model::base::{NodeId, majority};
 use dunlin_model::causal::DotSet;
 use dunlin_model::ring::{PartitionId, SchemaChange};
 use dunlin_store::Body;
@@ -274,7 +274,9 @@ fn is_converting(cx: &Context, partition: PartitionId) -> bool {
 /// Returns whether a hint or a register has a write that a change of its schema could miss (freeze rule).
 fn has_unstored_frozen_write(cx: &Context, store: &LocalStore) -> bool {
     let newest = cx.view.layouts.newest();
-    let Some(prefix) = SchemaChange::pending_prefix(newest) else { return false };
+    if !SchemaChange::is_pending(newest) {
+        return false;
+    }
     for (partition, replica) in store.replicas() {
         if let Some(register) = &replica.pending_vote().accepted
             && newest.is_primary(partition, cx.me.node)
@@ -284,9 +286,8 @@ fn has_unstored_frozen_write(cx: &Context, store: &LocalStore) -> bool {
             return true;
         }
     }
-    let is_affected = |key: &Key| !key.is_internal() && key.as_bytes().starts_with(prefix.as_bytes());
     store.hints().is_under_review()
-        || store.hints().iter().any(|(_, hint)| is_affected(hint.key()) && hint.is_undelivered())
+        || store.hints().iter().any(|(_, hint)| SchemaChange::affects(newest, hint.key()) && hint.is_undelivered())
 }
 
 /// Returns whether a gained partition is durably incomplete, or a lost partition's clock is durably empty.

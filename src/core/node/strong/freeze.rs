@@ -36,7 +36,7 @@ impl Freeze {
 
     pub(super) fn on_layout_change(&mut self, before: &LiveLayouts, after: &LiveLayouts) {
         self.earlier.retain(|(_, steps)| steps.strong_count() > 0);
-        if after.newest().version != before.newest().version && SchemaChange::frozen_prefix(after.newest()).is_some() {
+        if after.newest().version != before.newest().version && SchemaChange::is_freezing(after.newest()) {
             let steps = std::mem::take(&mut self.admitted);
             self.earlier.push((before.revision, Arc::downgrade(&steps)));
         }
