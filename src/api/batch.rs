@@ -78,8 +78,8 @@ pub enum BatchOperation {
         #[schema(nullable = false)]
         if_none_match: Option<String>,
     },
-    /// Adds to the decimal signed 64-bit value of a strong key or a counter, and returns the new `value`. An absent key
-    /// counts as 0.
+    /// Adds to the decimal signed 64-bit value of a key, or to a field of its JSON value, and returns the sum as `value`. An
+    /// absent key or field counts as 0.
     #[schema(title = "Increment")]
     Increment {
         /// The key, if it is UTF-8.
@@ -88,6 +88,10 @@ pub enum BatchOperation {
         /// Replaces `key` with base64, for bytes that are not UTF-8.
         #[serde(skip_serializing_if = "Option::is_none")]
         key_b64: Option<String>,
+        /// A JSON Pointer such as `/left`. The rest of the value stays as it is.
+        #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+        #[schema(nullable = false, pattern = "^(#|(/([^~/]|~[01])*)*)$")]
+        field: Option<String>,
         /// The number to add. The default is 1.
         #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
         #[schema(nullable = false)]

@@ -1,6 +1,7 @@
 //! The requests and responses of `/txn` and `/transactions`.
 
 use super::batch::{BatchOperation, BatchResult, TimeToLive, bounded_operations, not_null};
+use super::query::QueryCondition;
 use super::timestamp::Timestamp;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -20,7 +21,7 @@ pub struct Txn {
     pub otherwise: Vec<BatchOperation>,
 }
 
-/// A key, and exactly one of `value`, `value_b64`, `revision` and `exists`.
+/// A key, and exactly one of `value`, `value_b64`, `revision`, `exists` and `where`.
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TxnComparison {
@@ -42,6 +43,11 @@ pub struct TxnComparison {
     /// Whether the key has a value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub exists: Option<bool>,
+    /// The conditions of a query, which must all hold for the value. False for an absent key. The list can also be given
+    /// as a string with its JSON text.
+    #[serde(rename = "where", default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Vec<QueryCondition>>, nullable = false, max_items = 32)]
+    pub conditions: Option<String>,
 }
 
 /// The outcome of a one-shot transaction.

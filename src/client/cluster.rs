@@ -290,7 +290,26 @@ impl Cluster {
         parameters: &[(&str, &str)],
         idempotency_key: Option<&str>,
     ) -> Result<i64, RequestError> {
-        let mut request = self.request_for(key, increment(key, by, ttl), idempotency_key);
+        self.increment_at(key, None, by, ttl, parameters, idempotency_key).await
+    }
+
+    /// Like [`Cluster::increment`], for the integer at a JSON Pointer such as `/left`. The rest of the value stays as it
+    /// is. An absent field counts as 0.
+    pub async fn increment_field(&self, key: &[u8], field: &str, by: i64) -> Result<i64, RequestError> {
+        self.increment_at(key, Some(field), by, None, &[], None).await
+    }
+
+    /// Like [`Cluster::increment_once`], for a [`field`](Cluster::increment_field) if one is given.
+    pub async fn increment_at(
+        &self,
+        key: &[u8],
+        field: Option<&str>,
+        by: i64,
+        ttl: Option<TimeToLive>,
+        parameters: &[(&str, &str)],
+        idempotency_key: Option<&str>,
+    ) -> Result<i64, RequestError> {
+        let mut request = self.request_for(key, increment(key, field, by, ttl), idempotency_key);
         for (name, value) in parameters {
             request = request.query(name, value);
         }
@@ -355,6 +374,12 @@ impl Cluster {
     /// Runs a transaction of a lock, which is safe to repeat without an idempotency key.
     pub(super) async fn execute(&self, txn: &Txn) -> Result<TxnResults, RequestError> {
         self.send_txn(Request::raw(Method::POST, "/txn").json(txn)).await
+    }
+
+    /// Runs a transaction that is repeated only with an automatic idempotency key.
+    pub(super) async fn execute_once(&self, txn: &Txn) -> Result<TxnResults, RequestError> {
+        let request = self.shared.automatic_keys.add_to(Request::raw(Method::POST, "/txn").json(txn));
+        self.with_retry_policy(RetryPolicy { in_doubt: InDoubt::Report, ..self.retry }).send_txn(request).await
     }
 
     async fn send_txn(&self, request: Request) -> Result<TxnResults, RequestError> {

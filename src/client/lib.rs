@@ -32,7 +32,7 @@ pub use connection::{
     Client, ClientError, FetchError, IDLE_TIMEOUT, MAX_IDLE_PER_NODE, MAX_RESPONSE_BYTES, RESPONSE_TIMEOUT,
     ResponseBody,
 };
-pub use dunlin_api::{Role, ScopedToken, TimeToLive};
+pub use dunlin_api::{Role, ScopedToken, TimeToLive, TxnResults};
 pub use dunlin_model::base::ClusterId;
 pub use dunlin_model::filter::{JsonText, Operator};
 pub use hyper::header::HeaderName;
@@ -46,5 +46,5 @@ pub use request::{InvalidResponse, Request, Response, escaped, key_path};
 pub use request_error::{Problem, RequestError};
 pub use retry::InDoubt;
 pub use security::Security;
-pub use strong::{Lock, Transaction, TransactionOptions};
+pub use strong::{Lock, OneShot, Transaction, TransactionOptions};
 pub use watch::{Watch, WatchEvent, WatchOptions};

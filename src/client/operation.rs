@@ -40,14 +40,22 @@ pub(super) fn get(key: &[u8]) -> BatchOperation {
     BatchOperation::Get { key: None, key_b64: base64(key) }
 }
 
+pub(super) fn put(key: &[u8], value: &[u8]) -> BatchOperation {
+    put_with(key, value, None, None)
+}
+
 pub(super) fn put_lock(key: &[u8], value: &str, ttl: Duration) -> BatchOperation {
+    put_with(key, value.as_bytes(), Some(LOCK_TYPE), Some(ttl))
+}
+
+fn put_with(key: &[u8], value: &[u8], content_type: Option<&str>, ttl: Option<Duration>) -> BatchOperation {
     BatchOperation::Put {
         key: None,
         key_b64: base64(key),
-        value: Some(value.into()),
-        value_b64: None,
-        content_type: Some(LOCK_TYPE.into()),
-        ttl: Some(ttl.into()),
+        value: None,
+        value_b64: base64(value),
+        content_type: content_type.map(String::from),
+        ttl: ttl.map(TimeToLive::from),
         metadata: BTreeMap::new(),
         headers: BTreeMap::new(),
         context: None,
@@ -67,8 +75,8 @@ pub(super) fn delete_if_present(item: &Item) -> BatchOperation {
     BatchOperation::Delete { key, key_b64, context: None, if_match: Some("*".into()), if_none_match: None }
 }
 
-pub(super) fn increment(key: &[u8], by: i64, ttl: Option<TimeToLive>) -> BatchOperation {
-    BatchOperation::Increment { key: None, key_b64: base64(key), by: Some(by), ttl }
+pub(super) fn increment(key: &[u8], field: Option<&str>, by: i64, ttl: Option<TimeToLive>) -> BatchOperation {
+    BatchOperation::Increment { key: None, key_b64: base64(key), field: field.map(String::from), by: Some(by), ttl }
 }
 
 pub(super) fn touch(key: &[u8], ttl: impl Into<TimeToLive>) -> BatchOperation {

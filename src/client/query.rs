@@ -248,8 +248,7 @@ impl Query {
             ..api::Query::default()
         });
         // The body is assembled as text, because `serde_json` would round large numbers in operands.
-        let conditions: Vec<String> = self.conditions.iter().map(Condition::to_json).collect();
-        let mut body = format!(r#"{{"where":[{}]"#, conditions.join(","));
+        let mut body = format!(r#"{{"where":{}"#, Condition::list_to_json(&self.conditions));
         body.extend(fields.as_object().into_iter().flatten().map(|(name, value)| format!(r#","{name}":{value}"#)));
         Request::raw(Method::POST, QUERY_PATH).body(body + "}").routed_by(&self.prefix)
     }
@@ -377,6 +376,11 @@ impl Condition {
     /// Compares the whole value as a string.
     pub fn on_text(operator: Operator, operand: &str) -> Condition {
         Condition { field: None, operator, operand: operand.into() }
+    }
+
+    /// Returns the text of a `where`.
+    pub(super) fn list_to_json(conditions: &[Condition]) -> String {
+        format!("[{}]", Vec::from_iter(conditions.iter().map(Condition::to_json)).join(","))
     }
 
     fn to_json(&self) -> String {

@@ -24,7 +24,9 @@ impl Operations {
                 Operation::Put(..) => ("put", Role::Write),
                 Operation::Patch(..) => ("patch", Role::Write),
                 Operation::Delete(_) => ("delete", Role::Write),
-                Operation::Update(_, _, Update::Increment(..)) => ("increment", Role::Write),
+                Operation::Update(_, _, Update::Increment(..) | Update::IncrementField(..)) => {
+                    ("increment", Role::Write)
+                }
                 Operation::Update(_, _, Update::Touch(_)) => ("touch", Role::Write),
             };
             if caller.authorize_key(role, operation.key()).is_ok() {

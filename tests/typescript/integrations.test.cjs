@@ -14,7 +14,7 @@ const session = require("express-session");
 
 let cluster, db;
 before(async () => {
-  cluster = await temporaryCluster();
+  cluster = await temporaryCluster({ namespaces: `${__dirname}/namespaces.toml` });
   db = new Dunlin(cluster.urls);
 });
 after(() => cluster.stop());
@@ -28,6 +28,20 @@ async function serve(context, app) {
 
 test("a cluster that cannot start is an error", async () => {
   await assert.rejects(temporaryCluster({ args: ["--no-such-option"] }), /no-such-option/);
+});
+
+test("a transaction takes one from a field if any is left", async () => {
+  const key = "stock/tea";
+  const take = {
+    if: [{ key, where: [{ field: "/left", gt: 2n ** 53n }] }],
+    then: [{ op: "increment", key, field: "/left", by: -1 }],
+  };
+  await db.set(key, { name: "tea", left: 1 });
+  assert.equal(await db.increment(key, 2n ** 53n, { field: "/left" }), 2n ** 53n + 1n);
+  assert.deepEqual(await db.transact(take), { succeeded: true, results: [2n ** 53n] });
+  assert.equal((await db.transact(take)).succeeded, false);
+  await assert.rejects(db.increment(key, 1, { field: "/name" }), { code: "not_incrementable" });
+  await assert.rejects(db.transact({ if: [{ key, where: [{ field: "/left", gt: undefined }] }] }), TypeError);
 });
 
 test("namespaces are set, listed and deleted", async () => {

@@ -122,8 +122,19 @@ def conversion(cluster: Cluster) -> None:
     assert (response.text, response.headers["Dunlin-Consistency"]) == ("kept", "strong")
 
 
+def field_increment(cluster: Cluster) -> None:
+    send(cluster, "POST", "/txn", json={"then": [{"op": "increment", "key": "strong/stock", "field": "/left"}]})
+    assert send(cluster, "GET", "/kv/strong/stock").json() == {"left": 1}
+
+
+def field_comparison(cluster: Cluster) -> None:
+    send(cluster, "PUT", "/kv/strong/compared", json={"left": 1})
+    comparison = {"key": "strong/compared", "where": [{"field": "/left", "ge": 1}]}
+    assert send(cluster, "POST", "/txn", json={"if": [comparison]}).json()["succeeded"]
+
+
 # These are refused until the cluster has the newest version.
-NEW_FEATURES = [eventual_increment, conversion]
+NEW_FEATURES = [eventual_increment, conversion, field_increment, field_comparison]
 
 # These work between nodes of both binaries.
 SHARED_FEATURES = [

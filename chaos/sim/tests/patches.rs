@@ -9,8 +9,9 @@ fn acknowledged_patch_is_applied_once_and_refused_patch_never() {
     for seed in 0..sweep::size(5, 40) {
         counters.merge(&patches(seed).unwrap_or_else(|violations| panic!("seed {seed}: {violations:?}")));
     }
-    assert!(counters.get("patches: acknowledged") > 0);
+    assert!(counters.get("patches: acknowledged") > 0 && counters.get("stock: taken") > 0);
     if sweep::is_exhaustive() {
+        assert!(counters.get("stock: sold out") > 0);
         for event in ["refused", "unknown"] {
             assert!(counters.get(&format!("patches: {event}")) > 0, "{event} is missing from:\n{counters}");
         }

@@ -7,6 +7,7 @@ const MAY_BE_UNDEFINED = [
 ];
 /** The fields in which `null` has a meaning: an absent key for `ifMatch`, and otherwise the JSON value. */
 const MAY_BE_NULL = ["ifMatch", "value", "eq", "ne", "contains"];
+const WHERE_FIELDS = ["field", "eq", "ne", "lt", "le", "gt", "ge", "exists", "contains", "starts_with", "matches"];
 
 /** Excludes arrays and built-in types such as `Date`, `Promise` and `AbortSignal`. */
 function isObject(value: unknown): boolean {
@@ -25,6 +26,10 @@ export function checkFields(fields: object, names: readonly string[]): void {
       throw new TypeError(`${name} is ${value}: ${remedy}`);
     }
   }
+}
+
+export function checkWhere(conditions: readonly object[]): void {
+  for (const condition of conditions) checkFields(condition, WHERE_FIELDS);
 }
 
 export function checkPrefix(prefix: string): void {

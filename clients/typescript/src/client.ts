@@ -252,11 +252,19 @@ export class Dunlin {
     });
   }
 
-  /** Adds to a counter or a decimal value, and returns the sum. `ttl` applies if the key is created. */
-  async increment(key: string, by: number | bigint = 1, options: Expiry & Repeatable = {}): Promise<bigint> {
-    checkFields(options, ["ttl", ...REPEATABLE]);
-    const { ttl, ...others } = options;
-    const { results } = await this.transact({ then: [{ op: "increment", key, by, ttl }] }, others);
+  /**
+   * Adds to a counter or a decimal value, and returns the sum. With a JSON Pointer in `field`, it adds to that integer
+   * and keeps the rest of the value. `ttl` applies if the key is created.
+   */
+  async increment(
+    key: string,
+    by: number | bigint = 1,
+    options: { field?: string } & Expiry & Repeatable = {},
+  ): Promise<bigint> {
+    checkFields(options, ["field", "ttl", ...REPEATABLE]);
+    const { field, ttl, ...others } = options;
+    const target = field === undefined ? { key } : { key, field };
+    const { results } = await this.transact({ then: [{ op: "increment", ...target, by, ttl }] }, others);
     return results[0] as bigint;
   }
 

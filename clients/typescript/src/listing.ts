@@ -1,5 +1,5 @@
 import { BATCH_CONCURRENCY } from "./batch.js";
-import { checkFields } from "./checks.js";
+import { checkWhere } from "./checks.js";
 import { errorOf, OutcomeUnknownError, type Schemas } from "./errors.js";
 import type { Reply } from "./http.js";
 import { stringify } from "./json.js";
@@ -9,13 +9,12 @@ import { readJson, type Transport } from "./transport.js";
 const MAX_PAGE_KEYS = 1000;
 /** The size of a batch determines how long a silent node delays it. */
 const DELETE_BATCH_KEYS = 128;
-const WHERE_FIELDS = ["field", "eq", "ne", "lt", "le", "gt", "ge", "exists", "contains", "starts_with", "matches"];
 
 /** A page can be empty, so only an absent cursor ends the listing. */
 async function* pages(transport: Transport, options: QueryOptions, fields: { values: boolean } | { count: true }) {
   const { prefix, start, end, reverse, where, orderBy, onSkipped, signal } = options;
   if (end === "") throw new TypeError("end is empty: pass a key, or omit it for no upper bound");
-  for (const condition of where ?? []) checkFields(condition, WHERE_FIELDS);
+  checkWhere(where ?? []);
   const query = { ...fields, prefix, start, end, reverse, where, order_by: orderBy, allow_skipped: onSkipped && true };
   let remaining = options.limit ?? Infinity;
   let cursor: string | undefined;

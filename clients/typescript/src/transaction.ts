@@ -1,19 +1,24 @@
-import { checkFields, checkPatch } from "./checks.js";
+import { checkFields, checkPatch, checkWhere } from "./checks.js";
 import { errorOf, type Schemas } from "./errors.js";
 import { stringify } from "./json.js";
-import type { Attributes, Expiry, Repeatable } from "./options.js";
+import type { Attributes, Expiry, Repeatable, Where } from "./options.js";
 import { readJson, type Transport } from "./transport.js";
 import { base64Of, encode, entryOf, exactInteger, serializable, ttlOf, type Entry, type Written } from "./values.js";
 
-/** A key without a value has revision 0. `value` is compared in its encoded form, byte by byte. */
-export type Comparison = { key: string } & ({ exists: boolean } | { revision: bigint | number } | { value: unknown });
+/**
+ * A key without a value has revision 0. `value` is compared in its encoded form, byte by byte. `where` has the
+ * conditions of a query, and is false for an absent key.
+ */
+export type Comparison = { key: string } & (
+  { exists: boolean } | { revision: bigint | number } | { value: unknown } | { where: Where[] }
+);
 
 export type Operation = { key: string } & (
   | { op: "get" | "delete" }
   | ({ op: "set"; value: unknown } & Attributes)
   | ({ op: "patch"; patch: object } & Expiry)
   | { op: "touch"; ttl: number | "none" }
-  | ({ op: "increment"; by?: number | bigint } & Expiry)
+  | ({ op: "increment"; field?: string; by?: number | bigint } & Expiry)
 );
 
 /** Runs `then` if all comparisons are true, and otherwise `else`. All keys must be strong. */
@@ -39,7 +44,7 @@ const OPERATION_FIELDS = new Map([
   ["set", ["value", "ttl", "contentType", "metadata", "headers"]],
   ["patch", ["patch", "ttl"]],
   ["touch", ["ttl"]],
-  ["increment", ["by", "ttl"]],
+  ["increment", ["field", "by", "ttl"]],
 ]);
 
 export async function transact(
@@ -65,7 +70,8 @@ export async function transact(
 }
 
 function comparisonOf(comparison: Comparison): object {
-  checkFields(comparison, ["key", "exists", "revision", "value"]);
+  checkFields(comparison, ["key", "exists", "revision", "value", "where"]);
+  if ("where" in comparison) checkWhere(comparison.where);
   if (!("value" in comparison)) return comparison;
   const { value, ...others } = comparison;
   return { ...others, value_b64: base64Of(encode(value).body) };

@@ -22,7 +22,14 @@ const MAX_BACKOFF_MS = 1000;
 /** The longest `Retry-After` that the client honors. */
 const MAX_RETRY_AFTER_MS = 60_000;
 /** With an idempotency key, these errors are the outcome of all attempts. */
-const OUTCOMES = ["precondition_failed", "not_found", "patch_failed", "test_failed", "not_incrementable"];
+const OUTCOMES = [
+  "precondition_failed",
+  "not_found",
+  "patch_failed",
+  "test_failed",
+  "not_incrementable",
+  "values_skipped",
+];
 /** The statuses with which a proxy refuses to forward a request. */
 const PROXY_REFUSALS = [400, 401, 403, 405, 407, 413, 414, 421, 431];
 

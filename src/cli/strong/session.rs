@@ -29,6 +29,7 @@ post PREFIX VALUE   write a value under a new key that sorts by time, and print 
 patch KEY JSON      apply a JSON Merge Patch (an object) or a JSON Patch (an array), and print the new value
 delete KEY          delete a key
 increment KEY [N]   add N or 1 to a value or a counter, and print the sum; a TTL after N applies to a new key
+increment KEY /F N  the same for a JSON field such as /left; N is optional
 touch KEY TTL       change only the expiry of a key
 list [PREFIX]       print the keys with a prefix; also takes --start, --end, --reverse, --limit, --delimiter and --count
 find VALUE          print the keys with a value; also takes those, --prefix, --where and --order-by, like `dunlin find`
@@ -81,6 +82,10 @@ pub(super) struct Session {
     renew_at: Instant,
 }
 
+fn integer(text: &str) -> Result<i64, CommandError> {
+    text.parse().map_err(|_| CommandError::Usage("expected a signed 64-bit integer"))
+}
+
 impl Session {
     pub(super) fn new(cluster: Cluster) -> Session {
         Session { cluster, open: None, exclusive: None, renew_at: Instant::now() }
@@ -127,6 +132,8 @@ impl Session {
                 Ok(escape::line(&response.body) + "\n")
             }
             ["delete", key] => self.send(Request::delete(key.as_bytes())).await.map(|_| "ok\n".into()),
+            ["increment", key, field] if field.starts_with('/') => self.increment_field(key, field, "1").await,
+            ["increment", key, field, by] if field.starts_with('/') => self.increment_field(key, field, by).await,
             ["increment", key] => self.increment(key, "1", None).await,
             ["increment", key, by] => self.increment(key, by, None).await,
             ["increment", key, by, ttl] => self.increment(key, by, Some(ttl)).await,
@@ -190,11 +197,19 @@ impl Session {
     }
 
     async fn increment(&self, key: &str, by: &str, ttl: Option<&str>) -> Result<String, CommandError> {
-        let by = by.parse().map_err(|_| CommandError::Usage("expected a signed 64-bit integer"))?;
+        let by = integer(by)?;
         let ttl = ttl.map(|text| TimeToLive::from(text.to_owned()));
         let sum = match &self.open {
             Some((transaction, _)) => transaction.increment_with(key.as_bytes(), by, ttl).await?,
             None => self.cluster.increment_with(key.as_bytes(), by, ttl, &[]).await?,
+        };
+        Ok(format!("{sum}\n"))
+    }
+
+    async fn increment_field(&self, key: &str, field: &str, by: &str) -> Result<String, CommandError> {
+        let sum = match &self.open {
+            Some((transaction, _)) => transaction.increment_field(key.as_bytes(), field, integer(by)?).await?,
+            None => self.cluster.increment_field(key.as_bytes(), field, integer(by)?).await?,
         };
         Ok(format!("{sum}\n"))
     }

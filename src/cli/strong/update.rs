@@ -12,14 +12,17 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 use std::process::ExitCode;
 
-/// Add to a decimal value or a counter, and print the sum
+/// Add to a decimal value, a counter or a JSON field, and print the sum
 ///
-/// An absent key counts as 0. The exit status is 3 after a failure, for example if the value or the sum is not a signed
+/// An absent key or field counts as 0. The exit status is 3 after a failure, for example if the value or the sum is not a signed
 /// 64-bit integer. After an unknown outcome, the increment is repeated and counts once, unless the key is a counter.
 #[derive(clap::Args)]
 pub(crate) struct Increment {
     /// The key
     key: OsString,
+    /// Add to the integer at this JSON Pointer, e.g. /left, and keep the rest of the value
+    #[arg(long, value_name = "POINTER")]
+    field: Option<String>,
     /// The number to add
     #[arg(long, default_value_t = 1, allow_negative_numbers = true, value_name = "N")]
     by: i64,
@@ -56,8 +59,10 @@ impl Increment {
             let cluster = self.connection.connect_for(&self.quorum).await?;
             let parameters = Vec::from_iter(self.quorum.parameters());
             let ttl = self.ttl.map(TimeToLive::from);
-            let sum =
-                cluster.increment_once(self.key.as_bytes(), self.by, ttl, &parameters, self.idempotency.key()).await?;
+            let field = self.field.as_deref();
+            let sum = cluster
+                .increment_at(self.key.as_bytes(), field, self.by, ttl, &parameters, self.idempotency.key())
+                .await?;
             print(&format!("{sum}\n"))
         })
     }

@@ -200,7 +200,12 @@ impl Transaction {
 
     /// Like [`Transaction::increment`], with any time to live of the HTTP API, such as `none`.
     pub async fn increment_with(&self, key: &[u8], by: i64, ttl: Option<TimeToLive>) -> Result<i64, RequestError> {
-        operation::sum(self.apply(operation::increment(key, by, ttl)).await?)
+        operation::sum(self.apply(operation::increment(key, None, by, ttl)).await?)
+    }
+
+    /// Like [`Cluster::increment_field`], at the commit. It counts as a read of the key.
+    pub async fn increment_field(&self, key: &[u8], field: &str, by: i64) -> Result<i64, RequestError> {
+        operation::sum(self.apply(operation::increment(key, Some(field), by, None)).await?)
     }
 
     /// Like [`Cluster::touch`], at the commit. It counts as a read of the key.

@@ -4,7 +4,7 @@ use super::{Changes, Explanation, Options, Positions, StrongOutcome, Transaction
 use bytes::Bytes;
 use dunlin_model::base::{HybridTime, Key, NodeId, WallTime};
 use dunlin_model::causal::{ChunkList, Content, DotSet, Filled, WriteMode, bytes_of, has_value};
-use dunlin_model::filter::{Patch, PatchError};
+use dunlin_model::filter::{JSON_CONTENT_TYPE, Patch, PatchError};
 use dunlin_model::policy::Quorum;
 use dunlin_store::{KeyPage, KeyQuery};
 use serde::{Deserialize, Serialize};
@@ -195,20 +195,20 @@ impl ContentPatch {
     /// Returns the patched value of `key` with the attributes of `current`. Fails with [`TransactionError::Patch`].
     pub fn apply(&self, key: &Key, current: Option<&Content>) -> Result<NewContent, TransactionError> {
         let refused = |error| TransactionError::of_patch(key, error);
-        let current = current.ok_or_else(|| refused(PatchError::Absent))?;
-        if current.is_encoded() {
-            return Err(refused(PatchError::Encoded));
-        }
         let too_large = || refused(PatchError::TooLarge(self.max_bytes));
-        let value = self.patch.apply(current.inline_value().ok_or_else(too_large)?).map_err(refused)?;
+        let value = match current {
+            None => self.patch.create().ok_or_else(|| refused(PatchError::Absent))?,
+            Some(current) if current.is_encoded() => return Err(refused(self.patch.refusal_of_encoding())),
+            Some(current) => self.patch.apply(current.inline_value().ok_or_else(too_large)?).map_err(refused)?,
+        };
         if value.len() > self.max_bytes {
             return Err(too_large());
         }
         Ok(NewContent {
             // Caches count only the length of a value, so it must have no spare capacity.
             value: value.into_bytes().into_boxed_slice().into(),
-            content_type: current.content_type.clone(),
-            metadata: current.metadata.clone(),
+            content_type: current.map_or(JSON_CONTENT_TYPE, |current| &current.content_type).to_owned(),
+            metadata: current.map(|current| current.metadata.clone()).unwrap_or_default(),
             expiry: self.expiry,
             chunks: None,
         })

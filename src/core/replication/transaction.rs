@@ -6,13 +6,14 @@ use super::{ContentPatch, Explain, NewContent, Operation, Outcome};
 use bytes::Bytes;
 use dunlin_model::base::limits::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_KEYS, MAX_TRANSACTION_VALUE_BYTES};
 use dunlin_model::base::{Key, KeyPrefix, Keyspace, NodeId, WallTime, shortened_key};
-use dunlin_model::causal::DotSet;
-use dunlin_model::filter::PatchError;
+use dunlin_model::causal::{Content, DotSet, Version};
+use dunlin_model::filter::{Filter, PatchError};
 use dunlin_model::ring::{PartitionId, Partitioning};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -206,6 +207,8 @@ pub enum Comparison {
     Exists,
     /// The precondition of a single write holds.
     Condition(Condition),
+    /// The key has a value that matches, as in a query. Requires cluster version 5.
+    Where(Arc<Filter>),
 }
 
 /// One operation of a one-shot transaction.
@@ -228,7 +231,7 @@ pub enum KeyOperation {
     /// Sets the TTL in milliseconds, or removes it. The key keeps its revision. For an absent key, the outcome is that of
     /// reading it.
     Touch(Option<u64>),
-    /// Changes a JSON value. The outcome is that of reading the new value.
+    /// Changes a JSON value. The outcome is that of reading [`Self::returned`].
     Patch(ContentPatch),
 }
 
@@ -390,7 +393,7 @@ pub enum TransactionError {
     #[error("the caller no longer has the write role for all written keys, so the transaction was aborted")]
     Forbidden,
     /// A patch does not apply to the value of this strong or eventual key.
-    #[error("cannot patch \"{key}\", so nothing was written: {1}", key = shortened_key(.0.as_bytes()))]
+    #[error("cannot change \"{key}\", so nothing was written: {1}", key = shortened_key(.0.as_bytes()))]
     Patch(KeyPrefix, Box<PatchError>),
     /// The idempotency record belongs to another request.
     #[error("the idempotency key was used for a different request; nothing was written")]
@@ -407,6 +410,15 @@ pub enum TransactionError {
         shortened_key(.0.as_bytes())
     )]
     Siblings(KeyPrefix),
+    /// A [`Comparison::Where`] names a value that queries cannot examine.
+    #[error(
+        "the conditions cannot examine the value of \"{}\", because it is above 1 MiB, compressed or invalid JSON; nothing was written",
+        shortened_key(.0.as_bytes())
+    )]
+    Opaque(KeyPrefix),
+    /// The conditions exceed [`dunlin_model::base::limits::MAX_EXAMINED_BYTES`].
+    #[error("the conditions of the transaction examine too many bytes, or a regular expression is too slow")]
+    TooExpensive,
 }
 
 impl TransactionError {
@@ -549,6 +561,15 @@ impl StrongOutcome {
 }
 
 impl KeyOperation {
+    /// Returns what the client gets for the `new` version of a patch or an increment. For a field that is only the sum,
+    /// which fits into any idempotency record.
+    pub(crate) fn returned(&self, new: Version) -> Version {
+        let KeyOperation::Patch(change) = self else { return new };
+        let Some(sum) = change.patch.sum(&new.content.value) else { return new };
+        let content = Content { value: sum.to_owned().into(), ..Content::clone(&new.content) };
+        Version { dot: new.dot, content: content.into() }
+    }
+
     /// Returns an upper bound in bytes on the new data that the operation stores, or `None` if it stores no value.
     pub fn new_bytes(&self) -> Option<usize> {
         match self {

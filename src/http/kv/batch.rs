@@ -1,5 +1,6 @@
 //! `POST /batch`: several operations in one request, each with the result that it would have on its own.
 
+use super::conditions::invalid_at;
 use super::key_response::{KeyResponse, Payload, increment_result};
 use super::parameters::BATCH;
 use super::query::{self, KeyQuery};
@@ -16,7 +17,7 @@ use base64::engine::general_purpose::STANDARD;
 use dunlin_api::{Batch, BatchOperation, BatchResult, BatchResults, Code, Limit, MAX_BATCH_OPERATIONS, TimeToLive};
 use dunlin_core::replication::TransactionError;
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
-use dunlin_model::filter::{Patch, PatchFormat, quote_patches};
+use dunlin_model::filter::{Patch, PatchFormat, Pointer, quote_operands};
 use dunlin_runtime::fairness::{FairSemaphore, Permit};
 use dunlin_service::kv::{
     BatchExecutor, GetRequest, KeyValueService, Operation, OperationReply, Preconditions, RequestOptions, Selection,
@@ -144,9 +145,9 @@ fn count_result(service: &KeyValueService, label: &'static str, result: &BatchRe
     }
 }
 
-/// Parses a batch or a transaction. Only a body in which a patch is not a string needs a second pass.
+/// Parses a batch or a transaction. Only a body in which a patch or a `where` is not a string needs a second pass.
 pub(super) fn parse_body<T: DeserializeOwned>(body: &[u8]) -> serde_json::Result<T> {
-    serde_json::from_slice(body).or_else(|error| serde_json::from_str(&quote_patches(body).ok_or(error)?))
+    serde_json::from_slice(body).or_else(|error| serde_json::from_str(&quote_operands(body).ok_or(error)?))
 }
 
 fn malformed(reason: &str) -> Problem {
@@ -155,7 +156,7 @@ fn malformed(reason: &str) -> Problem {
         {"op": "get", "key": "or key_b64"},
         {"op": "delete", "key": "or key_b64", "...": "context, if_match, if_none_match"},
         {"op": "patch", "key": "or key_b64", "value": "an object or an array", "...": "content_type, ttl, if_match, if_none_match"},
-        {"op": "increment", "key": "or key_b64", "...": "by, ttl"},
+        {"op": "increment", "key": "or key_b64", "...": "field, by, ttl"},
         {"op": "touch", "key": "or key_b64", "ttl": "10m"},
     ]});
     Problem::new(Code::RequestMalformed, format!("invalid batch: {reason}")).allowed(allowed)
@@ -183,9 +184,9 @@ pub(super) fn parse(
                 selection: Selection::All,
             })
         }),
-        BatchOperation::Increment { by, ttl, .. } => key.and_then(|key| {
-            Ok(Operation::Update(key, options, Update::Increment(by.unwrap_or(1), ttl.map(parse_ttl).transpose()?)))
-        }),
+        BatchOperation::Increment { field, by, ttl, .. } => {
+            key.and_then(|key| Ok(Operation::Update(key, options, increment(field, by.unwrap_or(1), ttl)?)))
+        }
         BatchOperation::Touch { ttl, .. } => key.and_then(|key| Ok(Operation::Update(key, options, touch(ttl)?))),
         BatchOperation::Delete { context, if_match, if_none_match, .. } => key.and_then(|key| {
             let preconditions = preconditions(context, if_match, if_none_match)?;
@@ -265,6 +266,12 @@ fn patch(content_type: Option<&str>, text: Vec<u8>) -> Result<Patch, Problem> {
         None => PatchFormat::infer(&text),
     };
     Ok(Patch::new(format, text.into())?)
+}
+
+fn increment(field: Option<String>, by: i64, ttl: Option<TimeToLive>) -> Result<Update, Problem> {
+    let ttl = ttl.map(parse_ttl).transpose()?;
+    let Some(field) = field else { return Ok(Update::Increment(by, ttl)) };
+    Ok(Update::IncrementField(Pointer::try_from(field).map_err(|error| invalid_at("field", error))?, by, ttl))
 }
 
 fn touch(ttl: TimeToLive) -> Result<Update, Problem> {

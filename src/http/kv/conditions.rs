@@ -1,4 +1,4 @@
-//! Parsing of the `where` list of a query.
+//! Parsing of the `where` list of a query or of a comparison.
 
 use crate::protocol::problem::Problem;
 use dunlin_api::Code;
@@ -29,17 +29,17 @@ fn compact_size(operand: &JsonText) -> usize {
 }
 
 impl Conditions {
-    /// Parses the value of `where`. Regular expressions are not compiled yet.
-    pub(crate) fn parse(list: &JsonText) -> Result<Conditions, Problem> {
+    /// Parses the value of a `where`, whose place in the request is `path`. Regular expressions are not compiled yet.
+    pub(crate) fn parse(path: &str, list: &JsonText) -> Result<Conditions, Problem> {
         let Some(list) = list.elements() else {
-            return Err(invalid_at("where", r#"must be a list of conditions, such as [{"field": "/age", "ge": 18}]"#));
+            return Err(invalid_at(path, r#"must be a list of conditions, such as [{"field": "/age", "ge": 18}]"#));
         };
         let mut conditions = Conditions::default();
         for (index, condition) in list.iter().enumerate() {
-            conditions.add(&format!("where[{index}]"), condition)?;
+            conditions.add(&format!("{path}[{index}]"), condition)?;
             if conditions.parsed.len() > MAX_CONDITIONS {
                 return Err(
-                    invalid_at("where", format!("may have at most {MAX_CONDITIONS} conditions")).limit(MAX_CONDITIONS)
+                    invalid_at(path, format!("may have at most {MAX_CONDITIONS} conditions")).limit(MAX_CONDITIONS)
                 );
             }
         }

@@ -94,7 +94,8 @@ impl ListQuery {
         let mut parsed = ListQuery::default();
         let mut cursor = Vec::new();
         parsed.request.options = options;
-        let conditions = fields.remove("where").as_ref().map(Conditions::parse).transpose()?.unwrap_or_default();
+        let conditions =
+            fields.remove("where").map(|list| Conditions::parse("where", &list)).transpose()?.unwrap_or_default();
         if !conditions.parsed.is_empty() {
             parsed.request.filter = Some(Arc::new(Filter { value: None, conditions: conditions.parsed }));
             parsed.field_paths = conditions.field_paths;

@@ -148,6 +148,7 @@ pub(crate) fn transaction_routes() -> Vec<Route> {
                 refusals,
                 PATCH_ERRORS,
                 &[Code::TransactionTooLarge, Code::NotIncrementable, Code::WrongType, Code::IdempotencyKeyReused],
+                &[Code::ValuesSkipped],
             ])
             .headers(&[EXPLAIN]),
         Route::new(TRANSACTIONS, routes!(transactions::begin_transaction))

@@ -1,6 +1,7 @@
 //! `POST /txn`: a one-shot transaction.
 
 use super::batch::{self, KeyFields, decode};
+use super::conditions::{Conditions, invalid_at};
 use super::explain;
 use super::key_response::{KeyResponse, increment_result};
 use super::parameters::TXN;
@@ -18,6 +19,7 @@ use dunlin_api::Role;
 use dunlin_api::{BatchOperation, BatchResult, Code, MAX_BATCH_OPERATIONS, Txn, TxnComparison, TxnResults};
 use dunlin_core::replication::Comparison;
 use dunlin_model::base::Key;
+use dunlin_model::filter::{Filter, MAX_CONDITIONS, Matcher, Operator};
 use dunlin_service::kv::{
     Counters, KeyValueService, Operation, OperationReply, RequestOptions, ServiceError, TransactionRequest,
     TransactionResponse, Transactions, Update, check_idempotent,
@@ -52,7 +54,7 @@ pub(super) async fn run_txn(request: ApiRequest) -> Result<Response, Problem> {
         let detail = format!("each list of a transaction may have at most {max} entries");
         return Err(Problem::new(Code::TransactionTooLarge, detail).limit(max));
     }
-    let comparisons = txn.comparisons.into_iter().enumerate().map(comparison).collect::<Result<Vec<_>, _>>()?;
+    let comparisons = comparisons(txn.comparisons).await?;
     let (then_keys, then) = branch("then", txn.then)?;
     let (else_keys, otherwise) = branch("else", txn.otherwise)?;
     let then_summary = Operations::new(&request.caller, &then);
@@ -76,7 +78,7 @@ pub(super) async fn run_txn(request: ApiRequest) -> Result<Response, Problem> {
             let transactions =
                 Transactions::new(service, &request.caller, &options).with_idempotency_key(idempotency_key);
             (
-                transactions.update(key.clone(), options, *update).await.and_then(as_transaction),
+                transactions.update(key.clone(), options, update.clone()).await.and_then(as_transaction),
                 transactions.into_explanation(),
             )
         }
@@ -128,27 +130,70 @@ fn render(keys: Vec<KeyFields>, executed: TransactionResponse<'_>, service: &Key
 
 fn malformed(reason: &str) -> Problem {
     let allowed = json!({
-        "if": [{"key": "or key_b64", "...": "one of value, value_b64, revision, exists"}],
+        "if": [{"key": "or key_b64", "...": "one of value, value_b64, revision, exists, where"}],
         "then": [{"op": "get, put, patch, delete, increment or touch", "key": "or key_b64", "...": "for put: value or value_b64, content_type, ttl, metadata"}],
         "else": "like then",
     });
     Problem::new(Code::RequestMalformed, format!("invalid transaction: {reason}")).allowed(allowed)
 }
 
-fn comparison((index, given): (usize, TxnComparison)) -> Result<(Key, Comparison), Problem> {
+/// Parses the entries of `if`.
+async fn comparisons(entries: Vec<TxnComparison>) -> Result<Vec<(Key, Comparison)>, Problem> {
+    let mut patterns = Conditions::default();
+    let mut parsed = Vec::new();
+    for (index, entry) in entries.into_iter().enumerate() {
+        parsed.push(comparison(index, entry, &mut patterns)?);
+    }
+    check_patterns(patterns).await?;
+    Ok(parsed)
+}
+
+/// Adds the conditions that have a regular expression to `patterns`.
+fn comparison(index: usize, given: TxnComparison, patterns: &mut Conditions) -> Result<(Key, Comparison), Problem> {
     let invalid = |reason: &dyn std::fmt::Display| malformed(&format!("if[{index}] {reason}"));
-    let TxnComparison { key, key_b64, value, value_b64, revision, exists } = given;
+    let TxnComparison { key, key_b64, value, value_b64, revision, exists, conditions } = given;
     let key = path::parse_key(decode("key", key, key_b64).map_err(|error| invalid(&error))?)?;
-    let comparison = match (value.is_some() || value_b64.is_some(), revision, exists) {
-        (true, None, None) => {
+    let comparison = match (value.is_some() || value_b64.is_some(), revision, exists, conditions) {
+        (true, None, None, None) => {
             Comparison::Value(decode("value", value, value_b64).map_err(|error| invalid(&error))?.into())
         }
-        (false, Some(revision), None) => Comparison::Revision(revision),
-        (false, None, Some(true)) => Comparison::Exists,
-        (false, None, Some(false)) => Comparison::Revision(0),
-        _ => return Err(invalid(&"needs exactly one of value, value_b64, revision and exists")),
+        (false, Some(revision), None, None) => Comparison::Revision(revision),
+        (false, None, Some(true), None) => Comparison::Exists,
+        (false, None, Some(false), None) => Comparison::Revision(0),
+        (false, None, None, Some(list)) => where_comparison(&format!("if[{index}].where"), &list, patterns)?,
+        _ => return Err(invalid(&"needs exactly one of value, value_b64, revision, exists and where")),
     };
     Ok((key, comparison))
+}
+
+fn where_comparison(path: &str, list: &str, patterns: &mut Conditions) -> Result<Comparison, Problem> {
+    let list = list.parse().map_err(|_| invalid_at(path, "must be a list of conditions"))?;
+    let Conditions { parsed, field_paths } = Conditions::parse(path, &list)?;
+    for (condition, field_path) in parsed.iter().zip(field_paths) {
+        if condition.operator == Operator::Matches {
+            patterns.parsed.push(condition.clone());
+            patterns.field_paths.push(field_path);
+        }
+    }
+    // Like a query without conditions, this examines no value.
+    if parsed.is_empty() {
+        return Ok(Comparison::Exists);
+    }
+    Ok(Comparison::Where(Filter { value: None, conditions: parsed }.into()))
+}
+
+/// Compiles the regular expressions of a transaction, which together have the limits of one query.
+async fn check_patterns(Conditions { parsed, field_paths }: Conditions) -> Result<(), Problem> {
+    if parsed.is_empty() {
+        return Ok(());
+    }
+    if parsed.len() > MAX_CONDITIONS {
+        let reason = format!("may have at most {MAX_CONDITIONS} regular expressions");
+        return Err(invalid_at("if", reason).limit(MAX_CONDITIONS));
+    }
+    let compile = move || Matcher::new(Filter { value: None, conditions: parsed }.into()).map(drop);
+    let compiled = tokio::task::spawn_blocking(compile).await.map_err(|_| ServiceError::ShuttingDown)?;
+    compiled.map_err(|error| invalid_at(field_paths.get(error.condition).map_or("if", String::as_str), error))
 }
 
 /// Parses the operations of a branch. Unlike in a batch, one invalid operation rejects the whole request.

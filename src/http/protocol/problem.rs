@@ -7,7 +7,8 @@ use dunlin_core::large::UploadError;
 use dunlin_core::replication::{Failure, TransactionError};
 use dunlin_model::base::KeyPrefix;
 use dunlin_model::base::limits::{
-    MAX_TRANSACTION_BYTES, MAX_TRANSACTION_DEPTH, MAX_TRANSACTION_KEYS, MAX_TRANSACTION_VALUE_BYTES, MAX_UPLOAD_PARTS,
+    MAX_EXAMINED_BYTES, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_DEPTH, MAX_TRANSACTION_KEYS,
+    MAX_TRANSACTION_VALUE_BYTES, MAX_UPLOAD_PARTS,
 };
 use dunlin_model::filter::{PatchError, PatchFormat};
 use dunlin_model::policy::PolicyError;
@@ -192,10 +193,10 @@ impl From<ServiceError> for Problem {
                 let remedy = "send the Dunlin-Context of a read, If-Match, or If-None-Match: * for a new key";
                 Problem::new(Code::PreconditionRequired, format!("{detail}; {remedy}")).not_applied().not_retryable()
             }
-            ServiceError::QuorumOfStrongKey(name) => {
+            ServiceError::QuorumOfStrongKey(name) | ServiceError::FieldNeedsUpgrade(name) => {
                 Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some(name.into()))
             }
-            ServiceError::WriteOfCounter => Problem::new(Code::WrongType, detail).not_applied().not_retryable(),
+            ServiceError::WriteOfCounter | ServiceError::FieldOfCounter => Problem::new(Code::WrongType, detail).not_applied().not_retryable(),
             ServiceError::CounterInTransaction | ServiceError::NeedsUpgrade(_) => Problem::new(Code::NotStrong, detail).not_applied().not_retryable(),
             ServiceError::InvalidReset(_) => {
                 Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some("reset".into()))
@@ -336,6 +337,8 @@ impl From<TransactionError> for Problem {
             }
             TransactionError::TooManyKeys => exceeds(Code::TransactionTooLarge, MAX_TRANSACTION_KEYS),
             TransactionError::TooManyBytes => exceeds(Code::TransactionTooLarge, MAX_TRANSACTION_BYTES),
+            TransactionError::TooExpensive => exceeds(Code::TransactionTooLarge, MAX_EXAMINED_BYTES),
+            TransactionError::Opaque(_) => Problem::new(Code::ValuesSkipped, detail),
             TransactionError::TooDeep => exceeds(Code::TransactionTooLarge, MAX_TRANSACTION_DEPTH),
             TransactionError::ValueTooLarge => exceeds(Code::ValueTooLarge, MAX_TRANSACTION_VALUE_BYTES),
         };
@@ -359,6 +362,7 @@ impl From<PatchError> for Problem {
             PatchError::NotJson | PatchError::Encoded | PatchError::PathMissing(_) => {
                 Problem::new(Code::PatchFailed, detail)
             }
+            PatchError::NotIncrementable(_) => Problem::new(Code::NotIncrementable, detail),
             PatchError::TestFailed(_) => Problem::new(Code::TestFailed, detail),
             PatchError::TooLarge(limit) => Problem::new(Code::ValueTooLarge, detail).limit(limit),
             PatchError::TooExpensive => Problem::new(Code::ValueTooLarge, detail),

@@ -67,6 +67,9 @@ pub const MAX_TRANSACTION_KEYS: usize = 128;
 /// Maximum total size in bytes of the values that a transaction writes, and of those that a one-shot transaction reads.
 pub const MAX_TRANSACTION_BYTES: usize = 4 << 20;
 
+/// Maximum size in bytes of the values that the conditions of a transaction examine. Each condition counts its value.
+pub const MAX_EXAMINED_BYTES: usize = 16 << 20;
+
 /// Maximum size in bytes of a value that a transaction writes.
 pub const MAX_TRANSACTION_VALUE_BYTES: usize = 1 << 20;
 

@@ -61,6 +61,14 @@ pub struct OperandError {
 }
 
 impl Filter {
+    /// Returns the approximate encoded size in bytes.
+    pub fn bytes(&self) -> usize {
+        let sizes = self.conditions.iter().map(|ValueCondition { field, operator, operand }| {
+            field.as_ref().map_or(0, |field| field.as_str().len()) + operator.name().len() + operand.as_str().len()
+        });
+        sizes.sum::<usize>() + self.value.as_ref().map_or(0, Bytes::len)
+    }
+
     /// Returns whether a condition has a regular expression, whose cost is far less predictable than that of the others.
     pub fn has_pattern(&self) -> bool {
         self.conditions.iter().any(|condition| condition.operator == Operator::Matches)

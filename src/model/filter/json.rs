@@ -142,6 +142,16 @@ impl Decimal {
         key
     }
 
+    /// Returns `None` if the number has a fraction, or is out of range.
+    pub(super) fn to_integer(&self) -> Option<i64> {
+        if self.digits.is_empty() {
+            return Some(0);
+        }
+        let zeros = u32::try_from(self.exponent.checked_sub(self.digits.len() as i64)?).ok()?;
+        let magnitude = self.digits.parse::<i128>().ok()?.checked_mul(10_i128.checked_pow(zeros)?)?;
+        i64::try_from(magnitude * i128::from(self.sign)).ok()
+    }
+
     pub(super) fn compare(&self, other: &Decimal) -> Ordering {
         let magnitude = (self.exponent, &self.digits).cmp(&(other.exponent, &other.digits));
         self.sign.cmp(&other.sign).then(if self.sign < 0 { magnitude.reverse() } else { magnitude })

@@ -6,6 +6,7 @@
 //! A [`Patch`] changes a JSON value. It parses and compares JSON as a filter does.
 
 mod condition;
+mod increment;
 mod index;
 mod json;
 mod json_text;
@@ -19,12 +20,13 @@ mod term;
 mod tests;
 
 pub use condition::{Filter, MAX_CONDITIONS, OperandError, Operator, ValueCondition};
+pub use increment::{IncrementError, JSON_CONTENT_TYPE};
 pub use index::{
     IndexDefinition, Lookup, OPAQUE_TERM, entry_header, index_id_of, scope_of, split_entry, split_stored_entry,
 };
 pub use json::MAX_OPERAND_DEPTH;
 pub use json_text::{JsonText, is_json, without_byte_order_mark};
 pub use matcher::{Matcher, PatternError, PatternErrorKind};
-pub use patch::{Patch, PatchError, PatchFormat, quote_patches};
+pub use patch::{Patch, PatchError, PatchFormat, quote_operands};
 pub use pointer::{MAX_POINTER_BYTES, MAX_POINTER_DEPTH, Pointer, PointerError};
 pub use term::{entries_at, order_term, positions_of_tie, tie_of};

@@ -1,19 +1,21 @@
-//! JSON Merge Patch (RFC 7396) and JSON Patch (RFC 6902).
+//! JSON Merge Patch (RFC 7396), JSON Patch (RFC 6902), and increments of fields.
 
+use super::increment::{FieldIncrement, IncrementError};
 use super::json::{Json, MAX_OPERAND_DEPTH};
 use super::json_text::Tokens;
 use super::json_tree::{Expander, Members, Tree, canonical};
-use super::pointer::check_syntax;
+use super::pointer::{Pointer, check_syntax};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// Maximum number of steps in a path, and of nested objects in a merge patch. It bounds all recursion.
 const MAX_PATCH_DEPTH: usize = 128;
 
 /// The language of a patch.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PatchFormat {
     /// JSON Merge Patch (RFC 7396): an object with the members to set, and `null` for those to remove.
     Merge,
@@ -24,9 +26,18 @@ pub enum PatchFormat {
 /// A change of a JSON document. Cheap to clone.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Patch {
-    format: PatchFormat,
+    kind: Kind,
     text: Bytes,
     has_copy: bool,
+}
+
+/// The [`PatchFormat`] of the text, or a change that has no text.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+enum Kind {
+    Merge,
+    Json,
+    /// Requires cluster version 5.
+    Increment(Arc<FieldIncrement>),
 }
 
 /// Why a patch was not applied.
@@ -59,6 +70,9 @@ pub enum PatchError {
     /// The work is out of proportion to the sizes of the value and the patch.
     #[error("the patch copies or traverses too much data; split it, or replace the value with a put")]
     TooExpensive,
+    /// The patch is an increment, which does not apply to the value.
+    #[error(transparent)]
+    NotIncrementable(#[from] IncrementError),
 }
 
 /// An operation of a JSON Patch.
@@ -107,20 +121,46 @@ impl PatchFormat {
 impl Patch {
     /// Validates a patch. Fails with [`PatchError::Invalid`] or [`PatchError::TooExpensive`].
     pub fn new(format: PatchFormat, text: Bytes) -> Result<Patch, PatchError> {
-        let mut has_copy = false;
         match format {
-            PatchFormat::Merge => _ = parse_merge_patch(&mut Expander::for_input(text.len()), &text)?,
+            PatchFormat::Merge => {
+                parse_merge_patch(&mut Expander::for_input(text.len()), &text)?;
+                Ok(Patch { kind: Kind::Merge, text, has_copy: false })
+            }
             PatchFormat::Json => {
-                has_copy =
+                let has_copy =
                     parse_operations(&text)?.iter().any(|operation| matches!(operation.action, Action::Copy { .. }));
+                Ok(Patch { kind: Kind::Json, text, has_copy })
             }
         }
-        Ok(Patch { format, text, has_copy })
+    }
+
+    /// Returns the patch that adds to the integer in `field`, and keeps all other bytes. An absent field counts as 0.
+    pub fn increment(field: Pointer, by: i64) -> Patch {
+        Patch { kind: Kind::Increment(FieldIncrement { field, by }.into()), text: Bytes::new(), has_copy: false }
     }
 
     /// Returns the size of the patch in bytes.
     pub fn bytes(&self) -> usize {
-        self.text.len()
+        self.as_increment().map_or(self.text.len(), FieldIncrement::bytes)
+    }
+
+    /// Returns the document for a key without a value. Only an increment has one.
+    pub fn create(&self) -> Option<String> {
+        self.as_increment().map(FieldIncrement::create)
+    }
+
+    /// Returns the sum in the `document` that an increment has produced, or `None` for another patch.
+    pub fn sum<'a>(&self, document: &'a [u8]) -> Option<&'a str> {
+        Some(self.as_increment()?.sum(std::str::from_utf8(document).ok()?))
+    }
+
+    /// Returns the error for a value that has a stored `Content-Encoding`.
+    pub fn refusal_of_encoding(&self) -> PatchError {
+        self.as_increment().map_or(PatchError::Encoded, |_| IncrementError::NotJson.into())
+    }
+
+    fn as_increment(&self) -> Option<&FieldIncrement> {
+        if let Kind::Increment(increment) = &self.kind { Some(increment) } else { None }
     }
 
     /// Returns whether the patch has a `copy`. Without one, a document grows by at most [`Self::bytes`].
@@ -131,17 +171,17 @@ impl Patch {
     /// Returns the patched document. Values keep their text, and members their order. Only the arrays and objects on the
     /// paths of the patch lose their whitespace. Time and memory are linear in the sizes of the document and the patch.
     pub fn apply(&self, document: &[u8]) -> Result<String, PatchError> {
+        if let Some(increment) = self.as_increment() {
+            return Ok(increment.apply(document)?);
+        }
         let expander = &mut Expander::for_input(document.len() + self.text.len());
         let mut root = Tree::Text(Tokens::of_document(document).ok_or(PatchError::NotJson)?.rest().into());
-        match self.format {
-            PatchFormat::Merge => {
-                let patch = parse_merge_patch(expander, &self.text)?;
-                merge(expander, &mut root, &patch)?;
-            }
-            PatchFormat::Json => {
-                for operation in parse_operations(&self.text)? {
-                    operation.apply(expander, &mut root)?;
-                }
+        if self.kind == Kind::Merge {
+            let patch = parse_merge_patch(expander, &self.text)?;
+            merge(expander, &mut root, &patch)?;
+        } else {
+            for operation in parse_operations(&self.text)? {
+                operation.apply(expander, &mut root)?;
             }
         }
         Ok(root.to_text())
@@ -306,9 +346,10 @@ impl Operation {
     }
 }
 
-/// Rewrites the body of a batch or a transaction, so that each patch that is an object or an array becomes a string with
-/// its text. Deserializing it directly would round its numbers. Returns `None` if the body is not JSON.
-pub fn quote_patches(body: &[u8]) -> Option<String> {
+/// Rewrites the body of a batch or a transaction, so that each patch and each `where` that is an object or an array
+/// becomes a string with its text. Deserializing it directly would round its numbers. Returns `None` if the body is
+/// not JSON.
+pub fn quote_operands(body: &[u8]) -> Option<String> {
     let mut tokens = Tokens::of_document(body)?;
     let mut uncopied = tokens.rest();
     let mut quoted = String::new();
@@ -317,9 +358,9 @@ pub fn quote_patches(body: &[u8]) -> Option<String> {
         match tokens.token() {
             "" => return Some(quoted + uncopied),
             "{" if depth == 2 => {
-                if let Some((patch, rest)) = find_patch(&mut tokens) {
-                    quoted.push_str(uncopied.get(..uncopied.len() - rest.len() - patch.len())?);
-                    quoted.push_str(&Value::from(patch).to_string());
+                if let Some((operand, rest)) = find_operand(&mut tokens) {
+                    quoted.push_str(uncopied.get(..uncopied.len() - rest.len() - operand.len())?);
+                    quoted.push_str(&Value::from(operand).to_string());
                     uncopied = rest;
                 }
             }
@@ -330,20 +371,23 @@ pub fn quote_patches(body: &[u8]) -> Option<String> {
     }
 }
 
-/// Consumes the members of an operation. If it has an unquoted patch, returns that and all text after it.
-fn find_patch<'a>(tokens: &mut Tokens<'a>) -> Option<(&'a str, &'a str)> {
+/// Consumes the members of an operation or a comparison. If it has an unquoted patch or `where`, returns that and all
+/// text after it.
+fn find_operand<'a>(tokens: &mut Tokens<'a>) -> Option<(&'a str, &'a str)> {
     let mut is_patch = false;
     let mut found = None;
+    let mut conditions = None;
     while tokens.has_item() {
         let name = tokens.token();
         let value = tokens.value();
         match name {
             r#""op""# => is_patch = value == r#""patch""#,
             r#""value""# | r#""patch""# if value.starts_with(['{', '[']) => found = Some((value, tokens.rest())),
+            r#""where""# if value.starts_with(['{', '[']) => conditions = Some((value, tokens.rest())),
             _ => {}
         }
     }
-    if is_patch { found } else { None }
+    if is_patch { found } else { conditions }
 }
 
 #[cfg(test)]
@@ -420,7 +464,7 @@ mod tests {
     fn only_the_patches_of_a_batch_are_quoted() {
         let body =
             |patch| format!(r#"{{"ops": [{{"op": "put", "value": [1]}}, {{"value": {patch}, "op": "patch"}}]}}"#);
-        assert_eq!(quote_patches(body(r#"{"a": 1e400}"#).as_bytes()), Some(body(r#""{\"a\": 1e400}""#)));
+        assert_eq!(quote_operands(body(r#"{"a": 1e400}"#).as_bytes()), Some(body(r#""{\"a\": 1e400}""#)));
     }
 
     fn documents() -> impl Strategy<Value = Value> {

@@ -58,8 +58,17 @@ impl Pointer {
 
     /// Returns the field, or `None` if the document lacks it. Of two members with the same name, the last one counts.
     pub(super) fn select(&self, document: &[u8]) -> Result<Option<Json>, NotJson> {
-        let mut tokens = Tokens::of_document(document).ok_or(NotJson)?;
-        Ok(find(&mut tokens, &self.steps).map(|mut field| Json::parse(&mut field, 0)))
+        let (mut field, missing) = self.locate(Tokens::of_document(document).ok_or(NotJson)?);
+        Ok(missing.is_empty().then(|| Json::parse(&mut field, 0)))
+    }
+
+    /// Returns the position of the innermost value on the way to the field, and the steps that this value lacks.
+    pub(super) fn locate<'a>(&self, mut document: Tokens<'a>) -> (Tokens<'a>, &[String]) {
+        find(&mut document, &self.steps)
+    }
+
+    pub(super) fn steps(&self) -> &[String] {
+        &self.steps
     }
 }
 
@@ -106,20 +115,19 @@ pub(super) fn array_index(step: &str) -> Option<usize> {
     step.parse().ok().filter(|_| step == "0" || !step.starts_with(['0', '+']))
 }
 
-/// Consumes one value, and returns the position of the field that `steps` lead to.
-fn find<'a>(tokens: &mut Tokens<'a>, steps: &[String]) -> Option<Tokens<'a>> {
+/// Consumes one value. The result is that of [`Pointer::locate`].
+fn find<'a, 's>(tokens: &mut Tokens<'a>, steps: &'s [String]) -> (Tokens<'a>, &'s [String]) {
+    let mut found = (tokens.clone(), steps);
     let Some((step, rest)) = steps.split_first() else {
-        let start = tokens.clone();
         tokens.skip_value();
-        return Some(start);
+        return found;
     };
     let is_object = match tokens.token() {
         "{" => true,
         "[" => false,
-        _ => return None,
+        _ => return found,
     };
     let index = array_index(step);
-    let mut found = None;
     let mut position = 0;
     while tokens.has_item() {
         let is_step = if is_object { unescape(tokens.token()) == step.as_bytes() } else { index == Some(position) };

@@ -50,6 +50,12 @@ pub enum ServiceError {
         shortened_key(.0.as_bytes())
     )]
     NeedsUpgrade(KeyPrefix),
+    /// Under cluster version 4, a request has this field.
+    #[error("{0} needs cluster version 5; run `dunlin cluster upgrade`")]
+    FieldNeedsUpgrade(&'static str),
+    /// An increment of a counter has a field.
+    #[error("the key is a counter, which has no fields; omit field, or increment another key")]
+    FieldOfCounter,
     /// The request has an idempotency key, which cannot be honored for this reason.
     #[error("{0}")]
     IdempotencyUnsupported(&'static str),

@@ -5,9 +5,9 @@ use super::request::RequestOptions;
 use crate::auth::Caller;
 use dunlin_api::Consistency;
 use dunlin_core::replication::{
-    Command, InteractiveOperation, InteractiveRequest, Outcome, StrongCommand, StrongOperation, TransactionId,
+    Command, Failure, InteractiveOperation, InteractiveRequest, Outcome, StrongCommand, StrongOperation, TransactionId,
 };
-use dunlin_model::base::{Key, WallTime};
+use dunlin_model::base::{ClusterVersion, Key, WallTime};
 use dunlin_runtime::handle::{ConsistencyMap, CoreHandle, KeySchema};
 
 /// Fails unless a write of each of `keys` can have an idempotency key.
@@ -28,6 +28,17 @@ pub fn check_idempotent<'k>(
         }
     }
     Ok(())
+}
+
+/// Fails unless all nodes understand the request field `name`, which cluster version 5 has introduced.
+pub(super) fn check_upgraded(core: &CoreHandle, name: &'static str) -> Result<(), ServiceError> {
+    if core.consistency().has_version(ClusterVersion::V5) {
+        Ok(())
+    } else if core.consistency().is_outdated() {
+        Err(failed(Failure::NotReady, core, None))
+    } else {
+        Err(ServiceError::FieldNeedsUpgrade(name))
+    }
 }
 
 /// Returns the time at which the front end evaluates expiry. For a strong key only the core does, because this node's

@@ -83,10 +83,12 @@ pub enum Operation {
 }
 
 /// An atomic change of a strong key.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub enum Update {
     /// Adds to a decimal value. The TTL, or else that of the namespace, applies if the key is created.
     Increment(i64, Option<Ttl>),
+    /// Like `Increment`, for an integer within a JSON value.
+    IncrementField(Pointer, i64, Option<Ttl>),
     /// Changes only the expiry, to a TTL in milliseconds or to none.
     Touch(Option<u64>),
 }

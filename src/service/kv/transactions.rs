@@ -1,17 +1,16 @@
 //! One-shot and interactive transactions on strong keys.
 
-use super::Ttl;
 use super::attributes::content_patch;
 use super::counters::{Counters, MAX_COUNTER_BYTES};
 use super::error::{ServiceError, failed};
 use super::idempotency::run_recorded;
 use super::key_value::KeyValueService;
-use super::mode::{Mode, Session, check_idempotent, unexpected};
+use super::mode::{Mode, Session, check_idempotent, check_upgraded, unexpected};
 use super::preconditions::{Preconditions, WriteKind};
 use super::request::{Operation, RequestOptions, Update, WriteRequest};
 use super::response::{ConditionMode, OperationReply, ReadResponse, Reply, WriteResponse};
 use super::spans::CallSpans;
-use super::updates::update_eventual;
+use super::updates::{operation_of, update_eventual};
 use crate::auth::{ACCESS_CHECK_INTERVAL, AccessDenied, Caller, Credential};
 use crate::usage::QuotaError;
 use dunlin_api::{Consistency, Role};
@@ -100,6 +99,9 @@ impl<'a> Transactions<'a> {
     pub async fn execute(&self, request: TransactionRequest) -> Result<TransactionResponse<'a>, ServiceError> {
         let TransactionRequest { comparisons, then, otherwise } = request;
         comparisons.iter().try_for_each(|(key, _)| self.authorize_key(Role::Read, key))?;
+        if comparisons.iter().any(|(_, comparison)| matches!(comparison, Comparison::Where(_))) {
+            check_upgraded(self.service.core(), "where")?;
+        }
         let comparisons = comparisons.into_iter().map(|(key, check)| (self.service.place(key), check)).collect();
         let then = self.branch(then)?;
         let otherwise = self.branch(otherwise)?;
@@ -134,7 +136,7 @@ impl<'a> Transactions<'a> {
             Operation::Put(request, ..) => (request, WriteKind::Put),
             Operation::Patch(request, ..) => (request, WriteKind::Patch),
             Operation::Delete(request) => (request, WriteKind::Delete),
-            Operation::Update(key, options, update) => return self.update(key.clone(), *options, *update).await,
+            Operation::Update(key, options, update) => return self.update(key.clone(), *options, update.clone()).await,
             Operation::Get(get) => return Ok(OperationReply::Read(self.service.get(self.caller, get.clone()).await)),
         };
         let write = self.service.prepare_write(self.caller, request.clone(), kind)?;
@@ -461,17 +463,7 @@ impl<'a> Transactions<'a> {
             Operation::Get(get) => (Role::Read, get.key, get.preconditions, KeyOperation::Get),
             Operation::Delete(delete) => (Role::Write, delete.key, delete.preconditions, KeyOperation::Delete),
             Operation::Update(key, _, update) => {
-                let operation = match update {
-                    Update::Increment(by, ttl) => KeyOperation::Increment {
-                        by,
-                        ttl_ms: ttl.unwrap_or(Ttl::Keep).of_new_key(self.service.default_ttl_ms(&key)),
-                    },
-                    Update::Touch(_) if self.service.is_counter(&key) => {
-                        self.caller.authorize_key(Role::Write, &key)?;
-                        return Err(ServiceError::WriteOfCounter);
-                    }
-                    Update::Touch(ttl_ms) => KeyOperation::Touch(ttl_ms),
-                };
+                let operation = operation_of(self, &key, update)?;
                 (Role::Write, key, Preconditions::default(), operation)
             }
             Operation::Patch(write, patch, ttl) => {

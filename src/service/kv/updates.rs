@@ -1,19 +1,45 @@
 //! Increments, touches and writes with an idempotency key, for eventual keys that are not counters.
 
+use super::attributes::Ttl;
 use super::counters::Counters;
 use super::error::{ServiceError, failed};
 use super::idempotency::run_recorded;
 use super::key_value::PreparedWrite;
-use super::mode::check_idempotent;
+use super::mode::{check_idempotent, check_upgraded};
+use super::request::Update;
 use super::transactions::Transactions;
 use crate::usage::QuotaError;
+use dunlin_api::Role;
 use dunlin_core::replication::{
-    Condition, Failure, KeyOperation, KeyUpdate, Options, Outcome, StrongOperation, TransactionError,
+    Condition, ContentPatch, Failure, IfAbsent, KeyOperation, KeyUpdate, NewExpiry, Options, Outcome, StrongOperation,
+    TransactionError,
 };
 use dunlin_model::base::{Key, KeyPrefix};
-use dunlin_model::filter::PatchError;
+use dunlin_model::filter::{Patch, PatchError};
 use dunlin_runtime::usage::{Charge, with_charges};
 use std::collections::BTreeSet;
+
+/// Returns the core's operation for an `update` of any key. Fails if the key is a counter that does not support it.
+pub(super) fn operation_of(api: &Transactions<'_>, key: &Key, update: Update) -> Result<KeyOperation, ServiceError> {
+    let service = api.service;
+    let ttl_of_new_key = |ttl: Option<Ttl>| ttl.unwrap_or(Ttl::Keep).of_new_key(service.default_ttl_ms(key));
+    // An error must not reveal the type of a key to others.
+    api.caller.authorize_key(Role::Write, key)?;
+    match update {
+        Update::Increment(by, ttl) => Ok(KeyOperation::Increment { by, ttl_ms: ttl_of_new_key(ttl) }),
+        Update::IncrementField(..) if service.is_counter(key) => Err(ServiceError::FieldOfCounter),
+        Update::IncrementField(field, by, ttl) => {
+            check_upgraded(service.core(), "field")?;
+            Ok(KeyOperation::Patch(ContentPatch {
+                patch: Patch::increment(field, by),
+                expiry: NewExpiry::Keep(IfAbsent { ttl_ms: ttl_of_new_key(ttl) }),
+                max_bytes: service.max_inline_value_bytes(),
+            }))
+        }
+        Update::Touch(_) if service.is_counter(key) => Err(ServiceError::WriteOfCounter),
+        Update::Touch(ttl_ms) => Ok(KeyOperation::Touch(ttl_ms)),
+    }
+}
 
 /// Executes an authorized operation with the preconditions and options of `write`, and with the idempotency key if there is one.
 pub(super) async fn update_eventual(

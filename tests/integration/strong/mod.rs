@@ -5,6 +5,7 @@ mod clients;
 mod counters;
 mod dead_ends;
 mod faults;
+mod fields;
 mod fixture;
 mod keys;
 mod lost_commits;

@@ -77,7 +77,7 @@ fn run_stages(simulation: &mut Simulation) -> Option<()> {
             cluster.until_success(async |node| node.write(&key, Some("old".into()), None, all).await).await;
             contexts.push(cluster.until_success(async |node| node.get(&key, all).await).await.context);
         }
-        Ok((create(&cluster, &format!("{TABLE_PREFIX}patched")).await, contexts))
+        Ok((create(&cluster, &format!("{TABLE_PREFIX}patched"), "[]").await, contexts))
     })?;
     let has_faults = simulation.world.cx.random().chance(0.7);
     if has_faults {

@@ -4,6 +4,7 @@ mod conversion;
 mod locality;
 mod patches;
 mod stages;
+mod stock;
 mod switch;
 
 pub use conversion::conversion;

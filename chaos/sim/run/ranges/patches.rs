@@ -1,6 +1,7 @@
 //! Clients that append unique numbers to a JSON array, which shows every lost or repeated patch.
 
 use super::stages::{config, create_namespace};
+use super::stock::{check_sale, sell};
 use crate::checkers::{Property, Violation};
 use crate::config::RunConfig;
 use crate::engine::{Counters, Verbosity};
@@ -45,12 +46,14 @@ fn run_stages(simulation: &mut Simulation) -> Option<()> {
     simulation.run_for(STARTUP_TIME);
     create_namespace(simulation)?;
     simulation.start_activity();
+    let sale = sell(simulation)?;
     let mut races = Vec::new();
     for number in 0..FAULTY_KEYS {
         races.push(race(simulation, number, INTERVAL)?);
     }
     simulation.heal();
     simulation.converge();
+    check_sale(simulation, sale)?;
     for (key, outcomes) in races {
         check(simulation, key, &outcomes)?;
     }
@@ -70,7 +73,7 @@ fn run_stages(simulation: &mut Simulation) -> Option<()> {
 fn race_with_plain_write(simulation: &mut Simulation, number: usize) -> Option<()> {
     let is_put = number.is_multiple_of(2);
     let (outcome, shown) = run_script(simulation, "racing", async move |cluster| {
-        let key = create(&cluster, &format!("{FIRST_GROUP}plain{number}")).await;
+        let key = create(&cluster, &format!("{FIRST_GROUP}plain{number}"), "[]").await;
         let node = cluster.connect_to_any()?;
         let content = is_put.then(|| NewContent { value: "[null]".into(), ..NewContent::default() });
         let operation = Operation::Write { content, seen: None, condition: Condition::Always };
@@ -93,14 +96,14 @@ fn race_with_plain_write(simulation: &mut Simulation, number: usize) -> Option<(
 /// Creates a key, to which each client appends its index. Returns the key and the outcome of each client.
 fn race(simulation: &mut Simulation, number: usize, interval: Duration) -> Option<(Key, Vec<Outcome>)> {
     run_script(simulation, "patching", async move |cluster| {
-        let key = create(&cluster, &format!("{FIRST_GROUP}{number}")).await;
+        let key = create(&cluster, &format!("{FIRST_GROUP}{number}"), "[]").await;
         let outcomes = join_all((0..CLIENTS).map(|client| append(&cluster, &key, client, interval))).await;
         Ok((key, outcomes))
     })
 }
 
-pub(super) async fn create(cluster: &ClusterIo, name: &str) -> Key {
-    let content = Some(NewContent { value: "[]".into(), ..NewContent::default() });
+pub(super) async fn create(cluster: &ClusterIo, name: &str, value: &str) -> Key {
+    let content = Some(NewContent { value: value.to_owned().into(), ..NewContent::default() });
     let put = Operation::Write { content, seen: None, condition: Condition::Absent };
     let created = cluster.until_success(async |node| {
         let key = node.key(name.as_bytes());

@@ -142,7 +142,13 @@ class AsyncClient(Connection):
         return await self._run(self._operations.delete_prefix(prefix, progress))
 
     async def increment(
-        self, key: str | bytes, by: int = 1, *, ttl: PutTtl | None = None, idempotency_key: str | None = None
+        self,
+        key: str | bytes,
+        by: int = 1,
+        *,
+        field: str | None = None,
+        ttl: PutTtl | None = None,
+        idempotency_key: str | None = None,
     ) -> int:
         """Adds to the decimal value of a key or to a counter, and returns the sum. An absent key counts as 0.
 
@@ -151,11 +157,12 @@ class AsyncClient(Connection):
 
         Raises `NotIncrementable` if the value or the sum is not a signed 64-bit integer.
 
+        field: a JSON Pointer such as `/left`, to add to that integer and keep the rest of a JSON value.
         ttl: the time to live if the key is created. An existing key keeps its expiry.
         idempotency_key: as for `put`.
         """
         operations = self._operations.with_idempotency_key(idempotency_key)
-        return cast(int, await self._run(operations.apply(Increment(key, by, ttl))))
+        return cast(int, await self._run(operations.apply(Increment(key, by, ttl, field))))
 
     async def patch(
         self,

@@ -143,7 +143,13 @@ class Client(Connection):
         return self._run(self._operations.delete_prefix(prefix, progress))
 
     def increment(
-        self, key: str | bytes, by: int = 1, *, ttl: PutTtl | None = None, idempotency_key: str | None = None
+        self,
+        key: str | bytes,
+        by: int = 1,
+        *,
+        field: str | None = None,
+        ttl: PutTtl | None = None,
+        idempotency_key: str | None = None,
     ) -> int:
         """Adds to the decimal value of a key or to a counter, and returns the sum. An absent key counts as 0.
 
@@ -152,11 +158,12 @@ class Client(Connection):
 
         Raises `NotIncrementable` if the value or the sum is not a signed 64-bit integer.
 
+        field: a JSON Pointer such as `/left`, to add to that integer and keep the rest of a JSON value.
         ttl: the time to live if the key is created. An existing key keeps its expiry.
         idempotency_key: as for `put`.
         """
         operations = self._operations.with_idempotency_key(idempotency_key)
-        return cast(int, self._run(operations.apply(Increment(key, by, ttl))))
+        return cast(int, self._run(operations.apply(Increment(key, by, ttl, field))))
 
     def patch(
         self,

@@ -8,7 +8,7 @@ from dataclasses import KW_ONLY, dataclass
 from types import EllipsisType
 from typing import Any, TypeAlias
 
-from ._translation import bytes_field
+from ._translation import bytes_field, where_of
 from .values import Folder, check_type, key_bytes, key_text
 
 Where: TypeAlias = Iterable[Mapping[str, object]]
@@ -46,9 +46,7 @@ class Listing:
         check_type("the value to find", self.value, (str, bytes, bytearray, memoryview, EllipsisType), "str or bytes")
         if self.end is not ... and not key_bytes(self.end):
             raise ValueError("end is empty: pass a key, or omit it for no upper bound")
-        self.where = [*self.where]
-        for condition in self.where:
-            check_type("an item of where", condition, Mapping, 'a mapping, as in [{"field": "/age", "ge": 18}]')
+        self.where = where_of(self.where)
         check_type("reverse", self.reverse, bool, "bool")
         if self.limit is not None:
             check_type("limit", self.limit, int, "int")
@@ -72,7 +70,7 @@ class Listing:
 
     def body(self, page_size: int) -> dict[str, Any]:
         """Returns the body of `POST /query` for the next page."""
-        body: dict[str, Any] = {"where": [dict(condition) for condition in self.where]} if self.where else {}
+        body: dict[str, Any] = {"where": self.where} if self.where else {}
         for name, given in self._fields(page_size).items():
             body |= bytes_field(name, given) if isinstance(given, bytes) else {name: given}
         if self.value is not ...:

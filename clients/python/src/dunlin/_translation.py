@@ -6,7 +6,7 @@ import base64
 import json
 import math
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from datetime import datetime, timedelta, timezone
 from email.utils import parsedate_to_datetime
 from types import NoneType
@@ -188,6 +188,9 @@ def batch_item_of(operation: Operation) -> dict[str, Any]:
         return {"op": "touch", **item, **ttl_field(operation.ttl)}
     if isinstance(operation, Increment):
         check_type("by", operation.by, int, "int")
+        if operation.field is not None:
+            check_type("field", operation.field, str, "str")
+            item["field"] = operation.field
         return {"op": "increment", **item, **ttl_field(operation.ttl), "by": operation.by}
     headers = conditions(operation)
     members = {"dunlin-context": "context", "if-match": "if_match", "if-none-match": "if_none_match"}
@@ -200,11 +203,21 @@ def batch_item_of(operation: Operation) -> dict[str, Any]:
     return {"op": "put", **item, "value_b64": _base64(body_of(operation.value))}
 
 
+def where_of(conditions: Iterable[Mapping[str, object]]) -> list[dict[str, object]]:
+    """Encodes the conditions of a query or a comparison."""
+    encoded = []
+    for condition in conditions:
+        check_type("an item of where", condition, Mapping, 'a mapping, as in [{"field": "/age", "ge": 18}]')
+        encoded.append(dict(condition))
+    return encoded
+
+
 def comparison_of(compare: Compare) -> dict[str, Any]:
     """Encodes a comparison for `/txn`."""
     check_type("a comparison", compare, Compare, "Compare")
     value = None if compare.value is None else _base64(body_of(compare.value))
-    fields = {"value_b64": value, "revision": compare.revision, "exists": compare.exists}
+    where = None if compare.where is None else where_of(compare.where)
+    fields = {"value_b64": value, "revision": compare.revision, "exists": compare.exists, "where": where}
     return {**bytes_field("key", compare.key), **{name: given for name, given in fields.items() if given is not None}}
 
 

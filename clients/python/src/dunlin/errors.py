@@ -126,7 +126,7 @@ class ValueOmitted(DunlinError):
 
 
 class ValuesSkipped(DunlinError, code="values_skipped"):
-    """A query could not examine a value, so it may have missed a match. `on_skipped` accepts a partial result."""
+    """A query or a comparison could not examine a value. With `on_skipped`, a query returns a partial result."""
 
 
 class LimitExceeded(DunlinError, code="limit_exceeded"):
@@ -142,7 +142,7 @@ class WrongType(DunlinError, code="wrong_type"):
 
 
 class NotIncrementable(DunlinError, code="not_incrementable"):
-    """The value or the sum is not a decimal signed 64-bit integer. Nothing was written."""
+    """The value, the field or the sum is not a decimal signed 64-bit integer. Nothing was written."""
 
 
 class TransactionConflict(DunlinError, code="transaction_conflict"):

@@ -268,6 +268,7 @@ class Increment:
     key: str | bytes
     by: int = 1
     ttl: PutTtl | None = None
+    field: str | None = None
 
 
 @dataclass(frozen=True)
@@ -287,7 +288,7 @@ Result: TypeAlias = Entry | int | Written | errors.DunlinError
 
 @dataclass(frozen=True)
 class Compare:
-    """A comparison in `Client.txn`. It needs exactly one of `value`, `revision` and `exists`."""
+    """A comparison in `Client.txn`. It needs exactly one of `value`, `revision`, `exists` and `where`."""
 
     key: str | bytes
     _: KW_ONLY
@@ -295,6 +296,8 @@ class Compare:
     revision: int | None = None
     """A key without a value has revision 0."""
     exists: bool | None = None
+    where: Sequence[Mapping[str, object]] | None = None
+    """Conditions as for `Client.find`, such as `[{"field": "/left", "ge": 1}]`. False for an absent key."""
 
 
 @dataclass(frozen=True)

@@ -1,5 +1,6 @@
 //! The effects and results of operations on strong keys, given their current values.
 
+use super::compare::all_hold;
 use crate::replication::{
     Comparison, Condition, FirstUse, Idempotency, KeyOperation, KeyView, MAX_STORED_BYTES, NewContent, NewExpiry,
     Outcome, ReadResult, StrongOutcome, Transaction, TransactionError, WriteResult,
@@ -54,7 +55,7 @@ pub(super) fn record_once<N: FnMut(&Key) -> u64>(
         return (recorded_outcome(idempotency, record), BTreeMap::new());
     }
     if let FirstUse::ExecuteIf(guards) = &idempotency.first_use
-        && !guards.iter().all(|(key, guard)| holds(guard, values.get(key)))
+        && all_hold(guards, values) != Ok(true)
     {
         return (Err(TransactionError::Conflict), BTreeMap::new());
     }
@@ -111,7 +112,7 @@ pub(crate) fn evaluate(
     mut next_revision: impl FnMut(&Key) -> u64,
     wall: WallTime,
 ) -> Result<(StrongOutcome, Changes), TransactionError> {
-    let succeeded = transaction.comparisons.iter().all(|(key, comparison)| holds(comparison, values.get(key)));
+    let succeeded = all_hold(&transaction.comparisons, values)?;
     let mut changes = BTreeMap::<Key, KeyChange>::new();
     let mut results = Vec::new();
     let mut read_bytes = 0;
@@ -133,7 +134,9 @@ pub(crate) fn evaluate(
         let change =
             KeyChange { revision: earlier.map_or_else(|| next_revision(key), |change| change.revision), content };
         results.push(match operation {
-            KeyOperation::Increment { .. } | KeyOperation::Patch(_) => Outcome::Read(read_result(change.version())),
+            KeyOperation::Increment { .. } | KeyOperation::Patch(_) => {
+                Outcome::Read(read_result(change.version().map(|new| operation.returned(new))))
+            }
             _ => Outcome::Written(write_result(before.as_ref(), &change, wall)),
         });
         changes.insert(key.clone(), change);
@@ -185,17 +188,6 @@ pub(crate) fn content_after(
         }
     };
     Ok(Some(Some(content)))
-}
-
-fn holds(comparison: &Comparison, version: Option<&Version>) -> bool {
-    match comparison {
-        Comparison::Value(value) => {
-            version.is_some_and(|version| !version.content.is_chunked() && version.content.value == *value)
-        }
-        Comparison::Revision(revision) => revision_of(version) == *revision,
-        Comparison::Exists => version.is_some(),
-        Comparison::Condition(condition) => check_condition(condition, version.cloned()).is_none(),
-    }
 }
 
 /// Returns the only value in the stored `state` of a strong key, which may have expired. Fails with the visible siblings if

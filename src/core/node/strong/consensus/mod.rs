@@ -17,6 +17,7 @@
 pub(super) mod acceptor;
 mod backoff;
 mod batch;
+mod compare;
 mod edit;
 pub(super) mod evaluate;
 pub(super) mod executor;

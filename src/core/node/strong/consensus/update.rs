@@ -74,7 +74,8 @@ impl<'a> Evaluation<'a> {
         };
         let change = KeyChange { revision: next_revision(key), content: content.map(Arc::new) };
         context.insert(revision_dot(change.revision));
-        let state = Filled { versions: change.version().into_iter().collect(), context };
+        let state =
+            Filled { versions: change.version().map(|new| operation.returned(new)).into_iter().collect(), context };
         let result = match operation {
             KeyOperation::Increment { .. } | KeyOperation::Patch(_) => read_outcome(state),
             _ => Outcome::Written(self.write_result(state, written_at)),

@@ -479,6 +479,7 @@ fn patch_bytes(transaction: &Transaction) -> usize {
 fn fits_in_message(transaction: &Transaction) -> bool {
     let compared = transaction.comparisons.iter().map(|(_, comparison)| match comparison {
         Comparison::Value(value) => value.len(),
+        Comparison::Where(filter) => filter.bytes(),
         _ => 0,
     });
     let bytes: usize = compared.chain(contents(transaction).map(NewContent::bytes)).sum();

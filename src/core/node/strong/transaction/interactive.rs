@@ -331,8 +331,9 @@ impl Interactive {
             return Ok(failed);
         }
         let returns_value = matches!(operation, KeyOperation::Increment { .. } | KeyOperation::Patch(_));
+        let requested = operation.clone();
         // The commit validates the read, so it needs only the result of a patch.
-        if let KeyOperation::Patch(patch) = &operation {
+        if let KeyOperation::Patch(patch) = &requested {
             operation = KeyOperation::Put(patch.apply(&key, before.as_ref().map(|version| &*version.content))?);
             replaces = true;
         }
@@ -353,7 +354,7 @@ impl Interactive {
         };
         let version = content.clone().map(|content| Version { dot, content });
         let outcome = if returns_value {
-            Outcome::Read(read_result(version.clone()))
+            Outcome::Read(read_result(version.clone().map(|new| requested.returned(new))))
         } else {
             let live = if version.is_some() { dot.into() } else { DotSet::EMPTY };
             Outcome::Written(WriteResult {

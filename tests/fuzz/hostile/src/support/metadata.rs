@@ -54,6 +54,8 @@ pub fn update_messages() -> Vec<Message> {
     let layout = Layout { cluster_version: ClusterVersion::V5, ..Layout::clone(&layouts()[0]) };
     let schema = KeySchema { is_strong: true, ..KeySchema::default() };
     let pending = SchemaChange::begin(&layout, KeyPrefix::new("chat/"), schema, "{}".into()).unwrap();
+    let further = vec![(KeyPrefix::new("b/"), schema)];
+    let several = SchemaChange::begin_several(&layout, (KeyPrefix::new("a/"), schema), further, "{}".into()).unwrap();
     let mut update = KeyUpdate::new(key.clone(), KeyOperation::Touch(Some(5)), Condition::Exists, &Options::default());
     update.seen = Some(dots());
     update.make_idempotent(IdempotencyKey { id: [1; 32], fingerprint: [2; 32], claim: None }, layout.partitioning);
@@ -77,5 +79,7 @@ pub fn update_messages() -> Vec<Message> {
             hint_for: Vec::new(),
             layout: 1,
         }),
+        super::patches::field_message(),
+        Message::Layout(LayoutMessage::Update(layout_update(&[Arc::new(several)], 2))),
     ]
 }
