@@ -3,7 +3,7 @@
 use clap::Args;
 use dunlin_model::base::Random;
 use dunlin_sim::{
-    Counters, DunlinMachine, Part, Reduction, Report, Scenario, Shrunk, Verbosity, missing_coverage, ranges,
+    Counters, DunlinMachine, Part, Reduction, Report, Scenario, Shrunk, Verbosity, history, missing_coverage, ranges,
     restore_points, run_reduced, shrink, takeover,
 };
 use dunlin_store::Durability;
@@ -60,6 +60,9 @@ pub(crate) struct SimCommand {
     /// Run a continuous backup beside writers, and check each restore point
     #[arg(long, conflicts_with_all = ["scenario", "takeover", "ranges"], conflicts_with_all = REDUCING_OPTIONS, conflicts_with_all = RANDOM_RUN_OPTIONS)]
     restore_points: bool,
+    /// Follow the history of a namespace beside writers, and compare it with their outcomes
+    #[arg(long, conflicts_with_all = ["scenario", "takeover", "ranges", "restore_points"], conflicts_with_all = REDUCING_OPTIONS, conflicts_with_all = RANDOM_RUN_OPTIONS)]
+    history: bool,
     /// Search for a smaller run that violates the same property, and print its replay command
     #[arg(long, requires = "seed", conflicts_with = "verbose")]
     shrink: bool,
@@ -198,7 +201,8 @@ impl SimCommand {
             || self.chunked
             || self.counters
             || self.scenario.is_some();
-        !selects && !self.takeover && !self.ranges && !self.restore_points && self.reduction() == Reduction::default()
+        let is_specialized = self.takeover || self.ranges || self.restore_points || self.history;
+        !selects && !is_specialized && self.reduction() == Reduction::default()
     }
 
     fn selects_seed(&self, seed: u64) -> bool {
@@ -216,6 +220,7 @@ impl SimCommand {
             Some(scenario) => scenario.run(seed, verbosity),
             None if self.ranges => ranges(seed, verbosity),
             None if self.restore_points => restore_points(seed, verbosity),
+            None if self.history => history(seed, verbosity),
             None if self.takeover => takeover(seed, verbosity),
             None => run_reduced(seed, &self.reduction(), &DunlinMachine::build, verbosity),
         }

@@ -533,6 +533,10 @@ fn namespace_schema() -> ObjectBuilder {
                 .maximum(Some(MAX_PARTITION_SEGMENTS)),
         )
         .property("type", one_of(&["counter"], "Makes all keys with the prefix convergent counters"))
+        .property(
+            "history_ms",
+            field(Type::Integer, "How long the changes of strong keys are kept, in milliseconds").minimum(Some(1_000)),
+        )
         .property("ttl_ms", Schema::AnyOf(ttl.build()))
         .property("r", field(Type::String, "Default read quorum: a number, `one`, `quorum`, `local_quorum` or `all`"))
         .property("w", field(Type::String, "Default write quorum: a number, `one`, `quorum`, `local_quorum` or `all`"))

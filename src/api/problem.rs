@@ -75,6 +75,10 @@ pub enum Code {
     LimitExceeded,
     /// Key is not in a strong namespace.
     NotStrong,
+    /// Key is not in a namespace with a history.
+    NoHistory,
+    /// History no longer has the changes.
+    HistoryGone,
     /// Namespace has keys.
     NamespaceNotEmpty,
     /// Key is locked by an exclusive transaction.
@@ -238,6 +242,8 @@ impl Code {
             Code::ValueIncomplete => ("value_incomplete", Status::INTERNAL_SERVER_ERROR, "Value lacks a chunk"),
             Code::ValuesSkipped => ("values_skipped", Status::UNPROCESSABLE_ENTITY, "Query cannot examine some values"),
             Code::NotStrong => ("not_strong", Status::BAD_REQUEST, "Key is not in a strong namespace"),
+            Code::NoHistory => ("no_history", Status::BAD_REQUEST, "Key is not in a namespace with a history"),
+            Code::HistoryGone => ("history_gone", Status::GONE, "History no longer has the changes"),
             Code::NamespaceNotEmpty => ("namespace_not_empty", Status::CONFLICT, "Namespace has keys"),
             Code::Locked => ("locked", Status::LOCKED, "Key is locked by an exclusive transaction"),
             Code::WrongType => ("wrong_type", Status::CONFLICT, "Operation does not apply to the type of the key"),

@@ -140,6 +140,9 @@ pub(super) struct SetNamespace {
     /// Quota for one copy of all data with this prefix, e.g. 1000000 or 10GiB [default: unlimited]
     #[arg(long, value_name = "SIZE")]
     max_bytes: Option<ByteSize>,
+    /// Keep every change of the strong keys for this long, e.g. 24h, for `dunlin changes` and `dunlin history`
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    history: Option<Duration>,
     /// Remove these settings, so that they are inherited
     #[arg(long, value_name = "SETTING,...", value_delimiter = ',', value_parser = SETTINGS)]
     unset: Vec<String>,
@@ -336,6 +339,11 @@ impl SetNamespace {
             ("w", "w", json!(self.w)),
             ("sloppy", "sloppy", json!(self.sloppy)),
             ("max-bytes", "max_bytes", json!(self.max_bytes.map(|size| size.as_u64()))),
+            (
+                "history",
+                "history_ms",
+                json!(self.history.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX))),
+            ),
             ("compression", "compression", json!(self.compression)),
             ("index", "indexes", json!(self.indexes_after(indexes)?)),
         ];
@@ -448,7 +456,7 @@ impl PasswordArgs {
 }
 
 /// The options of `namespace set` that can be unset.
-const SETTINGS: [&str; 12] = [
+const SETTINGS: [&str; 13] = [
     "conflicts",
     "blind-writes",
     "ttl",
@@ -458,6 +466,7 @@ const SETTINGS: [&str; 12] = [
     "compression",
     "index",
     "max-bytes",
+    "history",
     "consistency",
     "type",
     "partition-segments",

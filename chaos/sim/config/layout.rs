@@ -70,6 +70,7 @@ pub(crate) fn view_of(layout: &Arc<Layout>, me: usize, up: &[Option<u64>]) -> Ar
     let peers: BTreeMap<NodeId, PeerState> = others.map(|(number, node)| (node.id, state(number))).collect();
     let layouts = Arc::new(LiveLayouts::single(layout.clone()));
     Arc::new(View {
+        lacks_policies: false,
         configured_zone: Default::default(),
         round_trips: Default::default(),
         slow: Default::default(),

@@ -158,8 +158,12 @@ impl Nodes {
         let detector = Detector::new(config, identity, seeds, cx.random().fork()).expect("simulated names are short");
         let layouts = self.layout_replicator(cx, node);
         let random = cx.stream(Stream::Layout).clone().fork();
-        let policies = PolicyReplicator::new(id, self[node].metadata.recover_policies(), random)
-            .with_initial_sync(self.iter().map(SimNode::id));
+        let saved = self[node].metadata.recover_policies();
+        let is_lost = self[node].metadata.replacements() > 0 && saved == Default::default();
+        let mut policies = PolicyReplicator::new(id, saved, random).with_initial_sync(self.iter().map(SimNode::id));
+        if is_lost {
+            policies.on_lost_policies();
+        }
         Control::new(id, layouts, policies, detector, runs, cx.config().shards)
             .with_actor_gc(actor_gc)
             .with_durability(cx.config().durability)

@@ -77,6 +77,7 @@ fn round(config: &RunConfig, prefix: &str) -> Vec<ClientRequest> {
             then,
             otherwise: Vec::new(),
             idempotency: None,
+            author: None,
         });
         probes.push(ClientRequest::Strong(StrongCommand::new(operation, Options::default().timeout_ms)));
     }

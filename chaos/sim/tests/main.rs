@@ -8,6 +8,7 @@ mod crash;
 mod detector;
 mod failover;
 mod golden;
+mod history;
 mod memory;
 mod patches;
 mod placement;

@@ -281,8 +281,13 @@ impl StrongClients {
 
     fn one_shot(&mut self, keys: Vec<usize>) -> (Job, ClientRequest) {
         let reads: Vec<_> = keys.iter().map(|key| (self.keys.key(*key), KeyOperation::Get)).collect();
-        let mut transaction =
-            Transaction { comparisons: Vec::new(), then: reads.clone(), otherwise: reads, idempotency: None };
+        let mut transaction = Transaction {
+            comparisons: Vec::new(),
+            then: reads.clone(),
+            otherwise: reads,
+            idempotency: None,
+            author: None,
+        };
         let mut job = OneShot { keys: keys.clone(), comparisons: Vec::new(), then: Vec::new(), otherwise: Vec::new() };
         let may_write = self.random.chance(0.8);
         for key in keys {

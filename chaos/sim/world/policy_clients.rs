@@ -3,7 +3,7 @@
 use crate::checkers::Property;
 use crate::engine::Context;
 use crate::node::{Nodes, SimNode};
-use dunlin_core::control::{ControlInput, PeerState, PolicyInput, RESPONSIVE_TIME};
+use dunlin_core::control::{ControlInput, PeerState, PolicyInput, PolicyQuorum, RESPONSIVE_TIME};
 use dunlin_model::base::Time;
 use dunlin_model::policy::{PolicyEdit, PolicyEntries, PolicyError};
 use std::collections::BTreeMap;
@@ -62,7 +62,10 @@ impl PolicyClients {
             let entries = nodes[node].metadata.policies().select(&names);
             let replacements = nodes.iter().map(|node| node.metadata.replacements()).collect();
             self.confirming.insert(request, Change { entries, started: cx.now(), replacements });
-            nodes[node].send_control(cx, ControlInput::Policies(PolicyInput::Confirm { request, names }));
+            nodes[node].send_control(
+                cx,
+                ControlInput::Policies(PolicyInput::Confirm { request, names, quorum: PolicyQuorum::Majority }),
+            );
         }
     }
 }

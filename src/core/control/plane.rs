@@ -241,8 +241,10 @@ impl Control {
         shards: usize,
     ) -> Self {
         let configured_zone = detector.members().get(&me).map(|me| me.identity.zone.clone()).unwrap_or_default();
-        let view =
-            Arc::new(View { configured_zone, ..View::initial(me, &layouts) }.with_namespaces(policies.policies()));
+        let view = Arc::new(
+            View { configured_zone, lacks_policies: policies.lacks_entries(), ..View::initial(me, &layouts) }
+                .with_namespaces(policies.policies()),
+        );
         policies.on_layout(view.layouts.newest());
         Self {
             detector,
@@ -476,6 +478,9 @@ impl Control {
             effects.push(effect.into());
         }
         self.from_policies = from_policies;
+        if self.view.lacks_policies && !self.policies.lacks_entries() {
+            self.publish_view(View { lacks_policies: false, ..View::clone(&self.view) }, effects);
+        }
     }
 
     fn publish_view(&mut self, view: View, effects: &mut Vec<ControlEffect>) {

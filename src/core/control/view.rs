@@ -5,9 +5,9 @@ use super::layouts::{Confirmation, LayoutFreshness, LayoutReplicator, LiveLayout
 use super::owners::{OwnerTable, Owners};
 use super::runs::StoreCheck;
 use crate::replication::{Options, Overlap, Sloppiness};
-use dunlin_model::base::{NodeId, majority};
+use dunlin_model::base::{Key, NodeId, majority};
 use dunlin_model::policy::{Namespaces, Policies, parse_namespaces};
-use dunlin_model::ring::{Layout, LayoutNode, PartitionId};
+use dunlin_model::ring::{History, Layout, LayoutNode, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,6 +35,8 @@ pub struct View {
     pub checked_by: BTreeSet<NodeId>,
     /// The settings of each key prefix.
     pub namespaces: Arc<Namespaces>,
+    /// Whether this node may have lost namespaces with its disk, and has not received those of its peers yet.
+    pub lacks_policies: bool,
     /// The correction of the local wall clock.
     pub time: ClusterTime,
     /// The zone in this node's settings. A layout that contains the node overrides it.
@@ -79,6 +81,7 @@ impl View {
             store_check: StoreCheck::initial(me, layouts.live()),
             checked_by: BTreeSet::new(),
             namespaces: Arc::default(),
+            lacks_policies: false,
             configured_zone: String::new(),
             round_trips: BTreeMap::new(),
             time: ClusterTime::initial(me, layouts.live().read_layout()),
@@ -93,6 +96,12 @@ impl View {
     /// Returns the view with the namespaces defined in `policies`. Invalid entries are ignored.
     pub fn with_namespaces(self, policies: &Policies) -> Self {
         View { namespaces: Arc::new(parse_namespaces(policies, |_, _| {})), ..self }
+    }
+
+    /// Returns the history that records the changes of `key`.
+    pub(crate) fn history_of(&self, key: &Key) -> Option<History> {
+        let history = self.namespaces.history_of(key.as_bytes())?;
+        (!key.is_internal() && self.layouts.newest().is_strong(key.as_bytes())).then_some(history)
     }
 
     /// Returns the layout that reads use.

@@ -117,6 +117,7 @@ impl Sharding {
                 StrongRequest::Read(key) => self.of_key(key),
                 StrongRequest::ListUnstored(_)
                 | StrongRequest::PauseCommits(_)
+                | StrongRequest::ReadLogs { .. }
                 | StrongRequest::SummarizeUnstored { .. } => return Route::All,
                 StrongRequest::Continue { request, .. } => self.of_id(request.id.number),
                 StrongRequest::Enqueue { root: hash, .. } | StrongRequest::JoinGroup(hash, _) => {

@@ -6,6 +6,7 @@ use dunlin_model::base::{HybridTime, Key, NodeId, WallTime};
 use dunlin_model::causal::{ChunkList, Content, DotSet, Filled, WriteMode, bytes_of, has_value};
 use dunlin_model::filter::{JSON_CONTENT_TYPE, Patch, PatchError};
 use dunlin_model::policy::Quorum;
+use dunlin_model::register::Author;
 use dunlin_store::{KeyPage, KeyQuery};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -50,6 +51,8 @@ pub enum Operation {
     /// Changes the JSON value of the key if the condition holds. The outcome is that of reading the new version, with the
     /// durable copies as `responses`.
     Patch(ContentPatch, Condition),
+    /// A write or a patch of a strong key with a history.
+    Authored(Author, Box<Operation>),
 }
 
 /// A write of a convergent counter. All but increments need a complete primary. See docs/internals/counters.md.
@@ -176,14 +179,30 @@ impl Operation {
                 *condition != Condition::Always
             }
             Operation::Patch(..) => true,
+            Operation::Authored(_, operation) => operation.is_conditional(),
             Operation::Get | Operation::Counter(_) => false,
         }
+    }
+
+    /// Returns the operation with `author`, if there is one.
+    #[inline]
+    #[must_use]
+    pub fn by(self, author: Option<Author>) -> Operation {
+        match author {
+            Some(author) => Operation::Authored(author, Box::new(self)),
+            None => self,
+        }
+    }
+
+    /// Returns the operation without its author.
+    pub fn plain(&self) -> &Operation {
+        if let Operation::Authored(_, operation) = self { operation } else { self }
     }
 
     /// Returns whether the operation stores a new value, and so may not use the disk reserve.
     pub fn adds_value(&self) -> bool {
         matches!(
-            self,
+            self.plain(),
             Operation::Write { content: Some(_), .. }
                 | Operation::Patch(..)
                 | Operation::Counter(CounterOperation::Increment { .. } | CounterOperation::Set { .. })

@@ -90,11 +90,11 @@ pub enum CallKind {
 impl From<&Step> for CallKind {
     fn from(step: &Step) -> CallKind {
         let name = match step {
-            Step::Get(_) | Step::Hold { .. } | Step::EndHold(_) => "read",
+            Step::Get(_) | Step::Hold { .. } | Step::EndHold(_) | Step::ReadLog(_) => "read",
             Step::Write { .. } | Step::Update(_) => "write",
             Step::Execute(_) | Step::Record(_, RecordStep::Decide(_)) => "commit",
             Step::Lock { .. } | Step::LockPrefix(..) => "lock",
-            Step::Release(..) | Step::ReleasePrefixes(_) => "release",
+            Step::Release(..) | Step::ReleaseAll(..) | Step::ReleasePrefixes(_) => "release",
             Step::Record(_, RecordStep::Abort) => "abort",
             Step::Record(..) => "record",
             Step::Flush | Step::Enroll => "flush",
@@ -170,7 +170,7 @@ impl From<&StrongResponse> for CallResult {
             | StrongResponse::Moved(_)
             | StrongResponse::Outcome(Outcome::Failed(_)) => CallResult::Refused,
             StrongResponse::Proposed(_) | StrongResponse::Outcome(_) | StrongResponse::Unstored(_) => CallResult::Done,
-            StrongResponse::Register(_) | StrongResponse::Summary(_) => CallResult::Done,
+            StrongResponse::Register(_) | StrongResponse::Summary(_) | StrongResponse::Logs(_) => CallResult::Done,
             StrongResponse::Uncontended(_) | StrongResponse::Group(_) => CallResult::Done,
             StrongResponse::Stored(reply) => reply.into(),
             StrongResponse::Explained(response, _) => response.as_ref().into(),

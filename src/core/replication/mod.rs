@@ -9,6 +9,7 @@ mod anti_entropy_message;
 mod command;
 mod compact;
 mod explanation;
+mod history;
 mod key_view;
 mod layout_message;
 mod listing_tally;
@@ -33,6 +34,7 @@ pub use command::{
 };
 pub use dunlin_model::policy::Quorum;
 pub use explanation::{CallKind, CallResult, CallRound, Explain, Explanation, ReplicaCall};
+pub use history::{HistoryCursor, HistoryKeys, HistoryPage, HistoryQuery, HistoryStart, LogReport};
 pub use key_view::{KeyView, Sibling};
 pub use layout_message::{Ballot, LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate, VoterCoverage};
 pub use listing_tally::{Assignment, ListingTally, MAX_PAGE_KEYS, Uncovered};

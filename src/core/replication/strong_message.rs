@@ -1,5 +1,6 @@
 //! The messages that nodes exchange about strong keys. See docs/internals/strong-consistency.md.
 
+use super::history::LogReport;
 use super::transaction::{CommitPause, KeyOperation, StrongOutcome, Transaction};
 use super::update::KeyUpdate;
 use super::{Condition, Explain, Explanation, Failure, Hold, InteractiveRequest, NewContent, Outcome, StoreReply};
@@ -7,8 +8,8 @@ use bytes::Bytes;
 use dunlin_model::base::{Key, KeyPrefix, WallTime};
 use dunlin_model::causal::{DotSet, Filled, Version};
 use dunlin_model::register::{
-    Attempt, Decision, KeyChange, KeyLock, PrefixLock, Register, RegisterBallot, RegisterHead, RegisterVote, StepId,
-    TransactionRecord, VoterId, decision_bytes,
+    Attempt, Author, Decision, HistoryLog, KeyChange, KeyLock, PrefixLock, Register, RegisterBallot, RegisterHead,
+    RegisterVote, StepId, TransactionRecord, VoterId, decision_bytes,
 };
 use dunlin_model::ring::PartitionId;
 use serde::{Deserialize, Serialize};
@@ -99,6 +100,15 @@ pub enum StrongRequest {
     },
     /// Starts or ends the pause of commits on all shards.
     PauseCommits(CommitPause),
+    /// Requests the logs of a history. Each shard responds for its own partitions.
+    ReadLogs {
+        /// The id of the history.
+        history: u64,
+        /// The prefix of the keys whose writers are reported.
+        prefix: Bytes,
+        /// The partitions.
+        partitions: Vec<PartitionId>,
+    },
 }
 
 /// A key's membership in a group of contended keys, whose transactions share a queue (group rule).
@@ -151,6 +161,8 @@ pub enum StrongResponse {
     Group(Option<KeyGroup>),
     /// The response to [`StrongRequest::Enqueue`] if the root has joined this other group. Nothing was written.
     Moved(KeyGroup),
+    /// One shard's response to [`StrongRequest::ReadLogs`].
+    Logs(Vec<(PartitionId, VoteReport<LogReport>)>),
 }
 
 /// The registers of all partitions that one shard owns (summary rule).
@@ -206,6 +218,9 @@ pub enum Step {
         content: Option<NewContent>,
         /// The precondition.
         condition: Condition,
+        /// Set if the key has a history.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        author: Option<Author>,
     },
     /// Executes a transaction whose keys are all in this partition. Returns [`StepResult::Written`].
     Execute(Box<Transaction>),
@@ -244,6 +259,11 @@ pub enum Step {
     /// Updates an eventual key. Returns [`StepResult::Written`] once a quorum has stored the state that the result describes, or
     /// [`StepResult::Done`] if the step had no effect and must be sent again.
     Update(Box<KeyUpdate>),
+    /// Like `Release`, for all locks of the attempt. The decision must have all its changes in this partition
+    /// (history-order rule).
+    ReleaseAll(Attempt, Decision),
+    /// Returns [`StepResult::Log`] for the history with this id.
+    ReadLog(u64),
 }
 
 /// When the proposer responds to the step that opens an attempt.
@@ -308,6 +328,8 @@ pub enum StepResult {
     Expired(u64),
     /// The step had no effect, because the key has kept these siblings since it became strong (adoption rule).
     Siblings(Box<Filled>),
+    /// The log of a history.
+    Log(HistoryLog),
 }
 
 impl StrongRequest {
@@ -356,7 +378,9 @@ impl Step {
             Step::Execute(transaction) => transaction.new_bytes(),
             Step::Update(update) => update.new_bytes(),
             Step::Release(key, _, change) => Some(key.as_bytes().len() + change.as_ref()?.bytes()),
-            Step::Record(_, RecordStep::Decide(decision)) => Some(decision_bytes(decision)),
+            Step::Record(_, RecordStep::Decide(decision)) | Step::ReleaseAll(_, decision) => {
+                Some(decision_bytes(decision))
+            }
             _ => None,
         }
     }

@@ -1,6 +1,7 @@
 //! Client requests for transactions on strong keys, and their outcomes.
 
 use super::command::Condition;
+use super::history::{HistoryPage, HistoryQuery};
 use super::update::KeyUpdate;
 use super::{ContentPatch, Explain, NewContent, Operation, Outcome};
 use bytes::Bytes;
@@ -8,8 +9,10 @@ use dunlin_model::base::limits::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_KEYS, MA
 use dunlin_model::base::{Key, KeyPrefix, Keyspace, NodeId, WallTime, shortened_key};
 use dunlin_model::causal::{Content, DotSet, Version};
 use dunlin_model::filter::{Filter, PatchError};
+use dunlin_model::register::Author;
 use dunlin_model::ring::{PartitionId, Partitioning};
-use serde::{Deserialize, Serialize};
+use serde::ser::SerializeStruct;
+use serde::{Deserialize, Serialize, Serializer};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
@@ -93,6 +96,8 @@ pub enum StrongOperation {
     CountCommits,
     /// Asks all nodes to delay the commits that change several keys, or to continue.
     PauseCommits(CommitPause),
+    /// Reads changes from the history of a namespace. The outcome is [`StrongOutcome::History`].
+    ReadHistory(Box<HistoryQuery>),
 }
 
 /// A change of the pause of commits. The pause guarantees nothing: a commit that runs out of time ignores it.
@@ -148,7 +153,7 @@ pub enum OtherWriters {
 }
 
 /// Comparisons, and the operations to execute atomically with them.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 pub struct Transaction {
     /// The conditions that select the branch.
     pub comparisons: Vec<(Key, Comparison)>,
@@ -157,8 +162,31 @@ pub struct Transaction {
     /// Executed in order if any comparison is false.
     pub otherwise: Vec<(Key, KeyOperation)>,
     /// Makes the transaction safe to repeat.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default)]
     pub idempotency: Option<Box<Idempotency>>,
+    /// Set if a key has a history.
+    #[serde(default)]
+    pub author: Option<Author>,
+}
+
+/// Fields are encoded by position, so only empty fields at the end are omitted.
+impl Serialize for Transaction {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let has_author = self.author.is_some();
+        let has_idempotency = has_author || self.idempotency.is_some();
+        let length = 3 + usize::from(has_idempotency) + usize::from(has_author);
+        let mut fields = serializer.serialize_struct("Transaction", length)?;
+        fields.serialize_field("comparisons", &self.comparisons)?;
+        fields.serialize_field("then", &self.then)?;
+        fields.serialize_field("otherwise", &self.otherwise)?;
+        if has_idempotency {
+            fields.serialize_field("idempotency", &self.idempotency)?;
+        }
+        if has_author {
+            fields.serialize_field("author", &self.author)?;
+        }
+        fields.end()
+    }
 }
 
 /// Identifies a request that its client may repeat.
@@ -321,6 +349,8 @@ pub enum StrongOutcome {
     IsSnapshot(bool),
     /// If two requests return the same number, no commit has changed several keys between them. `None` if it is unknown.
     Commits(Option<u64>),
+    /// Changes from a history.
+    History(Box<HistoryPage>),
 }
 
 /// A summary of an open interactive transaction.
@@ -419,6 +449,15 @@ pub enum TransactionError {
     /// The conditions exceed [`dunlin_model::base::limits::MAX_EXAMINED_BYTES`].
     #[error("the conditions of the transaction examine too many bytes, or a regular expression is too slow")]
     TooExpensive,
+    /// No single history covers all keys with this prefix.
+    #[error("\"{}\" is not within a namespace that has a history", shortened_key(.0.as_bytes()))]
+    NoHistory(KeyPrefix),
+    /// The history no longer has all changes from the start of a query on.
+    #[error(
+        "the history no longer has all changes since then, because they are older than its retention, or from before it \
+         was turned off or its cluster was recovered; copy the keys again, and continue from a new cursor"
+    )]
+    HistoryGone,
 }
 
 impl TransactionError {
@@ -447,9 +486,8 @@ impl Idempotency {
     pub(crate) fn new(key: IdempotencyKey, partitioning: Partitioning, partition: PartitionId) -> Idempotency {
         // The bits below the partition come from the id, so that the records spread evenly over the hash index.
         let [high, low, ..] = key.id;
-        let bits = (u64::from(partition.0) << 16) | u64::from(u16::from_be_bytes([high, low]));
-        let placement = (bits >> partitioning.count().ilog2()) as u16;
-        let record = Keyspace::Idempotency.key(&[placement.to_be_bytes().as_slice(), key.id.as_slice()].concat());
+        let placement = partitioning.placement_in(partition, u16::from_be_bytes([high, low]));
+        let record = Keyspace::Idempotency.key(&[placement.as_slice(), key.id.as_slice()].concat());
         let fingerprint = u128::from_be_bytes(key.fingerprint.first_chunk().copied().unwrap_or_default());
         Idempotency { record, fingerprint, first_use: FirstUse::ExecuteIf(Vec::new()), max_bytes: MAX_STORED_BYTES }
     }
@@ -520,7 +558,7 @@ impl Transaction {
     }
 
     /// Returns the keys that either branch may touch or patch. Both store the key's whole value again.
-    pub(crate) fn touched_keys(&self) -> BTreeSet<&Key> {
+    pub fn touched_keys(&self) -> BTreeSet<&Key> {
         self.operations()
             .filter(|(_, operation)| matches!(operation, KeyOperation::Touch(_) | KeyOperation::Patch(_)))
             .map(|(key, _)| key)

@@ -46,7 +46,7 @@ impl KeyUpdate {
             }
             Operation::Patch(patch, condition) => (KeyOperation::Patch(patch), None, condition),
             Operation::Counter(CounterOperation::Delete { seen, condition }) => (KeyOperation::Delete, seen, condition),
-            Operation::Get | Operation::Counter(_) => return None,
+            Operation::Get | Operation::Counter(_) | Operation::Authored(..) => return None,
         };
         Some(KeyUpdate { seen, ..KeyUpdate::new(key, operation, condition, &options) })
     }

@@ -28,6 +28,8 @@ pub struct OpenUpload {
 pub(super) struct Totals {
     /// The bytes of the clients' keys.
     pub(super) bytes: PartitionBytes,
+    /// The bytes of the changes, by the id of their history.
+    pub(super) changes: BTreeMap<(u64, PartitionId), u64>,
     /// In key order. The first and the last upload may have more objects in the adjacent ranges.
     pub(super) uploads: Vec<UploadTotal>,
     /// Each completion record that is kept for repeated requests, with its partition and its bytes.

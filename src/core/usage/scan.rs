@@ -7,8 +7,8 @@ use crate::large::{Entry, IN_DOUBT_DELAY, RetainedCompletion, UploadSettings, ha
 use dunlin_model::base::limits::{MAX_INLINE_VALUE_BYTES, MAX_KEY_BYTES, MAX_STORED_KEY_BYTES};
 use dunlin_model::base::{Key, KeyPrefix, Keyspace, WallTime};
 use dunlin_model::causal::UploadId;
-use dunlin_model::policy::PrefixMap;
-use dunlin_model::ring::{PartitionId, PartitionRule};
+use dunlin_model::policy::{Namespaces, PrefixMap};
+use dunlin_model::ring::{History, PartitionId, PartitionRule};
 use dunlin_store::{Disk, KeyFinder, KeySnapshot, ListError, NewestEntry};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,7 +32,9 @@ pub struct UsageScan {
     counted_upload: Option<(UploadId, Key)>,
     /// The bytes of the outcomes of uploads found so far, by the position of the prefix.
     outcome_bytes: BTreeMap<usize, u64>,
-    /// The bytes found so far under each prefix, including those of its open uploads.
+    /// The namespaces whose changes count, by the id of their history.
+    histories: BTreeMap<u64, KeyPrefix>,
+    /// The bytes found so far under each prefix, including those of its open uploads and its histories.
     pub bytes: Vec<PartitionBytes>,
     /// The open uploads found so far.
     pub uploads: Vec<OpenUpload>,
@@ -56,10 +58,25 @@ impl UsageScan {
             remaining,
             counted_upload: None,
             outcome_bytes: BTreeMap::new(),
+            histories: BTreeMap::new(),
             bytes: vec![PartitionBytes::new(); prefixes.len()],
             uploads: Vec::new(),
             largest: None,
         }
+    }
+
+    /// Also measures the histories of the `namespaces` within the prefixes.
+    #[must_use]
+    pub fn with_histories(mut self, namespaces: &Namespaces) -> UsageScan {
+        for (prefix, history) in namespaces.histories() {
+            if self.positions.longest_match(prefix.as_bytes()).is_some() {
+                self.histories.insert(history.id, prefix.clone());
+            }
+        }
+        if !self.histories.is_empty() {
+            self.remaining.push(bounds(&Keyspace::History.prefix(&[]), MAX_STORED_KEY_BYTES));
+        }
+        self
     }
 
     /// Starts to find the largest partition keys in the namespaces of `rules`.
@@ -135,7 +152,12 @@ impl UsageScan {
                 self.counted_upload = None;
             }
             let Some((_, key)) = self.counted_upload.clone().filter(|(id, _)| *id == upload.id) else { continue };
-            self.add_for_key(&key, upload.partition, upload.bytes);
+            self.add_for_key(key.as_bytes(), upload.partition, upload.bytes);
+        }
+        for ((history, partition), bytes) in &totals.changes {
+            if let Some(prefix) = self.histories.get(history).cloned() {
+                self.add_for_key(prefix.as_bytes(), *partition, *bytes);
+            }
         }
         for (completion, partition, bytes) in &totals.completions {
             // Collection comes much later, and needs all primaries.
@@ -158,8 +180,8 @@ impl UsageScan {
     }
 
     /// Adds the bytes of internal objects to each prefix of the client's `key`.
-    fn add_for_key(&mut self, key: &Key, partition: PartitionId, bytes: u64) {
-        for (_, position) in self.positions.matches(key.as_bytes()) {
+    fn add_for_key(&mut self, key: &[u8], partition: PartitionId, bytes: u64) {
+        for (_, position) in self.positions.matches(key) {
             if let Some(sizes) = self.bytes.get_mut(*position) {
                 *sizes.entry(partition).or_default() += bytes;
             }
@@ -208,6 +230,10 @@ fn add_entry<D: Disk>(totals: &mut Totals, finder: &KeyFinder<D>, entry: &Newest
         return;
     }
     let partition = entry.partition;
+    if let Some(history) = History::id_in(&entry.key) {
+        *totals.changes.entry((history, partition)).or_default() += entry.content_bytes;
+        return;
+    }
     let bytes = entry_bytes(entry);
     let Some((id, kind)) = Entry::parse(&entry.key) else {
         *totals.bytes.entry(partition).or_default() += bytes;

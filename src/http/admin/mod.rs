@@ -4,6 +4,7 @@ mod access;
 mod admission;
 mod backup;
 mod commits;
+mod histories;
 mod layout;
 mod metrics;
 mod namespace_plan;

@@ -1,10 +1,11 @@
 //! Parses and checks the changes of namespaces, before any of them is made.
 
+use super::histories::check_histories;
 use super::strong::invalid;
 use crate::protocol::problem::Problem;
 use dunlin_api::{Code, Consistency, NamespaceInfo, NamespacePatch, SCHEMA_FIELDS, ValueType};
 use dunlin_core::replication::Failure;
-use dunlin_model::policy::{INHERITS_FIELD, KeyPrefix, Namespace, PolicyEdit};
+use dunlin_model::policy::{HISTORY_SEED_FIELD, INHERITS_FIELD, KeyPrefix, Namespace, PolicyEdit};
 use dunlin_model::ring::{KeySchema, Layout, PartitionRuleError};
 use dunlin_service::policies::AccessAdmin;
 use dunlin_service::prefixes::{PrefixAdminError, Switch};
@@ -17,6 +18,8 @@ pub(super) struct NamespacePlan {
     pub(super) switches: Vec<Switch>,
     /// The changed namespaces as they will be.
     pub(super) results: Vec<NamespaceInfo>,
+    /// The namespaces for which the changes set a history. All nodes must save those.
+    pub(super) histories: Vec<KeyPrefix>,
 }
 
 impl NamespacePlan {
@@ -30,6 +33,7 @@ impl NamespacePlan {
         edit: impl Fn(&KeyPrefix, Map<String, Value>) -> PolicyEdit,
     ) -> Result<NamespacePlan, Problem> {
         let mut switches = remove(removals, &mut layout, &mut settings)?;
+        let mut histories = Vec::new();
         for (prefix, mut patch) in patches {
             check_names(&patch)?;
             // The entry also gets the schema, because the layout does not record a request for an inherited one.
@@ -41,9 +45,17 @@ impl NamespacePlan {
             }
             check_not_overridden(&layout, &switch)?;
             let own = settings.entry(prefix.clone()).or_default();
+            if patch.0.get("history_ms").is_some_and(|retention| !retention.is_null()) {
+                histories.push(prefix.clone());
+                // The cursors of an earlier history would miss the writes since it was turned off.
+                if own.history_ms.is_none() {
+                    fields.insert(HISTORY_SEED_FIELD.into(), rand::random::<u64>().into());
+                }
+            }
             *own = patched(own, &patch, layout.copies())?;
             switches.push(Switch { settings: Some(edit(&prefix, fields)), ..switch });
         }
+        check_histories(&layout, &settings)?;
         let mut results = Vec::new();
         for Switch { prefix, .. } in switches.iter().skip(removals.len()) {
             let schema = KeySchema::effective(&layout, prefix.as_bytes());
@@ -59,7 +71,7 @@ impl NamespacePlan {
                 settings: settings.get(prefix).cloned().unwrap_or_default(),
             });
         }
-        Ok(NamespacePlan { switches, results })
+        Ok(NamespacePlan { switches, results, histories })
     }
 }
 

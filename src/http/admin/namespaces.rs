@@ -83,7 +83,7 @@ pub(super) async fn update_namespaces(request: ApiRequest) -> Result<Response, P
         }
     }
     let change = json!({"namespaces": patches, "removed": removals});
-    let NamespacePlan { switches, results } = plan(&request, &removals, patches, |prefix, fields| {
+    let NamespacePlan { switches, results, histories } = plan(&request, &removals, patches, |prefix, fields| {
         // An update loses against a concurrent removal, but needs an entry, which a prefix with only a schema lacks.
         let has_entry = service.authenticator().rules().namespaces.get(prefix).is_some();
         if must_exist && has_entry { PolicyEdit::Update(fields) } else { PolicyEdit::Upsert(fields) }
@@ -92,7 +92,7 @@ pub(super) async fn update_namespaces(request: ApiRequest) -> Result<Response, P
     if dry_run || switches.is_empty() {
         return Ok(without_audit(response::json(StatusCode::OK, &NamespaceList { namespaces: results })));
     }
-    execute(&request, &switches).await?;
+    execute(&request, &switches, &histories).await?;
     let namespaces = results.into_iter().map(|planned| describe(service, planned.prefix)).collect();
     Ok(with_change(response::json(StatusCode::OK, &NamespaceList { namespaces }), change))
 }
@@ -193,7 +193,7 @@ pub(super) async fn remove_namespace(request: ApiRequest) -> Result<Response, Pr
         request.state.admin()?.access.check_namespace_exists(&switch.prefix)?;
     }
     let change = json!({"namespace": switch.prefix, "removed": true});
-    execute(&request, &[switch]).await?;
+    execute(&request, &[switch], &[]).await?;
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), change))
 }
 
@@ -204,7 +204,7 @@ async fn patch_namespace(request: &ApiRequest, patch: NamespacePatch) -> Result<
     change.retain(|name, _| SCHEMA_FIELDS.contains(&name.as_str()));
     let plan =
         plan(request, &BTreeSet::new(), [(prefix.clone(), patch)].into(), |_, fields| PolicyEdit::Upsert(fields))?;
-    execute(request, &plan.switches).await?;
+    execute(request, &plan.switches, &plan.histories).await?;
     let info = describe(&request.state.service, prefix);
     change.extend([("namespace".into(), json!(info.prefix)), ("rules".into(), json!(info.settings))]);
     Ok(with_change(response::json(StatusCode::OK, &info), change.into()))
@@ -224,15 +224,22 @@ fn plan(
     NamespacePlan::new(Layout::clone(&request.state.admin()?.prefixes.layout()), settings, removals, patches, edit)
 }
 
-async fn execute(request: &ApiRequest, switches: &[Switch]) -> Result<(), Problem> {
+async fn execute(request: &ApiRequest, switches: &[Switch], histories: &[KeyPrefix]) -> Result<(), Problem> {
     let service = &request.state.service;
     let access = policy_admin(request)?;
+    if !histories.is_empty() {
+        request.state.admin()?.prefixes.check_all_up()?;
+    }
     for switch in switches {
         access.convert_namespaces(&switch.prefix, &node_defaults(service), service.core().consistency()).await?;
     }
     request.state.admin()?.prefixes.switch(service, switches).await?;
     // The settings are already in force if this request has changed the schema, but another request may have done that.
-    Ok(access.edit_namespaces(switches).await?)
+    access.edit_namespaces(switches).await?;
+    if !histories.is_empty() {
+        request.state.admin()?.prefixes.confirm_on_all_nodes(histories).await?;
+    }
+    Ok(())
 }
 
 /// Returns the prefixes of all namespaces, including those that have only a schema.

@@ -4,6 +4,7 @@ mod batch;
 mod conditions;
 mod explain;
 mod headers;
+mod history;
 mod key_response;
 mod list;
 mod list_query;
@@ -17,6 +18,7 @@ mod txn;
 mod value;
 
 pub use batch::MAX_BATCH_VALUE_BYTES;
+pub(super) use history::routes as history_routes;
 pub use read::MAX_CONFLICT_BYTES;
 pub(super) use routes::{QUORUM_ERRORS, WRITE_ERRORS, WRITE_HEADERS, routes, transaction_routes};
 pub(super) use value::{handle_key, key_endpoint, write_response};

@@ -32,7 +32,7 @@ impl KeyQuery {
         Ok(parsed)
     }
 
-    fn set(&mut self, name: &str, bytes: Vec<u8>) -> Result<(), Problem> {
+    pub(super) fn set(&mut self, name: &str, bytes: Vec<u8>) -> Result<(), Problem> {
         if name == "prefix" {
             self.prefix = Some(bytes);
             return Ok(());

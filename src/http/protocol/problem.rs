@@ -203,7 +203,7 @@ impl From<ServiceError> for Problem {
             }
             ServiceError::IdempotencyUnsupported(reason) => Problem::not_idempotent(reason),
             ServiceError::ConditionInBranch => Problem::new(Code::RequestMalformed, detail),
-            ServiceError::Quota(QuotaError::Exceeded { .. }) => Problem::new(Code::QuotaExceeded, detail),
+            ServiceError::Quota(QuotaError::Exceeded { .. } | QuotaError::ExceededWithHistory { .. }) => Problem::new(Code::QuotaExceeded, detail),
             ServiceError::Quota(QuotaError::OutcomesExceeded(_)) => {
                 Problem::new(Code::QuotaExceeded, detail).with(|details| details.parameter = Some("Idempotency-Key".into()))
             }
@@ -323,6 +323,15 @@ impl From<TransactionError> for Problem {
             }
             TransactionError::Unreachable => return Problem::transient(Code::TooFewReplicas, detail),
             TransactionError::NotIncrementable(_) => Problem::new(Code::NotIncrementable, detail),
+            TransactionError::NoHistory(key) => {
+                let command =
+                    format!("dunlin namespace set '{}' --consistency strong --history 24h", suggested_prefix(&key));
+                Problem::new(
+                    Code::NoHistory,
+                    format!("{detail}; name a longer prefix, or turn one on with `{command}`"),
+                )
+            }
+            TransactionError::HistoryGone => Problem::new(Code::HistoryGone, detail),
             TransactionError::Siblings(_) => Problem::new(Code::Siblings, detail),
             TransactionError::Patch(_, error) => Problem::from(*error).with(|details| details.detail = detail),
             TransactionError::IdempotencyKeyReused => Problem::new(Code::IdempotencyKeyReused, detail),

@@ -146,7 +146,7 @@ fn is_failure(status: u16) -> bool {
 
 /// A request that is long by nature is slow only if the node `has_delays`, and a watch or long poll never is.
 fn is_slow(operation: &str, head: &Parts, took: Duration, has_delays: impl Fn() -> bool) -> bool {
-    if took < SLOW_AFTER || matches!(operation, "watch" | "changes") {
+    if took < SLOW_AFTER || matches!(operation, "watch" | "changes" | "history") {
         return false;
     }
     let length = head.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse::<usize>().ok());

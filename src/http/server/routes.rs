@@ -22,6 +22,7 @@ fn all_routes() -> Vec<Route> {
     let groups = [
         kv::routes(),
         kv::transaction_routes(),
+        kv::history_routes(),
         uploads::routes(),
         watch::routes(),
         compat::routes(),

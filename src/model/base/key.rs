@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Internal keys therefore sort after all keys of clients, and key files store their common start once per block.
-//! Messages and log records omit it from the keys of idempotency records, which are numerous and small.
+//! Messages and log records omit it from the keys of idempotency records and changes, which are numerous and small.
 //!
 //! A client's key may carry a [`PartitionKey`], which is part of its identity and of all its encodings.
 
@@ -31,8 +31,9 @@ const MAX_INLINE_BYTES: usize = 22;
 /// The start of every internal key.
 const PADDING: &[u8] = &[u8::MAX; MAX_KEY_BYTES];
 
-/// The tag that follows the name of an idempotency record. No partition key has this encoding.
+/// The tags that follow the name of an idempotency record and of a change. No partition key has these encodings.
 const IDEMPOTENCY_TAG: u16 = 0;
+const HISTORY_TAG: u16 = 1 << PartitionKey::LENGTH_BITS;
 
 /// Short keys are stored inline because they are common and each request clones its key many times.
 #[derive(Clone)]
@@ -99,8 +100,10 @@ pub enum Keyspace {
     Uploads = 1,
     /// The ids of the uploads that clients address by name.
     UploadNames = 2,
-    /// The outcomes of requests that have an idempotency key. Unlike the others, these keys are strong.
+    /// The outcomes of requests that have an idempotency key.
     Idempotency = 3,
+    /// The changes in the histories of namespaces.
+    History = 4,
 }
 
 impl Keyspace {
@@ -220,14 +223,15 @@ impl Key {
     }
 
     /// Returns the bytes and the tag that represent the key in messages and log records. A tag is a partition key, or
-    /// marks the bytes as a name in [`Keyspace::Idempotency`].
+    /// marks the bytes as a name in [`Keyspace::Idempotency`] or [`Keyspace::History`].
     #[inline]
     pub fn encode(&self) -> (&[u8], Option<u16>) {
         match &self.0 {
             Repr::Short(..) => (self.as_bytes(), None),
             Repr::Partitioned(partition_key, bytes) => (&**bytes, Some(partition_key.encode())),
-            Repr::Long(bytes) => match Keyspace::Idempotency.name_of(self) {
-                Some(name) if bytes.starts_with(PADDING) => (name, Some(IDEMPOTENCY_TAG)),
+            Repr::Long(bytes) => match bytes.strip_prefix(PADDING).and_then(<[u8]>::split_first) {
+                Some((&keyspace, name)) if keyspace == Keyspace::Idempotency as u8 => (name, Some(IDEMPOTENCY_TAG)),
+                Some((&keyspace, name)) if keyspace == Keyspace::History as u8 => (name, Some(HISTORY_TAG)),
                 _ => (&**bytes, None),
             },
         }
@@ -239,6 +243,7 @@ impl Key {
         match tag {
             None => Key::from_stored(bytes).ok(),
             Some(IDEMPOTENCY_TAG) => Key::from_stored(&Keyspace::Idempotency.prefix(bytes)).ok(),
+            Some(HISTORY_TAG) => Key::from_stored(&Keyspace::History.prefix(bytes)).ok(),
             Some(tag) => Some(Key::new(bytes).ok()?.with_partition_key(PartitionKey::decode(tag)?)),
         }
     }
@@ -279,10 +284,16 @@ impl Key {
         Keyspace::Idempotency.name_of(self).is_some()
     }
 
+    /// Returns whether the key names an idempotency record or a change. Registers write those like strong keys.
+    #[inline]
+    pub fn is_strong_record(&self) -> bool {
+        self.is_idempotency_record() || Keyspace::History.name_of(self).is_some()
+    }
+
     /// Returns whether the key names a chunk or a record of an upload.
     #[inline]
     pub fn is_of_upload(&self) -> bool {
-        self.is_internal() && !self.is_idempotency_record()
+        self.is_internal() && !self.is_strong_record()
     }
 
     /// Returns the key's bytes.
@@ -452,7 +463,10 @@ mod tests {
     }
 
     #[test]
-    fn only_idempotency_records_are_encoded_without_padding() {
+    fn only_strong_records_are_encoded_without_padding() {
+        let change = Keyspace::History.key(b"name");
+        assert_eq!(change.encode(), (&b"name"[..], Some(HISTORY_TAG)));
+        assert_eq!(Key::decode(b"name", Some(HISTORY_TAG)), Some(change));
         let record = Keyspace::Idempotency.key(b"name");
         let encoded = b"\x92\xc4\x04name\x00";
         assert_eq!(rmp_serde::to_vec(&record).unwrap(), encoded);

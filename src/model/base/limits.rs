@@ -58,6 +58,9 @@ pub const MAX_COUNTER_PREFIXES: usize = 256;
 /// Maximum number of namespaces with partition keys. Every request compares its key with all of them.
 pub const MAX_PARTITION_RULES: usize = 256;
 
+/// Maximum number of namespaces with a history. Each adds about 40 bytes to every round of a register.
+pub const MAX_HISTORIES: usize = 64;
+
 /// Maximum number of segments of a partition key, after the prefix of its namespace.
 pub const MAX_PARTITION_SEGMENTS: u8 = 16;
 

@@ -84,7 +84,7 @@ pub enum PolicyError {
     NotDurable {
         /// The number of nodes of the layout that have saved the change.
         acks: usize,
-        /// The size of a majority.
+        /// The size of the quorum.
         required: usize,
     },
 }

@@ -2,16 +2,21 @@
 
 use super::{Compression, KeyPrefix, Policies, PrefixMap, Quorum, quorum};
 use crate::causal::{Content, Version, WriteMode};
+use crate::ring::History;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Prefix of the names of namespace entries in [`Policies`].
 const ENTRY_PREFIX: &str = "namespace/";
 
 /// The field that is true in each entry that was written under cluster version 4 or later.
 pub const INHERITS_FIELD: &str = "inherits";
+
+/// The field with a random number that an entry gets whenever its history is turned on.
+pub const HISTORY_SEED_FIELD: &str = "history_seed";
 
 /// All namespaces. A key gets each setting from the longest prefix that has it, and the indexes and quotas of all prefixes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -21,6 +26,7 @@ pub struct Namespaces {
     /// The namespaces from before cluster version 4. They inherit nothing until they are converted, so that an upgrade
     /// changes the settings of no key.
     unconverted: BTreeSet<KeyPrefix>,
+    histories: PrefixMap<History>,
 }
 
 /// The settings of one namespace. A field that is `None` is inherited, or else uses the node's default.
@@ -53,6 +59,9 @@ pub struct Namespace {
     /// The quota in bytes for one uncompressed copy of the data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_bytes: Option<u64>,
+    /// How long the changes of the keys are kept, in milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history_ms: Option<u64>,
 }
 
 /// The time to live of the values that are written without one.
@@ -72,6 +81,8 @@ pub enum DefaultTtl {
 struct Stored {
     #[serde(default)]
     inherits: bool,
+    #[serde(default)]
+    history_seed: u64,
     #[serde(flatten)]
     settings: Namespace,
 }
@@ -130,8 +141,18 @@ impl Conflicts {
 
 impl Namespace {
     /// The JSON names of all fields.
-    pub const FIELDS: [&str; 9] =
-        ["conflicts", "blind_writes", "ttl_ms", "r", "w", "sloppy", "compression", "indexes", "max_bytes"];
+    pub const FIELDS: [&str; 10] = [
+        "conflicts",
+        "blind_writes",
+        "ttl_ms",
+        "r",
+        "w",
+        "sloppy",
+        "compression",
+        "indexes",
+        "max_bytes",
+        "history_ms",
+    ];
 
     /// Returns the defaults that do not depend on a node's settings.
     pub fn defaults() -> Namespace {
@@ -185,6 +206,7 @@ impl Namespace {
             compression: self.compression.or(outer.compression),
             indexes: self.indexes,
             max_bytes: self.max_bytes,
+            history_ms: self.history_ms.or(outer.history_ms),
         }
     }
 }
@@ -196,7 +218,7 @@ impl Namespaces {
     }
 
     fn resolve(own: PrefixMap<Namespace>, unconverted: BTreeSet<KeyPrefix>) -> Namespaces {
-        let mut all = Namespaces { own, effective: PrefixMap::default(), unconverted };
+        let mut all = Namespaces { own, unconverted, ..Namespaces::default() };
         let mut effective = Vec::new();
         for (prefix, _) in all.iter() {
             let mut settings = Namespace::default();
@@ -212,6 +234,17 @@ impl Namespaces {
     /// Returns the own and inherited settings of `key`, without indexes and quota, or `None` if it is in no namespace.
     pub fn effective(&self, key: &[u8]) -> Option<&Namespace> {
         self.effective.longest_match(key)
+    }
+
+    /// Returns the history that records the changes of all keys with `prefix`. Concurrent requests can nest two, and the
+    /// outer one then applies.
+    pub fn history_of(&self, prefix: &[u8]) -> Option<History> {
+        self.histories.matches(prefix).last().map(|(_, history)| *history)
+    }
+
+    /// Returns the namespaces that have a history, sorted by prefix.
+    pub fn histories(&self) -> impl Iterator<Item = (&KeyPrefix, &History)> {
+        self.histories.iter()
     }
 
     /// Returns the namespaces whose prefixes start with `prefix`.
@@ -282,10 +315,15 @@ pub fn namespace_entry_name(prefix: &KeyPrefix) -> String {
 pub fn parse_namespaces(policies: &Policies, mut on_invalid: impl FnMut(&str, &serde_json::Error)) -> Namespaces {
     let mut own = Vec::new();
     let mut unconverted = BTreeSet::new();
+    let mut histories = Vec::new();
     for (name, text) in policies.with_prefix(ENTRY_PREFIX) {
         let Some(Ok(prefix)) = name.strip_prefix(ENTRY_PREFIX).map(str::parse::<KeyPrefix>) else { continue };
         match serde_json::from_str(text) {
-            Ok(Stored { inherits, settings }) => {
+            Ok(Stored { inherits, history_seed, settings }) => {
+                if let Some(retention_ms) = settings.history_ms {
+                    let id = xxh3_64_with_seed(prefix.as_bytes(), history_seed);
+                    histories.push((prefix.clone(), History { id, retention_ms }));
+                }
                 if !inherits {
                     unconverted.insert(prefix.clone());
                 }
@@ -294,7 +332,7 @@ pub fn parse_namespaces(policies: &Policies, mut on_invalid: impl FnMut(&str, &s
             Err(error) => on_invalid(name, &error),
         }
     }
-    Namespaces::resolve(PrefixMap::new(own), unconverted)
+    Namespaces { histories: PrefixMap::new(histories), ..Namespaces::resolve(PrefixMap::new(own), unconverted) }
 }
 
 #[cfg(test)]

@@ -6,15 +6,17 @@
 //!
 //! This module contains only data. The protocol is in `dunlin_core::node`. See docs/internals/strong-consistency.md.
 
+mod history;
 mod receipts;
 mod state;
 mod transaction;
 mod vote;
 
+pub use history::{Author, Change, ChangeKind, HistoryLog, HistoryLogs, RecordedValue};
 pub use receipts::{MAX_RESULT_BYTES, Receipt, Receipts, StepId};
 pub use state::{
-    ADOPTED_REVISION, KeyChange, PendingWrite, Register, highest_revision, revision_at, revision_dot, revision_of,
-    revisions_up_to, state_of,
+    ADOPTED_REVISION, BatchWrite, KeyChange, PendingWrite, Register, highest_revision, revision_at, revision_dot,
+    revision_of, revisions_up_to, state_of,
 };
 pub use transaction::{
     Attempt, Decision, KeyLock, PrefixLock, TransactionRecord, are_several, decided_keys, decision_bytes,

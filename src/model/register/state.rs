@@ -1,11 +1,13 @@
 //! The value of a register.
 
+use super::history::{Author, HistoryLogs};
 use super::transaction::{Attempt, KeyLock, PrefixLock, TransactionRecord, decision_bytes};
 use super::vote::{RegisterHead, Stamp};
 use crate::base::{Key, WallTime};
 use crate::causal::{Actor, Content, Dot, DotSet, Filled, Intervals, Version, WriteMode};
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::ser::SerializeStruct;
+use serde::{Deserialize, Serialize, Serializer};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -16,7 +18,7 @@ pub const ADOPTED_REVISION: u64 = 1;
 const REVISIONS_PER_MS: u64 = 1024;
 
 /// The replicated state of one partition's strong keys and conditional writes, apart from the writes that are already stored.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 pub struct Register {
     /// The stamp, the last revision and the voters.
     pub head: RegisterHead,
@@ -35,8 +37,36 @@ pub struct Register {
     /// The records of the transactions that are decided in this partition.
     pub records: BTreeMap<Attempt, TransactionRecord>,
     /// The encoded [`super::Receipts`] of recent steps, which only proposers decode.
-    #[serde(default, skip_serializing_if = "Bytes::is_empty")]
+    #[serde(default)]
     pub receipts: Bytes,
+    /// The positions of the changes of the namespaces with a history.
+    #[serde(default)]
+    pub history: HistoryLogs,
+}
+
+/// Fields are encoded by position, so only empty fields at the end are omitted.
+impl Serialize for Register {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let has_history = !self.history.is_default();
+        let has_receipts = has_history || !self.receipts.is_empty();
+        let length = 8 + usize::from(has_receipts) + usize::from(has_history);
+        let mut fields = serializer.serialize_struct("Register", length)?;
+        fields.serialize_field("head", &self.head)?;
+        fields.serialize_field("voters_chosen", &self.voters_chosen)?;
+        fields.serialize_field("layout", &self.layout)?;
+        fields.serialize_field("ancestry", &self.ancestry)?;
+        fields.serialize_field("pending", &self.pending)?;
+        fields.serialize_field("locks", &self.locks)?;
+        fields.serialize_field("prefix_locks", &self.prefix_locks)?;
+        fields.serialize_field("records", &self.records)?;
+        if has_receipts {
+            fields.serialize_field("receipts", &self.receipts)?;
+        }
+        if has_history {
+            fields.serialize_field("history", &self.history)?;
+        }
+        fields.end()
+    }
 }
 
 /// The revisions of one key that must still be stored.
@@ -58,6 +88,20 @@ pub struct KeyChange {
     pub revision: u64,
     /// The new value, or `None` for a delete.
     pub content: Option<Arc<Content>>,
+    /// In a decision on a key with a history: the key's writes in the batch, oldest first. The last one is this change.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub writes: Vec<BatchWrite>,
+}
+
+/// The write of one transaction of a batch to a key with a history.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BatchWrite {
+    /// The position of the transaction in its batch.
+    pub position: usize,
+    /// The author of the transaction.
+    pub author: Option<Author>,
+    /// The revision and the new value, if a later transaction of the batch has replaced them.
+    pub replaced: Option<(u64, Option<Arc<Content>>)>,
 }
 
 /// Returns the dot under which the write with this revision is stored.
@@ -179,9 +223,28 @@ impl PendingWrite {
 }
 
 impl KeyChange {
-    /// Returns the size of the new value with its attributes, in bytes.
+    /// Returns the write of `content`, or a delete if there is none.
+    pub fn new(revision: u64, content: Option<Arc<Content>>) -> KeyChange {
+        KeyChange { revision, content, writes: Vec::new() }
+    }
+
+    /// Returns this change as the write of the transaction at `position` of a batch, after the key's `earlier` change.
+    #[must_use]
+    pub fn in_batch(mut self, earlier: Option<KeyChange>, position: usize, author: Option<Author>) -> KeyChange {
+        if let Some(KeyChange { revision, content, writes }) = earlier {
+            self.writes = writes;
+            if let Some(last) = self.writes.last_mut() {
+                last.replaced = Some((revision, content));
+            }
+        }
+        self.writes.push(BatchWrite { position, author, replaced: None });
+        self
+    }
+
+    /// Returns the size of the new values with their attributes, in bytes.
     pub fn bytes(&self) -> usize {
-        self.content.as_ref().map_or(0, |content| content.bytes())
+        let replaced = self.writes.iter().filter_map(|write| write.replaced.as_ref()?.1.as_ref());
+        self.content.iter().chain(replaced).map(|content| content.bytes()).sum()
     }
 
     /// Returns the version that the key has after this change, or `None` for a delete.

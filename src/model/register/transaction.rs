@@ -114,6 +114,14 @@ impl PrefixLock {
 }
 
 impl TransactionRecord {
+    /// Returns the keys that remain to be released, which are none unless the attempt has committed.
+    pub fn into_decision(self) -> Decision {
+        match self {
+            TransactionRecord::Open { .. } => Decision::new(),
+            TransactionRecord::Decided(decision) => decision,
+        }
+    }
+
     /// Returns the committed change of `key`, if there is one.
     pub fn change_of(&self, key: &Key) -> Option<KeyChange> {
         match self {

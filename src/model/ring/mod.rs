@@ -11,6 +11,7 @@ mod balance;
 mod change;
 mod group;
 mod hasher;
+mod history;
 mod layout;
 mod leader;
 mod order;
@@ -28,6 +29,7 @@ pub use change::{
     MAX_STAGED, Move, NodePlan, Ownership, StagedChanges, TransferLink, TransferMode, ZonePlan, moves,
 };
 pub use group::{GroupError, ReplicaGroup};
+pub use history::History;
 pub use layout::{Layout, LayoutError, LayoutNode, MAX_NODES, MAX_REPLICAS};
 pub use partition::{PartitionId, Partitioning, PartitioningError};
 pub use placement::{MAX_FALLBACKS, Placement};

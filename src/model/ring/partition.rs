@@ -39,6 +39,12 @@ impl Partitioning {
         self.0
     }
 
+    /// Returns the two bytes that place an internal key in `partition`. `filler` provides their remaining bits.
+    pub fn placement_in(self, partition: PartitionId, filler: u16) -> [u8; 2] {
+        let bits = (u64::from(partition.0) << 16) | u64::from(filler);
+        ((bits >> self.count().ilog2()) as u16).to_be_bytes()
+    }
+
     /// Returns the partition selected by the top bits of a key's hash.
     #[inline]
     pub fn partition_of_hash(self, hash: u64) -> PartitionId {

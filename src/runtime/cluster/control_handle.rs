@@ -1,6 +1,6 @@
 //! The channel from shard drivers and admin requests to the control thread.
 
-use dunlin_core::control::{AppendedRecords, ApplyError, ControlInput, RunInput, TransferMode};
+use dunlin_core::control::{AppendedRecords, ApplyError, ControlInput, PolicyQuorum, RunInput, TransferMode};
 use dunlin_model::policy::{PolicyChange, PolicyEdit, PolicyError};
 use dunlin_model::ring::{Layout, PartitionId};
 use dunlin_store::Sequence;
@@ -47,6 +47,8 @@ pub enum ControlRequest {
     ConfirmPolicies {
         /// The names of the policies.
         names: Vec<String>,
+        /// The nodes that must save them.
+        quorum: PolicyQuorum,
         /// Receives the result.
         response: oneshot::Sender<Result<(), PolicyError>>,
     },
@@ -132,8 +134,17 @@ impl ControlHandle {
     /// responsive nodes. Fails with [`PolicyError::NotDurable`] within five seconds. Returns `None` if the control thread
     /// has exited.
     pub async fn confirm_policies(&self, names: Vec<String>) -> Option<Result<(), PolicyError>> {
+        self.confirm_policies_on(PolicyQuorum::Majority, names).await
+    }
+
+    /// Like [`Self::confirm_policies`], for any quorum.
+    pub async fn confirm_policies_on(
+        &self,
+        quorum: PolicyQuorum,
+        names: Vec<String>,
+    ) -> Option<Result<(), PolicyError>> {
         let (response, receiver) = oneshot::channel();
-        self.messages.send(ControlRequest::ConfirmPolicies { names, response }).await.ok()?;
+        self.messages.send(ControlRequest::ConfirmPolicies { names, quorum, response }).await.ok()?;
         receiver.await.ok()
     }
 

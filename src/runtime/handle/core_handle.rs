@@ -177,6 +177,7 @@ impl CoreHandle {
             | StrongOperation::ListOpen
             | StrongOperation::ListLocal
             | StrongOperation::CountCommits
+            | StrongOperation::ReadHistory(_)
             | StrongOperation::PauseCommits(_)
             | StrongOperation::Snapshot(..)
             | StrongOperation::SummarizeUnstored { .. }
@@ -193,7 +194,9 @@ impl CoreHandle {
         let command: Box<Command> = command.into();
         let lost = match command.operation {
             Operation::Get => Self::read_lost,
-            Operation::Write { .. } | Operation::Counter(_) | Operation::Patch(..) => Self::write_lost,
+            Operation::Write { .. } | Operation::Counter(_) | Operation::Patch(..) | Operation::Authored(..) => {
+                Self::write_lost
+            }
         };
         self.submit(self.sharding.of_key(&command.key), command.options, ClientRequest::Command(command), lost)
     }

@@ -58,18 +58,19 @@ impl RequestCosts {
         let unit = if now < self.shared_until { SHARED_BYTES_PER_SLOT } else { BYTES_PER_SLOT };
         let read_slots = self.read_bytes.get(&tenant.user()).map_or(0, |bytes| bytes / unit);
         let slots = match request {
-            ClientRequest::Command(command) => match &command.operation {
+            ClientRequest::Command(command) => match command.operation.plain() {
                 Operation::Write { content, .. } => {
                     1 + content.as_ref().map_or(0, |content| content.value.len() / unit)
                 }
                 Operation::Patch(change, _) => 1 + change.patch.bytes() / unit + read_slots,
-                Operation::Get | Operation::Counter(_) => 1 + read_slots,
+                Operation::Get | Operation::Counter(_) | Operation::Authored(..) => 1 + read_slots,
             },
             ClientRequest::List(_) | ClientRequest::Changes(_) => MULTI_KEY_SLOTS,
             ClientRequest::Strong(command) => match &command.operation {
                 StrongOperation::Execute(transaction) => {
                     transaction.keys().len().max(1) + transaction.new_bytes().unwrap_or(0) / unit + read_slots
                 }
+                StrongOperation::ReadHistory(_) => MULTI_KEY_SLOTS,
                 StrongOperation::Begin { exclusive: Some(_), .. } => EXCLUSIVE_SLOTS,
                 StrongOperation::Continue(request)
                     if matches!(request.operation, InteractiveOperation::Commit { .. }) =>

@@ -85,7 +85,7 @@ impl UsageExchange {
     pub fn measure_locally(&self, prefixes: Vec<KeyPrefix>) -> oneshot::Receiver<Usage> {
         let (sender, finished) = oneshot::channel();
         let view = Arc::clone(&self.cluster.borrow().view);
-        self.scanner.submit(rand::random(), UsageScan::of_prefixes(&prefixes), move |scan| {
+        self.scanner.submit(rand::random(), self.scan_of(&prefixes), move |scan| {
             drop(sender.send(prefixes.into_iter().zip(local_share(&view, &scan.bytes)).collect()));
         });
         finished
@@ -150,11 +150,15 @@ impl UsageExchange {
         }
     }
 
+    fn scan_of(&self, prefixes: &[KeyPrefix]) -> UsageScan {
+        UsageScan::of_prefixes(prefixes).with_histories(&self.cluster.borrow().view.namespaces)
+    }
+
     fn scan_for(self: &Arc<Self>, id: ScanId, prefixes: &[KeyPrefix]) {
         let exchange = Arc::clone(self);
         let status = Arc::clone(&self.status.borrow());
         let hint_targets = status.hints.iter().filter(|hints| hints.count > 0).map(|hints| hints.target).collect();
-        self.scanner.submit(id.number(), UsageScan::of_prefixes(prefixes), move |scan| {
+        self.scanner.submit(id.number(), self.scan_of(prefixes), move |scan| {
             exchange.handle(QuotaInput::Scanned { id, bytes: scan.bytes, hint_targets });
         });
     }

@@ -33,9 +33,9 @@ impl PendingRequests {
                 self.policies.insert(request, response);
                 ControlInput::Policies(PolicyInput::Write { request, edits })
             }
-            ControlRequest::ConfirmPolicies { names, response } => {
+            ControlRequest::ConfirmPolicies { names, quorum, response } => {
                 self.policies.insert(request, response);
-                ControlInput::Policies(PolicyInput::Confirm { request, names })
+                ControlInput::Policies(PolicyInput::Confirm { request, names, quorum })
             }
         }
     }

@@ -439,6 +439,7 @@ mod tests {
     fn server(directory: &Path) -> JoinServer {
         let layouts = Arc::new(LiveLayouts::single(Arc::new(layout())));
         let view = Arc::new(View {
+            lacks_policies: false,
             configured_zone: String::new(),
             round_trips: Default::default(),
             slow: Default::default(),

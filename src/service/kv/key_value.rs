@@ -5,6 +5,7 @@ use super::error::{ServiceError, failed};
 use super::listing::{Listing, ListingNode, ListingPermits};
 use super::mode::{Mode, expiry_time};
 use super::preconditions::{EntityTags, Preconditions, WriteConditions, WriteKind};
+use super::prepared_write::{PreparedWrite, new_author};
 use super::request::{GetRequest, ListRequest, RequestOptions, WriteRequest};
 use super::response::{Acks, ConditionMode, ReadResponse, ReadStatus, Reply, WriteResponse};
 use super::spans::CallSpans;
@@ -15,8 +16,8 @@ use bytes::Bytes;
 use dunlin_api::{Consistency, Role};
 use dunlin_core::listing::{ListingMode, Pager};
 use dunlin_core::replication::{
-    self, Command, Condition, CounterOperation, Explanation, Failure, KeyView, NewContent, NewExpiry, Options, Outcome,
-    Quorum, ReadResult, TransactionError,
+    self, Command, Condition, Explanation, Failure, KeyView, NewContent, NewExpiry, Options, Outcome, Quorum,
+    ReadResult, TransactionError,
 };
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin_model::base::{Key, KeyPrefix, WallTime};
@@ -79,15 +80,6 @@ pub struct PreparedPut<'a> {
     write: Box<PreparedWrite>,
 }
 
-#[derive(Debug)]
-pub(super) struct PreparedWrite {
-    key: Key,
-    mode: Mode,
-    is_counter: bool,
-    pub(super) options: Options,
-    pub(super) conditions: WriteConditions,
-}
-
 impl KeyValueService {
     /// Creates the service.
     pub fn new(config: ServiceConfig) -> KeyValueService {
@@ -111,6 +103,10 @@ impl KeyValueService {
         let rules = self.authenticator().rules();
         let of_namespaces = rules.namespaces.iter().flat_map(|(_, namespace)| [namespace.r, namespace.w]).flatten();
         of_namespaces.chain([defaults.r, defaults.w]).any(|quorum| quorum == Quorum::LocalMajority)
+    }
+
+    pub(super) fn listing_permits(&self) -> &ListingPermits {
+        &self.listing_permits
     }
 
     pub(super) fn batch_permits(&self) -> &FairSemaphore {
@@ -295,9 +291,10 @@ impl KeyValueService {
         patch: Patch,
         ttl: Option<Ttl>,
     ) -> Result<Reply<ReadResponse<'_>>, ServiceError> {
-        let PreparedWrite { key, mode, options, conditions, .. } =
+        let PreparedWrite { key, mode, options, conditions, author, .. } =
             *self.prepare_write(caller, request, WriteKind::Patch)?;
-        let copying = if patch.has_copy() { BTreeSet::from([&key]) } else { BTreeSet::new() };
+        // A history stores the whole value again.
+        let copying = if patch.has_copy() || author.is_some() { BTreeSet::from([&key]) } else { BTreeSet::new() };
         let mut max_bytes = self.max_inline_value_bytes();
         let mut refusal = None;
         let charges = match self.quotas.charge_copying(caller, &[(&key, patch.bytes())], &copying).await {
@@ -310,7 +307,7 @@ impl KeyValueService {
             charged => charged?,
         };
         let patch = content_patch(patch, ttl, max_bytes);
-        let operation = replication::Operation::Patch(patch, conditions.condition);
+        let operation = replication::Operation::Patch(patch, conditions.condition).by(author);
         let (outcome, explanation) = with_charges(charges, self.execute(&mode, &key, operation, options)).await;
         self.config.metrics.count_quorum("write", &outcome);
         if let Some(refusal) = refusal
@@ -424,7 +421,8 @@ impl KeyValueService {
             Mode::Strong | Mode::Transaction(_) => verified.for_strong_write()?,
         };
         let options = options.for_caller(caller, self.config.defaults).for_write(self.defaults(), &namespace);
-        Ok(Box::new(PreparedWrite { key, mode, is_counter, options, conditions }))
+        let author = (namespace.history_ms.is_some() && mode == Mode::Strong).then(|| new_author(caller));
+        Ok(Box::new(PreparedWrite { key, mode, is_counter, options, conditions, author }))
     }
 
     /// Executes a put, or a delete if `content` is `None`.
@@ -504,17 +502,6 @@ impl KeyValueService {
             };
             spans.finish(outcome, self.core())
         }
-    }
-}
-
-impl PreparedWrite {
-    fn take_operation(&mut self, content: Option<NewContent>) -> replication::Operation {
-        let WriteConditions { seen, condition } = &mut self.conditions;
-        if self.is_counter {
-            let delete = CounterOperation::Delete { seen: seen.take(), condition: condition.clone() };
-            return replication::Operation::Counter(delete);
-        }
-        replication::Operation::Write { content, seen: seen.take(), condition: condition.clone() }
     }
 }
 

@@ -85,6 +85,14 @@ impl ListingPermits {
             patterns: FairSemaphore::new(shards.max(MIN_PATTERN_THREADS)),
         }
     }
+
+    /// Returns the permits for the pages of the keys with `prefix`.
+    pub(super) fn of_prefix(&self, core: &CoreHandle, prefix: &[u8]) -> &FairSemaphore {
+        match core.consistency().partition_of_prefix(prefix) {
+            Some(_) => &self.partition_pages,
+            None => &self.pages,
+        }
+    }
 }
 
 /// Performs the requests of one page.
@@ -222,10 +230,7 @@ impl ListingNode {
     }
 
     async fn begin_page(&self, query: &KeyQuery, timeout: Duration) -> Result<PageIo<'_>, ServiceError> {
-        let pages = match self.core.consistency().partition_of_prefix(&query.shared_prefix()) {
-            Some(_) => &self.permits.partition_pages,
-            None => &self.permits.pages,
-        };
+        let pages = self.permits.of_prefix(&self.core, &query.shared_prefix());
         let permit = tokio::time::timeout(timeout, pages.acquire(1)).await;
         Ok(PageIo {
             node: self,

@@ -7,6 +7,7 @@ use super::idempotency::run_recorded;
 use super::key_value::KeyValueService;
 use super::mode::{Mode, Session, check_idempotent, check_upgraded, unexpected};
 use super::preconditions::{Preconditions, WriteKind};
+use super::prepared_write::new_author;
 use super::request::{Operation, RequestOptions, Update, WriteRequest};
 use super::response::{ConditionMode, OperationReply, ReadResponse, Reply, WriteResponse};
 use super::spans::CallSpans;
@@ -105,7 +106,7 @@ impl<'a> Transactions<'a> {
         let comparisons = comparisons.into_iter().map(|(key, check)| (self.service.place(key), check)).collect();
         let then = self.branch(then)?;
         let otherwise = self.branch(otherwise)?;
-        let transaction = Transaction { comparisons, then, otherwise, idempotency: None };
+        let transaction = Transaction { comparisons, then, otherwise, ..Transaction::default() };
         let branches = [&transaction.then, &transaction.otherwise];
         let [then, otherwise] = branches.map(|branch| branch.iter().map(|(key, _)| key.clone()).collect::<Vec<_>>());
         let outcome = self.run_once(transaction).await?;
@@ -175,6 +176,9 @@ impl<'a> Transactions<'a> {
 
     /// Executes an authorized transaction, with the idempotency key if there is one.
     async fn run_once(&self, mut transaction: Transaction) -> Result<Outcome, ServiceError> {
+        if transaction.written_keys().into_iter().any(|key| self.has_history(key)) {
+            transaction.author = Some(new_author(self.caller));
+        }
         if let Some(key) = self.idempotency_key {
             let schemas = self.service.core().consistency();
             check_idempotent(schemas, transaction.client_keys())?;
@@ -191,14 +195,24 @@ impl<'a> Transactions<'a> {
         Box::pin(run_recorded(self, *idempotency, &written, self.run_within_quotas(transaction))).await
     }
 
+    fn has_history(&self, key: &Key) -> bool {
+        self.service.authenticator().rules().namespaces.history_of(key.as_bytes()).is_some()
+    }
+
     async fn run_within_quotas(&self, transaction: Transaction) -> Result<Outcome, ServiceError> {
         let keys: Vec<&[u8]> = transaction.client_keys().into_iter().map(Key::as_bytes).collect();
         if keys.iter().any(|key| self.service.core().consistency().is_counter(key)) {
             return Err(ServiceError::CounterInTransaction);
         }
         let timeout_ms = self.await_switch(&keys, self.timeout_ms()).await?;
-        let writes: Vec<_> = transaction.operations().filter_map(stored_bytes).collect();
-        let charged = self.service.quotas().charge_copying(self.caller, &writes, &transaction.copying_keys()).await;
+        let mut writes: Vec<_> = transaction.operations().filter_map(stored_bytes).collect();
+        let mut copying = transaction.copying_keys();
+        // A history stores the whole value again.
+        for key in transaction.touched_keys().into_iter().filter(|key| self.has_history(key)) {
+            writes.push((key, 0));
+            copying.insert(key);
+        }
+        let charged = self.service.quotas().charge_copying(self.caller, &writes, &copying).await;
         match charged {
             Ok(charges) => Ok(with_charges(charges, self.run(StrongOperation::Execute(transaction), timeout_ms)).await),
             Err(refusal @ QuotaError::Exceeded { .. }) => {

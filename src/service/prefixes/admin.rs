@@ -9,7 +9,7 @@ use crate::layouts::error::LayoutServiceError;
 use crate::layouts::service::unless_disk_full;
 use bytes::Bytes;
 use dunlin_api::{Blocked, Consistency};
-use dunlin_core::control::{ApplyError, View};
+use dunlin_core::control::{ApplyError, PolicyQuorum, View};
 use dunlin_core::replication::{Outcome, Quorum, Sloppiness, StrongCommand, StrongOperation};
 use dunlin_host::process::error::ServeError;
 use dunlin_host::settings::{Durability, Settings};
@@ -144,6 +144,18 @@ impl PrefixAdmin {
             layout = Arc::new(next);
         }
         Ok(())
+    }
+
+    /// Fails unless all nodes are up.
+    pub fn check_all_up(&self) -> Result<(), PrefixAdminError> {
+        check_nodes(&self.view())
+    }
+
+    /// Waits until all nodes have saved the settings of these namespaces. A node that lacked a history would not record
+    /// the writes that it proposes (history rule).
+    pub async fn confirm_on_all_nodes(&self, prefixes: &[KeyPrefix]) -> Result<(), PrefixAdminError> {
+        let names = prefixes.iter().map(namespace_entry_name).collect();
+        Ok(self.control.confirm_policies_on(PolicyQuorum::All, names).await.ok_or(PrefixAdminError::Incomplete)??)
     }
 
     /// Returns the newest layout.

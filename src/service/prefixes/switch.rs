@@ -1,7 +1,7 @@
 //! The changes that one request makes to a namespace.
 
 use dunlin_model::base::KeyPrefix;
-use dunlin_model::policy::{PolicyEdit, namespace_entry_name};
+use dunlin_model::policy::{Namespace, PolicyEdit, namespace_entry_name};
 use dunlin_model::ring::{KeySchema, Layout};
 use serde_json::Value;
 
@@ -83,6 +83,9 @@ pub(super) fn loses_requested_schema(
     let has_requested = |name: &str, value: &str| {
         serde_json::from_str::<Value>(entry).is_ok_and(|entry| entry.get(name).is_some_and(|found| found == value))
     };
-    (before.is_strong && !after.is_strong && keeps_consistency && has_requested("consistency", "strong"))
+    let has_history = serde_json::from_str::<Namespace>(entry).is_ok_and(|settings| settings.history_ms.is_some());
+    // The plan of a request has checked the histories of the namespaces that it changes.
+    let needs_strong = has_requested("consistency", "strong") || (has_history && own.is_none());
+    (before.is_strong && !after.is_strong && keeps_consistency && needs_strong)
         || (before.is_counter && !after.is_counter && keeps_type && has_requested("type", "counter"))
 }

@@ -21,6 +21,9 @@ const MAX_REFUSALS: usize = 1024;
 /// How long [`Quotas::full_namespaces`] waits for all its namespaces.
 const FULL_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The approximate size of a change in a history without its key and values, in bytes.
+const CHANGE_OVERHEAD_BYTES: usize = 200;
+
 /// Why a write was refused. Nothing was written.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum QuotaError {
@@ -30,6 +33,17 @@ pub enum QuotaError {
          Unfinished uploads also count"
     )]
     Exceeded {
+        /// The prefix of the namespace.
+        prefix: KeyPrefix,
+        /// The quota in bytes.
+        limit: u64,
+    },
+    /// Like `Exceeded`, for a key with a history. Its write needs space even if its value does not grow.
+    #[error(
+        "the write exceeds the quota of {limit} bytes of the namespace {prefix:?}, which includes its history; wait until \
+         old changes expire, or raise max_bytes"
+    )]
+    ExceededWithHistory {
         /// The prefix of the namespace.
         prefix: KeyPrefix,
         /// The quota in bytes.
@@ -109,6 +123,9 @@ impl Quotas {
             let bytes = bytes + limit.saturating_sub(bytes).min((growing * MAX_INLINE_VALUE_BYTES) as u64);
             match Box::pin(timeout(CHARGE_TIMEOUT, exchange.charge(&prefix, limit, bytes))).await {
                 Ok(Some(charge)) => charges.push(charge),
+                Ok(None) if writes.iter().any(|(key, _)| self.has_history_in(&prefix, key)) => {
+                    return Err(QuotaError::ExceededWithHistory { prefix, limit });
+                }
                 Ok(None) => {
                     let mut refusals = self.refusals.lock().unwrap_or_else(PoisonError::into_inner);
                     if let Some((key, _)) = writes.first()
@@ -212,6 +229,11 @@ impl Quotas {
         prefixes.into_iter().filter_map(|prefix| usage.get(&prefix).map(|bytes| (prefix, *bytes))).collect()
     }
 
+    fn has_history_in(&self, prefix: &KeyPrefix, key: &Key) -> bool {
+        key.as_bytes().starts_with(prefix.as_bytes())
+            && self.authenticator.rules().namespaces.history_of(key.as_bytes()).is_some()
+    }
+
     fn bytes_by_quota(&self, caller: &Caller, writes: &[(&Key, usize)]) -> BTreeMap<(KeyPrefix, u64), u64> {
         let rules = self.authenticator.rules();
         let mut totals = BTreeMap::new();
@@ -220,9 +242,14 @@ impl Quotas {
             return totals;
         }
         for (key, bytes) in writes {
+            let mut bytes = key.as_bytes().len() + bytes;
+            // The change has a copy of the new value. The old one only moves into it.
+            if rules.namespaces.history_of(key.as_bytes()).is_some() {
+                bytes = 2 * bytes + CHANGE_OVERHEAD_BYTES;
+            }
             let namespaces = rules.namespaces.matches(key.as_bytes());
             for (prefix, limit) in namespaces.filter_map(|(prefix, namespace)| Some((prefix, namespace.max_bytes?))) {
-                *totals.entry((prefix.clone(), limit)).or_default() += (key.as_bytes().len() + bytes) as u64;
+                *totals.entry((prefix.clone(), limit)).or_default() += bytes as u64;
             }
         }
         totals

@@ -28,7 +28,7 @@ pub struct PartitionTable {
     /// The full hashes of the internal keys of uploads in the index.
     internal: BTreeSet<u64>,
     /// The same for idempotency records, which must not start the collection of chunks.
-    idempotency_records: BTreeSet<u64>,
+    strong_records: BTreeSet<u64>,
     /// The keys whose context holds dots that the clock lacks (log-ordering rule).
     pub residuals: BTreeMap<Key, ResidualContext>,
     /// Keys with a residual context, each filed under one dot that the clock lacks. A key is rechecked when that dot
@@ -102,7 +102,7 @@ impl PartitionTable {
 
     /// Returns how many of the keys in the index belong to clients.
     pub fn client_keys(&self) -> usize {
-        self.index.len().saturating_sub(self.internal.len() + self.idempotency_records.len())
+        self.index.len().saturating_sub(self.internal.len() + self.strong_records.len())
     }
 
     /// Returns how many of the keys in the index belong to uploads.
@@ -119,7 +119,7 @@ impl PartitionTable {
     /// Records that `key` enters the index, if it is internal.
     pub(crate) fn add_if_internal(&mut self, key: &Key) {
         if key.is_internal() {
-            let hashes = if key.is_of_upload() { &mut self.internal } else { &mut self.idempotency_records };
+            let hashes = if key.is_of_upload() { &mut self.internal } else { &mut self.strong_records };
             hashes.insert(key.hash64());
         }
     }
@@ -129,7 +129,7 @@ impl PartitionTable {
         self.hash = 0;
         self.index = Index::default();
         self.internal = BTreeSet::new();
-        self.idempotency_records = BTreeSet::new();
+        self.strong_records = BTreeSet::new();
         self.recent = RecentDots::default();
         self.residuals = BTreeMap::new();
         self.waiting = BTreeMap::new();
@@ -200,7 +200,7 @@ impl PartitionTable {
                 if residual.remains == Remains::Nothing {
                     self.index.remove(key.hash64(), residual.location);
                     self.internal.remove(&key.hash64());
-                    self.idempotency_records.remove(&key.hash64());
+                    self.strong_records.remove(&key.hash64());
                 }
                 self.residuals.remove(&key);
             }
@@ -292,7 +292,7 @@ impl PartitionTable {
                 self.index.remove(hash, old);
             }
             self.internal.remove(&hash);
-            self.idempotency_records.remove(&hash);
+            self.strong_records.remove(&hash);
             return PreviousEntry::default();
         }
         match before.location {

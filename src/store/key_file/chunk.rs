@@ -44,7 +44,7 @@ impl Chunk {
         for (entry, count) in sorted.iter().zip(1..) {
             block.put(lowest, entry, None);
             let is_full = block.bytes.len() >= BLOCK_BYTES
-                && (!entry.key.is_idempotency_record() || block.bytes.len() >= PADDED_BLOCK_BYTES);
+                && (!entry.key.is_strong_record() || block.bytes.len() >= PADDED_BLOCK_BYTES);
             if is_full || count == sorted.len() {
                 blocks.push(block.bytes.as_slice().into());
                 block.clear();

@@ -186,6 +186,10 @@ impl Explorer {
             ("/txn", "r" | "w" | "sloppy") => {
                 request.json(&json!({"then": [{"op": "increment", "key": "views/home"}]}))
             }
+            ("/changes", "prefix" | "key") => {
+                request.path = request.path.replacen("prefix=orders%2F&", "", 1);
+                request
+            }
             ("/batch", "Idempotency-Key") => request.json(&json!({"ops": [{"op": "increment", "key": "strong/sum"}]})),
             ("/kv/{key}", "Idempotency-Key") => {
                 let key = format!("strong/{}", operation.method);
@@ -294,6 +298,10 @@ fn every_example_succeeds_and_every_response_matches_the_document() {
     nodes.iter().for_each(|node| node.wait_ready().wait_for_members(&NAMES));
     let [node, _peers @ ..] = nodes;
     expect(200, make_strong(&node, "strong/"));
+    expect(200, node.send(set_namespace("orders/", &json!({"consistency": "strong", "history_ms": 60_000}))));
+    for value in ["new", "paid"] {
+        assert!(node.send(Request::put(b"orders/1", value)).status.is_success());
+    }
     expect(200, node.send(set_namespace("views/", &json!({"type": "counter"}))));
     // One example creates a user, after which requests need credentials.
     let admin = std::fs::read_to_string(cluster.home().join("node1/data/admin-token")).unwrap();
@@ -322,6 +330,7 @@ fn every_example_succeeds_and_every_response_matches_the_document() {
                 operation.example(&text(&created.json().unwrap()["id"]))
             }
             // It uses up the staged change, so its one request includes its one parameter.
+            false if operation.path == "/changes" => operation.example(token).query("prefix", "orders/"),
             false if operation.path == APPLY => with(operation.example(token), "query", "force", "false"),
             false => operation.example(token),
         };

@@ -7,6 +7,7 @@ mod dead_ends;
 mod faults;
 mod fields;
 mod fixture;
+mod history;
 mod keys;
 mod lost_commits;
 mod pages;

@@ -108,7 +108,9 @@ impl FakeCore {
                 return Outcome::PreconditionFailed { live_hash: state.live_hash() };
             }
             Operation::Write { content, seen, condition } => (content, seen, condition),
-            Operation::Counter(_) => panic!("tests of counters need a real core"),
+            Operation::Counter(_) | Operation::Authored(..) => {
+                panic!("tests of counters and histories need a real core")
+            }
         };
         self.writes += 1;
         let dot = Dot { actor: Actor(1), counter: self.writes };

@@ -110,6 +110,7 @@ async fn commit_transaction(cluster: &ClusterIo, table: &Table, group: &'static 
             then,
             otherwise: Vec::new(),
             idempotency: None,
+            author: None,
         }))
         .await
     };

@@ -17,6 +17,15 @@ const MAJORITY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time until a change is sent again. It doubles each time.
 const FIRST_RESEND_DELAY: Duration = Duration::from_millis(200);
 
+/// How many nodes of each live layout must save a change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PolicyQuorum {
+    /// The change survives the loss of a minority.
+    Majority,
+    /// No node can act without the change.
+    All,
+}
+
 /// The nodes whose acknowledgements a change needs.
 #[derive(Debug, Default)]
 pub(crate) struct PolicyReplicas {
@@ -50,6 +59,7 @@ impl PolicyReplicas {
 pub(super) struct Confirmation {
     request: u64,
     entries: PolicyEntries,
+    quorum: PolicyQuorum,
     started: Time,
     next_send: Time,
     /// The nodes on which the change is in force, and those of them that have saved it.
@@ -58,8 +68,16 @@ pub(super) struct Confirmation {
 }
 
 impl Confirmation {
-    pub(super) fn new(now: Time, request: u64, entries: PolicyEntries) -> Self {
-        Self { request, entries, started: now, next_send: now, applied: BTreeSet::new(), saved: BTreeSet::new() }
+    pub(super) fn new(now: Time, request: u64, entries: PolicyEntries, quorum: PolicyQuorum) -> Self {
+        Self {
+            request,
+            entries,
+            quorum,
+            started: now,
+            next_send: now,
+            applied: BTreeSet::new(),
+            saved: BTreeSet::new(),
+        }
     }
 
     pub(super) fn request(&self) -> u64 {
@@ -111,7 +129,10 @@ impl Confirmation {
     fn check_majorities(&self, replicas: &PolicyReplicas) -> Result<(), PolicyError> {
         for nodes in &replicas.layouts {
             let acks = nodes.intersection(&self.saved).count();
-            let required = majority(nodes.len());
+            let required = match self.quorum {
+                PolicyQuorum::Majority => majority(nodes.len()),
+                PolicyQuorum::All => nodes.len(),
+            };
             if acks < required {
                 return Err(PolicyError::NotDurable { acks, required });
             }

@@ -60,6 +60,10 @@ impl InitialSync {
         self.has_lost_policies = true;
     }
 
+    pub(super) fn has_lost_policies(&self) -> bool {
+        self.has_lost_policies
+    }
+
     /// Replaces the nodes whose responses count.
     pub(super) fn set_nodes(&mut self, nodes: impl IntoIterator<Item = NodeId>) {
         self.others = nodes.into_iter().filter(|node| *node != self.me).collect();

@@ -1,6 +1,6 @@
 //! The policy replication state machine.
 
-use super::confirmation::{Confirmation, PolicyReplicas};
+use super::confirmation::{Confirmation, PolicyQuorum, PolicyReplicas};
 use super::initial_sync::{InitialSync, document_of};
 use crate::replication::PolicyMessage;
 use dunlin_model::base::{NodeId, Now, Random, Time};
@@ -83,7 +83,7 @@ pub enum PolicyInput {
         /// The name of each entry, with its change.
         edits: Vec<(String, PolicyEdit)>,
     },
-    /// Waits until a majority of the nodes has saved the current state of some entries, and until it is in force on all
+    /// Waits until a quorum of the nodes has saved the current state of some entries, and until it is in force on all
     /// responsive nodes. Gets exactly one [`PolicyEffect::Written`] within five seconds. A client's change is
     /// acknowledged only after this (policy-quorum rule).
     Confirm {
@@ -91,6 +91,8 @@ pub enum PolicyInput {
         request: u64,
         /// The names of the entries.
         names: Vec<String>,
+        /// The nodes that must save them.
+        quorum: PolicyQuorum,
     },
     /// The last [`PolicyEffect::Persist`] is durable.
     Persisted,
@@ -195,6 +197,11 @@ impl PolicyReplicator {
         self.initial_sync.is_none()
     }
 
+    /// Returns whether this node may have lost entries, and has not completed its initial sync.
+    pub(crate) fn lacks_entries(&self) -> bool {
+        self.initial_sync.as_ref().is_some_and(InitialSync::has_lost_policies)
+    }
+
     /// Lets an unfinished initial sync wait for the `nodes` of the layout after a forced takeover, as a restart would. The
     /// lost majority never responds.
     pub(crate) fn on_takeover(&mut self, nodes: impl IntoIterator<Item = NodeId>) {
@@ -213,7 +220,9 @@ impl PolicyReplicator {
         match input {
             PolicyInput::Message { from, message } => self.screen(now.time, from, message, effects),
             PolicyInput::Write { request, edits } => self.write(now, request, &edits, effects),
-            PolicyInput::Confirm { request, names } => self.start_confirmation(now.time, request, &names),
+            PolicyInput::Confirm { request, names, quorum } => {
+                self.start_confirmation(now.time, request, &names, quorum)
+            }
             PolicyInput::Persisted => {
                 self.is_on_disk = true;
                 self.persisted(effects);
@@ -242,8 +251,8 @@ impl PolicyReplicator {
         self.confirmations.values().map(Confirmation::deadline).fold(self.next_digest, Time::min)
     }
 
-    fn start_confirmation(&mut self, now: Time, request: u64, names: &[String]) {
-        let mut confirmation = Confirmation::new(now, request, self.saved.select(names));
+    fn start_confirmation(&mut self, now: Time, request: u64, names: &[String], quorum: PolicyQuorum) {
+        let mut confirmation = Confirmation::new(now, request, self.saved.select(names), quorum);
         if self.is_on_disk {
             confirmation.on_saved(self.me);
         } else {

@@ -98,7 +98,14 @@ impl Cluster {
     fn confirmed_write(&mut self, value: &str) -> (Result<(), PolicyError>, u64) {
         self.write(0, "a", Some(value));
         let request = self.written.len();
-        self.input(0, PolicyInput::Confirm { request: request as u64, names: vec!["a".into()] });
+        self.input(
+            0,
+            PolicyInput::Confirm {
+                request: request as u64,
+                names: vec!["a".into()],
+                quorum: super::PolicyQuorum::Majority,
+            },
+        );
         for seconds in 0..10 {
             if let Some(result) = self.written.get(request) {
                 return (*result, seconds);

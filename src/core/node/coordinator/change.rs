@@ -25,7 +25,7 @@ impl Change {
     /// Returns `None` if `operation` is not a write.
     pub(super) fn of(operation: Operation) -> Option<Change> {
         let (kind, seen, condition) = match operation {
-            Operation::Get => return None,
+            Operation::Get | Operation::Authored(..) => return None,
             Operation::Write { content, seen, condition } => (ChangeKind::Value(content), seen, condition),
             Operation::Patch(patch, condition) => (ChangeKind::Patch(patch), None, condition),
             Operation::Counter(operation) => match operation.clone() {

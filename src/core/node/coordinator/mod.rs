@@ -85,6 +85,8 @@ impl Coordinator {
             {
                 cx.fail(origin, Failure::NotReady)
             }
+            // The front end has a newer layout, in which the key is strong.
+            Operation::Authored(..) => cx.fail(origin, Failure::NotReady),
             Operation::Get => match Read::start(cx, store, origin, command) {
                 Ok(read) if read.is_finished() => {}
                 Ok(read) => self.reads.insert(read.id(), read),

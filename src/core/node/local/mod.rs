@@ -373,7 +373,7 @@ impl LocalStore {
             return Ok(Merged::AlreadyDurable);
         }
         // The idempotency record of a delete would otherwise stay in the register, which every round logs again.
-        if self.space == DiskSpace::ReserveOnly && adds_value(&before, &merged) && !key.is_idempotency_record() {
+        if self.space == DiskSpace::ReserveOnly && adds_value(&before, &merged) && !key.is_strong_record() {
             return Err(UpdateError::NoSpace);
         }
         if bytes_of_all(&merged.versions) > MAX_OBJECT_BYTES {

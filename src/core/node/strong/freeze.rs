@@ -64,5 +64,5 @@ pub(super) fn may_update(layouts: &LiveLayouts, KeyUpdate { key, operation, .. }
 
 /// Returns whether `key` is still strong, and still in its partition.
 fn is_current(layouts: &LiveLayouts, key: &Key) -> bool {
-    (layouts.newest().is_strong(key.as_bytes()) && !layouts.newest().is_misplaced(key)) || key.is_idempotency_record()
+    (layouts.newest().is_strong(key.as_bytes()) && !layouts.newest().is_misplaced(key)) || key.is_strong_record()
 }

@@ -7,6 +7,7 @@
 //! | `eventual` | Coordinates the updates of eventual keys |
 //! | `commits` | Counts and pauses commits for continuous backups |
 //! | `freeze` | Refuses the steps that would use a key under its old schema |
+//! | `history` | Reads the changes in the history of a namespace |
 //! | `listing` | Reads the registers for listings |
 //! | `sweep` | Finishes work that a proposer or coordinator has abandoned |
 //!
@@ -17,6 +18,7 @@ mod commits;
 mod consensus;
 mod eventual;
 mod freeze;
+mod history;
 mod listing;
 mod sweep;
 mod transaction;
@@ -156,6 +158,7 @@ impl Strong {
                     interactive::check_reachable(request.io())?;
                     Ok(open_transactions::list_all(&request).await)
                 }
+                StrongOperation::ReadHistory(query) => history::read(&request, *query).boxed().await,
                 StrongOperation::CountCommits => commits::count(&request).await,
                 StrongOperation::PauseCommits(pause) => Ok(commits::pause(&request, pause)),
                 StrongOperation::ListLocal => Ok(Outcome::Strong(StrongOutcome::Open(transactions.table.list()))),
@@ -240,6 +243,9 @@ impl Strong {
             }
             StrongRequest::SummarizeUnstored { prefix, layout } => {
                 acceptor::summarize_unstored(cx, store, caller, &prefix, layout)
+            }
+            StrongRequest::ReadLogs { history, prefix, partitions } => {
+                acceptor::read_logs(cx, store, caller, (history, &prefix), &partitions)
             }
             StrongRequest::ListUnstored(prefix) => acceptor::list_unstored(cx, store, caller, &prefix),
             StrongRequest::Propose { partition, step, timeout_ms, explain } => {
@@ -349,6 +355,10 @@ fn check_step(cx: &Context, store: &LocalStore, partition: PartitionId, step: &S
     let has_registers = cx.view.layouts.newest().strong_generation().is_some();
     // The proposer's clock decides when a key expires (strong-expiry rule).
     if !cx.is_replica(partition) || !has_registers || cx.view.time.is_measuring {
+        return Err(Failure::NotReady);
+    }
+    // A proposer that does not know a history would not record its writes (history rule).
+    if cx.view.lacks_policies && cx.view.layouts.has_strong_keys() {
         return Err(Failure::NotReady);
     }
     // The coordinator of a two-phase commit checks the space, because a decided write must be released.

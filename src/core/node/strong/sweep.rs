@@ -15,7 +15,7 @@ use crate::node::local::LocalStore;
 use crate::replication::{RecordStep, Step};
 use dunlin_model::base::limits::TRANSACTION_LEASE;
 use dunlin_model::base::{Key, Time};
-use dunlin_model::register::{Attempt, Register, RegisterVote, TransactionRecord};
+use dunlin_model::register::{Attempt, Decision, Register, RegisterVote, TransactionRecord};
 use dunlin_model::ring::PartitionId;
 use futures_util::FutureExt;
 use std::collections::BTreeMap;
@@ -240,8 +240,8 @@ impl Job {
                     attempt,
                     locks.iter().filter(|(_, key)| key.is_none()).map(|(partition, _)| *partition),
                 );
-                let change = |key: Key| (key.clone(), record.as_ref().and_then(|record| record.change_of(&key)));
-                let changes = locks.into_iter().filter_map(|(_, key)| key).map(change).collect();
+                let mut changes = Decision::from_iter(locks.into_iter().filter_map(|(_, key)| Some((key?, None))));
+                changes.extend(record.map(TransactionRecord::into_decision).unwrap_or_default());
                 _ = commit::release(&request, attempt, changes).await;
             }
             // The local register may never have been chosen, so its decision proves nothing (release rule).

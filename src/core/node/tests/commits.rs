@@ -44,8 +44,8 @@ fn count_is_unknown_until_a_commit_is_chosen() {
     scene.settle();
 
     // Only `c` accepts the decision.
-    let decision = [("s/a", 1), ("s/b", 2)]
-        .map(|(key, revision)| (Key::new(key).unwrap(), Some(KeyChange { revision, content: None })));
+    let decision =
+        [("s/a", 1), ("s/b", 2)].map(|(key, revision)| (Key::new(key).unwrap(), Some(KeyChange::new(revision, None))));
     propose(&mut scene, a, Step::Record(attempt, RecordStep::Decide(decision.into())));
     scene.deliver(a, c);
     scene.flush(c);

@@ -169,11 +169,8 @@ fn proposer_does_not_reuse_a_revision_that_its_replica_has_stored() {
     scene.settle_without(&[a]);
     written(scene.outcome(write).unwrap());
     scene.up(b, a);
-    let chosen = PendingWrite {
-        change: Some(KeyChange { revision: 2, content: None }),
-        dots: revision_dot(2).into(),
-        ..PendingWrite::default()
-    };
+    let chosen =
+        PendingWrite { change: Some(KeyChange::new(2, None)), dots: revision_dot(2).into(), ..PendingWrite::default() };
     let (key, state, layout) = (Key::new("s/key").unwrap(), chosen.state(), 2);
     let copy = ReplicateRequest { request: None, key, state, dots: chosen.dots, hint_for: Vec::new(), layout };
     scene.deliver_packet(Packet { from: b, to: a, message: Message::Replicate(copy) });
@@ -206,7 +203,7 @@ fn register_that_was_not_chosen_does_not_hide_a_later_stored_write() {
     // The other two use revision 2 for the first key. `a` stores that write, but misses their registers.
     let content = Some(content("stored").stamp(Default::default(), Default::default(), None).into());
     let write = PendingWrite {
-        change: Some(KeyChange { revision: 2, content }),
+        change: Some(KeyChange::new(2, content)),
         dots: revision_dot(2).into(),
         ..PendingWrite::default()
     };

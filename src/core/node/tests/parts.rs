@@ -16,6 +16,7 @@ fn parts() -> Vec<Node> {
     let layout = Layout::first(ClusterId(1), Partitioning::new(4).unwrap(), 1, vec![LayoutNode::numbered(1)]).unwrap();
     let layouts = Arc::new(LiveLayouts::single(Arc::new(layout)));
     let view = Arc::new(View {
+        lacks_policies: false,
         configured_zone: Default::default(),
         round_trips: Default::default(),
         slow: Default::default(),

@@ -30,8 +30,7 @@ fn decision_that_was_not_chosen_does_not_commit() {
     };
     let attempt = Attempt { started: 1, id: 1 };
     let lock = Step::Lock { key: key.clone(), attempt, writes: 1, opens_record: None };
-    let change =
-        KeyChange { revision: 1, content: Some(content.stamp(Default::default(), Default::default(), None).into()) };
+    let change = KeyChange::new(1, Some(content.stamp(Default::default(), Default::default(), None).into()));
     propose(&mut scene, a, Step::Record(attempt, RecordStep::Open));
     scene.settle();
 
@@ -81,7 +80,7 @@ fn write_in_round(scene: &mut Scene, before: Vec<Step>, after: Vec<Step>) -> Vec
     };
     // The other steps arrive during this round.
     propose(scene, proposer, Step::Flush);
-    for step in before.into_iter().chain([Step::Write { key, content, condition }]).chain(after) {
+    for step in before.into_iter().chain([Step::Write { key, content, condition, author: None }]).chain(after) {
         propose(scene, proposer, step);
     }
     scene.settle();
@@ -167,7 +166,13 @@ pub(super) fn run_for(scene: &mut Scene, ms: u64, cut_off: &[NodeId]) {
 
 pub(super) fn on_four_keys(operation: &KeyOperation) -> StrongOperation {
     let then = ["s/a", "s/b", "s/c", "s/d"].map(|key| (Key::new(key).unwrap(), operation.clone())).into();
-    StrongOperation::Execute(Transaction { comparisons: Vec::new(), then, otherwise: Vec::new(), idempotency: None })
+    StrongOperation::Execute(Transaction {
+        comparisons: Vec::new(),
+        then,
+        otherwise: Vec::new(),
+        idempotency: None,
+        author: None,
+    })
 }
 
 pub(super) fn run(scene: &mut Scene, at: NodeId, operation: StrongOperation) -> Outcome {
@@ -373,7 +378,7 @@ fn replica_logs_every_strong_delete_that_it_acknowledges() {
 fn delayed_lock_does_not_apply_a_change_again() {
     let (mut scene, [a, ..]) = strong_scene(1);
     let (key, attempt) = (Key::new("s/key").unwrap(), Attempt { started: 1, id: 1 });
-    let delete = Some(KeyChange { revision: 1, content: None });
+    let delete = Some(KeyChange::new(1, None));
     let (lock, release) = (
         Step::Lock { key: key.clone(), attempt, writes: 1, opens_record: None },
         Step::Release(key.clone(), attempt, delete.clone()),
@@ -473,7 +478,11 @@ fn large_value_is_stored_from_the_chosen_register_only() {
     start_generation(&mut scene, a, &first, &strong);
     finish_generation(&mut scene, &strong);
     let content = Some(NewContent { value: vec![0; 100_000].into(), ..NewContent::default() });
-    propose(&mut scene, a, Step::Write { key: Key::new("s/key").unwrap(), content, condition: Condition::Always });
+    propose(
+        &mut scene,
+        a,
+        Step::Write { key: Key::new("s/key").unwrap(), content, condition: Condition::Always, author: None },
+    );
     scene.deliver(a, c);
     for (from, to) in [(a, b), (b, a), (a, b), (b, a)] {
         scene.flush(from);
@@ -540,6 +549,7 @@ fn trace_omits_the_other_keys_of_a_batch() {
                 then,
                 otherwise: Vec::new(),
                 idempotency: None,
+                author: None,
             }),
         )
     });
@@ -558,6 +568,7 @@ fn trace_of_a_large_transaction_is_bounded_and_keeps_its_steps() {
             then,
             otherwise: Vec::new(),
             idempotency: None,
+            author: None,
         }),
     );
     let trace = trace_of(&mut scene, request);

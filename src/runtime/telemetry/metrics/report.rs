@@ -73,8 +73,9 @@ fn totals(requests: &[RequestCounts], metrics: &Metrics) -> Activity {
     };
     for RequestCounts { operation, errors, latency } in requests {
         let total = match operation.as_str() {
-            // These include the console's own polling, and watches, which wait.
-            "admin" | "auth" | "cluster" | "console" | "docs" | "health" | "metrics" | "other" | "watch" => {
+            // These include the console's own polling, and watches and readers of histories, which wait.
+            "admin" | "auth" | "cluster" | "console" | "docs" | "health" | "history" | "metrics" | "other"
+            | "watch" => {
                 continue;
             }
             "get" | "head" | "list" | "query" => &mut totals.reads,

@@ -100,6 +100,7 @@ impl TestNode {
         let node = Node::new(
             options,
             Arc::new(View {
+                lacks_policies: false,
                 configured_zone: String::new(),
                 round_trips: Default::default(),
                 slow: Default::default(),

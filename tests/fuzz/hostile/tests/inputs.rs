@@ -194,6 +194,7 @@ fn messages_and_records_of_every_version_match_their_golden_files() {
         assert_golden(version, "records", hostile::segments(version));
         assert_golden(version, "metadata", hostile::metadata_messages().into_iter().enumerate().map(frame));
         if version >= ClusterVersion::V5 {
+            assert_golden(version, "history", hostile::history_messages().into_iter().enumerate().map(frame));
             assert_golden(version, "updates", hostile::update_messages().into_iter().enumerate().map(frame));
         }
     }

@@ -4,7 +4,7 @@ use super::read::is_covered;
 use crate::control::StoreCheck;
 use crate::node::context::Context;
 use crate::node::local::{Completion, Found, LocalStore, ReadTag, Replica, StrongCaller, VotePhase};
-use crate::replication::{KeyReport, Message, StrongMessage, StrongResponse, UnstoredSummary, VoteReport};
+use crate::replication::{KeyReport, LogReport, Message, StrongMessage, StrongResponse, UnstoredSummary, VoteReport};
 use dunlin_model::base::Key;
 use dunlin_model::causal::{Actor, DotSet, Filled};
 use dunlin_model::register::{Register, RegisterBallot, RegisterVote, VoterId, revision_dot};
@@ -207,6 +207,29 @@ pub(crate) fn list_unstored(cx: &mut Context, store: &LocalStore, caller: Strong
     let voting = store.replicas().filter(|(partition, _)| may_vote(cx, store, *partition));
     let reports = voting.map(|(partition, replica)| (partition, report(&replica.table().vote, keys))).collect();
     respond(cx, caller, StrongResponse::Unstored(reports));
+}
+
+/// Responds with the logs of a history in those of `partitions` that belong to this shard.
+pub(crate) fn read_logs(
+    cx: &mut Context,
+    store: &LocalStore,
+    caller: StrongCaller,
+    (history, prefix): (u64, &[u8]),
+    partitions: &[PartitionId],
+) {
+    let detail = |register: &Register| {
+        let locks = register.locks.iter().filter(|(key, lock)| lock.writes > 0 && key.as_bytes().starts_with(prefix));
+        LogReport { log: register.history.get(history), writers: locks.map(|(_, lock)| lock.attempt).collect() }
+    };
+    let mut reports = Vec::new();
+    for &partition in partitions {
+        if let Some(replica) = store.get(partition)
+            && may_vote(cx, store, partition)
+        {
+            reports.push((partition, report(&replica.table().vote, detail)));
+        }
+    }
+    respond(cx, caller, StrongResponse::Logs(reports));
 }
 
 /// Like [`list_unstored`], for one partition.

@@ -28,10 +28,12 @@ pub(super) fn take_batch(queue: &mut VecDeque<Proposal>, mut bytes: usize) -> Ve
                 (update.new_bytes().map(|bytes| bytes + MAX_STORED_VALUE_BYTES), vec![update.key.clone()])
             }
             // Only an idempotency record can be larger, and decided records must not block its release either.
-            step @ Step::Release(..) => (step.new_bytes().map(|bytes| bytes.min(RELEASE_BYTES)), Vec::new()),
+            step @ (Step::Release(..) | Step::ReleaseAll(..)) => {
+                (step.new_bytes().map(|bytes| bytes.min(RELEASE_BYTES)), Vec::new())
+            }
             step => (step.new_bytes(), Vec::new()),
         };
-        let is_release = matches!(&proposal.step, Step::Release(..));
+        let is_release = matches!(&proposal.step, Step::Release(..) | Step::ReleaseAll(..));
         let max_bytes = MAX_REGISTER_BYTES - if is_release { 0 } else { RELEASE_BYTES };
         if batch.len() < MAX_BATCH_STEPS && added.is_none_or(|added| bytes + added <= max_bytes) {
             bytes += added.unwrap_or_default();
@@ -50,7 +52,9 @@ fn sort(batch: &mut [Proposal]) {
     let mut ending = BTreeSet::new();
     for proposal in batch.iter() {
         match &proposal.step {
-            Step::Release(_, attempt, _) | Step::Record(attempt, RecordStep::Decide(_) | RecordStep::Abort) => {
+            Step::Release(_, attempt, _)
+            | Step::ReleaseAll(attempt, _)
+            | Step::Record(attempt, RecordStep::Decide(_) | RecordStep::Abort) => {
                 ending.insert(*attempt);
             }
             Step::ReleasePrefixes(attempts) => ending.extend(attempts),

@@ -1,9 +1,10 @@
 //! Applies steps to a register. This is the state machine that CASPaxos replicates.
 
 use super::evaluate::{
-    Changes, Evaluated, Values, check_condition, evaluate_once, has_expired, record_bytes, record_once, sole_value,
-    stamp, write_result,
+    Changes, Evaluated, Values, check_condition, evaluate_once, has_expired, newest_value, record_bytes, record_once,
+    sole_value, stamp, write_result,
 };
+use super::recorder::{Recorder, earlier_writer};
 use super::update::Evaluation;
 use crate::control::View;
 use crate::replication::{
@@ -13,8 +14,9 @@ use crate::replication::{
 use dunlin_model::base::{Key, KeyPrefix, Shares, WallTime};
 use dunlin_model::causal::{Actor, DotSet, Filled, Version};
 use dunlin_model::register::{
-    ADOPTED_REVISION, Attempt, Decision, KeyChange, KeyLock, MAX_RESULT_BYTES, PrefixLock, Receipt, Receipts, Register,
-    StepId, TransactionRecord, are_several, decided_keys, revision_at, revision_dot, revisions_up_to,
+    ADOPTED_REVISION, Attempt, Author, Decision, HistoryLogs, KeyChange, KeyLock, MAX_RESULT_BYTES, PrefixLock,
+    Receipt, Receipts, Register, StepId, TransactionRecord, are_several, decided_keys, revision_at, revision_dot,
+    revisions_up_to,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,6 +43,7 @@ pub(super) struct Edit {
     receipts: Option<Receipts>,
     /// Counts toward [`MAX_RECORDED_BYTES`].
     recorded_bytes: usize,
+    recorder: Recorder,
 }
 
 impl Edit {
@@ -54,11 +57,26 @@ impl Edit {
             write.dots = write.dots.difference(stored);
             !write.dots.is_empty()
         });
-        Edit { register, loaded: BTreeMap::new(), wall, view, receipts: None, recorded_bytes: 0 }
+        // Nodes of cluster version 4 cannot decode the floor that a recovery sets.
+        if !view.layouts.newest().decides_conditions() {
+            register.history = HistoryLogs::default();
+        }
+        register.history.prune(wall, |id| view.namespaces.histories().any(|(_, history)| history.id == id));
+        let recorder = Recorder::new(&register);
+        Edit { register, loaded: BTreeMap::new(), wall, view, receipts: None, recorded_bytes: 0, recorder }
     }
 
     pub(super) fn register(&self) -> &Register {
         &self.register
+    }
+
+    pub(super) fn view(&self) -> Arc<View> {
+        Arc::clone(&self.view)
+    }
+
+    /// Returns whether further steps must wait for a later round.
+    pub(super) fn is_full(&self) -> bool {
+        self.recorder.is_full()
     }
 
     pub(super) fn finish(mut self) -> Register {
@@ -68,7 +86,7 @@ impl Edit {
         self.register
     }
 
-    /// Provides the state of a key. Must be called for [`Step::keys_to_load`] before the step is applied.
+    /// Provides the state of a key. Must be called for [`super::recorder::keys_to_load`] before the step is applied.
     pub(super) fn load(&mut self, key: Key, state: Filled) {
         self.loaded.insert(key, state);
     }
@@ -103,9 +121,17 @@ impl Edit {
 
     pub(super) fn apply(&mut self, step: Step) -> StepResult {
         self.skip_to_floor(&step);
+        let result = self.perform(step);
+        for (key, change) in self.recorder.finish_step(&mut self.register, &self.view, self.wall) {
+            self.add_pending(key, change.revision, Some(change));
+        }
+        result
+    }
+
+    fn perform(&mut self, step: Step) -> StepResult {
         match step {
             Step::Get(key) => self.state_of(&key),
-            Step::Write { key, content, condition } => self.write(key, content, condition),
+            Step::Write { key, content, condition, author } => self.write(key, content, condition, author.as_ref()),
             Step::Update(update) => self.update(&update),
             Step::Execute(transaction) => self.execute(&transaction),
             Step::Lock { key, attempt, writes, opens_record } => {
@@ -115,6 +141,14 @@ impl Edit {
                 self.lock(&key, attempt, writes)
             }
             Step::Release(key, attempt, change) => self.release(&key, attempt, change),
+            Step::ReleaseAll(attempt, decision) => {
+                for (key, change) in decision {
+                    self.release(&key, attempt, change);
+                }
+                self.release_all(attempt);
+                StepResult::Done
+            }
+            Step::ReadLog(history) => StepResult::Log(self.register.history.get(history)),
             Step::LockPrefix(attempt, lock) => self.lock_prefix(attempt, lock),
             Step::ReleasePrefixes(attempts) => {
                 self.register.prefix_locks.retain(|holder, _| !attempts.contains(holder));
@@ -134,7 +168,10 @@ impl Edit {
         }?;
         if has_expired(&version, self.wall) && !self.register.locks.contains_key(key) {
             let revision = self.next_revision();
-            self.add_pending(key.clone(), revision, Some(KeyChange { revision, content: None }));
+            if let Some(history) = self.view.history_of(key) {
+                self.recorder.on_expiry(history, key, &version, revision);
+            }
+            self.add_pending(key.clone(), revision, Some(KeyChange::new(revision, None)));
             return None;
         }
         Some(version)
@@ -183,6 +220,18 @@ impl Edit {
     fn next_revision(&mut self) -> u64 {
         self.register.head.revision = self.register.head.revision.saturating_add(1);
         self.register.head.revision
+    }
+
+    /// Adds a client's write, and records it if its key has a history.
+    fn add_write(&mut self, key: Key, change: KeyChange, author: Option<&Author>) {
+        if let Some(history) = self.view.history_of(&key) {
+            let previous = match self.register.pending.get(&key).and_then(|write| write.change.as_ref()) {
+                Some(pending) => pending.version(),
+                None => self.loaded.get(&key).and_then(|state| newest_value(state, self.wall)),
+            };
+            self.recorder.on_write(history, &key, previous, &change, author);
+        }
+        self.add_pending(key, change.revision, Some(KeyChange::new(change.revision, change.content)));
     }
 
     fn add_pending(&mut self, key: Key, revision: u64, change: Option<KeyChange>) {
@@ -252,12 +301,21 @@ impl Edit {
         others.filter_map(|(holder, lock)| Some((*holder, lock.matching(*holder, key.as_bytes())?))).collect()
     }
 
-    fn write(&mut self, key: Key, content: Option<NewContent>, condition: Condition) -> StepResult {
+    fn write(
+        &mut self,
+        key: Key,
+        content: Option<NewContent>,
+        condition: Condition,
+        author: Option<&Author>,
+    ) -> StepResult {
         if let Some(conflict) = self.prefix_conflict(None, &key) {
             return conflict;
         }
         if let Some(lock) = self.register.locks.get(&key) {
             return StepResult::KeyLocked(lock.attempt);
+        }
+        if let Some(writer) = earlier_writer(&self.register, &self.view, &key, None) {
+            return StepResult::KeyLocked(writer);
         }
         let acks = self.register.head.quorum();
         let replicas = self.register.head.voters.len();
@@ -265,7 +323,7 @@ impl Edit {
             let operation = content.map_or(KeyOperation::Delete, KeyOperation::Put);
             let update = KeyUpdate::new(key, operation, condition, &Options::default());
             let (result, changes) = self.evaluate_update(&update, &siblings);
-            self.add_changes(changes);
+            self.add_changes(changes, author);
             return StepResult::Written(only_result(result).with_copies(acks, replicas));
         }
         let before = self.value_of(&key);
@@ -273,9 +331,9 @@ impl Edit {
             return StepResult::Written(failed);
         }
         let revision = self.next_revision();
-        let change = KeyChange { revision, content: content.map(|content| stamp(content, before.as_ref(), self.wall)) };
+        let change = KeyChange::new(revision, content.map(|content| stamp(content, before.as_ref(), self.wall)));
         let written = write_result(before.as_ref(), &change, self.wall);
-        self.add_pending(key, revision, Some(change));
+        self.add_write(key, change, author);
         StepResult::Written(Outcome::Written(WriteResult { acks, replicas, ..written }))
     }
 
@@ -297,10 +355,13 @@ impl Edit {
         if let Some(conflict) = changes.keys().find_map(|key| self.prefix_conflict(None, key)) {
             return conflict;
         }
+        if let Some(writer) = changes.keys().find_map(|key| earlier_writer(&self.register, &self.view, key, None)) {
+            return StepResult::KeyLocked(writer);
+        }
         if !self.reserve_record(transaction.idempotency.as_deref(), &changes) {
             return StepResult::Done;
         }
-        self.add_changes(changes);
+        self.add_changes(changes, transaction.author.as_ref());
         StepResult::Written(result.map_or_else(|error| Outcome::Failed(error.into()), Outcome::Strong))
     }
 
@@ -319,7 +380,7 @@ impl Edit {
         if (spares_pending && revision.is_some()) || !self.reserve_record(update.idempotency.as_deref(), &changes) {
             return StepResult::Done;
         }
-        self.add_changes(changes);
+        self.add_changes(changes, None);
         if let Some((revision, write)) = revision.zip(self.register.pending.get_mut(key)) {
             context.insert(revision_dot(revision));
             write.context = context;
@@ -356,11 +417,11 @@ impl Edit {
         bytes <= MAX_RECORDED_BYTES
     }
 
-    fn add_changes(&mut self, changes: Changes) {
+    fn add_changes(&mut self, changes: Changes, author: Option<&Author>) {
         self.count_commit(changes.keys());
         for (key, change) in changes {
             self.register.head.revision = self.register.head.revision.max(change.revision);
-            self.add_pending(key, change.revision, Some(change));
+            self.add_write(key, change, author);
         }
     }
 
@@ -373,6 +434,12 @@ impl Edit {
     fn lock(&mut self, key: &Key, attempt: Attempt, writes: u16) -> StepResult {
         if let Some(siblings) = self.siblings_of(key) {
             return StepResult::Siblings(siblings);
+        }
+        if writes > 0
+            && !self.register.locks.contains_key(key)
+            && let Some(writer) = earlier_writer(&self.register, &self.view, key, Some(attempt))
+        {
+            return StepResult::KeyLocked(writer);
         }
         let version = self.value_of(key);
         let revision = &mut self.register.head.revision;
@@ -391,16 +458,18 @@ impl Edit {
         if self.register.locks.get(key).is_some_and(|lock| lock.attempt == attempt)
             && let Some(lock) = self.register.locks.remove(key)
         {
-            let mut change = change.filter(|change| lock.covers(change));
+            if let Some(change) = change.filter(|change| lock.covers(change)) {
+                self.add_write(key.clone(), change, None);
+            }
             // Unused revisions are stored too. Otherwise no partition clock would ever cover them.
             for dot in lock.reserved() {
-                self.add_pending(key.clone(), dot.counter, change.take());
+                self.add_pending(key.clone(), dot.counter, None);
             }
         }
         StepResult::Done
     }
 
-    /// Releases the locks that an aborted attempt has in this register, so that other requests need not read its record.
+    /// Releases the locks that an attempt has in this register without changes, so that other requests need not read its record.
     fn release_all(&mut self, attempt: Attempt) {
         self.register.prefix_locks.remove(&attempt);
         let held = self.register.locks.iter().filter(|(_, lock)| lock.attempt == attempt);

@@ -73,7 +73,7 @@ pub(super) fn record_once<N: FnMut(&Key) -> u64>(
         changes.clear();
         content = record_content(idempotency, &result, wall);
     }
-    changes.insert(idempotency.record.clone(), KeyChange { revision, content });
+    changes.insert(idempotency.record.clone(), KeyChange::new(revision, content));
     (result, changes)
 }
 
@@ -131,8 +131,7 @@ pub(crate) fn evaluate(
                 return Err(TransactionError::TooManyBytes);
             }
         }
-        let change =
-            KeyChange { revision: earlier.map_or_else(|| next_revision(key), |change| change.revision), content };
+        let change = KeyChange::new(earlier.map_or_else(|| next_revision(key), |change| change.revision), content);
         results.push(match operation {
             KeyOperation::Increment { .. } | KeyOperation::Patch(_) => {
                 Outcome::Read(read_result(change.version().map(|new| operation.returned(new))))
@@ -208,6 +207,12 @@ pub(super) fn sole_value(state: &Filled, wall: WallTime) -> Result<Option<Versio
         }
         [newest, ..] => Ok(Some(Version { dot: newest.dot, content: Arc::clone(&newest.content) })),
     }
+}
+
+/// Like [`sole_value`], but returns the newest of several siblings.
+pub(super) fn newest_value(state: &Filled, wall: WallTime) -> Option<Version> {
+    let newest = |all: Box<Filled>| all.versions.into_iter().max_by_key(|version| version.content.written_at);
+    sole_value(state, wall).unwrap_or_else(newest)
 }
 
 pub(crate) fn has_expired(version: &Version, wall: WallTime) -> bool {

@@ -466,7 +466,7 @@ impl Io {
         }
         let response = if let StrongResponse::Explained(plain, _) = response { *plain } else { response };
         // Each shard of a peer sends its own list of keys.
-        if !matches!(response, StrongResponse::Unstored(_) | StrongResponse::Summary(_)) {
+        if !matches!(response, StrongResponse::Unstored(_) | StrongResponse::Summary(_) | StrongResponse::Logs(_)) {
             call.waiting.remove(&from);
         }
         if call.responses.unbounded_send((from, response)).is_err() || call.waiting.is_empty() {

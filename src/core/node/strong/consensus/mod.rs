@@ -7,6 +7,8 @@
 //! | `batch` | Selects the steps of one round |
 //! | `backoff` | Lengthens a proposer's timeouts and pauses while its rounds fail |
 //! | `edit`, `evaluate`, `update`, `voters` | Compute the next register |
+//! | `load` | Loads the values that the steps of a round need |
+//! | `recorder` | Turns writes into the changes of their histories |
 //! | `holds` | Delays writes while a listing reads a snapshot |
 //! | `replicate` | Stores chosen writes as ordinary objects, and responds to updates |
 //! | `read` | Reads registers from a quorum |
@@ -22,10 +24,12 @@ mod edit;
 pub(super) mod evaluate;
 pub(super) mod executor;
 mod holds;
+mod load;
 mod losses;
 pub(super) mod proposal;
 pub(super) mod proposer;
 pub(super) mod read;
+mod recorder;
 mod replicate;
 pub(super) mod request;
 mod trace;

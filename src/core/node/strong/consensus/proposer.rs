@@ -7,6 +7,7 @@ use super::batch::take_batch;
 use super::edit::Edit;
 use super::executor::Io;
 use super::holds::Holds;
+use super::load::load_values;
 use super::losses::Loss;
 use super::proposal::Proposal;
 use super::read::{self, LoadError};
@@ -18,12 +19,12 @@ use super::voters::{
 use crate::node::context::{NodeConfig, NodeEvent, transfer_time};
 use crate::replication::{Failure, Opening, RecordStep, Step, StepResult, StrongRequest, StrongResponse};
 use dunlin_model::base::{Key, Time, majority};
-use dunlin_model::causal::{DotSet, Filled};
+use dunlin_model::causal::DotSet;
 use dunlin_model::register::{Register, RegisterBallot, RegisterVote, Stamp, revision_at};
 use dunlin_model::ring::PartitionId;
 use dunlin_store::Durability;
 use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
-use futures_util::future::{Either, join_all, pending, select};
+use futures_util::future::{Either, pending, select};
 use futures_util::{FutureExt, StreamExt};
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::pin;
@@ -428,7 +429,7 @@ impl Proposer {
         for (_, step) in deferred {
             edit.apply(step);
         }
-        let batch = take_batch(&mut self.queue, edit.register().bytes());
+        let batch = if edit.is_full() { Vec::new() } else { take_batch(&mut self.queue, edit.register().bytes()) };
         if batch.is_empty() && self.in_doubt.is_empty() && self.maintenance == Maintenance::None {
             // The register is full. Wait until some of its writes are stored.
             self.io.sleep_until(self.io.after(FULL_REGISTER_PAUSE)).await;
@@ -437,13 +438,17 @@ impl Proposer {
         self.stored = DotSet::EMPTY;
         let stamp = Stamp { round: current.head.stamp.round.saturating_add(1), ..current.head.stamp };
         let mut maintenance = std::mem::replace(&mut self.maintenance, Maintenance::None);
-        for proposal in self.load_values(&current, &mut edit, batch).await {
+        let mut batch = self.load_values(&current, &mut edit, batch).await.into_iter();
+        while !edit.is_full()
+            && let Some(proposal) = batch.next()
+        {
             if proposal.step == Step::Enroll {
                 maintenance = Maintenance::ChangeVoters;
             }
             let result = self.holds.apply(&self.io, &mut edit, proposal.step.clone(), proposal.id);
             self.in_doubt.push((stamp, proposal, result));
         }
+        batch.rev().for_each(|proposal| self.queue.push_front(proposal));
         let mut next = edit.finish();
         next.head.stamp = stamp;
         // The first round of a ballot keeps the voters, because the adopted register may not have been chosen.
@@ -468,32 +473,13 @@ impl Proposer {
     /// Loads the values that `batch` needs into `edit`. Refuses the steps whose value is unavailable, and returns the
     /// others.
     async fn load_values(&mut self, current: &Register, edit: &mut Edit, mut batch: Vec<Proposal>) -> Vec<Proposal> {
-        let mut known = BTreeMap::<Key, Option<Filled>>::new();
-        for proposal in &batch {
-            for key in proposal.step.keys_to_load() {
-                let merged = known.entry(key.clone()).or_default();
-                if let Some(read) = proposal.known.as_ref().filter(|_| !key.is_idempotency_record()) {
-                    *merged = Some(merged.take().unwrap_or_default().merge(read));
-                }
-            }
-        }
-        let deadline = self.phase_deadline();
         let view = self.io.view();
-        let loads: Vec<_> =
-            known.iter_mut().map(|(key, known)| read::load(&self.io, current, key, known.take(), deadline)).collect();
-        let states = join_all(loads).await;
-        for (key, state) in known.into_keys().zip(states) {
-            match state {
-                Ok(state) => {
-                    edit.load(key, state);
-                    continue;
-                }
-                Err(LoadError::Unavailable) => {}
-                Err(LoadError::LostRevision) if !view.layouts.has_strong_keys() => self.has_lost_revision = true,
-                Err(LoadError::LostRevision) => self.io.report_loss(&view, self.partition, Loss::Revision),
-            }
-            for proposal in batch.extract_if(.., |proposal| proposal.step.keys_to_load().contains(&&key)) {
-                proposal.reply(&self.io, Err(Failure::NotReady));
+        if load_values(&self.io, current, edit, &mut batch, self.phase_deadline()).await == Err(LoadError::LostRevision)
+        {
+            if view.layouts.has_strong_keys() {
+                self.io.report_loss(&view, self.partition, Loss::Revision);
+            } else {
+                self.has_lost_revision = true;
             }
         }
         batch

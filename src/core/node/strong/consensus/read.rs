@@ -1,7 +1,7 @@
 //! Reads registers and stored states from the owners, without a Paxos round.
 
 use super::evaluate::sole_value;
-use super::executor::Io;
+use super::executor::{Call, Io};
 use super::voters::Voters;
 use crate::replication::{
     Command, Failure, KeyReport, Operation, Options, Outcome, Quorum, StrongRequest, StrongResponse, VoteReport,
@@ -76,7 +76,10 @@ fn highest_of_quorum<T>(reports: &NodeMap<VoteReport<T>>) -> Option<&VoteReport<
     is_quorum(&highest.head, reports.iter()).then_some(highest)
 }
 
-fn is_quorum<'a, T: 'a>(head: &RegisterHead, reports: impl Iterator<Item = (&'a NodeId, &'a VoteReport<T>)>) -> bool {
+pub(crate) fn is_quorum<'a, T: 'a>(
+    head: &RegisterHead,
+    reports: impl Iterator<Item = (&'a NodeId, &'a VoteReport<T>)>,
+) -> bool {
     let current = reports.filter(|(_, report)| report.generation <= head.generation());
     head.has_quorum(current.filter_map(|(node, report)| Some((*node, report.voter?))))
 }
@@ -112,7 +115,7 @@ pub(super) async fn read_eventual(io: Io, key: Key, r: Quorum, deadline: Time) -
 }
 
 /// Why the state of a key could not be loaded.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum LoadError {
     /// Too few complete replicas have responded.
     Unavailable,
@@ -264,27 +267,42 @@ pub(crate) async fn read_all_registers(
     io: &Io,
     prefix: Bytes,
     deadline: Time,
-    mut visit: impl FnMut(PartitionId, &VoteReport<Vec<Key>>, &NodeMap<VoteReport<Vec<Key>>>),
+    visit: impl FnMut(PartitionId, &VoteReport<Vec<Key>>, &NodeMap<VoteReport<Vec<Key>>>),
+) -> Result<(), Failure> {
+    let view = io.view();
+    let partitions = Vec::from_iter(view.layout().partitioning.all());
+    let members = Vec::from_iter(view.layouts.active_members());
+    let call = || io.call(&members, StrongRequest::ListUnstored(prefix), deadline);
+    let reports_in = |response| if let StrongResponse::Unstored(reports) = response { reports } else { Vec::new() };
+    read_registers(io, &partitions, call, reports_in, visit).await
+}
+
+/// Makes a `call` to which each shard responds with the reports of its partitions. Calls `visit` once a quorum has reported
+/// on one of `partitions`, with the highest report and with all of them.
+pub(crate) async fn read_registers<T>(
+    io: &Io,
+    partitions: &[PartitionId],
+    call: impl FnOnce() -> Call,
+    reports_in: impl Fn(StrongResponse) -> Vec<(PartitionId, VoteReport<T>)>,
+    mut visit: impl FnMut(PartitionId, &VoteReport<T>, &NodeMap<VoteReport<T>>),
 ) -> Result<(), Failure> {
     let view = io.view();
     let layout = view.layout();
-    let mut open: BTreeMap<PartitionId, NodeMap<VoteReport<Vec<Key>>>> =
-        layout.partitioning.all().map(|partition| (partition, NodeMap::default())).collect();
+    let mut open: BTreeMap<PartitionId, NodeMap<VoteReport<T>>> =
+        partitions.iter().map(|partition| (*partition, NodeMap::default())).collect();
     let required = majority(layout.copies().min(view.layouts.newest().copies()));
     let up = |partition: &PartitionId| view.owners(*partition).all().iter().filter(|node| view.is_up(**node)).count();
     if let Some(reachable) = open.keys().map(up).min().filter(|reachable| *reachable < required) {
         return Err(Failure::TooFewReplicas { required, reachable });
     }
-    let members: Vec<NodeId> = view.layouts.active_members().into_iter().collect();
-    let mut call = io.call(&members, StrongRequest::ListUnstored(prefix), deadline);
+    let mut call = call();
     while !open.is_empty() {
         let Some((node, response)) = call.next().await else {
             let (required, responses) =
                 open.values().map(|reports| count_voters(reports, required)).min().unwrap_or_default();
             return Err(Failure::ReadTimeout { required, responses });
         };
-        let StrongResponse::Unstored(reports) = response else { continue };
-        for (partition, report) in reports {
+        for (partition, report) in reports_in(response) {
             let Some(reports) = open.get_mut(&partition) else { continue };
             reports.insert(node, report);
             if let Some(highest) = highest_of_quorum(reports) {

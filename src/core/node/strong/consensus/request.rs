@@ -8,11 +8,12 @@ use crate::replication::{
 };
 use dunlin_model::base::limits::TRANSACTION_LEASE;
 use dunlin_model::base::{Key, KeyPrefix, NodeId, Time, majority};
-use dunlin_model::register::{Attempt, StepId, TransactionRecord};
+use dunlin_model::register::{Attempt, Decision, StepId, TransactionRecord};
 use dunlin_model::ring::PartitionId;
 use futures_util::FutureExt;
 use futures_util::future::{Either, join, pending, select};
 use smallvec::SmallVec;
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::task::{Context, Poll};
@@ -330,7 +331,10 @@ impl Request {
                 Either::Right((Either::Right((record, _)), _)) => record?,
             };
             // If the step waited for the release, a younger attempt would often take the key in between.
-            let release = Step::Release(key.clone(), holder, record.and_then(|record| record.change_of(key)));
+            let release = match self.io.view().history_of(key) {
+                Some(_) => self.release_all_step(partition, holder, record),
+                None => Step::Release(key.clone(), holder, record.and_then(|record| record.change_of(key))),
+            };
             let (released, next) =
                 join(self.step(partition, release), self.step_past_prefixes(partition, step.clone())).await;
             result = next?;
@@ -339,6 +343,36 @@ impl Request {
             }
         }
         Ok(result)
+    }
+
+    /// Returns the step that releases all locks in `partition` of an attempt that has ended with `record`.
+    pub(crate) fn release_all_step(
+        &self,
+        partition: PartitionId,
+        holder: Attempt,
+        record: Option<TransactionRecord>,
+    ) -> Step {
+        let mut decision = record.map(TransactionRecord::into_decision).unwrap_or_default();
+        decision.retain(|key, _| self.partition_of(key) == partition);
+        Step::ReleaseAll(holder, decision)
+    }
+
+    /// Returns the steps that release the keys of `decision`. A partition in which one of them has a history gets a single
+    /// step (history-order rule).
+    pub(crate) fn release_steps(&self, holder: Attempt, decision: Decision) -> Vec<(PartitionId, Step)> {
+        let view = self.io.view();
+        let with_history = decision.keys().filter(|key| view.history_of(key).is_some());
+        let mut whole = BTreeMap::from_iter(with_history.map(|key| (self.partition_of(key), Decision::new())));
+        let mut steps = Vec::new();
+        for (key, change) in decision {
+            let partition = self.partition_of(&key);
+            match whole.get_mut(&partition) {
+                Some(changes) => _ = changes.insert(key, change),
+                None => steps.push((partition, Step::Release(key, holder, change))),
+            }
+        }
+        steps.extend(whole.into_iter().map(|(partition, changes)| (partition, Step::ReleaseAll(holder, changes))));
+        steps
     }
 
     /// Completes if `step` is the lock of an attempt that was aborted. Such an attempt would only take keys from others.

@@ -84,6 +84,7 @@ impl Traces {
             StrongRequest::ListUnstored(_)
             | StrongRequest::PauseCommits(_)
             | StrongRequest::ListOpen
+            | StrongRequest::ReadLogs { .. }
             | StrongRequest::JoinGroup(..) => return None,
             StrongRequest::ReadRegister(..) | StrongRequest::SummarizeUnstored { .. } => return None,
         };

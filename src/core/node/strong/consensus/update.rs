@@ -72,7 +72,7 @@ impl<'a> Evaluation<'a> {
         let Some(content) = self.content(&context, written_at)? else {
             return Ok((executed(true, read_outcome(Filled::default())), Changes::new()));
         };
-        let change = KeyChange { revision: next_revision(key), content: content.map(Arc::new) };
+        let change = KeyChange::new(next_revision(key), content.map(Arc::new));
         context.insert(revision_dot(change.revision));
         let state =
             Filled { versions: change.version().map(|new| operation.returned(new)).into_iter().collect(), context };

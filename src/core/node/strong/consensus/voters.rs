@@ -5,7 +5,8 @@ use crate::replication::Failure;
 use dunlin_model::base::{Key, NodeId, majority};
 use dunlin_model::causal::DotSet;
 use dunlin_model::register::{
-    PendingWrite, Receipts, Register, RegisterBallot, Stamp, VoterId, highest_revision, revision_dot, revisions_up_to,
+    HistoryLogs, PendingWrite, Receipts, Register, RegisterBallot, Stamp, VoterId, highest_revision, revision_dot,
+    revisions_up_to,
 };
 use dunlin_model::ring::{PartitionId, Partitioning};
 use dunlin_store::Durability;
@@ -130,6 +131,8 @@ pub(super) fn first_register(
             }
         });
         register.locks.retain(|_, lock| !lock.reserved().any(is_obsolete));
+        // Each change takes a revision, so this exceeds all earlier positions (history-floor rule).
+        register.history = HistoryLogs::starting_at(register.head.revision.max(last_stored).max(base_revision));
         if let Some(mut receipts) = Receipts::decode(register.receipts.clone()) {
             receipts.forget_up_to(u64::MAX);
             register.receipts = Receipts::starting_after(receipts.horizon().max(base_revision)).encode();
@@ -204,7 +207,7 @@ mod tests {
         let mut unchosen = Register::default();
         unchosen.head.revision = 2;
         unchosen.head.voters = voters(&[(1, 10), (2, 20), (3, 30), (4, 40), (5, 50)]);
-        let change = Some(KeyChange { revision: 2, content: None });
+        let change = Some(KeyChange::new(2, None));
         unchosen.pending.insert(key.clone(), PendingWrite { change, dots: revisions_up_to(2), context: DotSet::EMPTY });
         // The lost majority used revision 1 for another key, which only one of the survivors may have.
         let stored = revisions_up_to(1);

@@ -310,7 +310,8 @@ impl Locked {
         let mut decision = self.unchanged();
         let mut results = Vec::new();
         let mut recorded_bytes = 0;
-        for member in members {
+        let view = io.view();
+        for (position, member) in members.iter().enumerate() {
             let next_revision = |key: &Key| match (decision.get(key), self.revisions.get(key)) {
                 (Some(Some(earlier)), _) => earlier.revision.saturating_add(1),
                 (_, first) => first.and_then(|first| first.clone().ok()).unwrap_or_default(),
@@ -318,14 +319,23 @@ impl Locked {
             let (result, changes) = evaluate_once(member.transaction(), &values, next_revision, io.now().wall);
             // The sizes of idempotency records are known only now. The queue repeats the members that do not fit.
             recorded_bytes += record_bytes(member.transaction().idempotency.as_deref(), &changes).unwrap_or_default();
+            // A history also needs the values that this member replaces.
+            let replaced = changes.keys().filter_map(|key| decision.get(key)?.as_ref());
+            for earlier in replaced.filter(|earlier| !earlier.writes.is_empty()) {
+                recorded_bytes += earlier.content.as_ref().map_or(0, |content| content.bytes());
+            }
             if recorded_bytes > MAX_BATCH_BYTES && !results.is_empty() {
                 results.push((Err(Failure::from(TransactionError::Contended)), Vec::new()));
                 continue;
             }
             results.push((result.map_err(Failure::from), changes.keys().cloned().collect()));
-            for (key, change) in changes {
+            for (key, mut change) in changes {
                 values.remove(&key);
                 values.extend(change.version().map(|version| (key.clone(), version)));
+                if view.history_of(&key).is_some() {
+                    let earlier = decision.remove(&key).flatten();
+                    change = change.in_batch(earlier, position, member.transaction().author.clone());
+                }
                 decision.insert(key, Some(change));
             }
         }
@@ -381,9 +391,9 @@ pub(super) fn end_record(io: &Io, attempt: Attempt, step: RecordStep) {
     io.spawn(async move { drop(request.record(attempt, step).await) });
 }
 
-/// Releases some locks of an attempt that has ended.
+/// Releases some locks of an attempt that has ended. `changes` must have all its changes in their partitions.
 pub(crate) async fn release(request: &Request, attempt: Attempt, changes: Decision) -> Result<(), Failure> {
-    let release = |(key, change)| request.step(request.partition_of(&key), Step::Release(key, attempt, change));
-    let releases: Vec<_> = changes.into_iter().map(release).collect();
+    let steps = request.release_steps(attempt, changes);
+    let releases: Vec<_> = steps.into_iter().map(|(partition, step)| request.step(partition, step)).collect();
     join_all(releases).await.into_iter().try_for_each(|result| result.map(drop))
 }

@@ -13,13 +13,12 @@ use crate::node::local::StrongCaller;
 use crate::node::strong::consensus::read::KeyState;
 use crate::node::strong::consensus::request::{Request, as_write_failure};
 use crate::replication::{
-    Comparison, Condition, ContentPatch, Failure, KeyGroup, KeyOperation, NewContent, Opening, Operation, Outcome,
-    ReadResult, Step, StepResult, StrongOutcome, StrongRequest, StrongResponse, Transaction, TransactionError,
-    WriteResult,
+    Comparison, Condition, Failure, KeyGroup, KeyOperation, NewContent, Opening, Operation, Outcome, ReadResult, Step,
+    StepResult, StrongOutcome, StrongRequest, StrongResponse, Transaction, TransactionError, WriteResult,
 };
 use dunlin_model::base::limits::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_KEYS, MAX_TRANSACTION_VALUE_BYTES};
 use dunlin_model::base::{Key, NodeId, Now, majority};
-use dunlin_model::register::{Attempt, are_several, state_of};
+use dunlin_model::register::{Attempt, Author, are_several, state_of};
 use dunlin_model::ring::PartitionId;
 use dunlin_store::Durability;
 use futures_util::FutureExt;
@@ -84,6 +83,10 @@ impl Coordinator {
         operation: Operation,
     ) -> Result<Outcome, Failure> {
         request.check_key(&key)?;
+        let (author, operation) = match operation {
+            Operation::Authored(author, operation) => (Some(author), *operation),
+            operation => (None, operation),
+        };
         match operation {
             Operation::Get => {
                 let replicas = request.io().view().layout().copies();
@@ -92,12 +95,15 @@ impl Coordinator {
                 Ok(Outcome::Read(ReadResult { state, responses: majority(replicas), replicas, hinted: 0 }))
             }
             // Only eventual keys can be convergent counters.
-            Operation::Counter(_) => Err(Failure::NotReady),
-            Operation::Patch(patch, condition) => self.patch(request, key, patch, condition).boxed().await,
+            Operation::Counter(_) | Operation::Authored(..) => Err(Failure::NotReady),
+            Operation::Patch(patch, condition) => {
+                let transaction = conditional_write(key, KeyOperation::Patch(patch), condition, author);
+                self.patch(request, transaction).boxed().await
+            }
             // The front end turns a context into a condition once it knows that the key is strong.
             Operation::Write { seen: Some(_), condition: Condition::Always, .. } => Err(Failure::NotReady),
             Operation::Write { content, condition, .. } => {
-                self.write(request, key, content, condition).await.map_err(as_write_failure)
+                self.write(request, key, content, condition, author).await.map_err(as_write_failure)
             }
         }
     }
@@ -108,8 +114,14 @@ impl Coordinator {
         key: Key,
         content: Option<NewContent>,
         condition: Condition,
+        author: Option<Author>,
     ) -> Result<Outcome, Failure> {
-        let step = Step::Write { key: key.clone(), content: content.clone(), condition: condition.clone() };
+        let step = Step::Write {
+            key: key.clone(),
+            content: content.clone(),
+            condition: condition.clone(),
+            author: author.clone(),
+        };
         // Only a proposer may create a chunked value (open-upload rule).
         let result = if content.as_ref().is_some_and(|content| content.chunks.is_some()) {
             request.step_past_locks(&key, step).boxed().await?
@@ -120,7 +132,7 @@ impl Coordinator {
             return Ok(outcome);
         }
         let operation = content.map_or(KeyOperation::Delete, KeyOperation::Put);
-        let transaction = Arc::new(conditional_write(key, operation, condition));
+        let transaction = Arc::new(conditional_write(key, operation, condition, author));
         let replicas = request.io().view().layout().copies();
         match self.forward(request, &transaction).boxed().await?.into_results().pop() {
             Some(Outcome::Written(written)) => {
@@ -131,14 +143,8 @@ impl Coordinator {
         }
     }
 
-    async fn patch(
-        &self,
-        request: &Request,
-        key: Key,
-        patch: ContentPatch,
-        condition: Condition,
-    ) -> Result<Outcome, Failure> {
-        let executed = self.execute(request, conditional_write(key, KeyOperation::Patch(patch), condition)).await?;
+    async fn patch(&self, request: &Request, transaction: Transaction) -> Result<Outcome, Failure> {
+        let executed = self.execute(request, transaction).await?;
         let is_written = matches!(executed, StrongOutcome::Executed { succeeded: true, .. });
         let replicas = request.io().view().layout().copies();
         match executed.into_results().pop() {
@@ -388,12 +394,13 @@ fn may_retry(result: &Executed) -> bool {
 }
 
 /// Returns a transaction that applies `operation` if the condition holds, and otherwise reads the key.
-fn conditional_write(key: Key, operation: KeyOperation, condition: Condition) -> Transaction {
+fn conditional_write(key: Key, operation: KeyOperation, condition: Condition, author: Option<Author>) -> Transaction {
     Transaction {
         comparisons: vec![(key.clone(), Comparison::Condition(condition))],
         then: vec![(key.clone(), operation)],
         otherwise: vec![(key, KeyOperation::Get)],
         idempotency: None,
+        author,
     }
 }
 

@@ -19,7 +19,7 @@ use crate::replication::{
 use dunlin_model::base::limits::MAX_TRANSACTION_KEYS;
 use dunlin_model::base::{Key, KeyPrefix, Tenant, WallTime, majority};
 use dunlin_model::causal::{Actor, Content, Dot, DotSet, Version};
-use dunlin_model::register::{KeyChange, revision_of};
+use dunlin_model::register::{Author, KeyChange, revision_of};
 use futures_channel::mpsc::Receiver;
 use futures_util::StreamExt;
 use futures_util::future::{Either, select};
@@ -149,10 +149,7 @@ async fn read_snapshot(
     keys: Vec<Key>,
 ) -> Result<BTreeMap<Key, Option<Version>>, Failure> {
     let then = keys.iter().map(|key| (key.clone(), KeyOperation::Get)).collect();
-    let results = match coordinator
-        .execute(request, Transaction { comparisons: Vec::new(), then, otherwise: Vec::new(), idempotency: None })
-        .await
-    {
+    let results = match coordinator.execute(request, Transaction { then, ..Transaction::default() }).await {
         Err(Failure::Transaction(TransactionError::TooManyBytes)) => Vec::new(),
         outcome => outcome.map_err(as_unwritten)?.into_results(),
     };
@@ -281,7 +278,9 @@ impl Interactive {
                     .apply(request, key, content.map_or(KeyOperation::Delete, KeyOperation::Put), condition)
                     .await;
             }
-            InteractiveOperation::Key(_, Operation::Counter(_)) => return Err(Failure::NotReady),
+            InteractiveOperation::Key(_, Operation::Counter(_) | Operation::Authored(..)) => {
+                return Err(Failure::NotReady);
+            }
             InteractiveOperation::Key(key, Operation::Patch(patch, condition)) => {
                 return self.apply(request, key, KeyOperation::Patch(patch), condition).await;
             }
@@ -360,7 +359,7 @@ impl Interactive {
             Outcome::Written(WriteResult {
                 context: dot.into(),
                 live,
-                ..write_result(before.as_ref(), &KeyChange { revision: 0, content }, wall)
+                ..write_result(before.as_ref(), &KeyChange::new(0, content), wall)
             })
         };
         self.buffer.add(key, operation, before.as_ref(), version);
@@ -472,6 +471,11 @@ impl Interactive {
         }
         let comparisons = self.reads.iter().map(|(key, read)| (key.clone(), Comparison::Revision(read.revision)));
         let mut transaction = Transaction { comparisons: comparisons.collect(), then: writes, ..Default::default() };
+        let view = request.io().view();
+        if transaction.then.iter().any(|(key, _)| view.history_of(key).is_some()) {
+            let caller = self.summary.user.as_str().into();
+            transaction.author = Some(Author { caller, transaction: request.io().random() });
+        }
         if let Some(record) = record {
             transaction.idempotency = (!transaction.then.is_empty()).then(|| record.into());
         }

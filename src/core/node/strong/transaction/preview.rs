@@ -65,7 +65,12 @@ impl Preview {
         }
         let guarded = match &transaction.idempotency {
             Some(idempotency) => idempotency.attach(transaction.clone(), FirstUse::ExecuteIf(comparisons)),
-            None => Transaction { comparisons, then: branch.clone(), otherwise: Vec::new(), idempotency: None },
+            None => Transaction {
+                comparisons,
+                then: branch.clone(),
+                author: transaction.author.clone(),
+                ..Transaction::default()
+            },
         };
         Ok(Preview { succeeded, growing, guarded })
     }

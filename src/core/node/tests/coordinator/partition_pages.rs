@@ -196,7 +196,7 @@ fn hold_shows_the_unreleased_writes_of_a_committed_transaction() {
     let keys = ["s/g/1", "s/g/2"].map(|key| placed(&scene, key).key);
     let content = NewContent { value: "new".into(), ..NewContent::default() };
     let content = Some(Arc::new(content.stamp(Default::default(), Default::default(), None)));
-    let changes = [1, 2].map(|revision| Some(KeyChange { revision, content: content.clone() }));
+    let changes = [1, 2].map(|revision| Some(KeyChange::new(revision, content.clone())));
     propose(&mut scene, a, Step::Record(attempt, RecordStep::Open));
     propose(&mut scene, a, Step::Record(attempt, RecordStep::Decide(keys.clone().into_iter().zip(changes).collect())));
     // The locks come last, so that the record keeps the changes, as it does for keys in another partition.

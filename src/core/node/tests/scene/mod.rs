@@ -296,6 +296,7 @@ impl Scene {
         let distant = self.layout.nodes.iter().filter(|node| !self.layout.is_in_zone(me, &node.zone));
         let layouts = layouts.unwrap_or_else(|| Arc::new(LiveLayouts::single(Arc::clone(&self.layout))));
         Arc::new(View {
+            lacks_policies: false,
             configured_zone: String::new(),
             round_trips: distant.map(|node| (node.id, Duration::from_millis(60))).collect(),
             full: Default::default(),

@@ -177,7 +177,7 @@ pub(crate) fn strong_key() -> (Key, PartitionId) {
 pub(crate) fn vote() -> RegisterVote {
     let (key, content) = (strong_key().0, state().versions[0].content.clone());
     let voters = [1, 2].map(|id| (NodeId(id), VoterId(id))).into();
-    let change = Some(KeyChange { revision: 3, content: Some(content) });
+    let change = Some(KeyChange::new(3, Some(content)));
     let decided = TransactionRecord::Decided([(key.clone(), change.clone())].into());
     let open = Attempt { started: 0, id: 7 };
     let register = Register {
@@ -190,6 +190,7 @@ pub(crate) fn vote() -> RegisterVote {
         prefix_locks: [(open, PrefixLock::hashed(open, b"s/locked/"))].into(),
         records: [(ATTEMPT, decided), (open, TransactionRecord::Open { renewals: 1 })].into(),
         receipts: Bytes::new(),
+        history: Default::default(),
     };
     RegisterVote { voter: Some(VoterId(2)), promised: BALLOT, accepted: Some(register.into()) }
 }
@@ -231,13 +232,14 @@ fn strong_requests() -> Vec<StrongRequest> {
         then,
         otherwise: Vec::new(),
         idempotency: None,
+        author: None,
     };
     let steps = [
         Step::Get(key.clone()),
-        Step::Write { key: key.clone(), content: Some(content), condition: Condition::Exists },
+        Step::Write { key: key.clone(), content: Some(content), condition: Condition::Exists, author: None },
         Step::Lock { key: key.clone(), attempt: ATTEMPT, writes: 2, opens_record: None },
         Step::Execute(transaction.into()),
-        Step::Release(key.clone(), ATTEMPT, Some(KeyChange { revision: 4, content: None })),
+        Step::Release(key.clone(), ATTEMPT, Some(KeyChange::new(4, None))),
         Step::LockPrefix(ATTEMPT, PrefixLock::Full(KeyPrefix::new(STRONG_PREFIX), Default::default())),
         Step::ReleasePrefixes([ATTEMPT].into()),
         Step::Record(ATTEMPT, RecordStep::Decide([(key.clone(), None)].into())),

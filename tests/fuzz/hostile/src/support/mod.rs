@@ -1,6 +1,7 @@
 //! Fixtures and helpers shared by the fuzz targets.
 
 pub(crate) mod conversation;
+pub(crate) mod history;
 pub(crate) mod memory;
 pub(crate) mod messages;
 pub(crate) mod metadata;

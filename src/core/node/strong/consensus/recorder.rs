@@ -1,0 +1,132 @@
+//! Turns the writes of a round into the changes of their histories (history rule).
+
+use super::evaluate::stamp;
+use crate::control::View;
+use crate::replication::{NewContent, NewExpiry, RecordStep, Step};
+use dunlin_model::base::{Key, WallTime};
+use dunlin_model::causal::Version;
+use dunlin_model::register::{
+    Attempt, Author, BatchWrite, Change, ChangeKind, KeyChange, RecordedValue, Register, decided_keys, revision_of,
+};
+use dunlin_model::ring::History;
+use smallvec::SmallVec;
+
+/// Steps wait while the unstored changes in a register have this many bytes. A step's share is unknown until it is applied.
+const MAX_UNSTORED_BYTES: usize = 2 << 20;
+
+/// The changes of one step keep replaced values of this total size in bytes, and only the attributes of further ones. A
+/// transaction can replace 128 MiB, which no register can hold.
+const MAX_PREVIOUS_BYTES: usize = 8 << 20;
+
+/// The changes that a round records.
+#[derive(Debug)]
+pub(super) struct Recorder {
+    /// The changes of the current step. Each has the position of its transaction in the batch and its real revision.
+    changes: Vec<((usize, u64), History, Change)>,
+    /// Counts toward [`MAX_PREVIOUS_BYTES`].
+    previous_bytes: usize,
+    /// Counts toward [`MAX_UNSTORED_BYTES`].
+    unstored_bytes: usize,
+}
+
+impl Recorder {
+    pub(super) fn new(register: &Register) -> Recorder {
+        // These keys sort after all others.
+        let unstored = register.pending.iter().rev().take_while(|(key, _)| History::id_in(key).is_some());
+        let unstored_bytes = unstored.filter_map(|(_, write)| write.change.as_ref()).map(KeyChange::bytes).sum();
+        Recorder { changes: Vec::new(), previous_bytes: 0, unstored_bytes }
+    }
+
+    /// Returns whether further steps must wait until some changes are stored.
+    pub(super) fn is_full(&self) -> bool {
+        self.unstored_bytes >= MAX_UNSTORED_BYTES
+    }
+
+    /// Notes that the value `previous` has expired at `revision`.
+    pub(super) fn on_expiry(&mut self, history: History, key: &Key, previous: &Version, revision: u64) {
+        let previous = Some(self.record_previous(previous));
+        let kind = ChangeKind::Expire;
+        let change =
+            Change { key: key.clone(), kind, revision, time: WallTime(0), author: None, value: None, previous };
+        self.changes.push(((0, revision), history, change));
+    }
+
+    /// Notes the writes that `last` stands for, the first of which replaces `previous`. A delete of an absent key is no change.
+    pub(super) fn on_write(
+        &mut self,
+        history: History,
+        key: &Key,
+        mut previous: Option<Version>,
+        last: &KeyChange,
+        author: Option<&Author>,
+    ) {
+        let only = [BatchWrite { position: 0, author: author.cloned(), replaced: None }];
+        for write in if last.writes.is_empty() { only.as_slice() } else { &last.writes } {
+            let (revision, content) = write.replaced.clone().unwrap_or_else(|| (last.revision, last.content.clone()));
+            let version = KeyChange::new(revision, content).version();
+            if version.is_some() || previous.is_some() {
+                let change = Change {
+                    key: key.clone(),
+                    kind: if version.is_some() { ChangeKind::Put } else { ChangeKind::Delete },
+                    revision: version.as_ref().map_or(revision, |version| revision_of(Some(version))),
+                    time: WallTime(0),
+                    author: write.author.clone(),
+                    value: version.as_ref().map(|version| RecordedValue::new(version, usize::MAX)),
+                    previous: previous.as_ref().map(|previous| self.record_previous(previous)),
+                };
+                self.changes.push(((write.position, revision), history, change));
+            }
+            previous = version;
+        }
+    }
+
+    fn record_previous(&mut self, previous: &Version) -> RecordedValue {
+        let recorded = RecordedValue::new(previous, MAX_PREVIOUS_BYTES.saturating_sub(self.previous_bytes));
+        self.previous_bytes += recorded.content.value.len();
+        recorded
+    }
+
+    /// Ends a step. Adds its changes to their logs in `register`, and returns the writes that store them.
+    pub(super) fn finish_step(&mut self, register: &mut Register, view: &View, now: WallTime) -> Vec<(Key, KeyChange)> {
+        self.previous_bytes = 0;
+        self.changes.sort_by_key(|(order, ..)| *order);
+        let mut writes = Vec::new();
+        for (_, history, change) in self.changes.drain(..) {
+            let partitioning = view.layout().partitioning;
+            let (position, time) = register.history.append(history, now);
+            let key = history.key_of(partitioning, partitioning.of(&change.key), position);
+            // Only a length above 4 GiB fails to serialize.
+            let value = rmp_serde::to_vec(&Change { time, ..change }).unwrap_or_default().into_boxed_slice();
+            self.unstored_bytes += value.len();
+            let expiry = NewExpiry::Ttl(Some(history.expiry_of(time).0.saturating_sub(now.0)));
+            let content = stamp(NewContent { value: value.into(), expiry, ..NewContent::default() }, None, now);
+            register.head.revision = register.head.revision.saturating_add(1);
+            writes.push((key, KeyChange::new(register.head.revision, Some(content))));
+        }
+        writes
+    }
+}
+
+/// Returns [`Step::keys_to_load`], and the keys with a history that `step` changes by releasing their locks in `register`.
+pub(super) fn keys_to_load<'a>(step: &'a Step, register: &Register, view: &View) -> SmallVec<[&'a Key; 1]> {
+    let mut released: SmallVec<[&Key; 1]> = match step {
+        Step::Release(key, _, Some(_)) => [key].into(),
+        Step::ReleaseAll(_, decision) | Step::Record(_, RecordStep::Decide(decision)) => {
+            decided_keys(decision).collect()
+        }
+        _ => return step.keys_to_load(),
+    };
+    released.retain(|key| view.history_of(key).is_some() && register.locks.contains_key(*key));
+    released
+}
+
+/// Returns an attempt other than `own` that must end before `key` is written, because it has a write lock in the same partition
+/// key of a history (history-order rule).
+pub(super) fn earlier_writer(register: &Register, view: &View, key: &Key, own: Option<Attempt>) -> Option<Attempt> {
+    fn partition_key(key: &Key) -> Option<&[u8]> {
+        Some(key.partition_key()?.bytes_in(key.as_bytes()))
+    }
+    let shared = partition_key(key).filter(|_| view.history_of(key).is_some())?;
+    let mut writers = register.locks.iter().filter(|(_, lock)| lock.writes > 0 && Some(lock.attempt) != own);
+    writers.find(|(other, _)| partition_key(other) == Some(shared)).map(|(_, lock)| lock.attempt)
+}

@@ -1,0 +1,57 @@
+//! Where the changes in the history of a namespace are stored, and for how long.
+
+use super::partition::{PartitionId, Partitioning};
+use crate::base::{Key, Keyspace, WallTime};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+/// A change outlives the retention by at most this many milliseconds, and at most by an eighth of it.
+const MAX_GRACE_MS: u64 = 10 * 60_000;
+
+/// The history of one namespace.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct History {
+    /// Differs each time that the history is turned on.
+    pub id: u64,
+    /// How long a change is kept, in milliseconds.
+    pub retention_ms: u64,
+}
+
+impl History {
+    /// Returns the time of the oldest change with which a reader starts at the time `now`.
+    pub fn horizon(self, now: WallTime) -> WallTime {
+        WallTime(now.0.saturating_sub(self.retention_ms))
+    }
+
+    /// Returns when a change from `time` expires. The grace lets a reader that starts at the horizon outrun the expiry.
+    pub fn expiry_of(self, time: WallTime) -> WallTime {
+        WallTime(time.0.saturating_add(self.retention_ms).saturating_add(MAX_GRACE_MS.min(self.retention_ms / 8)))
+    }
+
+    /// Returns the key of the change at `position` in `partition`.
+    pub fn key_of(self, partitioning: Partitioning, partition: PartitionId, position: u64) -> Key {
+        // The bits below the partition are mixed, so that the changes spread evenly over the hash index.
+        let mixed = xxh3_64_with_seed(&position.to_le_bytes(), self.id) as u16;
+        let placement = partitioning.placement_in(partition, mixed);
+        Keyspace::History.key(&[&placement[..], &self.id.to_be_bytes(), &position.to_be_bytes()].concat())
+    }
+
+    /// Returns the id of the history, if `key` is a result of [`Self::key_of`].
+    pub fn id_in(key: &Key) -> Option<u64> {
+        let (_, name) = Keyspace::History.name_of(key)?.split_first_chunk::<2>()?;
+        name.first_chunk().copied().map(u64::from_be_bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn key_is_in_its_partition_and_names_its_history() {
+        let partitioning = Partitioning::default();
+        for partition in partitioning.all() {
+            let key = History { id: 7, retention_ms: 1 }.key_of(partitioning, partition, partition.0.into());
+            assert_eq!((partitioning.of(&key), History::id_in(&key)), (partition, Some(7)));
+        }
+    }
+}

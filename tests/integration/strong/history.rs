@@ -1,0 +1,145 @@
+//! The history of a namespace.
+
+use super::fixture::*;
+use crate::support::manual_cluster::{Node, single_node};
+use crate::support::process::wait_for;
+use crate::support::requests::{expect, expect_problem, revision, set_namespace, with_header};
+use dunlin_client::{Method, Request};
+use serde_json::{Value, json};
+
+fn changes(parameters: &[(&str, &str)]) -> Request {
+    parameters.iter().fold(Request::raw(Method::GET, "/changes"), |request, (name, value)| request.query(name, value))
+}
+
+/// Returns the changes of one page, and its cursor.
+#[track_caller]
+fn page(node: &Node, parameters: &[(&str, &str)]) -> (Vec<Value>, String) {
+    let page = expect(200, node.send(changes(parameters))).json().unwrap();
+    (page["changes"].as_array().unwrap().clone(), page["next"].as_str().unwrap().to_owned())
+}
+
+/// Returns `KIND KEY PREVIOUS>VALUE` for each change.
+fn summary(changes: &[Value]) -> Vec<String> {
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let line = |change: &Value| {
+        let values = [&change["previous"]["value"], &change["value"]].map(text).join(">");
+        format!("{} {} {values}", text(&change["kind"]), text(&change["key"]))
+    };
+    changes.iter().map(line).collect()
+}
+
+fn patch_namespace(prefix: &str, settings: &Value) -> Request {
+    let mut request = set_namespace(prefix, settings);
+    request.method = Method::PATCH;
+    request
+}
+
+#[test]
+fn every_committed_write_appears_once_at_any_node_and_after_a_lost_disk() {
+    let (cluster, [a, b, c]) = start(&["--node-shards", "2"]);
+    expect(200, set(&a, "s/", &json!({"consistency": "strong", "partition_segments": 1, "history_ms": 3_600_000})));
+    let first = revision(&expect(201, a.send(put("s/1/a", "{}"))));
+    expect(412, b.send(with_header(put("s/1/a", "refused"), "if-none-match", "*")));
+    expect(200, b.send(Request::patch(b"s/1/a", r#"{"n":1}"#)));
+    expect(204, c.send(delete("s/1/absent")));
+    let then = json!([{"op": "put", "key": "s/2/b", "value": "b"}, {"op": "increment", "key": "s/1/n"}]);
+    for _ in 0..2 {
+        expect(200, c.send(post("/txn", &json!({"then": then})).idempotency_key("once")));
+    }
+    let begun = expect(201, a.send(post("/transactions", &json!({"ttl": "10m"})))).json().unwrap();
+    let id = begun["id"].as_str().unwrap();
+    expect(204, b.send(with_header(delete("s/1/a"), "dunlin-transaction", id)));
+    assert!(b.send(post(&format!("/transactions/{id}/commit"), &json!(null))).status.is_success());
+    let (found, _) = page(&b, &[("prefix", "s/1/")]);
+    assert_eq!(
+        summary(&found),
+        ["put s/1/a >{}", r#"put s/1/a {}>{"n":1}"#, "put s/1/n >1", r#"delete s/1/a {"n":1}>"#]
+    );
+    assert_eq!((&found[0]["revision"], &found[1]["previous"]["revision"]), (&json!(first), &json!(first)));
+    assert!(found.iter().all(|change| change["caller"] == "anonymous"), "{found:?}");
+    let (other, _) = page(&c, &[("key", "s/2/b")]);
+    assert_eq!(summary(&other), ["put s/2/b >b"]);
+    assert!(other[0]["transaction"] == found[2]["transaction"] && found[2]["transaction"] != found[3]["transaction"]);
+
+    let (all, _) = page(&a, &[("prefix", "s/")]);
+    let (mut paged, mut cursor) = page(&a, &[("prefix", "s/"), ("limit", "2")]);
+    a.stop();
+    expect_problem(
+        503,
+        "too_few_replicas",
+        wait_for("the node to be down", || {
+            Some(b.send(patch_namespace("s/", &json!({"history_ms": 7_200_000}))))
+                .filter(|response| response.status != 504)
+        }),
+    );
+    std::fs::remove_dir_all(cluster.path("a").join("data")).unwrap();
+    let a = cluster.serve("a", &[]);
+    a.wait_ready();
+    for node in [&a, &b, &c] {
+        let (more, next) = page(node, &[("prefix", "s/"), ("limit", "2"), ("cursor", &cursor)]);
+        paged.extend(more);
+        cursor = next;
+    }
+    assert_eq!((paged.len(), &paged), (5, &all));
+    std::thread::scope(|scope| {
+        let waiting = scope.spawn(|| page(&c, &[("prefix", "s/"), ("cursor", &cursor), ("wait", "25s")]).0);
+        expect(201, a.send(put("s/3/late", "x").query("ttl", "1s")));
+        assert_eq!(summary(&waiting.join().unwrap())[0], "put s/3/late >x");
+    });
+    let expired = wait_for("the expiry", || page(&b, &[("key", "s/3/late")]).0.get(1).cloned());
+    assert_eq!(summary(&[expired]), ["expire s/3/late x>"]);
+}
+
+#[test]
+fn cursor_that_would_miss_changes_is_gone() {
+    let (_cluster, node) = single_node(&[]);
+    expect_problem(400, "no_history", node.send(changes(&[("prefix", "s/")])));
+    expect(200, set(&node, "s/", &json!({"consistency": "strong", "history_ms": 3_600_000})));
+    expect_problem(400, "no_history", node.send(changes(&[("prefix", "s")])));
+    expect(201, node.send(put("s/a", "1")));
+    let (none, cursor) = page(&node, &[("prefix", "s/"), ("since", "now")]);
+    let resume = changes(&[("prefix", "s/"), ("cursor", &cursor)]);
+    assert!(none.is_empty());
+    expect_problem(400, "parameter_invalid", node.send(changes(&[("prefix", "s/a"), ("cursor", &cursor)])));
+    expect(204, node.send(put("s/a", "2")));
+    let since = changes(&[("prefix", "s/"), ("since", "2020-01-01T00:00:00Z")]);
+    assert_eq!(expect(200, node.send(since.clone())).json().unwrap()["changes"].as_array().unwrap().len(), 2);
+    assert_eq!(summary(&page(&node, &[("prefix", "s/"), ("cursor", &cursor)]).0), ["put s/a 1>2"]);
+
+    expect(200, node.send(patch_namespace("s/", &json!({"history_ms": 1_000}))));
+    let gone = wait_for("the retention", || Some(node.send(resume.clone())).filter(|response| response.status != 200));
+    expect_problem(410, "history_gone", gone);
+    expect_problem(410, "history_gone", node.send(since));
+    let (none, cursor) = page(&node, &[("prefix", "s/")]);
+    assert!(none.is_empty() && page(&node, &[("prefix", "s/"), ("cursor", &cursor), ("wait", "10ms")]).0.is_empty());
+    for history_ms in [json!(null), json!(3_600_000)] {
+        expect(200, node.send(patch_namespace("s/", &json!({"history_ms": history_ms}))));
+        expect_problem(410, "history_gone", node.send(changes(&[("prefix", "s/"), ("cursor", &cursor)])));
+    }
+}
+
+#[test]
+fn history_marks_large_values_and_counts_toward_the_quota() {
+    let (_cluster, node) = single_node(&[]);
+    expect_problem(400, "parameter_invalid", set(&node, "s/", &json!({"history_ms": 3_600_000})));
+    expect(200, set(&node, "s/", &json!({"consistency": "strong", "history_ms": 3_600_000})));
+    for nested in [json!({"history_ms": 60_000}), json!({"max_bytes": 1_000})] {
+        expect_problem(400, "parameter_invalid", set(&node, "s/inner/", &nested));
+    }
+    expect(201, node.send(put("s/large", &"x".repeat((1 << 20) + 1))));
+    expect(204, node.send(delete("s/large")));
+    let (found, _) = page(&node, &[("key", "s/large")]);
+    for value in [&found[0], &found[1]["previous"]] {
+        assert_eq!(
+            (&value["truncated"], &value["size"], &value["value"]),
+            (&json!(true), &json!((1 << 20) + 1), &json!(null))
+        );
+    }
+    assert_eq!(found[0]["caller"], "anonymous");
+
+    expect(200, node.send(patch_namespace("s/", &json!({"max_bytes": 100_000}))));
+    let overwrite = || node.send(put("s/same", &"x".repeat(5_000)));
+    let refused = (0..20).map(|_| overwrite()).find(|response| !response.status.is_success()).unwrap();
+    expect_problem(507, "quota_exceeded", refused);
+    expect(204, node.send(delete("s/same")));
+}
