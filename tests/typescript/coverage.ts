@@ -31,7 +31,7 @@ type FreeForm =
   | `${"run_batch.body.ops" | `run_txn.body.${"then" | "else"}`}.value`
   | `${"export_credentials.data" | "import_credentials.body" | "complete_restore.body"}.${string}.${string}`
   | `compat_${"lock" | "unlock"}.${"body" | "error"}.${string}`
-  | `query_keys.body.where.${"eq" | "ne" | "contains"}`
+  | `${"query_keys.body" | "run_txn.body.if"}.where.${"eq" | "ne" | "contains"}`
   | "get_effective_settings.data.settings.value"
   | `get_openapi.data.${string}`
   | `${string}.${"error" | "problem"}.allowed`;

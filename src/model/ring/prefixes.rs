@@ -47,8 +47,15 @@ pub struct SchemaChange {
     /// Other prefixes with their new schemas, which are set in this order. Omitted if empty, as always before cluster
     /// version 5.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schema(value_type = Vec<Vec<Value>>)]
-    further: Vec<(KeyPrefix, KeySchema)>,
+    further: Vec<PrefixSchema>,
+}
+
+/// The new schema of one prefix, without the settings of shorter prefixes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+struct PrefixSchema {
+    #[schema(value_type = String)]
+    prefix: KeyPrefix,
+    schema: KeySchema,
 }
 
 /// The strong keys of a cluster. They are part of the layout, so that all nodes switch a prefix at the same version.
@@ -198,6 +205,7 @@ impl SchemaChange {
         policies: String,
     ) -> Result<Layout, LayoutError> {
         let is_catching_up = if further.is_empty() { None } else { Some(false) };
+        let further = further.into_iter().map(|(prefix, schema)| PrefixSchema { prefix, schema }).collect();
         let change = SchemaChange { prefix, schema, policies, is_applied: false, is_catching_up, further };
         let mut next = Self::cancel(layout)?;
         change.set_in(&next)?;
@@ -222,7 +230,8 @@ impl SchemaChange {
     /// Returns the successor of `layout` that freezes the prefixes of its pending change.
     pub fn freeze(layout: &Layout) -> Result<Layout, LayoutError> {
         let Some(change) = Self::pending(layout).cloned() else { return Self::cancel(layout) };
-        Self::begin_several(layout, (change.prefix, change.schema), change.further, change.policies)
+        let further = change.further.into_iter().map(|next| (next.prefix, next.schema)).collect();
+        Self::begin_several(layout, (change.prefix, change.schema), further, change.policies)
     }
 
     /// Returns the successor of `layout` that ends its freeze without any change.
@@ -283,14 +292,13 @@ impl SchemaChange {
     }
 
     fn schemas(&self) -> impl Iterator<Item = (&KeyPrefix, KeySchema)> {
-        std::iter::once((&self.prefix, self.schema))
-            .chain(self.further.iter().map(|(prefix, schema)| (prefix, *schema)))
+        std::iter::once((&self.prefix, self.schema)).chain(self.further.iter().map(|next| (&next.prefix, next.schema)))
     }
 
     /// Returns the successor of `layout` with all new schemas.
     fn set_in(&self, layout: &Layout) -> Result<Layout, LayoutError> {
         let mut next = self.schema.set_in(layout, &self.prefix)?;
-        for (prefix, schema) in &self.further {
+        for PrefixSchema { prefix, schema } in &self.further {
             next = Layout { version: next.version, ..schema.set_in(&next, prefix)? };
         }
         Ok(next)
