@@ -78,6 +78,28 @@ def test_strong_django_cache_repeats_its_writes(lossy: str, key: str) -> None:
 
 
 @pytest.mark.parametrize("namespace", ["strong", "eventual"])
+@pytest.mark.parametrize("write", ["set", "add", "set_many", "large"])
+def test_late_write_of_django_does_not_undo_a_delete(cluster: Cluster, key: str, namespace: str, write: str) -> None:
+    delayed: list[Call] = []
+
+    def delay_first_write(call: Call) -> Reply:
+        if call.method != "GET" and not delayed and (write != "large" or "/complete" in call.path):
+            delayed.append(call)
+            return Reply(504)
+        return call.forward(cluster.urls[0])
+
+    with proxy(delay_first_write) as front:
+        cache = DunlinCache(front.url, {"OPTIONS": {"prefix": f"{namespace}/{key}/", "repeat_writes": True}})
+        if write == "set_many":
+            cache.set_many({"k": 1})
+        else:
+            (cache.add if write == "add" else cache.set)("k", os.urandom(2 << 20) if write == "large" else 1)
+        assert cache.delete("k")
+        delayed[0].forward(cluster.urls[1])
+        assert cache.get("k") is None
+
+
+@pytest.mark.parametrize("namespace", ["strong", "eventual"])
 def test_django_cache_writes_without_idempotency_keys_by_default(cluster: Cluster, key: str, namespace: str) -> None:
     writes: list[Call] = []
 

@@ -186,6 +186,8 @@ class Operations:
     """The idempotency key of the one write that these operations are for."""
     protects_strong_keys: bool = True
     """Whether a put, patch or delete of a strong key gets an idempotency key automatically."""
+    protects_all_keys: bool = False
+    """Whether that also applies to eventual keys, and to batches."""
 
     def with_options(self, **changes: Any) -> Operations:
         """Returns the operations with different options."""
@@ -513,6 +515,9 @@ class Operations:
             check_strong_quorums, self.nodes, self.options, key or prefix, reads=not writes, writes=writes
         )
         is_protected = writes and has_key_path and self.protects_strong_keys and len(body or b"") <= MAX_VALUE_BYTES
+        idempotency_key = self.idempotency_key
+        if self.protects_all_keys and idempotency_key is None and (is_protected or (writes and path == "/batch")):
+            idempotency_key = self.nodes.automatic_keys.generate(key)
         # A batch checks its own operations.
         if transaction is not None and path != "/batch":
             yield from check_strong(is_known_strong=False)
@@ -529,8 +534,8 @@ class Operations:
             key=key,
             prefix=prefix,
             preferred=operations.preferred,
-            idempotency_key=self.idempotency_key,
-            protects_strong_key=is_protected and transaction is None and self.idempotency_key is None,
+            idempotency_key=idempotency_key,
+            protects_strong_key=is_protected and transaction is None and idempotency_key is None,
             fails_fast=self.fails_fast,
         )
         steps = deliver(request, self.nodes, operations.options, self.delay)

@@ -99,7 +99,8 @@ class DunlinCache(BaseCache):
         # `clear` needs a prefix that no other cache shares, whatever KEY_FUNCTION does with KEY_PREFIX.
         self._prefix = f"{prefix}{quote(self.key_prefix, safe='')}:"
         self._repeats_writes = options.get("repeat_writes", False)
-        self._db = _shared_client(location or DEFAULT_URL, options)
+        # The first attempt of a write that is repeated without an idempotency key could arrive after a later write.
+        self._db = _shared_client(location or DEFAULT_URL, options).with_options(repeat_writes=False)
         self._unread: _UnreadSession | None = None
         self._existing_session: str | None = None
         self._refused_add: str | None = None
@@ -219,10 +220,13 @@ class DunlinCache(BaseCache):
             if len(body) <= _MAX_BATCH_VALUE_BYTES:
                 puts[key] = Put(self._stored_key(key, version), body, metadata=_WRITTEN_BY_SET, ttl=seconds or "none")
         for condition in (Condition.ABSENT, Condition.PRESENT):
-            results = self._db.batch([replace(put, only_if=condition) for put in puts.values()])
+            results = self._writer().batch([replace(put, only_if=condition) for put in puts.values()])
             for key, result in zip(list(puts), results, strict=True):
                 if isinstance(result, Written):
                     del puts[key], pending[key]
+                elif isinstance(result, errors.OutcomeUnknown):
+                    # Another write would not keep this one from being applied later.
+                    raise result
         refused = []
         for key, body in pending.items():
             if not self._store(key, body, seconds, version):
@@ -231,7 +235,7 @@ class DunlinCache(BaseCache):
 
     def delete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
         deletes = {key: Delete(self._stored_key(key, version), only_if=Condition.PRESENT) for key in keys}
-        for key, result in zip(deletes, self._db.batch(deletes.values()), strict=True):
+        for key, result in zip(deletes, self._writer().batch(deletes.values()), strict=True):
             if not isinstance(result, Written | errors.PreconditionFailed):
                 self.delete(key, version)
 
@@ -273,10 +277,15 @@ class DunlinCache(BaseCache):
             name = "sha256=" + hashlib.sha256(name.encode()).hexdigest()
         return self._prefix + name
 
-    def _writer(self, *, fails_fast: bool = False) -> Client:
-        """Returns a client for one write. With `repeat_writes`, a strong namespace applies its repeats only once."""
-        # An idempotency key costs the cluster a second record.
-        operations = replace(self._db._operations, fails_fast=fails_fast, protects_strong_keys=self._repeats_writes)
+    def _writer(self, *, fails_fast: bool = False, needs_majority: bool = True) -> Client:
+        """Returns a client for one write. With `repeat_writes`, it has an idempotency key, so it applies only once."""
+        # An idempotency key costs the cluster a second record, and needs a majority.
+        operations = replace(
+            self._db._operations,
+            fails_fast=fails_fast,
+            protects_strong_keys=self._repeats_writes,
+            protects_all_keys=self._repeats_writes and needs_majority,
+        )
         return self._db._with_operations(operations)
 
     def _check_unread(self, key: Any) -> None:
@@ -311,7 +320,7 @@ class DunlinCache(BaseCache):
         # Only a conditional write is ordered with `add`, `incr` and `touch`. A plain one could leave their value as a
         # sibling, which would reappear when the new value expires.
         for condition in _SET_CONDITIONS:
-            once = self._writer(fails_fast=True).with_options(repeat_writes=False)
+            once = self._writer(fails_fast=True)
             try:
                 once.put(stored_key, body, metadata=_WRITTEN_BY_SET, ttl=seconds or "none", only_if=condition)
                 return
@@ -319,12 +328,8 @@ class DunlinCache(BaseCache):
                 continue
             except errors.Unavailable:
                 break
-            except errors.OutcomeUnknown:
-                if not self._repeats_writes:
-                    raise
-                break
         # A plain write needs no majority.
-        self._writer().put(stored_key, body, metadata=_WRITTEN_BY_SET, ttl=seconds or "none")
+        self._writer(needs_majority=False).put(stored_key, body, metadata=_WRITTEN_BY_SET, ttl=seconds or "none")
 
     def _delete(self, stored_key: str) -> bool:
         try:
@@ -334,8 +339,7 @@ class DunlinCache(BaseCache):
         return True
 
     def _increment_on_server(self, stored_key: str, delta: int) -> int:
-        once = self._db.with_options(repeat_writes=False)
-        outcome = once.txn([Compare(stored_key, exists=True)], then=[Increment(stored_key, delta)])
+        outcome = self._db.txn([Compare(stored_key, exists=True)], then=[Increment(stored_key, delta)])
         if not outcome.succeeded:
             raise errors.NotFound("the key has no value")
         return cast(int, outcome.results[0])
