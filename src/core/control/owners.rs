@@ -44,6 +44,7 @@ pub struct Owners {
     is_primary: bool,
     ownership: Ownership,
     handover: Handover,
+    changes_zones: bool,
 }
 
 /// How this node has come to own a partition.
@@ -73,6 +74,7 @@ impl OwnerTable {
         let members = layouts.members();
         let dead: Vec<NodeId> = members.iter().copied().filter(|node| layouts.declared_dead(*node)).collect();
         let fenced: Vec<NodeId> = members.iter().copied().filter(|node| layouts.is_fenced(*node)).collect();
+        let changes_zones = changes_zones(layouts);
         let owners_of = |partition| {
             let all = layouts.replicas(partition);
             let dead = intersection(&all, &dead);
@@ -84,6 +86,7 @@ impl OwnerTable {
                 is_primary: layout.is_primary(partition, me),
                 ownership: ownership(layouts, partition, me),
                 handover: handover(layouts, partition, me, layout.primaries(partition), &dead),
+                changes_zones: changes_zones && layout.is_primary(partition, me),
                 all,
                 dead,
             }
@@ -243,6 +246,11 @@ impl Owners {
         self.handover == Handover::Required
     }
 
+    /// Returns whether this node is one of [`Self::primaries`], and the newest layout moves any node to another zone.
+    pub(crate) fn changes_zones(&self) -> bool {
+        self.changes_zones
+    }
+
     /// Returns whether a revert has given the partition back to the owners that serve its reads, and this node is not
     /// one of them. Its copy is then neither completed nor handed over.
     pub(crate) fn is_copy_abandoned(&self) -> bool {
@@ -265,6 +273,13 @@ impl Owners {
         }
         members.iter().filter(|member| !self.fenced.contains(member)).count()
     }
+}
+
+fn changes_zones(layouts: &LiveLayouts) -> bool {
+    let reading = layouts.read_layout();
+    let newest = layouts.newest();
+    reading.version < newest.version
+        && reading.nodes.iter().any(|node| newest.node(node.id).is_some_and(|moved| moved.zone != node.zone))
 }
 
 fn intersection(owners: &[NodeId], sorted: &[NodeId]) -> Box<[NodeId]> {

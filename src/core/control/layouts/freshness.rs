@@ -2,7 +2,7 @@
 
 use super::context::Context;
 use super::input::LayoutTimings;
-use super::live::LiveLayouts;
+use super::live::{LiveLayouts, active_members};
 use super::state::{LayoutFreshness, LayoutState};
 use super::trackers;
 use crate::replication::LayoutUpdate;
@@ -47,34 +47,36 @@ impl Confirmation {
 /// Decides when a node that has lost its disk has relearned the current layouts from its peers.
 #[derive(Debug, Default)]
 pub(super) struct FreshnessCheck {
-    /// Members that have responded but whose own freshness is unknown too.
-    unknown: BTreeSet<NodeId>,
+    /// Members whose responses were not enough.
+    responded: BTreeSet<NodeId>,
     /// When the first of them responded.
     since: Option<Time>,
 }
 
 impl FreshnessCheck {
-    /// Marks the layouts as current if the update comes from a current member with the same newest version. One member
-    /// is enough, because a version ends only after every member reads from a newer one.
+    /// Marks the layouts as current if the update comes from a current member with the same newest version, and shows
+    /// which version this node must read. One member is enough, because a version ends only after every member reads from
+    /// a newer one.
     pub(super) fn on_update(&mut self, cx: &mut Context<'_>, from: NodeId, update: &LayoutUpdate) {
         let same_version = update.digest.newest == cx.state().newest().version;
         if cx.state().freshness() == LayoutFreshness::Current || !same_version || !update.trackers.contains_key(&from) {
             return;
         }
-        if is_from_current_node(update) {
+        if is_from_current_node(update) && shows_read_version(cx.state(), from, update) {
             return cx.state_mut().mark_fresh();
         }
-        self.unknown.insert(from);
+        self.responded.insert(from);
         self.since.get_or_insert(cx.now);
     }
 
-    /// Returns when to stop waiting for a current member. After a restore of the whole cluster there is none.
+    /// Returns when to stop waiting for further members. After a restore of the whole cluster none of them is current.
     pub(super) fn deadline(&self, me: NodeId, state: &LayoutState, timings: &LayoutTimings) -> Time {
         let Some(since) = self.since else { return Time::NEVER };
         if state.freshness() != LayoutFreshness::Unknown {
             return Time::NEVER;
         }
-        let all_responded = state.members().iter().all(|member| *member == me || self.unknown.contains(member));
+        let all_responded =
+            active_members(state.versions()).iter().all(|member| *member == me || self.responded.contains(member));
         if all_responded { since } else { since + timings.resolve_after }
     }
 
@@ -83,6 +85,15 @@ impl FreshnessCheck {
             cx.state_mut().mark_fresh();
         }
     }
+}
+
+/// Returns whether this node cannot have read from a later version before it lost its disk. If it has, another member may
+/// have that acknowledgement, and ends the version without waiting again. Reads switch only after all nodes have synced.
+fn shows_read_version(state: &LayoutState, from: NodeId, update: &LayoutUpdate) -> bool {
+    let reading = state.read_version();
+    let is_awaited = state.version(reading).is_some_and(|layout| layout.node(from).is_some());
+    let has_not_synced = update.trackers.get(&from).is_some_and(|tracker| tracker.synced <= reading);
+    reading == state.newest().version || (is_awaited && has_not_synced)
 }
 
 /// Returns whether the sender's layouts are current. Any other sender alters the tracker hash in its digest.

@@ -121,9 +121,9 @@ impl Rebalance {
     /// new layout may query any majority of them, or of those in this node's zone.
     pub(crate) fn awaits_handover(&self, cx: &Context, partition: PartitionId) -> bool {
         let newest = cx.view.layouts.newest();
-        let is_conversion = is_converting(cx, partition);
+        let needs_all = needs_all_owners(cx, partition);
         let is_covered = |handover: &Handover| {
-            if is_conversion {
+            if needs_all {
                 return newest.primaries(partition).iter().all(|owner| handover.covered_by.contains(owner));
             }
             let has_majority = |owners: &[NodeId]| {
@@ -132,7 +132,7 @@ impl Rebalance {
             has_majority(newest.primaries(partition))
                 && has_majority(&newest.local_primaries(partition, cx.view.zone()))
         };
-        (is_conversion || cx.view.owners(partition).must_hand_over())
+        (needs_all || cx.view.owners(partition).must_hand_over())
             && !self.handovers.get(&partition).is_some_and(is_covered)
     }
 
@@ -222,13 +222,12 @@ impl Rebalance {
             return;
         }
         for partition in cx.shard_partitions() {
-            let is_conversion = is_converting(cx, partition);
-            if !(is_conversion || cx.view.owners(partition).must_hand_over()) || self.handovers.contains_key(&partition)
-            {
+            let needs_all = needs_all_owners(cx, partition);
+            if !(needs_all || cx.view.owners(partition).must_hand_over()) || self.handovers.contains_key(&partition) {
                 continue;
             }
-            // The writes of the prefix wait until the clocks have been compared.
-            if is_conversion {
+            // The change waits until the clocks have been compared, and so do the writes of a prefix that is being converted.
+            if needs_all {
                 cx.timers.set(cx.now.time, AntiEntropyTimer::Round);
             }
             // A replica that reads rely on must be complete first. Any other one need not be, because the writes it
@@ -261,6 +260,12 @@ impl Rebalance {
         };
         !holds_data && owned.all(|partition| has_data(partition) && has_vote(partition))
     }
+}
+
+/// Returns whether each of the newest owners needs this node's data of a partition. After a change of zones, the replicas
+/// of an earlier local write can be outside the local quorums that are to find it.
+fn needs_all_owners(cx: &Context, partition: PartitionId) -> bool {
+    is_converting(cx, partition) || cx.view.owners(partition).changes_zones()
 }
 
 /// Returns whether all other owners need this node's data of a partition, before eventual keys become strong (adoption rule).

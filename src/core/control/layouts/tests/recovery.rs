@@ -1,8 +1,9 @@
 //! Tests of acceptor recovery after disk loss.
 
 use super::{Fixture, first, message_of, next, send};
+use crate::control::layouts::durable::DurableState;
 use crate::control::layouts::{DiskLoss, LayoutEffect, LayoutFreshness, LayoutInput, LayoutState};
-use crate::replication::{Ballot, LayoutMessage, LayoutUpdate, VoterCoverage};
+use crate::replication::{Ballot, LayoutMessage, LayoutTracker, LayoutUpdate, VoterCoverage};
 use dunlin_model::base::NodeId;
 use dunlin_model::ring::Layout;
 use std::sync::Arc;
@@ -68,6 +69,37 @@ fn freshness_is_unknown_until_a_member_sends_an_update() {
     fixture.receive(1, LayoutMessage::Update(update.clone()));
     assert_eq!(fixture.replicator.live().freshness, LayoutFreshness::Current);
     assert_eq!(fixture.replicator.digest(), update.digest);
+}
+
+#[test]
+fn node_does_not_read_a_version_that_it_may_have_given_up_before_its_disk_was_lost() {
+    let one = first(&[1, 2, 3]);
+    let two = next(&one, &[1, 2, 3, 4]);
+    let update_from = |node, synced: &[u64], switched: &[u64]| {
+        let mut state = LayoutState::new(Arc::clone(&one));
+        state.adopt(Arc::clone(&two));
+        for id in 1..=4 {
+            let version = |nodes: &[u64]| 1 + u64::from(nodes.contains(&id));
+            let tracker = LayoutTracker {
+                acknowledged: 2,
+                synced: version(synced),
+                sync_acknowledged: version(switched),
+                closed: 1,
+            };
+            state.trackers.raise(NodeId(id), tracker);
+        }
+        LayoutMessage::Update(DurableState::new(NodeId(node), state).update(0))
+    };
+    let mut fixture = wiped(&one);
+    fixture.receive(1, update_from(1, &[3], &[]));
+    assert_eq!(fixture.replicator.live().freshness, LayoutFreshness::Current, "no node can have switched");
+
+    let mut fixture = wiped(&one);
+    fixture.receive(1, update_from(1, &[1, 3, 4], &[]));
+    assert_eq!(fixture.replicator.live().freshness, LayoutFreshness::Unknown);
+    fixture.receive(3, update_from(3, &[1, 2, 3, 4], &[2]));
+    let live = fixture.replicator.live();
+    assert_eq!((live.freshness, live.read_version), (LayoutFreshness::Current, 2));
 }
 
 /// Returns whether the node starts an attempt within the next 50 ms.

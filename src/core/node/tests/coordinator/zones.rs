@@ -1,10 +1,12 @@
 //! Requests use the nearest replicas, and local quorums need no other zone.
 
+use crate::control::LiveLayouts;
 use crate::node::tests::scene::{CommandExt, Packet, Scene, delete, failure, get, put, values, written};
 use crate::replication::{Command, Condition, Failure, ListCommand, Message, Outcome, Quorum, ReadId, RequestId};
 use dunlin_model::base::NodeId;
 use dunlin_model::causal::DotSet;
 use dunlin_store::KeyQuery;
+use std::sync::Arc;
 
 const EAST: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const WEST: [NodeId; 3] = [NodeId(4), NodeId(5), NodeId(6)];
@@ -216,4 +218,30 @@ fn read_times_out_instead_of_missing_an_announced_value() {
         scene.settle_without(&[b, c]);
     }
     assert!(matches!(failure(scene.outcome(request)), Failure::ReadTimeout { .. }));
+}
+
+#[test]
+fn change_of_zones_waits_until_the_new_local_quorums_have_the_local_writes() {
+    let (mut scene, local) = (Scene::in_zones("eeewww", 6).without_hints(), Quorum::LocalMajority);
+    let ([a, b, c], [d, e, f]) = (EAST, WEST);
+    written(run_without(&mut scene, &[c, d, e, f], a, using(local, put("k", "1"))));
+    scene.wait(3_000);
+    scene.isolate(a);
+    let before = scene.first_layout();
+    let mut nodes = before.nodes.clone();
+    for (node, zone) in nodes.iter_mut().zip("wweeew".chars()) {
+        node.zone = zone.into();
+    }
+    let after = Arc::new(before.change(nodes, 6).unwrap());
+    let both = LiveLayouts { versions: vec![before.clone(), after.clone()], settled: 2, ..LiveLayouts::single(before) };
+    [a, b, c, d, e, f].into_iter().for_each(|node| scene.set_layouts(node, both.clone()));
+    for _ in 0..3 {
+        scene.start_round();
+        scene.settle_without(&[c, d, e]);
+    }
+    assert_eq!(scene.bootstrapped(a), [1]);
+    (0..12).for_each(|_| scene.anti_entropy());
+    assert_eq!(scene.bootstrapped(a), [1, 2]);
+    [a, b, c, d, e, f].into_iter().for_each(|node| scene.set_layouts(node, LiveLayouts::single(after.clone())));
+    assert_eq!(values(&run_without(&mut scene, &[a, b, f], c, using(local, get("k")))), ["1"]);
 }
