@@ -91,7 +91,7 @@ pub(crate) fn fingerprint(message: &Message) -> u64 {
             [*request, query.limit as u64, xxh3_64(&query.from), partitions.len() as u64]
         }
         Message::List(ListMessage::Unchanged { request }) => [*request, 0, 0, 0],
-        Message::List(ListMessage::Response { request, page, refused }) => {
+        Message::List(ListMessage::Response { request, page, refused, .. }) => {
             let keys = page.iter().flat_map(|page| &page.keys).fold(0, |sum, key| sum ^ key.hash64());
             [*request, keys, u64::from(page.is_some()), refused.len() as u64]
         }

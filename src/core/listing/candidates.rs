@@ -1,6 +1,7 @@
 //! Collects the keys that may have a value: the stored keys, the strong keys that the replicas may not have stored yet,
 //! and the writes of the listing's transaction (candidate rule).
 
+use super::counters::{CATCH_UP_DELAYS, KnownWrites, divergent_keys, examined_counters};
 use super::io::{ListingError, ListingIo, RegisterScan};
 use super::snapshot::{Attempt, Snapshot};
 use super::states::{Copies, READ_CONCURRENCY, read_views, stored_keys};
@@ -57,6 +58,10 @@ pub(super) struct Candidates {
     /// The outdated keys that have no position, because their values are opaque.
     opaque: Vec<Key>,
     snapshot: Option<Snapshot>,
+    /// Set by the first page of a query of counters.
+    known_writes: Option<KnownWrites>,
+    /// The counters of which no replica may have the whole sum. Set if the replicas have not caught up with each other.
+    divergent: Option<Vec<Candidate>>,
 }
 
 #[derive(Debug, Default)]
@@ -75,6 +80,10 @@ impl Candidates {
 
     pub(super) fn is_snapshot(&self) -> bool {
         self.snapshot.is_some()
+    }
+
+    pub(super) fn snapshot_mut(&mut self) -> Option<&mut Snapshot> {
+        self.snapshot.as_mut()
     }
 
     /// Starts over with one attempt to read a snapshot of `range`. [`Self::end_snapshot`] must follow.
@@ -111,13 +120,47 @@ impl Candidates {
         range: &KeyQuery,
         command: ListCommand,
     ) -> Result<KeyPage, ListingError> {
-        let mut page = self.collect(io, mode, range, command).await?;
+        let mut page = if examined_counters(io, range).is_empty() {
+            self.collect(io, mode, range, command).await?
+        } else {
+            self.collect_with_counters(io, mode, range, command).await?
+        };
         page.copies.retain(|copy| !self.outdated.contains(&copy.key));
         page.skipped.extend(self.opaque.iter().cloned());
         if !self.is_covered {
             remove_strong_copies(io, range, &mut page);
         }
         Ok(page)
+    }
+
+    /// Like [`Self::collect`], but also finds the counters that match only with the increments of several replicas
+    /// (whole-sum rule).
+    async fn collect_with_counters(
+        &mut self,
+        io: &impl ListingIo,
+        mode: &ListingMode,
+        range: &KeyQuery,
+        mut command: ListCommand,
+    ) -> Result<KeyPage, ListingError> {
+        command.query.reports_clocks = self.divergent.is_none();
+        let mut page = self.collect(io, mode, range, command.clone()).await?;
+        let mut delays = CATCH_UP_DELAYS.into_iter();
+        while self.divergent.is_none() {
+            if self.known_writes.get_or_insert_with(|| KnownWrites::of(&page)).are_on_one_replica(&page) {
+                return Ok(page);
+            }
+            match delays.next() {
+                Some(delay) => io.sleep(delay).await,
+                None => {
+                    let keys = divergent_keys(io, range, command.options).await?;
+                    self.divergent = Some(self.positions_of(io, range, keys, command.options).await?);
+                }
+            }
+            page = self.collect(io, mode, range, command.clone()).await?;
+        }
+        let candidates = page.take_candidates().chain(self.divergent.iter().flatten().cloned()).collect();
+        let KeyPage { keys, terms, reach, .. } = KeyPage::select(&command.query, candidates, page.reach);
+        Ok(KeyPage { keys, terms, reach, ..page })
     }
 
     async fn collect(
@@ -216,7 +259,7 @@ impl Candidates {
         }
     }
 
-    /// Returns the positions of the outdated keys. In the order of a field they depend on the values, so the keys are read.
+    /// Returns the positions of the outdated keys.
     async fn locate(
         &mut self,
         io: &impl ListingIo,
@@ -224,6 +267,17 @@ impl Candidates {
         options: Options,
     ) -> Result<Vec<Candidate>, ListingError> {
         let keys: Vec<Key> = self.outdated.iter().filter(|key| !io.is_misplaced(key)).cloned().collect();
+        self.positions_of(io, range, keys, options).await
+    }
+
+    /// In the order of a field the positions depend on the values, so the keys are read.
+    async fn positions_of(
+        &mut self,
+        io: &impl ListingIo,
+        range: &KeyQuery,
+        keys: Vec<Key>,
+        options: Options,
+    ) -> Result<Vec<Candidate>, ListingError> {
         let Some(order) = &range.order else {
             return Ok(keys.into_iter().map(|key| Candidate { term: Bytes::new(), key }).collect());
         };

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use dunlin_model::base::{Key, KeyPrefix};
 use dunlin_model::causal::{Filled, TokenSecret};
 use dunlin_model::filter::PatternError;
+use std::time::Duration;
 
 /// The driver's side of one page of a listing. All requests go to the same node.
 pub trait ListingIo: Sync {
@@ -39,7 +40,7 @@ pub trait ListingIo: Sync {
         work: impl FnOnce(&dyn Fn() -> bool) -> T + Send + 'static,
     ) -> impl Future<Output = Result<T, ListingError>> + Send;
 
-    /// Returns the values that a GET shows now for a key in `state`.
+    /// Returns the values that a GET shows for a key in `state`. All keys of a page are judged at the same time.
     fn view_of(&self, key: &Key, state: Filled) -> KeyView;
 
     /// Returns the secret that signs context tokens now. A listing can outlast a rotation.
@@ -47,6 +48,12 @@ pub trait ListingIo: Sync {
 
     /// Returns the strong prefixes of the newest layout.
     fn strong_prefixes(&self) -> Vec<KeyPrefix>;
+
+    /// Returns the counter prefixes of the newest layout.
+    fn counter_prefixes(&self) -> Vec<KeyPrefix>;
+
+    /// Waits for `duration`.
+    fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + Send;
 
     /// Returns whether all keys with `prefix` share a partition key.
     fn has_partition_key(&self, prefix: &[u8]) -> bool;

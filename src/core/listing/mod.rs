@@ -12,6 +12,7 @@
 //! | `last_keys` | Finds the keys that a generated key must follow |
 
 mod candidates;
+mod counters;
 mod draft;
 mod io;
 mod item;

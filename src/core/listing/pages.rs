@@ -152,6 +152,9 @@ impl Pager {
         }
         draft.trim();
         self.validate_expiry(io, &mut draft).await?;
+        if let Some(snapshot) = self.candidates.snapshot_mut() {
+            snapshot.remove_expired(io, &mut draft).await?;
+        }
         let skipped = self.count_skipped(io, &draft.take_skipped()).await;
         let page = ListPage { skipped, ..draft.finish() };
         if let Some(next) = &page.next {

@@ -1,5 +1,6 @@
 //! Makes a page of strong keys within one partition key a snapshot (unchanged-register rule, hold rule).
 
+use super::draft::Draft;
 use super::io::{ListingError, ListingIo};
 use super::states::{READ_CONCURRENCY, state_of, stored_keys};
 use crate::replication::{
@@ -7,7 +8,7 @@ use crate::replication::{
     SnapshotOperation, StrongCommand, StrongOperation, StrongOutcome,
 };
 use bytes::Bytes;
-use dunlin_model::base::Key;
+use dunlin_model::base::{Key, WallTime};
 use dunlin_model::causal::DotSet;
 use dunlin_store::KeyPage;
 use futures_util::future::join_all;
@@ -46,6 +47,10 @@ pub(super) struct Snapshot {
     hold: Option<u64>,
     /// The revisions that a replica must have stored. Without a hold, they are those of the first replica that was read.
     stored: Option<DotSet>,
+    /// The item of the earlier pages that expires first. A count reads several pages.
+    first_to_expire: Option<(WallTime, Key)>,
+    /// Whether an item of an earlier page has expired during the attempt.
+    has_expired: bool,
 }
 
 impl Snapshot {
@@ -56,7 +61,15 @@ impl Snapshot {
         attempt: Attempt,
         timeout_ms: u64,
     ) -> Result<(Snapshot, Option<Hold>), ListingError> {
-        let mut snapshot = Snapshot { prefix, timeout_ms, remaining: attempt, hold: None, stored: None };
+        let mut snapshot = Snapshot {
+            prefix,
+            timeout_ms,
+            remaining: attempt,
+            hold: None,
+            stored: None,
+            first_to_expire: None,
+            has_expired: false,
+        };
         let Some(lease) = attempt.lease else { return Ok((snapshot, None)) };
         let (mut hold, locked) = match snapshot.execute(io, SnapshotOperation::Hold(lease)).await {
             Outcome::Strong(StrongOutcome::Held(hold, locked)) => (*hold, locked),
@@ -96,6 +109,46 @@ impl Snapshot {
         stored_keys(io, command).await
     }
 
+    /// Removes the items that have expired while `draft` was read. The proposer deletes expired keys one by one, also during a
+    /// hold, so the page may already lack others with the same expiry time (snapshot-expiry rule).
+    pub(super) async fn remove_expired(&mut self, io: &impl ListingIo, draft: &mut Draft) -> Result<(), ListingError> {
+        let mut expiring = Vec::from_iter(draft.items().filter_map(|item| Some((item.expires_at?, item.key.clone()))));
+        expiring.sort_unstable();
+        let mut rest = expiring.as_slice();
+        let mut first = None;
+        while let Some((item, later)) = rest.split_first() {
+            if self.is_live(io, item).await? {
+                first = Some(item.clone());
+                break;
+            }
+            draft.remove(&item.1);
+            let (equal, later) = later.split_at(later.partition_point(|(at, _)| *at == item.0));
+            for items in equal.chunks(READ_CONCURRENCY) {
+                let results = join_all(items.iter().map(|item| self.is_live(io, item))).await;
+                for ((_, key), is_live) in items.iter().zip(results) {
+                    if !is_live? {
+                        draft.remove(key);
+                    }
+                }
+            }
+            rest = later;
+        }
+        if let Some(earlier) = &self.first_to_expire
+            && !self.is_live(io, earlier).await?
+        {
+            self.has_expired = true;
+        }
+        self.first_to_expire = self.first_to_expire.take().into_iter().chain(first).min();
+        Ok(())
+    }
+
+    async fn is_live(&self, io: &impl ListingIo, (at, key): &(WallTime, Key)) -> Result<bool, ListingError> {
+        match self.execute(io, SnapshotOperation::Expire(key.clone(), *at)).await {
+            Outcome::Strong(StrongOutcome::IsSnapshot(is_live)) => Ok(is_live),
+            other => Err(ListingError::of(other)),
+        }
+    }
+
     /// Ends the attempt. Fails as overloaded unless all of its reads saw the same state.
     pub(super) async fn end(self, io: &impl ListingIo) -> Result<(), ListingError> {
         let operation = match self.hold {
@@ -103,8 +156,8 @@ impl Snapshot {
             None => SnapshotOperation::Validate(self.stored.clone().unwrap_or_default()),
         };
         match self.execute(io, operation).await {
-            Outcome::Strong(StrongOutcome::IsSnapshot(true)) => Ok(()),
-            Outcome::Strong(StrongOutcome::IsSnapshot(false)) => Err(ListingError::Failed(Failure::Overloaded)),
+            Outcome::Strong(StrongOutcome::IsSnapshot(true)) if !self.has_expired => Ok(()),
+            Outcome::Strong(StrongOutcome::IsSnapshot(_)) => Err(ListingError::Failed(Failure::Overloaded)),
             other => Err(ListingError::of(other)),
         }
     }

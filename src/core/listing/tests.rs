@@ -10,6 +10,7 @@ use dunlin_model::base::{Direction, HybridTime, Key, KeyPrefix, NodeId, Random, 
 use dunlin_model::causal::{Actor, Dot, DotSet, Filled, TokenSecret, Version};
 use dunlin_model::filter::{Filter, order_term};
 use dunlin_model::policy::Namespace;
+use dunlin_model::ring::PartitionId;
 use dunlin_store::{Candidate, FieldOrder, KeyCopy, KeyPage, KeyQuery, PageEnd};
 use futures_util::FutureExt;
 use std::collections::BTreeMap;
@@ -35,6 +36,10 @@ struct FakeNode {
     failing: &'static str,
     is_due: bool,
     has_partition_key: bool,
+    /// The keys that the proposer finds to have expired.
+    expired: States,
+    /// The counters as two replicas have them until the listing has waited this many times. Each has one write of its own.
+    partial_sums: Option<([States; 2], usize)>,
     requests: Mutex<Vec<String>>,
 }
 
@@ -96,8 +101,17 @@ impl FakeNode {
 impl ListingIo for FakeNode {
     async fn list(&self, ListCommand { query, options }: ListCommand) -> Outcome {
         let quorum = self.states_at(options.r);
+        let mut replicas = [quorum, &self.nearest];
+        let mut clocks = Vec::new();
+        if let Some((partial, waits)) = &self.partial_sums {
+            let has_caught_up = self.requests.lock().unwrap().iter().filter(|sent| *sent == "sleep").count() >= *waits;
+            let dots = |counters: &[u64]| counters.iter().map(|&counter| Dot { actor: Actor(1), counter }).collect();
+            clocks =
+                vec![(PartitionId(0), dots(if has_caught_up { &[1, 2] } else { &[1] })), (PartitionId(0), dots(&[2]))];
+            replicas = [if has_caught_up { quorum } else { &partial[0] }, &partial[1]];
+        }
         let mut candidates = Vec::new();
-        for (key, state) in quorum.iter().chain(&self.nearest) {
+        for (key, state) in replicas.into_iter().flatten() {
             for version in &state.versions {
                 let term = query.order.as_ref().and_then(|order| order_term(&order.field, &version.content.value));
                 candidates.push(Candidate { term: term.unwrap_or_default(), key: key.clone() });
@@ -108,6 +122,7 @@ impl ListingIo for FakeNode {
         let copies = agreed.map(|(key, state)| KeyCopy { key, state, omitted_bytes: 0 }).collect();
         Outcome::Listed(Box::new(KeyPage {
             copies,
+            clocks,
             revisions: revisions(quorum),
             ..KeyPage::select(&query, candidates, PageEnd::End)
         }))
@@ -136,6 +151,7 @@ impl ListingIo for FakeNode {
                     StrongOutcome::Held(hold.into(), locked.cloned().collect())
                 }
                 SnapshotOperation::EndHold(_) => StrongOutcome::IsSnapshot(self.failing != "hold"),
+                SnapshotOperation::Expire(key, _) => StrongOutcome::IsSnapshot(!self.expired.contains_key(&key)),
             });
         }
         let StrongOperation::Continue(request) = command.operation else { panic!("{command:?}") };
@@ -172,6 +188,14 @@ impl ListingIo for FakeNode {
 
     fn strong_prefixes(&self) -> Vec<KeyPrefix> {
         vec![KeyPrefix::new("s")]
+    }
+
+    fn counter_prefixes(&self) -> Vec<KeyPrefix> {
+        vec![KeyPrefix::new("n")]
+    }
+
+    async fn sleep(&self, _: std::time::Duration) {
+        self.requests.lock().unwrap().push("sleep".into());
     }
 
     fn is_misplaced(&self, _: &Key) -> bool {
@@ -459,4 +483,35 @@ fn locked_keys_are_read_until_two_passes_are_equal() {
     let query = KeyQuery { prefix: "s".into(), ..KeyQuery::default() };
     let mut pager = Pager::new(query, committed().detail(), ListingMode::Committed, Options::default());
     assert_eq!(node.page(&mut pager, 9).unwrap(), ["s1=3", "s2=4"]);
+}
+
+#[test]
+fn snapshot_has_all_or_none_of_the_keys_with_one_expiry_time() {
+    // The proposer has deleted `s0`, which had the same expiry time as `s1` and `s2`.
+    let majority = states(&[("s1", 5), ("s2", 5), ("s3", 9)]);
+    let expired = states(&[("s1", 5), ("s2", 5)]);
+    let node =
+        FakeNode { nearest: majority.clone(), majority, expired, has_partition_key: true, ..FakeNode::default() };
+    let query = KeyQuery { prefix: "s".into(), ..KeyQuery::default() };
+    let pager = || Pager::new(query.clone(), committed().detail(), ListingMode::Committed, Options::default());
+    assert_eq!(node.page(&mut pager(), 9).unwrap(), ["s3=9"]);
+    assert_eq!(node.count(&mut pager(), 9), Ok((1, None)));
+}
+
+#[test]
+fn query_finds_a_counter_of_which_no_replica_has_the_whole_sum() {
+    for waits in [1, usize::MAX] {
+        let partial = [2, 3].map(|sum| states(&[("n1", sum), ("n2", 4)]));
+        let node = FakeNode {
+            majority: states(&[("n1", 5), ("n2", 4)]),
+            nearest: partial[1].clone(),
+            partial_sums: Some((partial, waits)),
+            ..FakeNode::default()
+        };
+        let query =
+            KeyQuery { prefix: "n".into(), order: ordered(), direction: Direction::Descending, ..KeyQuery::default() };
+        let mut pager = Pager::new(query, committed().detail(), ListingMode::Committed, Options::default());
+        assert_eq!(node.page(&mut pager, 1).unwrap(), ["n1=5"]);
+        assert_eq!(node.page(&mut pager, 9).unwrap(), ["n2=4"]);
+    }
 }

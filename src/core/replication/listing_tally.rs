@@ -172,6 +172,7 @@ impl ListingTally {
         for response in &mut self.pages {
             page.copies.append(&mut response.copies);
             page.skipped.append(&mut response.skipped);
+            page.clocks.append(&mut response.clocks);
         }
         let quorum = self.rows.iter().map(|row| row.required.min(row.primary_responses())).max().unwrap_or(1);
         // Equal pages agree on every key. A replica sends the hash of each of its copies.

@@ -523,6 +523,9 @@ pub enum ListMessage {
         /// The requested partitions for which the page must not be counted, because the sender has no complete replica
         /// of them.
         refused: Vec<PartitionId>,
+        /// The [`KeyPage::clocks`].
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        clocks: Vec<(PartitionId, DotSet)>,
     },
     /// Replaces the response if the replicas have the fingerprint in the request (fingerprint rule).
     Unchanged {

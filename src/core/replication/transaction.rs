@@ -128,6 +128,9 @@ pub enum SnapshotOperation {
     Hold(Duration),
     /// Ends the hold with this id. The outcome is [`StrongOutcome::IsSnapshot`].
     EndHold(u64),
+    /// Lets the proposer delete a key if it has expired, which a listing has seen with this expiry time. The outcome is
+    /// [`StrongOutcome::IsSnapshot`], which is true if the key still has a value.
+    Expire(Key, WallTime),
 }
 
 /// The difference between the stored keys of a prefix and its snapshot, while writes are delayed (hold rule).
@@ -314,7 +317,7 @@ pub enum InteractiveOperation {
     },
     /// Discards all levels. The outcome is [`StrongOutcome::Depth`] 0.
     Abort,
-    /// Returns the size of each new value that a commit would store, as [`StrongOutcome::Sizes`].
+    /// Returns the keys that a commit would write and the sizes of their new values, as [`StrongOutcome::Sizes`].
     ListSizes,
     /// Like `ListSizes`, before a recorded commit. If the node of the transaction has failed, the outcome is that of the
     /// commit.
@@ -341,8 +344,8 @@ pub enum StrongOutcome {
     Keys(Vec<Key>),
     /// The keys that a transaction has written in ascending order, each with the outcome of reading it.
     Writes(Vec<(Key, Outcome)>),
-    /// Keys, each with the size of its value and metadata in bytes.
-    Sizes(Vec<(Key, usize)>),
+    /// Keys, each with the size of its new value and metadata in bytes. Before cluster version 5, only those that have one.
+    Sizes(Vec<(Key, Option<usize>)>),
     /// Writes are being delayed, except those of the transactions that have already locked these keys.
     Held(Box<Hold>, Vec<Key>),
     /// Whether no write has interfered with a snapshot.

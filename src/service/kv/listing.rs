@@ -1,7 +1,7 @@
 //! Drives the listings of [`dunlin_core::listing`], and limits their concurrency and their time.
 
+use super::config::ServiceConfig;
 use super::error::{ServiceError, failed};
-use super::key_value::ServiceConfig;
 use super::mode::expiry_time;
 use super::uuids::{UuidGenerator, latest_predecessor, successor};
 use crate::auth::{Authenticator, TokenSecrets};
@@ -102,6 +102,8 @@ struct PageIo<'a> {
     pages: &'a FairSemaphore,
     permit: Arc<Permit>,
     started: Instant,
+    /// The cluster time at which the page evaluates the expiry of eventual keys.
+    now: WallTime,
     timeout: Duration,
     has_pattern: bool,
 }
@@ -157,7 +159,7 @@ impl Listing {
 
     /// Returns the item that this listing has for a key in `state`, or `None` if the key has no visible value.
     pub fn item_of(&self, key: Key, state: Filled) -> Option<ListItem> {
-        let view = self.node.view_of(&key, state);
+        let view = self.node.view_of(&key, state, self.node.clock.now());
         ListItem::new(
             key,
             view,
@@ -237,6 +239,7 @@ impl ListingNode {
             pages,
             permit: Arc::new(permit.map_err(|_| ServiceError::TooManyListings)?),
             started: Instant::now(),
+            now: self.clock.now(),
             timeout,
             has_pattern: query.filter.as_deref().is_some_and(Filter::has_pattern),
         })
@@ -252,13 +255,13 @@ impl ListingNode {
         }
     }
 
-    fn view_of(&self, key: &Key, state: Filled) -> KeyView {
+    fn view_of(&self, key: &Key, state: Filled, now: WallTime) -> KeyView {
         // The item of a single value without an expiry time depends on neither the conflict policy nor the time.
         if matches!(&*state.versions, [only] if only.content.expires_at.is_none()) {
             return KeyView::new(state, WallTime(0), &Namespace::default());
         }
         let namespace = self.authenticator.rules().namespaces.effective(key.as_bytes()).cloned();
-        let now = expiry_time(self.core.consistency().of(key.as_bytes()), self.clock.now());
+        let now = expiry_time(self.core.consistency().of(key.as_bytes()), now);
         KeyView::new(state, now, &namespace.unwrap_or_default())
     }
 }
@@ -307,7 +310,7 @@ impl ListingIo for PageIo<'_> {
     }
 
     fn view_of(&self, key: &Key, state: Filled) -> KeyView {
-        self.node.view_of(key, state)
+        self.node.view_of(key, state, self.now)
     }
 
     fn signing_secret(&self) -> TokenSecret {
@@ -316,6 +319,14 @@ impl ListingIo for PageIo<'_> {
 
     fn strong_prefixes(&self) -> Vec<KeyPrefix> {
         self.node.core.consistency().strong_prefixes()
+    }
+
+    fn counter_prefixes(&self) -> Vec<KeyPrefix> {
+        self.node.core.consistency().counter_prefixes()
+    }
+
+    async fn sleep(&self, duration: Duration) {
+        tokio::time::sleep(duration).await;
     }
 
     fn is_misplaced(&self, key: &Key) -> bool {

@@ -105,6 +105,11 @@ impl MetaState {
 }
 
 impl PartitionDeltas {
+    /// Iterates over the partitions that have changes.
+    pub(crate) fn partitions(&self) -> impl Iterator<Item = PartitionId> {
+        self.blocks.values().flat_map(|block| block.keys().copied())
+    }
+
     /// Returns whether an object record is newer than each `Drop` of its partition among these changes.
     pub(crate) fn keeps(&self, partition: PartitionId, sequence: Sequence) -> bool {
         !self.has_drops || self.get(partition).is_none_or(|delta| sequence > delta.meta.dropped)

@@ -291,7 +291,7 @@ impl<'a, D: Disk> Audit<'a, D> {
                 match window.record(self.reader.codec(), frame_ref, generation)? {
                     Some(record) => {
                         self.contents.count(&record);
-                        tail.add_record(frame_ref.sequence, &record, frame_ref.location);
+                        tail.add_record(self.reader.codec(), frame_ref.sequence, &record, frame_ref.location);
                     }
                     None => self.contents.undecodable += 1,
                 }
@@ -387,8 +387,9 @@ enum Unmatched {
 }
 
 /// Compares a stored entry with the one that is computed from its record. Release 0.2.0 has stored other sizes for deleted
-/// counters and for empty contents.
+/// counters and for empty contents. Summaries are optional.
 fn describes(entry: &KeyEntry, record: &KeyEntry) -> bool {
+    let entry = &KeyEntry { summary: record.summary.clone(), ..entry.clone() };
     entry == record
         || (record.content_bytes <= 1 && *entry == KeyEntry { content_bytes: entry.content_bytes, ..record.clone() })
 }

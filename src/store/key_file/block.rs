@@ -1,7 +1,7 @@
 //! Blocks of key file entries. Each key is prefix-compressed against the previous one.
 
 use super::entry::EntryMeta;
-use super::{EntryKind, KeyEntry};
+use super::{EntryKind, KeyEntry, Summary};
 use crate::Sequence;
 use dunlin_model::base::PartitionKey;
 use dunlin_model::base::limits::MAX_ENTRY_KEY_BYTES;
@@ -22,6 +22,9 @@ const HAS_SEGMENT: u8 = 0x20;
 
 /// The same for the partition key.
 const HAS_PARTITION_KEY: u8 = 0x10;
+
+/// The same for the summary.
+const HAS_SUMMARY: u8 = 0x08;
 
 /// Offsets and lengths are multiples of 8. Rotating them right by three bits shortens their varints without losing
 /// information.
@@ -61,7 +64,8 @@ impl BlockBuilder {
         let has_size = if entry.content_bytes == 0 { 0 } else { HAS_SIZE };
         let has_segment = if segment.is_some() { HAS_SEGMENT } else { 0 };
         let has_partition_key = if entry.key.partition_key().is_some() { HAS_PARTITION_KEY } else { 0 };
-        self.bytes.push(byte_of(entry.kind) | has_hash | has_size | has_segment | has_partition_key);
+        let has_summary = if entry.summary.is_some() { HAS_SUMMARY } else { 0 };
+        self.bytes.push(byte_of(entry.kind) | has_hash | has_size | has_segment | has_partition_key | has_summary);
         if let Some(partition_key) = entry.key.partition_key() {
             put_varint(&mut self.bytes, partition_key.encode().into());
         }
@@ -77,6 +81,10 @@ impl BlockBuilder {
         }
         if entry.content_bytes != 0 {
             put_varint(&mut self.bytes, entry.content_bytes);
+        }
+        if let Some(summary) = &entry.summary {
+            put_varint(&mut self.bytes, summary.as_bytes().len() as u64);
+            self.bytes.extend_from_slice(summary.as_bytes());
         }
         self.key.truncate(shared);
         self.key.extend_from_slice(suffix);
@@ -134,7 +142,7 @@ fn take_entry<'a>(rest: &mut &'a [u8], lowest: Sequence) -> Option<(usize, &'a [
     let suffix_bytes = usize::try_from(take_varint(rest)?).ok()?;
     let suffix = take_bytes(rest, suffix_bytes)?;
     let kind_byte = *take_bytes(rest, 1)?.first()?;
-    let kind = kind_of(kind_byte & !(HAS_HASH | HAS_SIZE | HAS_SEGMENT | HAS_PARTITION_KEY))?;
+    let kind = kind_of(kind_byte & !(HAS_HASH | HAS_SIZE | HAS_SEGMENT | HAS_PARTITION_KEY | HAS_SUMMARY))?;
     let partition_key = match kind_byte & HAS_PARTITION_KEY {
         0 => None,
         _ => Some(PartitionKey::decode(take_varint(rest)?.try_into().ok()?)?),
@@ -149,7 +157,13 @@ fn take_entry<'a>(rest: &mut &'a [u8], lowest: Sequence) -> Option<(usize, &'a [
         _ => u64::from_le_bytes(take_bytes(rest, 8)?.try_into().ok()?),
     };
     let content_bytes = if kind_byte & HAS_SIZE == 0 { 0 } else { take_varint(rest)? };
-    let meta = EntryMeta { partition_key, partition, sequence, offset, length, entry_hash, content_bytes, kind };
+    let mut summary = None;
+    if kind_byte & HAS_SUMMARY != 0 {
+        let bytes = usize::try_from(take_varint(rest)?).ok()?;
+        summary = Some(Summary::from_bytes(take_bytes(rest, bytes)?));
+    }
+    let meta =
+        EntryMeta { partition_key, partition, sequence, offset, length, entry_hash, content_bytes, kind, summary };
     Some((shared, suffix, meta, segment))
 }
 

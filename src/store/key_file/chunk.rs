@@ -113,6 +113,7 @@ mod tests {
             content_bytes: 0,
             entry_hash: u64::MAX - u64::from(number),
             kind: EntryKind::Live,
+            summary: None,
         };
         let entries: Vec<KeyEntry> = (0..2048).map(entry).collect();
         let chunk = Chunk::of(1, &entries);
@@ -131,6 +132,7 @@ mod tests {
             content_bytes: 80,
             entry_hash: 1,
             kind: EntryKind::Live,
+            summary: None,
         };
         let entries: Vec<KeyEntry> = (0..=u8::MAX).map(entry).collect();
         let bytes: usize = Chunk::of(1, &entries).blocks.iter().map(|bytes| bytes.len()).sum();

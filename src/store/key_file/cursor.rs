@@ -115,7 +115,7 @@ impl<D: Disk> KeyCursor<D> {
         if self.peeked.is_none() {
             self.peeked = self.advance()?;
         }
-        Ok(self.peeked)
+        Ok(self.peeked.clone())
     }
 
     /// Consumes the entry returned by `peek`.

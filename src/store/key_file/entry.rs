@@ -1,5 +1,6 @@
 //! Key file entries.
 
+use super::Summary;
 use crate::{RecordLocation, Sequence};
 use dunlin_model::base::{Key, PartitionKey};
 use dunlin_model::ring::PartitionId;
@@ -21,6 +22,8 @@ pub(crate) struct KeyEntry {
     /// counter.
     pub(crate) content_bytes: u64,
     pub(crate) kind: EntryKind,
+    /// Only for larger values, and from cluster version 5.
+    pub(crate) summary: Option<Summary>,
 }
 
 /// The kind of record that an entry describes.
@@ -50,7 +53,7 @@ impl EntryKind {
 }
 
 /// A key file entry without the bytes of its key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct EntryMeta {
     pub(super) partition_key: Option<PartitionKey>,
     pub(super) partition: PartitionId,
@@ -60,14 +63,16 @@ pub(super) struct EntryMeta {
     pub(super) entry_hash: u64,
     pub(super) content_bytes: u64,
     pub(super) kind: EntryKind,
+    pub(super) summary: Option<Summary>,
 }
 
 impl KeyEntry {
     /// Joins the parts of an entry that a block has returned.
     pub(super) fn new(key: &[u8], meta: EntryMeta) -> KeyEntry {
-        let EntryMeta { partition_key, partition, sequence, offset, length, entry_hash, content_bytes, kind } = meta;
+        let EntryMeta { partition_key, partition, sequence, offset, length, entry_hash, content_bytes, kind, summary } =
+            meta;
         let key = Key::of_entry(key, partition_key).expect("blocks validate key lengths");
-        KeyEntry { partition, key, sequence, offset, length, entry_hash, content_bytes, kind }
+        KeyEntry { partition, key, sequence, offset, length, entry_hash, content_bytes, kind, summary }
     }
 
     /// Compares entries in key file order: by key, then by descending sequence number, then by descending offset.

@@ -21,6 +21,7 @@ mod chunk;
 mod newest;
 mod reader;
 mod run;
+mod summary;
 
 #[cfg(test)]
 mod tests;
@@ -35,5 +36,6 @@ pub use newest::NewestEntry;
 pub(crate) use newest::{EntryPlacement, NewestCursor, Traversal};
 pub(crate) use reader::{Descriptor, KeyFile};
 pub(crate) use run::KeyRun;
+pub(crate) use summary::{Summary, summarize};
 
 pub(crate) use writer::{KeyFileWriter, write_index_file, write_key_file};

@@ -1,6 +1,6 @@
 //! Iteration over the distinct keys of a segment.
 
-use super::{EntryKind, KeyCursor, KeyEntry, KeyFileError};
+use super::{EntryKind, KeyCursor, KeyEntry, KeyFileError, Summary};
 use crate::{Disk, RecordLocation, Sequence};
 use bytes::Bytes;
 use dunlin_model::base::{Direction, Key, PartitionKey, Span, successor};
@@ -26,6 +26,7 @@ pub struct NewestEntry {
     pub(crate) entry_hash: u64,
     /// The uncompressed size of the record's versions in bytes, including their chunks.
     pub content_bytes: u64,
+    pub(crate) summary: Option<Summary>,
 }
 
 /// Returns the partition key that an entry with these bytes has unless it is misplaced.
@@ -57,14 +58,14 @@ impl NewestEntry {
     /// Treats `entry`, which belongs to `segment`, as the only entry of its key.
     pub(crate) fn of(entry: KeyEntry, segment: u32) -> Self {
         let location = entry.location(segment);
-        let KeyEntry { key, partition, sequence, kind, entry_hash, content_bytes, .. } = entry;
-        NewestEntry { key, partition, sequence, kind, location, entry_hash, content_bytes }
+        let KeyEntry { key, partition, sequence, kind, entry_hash, content_bytes, summary, .. } = entry;
+        NewestEntry { key, partition, sequence, kind, location, entry_hash, content_bytes, summary }
     }
 
     /// Removes the first `bytes` of the key of an index entry.
     pub(crate) fn without_prefix(&self, bytes: usize) -> Self {
         let key = Key::of_entry(self.key.as_bytes().get(bytes..).unwrap_or_default(), self.key.partition_key());
-        NewestEntry { key: key.expect("an index entry ends with a key"), ..*self }
+        NewestEntry { key: key.expect("an index entry ends with a key"), summary: self.summary.clone(), ..*self }
     }
 }
 

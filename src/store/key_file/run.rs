@@ -138,6 +138,15 @@ impl KeyRun {
         &self.open
     }
 
+    /// Returns a copy whose entries have no summaries.
+    pub(crate) fn without_summaries<D: Disk>(&self) -> KeyRun {
+        let mut run = KeyRun::new(self.segment, self.generation, self.segment_key.clone());
+        for entry in self.entries::<D>() {
+            run.push(KeyEntry { summary: None, ..entry });
+        }
+        run
+    }
+
     /// Returns all entries in key file order.
     pub(crate) fn entries<D: Disk>(&self) -> impl Iterator<Item = KeyEntry> {
         let mut merge = Merge::<D>::new(self.cursors_from(&[]).collect()).expect(INFALLIBLE_READ);

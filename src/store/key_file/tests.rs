@@ -45,6 +45,7 @@ fn entry(key: Key, sequence: u64) -> KeyEntry {
         content_bytes: random.u64() % 300,
         entry_hash: if random.chance(0.2) { 0 } else { random.u64() },
         kind: *random.pick(&KINDS).unwrap(),
+        summary: random.chance(0.1).then(|| super::Summary::from_bytes(&sequence.to_le_bytes())),
     }
 }
 
@@ -213,7 +214,7 @@ fn file_bytes_do_not_depend_on_insertion_order() {
 fn encoding_matches_the_documented_bytes() {
     let of = |text: &str, sequence, offset, entry_hash, kind| {
         let (key, sequence, partition) = (key(text), Sequence(sequence), PartitionId(300));
-        KeyEntry { partition, key, sequence, offset, length: 168, entry_hash, content_bytes: 0, kind }
+        KeyEntry { partition, key, sequence, offset, length: 168, entry_hash, content_bytes: 0, kind, summary: None }
     };
     let bytes = bytes_of(&[of("ab", 9, 64, 0x0102_0304, EntryKind::Live), of("aa", 5, 68, 0, EntryKind::Hint)]);
     // Shared length, suffix, kind, partition 300, sequence relative to 5, rotated offset and length, hash.

@@ -1,15 +1,14 @@
-//! Reads the records of the keys on a page, so that the coordinator need not read each key.
+//! Finds the states of the keys on a page, so that the coordinator need not read each key.
 
 use super::KeySnapshot;
 use super::page::Selection;
-use crate::key_file::NewestEntry;
+use crate::key_file::{NewestEntry, summarize};
 use crate::{Body, Disk, Reader, Record, RecordLocation};
 use dunlin_model::base::Key;
-use dunlin_model::causal::{DotSet, Filled, Versions, bytes_of_all, entry_hash};
+use dunlin_model::causal::{DotSet, Filled, Version, Versions, bytes_of_all, entry_hash};
 use dunlin_model::ring::PartitionId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 /// Maximum size of the contents and contexts that one page carries. Large values are as cheap to read one by one.
 const MAX_COPY_BYTES: usize = 512 << 10;
@@ -60,29 +59,44 @@ pub(super) fn read_copies<D: Disk>(
     request: CopyRequest,
     is_due: &dyn Fn() -> bool,
 ) -> Vec<KeyCopy> {
-    let entries = entries_to_read(page, request);
-    let locations: Vec<RecordLocation> = entries.iter().map(|entry| entry.location).collect();
-    let mut copies = vec![None; entries.len()];
+    let mut copies = vec![None; page.entries.len().min(request.limit)];
+    let mut budget = match request.detail {
+        CopyDetail::Summary => MAX_SUMMARIZED_BYTES as u64,
+        CopyDetail::Values => MAX_COPY_BYTES as u64,
+    };
+    let mut unread = Vec::with_capacity(copies.len());
+    for ((_, entry), slot) in page.entries.iter().zip(&mut copies) {
+        if request.detail == CopyDetail::Summary {
+            *slot = stored_summary(entry);
+        }
+        // An entry without a hash is from an index, so its record may not be the one that matches the snapshot's clock.
+        if slot.is_none() && entry.entry_hash != 0 && entry.content_bytes <= budget {
+            budget -= entry.content_bytes;
+            unread.push((entry, slot));
+        }
+    }
+    let locations: Vec<RecordLocation> = unread.iter().map(|(entry, _)| entry.location).collect();
     let mut clocks = BTreeMap::new();
     let mut bytes = 0;
     reader.read_many(&locations, is_due, |index, Record { partition, body }| {
         let Body::Object { key, object, .. } = body else { return };
         let hash = entry_hash(&key, &object.versions);
-        let Some(entry) = entries.get(index).filter(|entry| entry.entry_hash == hash) else { return };
+        let Some((entry, slot)) = unread.get_mut(index).filter(|(entry, _)| entry.entry_hash == hash) else { return };
         // Sharing the entry's key leaves one allocation less for another thread to free.
         let key = entry.key.clone();
         let copy = match request.detail {
-            CopyDetail::Summary => summary(key, object.versions),
+            CopyDetail::Summary => match summarize(&object.versions) {
+                Some((version, omitted_bytes)) => summary(key, version, omitted_bytes),
+                None => without_context(key, object.versions),
+            },
             CopyDetail::Values => {
                 let clock = clocks.entry(partition).or_insert_with(|| snapshot.clock(partition));
                 KeyCopy { key, state: object.fill(clock), omitted_bytes: 0 }
             }
         };
         bytes += bytes_of_all(&copy.state.versions) + copy.state.context.ranges() * RANGE_BYTES;
-        if bytes <= MAX_COPY_BYTES
-            && let Some(slot) = copies.get_mut(index)
-        {
-            *slot = Some(copy);
+        if bytes <= MAX_COPY_BYTES {
+            **slot = Some(copy);
         }
     });
     let mut found = Vec::with_capacity(copies.len());
@@ -90,30 +104,15 @@ pub(super) fn read_copies<D: Disk>(
     found
 }
 
-fn entries_to_read(page: &Selection, request: CopyRequest) -> Vec<&NewestEntry> {
-    let mut budget = match request.detail {
-        CopyDetail::Summary => MAX_SUMMARIZED_BYTES as u64,
-        CopyDetail::Values => MAX_COPY_BYTES as u64,
-    };
-    let mut entries = Vec::with_capacity(page.entries.len());
-    for (_, entry) in page.entries.iter().take(request.limit) {
-        // An entry without a hash is from an index, so its record may not be the one that matches the snapshot's clock.
-        if entry.entry_hash != 0 && entry.content_bytes <= budget {
-            budget -= entry.content_bytes;
-            entries.push(entry);
-        }
-    }
-    entries
+fn stored_summary(entry: &NewestEntry) -> Option<KeyCopy> {
+    let (version, omitted_bytes) = entry.summary.as_ref()?.decode()?;
+    Some(summary(entry.key.clone(), version, omitted_bytes))
 }
 
-fn summary(key: Key, mut versions: Versions) -> KeyCopy {
-    let mut omitted_bytes = 0;
-    if let [only] = versions.as_mut_slice()
-        && !only.content.is_counter()
-    {
-        let content = Arc::make_mut(&mut only.content);
-        omitted_bytes = std::mem::take(&mut content.value).len() as u64;
-        content.metadata = Vec::new();
-    }
-    KeyCopy { key, state: Filled { versions, context: DotSet::EMPTY }, omitted_bytes }
+fn summary(key: Key, version: Version, omitted_bytes: u64) -> KeyCopy {
+    KeyCopy { omitted_bytes, ..without_context(key, [version].into()) }
+}
+
+fn without_context(key: Key, versions: Versions) -> KeyCopy {
+    KeyCopy { key, state: Filled { versions, context: DotSet::EMPTY }, omitted_bytes: 0 }
 }

@@ -63,9 +63,10 @@ impl<D: Disk> KeyFinder<D> {
         } else {
             self.lister.select(snapshot, search.query, search.wanted)?
         };
-        let Some(request) = search.query.copies else { return Ok(selection.into_page()) };
+        let clocks = if search.query.reports_clocks { snapshot.clocks(search.wanted) } else { Vec::new() };
+        let Some(request) = search.query.copies else { return Ok(KeyPage { clocks, ..selection.into_page() }) };
         let copies = read_copies(&self.reader, snapshot, &selection, request, search.is_due);
-        let mut page = KeyPage { copies, ..selection.into_page() };
+        let mut page = KeyPage { copies, clocks, ..selection.into_page() };
         if let Some(partition) = request.partition
             && let Some(revisions) = snapshot.clock(partition).of(Actor::STRONG)
         {

@@ -268,6 +268,7 @@ impl MemoryIndex {
                 entry_hash: 0,
                 content_bytes: 0,
                 kind: EntryKind::Live,
+                summary: None,
             });
         }
     }

@@ -5,6 +5,7 @@ use crate::key_file::NewestEntry;
 use bytes::Bytes;
 use dunlin_model::base::{Direction, Key, Span};
 use dunlin_model::causal::DotSet;
+use dunlin_model::ring::PartitionId;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -29,6 +30,10 @@ pub struct KeyPage {
     /// may have been overwritten.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub skipped: Vec<Key>,
+    /// The clock of each listed replica that has one, if the query requests them. Messages carry them next to the page,
+    /// because only the last field of a struct can be omitted.
+    #[serde(skip)]
+    pub clocks: Vec<(PartitionId, DotSet)>,
 }
 
 /// The end of the range that a page covers.

@@ -8,6 +8,7 @@ use crate::key_file::{KeyRun, NewestEntry};
 use crate::segment::tail::TailSegment;
 use dunlin_model::causal::DotSet;
 use dunlin_model::ring::PartitionId;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The key entries of a log at one instant. A snapshot becomes stale when compaction deletes one of its segments.
@@ -51,6 +52,16 @@ impl KeySnapshot {
             deltas.apply_to_clock(partition, &mut clock);
         }
         clock
+    }
+
+    /// Returns the clocks of the `wanted` partitions that have any records.
+    pub(super) fn clocks(&self, wanted: &dyn Fn(PartitionId) -> bool) -> Vec<(PartitionId, DotSet)> {
+        let mut partitions = BTreeSet::from_iter(self.checkpoint.partitions.keys().copied());
+        for deltas in &self.deltas {
+            partitions.extend(deltas.partitions());
+        }
+        partitions.retain(|partition| wanted(*partition));
+        partitions.into_iter().map(|partition| (partition, self.clock(partition))).collect()
     }
 
     pub(super) fn sealed_segment(&self, segment: u32) -> Option<&SealedSegment> {

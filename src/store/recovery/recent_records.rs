@@ -65,8 +65,17 @@ mod tests {
             let sequence = Sequence(number * 5 % count);
             let kind = if sequence.0 == count - 1 { EntryKind::Hint } else { EntryKind::Live };
             let (partition, key) = (PartitionId(0), Key::new("k").unwrap());
-            let entry =
-                KeyEntry { partition, key, sequence, offset: 0, length: 8, entry_hash: 0, content_bytes: 0, kind };
+            let entry = KeyEntry {
+                partition,
+                key,
+                sequence,
+                offset: 0,
+                length: 8,
+                entry_hash: 0,
+                content_bytes: 0,
+                kind,
+                summary: None,
+            };
             recent.offer(&entry, RecordLocation { segment: 1, offset: 0, length: 8 });
         }
         let kept: Vec<u64> = recent.found.into_sorted_vec().iter().map(|Reverse((sequence, _))| sequence.0).collect();

@@ -247,7 +247,11 @@ impl<D: Disk> SegmentScrub<D> {
             Err(_) => None,
         };
         if let Some(decoded) = decoded.filter(|decoded| decoded.found.records == self.sealed.records) {
-            let summary = write_key_file(&*self.disk, &decoded.found.run)?;
+            let mut summary = write_key_file(&*self.disk, &decoded.found.run)?;
+            if self.sealed.key_file != summary.into() {
+                // The segment may be from before cluster version 5.
+                summary = write_key_file(&*self.disk, &decoded.found.run.without_summaries::<D>())?;
+            }
             self.disk.sync_dir()?;
             if self.sealed.key_file == summary.into() {
                 return Ok(ScrubProgress::KeyFileRebuilt);

@@ -340,6 +340,14 @@ impl ListingIo for NodeIo {
         self.state().layouts.map(|layouts| layouts.newest().strong.prefixes.clone()).unwrap_or_default()
     }
 
+    fn counter_prefixes(&self) -> Vec<KeyPrefix> {
+        self.state().layouts.map(|layouts| layouts.newest().counters.prefixes().to_vec()).unwrap_or_default()
+    }
+
+    async fn sleep(&self, duration: Duration) {
+        self.cluster.sleep(duration).await;
+    }
+
     fn is_misplaced(&self, key: &Key) -> bool {
         self.state().layouts.is_some_and(|layouts| layouts.newest().is_misplaced(key))
     }

@@ -9,7 +9,7 @@ use crate::replication::{
     Assignment, Failure, ListCommand, ListMessage, ListingTally, MAX_PAGE_KEYS, Message, Options, Outcome, ReadRepair,
     Sloppiness, Uncovered,
 };
-use dunlin_model::base::{NodeId, Nodes, Now, Random, Time};
+use dunlin_model::base::{ClusterVersion, NodeId, Nodes, Now, Random, Time};
 use dunlin_model::register::state_of;
 use dunlin_model::ring::PartitionId;
 use dunlin_store::{CopyRequest, KeyCopy, KeyPage, KeyQuery};
@@ -277,6 +277,7 @@ impl Listings {
             return cx.fail(request, Failure::Overloaded);
         };
         query.limit = query.limit.clamp(1, MAX_PAGE_KEYS);
+        query.reports_clocks &= cx.view.layouts.newest().cluster_version >= ClusterVersion::V5;
         query.copies = query.copies.map(|copies| CopyRequest { partition: only, ..copies });
         // A read would query all replicas, or would refuse to evaluate expiry.
         if options.read_repair != ReadRepair::Background || cx.view.time.is_measuring {
@@ -319,9 +320,9 @@ impl Listings {
                 }
                 self.list_locally(cx, requester, *query, partitions);
             }
-            ListMessage::Response { request, page, refused } => {
+            ListMessage::Response { request, page, refused, clocks } => {
                 if self.requests.get(&request).is_some_and(|sent| sent.node == from) {
-                    self.on_page(cx, request, page.map(|page| *page), refused);
+                    self.on_page(cx, request, page.map(|page| KeyPage { clocks, ..*page }), refused);
                 }
             }
             ListMessage::Unchanged { request } => {
@@ -460,6 +461,7 @@ impl Listings {
                 if !refused.is_empty() {
                     page.entry_hashes.clear();
                     page.copies.clear();
+                    page.clocks.retain(|(partition, _)| !refused.contains(partition));
                 }
                 refused.sort_unstable();
                 listing.tally.add_response(node, &partitions, page);
@@ -494,13 +496,14 @@ impl Listings {
         &mut self,
         cx: &mut ListingContext<'_>,
         requester: Requester,
-        page: Option<KeyPage>,
+        mut page: Option<KeyPage>,
         refused: Vec<PartitionId>,
     ) {
         match requester {
             Requester::Local { request } => self.on_page(cx, request, page, refused),
             Requester::Peer { node, request } => {
-                cx.send(node, ListMessage::Response { request, page: page.map(Box::new), refused });
+                let clocks = page.as_mut().map(|page| std::mem::take(&mut page.clocks)).unwrap_or_default();
+                cx.send(node, ListMessage::Response { request, page: page.map(Box::new), refused, clocks });
             }
         }
     }

@@ -18,6 +18,9 @@ const FAST_PATH_DIVISOR: u32 = 4;
 /// The lease of a hold grows by this many round trips to the farthest site.
 const LEASE_ROUND_TRIPS: u32 = 6;
 
+/// The cluster time of a proposer is ahead of that of a coordinator by less than this many milliseconds.
+const MAX_SKEW_MS: u64 = 2_000;
+
 /// Executes one part of a snapshot of the keys with `prefix`, which must be strong and share a partition key.
 pub(super) async fn execute(
     request: &Request,
@@ -45,6 +48,13 @@ pub(super) async fn execute(
             let result = request.step(partition, Step::EndHold(id)).await?;
             Ok(StrongOutcome::IsSnapshot(result == StepResult::Done))
         }
+        SnapshotOperation::Expire(_, at) if at.0 > io.now().wall.0.saturating_add(MAX_SKEW_MS) => {
+            Ok(StrongOutcome::IsSnapshot(true))
+        }
+        SnapshotOperation::Expire(key, _) => match request.step(partition, Step::Get(key)).await? {
+            StepResult::Key { version, lock, .. } => Ok(StrongOutcome::IsSnapshot(version.is_some() || lock.is_some())),
+            _ => Err(Failure::NotReady),
+        },
     }
 }
 

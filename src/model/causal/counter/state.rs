@@ -6,7 +6,7 @@ use crate::base::varint::{put_varint, take_varint};
 use crate::base::{HybridTime, WallTime};
 use crate::causal::{Content, Dot, Version, WriteMode};
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The content type of a counter's decimal value.
 pub const COUNTER_CONTENT_TYPE: &str = "text/plain";
@@ -65,6 +65,12 @@ impl Counter {
     /// Returns the value, or `None` if all increments are deleted or have expired at `now`.
     pub fn value(&self, now: WallTime) -> Option<i128> {
         self.amounts().filter(|amount| amount.expires_at > now).map(|amount| amount.sum).reduce(i128::wrapping_add)
+    }
+
+    /// Returns the values that the counter has over time, as its parts expire.
+    pub(super) fn values(&self) -> Vec<i128> {
+        let expiries = BTreeSet::from_iter(self.amounts().map(|amount| amount.expires_at));
+        std::iter::once(WallTime(0)).chain(expiries).filter_map(|now| self.value(now)).collect()
     }
 
     /// Returns whether the state still has an amount that has expired at `now`.
@@ -286,10 +292,11 @@ pub fn is_deleted(versions: &[Version]) -> bool {
     versions.iter().all(|version| version.content.is_counter()) && !has_value(versions, WallTime(0))
 }
 
-/// Iterates over the values that filters and indexes examine, expired or not: the inline values, and a counter's sum.
+/// Iterates over the values that filters and indexes examine, expired or not: the inline values, and each sum that a
+/// counter has as its parts expire.
 pub fn searchable_values(versions: &[Version]) -> impl Iterator<Item = Cow<'_, [u8]>> {
     let ordinary = versions.iter().filter(|version| !version.content.is_counter());
-    let sum = Counter::of(versions).and_then(|counter| counter.value(WallTime(0)));
-    let sum = sum.map(|sum| Cow::Owned(sum.to_string().into_bytes()));
-    ordinary.filter_map(|version| version.content.inline_value()).map(Cow::Borrowed).chain(sum)
+    let sums = Counter::of(versions).map(|counter| counter.values()).unwrap_or_default();
+    let sums = sums.into_iter().map(|sum| Cow::Owned(sum.to_string().into_bytes()));
+    ordinary.filter_map(|version| version.content.inline_value()).map(Cow::Borrowed).chain(sums)
 }

@@ -31,6 +31,7 @@ impl State {
         let counts = |one: &&Increment| !self.removed.contains(&one.dot) && one.expires_at.is_none_or(|at| at > now);
         let expected = self.added.values().filter(counts).map(|one| i128::from(one.by)).reduce(|sum, by| sum + by);
         assert_eq!(self.counter.value(now), expected, "{self:?}");
+        assert!(expected.is_none_or(|sum| self.counter.values().contains(&sum)), "queries would miss {self:?}");
         assert_eq!(Counter::decode(&self.counter.encode()).as_ref(), Some(&self.counter));
     }
 }

@@ -277,6 +277,10 @@ fn strong_responses() -> Vec<StrongResponse> {
     ]
 }
 
+fn page_response(page: KeyPage, refused: Vec<PartitionId>) -> Message {
+    Message::List(ListMessage::Response { request: 4, page: Some(Box::new(page)), refused, clocks: Vec::new() })
+}
+
 /// Returns the messages of listings.
 pub fn page_messages() -> Vec<Message> {
     let (key, partition) = strong_key();
@@ -298,7 +302,7 @@ pub fn page_messages() -> Vec<Message> {
             layout: 1,
             known: Some(7),
         }),
-        Message::List(ListMessage::Response { request: 4, page: Some(Box::new(page)), refused: Vec::new() }),
+        page_response(page, Vec::new()),
         Message::List(ListMessage::Unchanged { request: 4 }),
         request(StrongRequest::ReadRegister(partition, prefix.clone())),
         request(StrongRequest::SummarizeUnstored { prefix: prefix.clone(), layout: 1 }),
@@ -459,7 +463,7 @@ fn anti_entropy_messages() -> Vec<Message> {
             layout: 1,
             known: None,
         }),
-        Message::List(ListMessage::Response { request: 4, page: Some(Box::new(page)), refused: vec![PartitionId(2)] }),
+        page_response(page, vec![PartitionId(2)]),
         Message::AntiEntropy(AntiEntropyMessage::ClockDigest { session, digest: 1 }),
         Message::AntiEntropy(AntiEntropyMessage::ClocksDiffer { session }),
         Message::LatencyQuery { request: 5, period_ms: 100 },
