@@ -152,6 +152,9 @@ pub struct NodeReport {
     /// The newest cluster version that the node's binary supports.
     #[serde(default)]
     pub newest_cluster_version: u8,
+    /// An upper bound on the age of the oldest write in progress, in milliseconds. Absent if there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub oldest_write_ms: Option<u64>,
 }
 
 /// The work of a node, as totals or per second. The requests are those for keys and transactions, without watches.

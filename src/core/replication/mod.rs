@@ -19,6 +19,7 @@ mod policy_message;
 mod quota_message;
 mod read_tally;
 mod run_message;
+mod snapshot;
 mod strong_message;
 mod transaction;
 mod update;
@@ -48,14 +49,15 @@ pub use policy_message::PolicyMessage;
 pub use quota_message::{AllowanceRequest, AllowanceResponse, MeasurePurpose, QuotaMessage};
 pub use read_tally::ReadTally;
 pub use run_message::{DiskPosition, Run, RunReport};
+pub use snapshot::{Hold, SnapshotOperation};
 pub use strong_message::{
     KeyGroup, KeyReport, Opening, RecordStep, Step, StepResult, StrongMessage, StrongRequest, StrongResponse,
     UnstoredSummary, VoteReport,
 };
 pub use transaction::{
-    CommitPause, Comparison, FirstUse, Hold, Idempotency, IdempotencyKey, InteractiveOperation, InteractiveRequest,
-    KeyOperation, OpenTransaction, OtherWriters, SMALL_RECORD_BYTES, SnapshotOperation, StrongCommand, StrongOperation,
-    StrongOutcome, Transaction, TransactionError, TransactionId,
+    CommitPause, Comparison, FirstUse, Idempotency, IdempotencyKey, InteractiveOperation, InteractiveRequest,
+    KeyOperation, OpenTransaction, OtherWriters, SMALL_RECORD_BYTES, StrongCommand, StrongOperation, StrongOutcome,
+    Transaction, TransactionError, TransactionId,
 };
 pub(crate) use transaction::{MAX_STORED_BYTES, MAX_STORED_VALUE_BYTES};
 pub use update::KeyUpdate;

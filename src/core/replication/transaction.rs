@@ -2,12 +2,13 @@
 
 use super::command::Condition;
 use super::history::{HistoryPage, HistoryQuery};
+use super::snapshot::{Hold, SnapshotOperation};
 use super::update::KeyUpdate;
 use super::{ContentPatch, Explain, NewContent, Operation, Outcome};
 use bytes::Bytes;
 use dunlin_model::base::limits::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_KEYS, MAX_TRANSACTION_VALUE_BYTES};
 use dunlin_model::base::{Key, KeyPrefix, Keyspace, NodeId, WallTime, shortened_key};
-use dunlin_model::causal::{Content, DotSet, Version};
+use dunlin_model::causal::{Content, Version};
 use dunlin_model::filter::{Filter, PatchError};
 use dunlin_model::register::Author;
 use dunlin_model::ring::{PartitionId, Partitioning};
@@ -117,33 +118,6 @@ impl CommitPause {
             CommitPause::End => Duration::ZERO,
         }
     }
-}
-
-/// A request of a listing whose page must be a snapshot.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum SnapshotOperation {
-    /// Checks that the partition has exactly these revisions. The outcome is [`StrongOutcome::IsSnapshot`].
-    Validate(DotSet),
-    /// Delays writes for at most about this long. The outcome is [`StrongOutcome::Held`].
-    Hold(Duration),
-    /// Ends the hold with this id. The outcome is [`StrongOutcome::IsSnapshot`].
-    EndHold(u64),
-    /// Lets the proposer delete a key if it has expired, which a listing has seen with this expiry time. The outcome is
-    /// [`StrongOutcome::IsSnapshot`], which is true if the key still has a value.
-    Expire(Key, WallTime),
-}
-
-/// The difference between the stored keys of a prefix and its snapshot, while writes are delayed (hold rule).
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Hold {
-    /// A random id.
-    pub id: u64,
-    /// A replica with these revisions has the state of all keys that the other fields do not name.
-    pub stored: DotSet,
-    /// Keys with the outcome of reading them. The last entry of a key applies.
-    pub states: Vec<(Key, Outcome)>,
-    /// Keys that must be read, unless they are in `states`.
-    pub unstored: Vec<Key>,
 }
 
 /// The effect of an exclusive transaction on other clients' writes.

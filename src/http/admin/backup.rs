@@ -6,6 +6,7 @@ use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
 use crate::routing::ApiRequest;
 use dunlin_api::{BackupKind, BackupRequest, Code, RestoreMarker, RestoreStatus};
+use dunlin_model::base::ClusterVersion;
 use dunlin_model::policy::MAX_DOCUMENT_BYTES;
 use dunlin_service::auth::StoredCredentials;
 use dunlin_service::policies::AccessError;
@@ -26,7 +27,11 @@ const MAX_REQUEST_BYTES: usize = 4 << 10;
     (status = 200, description = "All users and tokens in their stored form", body = StoredCredentials),
 ))]
 pub(super) async fn export_credentials(request: ApiRequest) -> Response {
-    let credentials = StoredCredentials::of(&request.state.service.authenticator().rules());
+    let service = &request.state.service;
+    let mut credentials = StoredCredentials::of(&service.authenticator().rules());
+    if !service.core().consistency().has_version(ClusterVersion::V5) {
+        credentials = credentials.without_removals();
+    }
     let mut response = response::json(StatusCode::OK, &credentials);
     response::set(&mut response, CACHE_CONTROL, "no-store");
     if request.head.method == Method::HEAD {
@@ -96,6 +101,7 @@ pub(super) async fn forget_backup(request: ApiRequest) -> Result<Response, Probl
 ///
 /// Until the restore is ended, only the admin token `dunlin_restore-<restore>_<secret>` can use the keys with its prefix,
 /// and quotas do not apply to it. Other clients get 503, and a restore of overlapping keys gets 412.
+/// The response waits for the writes that are in progress, and is 503 if they take more than 15 seconds.
 #[utoipa::path(
     put, path = "/admin/restores/{restore}", tag = "access",
     params(("restore" = String, Path, description = "The id of the restore", example = "9d2e5b7c01a4f368")),
@@ -114,7 +120,7 @@ pub(super) async fn set_restore(request: ApiRequest) -> Result<Response, Problem
     if blake3::Hash::from_hex(&marker.token_hash).is_err() {
         return Err(invalid("token_hash must be 64 hexadecimal digits"));
     }
-    admin.set_restore(&id, marker, request.caller.credential()).await?;
+    admin.set_restore(&id, marker, request.caller.credential(), &request.state.admin()?.reports).await?;
     Ok(with_change(response::empty(StatusCode::NO_CONTENT), json!({"restore": id})))
 }
 

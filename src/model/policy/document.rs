@@ -88,6 +88,11 @@ impl Policies {
         Some(tombstone.version().time.wall())
     }
 
+    /// Returns the time up to which tombstones have been pruned, if any were.
+    pub fn horizon(&self) -> Option<WallTime> {
+        (self.horizon != HybridTime::default()).then(|| self.horizon.wall())
+    }
+
     /// Returns the version at which an entry was last created, replaced or removed.
     pub fn version(&self, name: &str) -> Option<PolicyVersion> {
         self.entries.get(name).map(PolicyEntry::version)

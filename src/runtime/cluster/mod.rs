@@ -3,6 +3,7 @@
 //! The control thread of `dunlin-server` owns membership, layouts and policies. Other threads read the snapshots that
 //! it publishes and send it requests through a handle.
 
+pub mod admissions;
 pub(crate) mod availability;
 pub mod backups;
 pub mod clock;

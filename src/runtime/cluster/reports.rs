@@ -1,12 +1,13 @@
 //! Collects the status reports of all nodes on demand. Nothing is sent while no client asks.
 
+use super::admissions::Admissions;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::metrics::report::{node_report, node_reports};
 use crate::transport::Transport;
 use dunlin_api::{ClusterStatus, MemberState, NodeReport, NodeReports};
 use dunlin_core::replication::{Message, ReportMessage};
 use dunlin_model::base::NodeId;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +20,9 @@ const ROUND_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long the result of a round is reused. This bounds the traffic between nodes, however many clients ask.
 const MAX_RESULT_AGE: Duration = Duration::from_millis(250);
 
+/// The time between two rounds that wait for writes.
+const WRITE_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
 /// Maximum number of messages that wait for the recorder of the history. The oldest are dropped.
 const MAX_HISTORY_MESSAGES: usize = 512;
 
@@ -28,6 +32,7 @@ pub struct ReportExchange {
     history_messages: broadcast::Sender<(NodeId, String)>,
     status: watch::Receiver<Arc<ClusterStatus>>,
     metrics: Arc<Metrics>,
+    admissions: Arc<Admissions>,
     started: Instant,
     reserve_bytes: u64,
     round: watch::Sender<Round>,
@@ -58,6 +63,7 @@ impl ReportExchange {
             history_messages,
             status,
             metrics,
+            admissions: Arc::default(),
             started: Instant::now(),
             reserve_bytes,
             round,
@@ -89,6 +95,36 @@ impl ReportExchange {
     pub async fn collect_fresh(&self) -> Arc<NodeReports> {
         *self.last.lock().await = None;
         self.collect().await
+    }
+
+    /// Returns the record of the writes that this node reports.
+    pub(crate) fn admissions(&self) -> Arc<Admissions> {
+        Arc::clone(&self.admissions)
+    }
+
+    /// Waits until this node and all members that are up have finished the writes that they had admitted before this call.
+    pub async fn await_earlier_writes(&self) {
+        // An admitted write may submit a request and lose its client. That request has its own, later admission.
+        self.await_earlier_admissions().await;
+        self.await_earlier_admissions().await;
+    }
+
+    async fn await_earlier_admissions(&self) {
+        let started = Instant::now();
+        let mut finished = BTreeSet::new();
+        loop {
+            let waited = started.elapsed();
+            for report in &self.collect_fresh().await.nodes {
+                if report.oldest_write_ms.is_none_or(|age| Duration::from_millis(age) < waited) {
+                    finished.insert(report.id.clone());
+                }
+            }
+            let me = self.status.borrow().node.id;
+            if self.peers().into_iter().chain([me]).all(|node| finished.contains(&node.to_string())) {
+                return;
+            }
+            tokio::time::sleep(WRITE_POLL_INTERVAL).await;
+        }
     }
 
     /// Handles a message from a peer, and ignores those about usage.
@@ -133,6 +169,7 @@ impl ReportExchange {
             self.started.elapsed(),
             self.reserve_bytes,
             &self.transport.round_trips_us(),
+            self.admissions.measure_oldest(),
         )
     }
 }

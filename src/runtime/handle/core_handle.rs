@@ -1,6 +1,7 @@
 //! The channel between the request handlers and the shard drivers.
 
 use super::consistency::ConsistencyMap;
+use crate::cluster::admissions::{Admission, Admissions};
 use crate::fairness::{Coalescer, TaskTimer, current_tenant};
 use crate::telemetry::callers::CallerCounter;
 use crate::telemetry::delays::Delays;
@@ -70,6 +71,7 @@ pub struct CoreHandle {
     sampler: Arc<RequestSampler>,
     callers: Arc<CallerCounter>,
     delays: Arc<Delays>,
+    admissions: Arc<Admissions>,
 }
 
 impl CoreHandle {
@@ -94,6 +96,7 @@ impl CoreHandle {
             sampler: Arc::default(),
             callers: Arc::default(),
             delays: Arc::default(),
+            admissions: Arc::default(),
         }
     }
 
@@ -128,6 +131,15 @@ impl CoreHandle {
     /// Returns the record of the peers and the disk that have delayed the shards.
     pub fn delays(&self) -> &Delays {
         &self.delays
+    }
+
+    pub(crate) fn with_admissions(self, admissions: Arc<Admissions>) -> CoreHandle {
+        CoreHandle { admissions, ..self }
+    }
+
+    /// Registers a write. That must precede its last check for restores, which then wait for it.
+    pub fn admit(&self) -> Admission {
+        self.admissions.admit()
     }
 
     /// Sets the map of strong keys. Without it, all keys count as eventual.
@@ -244,7 +256,11 @@ impl CoreHandle {
         let deadline = Instant::now() + (Duration::from_millis(options.timeout_ms) + RESPONSE_GRACE);
         let (sender, mut receiver) = oneshot::channel();
         let Some(commands) = self.commands.get(shard) else { return Outcome::Failed(Failure::NotReady) };
-        match commands.try_send((request, sender, current_tenant(), SharedCharges::current())) {
+        let mut charges = SharedCharges::current();
+        if request.may_write() {
+            charges = charges.with_admission(self.admit());
+        }
+        match commands.try_send((request, sender, current_tenant(), charges)) {
             Ok(()) => {}
             Err(TrySendError::Full(_)) => return Outcome::Failed(Failure::Overloaded),
             Err(TrySendError::Closed(_)) => return Outcome::Failed(Failure::NotReady),
@@ -312,6 +328,14 @@ impl CoreHandle {
 }
 
 impl ClientRequest {
+    fn may_write(&self) -> bool {
+        match self {
+            ClientRequest::Command(command) => !matches!(command.operation, Operation::Get),
+            ClientRequest::Strong(_) => true,
+            ClientRequest::List(_) | ClientRequest::Changes(_) => false,
+        }
+    }
+
     /// Returns the timeout of the request in milliseconds.
     pub fn timeout_ms_mut(&mut self) -> &mut u64 {
         match self {

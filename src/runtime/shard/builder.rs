@@ -158,8 +158,8 @@ impl Drivers {
         let mut drivers = drivers.into_iter();
         let first = drivers.next().ok_or_else(|| ServeError::Failed("a node needs at least one shard".into()))?;
         let core = CoreHandle::sharded(requests, sharding, status.clone()).with_consistency(context.consistency);
-        let core = core.with_activity(activity).with_delays(context.delays);
-        let ShardContext { reports, usage, .. } = context;
+        let ShardContext { reports, usage, delays, .. } = context;
+        let core = core.with_activity(activity).with_delays(delays).with_admissions(reports.admissions());
         Ok(Drivers { first, others: drivers.collect(), core, status, transport, reports, usage })
     }
 }

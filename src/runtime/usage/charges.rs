@@ -1,6 +1,7 @@
 //! Keeps the charges of a write until the core has finished it, even if its client disconnects.
 
 use super::exchange::Charge;
+use crate::cluster::admissions::Admission;
 use std::sync::Arc;
 
 tokio::task_local! {
@@ -11,6 +12,7 @@ tokio::task_local! {
 #[derive(Debug, Clone, Default)]
 pub struct SharedCharges {
     _charges: Option<Arc<Vec<Charge>>>,
+    _admission: Option<Admission>,
 }
 
 impl SharedCharges {
@@ -18,10 +20,15 @@ impl SharedCharges {
     pub(crate) fn current() -> SharedCharges {
         CHARGES.try_with(SharedCharges::clone).unwrap_or_default()
     }
+
+    /// Keeps `admission` for as long as the charges.
+    pub(crate) fn with_admission(self, admission: Admission) -> SharedCharges {
+        SharedCharges { _admission: Some(admission), ..self }
+    }
 }
 
 /// Runs `write`, and attaches `charges` to each request that it submits to the core.
 pub fn with_charges<F: Future>(charges: Vec<Charge>, write: F) -> impl Future<Output = F::Output> {
     let shared = if charges.is_empty() { None } else { Some(Arc::new(charges)) };
-    CHARGES.scope(SharedCharges { _charges: shared }, write)
+    CHARGES.scope(SharedCharges { _charges: shared, _admission: None }, write)
 }

@@ -183,20 +183,30 @@ impl AccessRules {
 
     /// Returns when the last user with this name was removed, if that is still recorded.
     pub(crate) fn user_removed_at(&self, name: &str) -> Option<WallTime> {
-        let recorded = self.policies.version(&policy_of_removed_user(name)).map(|version| version.time.wall());
-        recorded.max(self.policies.removed_at(&policy_of_user(name)))
+        self.recorded_removal(&policy_of_removed_user(name)).max(self.policies.removed_at(&policy_of_user(name)))
     }
 
-    /// Returns the time of the recorded removal of a user that has `later` ones after it.
-    pub(crate) fn nth_latest_removal(&self, later: usize) -> Option<WallTime> {
-        Some(self.policies.version(self.removed_user_policies().get(later)?)?.time.wall())
+    /// A record from a backup has the time as its value. Any other was written at that time.
+    fn recorded_removal(&self, policy: &str) -> Option<WallTime> {
+        let restored = self.policies.get(policy).and_then(|text| text.parse().ok()).map(WallTime);
+        restored.or_else(|| Some(self.policies.version(policy)?.time.wall()))
     }
 
-    /// Returns the names of the policies that record removed users, newest first.
-    pub(crate) fn removed_user_policies(&self) -> Vec<&str> {
-        let mut names = Vec::from_iter(self.policies.with_prefix(REMOVED_USER).map(|(name, _)| name));
-        names.sort_by_cached_key(|name| std::cmp::Reverse(self.policies.version(name)));
-        names
+    /// Returns the names of the recorded removed users with the times of their removals, newest first.
+    pub(crate) fn removed_users(&self) -> Vec<(String, WallTime)> {
+        let mut removals = Vec::new();
+        for (policy, _) in self.policies.with_prefix(REMOVED_USER) {
+            if let Some((name, at)) = policy.strip_prefix(REMOVED_USER).zip(self.recorded_removal(policy)) {
+                removals.push((unescaped(name), at));
+            }
+        }
+        removals.sort_by_key(|(_, at)| std::cmp::Reverse(*at));
+        removals
+    }
+
+    /// Returns the time up to which removals may have left no tombstone, if there is such a time.
+    pub(super) fn forgotten_through(&self) -> Option<WallTime> {
+        self.policies.horizon()
     }
 
     /// Returns whether the policy exists, or was removed and still has its tombstone.

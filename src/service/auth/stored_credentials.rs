@@ -1,6 +1,7 @@
 //! The users and tokens in a cluster backup.
 
 use super::rules::{AccessRules, Certificate, Token, User};
+use dunlin_model::base::WallTime;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
@@ -22,6 +23,14 @@ pub struct StoredCredentials {
     /// True if authentication is on although there are no users or tokens.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub requires_authentication: bool,
+    /// When users were removed, by name, in Unix milliseconds. A later user of that name rejects older certificates.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schema(value_type = Object)]
+    pub removed_users: BTreeMap<String, WallTime>,
+    /// The cluster may have forgotten the removals up to this time, in Unix milliseconds. An import ignores it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u64>)]
+    pub forgotten_through: Option<WallTime>,
 }
 
 impl StoredCredentials {
@@ -32,7 +41,15 @@ impl StoredCredentials {
             tokens: rules.tokens.iter().map(|(id, token)| (id.to_string(), Token::clone(token))).collect(),
             certificates: rules.certificates.clone(),
             requires_authentication: rules.requires_authentication && !rules.has_credentials(),
+            removed_users: rules.removed_users().into_iter().collect(),
+            forgotten_through: rules.forgotten_through(),
         }
+    }
+
+    /// Returns the credentials without the fields that nodes and commands before cluster version 5 refuse.
+    #[must_use]
+    pub fn without_removals(self) -> StoredCredentials {
+        StoredCredentials { removed_users: BTreeMap::new(), forgotten_through: None, ..self }
     }
 
     /// Returns whether restoring these credentials turns authentication on.

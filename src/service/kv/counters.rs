@@ -108,6 +108,7 @@ impl<'a> Counters<'a> {
         convert: impl FnOnce(Outcome) -> Option<T>,
     ) -> Result<Reply<T>, ServiceError> {
         let service = self.service;
+        let _admission = service.core().admit();
         service.authenticator().authorize_key(self.caller, Role::Write, key)?;
         if service.core().consistency().is_outdated() && !service.is_counter(key) {
             return Err(failed(Failure::NotReady, service.core(), None));

@@ -1,6 +1,7 @@
 //! Get, put, patch, delete and list.
 
 use super::attributes::{Ttl, ValueAttributes, content_patch};
+use super::config::ServiceConfig;
 use super::error::{ServiceError, failed};
 use super::listing::{Listing, ListingNode, ListingPermits};
 use super::mode::{Mode, expiry_time};
@@ -24,11 +25,12 @@ use dunlin_model::base::{Key, KeyPrefix, WallTime};
 use dunlin_model::causal::{DotSet, Token};
 use dunlin_model::filter::{Patch, PatchError};
 use dunlin_model::policy::{BlindWrites, Namespace};
+use dunlin_runtime::cluster::admissions::Admission;
 use dunlin_runtime::cluster::clock::ClusterClock;
 use dunlin_runtime::fairness::FairSemaphore;
 use dunlin_runtime::handle::CoreHandle;
 use dunlin_runtime::telemetry::metrics::Metrics;
-use dunlin_runtime::usage::{UsageExchange, with_charges};
+use dunlin_runtime::usage::with_charges;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::Notify;
@@ -36,29 +38,6 @@ use tokio::sync::Notify;
 /// Number of operations that all batches together have in progress. It keeps the shards' queues short, so that many
 /// concurrent batches do not crowd out single-key requests.
 const MAX_BATCH_OPERATIONS_IN_PROGRESS: usize = 1024;
-
-/// The dependencies and limits of a [`KeyValueService`].
-#[derive(Debug)]
-pub struct ServiceConfig {
-    /// Submits commands to the shards.
-    pub core: CoreHandle,
-    /// Measures the namespaces. Without it, quotas are not enforced.
-    pub usage: Option<Arc<UsageExchange>>,
-    /// Signs and verifies context tokens.
-    pub secrets: TokenSecrets,
-    /// Provides the current users, tokens and namespaces.
-    pub authenticator: Arc<Authenticator>,
-    /// The options that apply unless the request or its namespace overrides them.
-    pub defaults: Options,
-    /// Counts quorum outcomes.
-    pub metrics: Arc<Metrics>,
-    /// Determines which versions have expired.
-    pub clock: ClusterClock,
-    /// Maximum size of a value in bytes.
-    pub max_value_bytes: usize,
-    /// Maximum number of listing pages that are built concurrently.
-    pub max_listings: usize,
-}
 
 /// Executes key-value requests on behalf of authenticated callers. Shared by all threads of a node.
 #[derive(Debug)]
@@ -291,6 +270,7 @@ impl KeyValueService {
         patch: Patch,
         ttl: Option<Ttl>,
     ) -> Result<Reply<ReadResponse<'_>>, ServiceError> {
+        let _admission = self.core().admit();
         let PreparedWrite { key, mode, options, conditions, author, .. } =
             *self.prepare_write(caller, request, WriteKind::Patch)?;
         // A history stores the whole value again.
@@ -326,6 +306,7 @@ impl KeyValueService {
 
     /// Deletes a key. Deleting a key without a value succeeds. Requires the `write` role.
     pub async fn delete(&self, caller: &Caller, request: WriteRequest) -> Reply<WriteResponse> {
+        let _admission = self.core().admit();
         match self.prepare_write(caller, request, WriteKind::Delete) {
             Ok(mut write) => self.write(&mut write, None).await,
             Err(error) => error.into(),
@@ -511,6 +492,10 @@ impl PreparedPut<'_> {
         &self.write.key
     }
 
+    pub(crate) fn admit(&self) -> Admission {
+        self.service.core().admit()
+    }
+
     pub(crate) fn caller(&self) -> &Caller {
         &self.caller
     }
@@ -566,6 +551,7 @@ impl PreparedPut<'_> {
         if value.len() > limit {
             return ServiceError::ValueTooLarge { limit }.into();
         }
+        let _admission = self.admit();
         // A restore may have begun while the value was being received.
         if let Err(error) = self.service.authenticator().rules().restores.check_key(&self.caller, self.key().as_bytes())
         {

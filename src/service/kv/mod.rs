@@ -12,6 +12,7 @@
 
 mod attributes;
 mod batch;
+mod config;
 mod counters;
 mod error;
 mod history;
@@ -34,12 +35,13 @@ pub use attributes::{
     user_metadata,
 };
 pub use batch::BatchExecutor;
+pub use config::ServiceConfig;
 pub use counters::Counters;
 pub use dunlin_core::listing::{ListDetail, ListItem, ListPage, ListedValues};
 pub use dunlin_core::replication::{KeyView, Sibling};
 pub use error::ServiceError;
 pub use history::{HistoryRequest, read_history};
-pub use key_value::{KeyValueService, PreparedPut, ServiceConfig};
+pub use key_value::{KeyValueService, PreparedPut};
 pub use listing::{Listing, Plan};
 pub use mode::check_idempotent;
 pub use preconditions::{EntityTags, Preconditions};

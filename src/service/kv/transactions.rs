@@ -98,6 +98,7 @@ impl<'a> Transactions<'a> {
 
     /// Executes a one-shot transaction. Requires the `read` or `write` role for each key of both branches.
     pub async fn execute(&self, request: TransactionRequest) -> Result<TransactionResponse<'a>, ServiceError> {
+        let _admission = self.service.core().admit();
         let TransactionRequest { comparisons, then, otherwise } = request;
         comparisons.iter().try_for_each(|(key, _)| self.authorize_key(Role::Read, key))?;
         if comparisons.iter().any(|(_, comparison)| matches!(comparison, Comparison::Where(_))) {
@@ -132,6 +133,7 @@ impl<'a> Transactions<'a> {
         idempotency_key: IdempotencyKey,
         mut operation: Operation,
     ) -> Result<OperationReply<'a>, ServiceError> {
+        let _admission = self.service.core().admit();
         self.idempotency_key = Some(idempotency_key);
         let (request, kind) = match &mut operation {
             Operation::Put(request, ..) => (request, WriteKind::Put),
@@ -272,6 +274,7 @@ impl<'a> Transactions<'a> {
         update: Update,
     ) -> Result<OperationReply<'a>, ServiceError> {
         let core = self.service.core();
+        let _admission = core.admit();
         let operation = Operation::Update(key.clone(), options, update);
         let mode = Mode::of(core, self.caller, &key, &options)?;
         if mode == Mode::Eventual {
@@ -335,6 +338,7 @@ impl<'a> Transactions<'a> {
 
     /// Continues one of the caller's transactions, and returns its new depth. At depth 0 it has ended.
     pub async fn step(&self, id: TransactionId, step: TransactionStep) -> Result<usize, ServiceError> {
+        let _admission = self.service.core().admit();
         let charges = if step == TransactionStep::Commit { self.charge_commit(id).await? } else { Vec::new() };
         let operation = match step {
             TransactionStep::Validate => InteractiveOperation::Validate,
@@ -391,7 +395,7 @@ impl<'a> Transactions<'a> {
         match session.run(core, list, self.timeout_ms()).await {
             Outcome::Strong(StrongOutcome::Sizes(sizes)) => {
                 sizes.iter().try_for_each(|(key, _)| rules.restores.check_key(self.caller, key.as_bytes()))?;
-                let writes: Vec<_> = sizes.iter().map(|(key, bytes)| (key, *bytes)).collect();
+                let writes: Vec<_> = sizes.iter().filter_map(|(key, bytes)| Some((key, (*bytes)?))).collect();
                 let mut charged = self.service.quotas().charge(self.caller, &writes).await;
                 if matches!(charged, Err(QuotaError::Exceeded { .. })) {
                     let growing = self.growing_writes(writes).await;

@@ -296,6 +296,7 @@ impl LargeValues {
         parts: Vec<Part>,
         attributes: NewContent,
     ) -> Reply<WriteResponse> {
+        let admission = put.admit();
         // A restore may have begun while the value was being received.
         if let Err(error) = self.authenticator.rules().restores.check_key(put.caller(), put.key().as_bytes()) {
             return ServiceError::from(error).into();
@@ -310,10 +311,11 @@ impl LargeValues {
             Err(error) => return ServiceError::from(error).into(),
         };
         // The task outlives a client that disconnects, so that a repeated request finds the outcome.
-        match tokio::spawn(as_tenant(current_tenant(), async move { upload.complete(command).await }))
-            .await
-            .unwrap_or(Err(UploadError::InDoubt))
-        {
+        let complete = async move {
+            let _admission = admission;
+            upload.complete(command).await
+        };
+        match tokio::spawn(as_tenant(current_tenant(), complete)).await.unwrap_or(Err(UploadError::InDoubt)) {
             Ok(outcome) => {
                 // The old value no longer counts.
                 self.quotas.on_delete(put.key());

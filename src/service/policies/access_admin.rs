@@ -1,9 +1,12 @@
 //! Creates, changes and removes users, tokens and namespaces.
 
+use super::entries::{
+    Edits, MAX_REMOVED_USERS, certificate_entries, check_grant_list, check_user_name, import_edits, to_text,
+};
+use super::error::AccessError;
 use crate::auth::{
-    AUTHENTICATION_DISABLED, AccessRules, Authenticator, BearerToken, Certificate, Credential, MAX_PASSWORD_BYTES,
-    OtherRestore, PasswordHash, StoredCredentials, Token, policies_of_certificate, policy_of_removed_user,
-    policy_of_token, policy_of_user,
+    AUTHENTICATION_DISABLED, Authenticator, BearerToken, Certificate, Credential, MAX_PASSWORD_BYTES, PasswordHash,
+    StoredCredentials, Token, policy_of_removed_user, policy_of_token, policy_of_user,
 };
 use crate::kv::MAX_TTL_MS;
 use crate::prefixes::Switch;
@@ -16,9 +19,9 @@ use dunlin_model::policy::{
 };
 use dunlin_runtime::cluster::clock::ClusterClock;
 use dunlin_runtime::cluster::control_handle::ControlHandle;
+use dunlin_runtime::cluster::reports::ReportExchange;
 use dunlin_runtime::cluster::restores::policy_of_restore;
 use dunlin_runtime::handle::ConsistencyMap;
-use serde::Serialize;
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,12 +29,6 @@ use tokio::sync::{Mutex, MutexGuard, Semaphore};
 
 /// Maximum number of indexes per namespace. Each one reads every record of the namespace once more.
 const MAX_INDEXES: usize = 12;
-
-/// Maximum length of a user name in bytes.
-const MAX_USER_NAME_BYTES: usize = 128;
-
-/// Maximum number of grants per user or token. Every request scans them.
-const MAX_GRANTS: usize = 64;
 
 /// How long an expired token stays listed. This lets an operator see why it is rejected, and tolerates clock skew.
 const EXPIRED_TOKEN_RETENTION: Duration = Duration::from_secs(24 * 3600);
@@ -45,13 +42,13 @@ const MAX_EXPIRIES_PER_CHANGE: usize = 1000;
 /// Maximum number of times that a refused change removes expired entries to make room. Enough to remove all of them.
 const MAX_EVICTIONS: usize = 32;
 
-/// Maximum number of removed users that are recorded, so that a new user of that name rejects their certificates.
-const MAX_REMOVED_USERS: usize = 4096;
-
 /// Limits on the unrevoked certificates that are recorded at their first use, in total and per user. They keep clients
 /// from filling the policy document.
 const MAX_CERTIFICATES: usize = 1024;
 const MAX_CERTIFICATES_PER_USER: usize = 64;
+
+/// How long a restore waits for earlier writes. That exceeds the default timeout, and the time to detect a failed node.
+const MAX_WAIT_FOR_WRITES: Duration = Duration::from_secs(15);
 
 /// Maximum length of a token's note in bytes.
 const MAX_NOTE_BYTES: usize = 200;
@@ -67,35 +64,10 @@ pub struct AccessAdmin {
     authenticator: Arc<Authenticator>,
 }
 
-type Edits = Vec<(String, PolicyEdit)>;
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Lifetime {
     Permanent,
     Expiring,
-}
-
-/// The reason that a change to the access policies failed.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum AccessError {
-    /// The user, token or namespace does not exist.
-    #[error("{0} does not exist")]
-    NotFound(String),
-    /// The request is invalid.
-    #[error("{0}")]
-    Invalid(String),
-    /// The change would leave users or tokens without any admin.
-    #[error("{0} is the only admin; create another admin first, or remove all other users and tokens before this one")]
-    LastAdmin(String),
-    /// Another restore writes some of the same keys.
-    #[error(transparent)]
-    OtherRestore(#[from] OtherRestore),
-    /// The change exceeds a limit of the policy document.
-    #[error(transparent)]
-    Policy(#[from] PolicyError),
-    /// The node is shutting down.
-    #[error("the node is shutting down; retry on another node")]
-    ShuttingDown,
 }
 
 impl AccessAdmin {
@@ -221,7 +193,7 @@ impl AccessAdmin {
             return recorded;
         }
         // Each removal that is no longer recorded preceded all those that are.
-        recorded.max(rules.nth_latest_removal(MAX_REMOVED_USERS - 1))
+        recorded.max(rules.removed_users().get(MAX_REMOVED_USERS - 1).map(|(_, at)| *at))
     }
 
     /// Removes a user, and revokes its recorded certificates.
@@ -233,8 +205,8 @@ impl AccessAdmin {
         self.check_exists(&policy, || format!("user {name:?}"))?;
         self.check_last_admin(&policy, name)?;
         let mut edits = self.certificate_revocations(|_, certificate| certificate.user == name)?;
-        for oldest in self.authenticator.rules().removed_user_policies().into_iter().skip(MAX_REMOVED_USERS - 1) {
-            edits.push((oldest.to_owned(), PolicyEdit::Expire));
+        for (oldest, _) in self.authenticator.rules().removed_users().into_iter().skip(MAX_REMOVED_USERS - 1) {
+            edits.push((policy_of_removed_user(&oldest), PolicyEdit::Expire));
         }
         edits.push((policy, PolicyEdit::Remove));
         edits.push((policy_of_removed_user(name), PolicyEdit::Set(String::new())));
@@ -350,8 +322,15 @@ impl AccessAdmin {
         self.apply_checked(checking, self.with_authentication_kept(vec![(policy, PolicyEdit::Remove)])).await
     }
 
-    /// Records a restore until [`Self::remove_restore`]. Fails if another restore writes some of its keys.
-    pub async fn set_restore(&self, id: &str, marker: RestoreMarker, caller: &Credential) -> Result<(), AccessError> {
+    /// Records a restore until [`Self::remove_restore`]. Waits for the writes that nodes have admitted without the record.
+    /// Fails if these take too long, or if another restore writes some of its keys.
+    pub async fn set_restore(
+        &self,
+        id: &str,
+        marker: RestoreMarker,
+        caller: &Credential,
+        reports: &ReportExchange,
+    ) -> Result<(), AccessError> {
         let checking = self.checking.lock().await;
         let before = Arc::clone(&self.authenticator.rules());
         let policy = policy_of_restore(id);
@@ -360,10 +339,18 @@ impl AccessAdmin {
         self.apply_checked(checking, vec![(policy.clone(), PolicyEdit::Set(to_text(&marker)?))]).await?;
         // Of two restores that begin on different nodes at once, at least one has the marker of the other by now.
         let checked = self.authenticator.rules().restores.check_no_other(id, &marker);
-        if checked.as_ref().is_err_and(|other| other.id() != id) && !before.has_policy(&policy) {
+        let error = match checked {
+            Err(other) if other.id() == id => return Err(other.into()),
+            Err(other) => other.into(),
+            Ok(()) => match tokio::time::timeout(MAX_WAIT_FOR_WRITES, reports.await_earlier_writes()).await {
+                Ok(()) => return Ok(()),
+                Err(_) => AccessError::WritesInProgress,
+            },
+        };
+        if !before.has_policy(&policy) {
             self.apply(vec![(policy, PolicyEdit::Remove)]).await?;
         }
-        Ok(checked?)
+        Err(error)
     }
 
     /// Ends a restore, whether or not it has written all keys.
@@ -393,39 +380,7 @@ impl AccessAdmin {
         if credentials.enables_authentication() {
             edits = self.with_authentication_on(edits);
         }
-        let mut after = AccessRules::default();
-        after.users.clone_from(&before.users);
-        after.tokens.clone_from(&before.tokens);
-        for (name, mut user) in credentials.users {
-            check_user_name(&name)?;
-            if !before.users.contains_key(&name) && before.user_removed_at(&name).is_some() {
-                continue;
-            }
-            // The certificates of a user that was removed after the backup stay invalid.
-            let current = before.users.get(&name).and_then(|current| current.certificates_from);
-            user.certificates_from = user.certificates_from.max(current).max(before.user_removed_at(&name));
-            // Concurrent changes can leave a user without grants.
-            if !user.grants.is_empty() {
-                check_grant_list(&user.grants)?;
-            }
-            edits.push((policy_of_user(&name), PolicyEdit::Set(to_text(&user)?)));
-            after.users.insert(name, user);
-        }
-        let now = self.clock.confirmed_now();
-        for (id, token) in credentials.tokens {
-            check_grant_list(&token.grants)?;
-            let has_expired = token.expires_at.zip(now).is_some_and(|(at, now)| at <= now);
-            if !has_expired && !before.has_revoked_token(&id) {
-                edits.push((policy_of_token(&id), PolicyEdit::Set(to_text(&token)?)));
-                after.tokens.insert(id.into(), Arc::new(token));
-            }
-        }
-        if (after.users != before.users || after.tokens != before.tokens) && !after.has_other_admin("") {
-            return Err(AccessError::Invalid("the cluster would have no admin; create an admin user first".into()));
-        }
-        for (id, certificate) in &credentials.certificates {
-            edits.extend(certificate_entries(id, certificate)?);
-        }
+        edits.extend(import_edits(&before, credentials, self.clock.confirmed_now())?);
         self.apply_checked(checking, edits).await
     }
 
@@ -536,49 +491,6 @@ fn names_in(edits: &Edits) -> Vec<String> {
 /// Returns the edits that replace the policy `off` by the policy `on`.
 fn switch(on: &str, off: &str) -> Edits {
     vec![(off.to_owned(), PolicyEdit::Remove), (on.to_owned(), PolicyEdit::Set("true".into()))]
-}
-
-fn to_text(value: &impl Serialize) -> Result<String, AccessError> {
-    serde_json::to_string(value).map_err(|error| AccessError::Invalid(error.to_string()))
-}
-
-/// Returns the policy changes that store `certificate`.
-fn certificate_entries(fingerprint: &str, certificate: &Certificate) -> Result<Edits, AccessError> {
-    check_user_name(&certificate.user)?;
-    let hash = blake3::Hash::from_hex(fingerprint)
-        .map_err(|_| AccessError::Invalid("a fingerprint must be 64 hexadecimal digits".into()))?;
-    let [recorded, revoked] = policies_of_certificate(&hash.to_hex());
-    let store = PolicyEdit::Set(to_text(certificate)?);
-    Ok(if certificate.revoked {
-        vec![(recorded, PolicyEdit::Remove), (revoked, store)]
-    } else {
-        vec![(recorded, store)]
-    })
-}
-
-fn check_grant_list(grants: &[Grant]) -> Result<(), AccessError> {
-    if !(1..=MAX_GRANTS).contains(&grants.len()) {
-        let given = grants.len();
-        return Err(AccessError::Invalid(format!(
-            "between 1 and {MAX_GRANTS} grants are required, but {given} were given"
-        )));
-    }
-    if !grants.iter().all(Grant::is_valid) {
-        return Err(AccessError::Invalid(
-            "the admin role applies to the whole cluster and cannot have a prefix".into(),
-        ));
-    }
-    Ok(())
-}
-
-fn check_user_name(name: &str) -> Result<(), AccessError> {
-    let printable = !name.contains(|c: char| c == ':' || c.is_control());
-    if (1..=MAX_USER_NAME_BYTES).contains(&name.len()) && printable {
-        return Ok(());
-    }
-    let allowed =
-        format!("a user name must be 1 to {MAX_USER_NAME_BYTES} bytes long, without colons or control characters");
-    Err(AccessError::Invalid(allowed))
 }
 
 /// Keeps `current` if it is the hash of the same password, because a new hash ends the work of the old one.

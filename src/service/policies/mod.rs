@@ -2,6 +2,9 @@
 
 mod access_admin;
 mod backups;
+mod entries;
+mod error;
 
-pub use access_admin::{AccessAdmin, AccessError};
+pub use access_admin::AccessAdmin;
 pub use backups::BackupRecords;
+pub use error::AccessError;

@@ -1,6 +1,6 @@
 //! What the nodes enforce during a restore, and what a restore must leave alone.
 
-use crate::support::commands::{contents, exported, fails, path, send, set_namespace, succeeds};
+use crate::support::commands::{contents, exported, fails, path, send, set_namespace, succeeds, write_siblings};
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair, single_node};
 use crate::support::process::{dunlin, wait_for};
 use crate::support::requests::{expect, expect_problem, revision, with_header};
@@ -31,6 +31,8 @@ fn unfinished_restore_excludes_other_clients_and_restores_from_its_prefix() {
     let id = |request| expect(201, node.send(request)).json().unwrap()["id"].as_str().unwrap().to_owned();
     let transaction = id(post("/transactions", &json!({"ttl": "10m"})));
     send(&node, with_header(Request::put(b"a/s/k", "buffered"), "dunlin-transaction", &transaction));
+    let deleting = id(post("/transactions", &json!({"ttl": "10m"})));
+    send(&node, with_header(Request::delete(b"a/s/k"), "dunlin-transaction", &deleting));
     let upload = id(post("/uploads", &json!({"key": "a/large"})));
     send(&node, Request::raw(Method::PUT, format!("/uploads/{upload}/1")).body("part"));
 
@@ -46,6 +48,7 @@ fn unfinished_restore_excludes_other_clients_and_restores_from_its_prefix() {
         post("/txn", &json!({"then": [{"op": "get", "key": "a/s/k"}]})),
         post("/transactions", &json!({"exclusive": "a/s/"})),
         Request::raw(Method::POST, format!("/transactions/{transaction}/commit")),
+        Request::raw(Method::POST, format!("/transactions/{deleting}/commit")),
         Request::raw(Method::POST, format!("/uploads/{upload}/complete")),
         with_header(Request::put(b"a/k", "new"), "prefer", "dunlin-read-restores"),
     ] {
@@ -63,6 +66,87 @@ fn unfinished_restore_excludes_other_clients_and_restores_from_its_prefix() {
     succeeds(&["restore", "--abandon", "one", "--url", &url]);
     expect(401, node.send(own()));
     assert_eq!(node.send(Request::get(b"a/k")).body, "old");
+}
+
+#[test]
+fn restore_begins_only_after_the_writes_that_another_node_is_executing() {
+    let names = ["a", "b"];
+    let cluster = Cluster::init(&names.map(|name| (name, free_port_pair())));
+    let [a, b] = names.map(|name| cluster.serve(name, &[]));
+    [&a, &b].iter().for_each(|node| node.wait_ready().wait_for_members(&names));
+    set_namespace(&a, "s/", STRONG);
+    let pause = json!({"exclusive": "s/", "pause_writers": true, "ttl": "1m"});
+    let pause = expect(201, a.send(post("/transactions", &pause))).json().unwrap()["id"].as_str().unwrap().to_owned();
+    std::thread::scope(|scope| {
+        let write = scope.spawn(|| b.send(Request::put(b"s/k", "earlier").query("timeout", "30s")));
+        wait_for("the write to be in progress", || {
+            let reports = a.get_json("/cluster/nodes");
+            let of_b = reports["nodes"].as_array()?.iter().find(|report| report["name"] == "b")?;
+            (of_b["oldest_write_ms"].as_u64()? > 1_000).then_some(())
+        });
+        let restore = scope.spawn(|| {
+            send(&a, begin_restore("one", "s/"));
+            a.send(with_header(Request::get(b"s/k"), "prefer", "dunlin-read-restores"))
+        });
+        wait_for("the marker", || (b.send(Request::get(b"s/k")).status == 503).then_some(()));
+        send(&a, Request::raw(Method::DELETE, format!("/transactions/{pause}")));
+        expect(201, write.join().unwrap());
+        assert_eq!(expect(200, restore.join().unwrap()).body, "earlier");
+    });
+}
+
+#[test]
+fn strong_keys_are_restored_with_the_siblings_from_before_their_conversion() {
+    let (cluster, from) = single_node(&[]);
+    let file = path(&cluster, "backup");
+    write_siblings(&from, b"s/cart", 3, |number| number.to_string());
+    send(&from, Request::put(b"s/stock", "10"));
+    set_namespace(&from, "s/", STRONG);
+    let expected = contents(&["--url", &from.url()]);
+    succeeds(&["backup", "--to", &file, "--url", &from.url()]);
+    let (_target, to) = single_node(&[]);
+    for node in [&to, &from] {
+        succeeds(&["restore", &file, "--force", "--url", &node.url()]);
+        assert_eq!(contents(&["--url", &node.url()]), expected);
+        assert!(revision(&node.send(Request::get(b"s/stock"))) > 1);
+    }
+}
+
+#[test]
+fn removals_of_users_are_restored_and_outlast_their_records() {
+    let (cluster, node) = single_node(&[]);
+    let (url, file) = (node.url(), path(&cluster, "backup"));
+    let token = succeeds(&["token", "create", "--role", "admin", "--url", &url]);
+    let as_admin = |url: &str, words: &[&str]| succeeds(&[words, &["--token", token.trim(), "--url", url]].concat());
+    let authorized = |request| with_header(request, "authorization", &format!("Bearer {}", token.trim()));
+    let credentials =
+        |node: &Node| node.send(authorized(Request::raw(Method::GET, "/admin/credentials"))).json().unwrap();
+    for name in ["earlier", "later"] {
+        as_admin(&url, &["user", "add", name, "--role", "read", "--password", "old"]);
+    }
+    as_admin(&url, &["user", "remove", "earlier"]);
+    as_admin(&url, &["backup", "--to", &file]);
+    let removed_at = credentials(&node)["removed_users"]["earlier"].as_u64().unwrap();
+
+    let (_target, other) = single_node(&[]);
+    succeeds(&["restore", &file, "--url", &other.url()]);
+    as_admin(&other.url(), &["user", "add", "earlier", "--role", "read", "--password", "new"]);
+    assert_eq!(credentials(&other)["users"]["earlier"]["certificates_from"], removed_at);
+
+    // These removals displace the record of `later`, and the revocations its tombstone.
+    as_admin(&url, &["user", "remove", "later"]);
+    let removals = Map::from_iter((0..4096).map(|number| (format!("u{number}"), json!(removed_at + 3_600_000))));
+    for part in 0..2 {
+        for revoked in [false, true] {
+            let certificate = json!({"user": "u", "created_at": 0, "expires_at": u64::MAX, "revoked": revoked});
+            let numbers = part * 2100..(part + 1) * 2100;
+            let certificates = Map::from_iter(numbers.map(|number| (format!("{number:064x}"), certificate.clone())));
+            let body = json!({"users": {}, "tokens": {}, "certificates": certificates, "removed_users": removals});
+            send(&node, authorized(post("/admin/credentials", &body)));
+        }
+    }
+    assert!(as_admin(&url, &["restore", &file, "--force"]).contains("user \"later\" was left out"));
+    fails(&["list", "--user", "later:old", "--url", &url], "401");
 }
 
 #[test]

@@ -132,6 +132,10 @@ fn check_quota_of_outcomes(node: &Node) {
     assert_eq!(expect_problem(507, "quota_exceeded", send(accepted))["parameter"], "Idempotency-Key");
     expect(200, send(0));
     expect(200, node.send(post("/txn", &read)));
+    let deleting = begin(node, &json!({}));
+    expect(204, node.send(within(&deleting, delete("bank/tenant/none"))));
+    expect_problem(507, "quota_exceeded", node.send(once("commit", step(&deleting, "commit"))));
+    assert_eq!(depth(node.send(step(&deleting, "commit"))), 0);
     expect(201, node.send(once("neighbor", put("bank/neighbor", "x"))));
 }
 

@@ -5,9 +5,14 @@ use crate::data::session::Session;
 use anyhow::Result;
 use dunlin_api::Authentication;
 use dunlin_client::Method;
+use dunlin_model::base::WallTime;
 use dunlin_runtime::maintenance::restore::Existing;
 use dunlin_service::auth::StoredCredentials;
 use std::collections::BTreeMap;
+use std::time::{Duration, UNIX_EPOCH};
+
+/// The time of a backup is from the clock of its machine, which may be this far ahead of the cluster time.
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(24 * 3600);
 
 /// Adds the credentials of `backup` to the `target` cluster. The nodes leave out those that they have removed.
 pub(super) async fn restore(session: &Session, backup: &Manifest, target: &Manifest, existing: Existing) -> Result<()> {
@@ -19,6 +24,11 @@ pub(super) async fn restore(session: &Session, backup: &Manifest, target: &Manif
         let remark = if is_own { "" } else { ", and --force would replace it" };
         keep_existing("user", &mut restored.users, &present.users, remark);
         keep_existing("token", &mut restored.tokens, &present.tokens, remark);
+    }
+    // A cluster that has lost all its data has forgotten no removal, and needs all credentials.
+    if is_own && present.forgotten_through.is_some_and(|time| may_precede(backup, time)) {
+        leave_out("user", &mut restored.users);
+        leave_out("token", &mut restored.tokens);
     }
     let was_open = !fetch_json::<Authentication>(session, "/admin/auth").await?.enabled;
     send_json(session, Method::POST, "/admin/credentials", &restored).await?;
@@ -44,6 +54,19 @@ pub(super) async fn restore(session: &Session, backup: &Manifest, target: &Manif
         eprintln!("the cluster now requires authentication; {remedy}");
     }
     Ok(())
+}
+
+/// Returns whether the policies of `backup` may be from before the cluster time `time`.
+fn may_precede(backup: &Manifest, time: WallTime) -> bool {
+    let latest = UNIX_EPOCH + Duration::from_millis(time.0) + MAX_CLOCK_SKEW;
+    !humantime::parse_rfc3339(&backup.created_at).is_ok_and(|created_at| created_at > latest)
+}
+
+/// Removes all entries from `restored`. The cluster that once had them lacks them, so it has removed them.
+fn leave_out<T>(kind: &str, restored: &mut BTreeMap<String, T>) {
+    for name in std::mem::take(restored).into_keys() {
+        eprintln!("{kind} {name:?} was left out, because this cluster has removed it");
+    }
 }
 
 /// Removes the entries from `restored` that the cluster already has.

@@ -16,6 +16,7 @@ pub(crate) fn node_report(
     uptime: Duration,
     reserve_bytes: u64,
     round_trips_us: &BTreeMap<NodeId, u64>,
+    oldest_write: Option<Duration>,
 ) -> NodeReport {
     let hints = status.hints.iter().map(|hint| HintCount { target: hint.target.to_string(), count: hint.count });
     let free_memory = status.memory.map(|memory| memory.limit_bytes.saturating_sub(memory.data_bytes));
@@ -46,6 +47,7 @@ pub(crate) fn node_report(
         unavailable: status.unavailable.clone(),
         full: status.full_nodes.contains(&status.node.name),
         newest_cluster_version: VersionRange::SUPPORTED.newest.0,
+        oldest_write_ms: oldest_write.map(|age| u64::try_from(age.as_micros().div_ceil(1000)).unwrap_or(u64::MAX)),
         totals: totals(&requests, metrics),
         requests,
         resources,

@@ -14,7 +14,7 @@ pub(super) struct WriteBuffer {
     /// Outermost first.
     levels: Vec<BTreeMap<Key, Write>>,
     /// The sizes that all calls of [`Self::list_sizes`] have covered. A commit does not say with which listing it was charged.
-    listed: Option<BTreeMap<Key, usize>>,
+    listed: Option<BTreeMap<Key, Option<usize>>>,
 }
 
 /// The effect of one level on one key.
@@ -96,29 +96,26 @@ impl WriteBuffer {
         self.writes().map(|write| write.operations.len() - 1).sum::<usize>() < MAX_UPDATES
     }
 
-    /// Returns whether a commit would store more than [`Self::list_sizes`] has reported for some key.
+    /// Returns whether a commit would write a key that [`Self::list_sizes`] has not reported, or store more for it.
     pub(super) fn has_outdated_sizes(&self) -> bool {
         let Some(listed) = &self.listed else { return false };
         self.sizes().iter().any(|(key, bytes)| listed.get(key).is_none_or(|covered| covered < bytes))
     }
 
-    /// Returns the sizes in bytes with which a commit is charged to quotas.
-    pub(super) fn list_sizes(&mut self) -> Vec<(Key, usize)> {
+    /// Returns the written keys, each with the size in bytes with which a commit is charged to quotas, if it is charged.
+    pub(super) fn list_sizes(&mut self) -> Vec<(Key, Option<usize>)> {
         let sizes = self.sizes();
         let earlier = self.listed.take().unwrap_or_else(|| sizes.clone());
-        let covered = sizes.iter().filter_map(|(key, bytes)| Some((key.clone(), *bytes.min(earlier.get(key)?))));
+        let covered = sizes.iter().map(|(key, bytes)| (key.clone(), earlier.get(key).copied().flatten().min(*bytes)));
         self.listed = Some(covered.collect());
         sizes.into_iter().collect()
     }
 
-    fn sizes(&self) -> BTreeMap<Key, usize> {
+    fn sizes(&self) -> BTreeMap<Key, Option<usize>> {
         let mut sizes = BTreeMap::new();
         for (key, write) in self.buffered() {
-            if let Some(version) = &write.version
-                && write.is_new_value
-            {
-                sizes.insert(key.clone(), version.content.bytes());
-            }
+            let new_value = write.version.as_ref().filter(|_| write.is_new_value);
+            sizes.insert(key.clone(), new_value.map(|version| version.content.bytes()));
         }
         sizes
     }

@@ -224,9 +224,11 @@ fn read_times_out_instead_of_missing_an_announced_value() {
 fn change_of_zones_waits_until_the_new_local_quorums_have_the_local_writes() {
     let (mut scene, local) = (Scene::in_zones("eeewww", 6).without_hints(), Quorum::LocalMajority);
     let ([a, b, c], [d, e, f]) = (EAST, WEST);
+    scene.down(a, c);
     written(run_without(&mut scene, &[c, d, e, f], a, using(local, put("k", "1"))));
     scene.wait(3_000);
     scene.isolate(a);
+    scene.up(a, c);
     let before = scene.first_layout();
     let mut nodes = before.nodes.clone();
     for (node, zone) in nodes.iter_mut().zip("wweeew".chars()) {

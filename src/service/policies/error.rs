@@ -1,0 +1,30 @@
+//! The errors of changes to the policies.
+
+use crate::auth::OtherRestore;
+use dunlin_model::policy::PolicyError;
+
+/// The reason that a change to the access policies failed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum AccessError {
+    /// The user, token or namespace does not exist.
+    #[error("{0} does not exist")]
+    NotFound(String),
+    /// The request is invalid.
+    #[error("{0}")]
+    Invalid(String),
+    /// The change would leave users or tokens without any admin.
+    #[error("{0} is the only admin; create another admin first, or remove all other users and tokens before this one")]
+    LastAdmin(String),
+    /// Another restore writes some of the same keys.
+    #[error(transparent)]
+    OtherRestore(#[from] OtherRestore),
+    /// A restore cannot begin, because earlier writes could still change its keys.
+    #[error("a node is still executing earlier writes, or does not respond; retry when they have ended")]
+    WritesInProgress,
+    /// The change exceeds a limit of the policy document.
+    #[error(transparent)]
+    Policy(#[from] PolicyError),
+    /// The node is shutting down.
+    #[error("the node is shutting down; retry on another node")]
+    ShuttingDown,
+}
