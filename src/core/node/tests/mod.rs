@@ -14,6 +14,7 @@ mod expiry;
 mod failover;
 mod forced_recovery;
 mod handoff;
+mod history;
 mod layout_changes;
 mod parts;
 mod relocation;

@@ -1,0 +1,112 @@
+//! The order and the positions of the changes in a history.
+
+use super::forced_recovery::{finish_generation, propose, start_generation};
+use super::scene::{Scene, put};
+use super::transactions::run_for;
+use crate::control::{LiveLayouts, View};
+use crate::node::Input;
+use crate::replication::{
+    Command, HistoryKeys, HistoryPage, HistoryQuery, HistoryStart, Operation, Outcome, RecordStep, Step,
+    StrongOperation, StrongOutcome,
+};
+use dunlin_model::base::{KeyPrefix, NodeId, WallTime};
+use dunlin_model::policy::{Policies, PolicyEdit};
+use dunlin_model::register::{Attempt, KeyChange};
+use dunlin_model::ring::{Layout, PartitionKeys, PartitionRule};
+use std::sync::Arc;
+
+fn layout(scene: &Scene) -> Arc<Layout> {
+    let partition_keys = PartitionKeys::new(vec![PartitionRule { prefix: KeyPrefix::new("s/"), segments: 1 }]);
+    Arc::new(Layout { partition_keys, ..Layout::clone(&scene.first_layout()) })
+}
+
+fn history_scene() -> (Scene, [NodeId; 3]) {
+    let mut scene = Scene::of(3);
+    let (nodes, first) = (scene.primaries(), layout(&scene));
+    nodes.into_iter().for_each(|node| scene.set_layouts(node, LiveLayouts::single(Arc::clone(&first))));
+    let strong = Arc::new(first.with_strong_prefix(&KeyPrefix::new("s/")).unwrap());
+    start_generation(&mut scene, nodes[0], &first, &strong);
+    finish_generation(&mut scene, &strong);
+    nodes.into_iter().for_each(|node| set_view(&mut scene, node, &[]));
+    (scene, nodes)
+}
+
+/// Gives `node` a view that has the history.
+fn set_view(scene: &mut Scene, node: NodeId, down: &[NodeId]) {
+    let edits = [("namespace/s/".to_owned(), PolicyEdit::Set(r#"{"history_ms": 3600000}"#.into()))];
+    let policies = Policies::default().edited(WallTime(1), node, &edits).unwrap();
+    let view = View::clone(&scene.view(node, down)).with_namespaces(&policies);
+    scene.feed(node, Input::View(Arc::new(view)));
+}
+
+fn placed(scene: &Scene, key: &'static str) -> Command {
+    let command = put(key, "v");
+    Command { key: layout(scene).place(command.key.clone()), ..command }
+}
+
+fn write(scene: &mut Scene, at: NodeId, key: &'static str, cut_off: &[NodeId]) {
+    let request = scene.command(at, placed(scene, key));
+    run_for(scene, 600, cut_off);
+    assert!(matches!(scene.outcome(request), Some(Outcome::Written(_))), "{:?}", scene.outcome(request));
+}
+
+fn read(scene: &mut Scene, at: NodeId, start: HistoryStart, cut_off: &[NodeId]) -> HistoryPage {
+    let query = HistoryQuery { keys: HistoryKeys::Prefix("s/".into()), start, limit: 10, only: None };
+    let request = scene.strong_command(at, StrongOperation::ReadHistory(query.into()));
+    run_for(scene, 600, cut_off);
+    match scene.outcome(request) {
+        Some(Outcome::Strong(StrongOutcome::History(page))) => *page,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn keys(page: &HistoryPage) -> Vec<String> {
+    page.changes.iter().map(|change| change.key.to_string()).collect()
+}
+
+#[test]
+fn write_follows_a_commit_in_its_partition_key_that_is_not_released_yet() {
+    let (mut scene, [a, ..]) = history_scene();
+    let Command { key, operation: Operation::Write { content: Some(content), .. }, .. } = placed(&scene, "s/g/first")
+    else {
+        unreachable!()
+    };
+    let attempt = Attempt { started: 1, id: 1 };
+    let change = KeyChange::new(1, Some(content.stamp(Default::default(), Default::default(), None).into()));
+    // The lock comes last, so that the record keeps the change, as it does for a key in another partition.
+    for step in [
+        Step::Record(attempt, RecordStep::Open),
+        Step::Record(attempt, RecordStep::Decide([(key.clone(), Some(change))].into())),
+        Step::Lock { key, attempt, writes: 1, opens_record: None },
+    ] {
+        propose(&mut scene, a, step);
+        scene.settle();
+    }
+    write(&mut scene, a, "s/g/second", &[]);
+    assert_eq!(keys(&read(&mut scene, a, HistoryStart::Oldest, &[])), ["s/g/first", "s/g/second"]);
+}
+
+#[test]
+fn cursor_does_not_pass_a_position_that_was_not_chosen() {
+    let (mut scene, [a, b, c]) = history_scene();
+    write(&mut scene, a, "s/g/first", &[]);
+    // Only `a` accepts this write.
+    scene.command(a, placed(&scene, "s/g/doubtful"));
+    scene.flush(a);
+    scene.isolate(a);
+    set_view(&mut scene, b, &[c]);
+    let cursor = read(&mut scene, b, HistoryStart::Now, &[c]).next;
+    [b, c].into_iter().for_each(|node| set_view(&mut scene, node, &[a]));
+    write(&mut scene, b, "s/g/last", &[a]);
+    let found = keys(&read(&mut scene, b, HistoryStart::After(cursor), &[a]));
+    assert_eq!(found.last().map(String::as_str), Some("s/g/last"));
+}
+
+#[test]
+fn node_that_has_lost_its_policies_proposes_no_write() {
+    let (mut scene, [a, b, _]) = history_scene();
+    let view = View { lacks_policies: true, ..View::clone(&scene.view(a, &[])) };
+    scene.feed(a, Input::View(Arc::new(view)));
+    write(&mut scene, b, "s/g/key", &[]);
+    assert_eq!(keys(&read(&mut scene, b, HistoryStart::Oldest, &[])), ["s/g/key"]);
+}
