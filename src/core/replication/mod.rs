@@ -22,6 +22,7 @@ mod run_message;
 mod snapshot;
 mod strong_message;
 mod transaction;
+mod transaction_error;
 mod update;
 mod watch;
 mod write_tally;
@@ -57,9 +58,10 @@ pub use strong_message::{
 pub use transaction::{
     CommitPause, Comparison, FirstUse, Idempotency, IdempotencyKey, InteractiveOperation, InteractiveRequest,
     KeyOperation, OpenTransaction, OtherWriters, SMALL_RECORD_BYTES, StrongCommand, StrongOperation, StrongOutcome,
-    Transaction, TransactionError, TransactionId,
+    Transaction, TransactionId,
 };
 pub(crate) use transaction::{MAX_STORED_BYTES, MAX_STORED_VALUE_BYTES};
+pub use transaction_error::TransactionError;
 pub use update::KeyUpdate;
 pub use watch::{
     Changes, ChangesExtent, KeyPattern, LogPosition, LogRequest, LogUpdate, MAX_WATCHED_PREFIXES, NodePosition,

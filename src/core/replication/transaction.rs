@@ -3,13 +3,14 @@
 use super::command::Condition;
 use super::history::{HistoryPage, HistoryQuery};
 use super::snapshot::{Hold, SnapshotOperation};
+use super::transaction_error::TransactionError;
 use super::update::KeyUpdate;
 use super::{ContentPatch, Explain, NewContent, Operation, Outcome};
 use bytes::Bytes;
 use dunlin_model::base::limits::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_KEYS, MAX_TRANSACTION_VALUE_BYTES};
-use dunlin_model::base::{Key, KeyPrefix, Keyspace, NodeId, WallTime, shortened_key};
+use dunlin_model::base::{Key, KeyPrefix, Keyspace, NodeId, WallTime};
 use dunlin_model::causal::{Content, Version};
-use dunlin_model::filter::{Filter, PatchError};
+use dunlin_model::filter::Filter;
 use dunlin_model::register::Author;
 use dunlin_model::ring::{PartitionId, Partitioning};
 use serde::ser::SerializeStruct;
@@ -349,98 +350,6 @@ pub struct OpenTransaction {
     pub exclusive: Option<KeyPrefix>,
     /// When the transaction is aborted unless it is used again.
     pub expires_at: WallTime,
-}
-
-/// Why a transaction, or a write that conflicts with one, was refused. Nothing was written.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum TransactionError {
-    /// A key or prefix is not in a strong namespace.
-    #[error("\"{}\" is not in a strong namespace", shortened_key(.0.as_bytes()))]
-    NotStrong(KeyPrefix),
-    /// An exclusive transaction of another client covers the key.
-    #[error("an exclusive transaction has made the prefix \"{}\" read-only", shortened_key(.0.as_bytes()))]
-    Locked(KeyPrefix),
-    /// Other transactions held a key until the timeout.
-    #[error("the keys could not be locked within the timeout; other transactions may hold them")]
-    Contended,
-    /// A key changed after the transaction had read it, or the transaction lost its exclusive prefix.
-    #[error("the transaction conflicts with another write; nothing was written, so run it again")]
-    Conflict,
-    /// The transaction has ended or expired, was lost with its node, or belongs to another user.
-    #[error("the transaction does not exist; it has ended or expired, or its node has restarted")]
-    NotFound,
-    /// An increment found a value that is not a decimal signed 64-bit integer, or its result is not one.
-    #[error(
-        "the value of \"{}\" is not a decimal signed 64-bit integer, or would overflow; nothing was written",
-        shortened_key(.0.as_bytes())
-    )]
-    NotIncrementable(KeyPrefix),
-    /// The node that holds the transaction cannot be reached.
-    #[error("the node that holds the transaction is unreachable; repeat the request, or run a new transaction")]
-    Unreachable,
-    /// A listing is not within the transaction's exclusive prefix.
-    #[error("a transaction can list only keys under its exclusive prefix")]
-    NotExclusive,
-    /// The transaction exceeds [`MAX_TRANSACTION_KEYS`].
-    #[error("the transaction involves too many keys")]
-    TooManyKeys,
-    /// The transaction exceeds [`MAX_TRANSACTION_BYTES`].
-    #[error("the values of the transaction are too large in total")]
-    TooManyBytes,
-    /// A value exceeds [`MAX_TRANSACTION_VALUE_BYTES`].
-    #[error("the value is too large for a transaction")]
-    ValueTooLarge,
-    /// The transaction exceeds [`MAX_TRANSACTION_DEPTH`].
-    #[error("the transaction is nested too deeply")]
-    TooDeep,
-    /// The user has reached its share of the limit on the number or the total size of open transactions.
-    #[error("too many transactions are open")]
-    TooManyOpen,
-    /// At the commit, the user no longer has write access to a key that the transaction has written.
-    #[error("the caller no longer has the write role for all written keys, so the transaction was aborted")]
-    Forbidden,
-    /// A patch does not apply to the value of this strong or eventual key.
-    #[error("cannot change \"{key}\", so nothing was written: {1}", key = shortened_key(.0.as_bytes()))]
-    Patch(KeyPrefix, Box<PatchError>),
-    /// The idempotency record belongs to another request.
-    #[error("the idempotency key was used for a different request; nothing was written")]
-    IdempotencyKeyReused,
-    /// The idempotency record exceeds its limit, or does not fit into a register together with the changes.
-    #[error(
-        "the values that the request returns are too large to record, which under a quota or in in-memory mode means above \
-         32 KiB; omit the idempotency key, or use a new one for a request that returns less"
-    )]
-    OutcomeTooLarge,
-    /// The request needs the value of a key that has several.
-    #[error(
-        "\"{}\" has concurrent values, so nothing was written; read it, and put the merged value with the returned context",
-        shortened_key(.0.as_bytes())
-    )]
-    Siblings(KeyPrefix),
-    /// A [`Comparison::Where`] names a value that queries cannot examine.
-    #[error(
-        "the conditions cannot examine the value of \"{}\", because it is above 1 MiB, compressed or invalid JSON; nothing was written",
-        shortened_key(.0.as_bytes())
-    )]
-    Opaque(KeyPrefix),
-    /// The conditions exceed [`dunlin_model::base::limits::MAX_EXAMINED_BYTES`].
-    #[error("the conditions of the transaction examine too many bytes, or a regular expression is too slow")]
-    TooExpensive,
-    /// No single history covers all keys with this prefix.
-    #[error("\"{}\" is not within a namespace that has a history", shortened_key(.0.as_bytes()))]
-    NoHistory(KeyPrefix),
-    /// The history no longer has all changes from the start of a query on.
-    #[error(
-        "the history no longer has all changes since then, because they are older than its retention, or from before it \
-         was turned off or its cluster was recovered; copy the keys again, and continue from a new cursor"
-    )]
-    HistoryGone,
-}
-
-impl TransactionError {
-    pub(crate) fn of_patch(key: &Key, error: PatchError) -> TransactionError {
-        TransactionError::Patch(KeyPrefix::new(key.as_bytes()), Box::new(error))
-    }
 }
 
 impl IdempotencyKey {
