@@ -83,6 +83,10 @@ pub enum Code {
     NamespaceNotEmpty,
     /// Key is locked by an exclusive transaction.
     Locked,
+    /// Lock has another holder.
+    LockHeld,
+    /// Lock is lost.
+    LockLost,
     /// Transaction conflict.
     TransactionConflict,
     /// Operation does not apply to the type of the key.
@@ -246,6 +250,8 @@ impl Code {
             Code::HistoryGone => ("history_gone", Status::GONE, "History no longer has the changes"),
             Code::NamespaceNotEmpty => ("namespace_not_empty", Status::CONFLICT, "Namespace has keys"),
             Code::Locked => ("locked", Status::LOCKED, "Key is locked by an exclusive transaction"),
+            Code::LockHeld => ("lock_held", Status::CONFLICT, "Lock has another holder"),
+            Code::LockLost => ("lock_lost", Status::CONFLICT, "Lock is lost"),
             Code::WrongType => ("wrong_type", Status::CONFLICT, "Operation does not apply to the type of the key"),
             Code::NotIncrementable => ("not_incrementable", Status::CONFLICT, "Value cannot be incremented"),
             Code::IdempotencyKeyReused => {

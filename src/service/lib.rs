@@ -1,7 +1,7 @@
 //! The request policy of a node: what a request may do, and which commands of the core carry it out.
 //!
 //! ```text
-//!   HTTP routes --> kv, large, watch ----------------------> CoreHandle ----> shards
+//!   HTTP routes --> kv, large, watch, locks ---------------> CoreHandle ----> shards
 //!               --> policies, layouts, prefixes, admission --> ControlHandle --> control thread
 //! ```
 //!
@@ -14,6 +14,7 @@ pub mod join;
 pub mod kv;
 pub mod large;
 pub mod layouts;
+pub mod locks;
 pub mod policies;
 pub mod prefixes;
 pub mod usage;

@@ -17,6 +17,7 @@ ENDPOINTS = {
     "/cluster/ring/some-key": {"GET", "HEAD"},
     "/batch": {"POST"},
     "/query": {"POST"},
+    "/locks/acquire": {"POST"},
     "/": {"GET", "HEAD"},
     "/ui/": {"GET", "HEAD"},
     "/cluster/nodes": {"GET", "HEAD"},

@@ -48,6 +48,7 @@ const COMMON_HEADERS: &[ResponseHeader] = &[
         (name = "kv", description = "Read, write and list keys"),
         (name = "uploads", description = "Send a value in parts"),
         (name = "transactions", description = "Atomic operations on several strong keys"),
+        (name = "locks", description = "Fair locks with leases, on strong keys"),
         (name = "compat", description = "The routes of simple HTTP key-value stores"),
         (name = "status", description = "Health checks, metrics and cluster state"),
         (name = "layout", description = "Add, remove and reweight nodes"),

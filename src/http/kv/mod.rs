@@ -8,6 +8,7 @@ mod history;
 mod key_response;
 mod list;
 mod list_query;
+mod locks;
 mod multipart;
 mod parameters;
 mod query;
@@ -20,7 +21,7 @@ mod value;
 pub use batch::MAX_BATCH_VALUE_BYTES;
 pub(super) use history::routes as history_routes;
 pub use read::MAX_CONFLICT_BYTES;
-pub(super) use routes::{QUORUM_ERRORS, WRITE_ERRORS, WRITE_HEADERS, routes, transaction_routes};
+pub(super) use routes::{QUORUM_ERRORS, WRITE_ERRORS, WRITE_HEADERS, lock_routes, routes, transaction_routes};
 pub(super) use value::{handle_key, key_endpoint, write_response};
 
 // An upload is a write in several requests, which are parsed like a PUT.

@@ -103,6 +103,9 @@ pub(super) const TXN: Endpoint = per_key("txn", Role::Read, &[R, W, SLOPPY, TIME
 pub(super) const TRANSACTION_STEP: Endpoint = per_key("transaction", Role::Read, &[TIMEOUT, EXPLAIN]);
 pub(super) const COMMIT: Endpoint = per_key("transaction", Role::Read, &[TIMEOUT, EXPLAIN, IDEMPOTENCY_KEY]);
 pub(super) const TRANSACTIONS: Endpoint = per_key("transaction", Role::Read, &[TIMEOUT]);
+/// It has the label of long polls, so that waiting does not count as latency.
+pub(super) const ACQUIRE_LOCK: Endpoint = per_key("watch", Role::Write, &[TIMEOUT]);
+pub(super) const LOCK: Endpoint = per_key("lock", Role::Write, &[TIMEOUT]);
 pub(crate) const UPLOADS: Endpoint = per_key("upload", Role::Write, &[TIMEOUT]);
 pub(crate) const BEGIN_UPLOAD: Endpoint = per_key("upload", Role::Write, &[TIMEOUT, EXPORTED_METADATA]);
 pub(crate) const COMPLETE_UPLOAD: Endpoint =

@@ -1,9 +1,9 @@
 //! The key-value routes, with their error codes and response headers.
 
 use super::parameters::{
-    BATCH, COMMIT, DELETE, GET, LIST, PATCH, POST, PUT, QUERY, TRANSACTION_STEP, TRANSACTIONS, TXN,
+    ACQUIRE_LOCK, BATCH, COMMIT, DELETE, GET, LIST, LOCK, PATCH, POST, PUT, QUERY, TRANSACTION_STEP, TRANSACTIONS, TXN,
 };
-use super::{batch, list, transactions, txn, value};
+use super::{batch, list, locks, transactions, txn, value};
 use crate::protocol::accept::NDJSON;
 use crate::routing::{BODY_ERRORS, KEY_ERRORS, ResponseHeader, Route};
 use dunlin_api::Code;
@@ -135,6 +135,17 @@ fn patch_route() -> Route {
             EXPLAIN,
             ACCEPT_PATCH,
         ])
+}
+
+pub(crate) fn lock_routes() -> Vec<Route> {
+    let common = [KEY_ERRORS, BODY_ERRORS, QUORUM_ERRORS, &[Code::NotStrong]].concat();
+    vec![
+        Route::new(ACQUIRE_LOCK, routes!(locks::acquire_lock))
+            .errors(&[&common, &[Code::LockHeld, Code::DiskFull, Code::QuotaExceeded]]),
+        Route::new(LOCK, routes!(locks::renew_lock))
+            .errors(&[&common, &[Code::LockLost, Code::Locked, Code::DiskFull]]),
+        Route::new(LOCK, routes!(locks::release_lock)).errors(&[&common, &[Code::Locked]]),
+    ]
 }
 
 pub(crate) fn transaction_routes() -> Vec<Route> {

@@ -23,6 +23,7 @@ fn all_routes() -> Vec<Route> {
         kv::routes(),
         kv::transaction_routes(),
         kv::history_routes(),
+        kv::lock_routes(),
         uploads::routes(),
         watch::routes(),
         compat::routes(),

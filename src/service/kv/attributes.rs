@@ -126,6 +126,10 @@ impl ValueAttributes {
         ValueAttributes { content_type, metadata: Vec::new(), headers: StoredHeaders::default(), ttl: None }
     }
 
+    pub(crate) fn expiring_after(self, ttl_ms: u64) -> ValueAttributes {
+        ValueAttributes { ttl: Some(Ttl::Millis(ttl_ms)), ..self }
+    }
+
     /// Sets the stored headers.
     #[must_use]
     pub fn with_headers(self, headers: StoredHeaders) -> ValueAttributes {

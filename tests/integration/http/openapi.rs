@@ -20,6 +20,7 @@ impl Operation<'_> {
     fn order(&self) -> usize {
         match (self.method, self.path) {
             (_, "/admin/layout/apply") => 2,
+            (_, "/locks/release") => 1,
             // Until the restore ends, listings of all keys get 503.
             ("put", "/admin/restores/{restore}") => 3,
             ("put" | "post", _) => 0,

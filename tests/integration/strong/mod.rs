@@ -9,6 +9,7 @@ mod fields;
 mod fixture;
 mod history;
 mod keys;
+mod locks;
 mod lost_commits;
 mod pages;
 mod partition_keys;

@@ -1,0 +1,121 @@
+//! `/locks`: acquire, renew and release.
+
+use super::batch::decode;
+use super::parameters::{ACQUIRE_LOCK, LOCK};
+use super::query::{KeyQuery, duration_ms, lifetime_ms};
+use crate::protocol::endpoint::Endpoint;
+use crate::protocol::path;
+use crate::protocol::problem::Problem;
+use crate::protocol::response::{self, Response};
+use crate::routing::ApiRequest;
+use dunlin_api::{AcquireLock, Code, LockLease, LockReleased, ReleaseLock, RenewLock, TimeToLive};
+use dunlin_service::kv::MAX_TTL_MS;
+use dunlin_service::locks::{AfterWait, Lock, LockError};
+use dunlin_service::watch::MAX_WAIT_MS;
+use hyper::StatusCode;
+use serde::de::DeserializeOwned;
+use std::time::Duration;
+
+/// Large enough for a key and a holder of the maximum length with JSON escapes.
+const MAX_BODY_BYTES: usize = 16 << 10;
+
+const MAX_HOLDER_BYTES: usize = 128;
+
+const DEFAULT_TTL_MS: u64 = 10_000;
+
+/// Acquire a lock
+///
+/// Waiters get the lock in the order of their arrival. The request is safe to repeat at any node: if `holder` has the
+/// lock, it is renewed.
+#[utoipa::path(
+    post, path = "/locks/acquire", tag = "locks",
+    request_body(content = AcquireLock, example = json!({"key": "strong/report", "holder": "4f1c9a7b", "ttl": "10m", "wait": "5s"})),
+    responses((status = 200, description = "The holder has the lock", body = LockLease)),
+)]
+pub(super) async fn acquire_lock(request: ApiRequest) -> Result<Response, Problem> {
+    let AcquireLock { key, key_b64, holder, ttl, wait, keep_place } = read_json(&request).await?;
+    let ttl_ms = ttl_ms(ttl)?;
+    let wait = wait_time(wait)?;
+    let after_wait = if keep_place { AfterWait::KeepPlace } else { AfterWait::Leave };
+    let lock = lock(&request, &ACQUIRE_LOCK, key, key_b64, holder)?;
+    let lease = Box::pin(lock.acquire(ttl_ms, wait, after_wait, request.state.interrupted())).await;
+    Ok(response::json(StatusCode::OK, &lease.map_err(problem)?))
+}
+
+/// Renew a lock
+///
+/// The request is safe to repeat at any node.
+#[utoipa::path(
+    post, path = "/locks/renew", tag = "locks",
+    request_body(content = RenewLock, example = json!({"key": "strong/report", "holder": "4f1c9a7b", "ttl": "10m"})),
+    responses((status = 200, description = "The holder still has the lock", body = LockLease)),
+)]
+pub(super) async fn renew_lock(request: ApiRequest) -> Result<Response, Problem> {
+    let RenewLock { key, key_b64, holder, ttl } = read_json(&request).await?;
+    let lease = lock(&request, &LOCK, key, key_b64, holder)?.renew(ttl_ms(ttl)?).await;
+    Ok(response::json(StatusCode::OK, &lease.map_err(problem)?))
+}
+
+/// Release a lock
+///
+/// Also gives up the holder's place in the queue. The lock of another holder is not changed.
+#[utoipa::path(
+    post, path = "/locks/release", tag = "locks",
+    request_body(content = ReleaseLock, example = json!({"key": "strong/report", "holder": "4f1c9a7b"})),
+    responses((status = 200, description = "The holder does not have the lock any more", body = LockReleased)),
+)]
+pub(super) async fn release_lock(request: ApiRequest) -> Result<Response, Problem> {
+    let ReleaseLock { key, key_b64, holder } = read_json(&request).await?;
+    let released = lock(&request, &LOCK, key, key_b64, holder)?.release().await?;
+    Ok(response::json(StatusCode::OK, &LockReleased { released }))
+}
+
+async fn read_json<T: DeserializeOwned>(request: &ApiRequest) -> Result<T, Problem> {
+    serde_json::from_slice(&request.read_body(MAX_BODY_BYTES).await?.value).map_err(|error| malformed(&error))
+}
+
+fn lock<'a>(
+    request: &'a ApiRequest,
+    endpoint: &Endpoint,
+    key: Option<String>,
+    key_b64: Option<String>,
+    holder: String,
+) -> Result<Lock<'a>, Problem> {
+    let options = KeyQuery::parse(endpoint, request.head.uri.query())?.options;
+    let key = path::parse_key(decode("key", key, key_b64).map_err(|error| malformed(&error))?)?;
+    if !(1..=MAX_HOLDER_BYTES).contains(&holder.len()) {
+        return Err(Problem::invalid_parameter("holder", "is empty or too long", &["1..128 bytes"]));
+    }
+    Ok(Lock::new(&request.state.service, &request.caller, options, key, holder.into())?)
+}
+
+fn ttl_ms(ttl: Option<TimeToLive>) -> Result<u64, Problem> {
+    ttl.map_or(Ok(DEFAULT_TTL_MS), |ttl| lifetime_ms(ttl, MAX_TTL_MS))
+}
+
+fn wait_time(wait: Option<TimeToLive>) -> Result<Duration, Problem> {
+    let text = match wait {
+        None => return Ok(Duration::ZERO),
+        Some(TimeToLive::Seconds(seconds)) => seconds.0.to_string(),
+        Some(TimeToLive::Text(text)) => text.0,
+    };
+    // Other durations of the API cannot be zero.
+    if matches!(text.as_str(), "0" | "0ms" | "0s") {
+        return Ok(Duration::ZERO);
+    }
+    duration_ms("wait", &text, "s", MAX_WAIT_MS).map(Duration::from_millis)
+}
+
+fn malformed(reason: &dyn std::fmt::Display) -> Problem {
+    Problem::new(Code::RequestMalformed, format!("invalid request for a lock: {reason}"))
+}
+
+fn problem(error: LockError) -> Problem {
+    let detail = error.to_string();
+    match error {
+        LockError::Held => Problem::new(Code::LockHeld, detail).retryable(),
+        LockError::Permanent => Problem::new(Code::LockHeld, detail).not_retryable(),
+        LockError::Lost => Problem::new(Code::LockLost, detail).not_retryable(),
+        LockError::Service(error) => error.into(),
+    }
+}

@@ -1,0 +1,9 @@
+//! Fair locks, built from the operations on two strong keys. See docs/internals/locks.md.
+
+mod keys;
+mod lease;
+mod lock;
+mod queue;
+mod waiter;
+
+pub use lock::{AfterWait, Lock, LockError};

@@ -1,0 +1,98 @@
+//! The locks of the HTTP API.
+
+use super::fixture::*;
+use crate::support::manual_cluster::Node;
+use crate::support::process::wait_for;
+use crate::support::requests::expect;
+use dunlin_client::Response;
+use serde_json::{Value, json};
+
+fn call(node: &Node, action: &str, holder: &str, mut body: Value) -> Response {
+    body["key"] = json!("lock");
+    body["holder"] = json!(holder);
+    node.send(post(&format!("/locks/{action}"), &body))
+}
+
+fn revision(response: Response) -> u64 {
+    expect(200, response).json().unwrap()["revision"].as_u64().unwrap()
+}
+
+fn release(node: &Node, holder: &str) -> bool {
+    expect(200, call(node, "release", holder, json!({}))).json().unwrap()["released"] == true
+}
+
+fn waiters(node: &Node) -> usize {
+    node.send(get("lock#dunlin-queue")).json().and_then(|queue| Some(queue.as_array()?.len())).unwrap_or(0)
+}
+
+#[test]
+fn lock_has_one_holder_and_serves_waiters_in_order_at_any_node() {
+    let (_cluster, nodes) = start(&["--consistency", "strong"]);
+    check_one_holder(&nodes);
+    check_order(&nodes);
+    check_holder_that_writes_the_key(&nodes[0]);
+    check_refusals(&nodes[0]);
+}
+
+fn check_one_holder([a, b, c]: &[Node; 3]) {
+    let first = revision(call(a, "acquire", "ada", json!({"ttl": "1h"})));
+    assert_eq!(revision(call(b, "acquire", "ada", json!({"ttl": "1h"}))), first, "a repeat");
+    assert_eq!(revision(call(c, "renew", "ada", json!({"ttl": "1h"}))), first);
+    for wait in [json!(0), json!("50ms")] {
+        assert_eq!(call(b, "acquire", "bob", json!({"wait": wait})).code().unwrap(), "lock_held");
+    }
+    assert_eq!(call(b, "renew", "bob", json!({})).code().unwrap(), "lock_lost");
+    assert_eq!([release(b, "bob"), release(c, "ada"), release(a, "ada")], [false, true, false]);
+    assert_eq!(call(a, "renew", "ada", json!({})).code().unwrap(), "lock_lost");
+    let short = expect(200, call(b, "acquire", "bob", json!({"ttl": "1ms"}))).json().unwrap();
+    assert!(short["revision"].as_u64().unwrap() > first && short["ttl_ms"] == 3400, "{short}");
+    release(b, "bob");
+    assert!(listed_keys(a.send(list("lock"))).is_empty());
+}
+
+fn check_order(nodes: &[Node; 3]) {
+    revision(call(&nodes[0], "acquire", "first", json!({"ttl": "1h"})));
+    let revisions: Vec<u64> = std::thread::scope(|scope| {
+        let mut threads = Vec::new();
+        for number in 1..=4 {
+            threads.push(scope.spawn(move || {
+                let (holder, body) = (number.to_string(), json!({"ttl": "1h", "wait": "300ms", "keep_place": true}));
+                let responses = nodes.iter().cycle().map(|node| call(node, "acquire", &holder, body.clone()));
+                let granted = revision(responses.take(200).find(|response| response.status != 409).unwrap());
+                assert!(release(&nodes[0], &holder));
+                granted
+            }));
+            wait_for("the waiter to join", || (waiters(&nodes[0]) == number).then_some(()));
+        }
+        revision(call(&nodes[1], "acquire", "first", json!({"ttl": "1h"})));
+        assert!(release(&nodes[2], "first"));
+        threads.into_iter().map(|thread| thread.join().unwrap()).collect()
+    });
+    assert!(revisions.is_sorted_by(|earlier, later| earlier < later), "{revisions:?}");
+    assert!(listed_keys(nodes[0].send(list("lock"))).is_empty());
+}
+
+/// The clients of release 0.3.0 create the key themselves.
+fn check_holder_that_writes_the_key(node: &Node) {
+    let create = json!({
+        "if": [{"key": "lock", "revision": 0}],
+        "then": [{"op": "put", "key": "lock", "value": "old", "ttl": "1h"}],
+    });
+    let take = || node.send(post("/txn", &create)).json().unwrap()["succeeded"] == true;
+    assert!(take());
+    expect(409, call(node, "acquire", "new", json!({})));
+    expect(204, node.send(delete("lock")));
+    revision(call(node, "acquire", "new", json!({"ttl": "1h"})));
+    assert!(!take());
+    assert!(release(node, "new"));
+}
+
+fn check_refusals(node: &Node) {
+    for body in [json!({"ttl": "none"}), json!({"ttl": null}), json!({"wait": "11m"}), json!({"key_b64": "YQ=="})] {
+        expect(400, call(node, "acquire", "ada", body));
+    }
+    expect(400, call(node, "acquire", "", json!({})));
+    expect(201, node.send(put("lock", "data")));
+    assert_eq!(expect(409, call(node, "acquire", "data", json!({}))).json().unwrap()["retryable"], false);
+    assert_eq!(node.send(get("lock")).header("dunlin-expires-at"), None);
+}
