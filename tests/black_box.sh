@@ -9,6 +9,7 @@
 # The console, example, proxies and typescript suites need Chromium on the PATH or in CHROMIUM. As root on Debian, they install it.
 # The proxies suite also needs nginx and HAProxy, and the alerts suite needs promtool. They install them in the same way.
 # The example, typescript and clients suites install npm in the same way. The last two need Node.js 20 or later.
+# The clients suite builds the Rust client's runner with Cargo, unless DUNLIN_SCENARIO_RUNNER names it.
 # The argument `tools` only installs these programs, and needs no binary.
 # The recipes suite needs ccache and OpenTofu on the PATH, or micromamba to install them.
 # The upgrade suite runs only if named. It needs the binary of the previous release.
@@ -147,6 +148,8 @@ run() (
     clients)
         prepare_npm
         node clients/typescript/build.js
+        [ -n "${DUNLIN_SCENARIO_RUNNER:-}" ] || cargo build --workspace --example scenario-runner
+        export DUNLIN_SCENARIO_RUNNER=${DUNLIN_SCENARIO_RUNNER:-${CARGO_TARGET_DIR:-$PWD/target}/debug/examples/scenario-runner}
         "$tools/python" -m pytest --quiet tests/clients
         ;;
     upgrade)

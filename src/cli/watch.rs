@@ -63,6 +63,10 @@ impl WatchCommand {
         let mut watch = Watch::start_all(&cluster, &prefixes, options).await.map_err(failed)?;
         loop {
             let event = watch.next().await.map_err(failed)?;
+            if event == WatchEvent::Disconnected {
+                eprintln!("warning: the connection has ended; the output can be stale until the next `synced`");
+                continue;
+            }
             let line = if self.json { json_of(event).to_string() } else { self.text_of(&event) };
             match writeln!(Escaped(io::stdout()), "{line}") {
                 Ok(()) => {}
@@ -80,6 +84,7 @@ impl WatchCommand {
             WatchEvent::Delete { key } => format!("delete {}", word(key)),
             WatchEvent::Synced => "synced".into(),
             WatchEvent::Reset => "reset".into(),
+            WatchEvent::Disconnected => "disconnected".into(),
         }
     }
 }
@@ -99,5 +104,6 @@ fn json_of(event: WatchEvent) -> Value {
         },
         WatchEvent::Synced => json!({"event": "synced"}),
         WatchEvent::Reset => json!({"event": "reset"}),
+        WatchEvent::Disconnected => json!({"event": "disconnected"}),
     }
 }

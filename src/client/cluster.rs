@@ -2,13 +2,17 @@
 
 use super::cluster_map::{ClusterMap, Failure};
 use super::connection::{Client, ClientError, ResponseBody};
+use super::idempotency::{kind_of, with_automatic_key};
+use super::large::Upload;
 use super::operation::{delete_if_present, increment, only_result, successful, sum, touch};
 use super::query::{Found, Query, QueryPage};
 use super::read_result::ReadResult;
 use super::request::{InvalidResponse, Request, Response};
 use super::request_error::{Problem, RequestError};
+use super::request_limit::RequestLimit;
 use super::retry::{AutomaticKeys, InDoubt, RetryState, Step};
 use super::security::Security;
+use super::strong_keys::Kind;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use dunlin_api::{
@@ -16,6 +20,7 @@ use dunlin_api::{
     ScopedTokenRequest, Siblings, TimeToLive, Txn, TxnResults,
 };
 use dunlin_model::base::ClusterId;
+use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use hyper::header::ACCEPT;
 use hyper::{Method, StatusCode};
 use serde_json::json;
@@ -40,6 +45,8 @@ const DELETE_BATCH_TIMEOUTS: u32 = 4;
 ///
 /// It discovers the nodes, sends each request to a replica of the key, and fails over to other nodes. A failed node is
 /// tried last until it passes a background probe. Cloning is cheap, and clones share connections. Requires a Tokio runtime.
+///
+/// It runs at most 64 calls at a time, besides streams, long polls and locks. Further calls wait.
 ///
 /// It prefers the nodes with the lowest round-trip time. Requests that may use `local_quorum` stay in one zone while that
 /// zone can serve them: the nearest, or that of the first URL if several are equally near.
@@ -83,6 +90,7 @@ struct Shared {
     /// True while a background task is refreshing `map`.
     is_refreshing: AtomicBool,
     automatic_keys: AutomaticKeys,
+    requests: RequestLimit,
 }
 
 impl Default for RetryPolicy {
@@ -118,6 +126,7 @@ impl Cluster {
             map,
             is_refreshing: AtomicBool::new(false),
             automatic_keys: AutomaticKeys::default(),
+            requests: RequestLimit::new(),
         });
         Ok(Cluster { shared, retry: RetryPolicy::default(), preferred: None })
     }
@@ -161,7 +170,12 @@ impl Cluster {
 
     /// Writes a value, replacing the key's current values.
     pub async fn put(&self, key: &[u8], value: impl Into<Bytes>) -> Result<(), RequestError> {
-        self.send(Request::put(key, value)).await.map(drop)
+        let request = Request::put(key, value);
+        // The value is too large for an idempotency key, but an upload applies once too.
+        if request.body.len() > MAX_INLINE_VALUE_BYTES && kind_of(self, key).await? == Kind::Strong {
+            return Box::pin(Upload::put(self, key, request.body)).await;
+        }
+        self.send(request).await.map(drop)
     }
 
     /// Writes a value under `prefix` and a UUIDv7, which sorts by time, and returns the key. A write with an unknown
@@ -171,7 +185,7 @@ impl Cluster {
     }
 
     /// Changes a JSON value of up to 1 MiB, and returns the new value. See [`Request::patch`] for the formats. The value
-    /// keeps its attributes and its expiry. A patch with an unknown outcome is never repeated.
+    /// keeps its attributes and its expiry. A patch is never applied twice.
     ///
     /// Fails with the code `not_found`, `siblings`, `patch_failed` or `test_failed` if the patch does not apply.
     pub async fn patch(&self, key: &[u8], patch: impl Into<Bytes>) -> Result<Bytes, RequestError> {
@@ -371,11 +385,6 @@ impl Cluster {
         }
     }
 
-    /// Runs a transaction of a lock, which is safe to repeat without an idempotency key.
-    pub(super) async fn execute(&self, txn: &Txn) -> Result<TxnResults, RequestError> {
-        self.send_txn(Request::raw(Method::POST, "/txn").json(txn)).await
-    }
-
     /// Runs a transaction that is repeated only with an automatic idempotency key.
     pub(super) async fn execute_once(&self, txn: &Txn) -> Result<TxnResults, RequestError> {
         let request = self.shared.automatic_keys.add_to(Request::raw(Method::POST, "/txn").json(txn));
@@ -412,7 +421,7 @@ impl Cluster {
     /// has, starts again until [`RetryPolicy::retry_for`] has passed, and then fails with status 412. The new value has
     /// the latest expiry of the siblings, and the content type, metadata and stored headers of the newest.
     ///
-    /// The change is applied at most once: a write with an unknown outcome is never repeated. While nodes fail, racing
+    /// The change is applied at most once: its write is repeated only with an idempotency key. While nodes fail, racing
     /// updates of an eventual key can become siblings. Fails with the code `siblings` if those exceed one response.
     pub async fn update<V: Into<Bytes>>(
         &self,
@@ -474,15 +483,23 @@ impl Cluster {
     ///
     /// For reads, 304, 404 (no value) and 409 (siblings) are returned as responses, not as errors. A write whose
     /// outcome is unknown is retried only under [`InDoubt::Retry`], or if it has an
-    /// [idempotency key](Request::idempotency_key). A `POST /txn` that writes gets one where the cluster accepts it.
+    /// [idempotency key](Request::idempotency_key). Where the cluster accepts it, one is added to a `POST /txn` that writes,
+    /// to a patch, and under [`InDoubt::Report`] to a put or delete that has a condition or a strong key.
     pub async fn send(&self, request: Request) -> Result<Response, RequestError> {
-        self.send_unchanged(self.shared.automatic_keys.add_to(request)).await
+        self.send_unchanged(with_automatic_key(self, request).await?).await
     }
 
-    async fn send_unchanged(&self, request: Request) -> Result<Response, RequestError> {
+    pub(super) fn automatic_keys(&self) -> &AutomaticKeys {
+        &self.shared.automatic_keys
+    }
+
+    pub(super) async fn send_unchanged(&self, request: Request) -> Result<Response, RequestError> {
         let attempt = |client: Arc<Client>, request, timeout| async move {
             client.send_within(request, timeout).await.map(|response| (response, ()))
         };
+        let patience = self.retry.retry_for.max(self.retry.attempt_timeout);
+        // A request that waits must not delay the one that ends its wait, and a late renewal would lose a lock.
+        let _permit = if request.is_of_waiter() { None } else { Some(self.shared.requests.admit(patience).await?) };
         self.fail_over(request, attempt).await.map(|(response, ())| response)
     }
 
@@ -518,9 +535,12 @@ impl Cluster {
                 self.preferred.as_deref().filter(|_| !state.may_have_applied()).and_then(|url| map.index_of(url));
             let others = map.attempt_order(&request).into_iter().filter(|node| Some(*node) != preferred);
             for node in preferred.into_iter().chain(others) {
-                let failed = match attempt(map.client(), request.clone().at(node), self.retry.attempt_timeout).await {
+                let sent = attempt(map.client(), request.clone().at(node), self.retry.attempt_timeout);
+                let failed = match map.suspect_if_canceled(node, sent).await {
                     Ok((response, body)) if state.is_result(&response) => {
                         map.record_success(node);
+                        self.shared.requests.record_response();
+                        self.shared.automatic_keys.record_response(&request, &response);
                         return Ok((response, body));
                     }
                     failed => failed.map(|(response, _)| response),

@@ -62,6 +62,20 @@ pub(super) enum Failure {
     NoResponse,
 }
 
+/// Marks a node as suspect if it is dropped with a `node`.
+struct PendingAttempt<'a> {
+    map: &'a ClusterMap,
+    node: Option<usize>,
+}
+
+impl Drop for PendingAttempt<'_> {
+    fn drop(&mut self) {
+        if let Some(probe_at) = self.node.and_then(|node| self.map.probe_at.get(node)) {
+            probe_at.fetch_min(self.map.age_ms(), Ordering::Relaxed);
+        }
+    }
+}
+
 impl ClusterMap {
     /// Discovers the cluster by querying the seeds and the nodes of the previous map, `before`.
     ///
@@ -194,6 +208,15 @@ impl ClusterMap {
             is_silent.store(failure == Failure::NoResponse, Ordering::Relaxed);
             probe_at.store(self.age_ms() + PROBE_INTERVAL_MS, Ordering::Relaxed);
         }
+    }
+
+    /// Runs an attempt on `node`. If it is canceled, the node is tried last until it passes a probe, because a caller
+    /// with a short deadline never sees a frozen node time out.
+    pub(super) async fn suspect_if_canceled<T>(&self, node: usize, attempt: impl Future<Output = T>) -> T {
+        let mut pending = PendingAttempt { map: self, node: Some(node) };
+        let outcome = attempt.await;
+        pending.node.take();
+        outcome
     }
 
     pub(super) fn record_success(&self, node: usize) {

@@ -88,6 +88,23 @@ impl Upload {
         size.div_ceil(MAX_PARTS).max(MIN_PART_BYTES)
     }
 
+    /// Writes a value that is in memory.
+    pub(super) async fn put(cluster: &Cluster, key: &[u8], value: Bytes) -> Result<(), RequestError> {
+        let upload = Upload::begin(cluster, key, &UploadOptions::default()).await?;
+        let result = async {
+            for (number, part) in (1..).zip(value.chunks(Upload::part_size(value.len() as u64) as usize)) {
+                upload.put_part(number, value.slice_ref(part)).await?;
+            }
+            upload.complete(|request| request).await.map(drop)
+        };
+        let result = result.await;
+        if matches!(result, Err(RequestError::Refused(_))) {
+            // If this fails too, the upload expires.
+            _ = upload.abort().await;
+        }
+        result
+    }
+
     /// Creates an upload for `key`. Requires write access to the key.
     pub async fn begin(cluster: &Cluster, key: &[u8], options: &UploadOptions) -> Result<Upload, RequestError> {
         Upload::begin_with(cluster, key, options, |request| request).await

@@ -13,6 +13,7 @@
 mod cluster;
 mod cluster_map;
 mod connection;
+mod idempotency;
 mod identity;
 mod large;
 mod operation;
@@ -22,9 +23,11 @@ mod query;
 mod read_result;
 mod request;
 mod request_error;
+mod request_limit;
 mod retry;
 mod security;
 mod strong;
+mod strong_keys;
 mod watch;
 
 pub use cluster::{Cluster, RetryPolicy};

@@ -5,10 +5,9 @@ use super::request_error::{Problem, RequestError};
 use super::retry::classify;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use dunlin_api::{BatchOperation, BatchResult, Item, LOCK_TYPE, TimeToLive, Txn, TxnComparison};
+use dunlin_api::{BatchOperation, BatchResult, Item, TimeToLive};
 use hyper::StatusCode;
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 /// Returns the result of a request with one operation, or the error of that operation.
 pub(super) fn only_result(mut results: Vec<BatchResult>) -> Result<BatchResult, RequestError> {
@@ -30,32 +29,14 @@ pub(super) fn sum(result: BatchResult) -> Result<i64, RequestError> {
     Ok(result.value.and_then(|text| text.parse().ok()).ok_or(InvalidResponse::Field("value"))?)
 }
 
-/// Returns a transaction that executes `operation` if `key` has this revision. A key without a value has revision 0.
-pub(super) fn if_revision(key: &[u8], revision: u64, operation: BatchOperation) -> Txn {
-    let comparison = TxnComparison { key_b64: base64(key), revision: Some(revision), ..TxnComparison::default() };
-    Txn { comparisons: vec![comparison], then: vec![operation], otherwise: Vec::new() }
-}
-
-pub(super) fn get(key: &[u8]) -> BatchOperation {
-    BatchOperation::Get { key: None, key_b64: base64(key) }
-}
-
 pub(super) fn put(key: &[u8], value: &[u8]) -> BatchOperation {
-    put_with(key, value, None, None)
-}
-
-pub(super) fn put_lock(key: &[u8], value: &str, ttl: Duration) -> BatchOperation {
-    put_with(key, value.as_bytes(), Some(LOCK_TYPE), Some(ttl))
-}
-
-fn put_with(key: &[u8], value: &[u8], content_type: Option<&str>, ttl: Option<Duration>) -> BatchOperation {
     BatchOperation::Put {
         key: None,
         key_b64: base64(key),
         value: None,
         value_b64: base64(value),
-        content_type: content_type.map(String::from),
-        ttl: ttl.map(TimeToLive::from),
+        content_type: None,
+        ttl: None,
         metadata: BTreeMap::new(),
         headers: BTreeMap::new(),
         context: None,

@@ -2,9 +2,11 @@
 
 use bytes::Bytes;
 use dunlin_api::{BatchOperation, GeneratedKey, ProblemDetails, Txn, bytes_of, header};
+use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin_model::filter::PatchFormat;
 use hyper::header::{
-    AsHeaderName, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, TRANSFER_ENCODING,
+    AsHeaderName, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH,
+    TRANSFER_ENCODING,
 };
 use hyper::{Method, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
@@ -181,7 +183,7 @@ impl Request {
         self.header(header::CONTEXT, token)
     }
 
-    /// Identifies a write of strong keys with 1 to 255 visible ASCII characters. For ten minutes, the same request writes
+    /// Identifies a write with 1 to 255 visible ASCII characters. For ten minutes, the same request writes
     /// nothing and has the first outcome, so [`Cluster`](super::Cluster) repeats it after an unknown outcome.
     ///
     /// The request fails with the code `idempotency_key_reused` if it differs from the first one, and with
@@ -197,6 +199,25 @@ impl Request {
     pub(super) fn with_automatic_key(self) -> Request {
         let key = format!("{}{:032x}", header::AUTOMATIC_KEY_PREFIX, rand::random::<u128>());
         Request { has_automatic_key: true, ..self }.idempotency_key(&key)
+    }
+
+    /// Returns whether the request is a put, patch or delete that has no idempotency key, and could have one.
+    pub(super) fn can_have_automatic_key(&self) -> bool {
+        matches!(self.method, Method::PUT | Method::PATCH | Method::DELETE)
+            && self.path.starts_with("/kv/")
+            && self.body.len() <= MAX_INLINE_VALUE_BYTES
+            && !self.has_idempotency_key()
+            && !self.is_in_transaction()
+    }
+
+    /// Returns whether the effect of a write depends on the current value.
+    pub(super) fn is_conditional(&self) -> bool {
+        self.patches_key() || self.headers.contains_key(IF_MATCH) || self.headers.contains_key(IF_NONE_MATCH)
+    }
+
+    /// Returns whether the request is a long poll, or belongs to a lock.
+    pub(super) fn is_of_waiter(&self) -> bool {
+        self.path.starts_with("/locks/") || self.path.split(['?', '&']).any(|parameter| parameter.starts_with("wait="))
     }
 
     /// Returns whether the request is a one-shot transaction with a write in either branch.

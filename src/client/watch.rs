@@ -49,6 +49,8 @@ pub enum WatchEvent {
     Synced,
     /// Changes may have been missed. Clear the copy; all existing keys follow.
     Reset,
+    /// The connection has ended, so the copy can be stale until the next [`Synced`](Self::Synced).
+    Disconnected,
 }
 
 /// The changes of the keys with one or more prefixes.
@@ -68,6 +70,7 @@ pub enum WatchEvent {
 ///         WatchEvent::Put { key, value, .. } => drop(config.insert(key, value)),
 ///         WatchEvent::Delete { key } => drop(config.remove(&key)),
 ///         WatchEvent::Reset => config.clear(),
+///         WatchEvent::Disconnected => println!("the copy can be stale"),
 ///         WatchEvent::Synced => println!("{} keys", config.len()),
 ///     }
 /// }
@@ -143,7 +146,7 @@ impl Watch {
             };
             let Some(block) = connection.next_block().await else {
                 self.connection = None;
-                continue;
+                return Ok(WatchEvent::Disconnected);
             };
             let block = String::from_utf8_lossy(&block);
             let field = |name| block.lines().find_map(|line| line.strip_prefix(name));

@@ -8,7 +8,7 @@ from contextlib import contextmanager, suppress
 from urllib.parse import urlsplit
 
 # TypeScript reads with `POST /batch`.
-WRITE = re.compile(rb"(PUT|PATCH|DELETE) /|POST /(txn|uploads/[^ ]*/complete)")
+WRITE = re.compile(rb"(PUT|PATCH|DELETE) /|POST /(txn|locks/|uploads/[^ ]*/complete)")
 REQUEST = re.compile(rb"[A-Z]+ /\S* HTTP/1\.1\r\n")
 
 

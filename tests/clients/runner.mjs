@@ -4,7 +4,7 @@ import { createInterface } from "node:readline";
 import { Dunlin, UnavailableError } from "../../clients/typescript/dist/index.js";
 
 const CONDITIONS = { absent: { ifMatch: null }, present: { ifMatch: "*" } };
-let db, events;
+let db, events, unlock;
 
 const OPERATIONS = {
   async connect({ urls }) {
@@ -38,6 +38,16 @@ const OPERATIONS = {
   },
   async watch({ prefix }) {
     events = await db.watch(prefix);
+  },
+  async lock({ key }, options) {
+    await new Promise((resolve, reject) => {
+      const hold = () => new Promise((end) => resolve((unlock = () => (end(), held))));
+      const held = db.lock(key, hold, { ...options, ttl: 600_000 });
+      held.catch(reject);
+    });
+  },
+  async unlock() {
+    await unlock();
   },
   async next_event() {
     return (await events.next()).value.type;

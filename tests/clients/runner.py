@@ -21,7 +21,7 @@ async def done(result):
 class Runner:
     """With `Client`, these coroutines never wait."""
 
-    db = events = None
+    db = events = held = None
 
     async def connect(self, urls):
         self.db, self.events = (AsyncClient if IS_ASYNC else Client)(urls), None
@@ -56,6 +56,14 @@ class Runner:
 
     async def watch(self, prefix):
         self.events = self.db.watch(prefix, initial=True)
+
+    async def lock(self, key):
+        block = self.db.lock(key, ttl=600)
+        await done(block.__aenter__() if IS_ASYNC else block.__enter__())
+        self.held = block
+
+    async def unlock(self):
+        await done((self.held.__aexit__ if IS_ASYNC else self.held.__exit__)(None, None, None))
 
     async def next_event(self):
         return (await anext(self.events) if IS_ASYNC else next(self.events)).type

@@ -1,6 +1,7 @@
 """Runs scenarios.json against each client. README.md describes the format, and the protocol of the runners."""
 
 import json
+import os
 import re
 import subprocess
 import sys
@@ -21,7 +22,10 @@ RUNNERS = {
     "python": [sys.executable, HERE / "runner.py", "sync"],
     "asyncio": [sys.executable, HERE / "runner.py", "async"],
     "typescript": ["node", HERE / "runner.mjs"],
+    "rust": [os.environ["DUNLIN_SCENARIO_RUNNER"]],
 }
+# The Rust client has no method for batches.
+MISSING_OPS = {"rust": {"batch_get"}}
 DESCRIPTORS = 1024
 
 Trap = namedtuple("Trap", ["when", "action"])
@@ -43,6 +47,7 @@ def runner(request):
             print(json.dumps(calls), file=process.stdin, flush=True)
             return json.loads(process.stdout.readline())
 
+        send.missing_ops = MISSING_OPS.get(request.param, set())
         yield send
         process.kill()
 
@@ -70,6 +75,8 @@ def test_scenario(cluster, runner, name):
     # Without digits, the id is a folder of its own for the clients.
     unique = uuid.uuid4().hex.translate(str.maketrans("0123456789", "ghijklmnop"))
     steps = json.loads(json.dumps(SCENARIOS[name]).replace("{id}", unique))
+    if any(step["call"]["op"] in runner.missing_ops for step in steps if "call" in step):
+        pytest.skip("the client lacks a call of this scenario")
     with faulty_network(cluster.urls) as network:
         assert runner({"op": "connect", "urls": [node.url for node in network.nodes]}) == [{"value": None}]
         for step in steps:

@@ -58,6 +58,29 @@ const SCENARIOS = {
     await fails(() => db.set("\ud800", 1), URIError);
   },
 
+  async lockHasOneHolderAndReportsItsLoss({ db }) {
+    const key = `strong/lock/${Math.random()}`;
+    const revisions = [];
+    async function hold({ revision }) {
+      revisions.push(revision);
+      await fails(() => db.lock(key, () => {}, { wait: 0 }), "lock_held");
+      return revisions.at(-1) === revision;
+    }
+    equal(await Promise.all(Array.from({ length: 18 }, () => db.lock(key, hold, { ttl: 60_000 }))), Array(18).fill(true));
+    equal(revisions.every((revision, index) => index === 0 || revision > revisions[index - 1]), true);
+    await fails(() => db.lock(key, () => JSON.parse("")), SyntaxError);
+    async function lose({ signal }) {
+      const { expiresAt } = await db.get(key);
+      while (!((await db.get(key)).expiresAt > expiresAt));
+      await db.delete(key);
+      if (!signal.aborted) await new Promise((resolve) => signal.addEventListener("abort", resolve));
+    }
+    await fails(() => db.lock(key, lose, { ttl: 1000, wait: 0 }), "lock_lost");
+    await db.set(key, "data");
+    await fails(() => db.lock(key, () => {}, { ttl: 1 }), "lock_held");
+    await fails(() => db.lock("eventual", () => {}), "not_strong");
+  },
+
   async valuesStayExact({ db }) {
     const big = 2n ** 64n + 1n;
     const odd = JSON.parse('{"__proto__": {"a": 1}, "text": "\\" 12345678901234567890"}');

@@ -1,15 +1,18 @@
 """Moves running clusters between the old and the new binary, as docs/guide/upgrades.md describes."""
 
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 from dev_cluster import wait_until
-from dunlin import Client, errors
+from dunlin import Client, Condition, errors
 
 from dataset import Keys, Policies, Unfinished, create_namespaces, secure
 from features import NEW_FEATURES, SHARED_FEATURES, disable_authentication
 from load import under_load
-from nodes import NEW, OLD, Cluster, Refused
+from nodes import ENVIRONMENT, NEW, OLD, Cluster, Refused
 
 
 class Rollout:
@@ -40,8 +43,21 @@ class Rollout:
         for keys, policies in self._data:
             keys.check(self._db)
             policies.check(self._cluster)
-        with pytest.raises(errors.LockHeld), self._db.lock("strong/lock", wait=0):
-            pass
+        # Nodes of the old binary have no routes for locks, and its clients create the key themselves.
+        with pytest.raises(errors.PreconditionFailed):
+            self._db.put("strong/lock", "rival", only_if=Condition.ABSENT)
+
+
+@contextmanager
+def old_lock(cluster: Cluster) -> Iterator[int]:
+    """Holds a lock with the old binary's command, and yields its revision. Fails if the lock is lost."""
+    script = "echo $DUNLIN_LOCK_REVISION; cat"
+    command = [OLD, "lock", "strong/lock", "--ttl", "60s", "--url", ",".join(cluster.urls), "--", "sh", "-c", script]
+    environment = ENVIRONMENT | {"DUNLIN_TOKEN": cluster.token}
+    with subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
+        yield int(holder.stdout.readline())
+        holder.communicate()
+    assert holder.returncode == 0
 
 
 def cluster_versions(cluster: Cluster) -> set[int]:
@@ -70,7 +86,7 @@ def test_data_survives_upgrade_downgrade_and_new_cluster_version(tmp_path: Path)
         (old_version,) = cluster_versions(cluster)
         with cluster.client() as db:
             rollout = Rollout(cluster, db)
-            with db.lock("strong/lock", ttl=60) as lock:
+            with old_lock(cluster) as revision:
                 rollout.restart_all("up", NEW, check_mixed_binaries)
                 check_features_are_refused(cluster)
                 rollout.restart_all("back", OLD)
@@ -85,9 +101,10 @@ def test_data_survives_upgrade_downgrade_and_new_cluster_version(tmp_path: Path)
                 unfinished.finish(cluster, db)
                 # The stores switch their format at this restart.
                 rollout.restart_all("raised", NEW)
-                assert not lock.lost
+                with pytest.raises(errors.LockHeld), db.lock("strong/lock", wait=0):
+                    pass
             with db.lock("strong/lock", wait=0) as successor:
-                assert successor.revision > lock.revision
+                assert successor.revision > revision
         disable_authentication(cluster)
 
 

@@ -20,7 +20,6 @@ from dev_cluster import Cluster, wait_until
 from proxy import Call, Reply, proxy, refuse_idempotency_keys
 
 from dunlin import AsyncClient, Client, Compare, Condition, Get, Increment, Options, Put, Touch, errors
-from dunlin._waiter import queue_key
 
 
 @pytest.fixture
@@ -158,13 +157,8 @@ def test_increment_and_touch(db: Client, key: str) -> None:
 
 
 def count_waiters(db: Client, key: str) -> int:
-    queue = db.get(queue_key(key.encode()))
-    return len(json.loads(queue.text)) if queue else 0
-
-
-def test_long_lock_key_has_the_same_queue_as_in_rust() -> None:
-    assert queue_key(b"k" * 1011) == b"k" * 1011 + b"#dunlin-queue"
-    assert queue_key(b"k" * 1012) == b"k" * 967 + b"pxOWO8VCDhvPXLCdoZokpntlzCy0Y0_jGuTS3f_gS2I=#dunlin-queue"
+    queues = [entry for entry in db.entries(key[:967]) if entry.key.endswith("#dunlin-queue")]
+    return sum(len(json.loads(queue.text)) for queue in queues)
 
 
 def test_lock_skips_a_crashed_waiter(db: Client, key: str) -> None:

@@ -3,7 +3,7 @@
 /** The fields that may be `undefined`. None of them selects keys or guards a write. */
 const MAY_BE_UNDEFINED = [
   ...["token", "timeout", "retryFor", "signal", "ttl", "contentType", "metadata", "headers", "merge", "r", "w"],
-  ...["reverse", "limit", "onSkipped", "initial", "after", "then", "else", "by"],
+  ...["reverse", "limit", "onSkipped", "initial", "after", "then", "else", "by", "wait"],
 ];
 /** The fields in which `null` has a meaning: an absent key for `ifMatch`, and otherwise the JSON value. */
 const MAY_BE_NULL = ["ifMatch", "value", "eq", "ne", "contains"];

@@ -5,6 +5,7 @@ import type { Schemas } from "./errors.js";
 import { joined, textOf, type Reply } from "./http.js";
 import { parse, parseExact, stringify } from "./json.js";
 import { count, deletePrefix, items } from "./listing.js";
+import { Locks, type Lock, type LockOptions } from "./lock.js";
 import { deleteNamespace, namespaces, setNamespace } from "./namespaces.js";
 import type { NamespaceChanges, NamespaceSettings } from "./namespaces.js";
 import { Nodes } from "./nodes.js";
@@ -42,6 +43,7 @@ const LISTING = ["prefix", "start", "end", "reverse", "limit", "signal"];
 /** A client for one cluster. Only its watches need closing. */
 export class Dunlin {
   #transport: Transport;
+  readonly #locks = new Locks();
 
   /** Takes the URLs of one or more nodes. The client uses the first one until it fails. */
   constructor(urls: string | string[], options: ClientOptions = {}) {
@@ -150,7 +152,8 @@ export class Dunlin {
     // UTF-8 has at most three bytes for each code unit.
     if (3 * body.length > MAX_IDEMPOTENT_BYTES && options.idempotencyKey === undefined) {
       const bytes = (request.body = bytesOf(body));
-      if (bytes.length > MAX_IDEMPOTENT_BYTES && this.#transport.nodes.strongKeys.predict(key) !== false) {
+      const isPlain = options.ifMatch === undefined && this.#transport.nodes.strongKeys.predict(key) === false;
+      if (bytes.length > MAX_IDEMPOTENT_BYTES && !isPlain) {
         // The value is too large for an idempotency key, but an upload applies once too.
         const source = new Blob([bytes as BlobPart]).stream();
         return upload(this.#transport, key, source, { ...options, contentType: request.headers?.["content-type"] });
@@ -248,6 +251,7 @@ export class Dunlin {
       ...request,
       headers: { ...request.headers, "content-type": type },
       body: stringify(patch),
+      idempotency: "automatic",
       read: (reply) => Object.assign(writtenOf(reply), { value: parse<T>(textOf(reply)) }),
     });
   }
@@ -289,6 +293,15 @@ export class Dunlin {
   async transact(transaction: Transaction, options: Repeatable = {}): Promise<TransactionResult> {
     checkFields(options, REPEATABLE);
     return transact(this.#transport, transaction, options);
+  }
+
+  /**
+   * Runs `work` while it holds and renews a lock on a strong key, and returns its result. Waiters are served in order.
+   * Throws `lock_held` when `wait` ends, and `lock_lost` after `work` if another client may have held the lock too.
+   */
+  async lock<T>(key: string, work: (lock: Lock) => T | Promise<T>, options: LockOptions = {}): Promise<T> {
+    checkFields(options, ["ttl", "wait", "signal"]);
+    return this.#locks.hold(this.#transport, key, work, options);
   }
 
   /**
@@ -382,7 +395,19 @@ function writeRequest(method: string, key: string, options: Attributes & Conditi
   const { signal, idempotencyKey } = options;
   const query = { ttl: ttlOf(options.ttl) };
   const headers = headersOf(options);
-  return { method, path: pathOf(key), key, query, headers, effect: "write", idempotencyKey, signal, read: writtenOf };
+  const idempotency = options.ifMatch === undefined ? undefined : "automatic";
+  return {
+    method,
+    path: pathOf(key),
+    key,
+    query,
+    headers,
+    effect: "write",
+    idempotency,
+    idempotencyKey,
+    signal,
+    read: writtenOf,
+  };
 }
 
 function putRequest(key: string, value: unknown, options: Attributes & Conditions & Repeatable): Request<Written> {

@@ -6,7 +6,7 @@ export interface Abortable {
 }
 
 export interface Repeatable extends Abortable {
-  /** Identifies a write, so that a later call with the same key writes nothing. Strong writes get a random one. */
+  /** Identifies a write, so that a later call with the same key writes nothing. Only plain writes of eventual keys get no random one. */
   idempotencyKey?: string;
 }
 

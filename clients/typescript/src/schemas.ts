@@ -6,6 +6,15 @@ export interface components {
       key?: string;
       key_b64?: string;
     };
+    LockLease: {
+      renew_after_ms: number | bigint;
+      revision: number | bigint;
+      ttl_ms: number | bigint;
+      waited_ms: number | bigint;
+    };
+    LockReleased: {
+      released: boolean;
+    };
     Page: {
       count?: number | bigint;
       items?: components["schemas"]["Item"][];
@@ -166,6 +175,8 @@ export interface components {
       | "not_strong"
       | "namespace_not_empty"
       | "locked"
+      | "lock_held"
+      | "lock_lost"
       | "transaction_conflict"
       | "wrong_type"
       | "not_incrementable"

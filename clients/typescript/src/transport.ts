@@ -7,7 +7,7 @@ import { stream } from "./fetch.js";
 import { isOk, NotSent, textOf, type Message, type Reply } from "./http.js";
 import { parseResponse } from "./json.js";
 import type { Nodes } from "./nodes.js";
-import { abortable, pause } from "./waiting.js";
+import { abortable, pause, type Semaphore } from "./waiting.js";
 
 const DEFAULT_TIMEOUT_MS = 2000;
 const DEFAULT_RETRY_FOR_MS = 10_000;
@@ -59,6 +59,12 @@ export interface Request<T> {
   key?: string;
   /** How many timeouts the node may need in sequence. */
   rounds?: number;
+  /** How many milliseconds the node waits on purpose. */
+  wait?: number;
+  /** The only node to try. */
+  url?: string;
+  /** Replaces the client's limit on concurrent requests. `null` means none. */
+  limit?: Semaphore | null;
   /** Whether a success has a `stream` instead of `bytes`. */
   isStream?: boolean;
   /** Overrides the client's options. With a `timeout` of `null`, the route's default applies. */
@@ -106,7 +112,8 @@ export class Transport {
     let lastStart = performance.now() + retryFor;
     const isAutomatic = request.idempotencyKey === undefined;
     let key = request.idempotencyKey ?? (request.idempotency === "automatic" ? automaticKey() : undefined);
-    let undecided = isAutomatic ? request.key : undefined;
+    let undecided = key === undefined ? request.key : undefined;
+    const { limit = nodes.requests } = request;
     let firstSentAt = 0;
     let doubt: DunlinError | undefined;
     let lastOfNode: UnavailableError | undefined;
@@ -124,9 +131,9 @@ export class Transport {
         if (nodes.clusterId === undefined) await abortable(nodes.discover(), signal);
         const { token } = this.#options;
         const common = this.#commonHeaders(typeof token === "function" ? await callToken(token, signal) : token);
-        if (!nodes.requests.tryAcquire()) lastStart = await this.#awaitPermit(lastStart, retryFor, signal);
+        if (limit && !limit.tryAcquire()) lastStart = await this.#awaitPermit(limit, lastStart, retryFor, signal);
         hasPermit = true;
-        url = nodes.current;
+        url = request.url ?? nodes.current;
         if (undecided !== undefined) {
           const isStrong = nodes.strongKeys.predict(undecided) ?? (await this.#isStrong(url, request, common));
           if (isStrong) key = automaticKey();
@@ -143,7 +150,7 @@ export class Transport {
       } catch (error) {
         failure = error;
       } finally {
-        if (hasPermit) nodes.requests.release();
+        if (hasPermit) limit?.release();
       }
       const isRepeatable = effect !== "write" || key !== undefined;
       if (failure instanceof DunlinError) {
@@ -183,16 +190,16 @@ export class Transport {
   }
 
   /** Returns the new deadline. The time behind other calls does not count while the cluster serves those. */
-  async #awaitPermit(lastStart: number, retryFor: number, signal?: AbortSignal): Promise<number> {
+  async #awaitPermit(limit: Semaphore, lastStart: number, retryFor: number, signal?: AbortSignal): Promise<number> {
     const { nodes } = this;
     const queuedAt = performance.now();
-    await nodes.requests.wait(signal);
+    await limit.wait(signal);
     const now = performance.now();
     const patience = Math.max(retryFor, (this.#options.timeout ?? DEFAULT_TIMEOUT_MS) + GRACE_MS);
     if (now < Math.max(queuedAt, nodes.respondedAt) + patience) {
       return lastStart + Math.max(0, nodes.respondedAt - queuedAt);
     }
-    nodes.requests.release();
+    limit.release();
     throw new UnavailableError("unreachable", "no node has responded to the calls before this one");
   }
 
@@ -236,7 +243,7 @@ export class Transport {
       method,
       headers,
       body,
-      timeout: timeout * (request.rounds ?? 1) + GRACE_MS + uploading,
+      timeout: timeout * (request.rounds ?? 1) + GRACE_MS + uploading + (request.wait ?? 0),
       signal,
     };
     try {

@@ -1,20 +1,19 @@
-//! Creates, renews and deletes the key of a lock. Mutual exclusion depends only on this key.
-//!
-//! Each request uses no other key. A transaction on several keys would lock the key, and would delay the holder's
-//! renewals if its coordinator failed.
+//! The requests of one holder of a lock, and the timing of its renewals.
 
-use crate::operation::{delete, get, if_revision, put_lock, touch};
-use crate::request::InvalidResponse;
-use crate::{Cluster, RequestError};
-use dunlin_api::{Txn, TxnResults};
+use crate::operation::base64;
+use crate::request::Request;
+use crate::request_error::Problem;
+use crate::{Cluster, InDoubt, RequestError, RetryPolicy};
+use dunlin_api::{AcquireLock, LockLease, ReleaseLock, RenewLock};
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use hyper::{Method, StatusCode};
+use serde::Serialize;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-/// A lease is renewed this many times per TTL. It counts as lost one such interval before it can expire, which leaves
-/// its holder time to stop.
-const RENEWALS_PER_TTL: u32 = 5;
+/// How long one request waits for the lock. A longer wait would hide a node that hangs.
+const WAIT_PER_REQUEST: Duration = Duration::from_secs(2);
 
 /// While a renewal is overdue, this many attempts start per renewal interval, each on the next node.
 const ATTEMPTS_PER_INTERVAL: u32 = 4;
@@ -22,87 +21,129 @@ const ATTEMPTS_PER_INTERVAL: u32 = 4;
 /// The shortest time between two attempts to renew a lease.
 const MIN_INTERVAL: Duration = Duration::from_millis(200);
 
-/// How long the failure of one node can block the writes of a key. Every lease is long enough to outlast it.
-const FAILOVER_TIME: Duration = Duration::from_secs(3);
-
-/// The key of a lock, and the value that identifies this client.
+/// The key of a lock, and the text that identifies this client.
 #[derive(Debug, Clone)]
-pub(super) struct Lease {
+pub(super) struct Holder {
     cluster: Cluster,
     key: Vec<u8>,
-    holder: String,
-    /// The TTL of the key.
-    duration: Duration,
-    /// The time between renewals.
-    pub(super) interval: Duration,
+    name: String,
+    ttl: Duration,
 }
 
-impl Lease {
-    pub(super) fn new(cluster: Cluster, key: &[u8], ttl: Duration) -> Lease {
-        let interval = (ttl / RENEWALS_PER_TTL).max(MIN_INTERVAL);
-        let holder = format!("{:032x}", rand::random::<u128>());
-        let duration = ttl.max(FAILOVER_TIME + 2 * interval);
-        Lease { cluster, key: key.into(), holder, duration, interval }
+/// A granted lease, in the time of this process.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Lease {
+    pub(super) revision: u64,
+    /// The time between renewals.
+    pub(super) interval: Duration,
+    renew_at: Instant,
+    /// When the lease counts as lost. That is one interval before it can expire, which leaves its holder time to stop.
+    pub(super) deadline: Instant,
+}
+
+impl Holder {
+    pub(super) fn new(cluster: &Cluster, key: &[u8], ttl: Duration) -> Holder {
+        // All requests of a lock are safe to repeat.
+        let cluster = cluster.with_retry_policy(RetryPolicy { in_doubt: InDoubt::Retry, ..cluster.retry_policy() });
+        Holder { cluster, key: key.into(), name: format!("{:032x}", rand::random::<u128>()), ttl }
     }
 
-    /// Creates the key unless another client holds it. Returns its revision, and the start of the lease.
-    pub(super) async fn take(&self) -> Result<Option<(u64, Instant)>, RequestError> {
-        let sent_at = Instant::now();
-        let create = if_revision(&self.key, 0, put_lock(&self.key, &self.holder, self.duration));
-        let TxnResults { succeeded, mut results } =
-            self.cluster.execute(&Txn { otherwise: vec![get(&self.key)], ..create }).await?;
-        // The key has this holder if an attempt with an unknown outcome has taken effect.
-        let own = results.pop().filter(|result| succeeded || result.value.as_ref() == Some(&self.holder));
-        let Some(own) = own else { return Ok(None) };
-        let revision = own.revision.ok_or(InvalidResponse::Field("revision"))?;
-        if succeeded && sent_at.elapsed() < self.interval {
-            return Ok(Some((revision, sent_at)));
+    /// Waits for the lock. After a failure, the holder can still have the lock or a place in its queue.
+    pub(super) async fn acquire(&self) -> Result<Lease, RequestError> {
+        let policy = self.cluster.retry_policy();
+        let attempt_timeout = policy.attempt_timeout.saturating_add(WAIT_PER_REQUEST);
+        let cluster = self.cluster.with_retry_policy(RetryPolicy { attempt_timeout, ..policy });
+        let body = AcquireLock {
+            key: None,
+            key_b64: base64(&self.key),
+            holder: self.name.clone(),
+            ttl: Some(self.ttl.into()),
+            wait: Some(WAIT_PER_REQUEST.into()),
+            keep_place: true,
+        };
+        let started = Instant::now();
+        loop {
+            let sent_at = Instant::now();
+            // For a read, a 409 is a result.
+            let response = cluster.send(request("acquire", &body).read_only()).await?;
+            if response.status.is_success() {
+                let lease = Lease::new(response.parse()?, sent_at);
+                // After a slow response, the next request renews the lease.
+                if Instant::now() + 2 * lease.interval < lease.deadline {
+                    return Ok(lease);
+                }
+            } else if response.status != StatusCode::CONFLICT {
+                return Err(RequestError::Refused(Problem::parse(&response)));
+            } else if let Some(problem) = response.problem().filter(|problem| problem.retryable == Some(false))
+                && started.elapsed() >= self.ttl
+            {
+                return Err(RequestError::invalid_argument(&problem.detail));
+            }
         }
-        let start = self.renew(self.cluster.clone(), revision).await?;
-        Ok(start.filter(|start| Instant::now() < self.deadline(*start)).map(|start| (revision, start)))
-    }
-
-    /// Returns when a lease that started at `start` counts as lost.
-    pub(super) fn deadline(&self, start: Instant) -> Instant {
-        start + (self.duration - self.interval)
     }
 
     /// Renews the lease until it is lost, and publishes each new deadline. An attempt does not wait for earlier ones,
     /// because their nodes may hang.
-    pub(super) async fn keep(self, revision: u64, mut start: Instant, deadline: watch::Sender<Instant>) {
+    pub(super) async fn keep(self, mut lease: Lease, deadline: watch::Sender<Instant>) {
         let mut attempts = FuturesUnordered::new();
         let mut turn = 0;
-        let mut retry_at = start;
+        let mut retry_at = lease.renew_at;
         loop {
             tokio::select! {
                 biased;
-                () = sleep_until(self.deadline(start)) => return,
+                () = sleep_until(lease.deadline) => return,
                 Some(result) = attempts.next() => match result {
-                    Ok(Some(renewed_at)) => {
-                        start = start.max(renewed_at);
-                        deadline.send_replace(self.deadline(start));
+                    Ok(Some(renewed @ Lease { revision, .. })) if revision == lease.revision => {
+                        lease = std::cmp::max_by_key(lease, renewed, |lease| lease.deadline);
+                        deadline.send_replace(lease.deadline);
                     }
-                    Ok(None) => return,
+                    Ok(_) => return,
                     Err(_) => {}
                 },
-                () = sleep_until(retry_at.max(start + self.interval)) => {
-                    attempts.push(self.renew(self.cluster.preferring(turn).without_retries(), revision));
+                () = sleep_until(retry_at.max(lease.renew_at)) => {
+                    attempts.push(self.renew(self.cluster.preferring(turn).without_retries()));
                     turn += 1;
-                    retry_at = Instant::now() + (self.interval / ATTEMPTS_PER_INTERVAL).max(MIN_INTERVAL);
+                    retry_at = Instant::now() + (lease.interval / ATTEMPTS_PER_INTERVAL).max(MIN_INTERVAL);
                 }
             }
         }
     }
 
-    /// Deletes the key if it still has this revision.
-    pub(super) async fn release(&self, revision: u64) -> Result<(), RequestError> {
-        self.cluster.execute(&if_revision(&self.key, revision, delete(&self.key))).await.map(drop)
+    pub(super) async fn release(&self) -> Result<(), RequestError> {
+        self.cluster.send(self.release_request()).await.map(drop)
     }
 
-    /// Returns the new start of the lease, or `None` if the key no longer has this revision.
-    async fn renew(&self, cluster: Cluster, revision: u64) -> Result<Option<Instant>, RequestError> {
-        let sent_at = Instant::now();
-        let outcome = cluster.execute(&if_revision(&self.key, revision, touch(&self.key, self.duration))).await?;
-        Ok(outcome.succeeded.then_some(sent_at))
+    /// Undoes an acquisition that has failed or was canceled. If this fails too, the lock or the place expires.
+    pub(super) async fn give_up(&self) {
+        _ = self.cluster.without_retries().send(self.release_request()).await;
     }
+
+    fn release_request(&self) -> Request {
+        request("release", &ReleaseLock { key: None, key_b64: base64(&self.key), holder: self.name.clone() })
+    }
+
+    /// Returns `None` if the lock is lost.
+    async fn renew(&self, cluster: Cluster) -> Result<Option<Lease>, RequestError> {
+        let ttl = Some(self.ttl.into());
+        let body = RenewLock { key: None, key_b64: base64(&self.key), holder: self.name.clone(), ttl };
+        let sent_at = Instant::now();
+        match cluster.send(request("renew", &body)).await {
+            Ok(response) => Ok(Some(Lease::new(response.parse()?, sent_at))),
+            Err(RequestError::Refused(problem)) if problem.code == "lock_lost" => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+impl Lease {
+    fn new(granted: LockLease, sent_at: Instant) -> Lease {
+        let start = sent_at + Duration::from_millis(granted.waited_ms);
+        let interval = Duration::from_millis(granted.renew_after_ms);
+        let deadline = start + Duration::from_millis(granted.ttl_ms).saturating_sub(interval);
+        Lease { revision: granted.revision, interval, renew_at: start + interval, deadline }
+    }
+}
+
+fn request(action: &str, body: &impl Serialize) -> Request {
+    Request::raw(Method::POST, format!("/locks/{action}")).json(body)
 }

@@ -1,17 +1,11 @@
 //! A lock with a lease, on a strong key.
 
-use super::lease::Lease;
-use super::waiter::Waiter;
-use crate::{Cluster, InDoubt, RequestError, RetryPolicy};
-use futures_util::TryFutureExt;
-use hyper::StatusCode;
+use super::lease::{Holder, Lease};
+use crate::{Cluster, RequestError};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep};
-
-/// The pause between attempts while an exclusive transaction makes the key read-only.
-const RETRY_DELAY: Duration = Duration::from_millis(100);
+use tokio::time::Instant;
 
 /// A held lock. A background task renews it until it is released or dropped; a dropped lock expires after its TTL.
 ///
@@ -19,8 +13,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// fencing token, and let that reject lower tokens than it has seen.
 #[derive(Debug)]
 pub struct Lock {
+    holder: Holder,
     lease: Lease,
-    revision: u64,
     renewal: JoinHandle<()>,
     deadline: watch::Receiver<Instant>,
 }
@@ -48,39 +42,24 @@ impl Lock {
         if ttl < Duration::from_millis(1) {
             return Err(RequestError::invalid_argument("the ttl of a lock must be at least 1 ms").into());
         }
-        // All requests of a lock are safe to repeat.
-        let cluster = cluster.with_retry_policy(RetryPolicy { in_doubt: InDoubt::Retry, ..cluster.retry_policy() });
-        let lease = Lease::new(cluster.clone(), key, ttl);
-        let mut waiter = Waiter::new(&cluster, key, ttl);
+        let holder = Holder::new(cluster, key, ttl);
         let result = tokio::select! {
-            lock = Self::take_in_turn(lease, &mut waiter) => lock.map_err(E::from),
+            lease = holder.acquire() => lease.map_err(E::from),
             error = cancelled => Err(error),
         };
-        waiter.leave().await;
-        result
-    }
-
-    async fn take_in_turn(lease: Lease, waiter: &mut Waiter<'_>) -> Result<Lock, RequestError> {
-        let mut taken = if waiter.has_rivals().await { Ok(None) } else { lease.take().await };
-        loop {
-            match taken {
-                Ok(Some((revision, start))) => {
-                    let (sender, deadline) = watch::channel(lease.deadline(start));
-                    let renewal = tokio::spawn(lease.clone().keep(revision, start, sender));
-                    return Ok(Lock { lease, revision, renewal, deadline });
-                }
-                Ok(None) => {}
-                Err(RequestError::Refused(problem)) if problem.status == StatusCode::LOCKED => sleep(RETRY_DELAY).await,
-                Err(error) => return Err(error),
-            }
-            taken = waiter.await_turn().and_then(|()| lease.take()).await;
+        if result.is_err() {
+            holder.give_up().await;
         }
+        let lease = result?;
+        let (sender, deadline) = watch::channel(lease.deadline);
+        let renewal = tokio::spawn(holder.clone().keep(lease, sender));
+        Ok(Lock { holder, lease, renewal, deadline })
     }
 
     /// Returns the fencing token. It is higher than that of every earlier holder, and is the revision of the key for as
     /// long as the lock is held.
     pub fn revision(&self) -> u64 {
-        self.revision
+        self.lease.revision
     }
 
     /// Completes once the key was deleted or overwritten, or could not be renewed. In the last case, no other client can
@@ -103,7 +82,7 @@ impl Lock {
     /// Releases the lock, unless another client holds it by now. After an error, it expires.
     pub async fn release(self) -> Result<(), RequestError> {
         self.renewal.abort();
-        self.lease.release(self.revision).await
+        self.holder.release().await
     }
 }
 

@@ -3,9 +3,7 @@
 mod lease;
 mod lock;
 mod one_shot;
-mod queue;
 mod transaction;
-mod waiter;
 
 pub use lock::Lock;
 pub use one_shot::OneShot;

@@ -178,8 +178,10 @@ fn change_with_an_unknown_outcome_is_not_applied_again() {
     static WRITES: AtomicUsize = AtomicUsize::new(0);
     let server = FakeServer::start(|line| {
         if line.starts_with("PUT") {
-            WRITES.fetch_add(1, Ordering::Relaxed);
-            response(502, "", "")
+            match WRITES.fetch_add(1, Ordering::Relaxed) {
+                0 => response(400, NODE, r#"{"code": "parameter_invalid", "parameter": "Idempotency-Key"}"#),
+                _ => response(502, "", ""),
+            }
         } else if !line.contains("/commit") {
             response(200, KEY, r#"{"id": "t", "depth": 1}"#)
         } else {
@@ -194,7 +196,7 @@ fn change_with_an_unknown_outcome_is_not_applied_again() {
     let cluster = connect(&runtime, &server.url);
     runtime.block_on(async {
         assert!(matches!(cluster.update(b"k", |_| "v").await, Err(RequestError::OutcomeUnknown(_))));
-        assert_eq!(WRITES.load(Ordering::Relaxed), 1);
+        assert_eq!(WRITES.load(Ordering::Relaxed), 2, "one refusal, and one write without the key");
 
         let options = TransactionOptions::default();
         let result = Transaction::run(&cluster, &options, async |transaction| transaction.delete(b"k").await).await;

@@ -34,7 +34,7 @@ fn watch_continues_at_another_node_after_a_kill() {
                 }
                 WatchEvent::Delete { key } => _ = keys.remove(&key[..]),
                 WatchEvent::Reset => keys.clear(),
-                WatchEvent::Synced => {}
+                WatchEvent::Synced | WatchEvent::Disconnected => {}
             }
         }
     };

@@ -112,7 +112,7 @@ async fn apply_events(mut watch: Watch, copy: latest::Sender<(Contents, usize)>)
                 *contents = Contents::new();
                 *resets += 1;
             }
-            WatchEvent::Synced => {}
+            WatchEvent::Synced | WatchEvent::Disconnected => {}
         });
     }
 }

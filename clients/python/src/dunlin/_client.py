@@ -176,8 +176,8 @@ class Client(Connection):
     ) -> Entry:
         """Changes a part of a JSON value of up to 1 MiB, and returns the new value.
 
-        Raises `NotFound`, `SiblingsFound` or `PatchFailed` if the patch does not apply. A patch with an unknown outcome
-        is repeated only on a strong key or with an `idempotency_key`, and applies once.
+        Raises `NotFound`, `SiblingsFound` or `PatchFailed` if the patch does not apply. If a node fails, the patch
+        continues at another one, and applies once.
 
         patch: a dict with the members to set, and `None` for those to remove; or a list of JSON Patch operations.
         ttl: the new time to live. By default, the value keeps its expiry.
@@ -268,8 +268,8 @@ class Client(Connection):
         """Reads a key, calls `change` with its zero or more values, and writes the result if the key is unchanged.
 
         After a concurrent write it starts again, so `change` may run several times. It raises `PreconditionFailed`
-        after six times `retry_for`. It holds all siblings in memory, also those above 1 MiB. It repeats a write with
-        an unknown outcome only on a strong key, where that is safe, and ignores `repeat_writes`.
+        after six times `retry_for`. It holds all siblings in memory, also those above 1 MiB. If a node fails, its write
+        continues at another one and applies once, regardless of `repeat_writes`.
 
         The value keeps the content type, metadata and headers of the newest sibling, and the latest expiry of all
         siblings (none if one has none). To change them, return a `Sibling`. A `str` for a value with a
@@ -578,14 +578,12 @@ class Client(Connection):
         session = self._sessions.current()
         try:
             with session.waiting(lock):
-                while (pause := self._run(lock._try_acquire(), is_limited=False)) is not None:
-                    time.sleep(pause)
+                self._run(lock._acquire(), is_limited=False)
         except BaseException:
             self._drive(lock._give_up(), is_limited=False)
             raise
         try:
             with session.renewing(lock):
-                self._drive(lock._waiter.leave(), is_limited=False)
                 yield lock
         except BaseException as error:
             self._drive(lock._release(error), is_limited=False)

@@ -134,8 +134,8 @@ class Session:
             yield
             return
         semaphore = self._waiters.setdefault(lock._key, threading.Semaphore(MAX_QUEUED_WAITERS))
-        if not semaphore.acquire(timeout=min(lock._waiter.remaining(), threading.TIMEOUT_MAX)):
-            raise lock._waiter.timeout_error()
+        if not semaphore.acquire(timeout=min(lock._remaining(), threading.TIMEOUT_MAX)):
+            raise lock._timeout_error()
         try:
             yield
         finally:
@@ -227,9 +227,9 @@ class AsyncSession:
         semaphore = self._waiters.setdefault(lock._key, asyncio.Semaphore(MAX_QUEUED_WAITERS))
         try:
             # A timeout of 0 would fail even if the semaphore is free.
-            await asyncio.wait_for(semaphore.acquire(), lock._waiter.remaining() if semaphore.locked() else None)
+            await asyncio.wait_for(semaphore.acquire(), lock._remaining() if semaphore.locked() else None)
         except asyncio.TimeoutError:
-            raise lock._waiter.timeout_error() from None
+            raise lock._timeout_error() from None
         try:
             yield
         finally:

@@ -120,7 +120,7 @@ class Request:
     """Whether the client checks the origin of the response. Otherwise the sender does."""
     idempotency_key: IdempotencyKey | None = None
     protects_strong_key: bool = False
-    """Whether the write gets an idempotency key if `key` is strong."""
+    """Whether the write gets an idempotency key if it is conditional, or if `key` is strong."""
     fails_fast: bool = False
     """Whether the first failure is final if nothing was written, because the caller has a faster alternative."""
 
@@ -135,6 +135,11 @@ class Request:
     def applies_once(self) -> bool:
         """Whether a repeat writes nothing and returns the first outcome."""
         return self.idempotency_key is not None and self.idempotency_key.is_recent()
+
+    @property
+    def is_conditional(self) -> bool:
+        """Whether the effect of a write depends on the current value."""
+        return self.method == "PATCH" or "if-match" in self.headers or "if-none-match" in self.headers
 
     @property
     def is_in_transaction(self) -> bool:
@@ -440,9 +445,9 @@ def _rotated(items: list[str], turn: int) -> list[str]:
 
 
 def _send_protected(attempt: Attempt, nodes: Nodes) -> Steps[Outcome]:
-    """Adds an idempotency key to a write if its key is strong, and sends it."""
+    """Adds an idempotency key to a write if it is conditional or its key is strong, and sends it."""
     request, key = attempt.request, attempt.request.key or b""
-    if nodes.strong_keys.predict(key) is None:
+    if not request.is_conditional and nodes.strong_keys.predict(key) is None:
         # This read needs no quorum and returns no value. A strong key refuses its parameters.
         path = request.path.partition("?")[0] + "?r=1&sloppy=true"
         question = Request("GET", path, request.timeout, {"if-none-match": "*"}, key=key)
@@ -456,7 +461,7 @@ def _send_protected(attempt: Attempt, nodes: Nodes) -> Steps[Outcome]:
         _record_kind(question, answer, nodes)
         attempt.after = 0.0
     request.protects_strong_key = False
-    if nodes.strong_keys.predict(key):
+    if request.is_conditional or nodes.strong_keys.predict(key):
         request.idempotency_key = nodes.automatic_keys.generate(key)
     return (yield from nodes.send(attempt))
 

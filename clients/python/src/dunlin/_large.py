@@ -97,7 +97,9 @@ class Uploads:
         if size <= MAX_VALUE_BYTES or operations.idempotency_key is not None or not operations.protects_strong_keys:
             return False
         # The value is too large for an idempotency key, but an upload applies once too.
-        return operations.protects_all_keys or operations.nodes.strong_keys.predict(key_bytes(put.key)) is not False
+        if operations.protects_all_keys or put.only_if is not None:
+            return True
+        return operations.nodes.strong_keys.predict(key_bytes(put.key)) is not False
 
     def put_file(self, file: BinaryIO, put: Put) -> Steps[Written]:
         """Writes the rest of `file`, with the key, attributes and conditions of `put`. A failure aborts the upload."""

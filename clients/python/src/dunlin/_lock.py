@@ -1,8 +1,10 @@
-"""Locks, as generators of HTTP requests. The protocol is that of the Rust client (src/client/strong/)."""
+"""Locks, as generators of HTTP requests. The nodes order the waiters, and the client keeps the time."""
 
 from __future__ import annotations
 
+import base64
 import itertools
+import json
 import math
 import time
 import uuid
@@ -12,27 +14,20 @@ from contextvars import ContextVar
 from dataclasses import replace
 
 from . import errors
-from ._delivery import Options, Steps
+from ._delivery import Options, Response, Steps
 from ._operations import Operations
 from ._process import current_process
-from ._translation import MIN_DURATION_SECONDS, seconds_of
-from ._waiter import LOCK_TYPE, Waiter
-from .values import Compare, Delete, Get, Put, Touch, Ttl, key_bytes, shown_key
+from ._translation import MIN_DURATION_SECONDS, milliseconds, seconds_of
+from .values import Ttl, key_bytes, shown_key
 
-RENEWALS_PER_TTL = 5
-"""How often a lock is renewed within its time to live."""
+WAIT_PER_REQUEST_SECONDS = 2.0
+"""How long one request waits for the lock. A longer wait would hide a node that hangs."""
 
 ATTEMPTS_PER_INTERVAL = 4
 """While a renewal is overdue, this many attempts start per renewal interval, each on the next node."""
 
 MIN_INTERVAL_SECONDS = 0.2
 """The shortest time between two attempts to renew a lock."""
-
-FAILOVER_SECONDS = 3.0
-"""How long the failure of one node can block the writes of a key. Every lease is long enough to outlast it."""
-
-RETRY_SECONDS = 0.1
-"""The pause between attempts while an exclusive transaction makes the key read-only."""
 
 
 class Lock:
@@ -47,12 +42,13 @@ class Lock:
         # All requests of a lock are safe to repeat. It holds no data of the caller, to which a quorum would apply.
         self._operations = outside.with_options(r=None, w=None, sloppy=None, repeat_writes=True)
         self._key, self._holder = key_bytes(key), uuid.uuid4().hex
-        self._waiter = Waiter(self._operations, self._key, ttl, wait)
-        self._interval = max(seconds_of(ttl) / RENEWALS_PER_TTL, MIN_INTERVAL_SECONDS)
-        self._lease = max(seconds_of(ttl), FAILOVER_SECONDS + 2 * self._interval)
+        self._ttl = milliseconds(ttl)
+        self._give_up_at = math.inf if wait is None else time.monotonic() + seconds_of(wait)
+        self._refuse_data_at = time.monotonic() + seconds_of(ttl if wait is None else wait)
+        self._interval, self._lease = 0.0, 0.0
         self._renewed_at, self._has_ended = -math.inf, False
         self._process = current_process()
-        self._may_hold_key = False
+        self._has_asked = False
         self.revision = 0
         """The fencing token. It is higher than that of every earlier holder, and renewals do not change it."""
 
@@ -63,35 +59,31 @@ class Lock:
             return True
         return self._has_ended or time.monotonic() >= self._renewed_at + self._lease
 
-    def _try_acquire(self) -> Steps[float | None]:
-        """Returns `None` if the lock was acquired, and otherwise the seconds to wait before the next attempt."""
-        with suppress(errors.Locked):
-            if (yield from self._waiter.has_rivals()):
-                yield from self._waiter.await_turn()
-            while not (yield from self._take()):
-                self._waiter.check_time()
-                yield from self._waiter.await_turn()
-            return None
-        self._waiter.check_time()
-        return RETRY_SECONDS
+    def _remaining(self) -> float:
+        """Returns the seconds until the waiting time ends."""
+        return max(0.0, self._give_up_at - time.monotonic())
 
-    def _take(self) -> Steps[bool]:
-        """Creates the key unless another client holds it."""
-        sent_at, create = time.monotonic(), Put(self._key, self._holder, content_type=LOCK_TYPE, ttl=self._lease)
-        self._may_hold_key = True
-        succeeded, result = yield from self._operations.execute(create, if_revision=0, otherwise=Get(self._key))
-        # The key has this holder if an attempt with an unknown outcome has taken effect.
-        if not succeeded and result.get("value") != self._holder:
-            self._may_hold_key = False
-            if result["status"] == 200:
-                self._waiter.check_expiry(result.get("expires_at"))
-            return False
-        self.revision = result["revision"]
-        if not succeeded or time.monotonic() >= sent_at + self._interval:
-            sent_at = time.monotonic()
-            succeeded, _ = yield from self._operations.execute(Touch(self._key, self._lease), if_revision=self.revision)
-        self._renewed_at = sent_at
-        return succeeded and not self.lost
+    def _timeout_error(self) -> errors.LockHeld:
+        return errors.LockHeld(f"another client holds the lock {shown_key(self._key)}")
+
+    def _acquire(self) -> Steps[None]:
+        """Waits for the lock. After a failure, this holder can still have it, or a place in its queue."""
+        self._has_asked = True
+        # After a slow response, the next request renews the lease.
+        while time.monotonic() + 2 * self._interval >= self._renewed_at + self._lease:
+            sent_at, wait = time.monotonic(), min(self._remaining(), WAIT_PER_REQUEST_SECONDS)
+            fields = {"ttl": self._ttl, "wait": f"{math.ceil(1000 * wait)}ms", "keep_place": True}
+            try:
+                lease = (yield from self._send(self._operations, "acquire", fields, wait)).json()
+            except errors.LockHeld as error:
+                if not error.members.get("retryable") and time.monotonic() >= self._refuse_data_at:
+                    raise errors.LockHeld(f"cannot lock {shown_key(self._key)}: {error}") from None
+                if not self._remaining():
+                    raise self._timeout_error() from None
+                continue
+            self.revision = lease["revision"]
+            self._interval, self._lease = lease["renew_after_ms"] / 1000, lease["ttl_ms"] / 1000
+            self._renewed_at = sent_at + lease["waited_ms"] / 1000
 
     def _start_renewals(self, start: Callable[[Steps[None]], None]) -> Iterator[float]:
         """Passes each renewal to `start` when it is due, and yields the seconds to wait, until the lock is lost.
@@ -110,20 +102,21 @@ class Lock:
         sent_at, operations = time.monotonic(), replace(self._operations, options=Options(retry_for=0.0), preferred=url)
         # `lost` reports a failure that lasts for the whole lease.
         with suppress(errors.DunlinError):
-            succeeded, _ = yield from operations.execute(Touch(self._key, self._lease), if_revision=self.revision)
-            if succeeded and not self.lost:
+            try:
+                revision = (yield from self._send(operations, "renew", {"ttl": self._ttl})).json()["revision"]
+            except errors.LockLost:
+                revision = None
+            if revision == self.revision and not self.lost:
                 self._renewed_at = max(self._renewed_at, sent_at)
             else:
                 self._has_ended = True
 
     def _give_up(self) -> Steps[None]:
         """Undoes an acquisition that has failed or was interrupted."""
-        if self._may_hold_key:
-            # If this fails, the lock expires.
+        if self._has_asked:
+            # If this fails, the lock or the place in its queue expires.
             with suppress(errors.DunlinError):
-                once = self._operations.with_options(retry_for=0.0)
-                yield from once.txn([Compare(self._key, value=self._holder)], [Delete(self._key)], [])
-        yield from self._waiter.leave()
+                yield from self._send(self._operations.with_options(retry_for=0.0), "release", {})
 
     def _release(self, cause: BaseException | None) -> Steps[None]:
         """Ends the block, which has raised `cause`. `LockLost` never replaces a cancellation or an exit."""
@@ -138,11 +131,15 @@ class Lock:
         """Deletes the key. Returns whether this holder is known to have lost it before."""
         # If this fails, the lock expires.
         with suppress(errors.DunlinError):
-            try:
-                once = self._operations.with_options(repeat_writes=False)
-                succeeded, _ = yield from once.execute(Delete(self._key), if_revision=self.revision)
-                return not succeeded
-            except errors.OutcomeUnknown:
-                # The first attempt may have deleted the key, so a false comparison does not mean that it was lost.
-                yield from self._operations.execute(Delete(self._key), if_revision=self.revision)
+            response = yield from self._send(self._operations, "release", {})
+            # An earlier attempt may have deleted the key.
+            return not response.json()["released"] and not response.is_repeat
         return False
+
+    def _send(
+        self, operations: Operations, action: str, fields: dict[str, object], wait: float = 0.0
+    ) -> Steps[Response]:
+        body = json.dumps({"key_b64": base64.b64encode(self._key).decode(), "holder": self._holder, **fields}).encode()
+        # The request may take its usual timeout after the wait.
+        rounds = 1 + math.ceil(wait / operations.options.timeout)
+        return operations.send("POST", f"/locks/{action}", body=body, writes=action == "release", rounds=rounds)

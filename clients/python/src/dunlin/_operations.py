@@ -185,9 +185,9 @@ class Operations:
     idempotency_key: IdempotencyKey | None = None
     """The idempotency key of the one write that these operations are for."""
     protects_strong_keys: bool = True
-    """Whether a put, patch or delete of a strong key gets an idempotency key automatically."""
+    """Whether a conditional write, a patch or a write of a strong key gets an idempotency key automatically."""
     protects_all_keys: bool = False
-    """Whether that also applies to eventual keys, and to batches."""
+    """Whether that also applies to plain writes of eventual keys, and to batches."""
 
     def with_options(self, **changes: Any) -> Operations:
         """Returns the operations with different options."""

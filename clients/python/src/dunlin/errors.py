@@ -165,11 +165,11 @@ class Locked(DunlinError, code="locked"):
     """An exclusive transaction has made the key read-only. Nothing was written."""
 
 
-class LockHeld(DunlinError):
+class LockHeld(DunlinError, code="lock_held"):
     """Another client held a lock for the whole waiting time."""
 
 
-class LockLost(DunlinError):
+class LockLost(DunlinError, code="lock_lost"):
     """A lock expired or was deleted before its block ended, so another client may have held it too."""
 
 
