@@ -7,6 +7,7 @@ with Client("http://127.0.0.1:8101") as db:
 
 from . import errors
 from ._async_client import AsyncClient
+from ._changes import Change, ChangedValue, ChangePage
 from ._client import Client
 from ._delivery import Options
 from ._lock import Lock
@@ -35,6 +36,9 @@ from .values import (
 
 __all__ = [
     "AsyncClient",
+    "Change",
+    "ChangePage",
+    "ChangedValue",
     "Client",
     "Compare",
     "Condition",

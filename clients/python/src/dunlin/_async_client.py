@@ -11,6 +11,7 @@ from types import EllipsisType
 from typing import Any, BinaryIO, Literal, TypeVar, cast, overload
 
 from ._blocks import check_finished
+from ._changes import Change, ChangePage, ChangeReader, Since
 from ._concurrency import AsyncSession, AsyncSessions, PoolSettings
 from ._connection import GRACE_SECONDS, POLL_SECONDS, Connection
 from ._delivery import Attempt, ConnectionFailure, Outcome, Steps
@@ -507,6 +508,48 @@ class AsyncClient(Connection):
                 watch.ended(ConnectionFailure(error.sent, str(error)))
             finally:
                 http.close()
+
+    async def changes(
+        self,
+        prefix: str | bytes = "",
+        *,
+        key: str | bytes | EllipsisType = ...,
+        cursor: str | None = None,
+        since: Since | None = None,
+        follow: bool = False,
+        page_size: int = 100,
+    ) -> AsyncIterator[Change]:
+        """Yields every committed write of the keys with a prefix, or of one `key`, in a namespace with a history.
+
+        The changes of one key are in commit order. Raises `HistoryGone` instead of skipping changes that have expired.
+
+        cursor: the `next` of a page from `change_pages` with the same prefix or key. It overrides `since`.
+        since: a time, or "now" for the start of the iteration. The default is the oldest change that is retained.
+        follow: whether to wait for further changes instead of ending. After the first page, retries have no limit.
+        page_size: the maximum number of changes per request, up to 1,000.
+        """
+        pages = self.change_pages(prefix, key=key, cursor=cursor, since=since, follow=follow, page_size=page_size)
+        async for page in pages:
+            for change in page.changes:
+                yield change
+
+    async def change_pages(
+        self,
+        prefix: str | bytes = "",
+        *,
+        key: str | bytes | EllipsisType = ...,
+        cursor: str | None = None,
+        since: Since | None = None,
+        follow: bool = False,
+        page_size: int = 100,
+    ) -> AsyncIterator[ChangePage]:
+        """Yields the same changes as `changes` in pages, each with the cursor that follows it.
+
+        The first page never waits. Any page can be empty, and its cursor should be stored too, because cursors expire.
+        """
+        reader = ChangeReader(self._operations, prefix, key, cursor, since, follow, page_size)
+        while reader.has_next():
+            yield await self._run(reader.next(), is_limited=not follow)
 
     @asynccontextmanager
     async def transaction(

@@ -77,7 +77,7 @@ class Connection:
         ca: the PEM file of the CA that signed the nodes' certificates. Defaults to the system's root CAs.
         certificate: the PEM files of a client certificate and its key.
         max_connections: the maximum number of concurrent requests. Further requests wait. The limit applies to each
-        process and event loop. Locks, watches and the main thread of `Client` do not count.
+        process and event loop. Locks, watches, `follow=True` and the main thread of `Client` do not count.
         options: request options. `with_options` overrides individual ones.
         """
         if token is not None and user is not None:

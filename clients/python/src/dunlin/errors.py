@@ -85,6 +85,10 @@ class NotStrong(InvalidRequest, code="not_strong"):
     """A transaction, lock or touch uses an eventual key, or an increment uses an eventual key that is no counter."""
 
 
+class NoHistory(InvalidRequest, code="no_history"):
+    """The key or the prefix is not within one namespace with a history."""
+
+
 class TransactionTooLarge(InvalidRequest, code="transaction_too_large"):
     """The transaction exceeds `members["limit"]` keys, bytes or levels."""
 
@@ -127,6 +131,10 @@ class ValueOmitted(DunlinError):
 
 class ValuesSkipped(DunlinError, code="values_skipped"):
     """A query or a comparison could not examine a value. With `on_skipped`, a query returns a partial result."""
+
+
+class HistoryGone(DunlinError, code="history_gone"):
+    """The history no longer has all changes after the cursor or the start time. A retry cannot help."""
 
 
 class LimitExceeded(DunlinError, code="limit_exceeded"):

@@ -1,0 +1,142 @@
+"""The history of a namespace in both clients, and the worker of its guide."""
+
+from __future__ import annotations
+
+import asyncio
+import queue
+import re
+import subprocess
+import sys
+from collections import Counter
+from contextlib import ExitStack
+from datetime import datetime, timedelta, timezone
+from pathlib import Path
+from typing import Any
+
+import pytest
+from dev_cluster import TIMEOUT_SECONDS, Cluster, dev_cluster, wait_until
+from proxy import Call, Reply, proxy
+from test_watch import has_watcher
+
+from dunlin import AsyncClient, Client, Delete, Put, errors
+
+HISTORY = {"consistency": "strong", "history_ms": 3_600_000}
+
+
+def test_changes_have_their_values_and_resume_at_a_cursor(db: Any, key: str) -> None:
+    prefix = f"{key}/"
+    db.set_namespace(prefix, **HISTORY)
+    first = db.put(prefix + "a", '{"n": 1}', metadata={"by": "ada"}, ttl=3600)
+    [start] = db.change_pages(prefix, since="now")
+    binary = prefix.encode() + b"\xff"
+    db.txn(then=[Delete(prefix + "a"), Put(binary, b"\xfe")])
+    db.put(binary, bytes((1 << 20) + 1))
+
+    put, delete = db.changes(key=prefix + "a", page_size=1)
+    assert (put.kind, put.revision, put.previous) == ("put", first.revision, None)
+    assert (put.new.json(), put.new.metadata, put.new.expires_at) == ({"n": 1}, {"by": "ada"}, first.expires_at)
+    assert (delete.kind, delete.new, delete.previous, delete.caller) == ("delete", None, put.new, "anonymous")
+    small, large = db.changes(key=binary)
+    assert (small.new.value, small.transaction) == (b"\xfe", delete.transaction)
+    assert (large.new.truncated, large.new.size) == (True, (1 << 20) + 1)
+    with pytest.raises(errors.ValueOmitted):
+        _ = large.new.value
+    assert start.changes == []
+    assert len([*db.changes(prefix, cursor=start.next, since="now", page_size=2)]) == 3
+    since = put.time.astimezone(timezone(timedelta(hours=5)))
+    assert [*db.changes(key=prefix + "a", since=since)] == [put, delete]
+    assert [*db.changes(prefix, since=since + timedelta(hours=1))] == []
+
+    db.set_namespace(prefix, history_ms=None)
+    db.set_namespace(prefix, **HISTORY)
+    with pytest.raises(errors.HistoryGone):
+        [*db.changes(prefix, cursor=start.next, follow=True)]
+
+
+def test_mistaken_selections_are_refused(db: Any) -> None:
+    with pytest.raises(errors.NoHistory):
+        [*db.changes("without-history/")]
+    with pytest.raises(ValueError, match="either prefix or key"):
+        [*db.changes("a/", key="a/1")]
+    with pytest.raises(TypeError):
+        [*db.changes(key=None)]
+    with pytest.raises(ValueError, match="time zone"):
+        [*db.changes("a/", since=datetime(2027, 1, 1))]
+
+
+def test_follower_leaves_the_connections_to_others_and_survives_a_kill(own_cluster: Cluster) -> None:
+    async def follow() -> None:
+        async with AsyncClient(own_cluster.urls, max_connections=1) as db:
+            await db.set_namespace("h/", **HISTORY)
+            changes = db.changes("h/", since="now", follow=True)
+            pending = asyncio.ensure_future(anext(changes))
+            while not (waiting := [node for node, url in own_cluster.nodes.items() if has_watcher(url)]):
+                await asyncio.sleep(0.05)
+            await db.get("other")
+            assert has_watcher(own_cluster.nodes[waiting[0]])
+            own_cluster.kill(waiting[0])
+            # This blocks the event loop, so the write precedes the follower's next request.
+            with Client(own_cluster.urls) as writer:
+                writer.put("h/a", "1")
+            assert (await pending).key == "h/a"
+
+    asyncio.run(asyncio.wait_for(follow(), TIMEOUT_SECONDS))
+
+
+def test_worker_of_the_guide_handles_each_change_once_through_kills() -> None:
+    guide = (Path(__file__).parents[3] / "docs/guide/history.md").read_text()
+    [recipe] = re.findall(r"```python\n(.*?)```", guide, re.DOTALL)
+    commits: queue.Queue[tuple[Call, queue.Queue[Reply]]] = queue.Queue()
+    expected: Counter[str] = Counter()
+
+    def hold_commits(call: Call) -> Reply:
+        if not call.path.startswith("/txn"):
+            return call.forward(url)
+        reply: queue.Queue[Reply] = queue.Queue()
+        commits.put((call, reply))
+        return reply.get(timeout=TIMEOUT_SECONDS)
+
+    def start(at: str) -> subprocess.Popen[bytes]:
+        command = [sys.executable, "-c", recipe.replace("Client()", f"Client({at!r})")]
+        worker = cleanup.enter_context(subprocess.Popen(command))
+        cleanup.callback(worker.kill)
+        return worker
+
+    def place_order() -> None:
+        key = f"orders/{expected.total()}"
+        for state in ("placed", "paid", "shipped"):
+            db.put(key, state)
+            expected[state] += 1
+
+    def kill_at_commit() -> Call:
+        place_order()
+        worker = start(gateway.url)
+        call, reply = commits.get(timeout=TIMEOUT_SECONDS)
+        worker.kill()
+        worker.wait()
+        reply.put(Reply(502))
+        return call
+
+    def counts() -> dict[str, int]:
+        return {entry.key.rpartition("/")[2]: int(entry.text) for entry in db.entries("strong/report/count/")}
+
+    with dev_cluster("--nodes", "1") as cluster, proxy(hold_commits) as gateway, ExitStack() as cleanup:
+        [url] = cluster.urls
+        db = cleanup.enter_context(Client(url))
+        db.set_namespace("orders/", **HISTORY)
+        # One commit is lost, and one applies without a response.
+        kill_at_commit()
+        assert kill_at_commit().forward(url).status == 200
+        assert counts() == expected
+        # Two commits start at the same cursor, and both arrive late.
+        earlier, later = kill_at_commit(), kill_at_commit()
+        assert b'"succeeded":true' in earlier.forward(url).body
+        assert b'"succeeded":false' in later.forward(url).body
+        workers = [start(url), start(url)]
+        wait_until(lambda: counts() == expected)
+        for _ in range(10):
+            place_order()
+        db.put("orders/last", "last")
+        expected["last"] = 1
+        wait_until(lambda: counts() == expected)
+        assert [worker.poll() for worker in workers] == [None, None]
