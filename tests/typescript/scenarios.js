@@ -1,6 +1,6 @@
 // Tests of the packed client that run in Node.js and in Chromium.
 
-import { Dunlin, OutcomeUnknownError, SiblingsError, UnavailableError, WrongClusterError } from "dunlin";
+import { Dunlin, HistoryGoneError, OutcomeUnknownError, SiblingsError, UnavailableError, WrongClusterError } from "dunlin";
 
 const realFetch = globalThis.fetch.bind(globalThis);
 const show = (value) => JSON.stringify(value, (_, each) => (typeof each === "bigint" ? `${each}n` : each));
@@ -452,6 +452,42 @@ const SCENARIOS = {
     await watch.return();
     equal(performance.now() - started < 5000, true);
     equal([await pending, await watch.next()], [{ done: true }, { done: true }]);
+  },
+
+  async changesHaveTheirValuesAndResumeAtACursor({ db, urls }) {
+    await db.setNamespace("h/", { consistency: "strong", history_ms: 3_600_000 });
+    const { revision } = await db.set("h/a", { n: 1 });
+    const [start] = await collect(db.changePages({ prefix: "h/", since: "now" }));
+    await db.delete("h/a");
+    await db.set("h/large", pattern((1 << 20) + 1));
+    await realFetch(`${urls[0]}/kv/h/%ff`, { method: "PUT", body: "v" });
+    const [put, removal] = await collect(db.changes({ key: "h/a", pageSize: 1 }));
+    equal([put.key, put.kind, put.revision, put.new.value, put.previous], ["h/a", "put", revision, { n: 1 }, undefined]);
+    equal([removal.kind, removal.new, removal.previous], ["delete", undefined, put.new]);
+    equal(await collect(db.changes({ key: "h/a", since: put.time })), [put, removal]);
+    const later = await collect(db.changes({ prefix: "h/", cursor: start.next }));
+    equal([start.changes.length, later.length], [0, 3]);
+    await fails(() => later.find((change) => change.new?.truncated).new.value, "unreadable");
+    await fails(() => later.find((change) => change.new?.size === 1).key, "unreadable");
+    await fails(() => db.changes({ prefix: "h/", key: "h/a" }).next(), TypeError);
+    await fails(() => db.changes({ prefix: "h/", since: "yesterday" }).next(), TypeError);
+    await fails(() => db.changes({ prefix: "other/" }).next(), "no_history");
+    await db.setNamespace("h/", { history_ms: null });
+    await fails(() => db.changes({ prefix: "h/", cursor: start.next }).next(), HistoryGoneError);
+  },
+
+  async followerRepeatsALostPageAndEndsWithItsSignal({ db }) {
+    await db.setNamespace("f/", { consistency: "strong", history_ms: 3_600_000 });
+    const controller = new AbortController();
+    const pages = db.changePages({ prefix: "f/", since: "now", follow: true, signal: controller.signal });
+    equal((await pages.next()).value.changes, []);
+    inject(/changes.*wait=/, loseResponse);
+    const pending = pages.next();
+    await db.set("f/a", 1);
+    equal((await pending).value.changes[0].key, "f/a");
+    const waiting = pages.next();
+    controller.abort();
+    await fails(() => waiting, "AbortError");
   },
 
   async otherClustersAreRefused({ urls }) {

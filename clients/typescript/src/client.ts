@@ -1,4 +1,5 @@
 import { batch, readResults } from "./batch.js";
+import { changePages, changes, type Change, type ChangePage, type ChangesOptions } from "./changes.js";
 import { checkFields, checkPatch, checkPrefix } from "./checks.js";
 import { DunlinError, PreconditionFailedError, SiblingsError, UnavailableError } from "./errors.js";
 import type { Schemas } from "./errors.js";
@@ -340,6 +341,22 @@ export class Dunlin {
     for (const each of prefixes) checkPrefix(each);
     checkFields(options, ["initial", "after", "signal"]);
     return watch<T>(this.#transport, prefixes, options);
+  }
+
+  /**
+   * Yields every committed write of a prefix or a key in a namespace with a history. The changes of one key are in
+   * commit order. Throws `HistoryGoneError` instead of skipping changes that have expired.
+   */
+  changes<T = unknown>(options: ChangesOptions = {}): AsyncGenerator<Change<T>, void> {
+    return changes<T>(this.#transport, options);
+  }
+
+  /**
+   * Yields the same changes as `changes` in pages, each with the cursor that follows it. The first page never waits.
+   * Any page can be empty, and its cursor should be stored too, because cursors expire.
+   */
+  changePages<T = unknown>(options: ChangesOptions = {}): AsyncGenerator<ChangePage<T>, void> {
+    return changePages<T>(this.#transport, options);
   }
 
   /** Returns the bytes of a value, or `null`. `fetch` decodes a `Content-Encoding`. The stream fails if its node does. */

@@ -44,6 +44,11 @@ export class SiblingsError extends DunlinError {
   override readonly name = "SiblingsError";
 }
 
+/** The history no longer has all changes after the cursor or the start time. A retry cannot help. */
+export class HistoryGoneError extends DunlinError {
+  override readonly name = "HistoryGoneError";
+}
+
 /** A URL leads to another cluster. */
 export class WrongClusterError extends DunlinError {
   override readonly name = "WrongClusterError";
@@ -53,6 +58,7 @@ export function errorOf(problem: Problem): DunlinError {
   const { code, detail, status } = problem;
   if (code === "precondition_failed") return new PreconditionFailedError(code, detail, problem);
   if (code === "siblings") return new SiblingsError(code, detail, problem);
+  if (code === "history_gone") return new HistoryGoneError(code, detail, problem);
   if (code === "wrong_cluster") return new WrongClusterError(code, detail, problem);
   if ([408, 429, 503, 504].includes(status)) return new UnavailableError(code, detail, problem);
   return new DunlinError(code, detail, problem);

@@ -1,5 +1,6 @@
+export type { Change, ChangedValue, ChangePage, ChangesOptions } from "./changes.js";
 export { Dunlin } from "./client.js";
-export { DunlinError, OutcomeUnknownError, PreconditionFailedError } from "./errors.js";
+export { DunlinError, HistoryGoneError, OutcomeUnknownError, PreconditionFailedError } from "./errors.js";
 export { SiblingsError, UnavailableError, WrongClusterError, type ErrorCode, type Problem } from "./errors.js";
 export type { Lock, LockOptions } from "./lock.js";
 export type { NamespaceChanges, NamespaceSettings } from "./namespaces.js";

@@ -21,6 +21,7 @@ export interface NamespaceSettings {
   compression?: "none" | "lz4" | "zstd";
   indexes?: string[];
   max_bytes?: number;
+  history_ms?: number;
 }
 
 /** `null` removes a setting. */

@@ -173,6 +173,8 @@ export interface components {
       | "quota_exceeded"
       | "limit_exceeded"
       | "not_strong"
+      | "no_history"
+      | "history_gone"
       | "namespace_not_empty"
       | "locked"
       | "lock_held"
