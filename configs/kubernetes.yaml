@@ -48,7 +48,7 @@ spec:
   selector:
     matchLabels: {app: dunlin}
 ---
-# Only pods labeled dunlin-client may connect.
+# Only pods labeled dunlin-client may connect, and Prometheus in the namespace `monitoring`.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -67,6 +67,10 @@ spec:
     - from:
         - podSelector:
             matchLabels: {dunlin-client: "true"}
+        - namespaceSelector:
+            matchLabels: {kubernetes.io/metadata.name: monitoring}
+          podSelector:
+            matchLabels: {app.kubernetes.io/name: prometheus}
       ports:
         - {port: 8101, protocol: TCP}
 ---

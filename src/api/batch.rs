@@ -186,7 +186,7 @@ pub struct Seconds(pub u64);
 
 /// A duration such as `10m`, `none`, or `keep` for the expiry of the value that a write supersedes.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
-#[schema(pattern = "^([0-9]+(ms|s|m|h|d)?|none|keep)$")]
+#[schema(pattern = "^([0-9]+|([0-9]+([.][0-9]+)? ?[a-z]+ ?)+|none|keep)$")]
 pub struct DurationText(pub String);
 
 /// One result per operation, in request order.

@@ -1,10 +1,12 @@
-//! Formatting of wall-clock times.
+//! Formatting and parsing of wall-clock times.
 
 use dunlin_model::base::WallTime;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 use utoipa::ToSchema;
 
 /// The last millisecond of the year 9999, the latest time that either format supports. Later times, which can come from
@@ -15,6 +17,16 @@ const MAX_MS: u64 = 253_402_300_799_999;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ToSchema)]
 #[schema(value_type = String, format = DateTime)]
 pub struct Timestamp(pub WallTime);
+
+/// The text is not a time in RFC 3339 format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("expected a time with its zone, such as 2027-01-03T14:05:00Z or 2027-01-03T15:05:00+01:00")]
+pub struct TimeError;
+
+/// Parses an RFC 3339 time with any offset.
+pub fn parse_time(text: &str) -> Result<SystemTime, TimeError> {
+    OffsetDateTime::parse(text.trim(), &Rfc3339).map(SystemTime::from).map_err(|_| TimeError)
+}
 
 impl Timestamp {
     /// Returns the time in the format of `Last-Modified` (RFC 9110): `Sun, 06 Nov 1994 08:49:37 GMT`.
@@ -41,7 +53,7 @@ impl Serialize for Timestamp {
 
 impl<'de> Deserialize<'de> for Timestamp {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Timestamp, D::Error> {
-        let time = humantime::parse_rfc3339(&String::deserialize(deserializer)?).map_err(Error::custom)?;
+        let time = parse_time(&String::deserialize(deserializer)?).map_err(Error::custom)?;
         let elapsed = time.duration_since(UNIX_EPOCH).map_err(Error::custom)?;
         Ok(Timestamp(WallTime(u64::try_from(elapsed.as_millis()).unwrap_or(MAX_MS))))
     }
@@ -58,6 +70,15 @@ mod tests {
         assert_eq!(at(951_782_400_000).to_string(), "2000-02-29T00:00:00.000Z");
         assert_eq!(at(784_111_777_123).to_string(), "1994-11-06T08:49:37.123Z");
         assert_eq!(at(784_111_777_123).http_date(), "Sun, 06 Nov 1994 08:49:37 GMT");
+    }
+
+    #[test]
+    fn time_may_have_any_offset() {
+        let parse = |text: &str| serde_json::from_value::<Timestamp>(text.into()).ok();
+        for text in ["1994-11-06T08:49:37.123Z", "1994-11-06T10:49:37.123+02:00", "1994-11-06 03:19:37.123-05:30"] {
+            assert_eq!(parse(text), Some(Timestamp(WallTime(784_111_777_123))), "{text}");
+        }
+        assert_eq!(parse("1994-11-06T08:49:37"), None);
     }
 
     #[test]

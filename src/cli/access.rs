@@ -16,7 +16,6 @@ use dunlin_api::{
     NewToken, Page, ScopedToken, ScopedTokenRequest, TokenRequest, UserInfo, UserRequest, Users, ValueType,
 };
 use dunlin_client::{Method, escaped};
-use dunlin_host::settings::parse_duration;
 use dunlin_model::policy::{BlindWrites, Conflicts, DefaultTtl, KeyPrefix};
 use dunlin_service::auth::BearerToken;
 use dunlin_store::Compression;
@@ -556,13 +555,11 @@ fn default_ttl(text: &str) -> Result<DefaultTtl> {
 
 /// Parses a positive duration. A bare number means seconds, as in the `Dunlin-TTL` header.
 fn duration(text: &str) -> Result<Duration> {
-    let given = match text.parse::<u64>() {
-        Ok(seconds) => Some(Duration::from_secs(seconds)),
-        Err(_) => parse_duration(text),
-    };
-    given
-        .filter(|given| !given.is_zero())
-        .ok_or_else(|| anyhow!("expected a duration such as 10m, 1h or 7d, or a number of seconds"))
+    let given = crate::process::duration::duration(text)?;
+    if given.is_zero() {
+        bail!("expected a duration above 0, such as 10m, 1h or 7d");
+    }
+    Ok(given)
 }
 
 #[cfg(test)]

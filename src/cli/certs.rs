@@ -22,7 +22,7 @@ use dunlin_host::tls::inspect::{certificates_in, is_for_client};
 use dunlin_model::base::{ClusterId, NodeId};
 use dunlin_model::ring::Layout;
 use serde_json::{Value, json};
-use std::fs::{self, DirBuilder};
+use std::fs::DirBuilder;
 use std::net::IpAddr;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -308,5 +308,5 @@ fn save(issued: &IssuedCertificate, name: &str, certificate: &Path, key: &Path) 
 }
 
 fn read(path: &Path) -> Result<String> {
-    fs::read_to_string(path).map_err(|error| anyhow!("cannot read {}: {error}", path.display()))
+    dunlin_host::text::read_pem(path).map_err(|error| anyhow!("cannot read {}: {error}", path.display()))
 }

@@ -3,6 +3,7 @@
 use super::ClientError;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use dunlin_model::filter::without_byte_order_mark;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use hyper_rustls::{ConfigBuilderExt, HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -42,6 +43,15 @@ impl fmt::Debug for ClientCertificate {
     }
 }
 
+fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, ClientError> {
+    match CertificateDer::pem_slice_iter(without_byte_order_mark(pem)).collect::<Result<Vec<_>, _>>() {
+        Ok(found) if found.is_empty() => {
+            Err(ClientError::Security("the file has no line -----BEGIN CERTIFICATE-----, so it is not PEM".into()))
+        }
+        read => read.map_err(|error| ClientError::Security(error.to_string())),
+    }
+}
+
 impl Security {
     /// Accepts any server certificate. This is only for health checks: never add credentials or send data.
     pub fn unverified() -> Security {
@@ -60,16 +70,15 @@ impl Security {
 
     /// Trusts only the CA certificates in `pem`, instead of the system's root CAs.
     pub fn authorities(mut self, pem: &[u8]) -> Result<Security, ClientError> {
-        let read = CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>();
-        self.authorities = Some(read.map_err(|error| ClientError::Security(error.to_string()))?);
+        self.authorities = Some(certificates(pem)?);
         Ok(self)
     }
 
     /// Authenticates with a TLS client certificate and its private key, both in PEM format.
     pub fn certificate(mut self, certificate_pem: &[u8], key_pem: &[u8]) -> Result<Security, ClientError> {
         let refused = |error: rustls::pki_types::pem::Error| ClientError::Security(error.to_string());
-        let chain = CertificateDer::pem_slice_iter(certificate_pem).collect::<Result<Vec<_>, _>>().map_err(refused)?;
-        let key = Arc::new(PrivateKeyDer::from_pem_slice(key_pem).map_err(refused)?);
+        let chain = certificates(certificate_pem)?;
+        let key = Arc::new(PrivateKeyDer::from_pem_slice(without_byte_order_mark(key_pem)).map_err(refused)?);
         self.certificate = Some(ClientCertificate { chain, key });
         Ok(self)
     }

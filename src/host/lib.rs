@@ -5,4 +5,5 @@ pub mod data_dir;
 pub mod platform;
 pub mod process;
 pub mod settings;
+pub mod text;
 pub mod tls;

@@ -128,7 +128,9 @@ impl HttpTls {
 impl HttpTlsFiles {
     fn read(&self) -> Result<Contents, CertificateError> {
         let read = |path: &PathBuf| {
-            std::fs::read(path).map_err(|error| CertificateError::File { path: path.display().to_string(), error })
+            dunlin_host::text::read_pem(path)
+                .map(String::into_bytes)
+                .map_err(|error| CertificateError::File { path: path.display().to_string(), error })
         };
         let client_ca = self.client_ca.as_ref().map(read).transpose()?;
         Ok(Contents { certificate: read(&self.certificate)?, key: read(&self.key)?, client_ca })

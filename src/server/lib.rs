@@ -7,6 +7,7 @@ mod control;
 mod drain;
 pub mod join;
 mod lifecycle;
+mod service_manager;
 mod shard_threads;
 
 pub use lifecycle::run;

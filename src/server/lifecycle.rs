@@ -4,6 +4,7 @@ use super::control::settings_check::secret_conflict;
 use super::control::task::{ControlContext, LEAVE_GRACE};
 use super::control::thread::{ControlThread, entropy};
 use crate::drain::{drain_on_request, finish_peer_requests};
+use crate::service_manager::report_readiness;
 use crate::shard_threads::{ShardThreads, ShardWork, Started};
 use dunlin_core::control::{LayoutReplicator, LayoutTimings, StoreCheck, View};
 use dunlin_core::membership::Identity;
@@ -228,6 +229,7 @@ async fn serve_unless_refused(
     lifecycle: watch::Sender<Lifecycle>,
     control: ControlThread,
 ) -> Result<(), ServeError> {
+    tokio::spawn(report_readiness(drivers.core.clone()));
     let mut refusal = None;
     let stop = async {
         tokio::select! {
@@ -472,7 +474,7 @@ fn bind_transport(
         max_frame_bytes: max_frame_bytes(MAX_INLINE_VALUE_BYTES),
     };
     let bound = Transport::bind_sharded(config, sharding);
-    let bound = bound.map_err(|error| ServeError::cannot_listen("peer_address", settings.node.peer_address, &error))?;
+    let bound = bound.map_err(|error| error.of_listener("peer_address"))?;
     // Use the layout's addresses until gossip arrives. Otherwise responses to a peer's first requests would be dropped.
     for node in &identity.layout.nodes {
         bound.0.set_name(node.id, &node.name);

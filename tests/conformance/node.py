@@ -44,7 +44,7 @@ class Response:
         """The context token. Checks that the ETag holds the same token."""
         context = self["dunlin-context"]
         assert context is not None, f"no Dunlin-Context on {self.status}"
-        assert self["etag"] == f'"{context}"'
+        assert self["etag"] in [f'"{context}{suffix}"' for suffix in ["", ".json", ".multipart"]]
         assert re.fullmatch("[A-Za-z0-9_-]+", context)
         assert len(context) <= 1024
         return context

@@ -141,11 +141,15 @@ TOKEN_HEADERS = ["Dunlin-Context", "If-Match", "If-None-Match"]
 
 
 def assert_token_rejected(node: Node, key: str, header: str, token: str) -> None:
-    text = token if header == "Dunlin-Context" else f'"{token}"'
-    if header != "If-None-Match":
-        node.request("PUT", key, {header: text}, b"forged").problem(400, "token_invalid")
-        node.request("DELETE", key, {header: text}).problem(400, "token_invalid")
-    node.request("GET", key, {header: text}).problem(400, "token_invalid")
+    if header == "If-None-Match":
+        assert node.request("GET", key, {header: f'"{token}"'}).status == node.request("GET", key).status
+        return
+    is_context = header == "Dunlin-Context"
+    headers = {header: token if is_context else f'"{token}"'}
+    status, code = (400, "token_invalid") if is_context else (412, "precondition_failed")
+    node.request("PUT", key, headers, b"forged").problem(status, code)
+    node.request("DELETE", key, headers).problem(status, code)
+    node.request("GET", key, headers).problem(status, code)
 
 
 @pytest.mark.parametrize("header", TOKEN_HEADERS)

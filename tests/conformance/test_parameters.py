@@ -48,9 +48,9 @@ def test_sloppy_is_true_or_false(node: Node, key: str) -> None:
 
 
 def test_timeout_has_units_and_bounds(node: Node, key: str) -> None:
-    for value in ["15500ms", "20s", "1m", "60000", "60s"]:
+    for value in ["15500ms", "20s", "1m", "60000", "60s", "20.5s", "20%20s", "20sec"]:
         assert node.request("GET", f"{key}?timeout={value}").status == 404
-    for value in ["0", "60001", "61s", "2m", "1h", "-1s", "1.5s", "2%20s", "2sec", "", "s", "99999999999999999999s"]:
+    for value in ["0", "60001", "61s", "2m", "1h", "-1s", "1.5", "1M", "1m1s", "", "s", "99999999999999999999s"]:
         assert_rejected(node, "GET", f"{key}?timeout={value}", "parameter_invalid")
 
 
@@ -61,14 +61,15 @@ def test_ttl_has_units_and_bounds(node: Node, key: str, source: str) -> None:
         response = node.request("PUT", target, headers, b"x")
         return response.status, response["dunlin-expires-at"]
 
-    for ttl, expected in [("600", 600), ("600s", 600), ("10m", 600), ("2h", 7200), ("7d", 604800), ("90000ms", 90)]:
+    simple = [("600", 600), ("600s", 600), ("10m", 600), ("2h", 7200), ("7d", 604800), ("90000ms", 90)]
+    for ttl, expected in [*simple, ("1.5h", 5400), ("1h30m", 5400), ("1w", 604800)]:
         status, expires_at = put(ttl)
         assert status in (201, 204)
         assert expires_at
         left = datetime.fromisoformat(expires_at.replace("Z", "+00:00")) - datetime.now(timezone.utc)
         assert abs(left - timedelta(seconds=expected)) < timedelta(seconds=60)
         assert node.request("GET", key)["dunlin-expires-at"] == expires_at
-    for ttl in ["0", "-5", "1.5h", "soon", "36501d", "99999999999999999999", ""]:
+    for ttl in ["0", "-5", "30M", "soon", "36501d", "99999999999999999999", ""]:
         assert put(ttl)[0] == 400
     assert put("none") == (204, None)
     assert node.put(key, "x")["dunlin-expires-at"] is None

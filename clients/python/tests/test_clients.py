@@ -284,5 +284,5 @@ def test_state_of_an_absent_key_requires_absence(db: Any, key: str, kind: str) -
         assert first.created
         assert isinstance(second, errors.PreconditionFailed)
         db.delete(key)
-    with pytest.raises(errors.TokenInvalid):
+    with pytest.raises(errors.PreconditionFailed):
         db.put(key + "/other", "", only_if=db.get(key))

@@ -73,7 +73,7 @@ pub(super) struct Backup {
     #[arg(long, conflicts_with_all = ["dir", "force", "r", "no_snapshot", "json"])]
     pub(super) follow: bool,
     /// With --follow: keep restore points for at least this long, such as 7d. The default is forever
-    #[arg(long, value_name = "DURATION", requires = "follow", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", requires = "follow", value_parser = crate::process::duration::duration)]
     pub(super) keep: Option<Duration>,
     /// Never pause writers. The backup may then contain a part of a transaction
     #[arg(long)]

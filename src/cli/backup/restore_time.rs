@@ -1,10 +1,11 @@
 //! The option `--at`.
 
+use crate::process::duration::duration;
+use anyhow::anyhow;
+use dunlin_api::parse_time;
 use dunlin_model::base::WallTime;
 use std::str::FromStr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 /// The value of `--at`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -14,17 +15,14 @@ pub(crate) enum RestoreTime {
 }
 
 impl FromStr for RestoreTime {
-    type Err = &'static str;
+    type Err = anyhow::Error;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let parsed = match text.strip_suffix("ago") {
-            Some(duration) => humantime::parse_duration(duration.trim()).ok().map(RestoreTime::Ago),
-            None if text == "now" => Some(RestoreTime::Ago(Duration::ZERO)),
-            None => OffsetDateTime::parse(text, &Rfc3339).ok().map(|time| RestoreTime::At(time.into())),
-        };
-        parsed.ok_or(
-            "expected a time with its zone, such as 2027-01-03T14:05:00Z or 2027-01-03T15:05:00+01:00, or '10m ago'",
-        )
+        match text.strip_suffix("ago") {
+            Some(elapsed) => duration(elapsed).map(RestoreTime::Ago),
+            None if text == "now" => Ok(RestoreTime::Ago(Duration::ZERO)),
+            None => parse_time(text).map(RestoreTime::At).map_err(|error| anyhow!("{error}, or '10m ago'")),
+        }
     }
 }
 

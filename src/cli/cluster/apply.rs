@@ -6,12 +6,13 @@ use super::progress::Progress;
 use super::sharding::ShardingFile;
 use super::show_plan::plan_table;
 use super::stage_shards::Members;
+use crate::process::duration::duration;
 use crate::process::exit::usage;
 use crate::remote::admin::AdminArgs;
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Result, bail};
 use dunlin_api::{Applied, ChangeRequest, ClusterStatus, LayoutReport, MemberState, RevokedNode, RevokedNodes, Staged};
 use dunlin_client::{Method, StatusCode};
-use dunlin_host::settings::{duration_text, parse_duration};
+use dunlin_host::settings::duration_text;
 use dunlin_model::ring::{Change, ChangePlan, Layout};
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -413,8 +414,4 @@ fn warn_if_blocked(applied: &Applied) {
 
 fn has_staged(report: &LayoutReport) -> bool {
     report.staged.as_ref().is_some_and(|staged| !staged.changes.is_empty())
-}
-
-fn duration(text: &str) -> Result<Duration> {
-    parse_duration(text).ok_or_else(|| anyhow!("expected a duration such as 30s or 10m"))
 }

@@ -109,8 +109,8 @@ impl Init {
         eprintln!("\nKeep {directory}/ca-key.pem private: it allows anyone to add nodes.");
         if let Some(issuer) = &plan.issuer {
             eprintln!(
-                "Node {issuer} has a copy, so that it can accept tickets from: dunlin cluster invite --dir \
-             {directory}"
+                "Node {issuer} has a copy, so that it can accept tickets from: dunlin cluster invite --dir {}",
+                dunlin_api::shell_word(&directory)
             );
         }
         self.format.print(&self.as_json(&plan), &format!("{}\n", plan.cluster))

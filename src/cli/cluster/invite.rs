@@ -1,6 +1,7 @@
 //! `dunlin cluster invite`: creates a join ticket.
 
 use super::files::{AUTHORITY_FILE, AUTHORITY_KEY_FILE, ISSUER_FILE, LAYOUT_FILE};
+use crate::process::duration::duration;
 use crate::process::exit::usage;
 use crate::process::stdout::OutputFormat;
 use crate::remote::admin::AdminArgs;
@@ -10,13 +11,12 @@ use anyhow::{Result, anyhow, bail};
 use dunlin_api::{ClusterStatus, MemberState, MemberStatus, NewTicket, TicketRequest};
 use dunlin_client::Method;
 use dunlin_host::process::wall_clock::system_wall_clock;
-use dunlin_host::settings::{HostPort, duration_text, parse_duration};
+use dunlin_host::settings::{HostPort, duration_text};
 use dunlin_host::tls::certificates::Authority;
 use dunlin_model::base::NodeId;
 use dunlin_model::ring::Layout;
 use dunlin_service::join::TicketIssuer;
 use serde_json::json;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ pub(crate) struct Invite {
     #[arg(long, default_value = "")]
     zone: String,
     /// Lifetime of the ticket, at most 30 days
-    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = validity)]
+    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = duration)]
     expires: Duration,
     /// URL of the node that creates and accepts the ticket; of several, the first that responds [default:
     /// http://127.0.0.1:8101]. With --dir, a node that checks the CA and supplies the current addresses
@@ -173,9 +173,5 @@ fn members(url: &str, login: &LoginArgs, states: &[MemberState]) -> Result<Vec<M
 }
 
 fn read(path: &Path) -> Result<String> {
-    fs::read_to_string(path).map_err(|error| anyhow!("cannot read {}: {error}", path.display()))
-}
-
-fn validity(text: &str) -> Result<Duration> {
-    parse_duration(text).ok_or_else(|| anyhow!("expected a duration from 1s to 30d, such as 10m or 1h"))
+    dunlin_host::text::read_pem(path).map_err(|error| anyhow!("cannot read {}: {error}", path.display()))
 }

@@ -5,6 +5,7 @@ mod apply;
 mod change;
 mod confirm;
 mod files;
+mod health;
 mod init;
 mod invite;
 mod plan;

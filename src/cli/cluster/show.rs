@@ -1,5 +1,6 @@
 //! `dunlin cluster status` and `dunlin cluster ring`: one node's view of the cluster.
 
+use super::health;
 use super::show_plan::named;
 use crate::process::table::columns;
 use crate::remote::admin::AdminArgs;
@@ -23,6 +24,10 @@ pub(crate) struct Status {
     /// it accepts any certificate at a loopback IP address
     #[arg(long)]
     ready: bool,
+    /// Exit with status 1 if a node of the layout is down, not ready or full, or if keys are unavailable. Without the
+    /// metrics role, it checks only that the other nodes are alive
+    #[arg(long, conflicts_with = "ready")]
+    check: bool,
     #[command(flatten)]
     admin: AdminArgs,
 }
@@ -42,14 +47,18 @@ impl Status {
             return self.admin.check_ready();
         }
         let reports = self.admin.send(Method::GET, "/cluster/nodes", None)?;
-        if reports.status == StatusCode::FORBIDDEN {
-            let note = "hints, transfers, memory and the problems of other nodes are shown only to the metrics role\n";
-            return self.admin.print("/cluster", |status| status_table(status) + note);
-        }
-        let reports: NodeReports = self.admin.parse("/cluster/nodes", &reports)?;
-        self.admin.print("/cluster", |status| {
-            status_table(status) + &problems(status, &reports) + &busiest_callers(&status.busiest_callers)
-        })
+        let reports: Option<NodeReports> = match reports.status {
+            StatusCode::FORBIDDEN => None,
+            _ => Some(self.admin.parse("/cluster/nodes", &reports)?),
+        };
+        let note = "hints, transfers, memory and the problems of other nodes are shown only to the metrics role\n";
+        self.admin.print("/cluster", |status| match &reports {
+            Some(reports) => {
+                status_table(status) + &problems(status, reports) + &busiest_callers(&status.busiest_callers)
+            }
+            None => status_table(status) + note,
+        })?;
+        if self.check { health::check(&self.admin, reports.as_ref()) } else { Ok(()) }
     }
 }
 

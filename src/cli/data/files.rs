@@ -6,13 +6,16 @@ use dunlin_client::{
     Cluster, Download, DownloadPosition, Request, RequestError, Response, RetryPolicy, StatusCode, Upload,
     UploadOptions,
 };
+use dunlin_host::text::read_at_most;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read, Write};
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -49,6 +52,22 @@ pub(super) async fn connect(connection: &ConnectionArgs) -> io::Result<Cluster> 
     let cluster = connection.connect().await.map_err(io::Error::other)?;
     let retry = RetryPolicy { attempt_timeout: ATTEMPT_TIMEOUT, retry_for: RETRY_TIME, ..RetryPolicy::default() };
     Ok(cluster.with_retry_policy(retry))
+}
+
+/// Returns the argument, or standard input if it is absent or `-`.
+pub(super) fn argument_or_input(
+    argument: Option<&OsString>,
+    input: impl Read,
+    max_bytes: usize,
+) -> io::Result<Vec<u8>> {
+    match argument {
+        Some(given) if given != "-" => Ok(given.as_bytes().to_vec()),
+        _ => read_at_most(input, max_bytes).map_err(|error| with_path(Path::new("standard input"), &error)),
+    }
+}
+
+pub(super) fn with_path(path: &Path, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
 /// Reads one part of a value of unknown size. A shorter result means that `input` has ended.

@@ -1,6 +1,6 @@
 //! `dunlin put`, `post`, `patch`, `get` and `delete`.
 
-use super::files::{self, Sender, TransferError};
+use super::files::{self, Sender, TransferError, argument_or_input, with_path};
 use super::prefix;
 use super::session::Session;
 use crate::process::{escape, terminal};
@@ -14,6 +14,8 @@ use dunlin_api::{ProblemDetails, Sibling, header};
 use dunlin_client::{
     ClientError, HeaderMap, Problem, Request, RequestError, Response, ResponseBody, StatusCode, Upload, UploadOptions,
 };
+use dunlin_host::text::decoded;
+use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use hyper::header::{CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH, LAST_MODIFIED, RANGE};
 use serde_json::{Map, Value, json};
 use std::ffi::OsString;
@@ -24,6 +26,9 @@ use std::path::{Path, PathBuf};
 
 /// Maximum size in bytes of a value that `--json` prints. As in the API, a larger one has `size` and `truncated` instead.
 const MAX_JSON_VALUE_BYTES: u64 = 1 << 20;
+
+/// Maximum size in bytes of the value of `post`, which is held in memory.
+const MAX_POSTED_BYTES: usize = 128 << 20;
 
 /// The exit status of a data command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -98,7 +103,7 @@ pub struct PutArgs {
 
 /// Write a value under a new key that sorts by time, and print the key
 ///
-/// The key is the prefix followed by a UUIDv7. The value is held in memory, and sent in one request.
+/// The key is the prefix followed by a UUIDv7. The value is held in memory, and sent in one request. It can have 128 MiB.
 ///
 /// Exit status: 0 success, 3 failure.
 #[derive(Debug, Clone, Args)]
@@ -183,6 +188,9 @@ pub struct DeleteArgs {
     /// With --prefix, do not ask
     #[arg(long, short)]
     yes: bool,
+    /// With --prefix, only print the number of keys that would be deleted
+    #[arg(long, requires = "prefix", conflicts_with = "key")]
+    dry_run: bool,
     #[command(flatten)]
     condition: ConditionArgs,
     #[command(flatten)]
@@ -281,7 +289,7 @@ async fn put_whole(args: &PutArgs, value: Vec<u8>, output: Output<'_>) -> io::Re
 
 /// Writes a value under a generated key, and prints the key. Returns `Err` if local I/O fails.
 pub(super) async fn post(args: &PostArgs, input: &mut dyn Read, output: Output<'_>) -> io::Result<Exit> {
-    let value = argument_or_input(args.value.as_ref(), input)?;
+    let value = argument_or_input(args.value.as_ref(), input, MAX_POSTED_BYTES)?;
     let target = &args.target;
     let mut request = with(Request::post(args.prefix.as_bytes(), value), "ttl", args.ttl.as_deref());
     if let Some(content_type) = &args.content_type {
@@ -298,19 +306,11 @@ pub(super) async fn post(args: &PostArgs, input: &mut dyn Read, output: Output<'
 
 /// Applies a patch, and prints the new value. Returns `Err` if local I/O fails.
 pub(super) async fn patch(args: &PatchArgs, input: &mut dyn Read, output: Output<'_>) -> io::Result<Exit> {
-    let request = Request::patch(args.key.as_bytes(), argument_or_input(args.patch.as_ref(), input)?);
+    let patch = argument_or_input(args.patch.as_ref(), decoded(input, None), MAX_INLINE_VALUE_BYTES)?;
+    let request = Request::patch(args.key.as_bytes(), patch);
     let condition = ConditionArgs { if_absent: false, if_present: false, if_match: args.if_match.clone() };
     let request = with(condition.add_to(request), "ttl", args.ttl.as_deref());
     args.target.finish(args.target.with_options(request), &args.idempotency, output).await
-}
-
-fn argument_or_input(argument: Option<&OsString>, input: &mut dyn Read) -> io::Result<Vec<u8>> {
-    let mut value = Vec::new();
-    match argument {
-        Some(given) if given != "-" => value.extend(given.as_bytes()),
-        _ => _ = input.read_to_end(&mut value)?,
-    }
-    Ok(value)
 }
 
 /// Reads a value and writes its raw bytes to stdout. Returns `Err` only if writing the output fails.
@@ -404,20 +404,14 @@ fn print_without_value(response: &Response, fields: [(&str, Value); 2], stdout: 
     ignore_broken_pipe(writeln!(stdout, "{}", Value::Object(printed))).map(|()| Exit::Done)
 }
 
-fn with_path(path: &Path, error: &io::Error) -> io::Error {
-    io::Error::new(error.kind(), format!("{}: {error}", path.display()))
-}
-
 /// Deletes a key or a prefix. Returns `Err` if writing the output fails, or if the prefix was not deleted completely.
 pub async fn delete(args: &DeleteArgs, output: Output<'_>) -> io::Result<Exit> {
     let target = &args.target;
     if let Some(prefix) = &args.prefix {
-        let deleted = delete_prefix(args, prefix.as_bytes()).await.map_err(io::Error::other)?;
-        let line = if target.json {
-            json!({"deleted": deleted}).to_string()
-        } else {
-            format!("deleted {}", prefix::keys(deleted))
-        };
+        let count = delete_prefix(args, prefix.as_bytes()).await.map_err(io::Error::other)?;
+        let (field, verb) = if args.dry_run { ("would_delete", "would delete") } else { ("deleted", "deleted") };
+        let line =
+            if target.json { json!({field: count}).to_string() } else { format!("{verb} {}", prefix::keys(count)) };
         return ignore_broken_pipe(writeln!(output.stdout, "{line}")).map(|()| Exit::Done);
     }
     let request = target.with_options(Request::delete(args.key.as_deref().unwrap_or_default().as_bytes()));
@@ -426,13 +420,13 @@ pub async fn delete(args: &DeleteArgs, output: Output<'_>) -> io::Result<Exit> {
         .await
 }
 
-async fn delete_prefix(DeleteArgs { target, yes, .. }: &DeleteArgs, prefix: &[u8]) -> anyhow::Result<u64> {
+async fn delete_prefix(DeleteArgs { target, yes, dry_run, .. }: &DeleteArgs, prefix: &[u8]) -> anyhow::Result<u64> {
     anyhow::ensure!(!prefix.is_empty(), "--prefix must not be empty, because that would delete all keys");
     let session = Session::new(target.connection.clone(), target.quorum.timeout.clone())?;
     let parameters = Vec::from_iter(target.quorum.parameters());
     let count = prefix::count(&session, prefix, &parameters).await?;
-    if count == 0 {
-        return Ok(0);
+    if count == 0 || *dry_run {
+        return Ok(count);
     }
     if !yes {
         prefix::confirm(prefix, count)?;

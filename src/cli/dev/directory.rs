@@ -193,7 +193,7 @@ impl DevDirectory {
     /// same address.
     fn node(&mut self, index: usize, http: SocketAddr) -> Result<DevNode> {
         let file = self.node_directory(index).join(NODE_FILE);
-        let text = fs::read_to_string(&file).map_err(path_error(&file))?;
+        let text = dunlin_host::text::read_text(&file).map_err(path_error(&file))?;
         let settings = Sources { file: file.clone(), text: text.clone(), ..Sources::default() }.load()?;
         if self.durability == Durability::Memory && settings.storage.durability != Durability::Memory {
             let directory = self.directory.display();

@@ -1,6 +1,7 @@
 //! The example commands that `dunlin dev` prints once the cluster is ready.
 
 use super::directory::DevNode;
+use dunlin_api::shell_word;
 
 /// Returns example commands that use this cluster's addresses.
 pub(super) fn try_next(nodes: &[DevNode]) -> String {
@@ -9,11 +10,10 @@ pub(super) fn try_next(nodes: &[DevNode]) -> String {
     let other = last.url();
     let count = nodes.len();
     let name = &last.name;
-    let directory = last.directory.display();
-    let file = last.file();
-    let file = file.display();
+    let directory = shell_word(last.directory.display());
+    let file = shell_word(last.file().display());
     // Use the full path, because a binary started by `cargo run` is not on the PATH.
-    let dunlin = std::env::current_exe().map_or_else(|_| "dunlin".into(), |path| path.display().to_string());
+    let dunlin = std::env::current_exe().map_or_else(|_| "dunlin".into(), |path| shell_word(path.display()));
     format!(
         "\
 The cluster is running with {count} node(s). Press Ctrl-C to stop it. Things to try:

@@ -132,6 +132,9 @@ impl Exited {
     pub(super) fn with_restart_command(&self) -> String {
         let name = &self.name;
         let status = &self.status;
-        format!("{name} exited ({status}); restart it with: dunlin serve --config {}", self.file.display())
+        format!(
+            "{name} exited ({status}); restart it with: dunlin serve --config {}",
+            dunlin_api::shell_word(self.file.display())
+        )
     }
 }

@@ -5,7 +5,9 @@ pub(super) mod escape;
 
 pub(super) mod block_on;
 pub(super) mod consistency;
+pub(super) mod duration;
 pub(super) mod exit;
+pub(super) mod lines;
 pub(super) mod optimization;
 pub(super) mod password;
 pub(super) mod prefix;

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use dunlin_client::{Client, ClientError, ClusterId, Security};
+use dunlin_host::text::read_pem;
 use std::convert::Infallible;
 use std::fmt;
 use std::path::PathBuf;
@@ -45,8 +46,8 @@ pub struct Secret(String);
 impl FromStr for Secret {
     type Err = Infallible;
     fn from_str(text: &str) -> Result<Secret, Infallible> {
-        // Strip a line ending left by reading a file. Keep spaces, which may be part of a password.
-        Ok(Secret(text.trim_end_matches(['\r', '\n']).to_owned()))
+        // Strip the byte-order mark and line ending left by reading a file. Keep spaces, which may be part of a password.
+        Ok(Secret(text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).to_owned()))
     }
 }
 
@@ -85,14 +86,14 @@ impl LoginArgs {
     /// Creates a client for `urls` with these options. Fails if a URL, file or credential is invalid.
     pub fn client(&self, urls: impl IntoIterator<Item = impl Into<String>>) -> Result<Client, ClientError> {
         let read = |path: &PathBuf| {
-            std::fs::read(path).map_err(|error| ClientError::Security(format!("{}: {error}", path.display())))
+            read_pem(path).map_err(|error| ClientError::Security(format!("{}: {error}", path.display())))
         };
         let mut security = self.credentials.security()?;
         if let Some(ca) = &self.ca {
-            security = security.authorities(&read(ca)?)?;
+            security = security.authorities(read(ca)?.as_bytes())?;
         }
         if let Some((certificate, key)) = self.certificate.as_ref().zip(self.certificate_key.as_ref()) {
-            security = security.certificate(&read(certificate)?, &read(key)?)?;
+            security = security.certificate(read(certificate)?.as_bytes(), read(key)?.as_bytes())?;
         }
         let client = Client::for_cluster(urls, security, self.cluster_id)?;
         Ok(client.with_warning_handler(|warning| eprintln!("warning: {warning}")))
@@ -106,7 +107,7 @@ impl CredentialArgs {
         let given =
             |secret: &Option<Secret>| secret.as_ref().map(|Secret(text)| text.clone()).filter(|t| !t.is_empty());
         match (given(&self.token), given(&self.user)) {
-            (Some(token), _) => Security::default().token(&token),
+            (Some(token), _) => Security::default().token(token.trim()),
             (None, Some(user)) => Security::default().user(&user),
             (None, None) => Ok(Security::default()),
         }

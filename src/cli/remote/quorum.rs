@@ -1,5 +1,7 @@
 //! The options that set the quorums and the timeout of a request.
 
+use crate::process::duration::request_timeout;
+
 /// Overrides of the defaults of the node and the namespace.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct QuorumArgs {
@@ -13,7 +15,7 @@ pub(crate) struct QuorumArgs {
     #[arg(long)]
     pub(crate) sloppy: Option<String>,
     /// Server-side request timeout, e.g. 500ms or 2s
-    #[arg(long)]
+    #[arg(long, value_parser = request_timeout)]
     pub(crate) timeout: Option<String>,
 }
 

@@ -91,6 +91,14 @@ impl Serve {
                 "ignoring environment variable {name}: it matches no setting (see docs/reference/configuration.md)"
             );
         }
+        #[cfg(not(feature = "otlp"))]
+        for (name, _) in &sources.variables {
+            if matches!(name.as_str(), "OTEL_EXPORTER_OTLP_ENDPOINT" | "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT") {
+                tracing::warn!(
+                    "ignoring environment variable {name}: exporting traces needs a build with --features otlp"
+                );
+            }
+        }
         #[cfg(feature = "otlp")]
         let traces = Traces::start().map_err(|error| usage(format!("cannot start the trace exporter: {error}")))?;
         let parent = if self.exit_with_parent { Parent::ExitWith } else { Parent::Ignore };

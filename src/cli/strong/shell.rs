@@ -2,6 +2,7 @@
 
 use super::session::Session;
 use crate::process::block_on::{block_on, cannot_start};
+use crate::process::lines::Lines;
 use crate::process::shutdown::Signals;
 use crate::process::stdout::print;
 use crate::remote::connection::ConnectionArgs;
@@ -47,7 +48,7 @@ type Line = io::Result<Option<String>>;
 /// Transactions need strong keys.
 ///
 /// If standard input is not a terminal, it is read as a script. The first failed command then ends the script with exit
-/// status 1. So does a transaction that is still open at the end, which is discarded.
+/// status 1. So does a transaction that is still open at the end, which is discarded. A line can have 16 MiB.
 #[derive(clap::Args)]
 pub(crate) struct Shell {
     #[command(flatten)]
@@ -173,7 +174,8 @@ async fn prompt(session: &mut Session) -> Result<()> {
 
 /// Stops at the first failure, because the commands after it could commit half of a transaction.
 async fn script(session: &mut Session) -> Result<()> {
-    let input = Input::start(|_| io::stdin().lines().next().transpose());
+    let mut lines = Lines::new(io::stdin());
+    let input = Input::start(move |_| lines.read());
     for number in 1_u64.. {
         let Some(line) = session.wait_for(input.line(String::new())).await? else { break };
         let at_line = |failure| anyhow!("line {number}: {failure}");

@@ -180,12 +180,23 @@ pub fn is_founder(directory: &Path) -> Result<bool, ServeError> {
 
 /// Creates the data directory if it does not exist.
 pub fn create_data_dir(directory: &Path) -> Result<(), ServeError> {
-    fs::create_dir_all(directory).map_err(|error| match error.kind() {
+    create_durably(directory).map_err(|error| match error.kind() {
         ErrorKind::AlreadyExists | ErrorKind::NotADirectory => {
             ServeError::Refused(format!("node.data_dir {}: not a directory", directory.display()))
         }
         _ => ServeError::from_io(directory, &error),
     })
+}
+
+/// Creates `directory` and its ancestors. The name of each new one is durable only after a sync of its parent.
+fn create_durably(directory: &Path) -> std::io::Result<()> {
+    let absolute = std::path::absolute(directory)?;
+    let missing = absolute.ancestors().take_while(|ancestor| !ancestor.exists()).count();
+    fs::create_dir_all(directory)?;
+    for parent in absolute.ancestors().skip(1).take(missing) {
+        fs::File::open(parent)?.sync_all()?;
+    }
+    Ok(())
 }
 
 /// Loads the saved layouts or, on the first start, the configured layout. The latter is also returned by itself, to be saved
@@ -197,7 +208,7 @@ fn layouts(settings: &Settings, directory: &DataDir) -> Result<(LayoutState, Opt
 
 fn configured_layouts(settings: &Settings) -> Result<(LayoutState, Option<Layout>), ServeError> {
     let path = &settings.cluster.layout_file;
-    let text = fs::read_to_string(path).map_err(|error| no_first_layout(&settings.node.data_dir, path, &error))?;
+    let text = crate::text::read_text(path).map_err(|error| no_first_layout(&settings.node.data_dir, path, &error))?;
     let layout = decode_layout_file(&text)
         .map_err(|error| ServeError::Refused(format!("{}: invalid layout: {error}", path.display())))?;
     Ok((LayoutState::new(Arc::new(layout.clone())), Some(layout)))

@@ -19,7 +19,7 @@ pub fn is_join_file(name: &str) -> bool {
 /// configuration file overrides these settings.
 pub fn load_joined_settings(data_directory: &Path) -> io::Result<Option<(PathBuf, String)>> {
     let path = data_directory.join(SETTINGS_FILE);
-    match fs::read_to_string(&path) {
+    match crate::text::read_text(&path) {
         Ok(text) => Ok(Some((path, text))),
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(None),
         Err(error) => Err(io::Error::new(error.kind(), format!("{}: {error}", path.display()))),

@@ -3,7 +3,6 @@
 use crate::data_dir::state_files::StateError;
 use dunlin_store::{DiskErrorKind, OpenError, ReadError};
 use rustix::io::Errno;
-use std::fmt::Display;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -30,8 +29,14 @@ pub enum ServeError {
 
 impl ServeError {
     /// Returns the error for a socket that cannot be bound. `what` names the socket.
-    pub fn cannot_listen(what: &str, address: SocketAddr, error: &impl Display) -> ServeError {
-        ServeError::Refused(format!("{what} {address}: cannot listen there: {error}"))
+    pub fn cannot_listen(what: &str, address: SocketAddr, error: &io::Error) -> ServeError {
+        let message = format!("{what} {address}: cannot listen there: {error}");
+        // An interface can get its address after the node has started, so a restart can help.
+        if error.kind() == ErrorKind::AddrNotAvailable {
+            ServeError::Failed(message)
+        } else {
+            ServeError::Refused(message)
+        }
     }
 
     /// Returns the error for a peer port of 65535 without an explicit membership address.
@@ -112,6 +117,14 @@ pub fn kind_of(error: &io::Error) -> DiskErrorKind {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn address_that_does_not_exist_yet_allows_a_restart() {
+        let error =
+            |kind: ErrorKind| ServeError::cannot_listen("peer_address", ([127, 0, 0, 1], 1).into(), &kind.into());
+        assert!(matches!(error(ErrorKind::AddrNotAvailable), ServeError::Failed(_)));
+        assert!(matches!(error(ErrorKind::AddrInUse), ServeError::Refused(_)));
+    }
     use dunlin_store::DiskError;
 
     #[test]

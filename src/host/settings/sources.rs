@@ -4,6 +4,7 @@ use super::check::check;
 use super::error::{Origin, Problem, SettingsError};
 use super::value::{Raw, Values};
 use super::{SECTIONS, SETTING_SPECS, SettingSpec, Settings, file};
+use crate::text::read_text;
 use std::path::{Path, PathBuf};
 
 /// Environment variable with one or two comma-separated keys for encryption at rest, in hexadecimal. It is not a
@@ -46,7 +47,7 @@ impl Sources {
         if length > MAX_FILE_BYTES {
             return Err(unreadable(format!("the file has {length} bytes, but the limit is {MAX_FILE_BYTES}")));
         }
-        let text = std::fs::read_to_string(file).map_err(|error| unreadable(error.to_string()))?;
+        let text = read_text(file).map_err(|error| unreadable(error.to_string()))?;
         Ok(Self { file: file.into(), text, ..Self::without_file(flags) })
     }
 

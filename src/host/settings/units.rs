@@ -3,20 +3,16 @@
 use super::value::{Input, Setting};
 use super::{Bounds, Shape};
 use bytesize::ByteSize;
+use dunlin_api::BareUnit;
 use std::time::Duration;
-
-/// Longer durations are rejected unparsed, because humantime panics on sums such as `u64::MAX` seconds plus `1000ms`.
-const MAX_DURATION_TEXT_BYTES: usize = 24;
 
 /// A number of bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Size(pub u64);
 
-/// Parses a duration such as `500ms`, `2s`, `1h 30m` or `7d`, or a bare number of milliseconds.
-///
-/// Returns `None` unless the result is a whole number of milliseconds that fits in a `u64`.
+/// Parses the duration of a command-line option, in which a bare number is seconds.
 pub fn parse_duration(text: &str) -> Option<Duration> {
-    parse_millis(text).map(Duration::from_millis)
+    dunlin_api::parse_duration(text, BareUnit::Seconds).ok()
 }
 
 /// Formats a duration, for example as `2s` or `1m 30s`.
@@ -25,14 +21,7 @@ pub fn duration_text(duration: Duration) -> String {
 }
 
 fn parse_millis(text: &str) -> Option<u64> {
-    if text.trim_end().bytes().all(|byte| byte.is_ascii_digit()) {
-        return text.trim_end().parse().ok();
-    }
-    if text.len() > MAX_DURATION_TEXT_BYTES {
-        return None;
-    }
-    let duration = humantime::parse_duration(text).ok()?;
-    u64::try_from(duration.as_millis()).ok().filter(|millis| Duration::from_millis(*millis) == duration)
+    dunlin_api::parse_duration(text, BareUnit::Milliseconds).ok()?.as_millis().try_into().ok()
 }
 
 impl Setting for Duration {
@@ -77,7 +66,7 @@ mod tests {
             assert_eq!(parse_millis(text), Some(millis), "{text}");
         }
         let overflows = ["99999999999999999999", "18446744073709551615h", "18446744073709551615s1000ms"];
-        for text in ["", "s", "-1s", "1.5", "10us", "2 moons"].into_iter().chain(overflows) {
+        for text in ["", "s", "-1s", "1.5", "10us", "2 moons", "30M"].into_iter().chain(overflows) {
             assert_eq!(parse_millis(text), None, "{text}");
         }
     }

@@ -235,7 +235,7 @@ fn certificate_of(key: &KeyPair, certificates: &str) -> Result<CertificateDer<'s
 }
 
 fn read(path: &Path) -> Result<String, CertificateError> {
-    std::fs::read_to_string(path).map_err(|error| CertificateError::File { path: path.display().to_string(), error })
+    crate::text::read_pem(path).map_err(|error| CertificateError::File { path: path.display().to_string(), error })
 }
 
 impl TlsFiles {

@@ -122,8 +122,8 @@ fn parameter(parameter: &Parameter) -> Value {
         Kind::Key => json!({"type": "string", "minLength": 1, "maxLength": MAX_KEY_BYTES}),
         Kind::Quorum => json!({"type": "string", "pattern": "^([1-9]|1[0-6]|one|quorum|local_quorum|all)$"}),
         Kind::Boolean => json!({"type": "boolean"}),
-        Kind::Duration => json!({"type": "string", "pattern": "^[0-9]+(ms|s|m|h|d)?$"}),
-        Kind::Ttl => json!({"type": "string", "pattern": "^([0-9]+(ms|s|m|h|d)?|none|keep)$"}),
+        Kind::Duration => json!({"type": "string", "pattern": "^([0-9]+|([0-9]+([.][0-9]+)? ?[a-z]+ ?)+)$"}),
+        Kind::Ttl => json!({"type": "string", "pattern": "^([0-9]+|([0-9]+([.][0-9]+)? ?[a-z]+ ?)+|none|keep)$"}),
         Kind::Integer(min, max) => json!({"type": "integer", "minimum": min, "maximum": max}),
         Kind::OneOf(values) => json!({"type": "string", "enum": values}),
         Kind::RepeatedText(max) => {

@@ -28,7 +28,7 @@ pub(crate) fn preconditions(headers: &HeaderMap) -> Result<Preconditions, Proble
         return Err(Problem::new(Code::TokenInvalid, "Dunlin-Context must not be repeated"));
     }
     let tags = |name: HeaderName| {
-        let lines: Vec<_> = headers.get_all(&name).iter().map(|value| value.to_str().unwrap_or("?")).collect();
+        let lines: Vec<_> = headers.get_all(&name).iter().map(text).collect();
         (!lines.is_empty()).then(|| entity_tags(name.as_str(), &lines.join(","))).transpose()
     };
     Ok(Preconditions { context, if_match: tags(IF_MATCH)?, if_none_match: tags(IF_NONE_MATCH)? })
@@ -48,8 +48,12 @@ pub(super) fn if_modified_since(headers: &HeaderMap) -> Option<WallTime> {
 /// Unlike in the RFC, a weak tag also satisfies `If-Match`. Dunlin issues only strong tags, and one that a compressing
 /// proxy has marked as weak still identifies the same state of the key.
 pub(super) fn entity_tags(name: &str, list: &str) -> Result<EntityTags, Problem> {
-    // Tokens contain no commas, so quoting does not affect the split.
-    let items: Vec<&str> = list.split(',').map(str::trim).filter(|item| !item.is_empty()).collect();
+    let mut is_quoted = false;
+    let is_separator = |character: char| {
+        is_quoted ^= character == '"';
+        character == ',' && !is_quoted
+    };
+    let items: Vec<&str> = list.split(is_separator).map(str::trim).filter(|item| !item.is_empty()).collect();
     if items == ["*"] {
         return Ok(EntityTags::Any);
     }

@@ -13,6 +13,7 @@ mod multipart;
 mod parameters;
 mod query;
 mod read;
+mod representation;
 mod routes;
 mod transactions;
 mod txn;

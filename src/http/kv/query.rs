@@ -3,7 +3,7 @@
 use crate::protocol::endpoint::Endpoint;
 use crate::protocol::problem::Problem;
 use crate::protocol::response::{Response, to_json};
-use dunlin_api::{Limit, TimeToLive};
+use dunlin_api::{BareUnit, DurationError, Limit, TimeToLive, parse_duration};
 use dunlin_core::replication::{Explain, Quorum, Sloppiness};
 use dunlin_model::base::limits::MAX_TIMEOUT_MS;
 use dunlin_service::kv::{MAX_TTL_MS, RequestOptions, Selection, Ttl};
@@ -43,7 +43,9 @@ impl KeyQuery {
             "ttl" => self.ttl = Some(ttl(name, &value)?),
             "reset" => self.resets_counter = value.parse().map_err(|_| invalid_value(name, &["true", "false"]))?,
             "ID" => {}
-            "wait" => self.wait = Some(Duration::from_millis(duration_ms(name, &value, "s", MAX_WAIT_MS)?)),
+            "wait" => {
+                self.wait = Some(Duration::from_millis(duration_ms(name, &value, BareUnit::Seconds, MAX_WAIT_MS)?))
+            }
             "sibling" | "resolve" if self.selection != Selection::All => {
                 let allowed = ["sibling", "resolve"];
                 return Err(Problem::invalid_parameter("resolve", "cannot be combined with sibling", &allowed));
@@ -62,7 +64,7 @@ pub(super) fn set_option(options: &mut RequestOptions, name: &str, value: &str) 
     match (name, value) {
         ("r", _) => options.r = Some(quorum(name, value)?),
         ("w", _) => options.w = Some(quorum(name, value)?),
-        ("timeout", _) => options.timeout_ms = Some(duration_ms(name, value, "ms", MAX_TIMEOUT_MS)?),
+        ("timeout", _) => options.timeout_ms = Some(duration_ms(name, value, BareUnit::Milliseconds, MAX_TIMEOUT_MS)?),
         ("sloppy", "true") => options.sloppiness = Some(Sloppiness::Sloppy),
         ("sloppy", "false") => options.sloppiness = Some(Sloppiness::Strict),
         ("sloppy", _) => return Err(invalid_value(name, &["true", "false"])),
@@ -91,15 +93,15 @@ pub(super) fn ttl(name: &str, value: &str) -> Result<Ttl, Problem> {
     match value {
         "none" => Ok(Ttl::Unlimited),
         "keep" => Ok(Ttl::Keep),
-        _ => duration_ms(name, value, "s", MAX_TTL_MS).map(Ttl::Millis),
+        _ => duration_ms(name, value, BareUnit::Seconds, MAX_TTL_MS).map(Ttl::Millis),
     }
 }
 
 /// Parses the `ttl` of a transaction or a scoped token, which must be a duration of at most `max_ms` milliseconds.
 pub(crate) fn lifetime_ms(ttl: TimeToLive, max_ms: u64) -> Result<u64, Problem> {
     match ttl {
-        TimeToLive::Seconds(seconds) => duration_ms("ttl", &seconds.0.to_string(), "s", max_ms),
-        TimeToLive::Text(text) => duration_ms("ttl", text.0.trim(), "s", max_ms),
+        TimeToLive::Seconds(seconds) => duration_ms("ttl", &seconds.0.to_string(), BareUnit::Seconds, max_ms),
+        TimeToLive::Text(text) => duration_ms("ttl", text.0.trim(), BareUnit::Seconds, max_ms),
     }
 }
 
@@ -116,19 +118,17 @@ fn quorum(name: &str, value: &str) -> Result<Quorum, Problem> {
     Quorum::parse(value).ok_or_else(|| invalid_value(name, &["1..N", "one", "quorum", "local_quorum", "all"]))
 }
 
-/// Parses a duration from 1 to `max_ms` milliseconds. The API accepts only a subset of humantime's syntax: one integer,
-/// followed by `ms`, `s`, `m`, `h`, `d`, or nothing for `default_unit`.
-pub(super) fn duration_ms(name: &str, value: &str, default_unit: &str, max_ms: u64) -> Result<u64, Problem> {
-    let duration = match value.trim_start_matches(|c: char| c.is_ascii_digit()) {
-        "" => humantime::parse_duration(&format!("{value}{default_unit}")).ok(),
-        "ms" | "s" | "m" | "h" | "d" => humantime::parse_duration(value).ok(),
-        _ => None,
-    };
-    let ms = duration.and_then(|duration| u64::try_from(duration.as_millis()).ok());
+/// Parses a duration from 1 to `max_ms` milliseconds.
+fn duration_ms(name: &str, value: &str, bare: BareUnit, max_ms: u64) -> Result<u64, Problem> {
+    let duration = parse_duration(value, bare);
+    let ms = duration.ok().and_then(|duration| u64::try_from(duration.as_millis()).ok());
     ms.filter(|ms| (1..=max_ms).contains(ms)).ok_or_else(|| {
-        let bare = format!("a bare number (unit: {default_unit})");
-        let reason = format!("is not a duration from 1ms to {max_ms}ms");
-        Problem::invalid_parameter(name, &reason, &["a whole number followed by ms, s, m, h or d", &bare])
+        let bare = if bare == BareUnit::Seconds { "a bare number (unit: s)" } else { "a bare number (unit: ms)" };
+        let reason = match duration {
+            Err(error @ DurationError::AmbiguousUnit) => format!("is ambiguous: {error}"),
+            _ => format!("is not a duration from 1ms to {max_ms}ms"),
+        };
+        Problem::invalid_parameter(name, &reason, &["numbers followed by ms, s, m, h, d, w or y", bare])
             .with(|details| details.limit = Some(Limit::Duration(format!("{max_ms}ms"))))
     })
 }
@@ -192,10 +192,12 @@ mod tests {
         for query in quorums.into_iter().chain(others) {
             assert_eq!(parse(query, GET), Err(Code::ParameterInvalid), "{query}");
         }
-        for timeout in
-            ["0", "60001", "1.5s", "s", "2sec", "1s1s", "%2B5", "99999999999999999999", "18446744073709551615d"]
+        for timeout in ["0", "60001", "1.5", "s", "1M", "1m1s", "%2B5", "99999999999999999999", "18446744073709551615d"]
         {
             assert_eq!(parse(&format!("timeout={timeout}"), GET), Err(Code::ParameterInvalid), "{timeout}");
+        }
+        for timeout in ["1.5s", "1s500ms", "1500+msec"] {
+            assert_eq!(parse(&format!("timeout={timeout}"), GET), parse("timeout=1500", GET), "{timeout}");
         }
         assert!(parse("timeout=60000", GET).is_ok() && parse("timeout=1", GET).is_ok());
     }

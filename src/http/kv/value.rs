@@ -3,6 +3,7 @@
 use super::key_response::{KeyResponse, Payload};
 use super::parameters::{DELETE, GET, HEAD, LONG_POLL, PATCH, POST, PUT};
 use super::query::KeyQuery;
+use super::representation::TagSuffix;
 use super::{explain, headers, read};
 use crate::idempotency;
 use crate::protocol::accept::{self, Accept};
@@ -28,7 +29,7 @@ use dunlin_service::kv::{
 };
 use dunlin_service::watch::get_when_changed;
 use hyper::body::{Body, Incoming};
-use hyper::header::{CONTENT_TYPE, HeaderValue, IF_MODIFIED_SINCE, LOCATION, RANGE};
+use hyper::header::{CONTENT_TYPE, HeaderValue, LOCATION, RANGE};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
 
@@ -146,9 +147,11 @@ async fn get_value(state: &HttpState, caller: &Caller, head: &Parts, key: Key) -
     let preconditions = headers::preconditions(&head.headers)?;
     let options = headers::in_transaction(options, &head.headers)?;
     let mut request = GetRequest { key, options, preconditions, selection };
-    // Caches send both validators (RFC 9111, section 4.3.1). Their tags can predate a rotation or a restore.
-    if request.preconditions.if_none_match.is_some() && head.headers.has(IF_MODIFIED_SINCE) {
-        state.service.drop_invalid_tags(&mut request);
+    let accept = Accept::parse(&head.headers);
+    let suffix = TagSuffix::of(accept.format(), &state.service);
+    // A long poll waits for a change of the key, whichever response has shown its state.
+    if wait.is_none() {
+        suffix.retain_own(&mut request.preconditions);
     }
     let mut reply = match wait {
         None => state.service.get(caller, request).await,
@@ -163,8 +166,8 @@ async fn get_value(state: &HttpState, caller: &Caller, head: &Parts, key: Key) -
             if let Some(date) = headers::if_modified_since(&head.headers) {
                 read.apply_modified_since(date);
             }
-            let accept = Accept::parse(&head.headers);
             let mut response = read_response(state, head, read, &accept).await;
+            suffix.append(&mut response);
             if read.is_counter {
                 response::set(&mut response, TYPE, const { HeaderValue::from_static("counter") });
             }

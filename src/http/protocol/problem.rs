@@ -14,6 +14,7 @@ use dunlin_model::filter::{PatchError, PatchFormat};
 use dunlin_model::policy::PolicyError;
 use dunlin_service::auth::{AccessDenied, AuthError};
 use dunlin_service::kv::{HeaderError, ServiceError};
+use dunlin_service::large::MAX_OPEN_UPLOADS;
 use dunlin_service::policies::AccessError;
 use dunlin_service::usage::QuotaError;
 use hyper::StatusCode;
@@ -26,6 +27,12 @@ const CHALLENGE: &str = "Bearer realm=\"dunlin\", Basic realm=\"dunlin\", charse
 /// Ends the detail of a 503. Reads and writes share these failures, so it must suit both.
 const SAFE_TO_RETRY: &str = "it is safe to retry the request";
 
+/// Maximum size of a detail, which can quote any part of the request.
+const MAX_DETAIL_BYTES: usize = 4096;
+
+/// Maximum size of the name of an invalid parameter.
+const MAX_PARAMETER_BYTES: usize = 256;
+
 /// An error that is sent to the client as `application/problem+json`. Boxed to keep `Result`s small.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Problem {
@@ -36,7 +43,7 @@ pub struct Problem {
 impl Problem {
     /// Creates a problem without any optional field.
     pub fn new(code: Code, detail: impl Into<String>) -> Problem {
-        Problem { code, details: Box::new(ProblemDetails::new(code, detail.into())) }
+        Problem { code, details: Box::new(ProblemDetails::new(code, shortened(detail.into(), MAX_DETAIL_BYTES))) }
     }
 
     /// Returns a problem for a request that had no effect and may succeed if it is sent again.
@@ -65,6 +72,7 @@ impl Problem {
     /// Sets optional fields.
     pub fn with(mut self, set: impl FnOnce(&mut ProblemDetails)) -> Problem {
         set(&mut self.details);
+        self.details.parameter = self.details.parameter.take().map(|name| shortened(name, MAX_PARAMETER_BYTES));
         self
     }
 
@@ -116,6 +124,17 @@ impl Problem {
             details.acks = Some(acks);
         })
     }
+}
+
+/// Omits the middle of a long text, because its end often has the remedy.
+fn shortened(text: String, max_bytes: usize) -> String {
+    if text.len() <= max_bytes {
+        return text;
+    }
+    let kept = max_bytes / 4;
+    let start = (0..=kept).rev().find_map(|at| text.get(..at)).unwrap_or_default();
+    let end = (text.len() - kept..text.len()).find_map(|at| text.get(at..)).unwrap_or_default();
+    format!("{start}...{end}")
 }
 
 /// The response for a server error keeps the problem as an extension.
@@ -197,6 +216,7 @@ impl From<ServiceError> for Problem {
                 Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some(name.into()))
             }
             ServiceError::WriteOfCounter | ServiceError::FieldOfCounter => Problem::new(Code::WrongType, detail).not_applied().not_retryable(),
+            ServiceError::TooManyUploads => Problem::transient(Code::TooManyRequests, detail).limit(MAX_OPEN_UPLOADS),
             ServiceError::CounterInTransaction | ServiceError::NeedsUpgrade(_) => Problem::new(Code::NotStrong, detail).not_applied().not_retryable(),
             ServiceError::InvalidReset(_) => {
                 Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some("reset".into()))
@@ -317,7 +337,7 @@ impl From<TransactionError> for Problem {
             }
             TransactionError::TooManyOpen => return Problem::transient(Code::TooManyRequests, detail),
             TransactionError::NotStrong(key) => {
-                let prefix = suggested_prefix(&key);
+                let prefix = dunlin_api::prefix_argument(suggested_prefix(&key).as_bytes());
                 let remedy = format!("create one with `dunlin namespace set '{prefix}' --consistency strong`");
                 Problem::new(Code::NotStrong, format!("{detail}; {remedy}"))
             }

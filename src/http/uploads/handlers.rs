@@ -114,7 +114,7 @@ pub(super) async fn complete_upload(request: ApiRequest) -> Result<Response, Pro
     responses((status = 204, description = "The upload has ended, and its parts will be deleted")),
 )]
 pub(super) async fn abort_upload(request: ApiRequest) -> Result<Response, Problem> {
-    open(&request).await?.discard().await?;
+    request.state.large.abort(&open(&request).await?).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 

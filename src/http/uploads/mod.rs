@@ -24,7 +24,7 @@ pub(super) fn routes() -> Vec<Route> {
     ];
     vec![
         Route::new(BEGIN_UPLOAD, routes!(handlers::begin_upload))
-            .errors(&[KEY_ERRORS, BODY_ERRORS, QUORUM_ERRORS, writing, &[Code::WrongType]])
+            .errors(&[KEY_ERRORS, BODY_ERRORS, QUORUM_ERRORS, writing, &[Code::WrongType, Code::TooManyRequests]])
             .headers(&[LOCATION]),
         Route::new(UPLOADS, routes!(handlers::put_part)).errors(&[
             BODY_ERRORS,

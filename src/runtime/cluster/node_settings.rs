@@ -133,7 +133,7 @@ impl NodeSettings {
 
 /// Reads a file of `cluster.secret_file`. Fails unless it has exactly 32 bytes.
 pub fn read_secret(path: &Path) -> Result<[u8; 32], ServeError> {
-    let bytes = std::fs::read(path).map_err(|error| ServeError::from_io(path, &error))?;
+    let bytes = dunlin_host::text::read_binary(path).map_err(|error| ServeError::from_io(path, &error))?;
     <[u8; 32]>::try_from(bytes.as_slice()).map_err(|_| {
         let found = bytes.len();
         ServeError::Refused(format!(

@@ -1,9 +1,14 @@
 //! Loads the keys for encryption at rest from files or from the environment.
 
 pub use dunlin_host::settings::KEY_VARIABLE;
+use dunlin_host::text::{decoded, read_binary};
 use dunlin_store::{Encryption, SecretKey};
+use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
+
+/// The size of a key file that is not text.
+const RAW_KEY_BYTES: usize = 32;
 
 /// The current key, plus the previous key during a rotation.
 const MAX_KEYS: usize = 2;
@@ -63,13 +68,17 @@ fn keys_from_variable(text: &str) -> Result<Vec<SecretKey>, EncryptionKeyError> 
 
 fn key_from_file(file: &PathBuf) -> Result<SecretKey, EncryptionKeyError> {
     let unreadable =
-        |error: std::io::Error| EncryptionKeyError::Unreadable { file: file.clone(), detail: error.to_string() };
-    let bytes = std::fs::read(file).map_err(unreadable)?;
+        |error: io::Error| EncryptionKeyError::Unreadable { file: file.clone(), detail: error.to_string() };
+    let mut bytes = read_binary(file).map_err(unreadable)?;
+    // A raw key can start like a byte-order mark.
+    if bytes.len() != RAW_KEY_BYTES {
+        bytes = io::read_to_string(decoded(bytes.as_slice(), None)).unwrap_or_default().trim().into();
+    }
     let mode = std::fs::metadata(file).map_err(unreadable)?.permissions().mode();
     if mode & READABLE_BY_OTHERS != 0 {
         let file = file.display();
         let mode = format!("{:04o}", mode & 0o7777);
-        tracing::warn!(%file, mode, "the encryption key file is readable by other users; run chmod 600 {file}");
+        tracing::warn!(%file, mode, "the encryption key file is readable by other users; run chmod 600 {}", dunlin_api::shell_word(&file));
     }
     SecretKey::parse(&bytes).ok_or_else(|| EncryptionKeyError::BadFile(file.clone()))
 }
@@ -96,6 +105,10 @@ mod tests {
         assert_eq!(keys(&[], Some(&format!("{digits}, {other}"))), Ok(both));
         assert!(encryption(&[], None).unwrap().is_none());
         assert_eq!(keys(&[raw], Some(&digits)), Err(EncryptionKeyError::ConflictingSources));
+        let utf16 = Vec::from_iter(format!("\u{feff}{other}\r\n").encode_utf16().flat_map(u16::to_le_bytes));
+        assert_eq!(keys(&[file("utf16", &utf16)], None), Ok(vec![SecretKey::new([0x1e; 32])]));
+        let marked: [u8; 32] = utf16[..32].try_into().unwrap();
+        assert_eq!(keys(&[file("marked", &marked)], None), Ok(vec![SecretKey::new(marked)]));
         let short = file("short", b"0f0f");
         assert_eq!(keys(std::slice::from_ref(&short), None), Err(EncryptionKeyError::BadFile(short)));
         let three = [digits.as_str(); 3].join(",");

@@ -89,7 +89,7 @@ fn bind_detector(
         Err(error) => {
             // Dropping a runtime inside another runtime would panic.
             runtime.shutdown_background();
-            Err(ServeError::cannot_listen("membership address", address, &error))
+            Err(error.of_listener("membership address"))
         }
     }
 }

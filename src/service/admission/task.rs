@@ -192,7 +192,7 @@ impl AdmissionTask {
 }
 
 fn has_key_of(settings: &Settings, certificate: &str) -> bool {
-    let key = std::fs::read_to_string(settings.node.data_dir.join(AUTHORITY_KEY_FILE));
+    let key = dunlin_host::text::read_pem(&settings.node.data_dir.join(AUTHORITY_KEY_FILE));
     key.is_ok_and(|key| Authority::from_pem(settings.cluster.id, certificate, &key).is_ok())
 }
 
@@ -201,7 +201,7 @@ fn replace_authority(settings: &Settings, origin: AuthorityOrigin) -> Result<Str
     let directory = &settings.node.data_dir;
     let tls = &settings.tls;
     let authority = Authority::generate_with_origin(settings.cluster.id, Some(origin)).map_err(failed)?;
-    let trusted = std::fs::read_to_string(&tls.ca).map_err(|error| ServeError::from_io(&tls.ca, &error))?;
+    let trusted = dunlin_host::text::read_pem(&tls.ca).map_err(|error| ServeError::from_io(&tls.ca, &error))?;
     let all = format!("{}{trusted}", authority.certificate_pem());
     // In this order, the key has its certificate after a crash at any point.
     write_durably(directory, AUTHORITY_FILE, all.as_bytes())?;

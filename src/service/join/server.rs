@@ -143,7 +143,7 @@ impl JoinServer {
         let certificates = if rotated {
             rules.authorities().into_values().collect()
         } else {
-            fs::read_to_string(path)
+            dunlin_host::text::read_pem(path)
                 .map_err(|error| CertificateError::File { path: path.display().to_string(), error })?
         };
         Ok(Authorities { rotated, certificates, issuers: self.service.issuers() })

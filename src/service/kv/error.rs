@@ -16,7 +16,7 @@ pub enum ServiceError {
     /// The caller may not access the key.
     #[error(transparent)]
     AccessDenied(#[from] AccessDenied),
-    /// A context token or entity tag failed verification.
+    /// A context token failed verification.
     #[error(transparent)]
     InvalidToken(#[from] TokenError),
     /// A write has both an `if_match` and an `if_none_match` condition.
@@ -71,6 +71,9 @@ pub enum ServiceError {
     /// A request for an upload or for the chunks of a value failed.
     #[error(transparent)]
     Upload(#[from] UploadError),
+    /// The caller has too many open uploads.
+    #[error("too many uploads are open; complete or abort some. Those that are idle for ten minutes are discarded")]
+    TooManyUploads,
     /// The quota of a namespace does not allow the write.
     #[error(transparent)]
     Quota(#[from] QuotaError),

@@ -195,11 +195,6 @@ impl KeyValueService {
         Reply { result, consistency, condition: None, explanation }
     }
 
-    /// Makes the invalid `if_none_match` tags of `request` match no state, instead of failing the read.
-    pub fn drop_invalid_tags(&self, request: &mut GetRequest) {
-        request.preconditions.drop_invalid_tags(&self.config.secrets.accepted(), &self.place(request.key.clone()));
-    }
-
     /// Returns whether `read` shows the state that the `if_none_match` condition names. Unlike the status of the read,
     /// this also holds for the tag of a key without a value.
     pub fn is_unchanged(&self, read: &ReadResponse<'_>, preconditions: &Preconditions) -> bool {

@@ -6,6 +6,7 @@ use super::mode::expiry_time;
 use super::uuids::{UuidGenerator, latest_predecessor, successor};
 use crate::auth::{Authenticator, TokenSecrets};
 use bytes::Bytes;
+use dunlin_api::{prefix_argument, shell_word};
 use dunlin_core::listing::{ListItem, ListPage, ListingError, ListingIo, Pager, RegisterScan, last_keys};
 use dunlin_core::replication::{Command, Failure, KeyView, ListCommand, Options, Outcome, StrongCommand};
 use dunlin_model::base::{Key, KeyPrefix, WallTime};
@@ -173,13 +174,8 @@ impl Listing {
 /// Returns the command that adds an index on `field` to the namespace of `prefix`, or to a new namespace.
 fn index_command(namespaces: &Namespaces, prefix: &[u8], field: &Pointer) -> String {
     let name = namespaces.matches(prefix).next().map_or(prefix, |(name, _)| name.as_bytes());
-    let name = shell_word(&String::from_utf8_lossy(name));
+    let name = shell_word(prefix_argument(name));
     format!("dunlin namespace set {name} --index {}", shell_word(field.as_str()))
-}
-
-fn shell_word(text: &str) -> String {
-    let is_plain = !text.is_empty() && text.chars().all(|c| c.is_alphanumeric() || "/_-.:".contains(c));
-    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
 impl ListingNode {

@@ -57,13 +57,6 @@ pub(super) enum WriteKind {
 }
 
 impl Preconditions {
-    /// Removes the tags of `if_none_match` that are not valid for `key`.
-    pub(super) fn drop_invalid_tags(&mut self, secrets: &[TokenSecret], key: &Key) {
-        if let Some(EntityTags::Listed(tags)) = &mut self.if_none_match {
-            tags.retain(|tag| verify_tag(secrets, key, tag).is_ok());
-        }
-    }
-
     /// Like [`Self::verify`], but loads the secrets only if the request has preconditions.
     #[inline]
     pub(super) fn verify_with(&self, secrets: &TokenSecrets, key: &Key) -> Result<VerifiedPreconditions, TokenError> {
@@ -73,30 +66,30 @@ impl Preconditions {
         self.verify(&secrets.accepted(), key)
     }
 
-    /// Verifies every token, including those that have no effect on the request.
+    /// Verifies the context, even if it has no effect on the request. An entity tag that is not a token of this key
+    /// matches no state (RFC 9110, section 13.1).
     fn verify(&self, secrets: &[TokenSecret], key: &Key) -> Result<VerifiedPreconditions, TokenError> {
         let verify_tags = |tags: &EntityTags| match tags {
-            EntityTags::Any => Ok(EntityTags::Any),
+            EntityTags::Any => EntityTags::Any,
             EntityTags::Listed(tags) => {
-                tags.iter().map(|tag| verify_tag(secrets, key, tag)).collect::<Result<_, _>>().map(EntityTags::Listed)
+                EntityTags::Listed(tags.iter().filter_map(|tag| verify_tag(secrets, key, tag)).collect())
             }
         };
         let context = self.context.as_ref().map(|text| Token::verify(secrets, key, text)).transpose()?;
         Ok(VerifiedPreconditions {
             context,
-            if_match: self.if_match.as_ref().map(verify_tags).transpose()?,
-            if_none_match: self.if_none_match.as_ref().map(verify_tags).transpose()?,
+            if_match: self.if_match.as_ref().map(verify_tags),
+            if_none_match: self.if_none_match.as_ref().map(verify_tags),
         })
     }
 }
 
-/// Verifies an entity tag that may have one of the [`ENCODING_SUFFIXES`]. A token can end with the same characters, so
-/// the unchanged tag is tried first.
-fn verify_tag(secrets: &[TokenSecret], key: &Key, tag: &str) -> Result<Token, TokenError> {
-    Token::verify(secrets, key, tag).or_else(|error| {
-        let mut stripped = ENCODING_SUFFIXES.iter().filter_map(|suffix| tag.strip_suffix(suffix));
-        stripped.find_map(|token| Token::verify(secrets, key, token).ok()).ok_or(error)
-    })
+/// Verifies an entity tag that may have one of the [`ENCODING_SUFFIXES`], or a dot and the name of a representation. A
+/// token can end with the characters of a suffix, so the unchanged tag is tried first.
+fn verify_tag(secrets: &[TokenSecret], key: &Key, tag: &str) -> Option<Token> {
+    let tag = tag.split_once('.').map_or(tag, |(token, _)| token);
+    let stripped = ENCODING_SUFFIXES.iter().filter_map(|suffix| tag.strip_suffix(suffix));
+    std::iter::once(tag).chain(stripped).find_map(|token| Token::verify(secrets, key, token).ok())
 }
 
 impl EntityTags<Token> {
@@ -248,12 +241,12 @@ mod tests {
     }
 
     #[test]
-    fn invalid_token_is_rejected() {
+    fn invalid_context_is_rejected_and_invalid_tag_matches_nothing() {
         let foreign = token(1).sign(&TokenSecret::new([3; 32]), &key(), &DotSet::EMPTY);
         for bad in [foreign.as_str(), "x", "", "\u{e9}"] {
             assert!(matches!(write(Some(bad.into()), None, None), Err(ServiceError::InvalidToken(_))));
             let tag = EntityTags::Listed(vec![bad.into()]);
-            assert!(matches!(write(None, Some(tag), None), Err(ServiceError::InvalidToken(_))));
+            assert_eq!(write(None, Some(tag), None).unwrap().condition, Condition::LiveHashIn(Vec::new()));
         }
     }
 

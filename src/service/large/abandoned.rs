@@ -1,5 +1,6 @@
-//! Discards the uploads of revoked credentials, and idle uploads whose quota is needed.
+//! Discards the uploads of revoked credentials, and idle uploads whose quota or number is needed.
 
+use super::open_uploads::OpenUploads;
 use super::store::ClusterStore;
 use crate::auth::{ACCESS_CHECK_INTERVAL, Authenticator, Credential};
 use crate::usage::Quotas;
@@ -18,14 +19,20 @@ const CONCURRENCY: usize = 8;
 /// other client can see or abort it.
 const MAX_IDLE_MS_WHEN_FULL: u64 = 10_000;
 
-/// The same for a namespace that has room, but not for a write of another key. That write may never fit.
+/// The same for a namespace that has room, but not for a write of another key. That write may never fit. It also applies
+/// to the uploads of a caller that can begin no other.
 const MAX_IDLE_MS_AFTER_REFUSAL: u64 = 600_000;
+
+/// The uploads of a caller at its limit are many, so they are read in only one of this many checks.
+const LIMIT_CHECK_PERIOD: u64 = 60;
 
 /// The signs that the space of idle uploads is needed.
 struct Demand {
     /// The namespaces that were full at the last two checks. A large write fills one briefly before it is refused.
     full: BTreeSet<KeyPrefix>,
     refusals: BTreeMap<Key, KeyPrefix>,
+    /// Whether this check covers the callers at their limit of uploads.
+    checks_limit: bool,
 }
 
 impl Demand {
@@ -49,20 +56,23 @@ pub(super) struct AbandonedUploads {
     pub(super) store: ClusterStore,
     pub(super) authenticator: Arc<Authenticator>,
     pub(super) quotas: Arc<Quotas>,
+    pub(super) open_uploads: Arc<OpenUploads>,
 }
 
 impl AbandonedUploads {
     /// Never returns.
     pub(super) async fn run(self, usage: Arc<UsageExchange>) {
         let mut were_full = BTreeSet::new();
-        loop {
+        for round in 1_u64.. {
             tokio::time::sleep(ACCESS_CHECK_INTERVAL).await;
             let (internal_keys, _) = self.store.collection_triggers();
             let uploads = if internal_keys > 0 { usage.local_uploads().await } else { Vec::new() };
+            self.open_uploads.replace(&uploads);
             let collected = uploads.iter().filter(|upload| self.is_collector_of(upload));
             let keys: Vec<_> = collected.map(|upload| &upload.settings.key).collect();
             let full = self.quotas.full_namespaces(&keys).await;
-            let demand = Demand { full: &full & &were_full, refusals: self.quotas.take_refusals() };
+            let checks_limit = round % LIMIT_CHECK_PERIOD == 0;
+            let demand = Demand { full: &full & &were_full, refusals: self.quotas.take_refusals(), checks_limit };
             were_full = full;
             stream::iter(uploads).for_each_concurrent(CONCURRENCY, |upload| self.check(upload, &demand)).await;
         }
@@ -85,7 +95,10 @@ impl AbandonedUploads {
             && self.is_collector_of(open);
         let owner = Credential::from_recorded(&open.settings.owner.credential);
         let is_restore = self.authenticator.rules().restores.has_token(&owner);
-        let max_idle_ms = if is_restore { demand.max_idle_ms_of_restore(key) } else { demand.max_idle_ms(key) };
+        let mut max_idle_ms = if is_restore { demand.max_idle_ms_of_restore(key) } else { demand.max_idle_ms(key) };
+        if demand.checks_limit && self.open_uploads.is_at_limit(&open.settings) {
+            max_idle_ms.get_or_insert(MAX_IDLE_MS_AFTER_REFUSAL);
+        }
         if is_revoked || max_idle_ms.is_some() {
             let upload = Upload::open(self.store.clone(), open.id).await?;
             if is_revoked || Some(upload.idle_ms().await?) > max_idle_ms {

@@ -2,6 +2,7 @@
 
 mod abandoned;
 mod collection;
+mod open_uploads;
 mod pacing;
 mod quotas;
 mod reader;
@@ -9,6 +10,7 @@ mod service;
 mod store;
 mod writer;
 
+pub use open_uploads::MAX_OPEN_UPLOADS;
 pub use reader::ValueReader;
 pub use service::LargeValues;
 pub use store::ClusterStore;

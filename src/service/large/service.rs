@@ -2,6 +2,7 @@
 
 use super::abandoned::AbandonedUploads;
 use super::collection;
+use super::open_uploads::OpenUploads;
 use super::quotas::UploadQuotas;
 use super::reader::ValueReader;
 use super::store::ClusterStore;
@@ -43,6 +44,7 @@ pub struct LargeValues {
     authenticator: Arc<Authenticator>,
     quotas: Arc<Quotas>,
     upload_quotas: Arc<UploadQuotas>,
+    open_uploads: Arc<OpenUploads>,
     max_value_bytes: usize,
     chunk_writes: FairSemaphore,
     read_ahead: FairSemaphore,
@@ -57,6 +59,7 @@ impl LargeValues {
         LargeValues {
             store,
             upload_quotas: Arc::new(upload_quotas),
+            open_uploads: Arc::default(),
             authenticator: Arc::clone(&service.config().authenticator),
             quotas: Arc::clone(service.quotas()),
             max_value_bytes: service.config().max_value_bytes,
@@ -75,7 +78,9 @@ impl LargeValues {
     /// full namespace. It never ends.
     pub fn discard_abandoned(&self, usage: Arc<UsageExchange>) -> impl Future<Output = ()> + use<> {
         let authenticator = Arc::clone(&self.authenticator);
-        AbandonedUploads { store: self.store.clone(), authenticator, quotas: Arc::clone(&self.quotas) }.run(usage)
+        let open_uploads = Arc::clone(&self.open_uploads);
+        AbandonedUploads { store: self.store.clone(), authenticator, quotas: Arc::clone(&self.quotas), open_uploads }
+            .run(usage)
     }
 
     /// Starts to delete all unused chunks without a grace period. Call it when a request does not fit.
@@ -166,6 +171,13 @@ impl LargeValues {
         caller.authorize_key(Role::Write, &upload.settings().key)?;
         check_owner(caller, upload.settings())?;
         Ok(upload)
+    }
+
+    /// Ends an upload from [`Self::open`] without writing its value.
+    pub async fn abort(&self, upload: &Upload<ClusterStore>) -> Result<(), ServiceError> {
+        upload.discard().await?;
+        self.open_uploads.remove(upload.id(), upload.settings());
+        Ok(())
     }
 
     /// Starts a new part of an upload that other requests can complete or abort.
@@ -285,6 +297,7 @@ impl LargeValues {
         if reply.result.is_ok() {
             // After a failure, the collector closes the upload.
             let _ = upload.close().await;
+            self.open_uploads.remove(upload.id(), upload.settings());
         }
         Ok(reply)
     }
@@ -325,13 +338,17 @@ impl LargeValues {
         }
     }
 
-    /// Discards a new upload that could store nothing, so that open records do not accumulate in a full namespace.
+    /// Discards a new upload that could store nothing or is one too many, so that open records do not accumulate.
     async fn admit(&self, caller: &Caller, upload: &Upload<ClusterStore>) -> Result<(), ServiceError> {
-        let charged = self.upload_quotas.charge(caller, upload, 0).await;
-        if charged.is_err() {
+        let admitted = match self.upload_quotas.charge(caller, upload, 0).await {
+            Ok(_) if self.open_uploads.add(upload.id(), upload.settings()) => Ok(()),
+            Ok(_) => Err(ServiceError::TooManyUploads),
+            Err(error) => Err(error),
+        };
+        if admitted.is_err() {
             upload.discard().await?;
         }
-        charged.map(drop)
+        admitted
     }
 
     /// Returns the settings of a new upload, unless its namespace is full and it has no large value to replace.

@@ -6,3 +6,4 @@ mod failover;
 mod import;
 mod listing;
 mod origin;
+mod scripts;

@@ -357,6 +357,9 @@ class DunlinCache(BaseCache):
 
 
 def _shared_client(urls: str | Sequence[str], options: dict[str, Any]) -> Client:
+    if isinstance(urls, str):
+        # Django's own backends take either separator.
+        urls = urls.replace(";", ",")
     configuration = repr((urls, options))
     if configuration not in _clients:
         request_names = {field.name for field in fields(Options)}

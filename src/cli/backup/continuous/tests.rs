@@ -180,8 +180,8 @@ fn long_history_gets_a_new_base_and_keeps_its_restore_points() {
 
 #[test]
 fn time_needs_a_zone() {
-    assert_eq!("1970-01-01T01:00:05+01:00".parse(), Ok(RestoreTime::At(UNIX_EPOCH + Duration::from_secs(5))));
-    assert_eq!("10m ago".parse(), Ok(RestoreTime::Ago(Duration::from_secs(600))));
+    assert_eq!("1970-01-01T01:00:05+01:00".parse().ok(), Some(RestoreTime::At(UNIX_EPOCH + Duration::from_secs(5))));
+    assert_eq!("10m ago".parse().ok(), Some(RestoreTime::Ago(Duration::from_secs(600))));
     assert!("1970-01-01T01:00:05".parse::<RestoreTime>().is_err());
 }
 

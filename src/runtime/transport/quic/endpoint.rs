@@ -8,6 +8,7 @@ use super::limits::{
 };
 use super::steering::ShardIds;
 use super::trickle::TrickleConfig;
+use dunlin_host::process::error::ServeError;
 use dunlin_host::tls::certificates::{CertificateError, TlsFiles};
 use dunlin_model::base::NodeVersions;
 use quinn::crypto::{CryptoError, HmacKey};
@@ -63,6 +64,16 @@ pub enum TransportError {
     /// The certificates cannot be used.
     #[error(transparent)]
     Certificate(#[from] CertificateError),
+}
+
+impl TransportError {
+    /// Returns the error with which the node exits. `what` names the socket.
+    pub fn of_listener(&self, what: &str) -> ServeError {
+        match self {
+            TransportError::Bind { address, error } => ServeError::cannot_listen(what, *address, error),
+            TransportError::Certificate(error) => ServeError::Refused(format!("{what}: {error}")),
+        }
+    }
 }
 
 /// The reason that a dial failed.

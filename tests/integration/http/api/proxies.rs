@@ -31,7 +31,7 @@ fn etag_that_a_compressing_proxy_changed_still_identifies_the_state() {
         }
         let unknown = format!("\"{}-other\"", api.get("/kv/k").await.context().unwrap());
         let response = api.send(Request::put(b"k", "v").header(header("if-match"), &unknown)).await;
-        assert_eq!(status_and_code(&response), problem(400, "token_invalid"));
+        assert_eq!(status_and_code(&response), problem(412, "precondition_failed"));
     });
 }
 

@@ -259,12 +259,26 @@ fn invalid_token_is_rejected() {
         let commands = api.commands();
         let mut requests = vec![Request::put(b"b", "v").context(&token), Request::delete(b"b").context(&token)];
         requests.push(Request::put(b"a", "v").context(&token[1..]));
-        requests.push(Request::put(b"a", "v").header(header("if-match"), &format!("\"{}\"", &token[..9])));
-        requests.push(Request::get(b"b").header(header("if-none-match"), &format!("\"{token}\"")));
         for request in requests {
             assert_eq!(status_and_code(&api.send(request).await), problem(400, "token_invalid"));
         }
         assert_eq!(api.commands(), commands);
+    });
+}
+
+#[test]
+fn unknown_entity_tag_matches_nothing() {
+    with_api(async |api| {
+        let token = api.put("/kv/a", "v").await.context().unwrap().to_owned();
+        let foreign = api.put("/kv/b", "v").await.context().unwrap().to_owned();
+        let status =
+            async |request: Request, name, tags: &str| api.send(request.header(header(name), tags)).await.status;
+        for tag in ["abc", "a,b", &token[..9], &foreign].map(|tag| format!("\"{tag}\"")) {
+            assert_eq!(status(Request::put(b"a", "w"), "if-match", &tag).await, 412, "{tag}");
+            assert_eq!(status(Request::get(b"a"), "if-match", &tag).await, 412, "{tag}");
+            assert_eq!(status(Request::get(b"a"), "if-none-match", &tag).await, 200, "{tag}");
+            assert_eq!(status(Request::get(b"a"), "if-none-match", &format!("{tag}, \"{token}\"")).await, 304, "{tag}");
+        }
     });
 }
 

@@ -42,7 +42,7 @@ export function relative(timestamp) {
 }
 
 /** The `pattern` of an input field for `parseDuration`. */
-export const DURATION_PATTERN = '[0-9]+(ms|s|m|h|d)';
+export const DURATION_PATTERN = '([0-9]+([.][0-9]+)? ?(ms|s|m|h|d|w|y) ?)+';
 
 /** Returns the exact duration in the syntax of the API, as in `90s`. */
 export function duration(ms) {
@@ -52,5 +52,8 @@ export function duration(ms) {
 
 /** Returns milliseconds, or undefined for an empty text. */
 export function parseDuration(text) {
-  return text ? parseInt(text, 10) * DURATION_UNITS[text.replace(/^\d+/, '')] : undefined;
+  if (!text) return undefined;
+  const units = { ...DURATION_UNITS, w: 7 * DURATION_UNITS.d, y: 365.25 * DURATION_UNITS.d };
+  const terms = [...text.matchAll(/([\d.]+) ?([a-z]+)/g)];
+  return Math.round(terms.reduce((ms, [, number, unit]) => ms + number * units[unit], 0));
 }
