@@ -1,6 +1,8 @@
 //! The lines of an export. Each key has one line with its values, and the first line also has the namespaces.
 //!
-//! A large value has `size` in place of `value_b64`, and its bytes are in part lines that precede the line of its key.
+//! An export has text in `value`, and other bytes in `value_b64`. A backup has only the latter.
+//!
+//! A large value has `size` in place of them, and its bytes are in part lines that precede the line of its key.
 //! No line is therefore much larger than a part, and an export that is cut off cannot yield half a value.
 
 use anyhow::{Context, Result, anyhow, bail};
@@ -74,6 +76,7 @@ pub(crate) struct Part {
 
 #[derive(Deserialize)]
 struct EncodedSibling {
+    value: Option<String>,
     value_b64: Option<String>,
     size: Option<u64>,
     #[serde(default)]
@@ -170,22 +173,24 @@ impl Sibling {
 
 impl EncodedSibling {
     fn decode(self) -> Result<Sibling> {
-        let EncodedSibling { value_b64, size, incomplete, content_type, metadata, headers, expires_at, ttl } = self;
+        let EncodedSibling { value, value_b64, size, incomplete, content_type, metadata, headers, expires_at, ttl } =
+            self;
         if ttl.is_some() {
             bail!("a sibling cannot have a ttl; use expires_at");
         }
-        let expiry = match expires_at.as_deref().map(humantime::parse_rfc3339) {
+        let expiry = match expires_at.as_deref().map(api::parse_time) {
             None => Expiry::Never,
             Some(Ok(at)) => Expiry::At(at),
-            Some(Err(_)) => bail!("expires_at is not an RFC 3339 timestamp in UTC"),
+            Some(Err(error)) => bail!("expires_at: {error}"),
         };
-        let content = match (value_b64, size) {
+        let content = match (value, value_b64, size) {
             _ if incomplete => Content::Incomplete,
-            (Some(value), _) => {
+            (Some(text), None, _) => Content::Inline(text.into()),
+            (None, Some(value), _) => {
                 Content::Inline(STANDARD.decode(value).map_err(|_| anyhow!("value_b64 is not base64"))?.into())
             }
-            (None, Some(size)) => Content::InParts { size, upload: None },
-            (None, None) => bail!("invalid siblings field: missing field `value_b64`"),
+            (None, None, Some(size)) => Content::InParts { size, upload: None },
+            _ => bail!("invalid siblings field: expected either `value` or `value_b64`"),
         };
         Ok(Sibling { content, content_type: content_type.unwrap_or_default(), metadata, headers, expiry })
     }
@@ -239,6 +244,20 @@ pub(super) fn encode_version(version: &api::Sibling) -> Map<String, Value> {
         ("modified", json!(version.modified)),
         ("expires_at", json!(version.expires_at)),
     ])
+}
+
+/// Replaces the base64 in the siblings of a line by text, wherever people can read that.
+pub(super) fn show_text(line: &mut Value) {
+    let siblings = line.get_mut("siblings").and_then(Value::as_array_mut);
+    for sibling in siblings.into_iter().flatten().filter_map(Value::as_object_mut) {
+        if let Some(bytes) = sibling.get("value_b64").and_then(|value| STANDARD.decode(value.as_str()?).ok())
+            && let Ok(text) = String::from_utf8(bytes)
+            && text.chars().all(|character| !character.is_control() || character.is_ascii_whitespace())
+        {
+            sibling.remove("value_b64");
+            sibling.insert("value".into(), text.into());
+        }
+    }
 }
 
 /// Returns the line of a listing item with its encoded `siblings`.
@@ -331,7 +350,7 @@ mod tests {
         let expires_at = expires_at.duration_since(std::time::UNIX_EPOCH).unwrap();
         assert_eq!(expires_at.as_millis(), 3_981_312_000_500);
         for wrong in [
-            json!({"value": "x"}),
+            json!({"value": "x", "value_b64": "eA=="}),
             json!({"value_b64": "?"}),
             json!({"value_b64": "", "ttl": 5}),
             json!({"value_b64": "", "expires_at": "tomorrow"}),

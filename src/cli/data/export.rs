@@ -1,5 +1,6 @@
 //! `dunlin list` and `dunlin export`.
 
+use super::entry::show_text;
 use super::exporter::{ClearText, ExportError, Exporter, ReadQuorum};
 use super::kv::{Exit, Output};
 use super::namespaces::{self, NAMESPACES_FIELD, Namespace};
@@ -158,14 +159,16 @@ pub(super) async fn export(args: &ExportArgs, mut output: Output<'_>) -> io::Res
         Ok(namespaces) => namespaces,
         Err(error) => return failed(&mut output, error),
     };
-    let mut write_line = |line: &Value| match line.as_object() {
+    let mut write_line = |line: &Value| {
+        let mut line = line.clone();
+        show_text(&mut line);
         // The namespaces have no line of their own, so that programs can rely on a key in every line.
-        Some(fields) if !namespaces.is_empty() => {
-            let mut fields = fields.clone();
+        if let Some(fields) = line.as_object_mut()
+            && !namespaces.is_empty()
+        {
             fields.insert(NAMESPACES_FIELD.into(), json!(std::mem::take(&mut namespaces)));
-            writeln!(output.stdout, "{}", Value::from(fields))
         }
-        _ => writeln!(output.stdout, "{line}"),
+        output.stdout.write_all(format!("{line}\n").as_bytes())
     };
     let exported = Exporter::new(&session, &args.quorum, &mut write_line).run(&args.range).await;
     output.stdout.flush()?;

@@ -1,7 +1,8 @@
-//! `dunlin import`: writes JSON lines, CSV, a directory or an export into a cluster.
+//! `dunlin import`: writes JSON, CSV, a directory or an export into a cluster.
 
+use super::batch::{Batch, MAX_CONCURRENT_BATCHES, WriteKind, WriteKinds};
 use super::duplicates::Duplicates;
-use super::entry::{Content, Entry, Line, Part, parse_json};
+use super::entry::{Content, Entry, Line, Part, line_of, parse_json};
 use super::export::failed;
 use super::input::open::{InputArgs, Records};
 use super::input::record::{Location, NewValue, Record};
@@ -20,28 +21,41 @@ use std::fmt;
 use std::io::{self, Write};
 use std::sync::Arc;
 use std::thread;
+use std::time::{Duration, Instant};
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-/// Number of records that wait between the reading thread and the writes. Each can be as large as a line.
-const MAX_QUEUED_RECORDS: usize = 1;
+/// Number of records that wait between the reading thread and the writes.
+const MAX_QUEUED_RECORDS: usize = 1024;
 
-/// Number of records imported concurrently: enough to benefit from group commit without starving other clients.
-const MAX_CONCURRENT_WRITES: usize = 32;
+/// A larger record, or an open file, waits until the queue is empty.
+const MAX_SMALL_RECORD_BYTES: u64 = 16 << 10;
+
+/// How long a batch that is not full waits for more input.
+const BATCH_DELAY: Duration = Duration::from_millis(20);
+
+/// How long the settings of the namespaces are used before they are read again.
+const MAX_SETTINGS_AGE: Duration = Duration::from_secs(1);
 
 /// Number of problems that are printed individually. Later failures are only counted.
 const MAX_REPORTED_PROBLEMS: usize = 1000;
 
-/// Import JSON lines, CSV, a directory or an export, overwriting existing values
+const LISTED_WITHOUT_VALUE: &str =
+    "the line is from a listing that lacks its value; use `dunlin export`, or --values for values up to 1 MiB";
+
+/// Import JSON, CSV, a directory or an export, overwriting existing values
 ///
 /// Without --key, each line is like {"key": "a", "value": "b"}, where the value can be any JSON. Optional fields are
-/// content_type, ttl, metadata and headers. Lines from `dunlin export` also keep their siblings and expiry times.
+/// content_type, ttl, metadata and headers. Lines from `dunlin export` or `list --json --values` also keep their
+/// siblings and expiry times. The input can also be a JSON array, indented, or compressed with gzip.
 ///
 /// The namespaces of an export are created, which needs the admin role. If that would replace a setting or affect
 /// existing keys, nothing is imported.
 ///
-/// With --key 'user/{id}', each JSON line or CSV row is stored as a JSON object. CSV needs a header row. So does a
-/// table in the text format of PostgreSQL or MySQL, for which you pass --quotes text.
+/// With --key 'user/{id}', each JSON object or CSV row is stored as a JSON object. CSV needs a header row. So does a
+/// table in the text format of PostgreSQL or MySQL, for which you pass --quotes text, and the CSV of those databases, for
+/// which you pass --quotes postgres or --quotes mysql.
 ///
 /// The files of a directory are stored under their relative paths, with content types from their names.
 ///
@@ -99,7 +113,12 @@ struct FinishedWrite {
 /// The writes in flight, and the outcomes so far.
 struct Importer<'a> {
     session: &'a Arc<Session>,
-    writes: JoinSet<FinishedWrite>,
+    /// Each task writes a batch, or one key that no batch takes.
+    writes: JoinSet<Vec<FinishedWrite>>,
+    /// The batch that is being filled, and where each of its keys comes from.
+    batch: (Batch, Vec<(Location, Origin)>),
+    write_kinds: Option<(WriteKinds, Instant)>,
+    /// Includes the keys of `batch`.
     keys_in_flight: BTreeSet<Vec<u8>>,
     /// The part lines whose key line has not been read yet, with the location of the first.
     parts: Option<(Location, KeyParts)>,
@@ -166,6 +185,8 @@ impl<'a> Importer<'a> {
         Importer {
             session,
             writes: JoinSet::new(),
+            batch: Default::default(),
+            write_kinds: None,
             keys_in_flight: BTreeSet::new(),
             parts: None,
             duplicates: Duplicates::default(),
@@ -180,9 +201,14 @@ impl<'a> Importer<'a> {
     /// Reads `records` on another thread, so that a slow pipe does not stall the requests in flight.
     async fn add_all(&mut self, records: Records) -> io::Result<()> {
         let (sender, mut receiver) = mpsc::channel(MAX_QUEUED_RECORDS);
+        let runtime = Handle::current();
         let reader = thread::Builder::new().spawn(move || -> io::Result<()> {
             for record in records {
-                if sender.blocking_send(record?).is_err() {
+                let record = record?;
+                if !is_small(&record) {
+                    drop(runtime.block_on(sender.reserve_many(MAX_QUEUED_RECORDS)));
+                }
+                if sender.blocking_send(record).is_err() {
                     break;
                 }
             }
@@ -190,11 +216,13 @@ impl<'a> Importer<'a> {
         })?;
         loop {
             tokio::select! {
+                biased;
                 Some(finished) = self.writes.join_next() => self.on_finished(finished?)?,
                 received = receiver.recv() => match received {
                     Some((location, record)) => self.add(location, record).await?,
                     None => break,
                 },
+                () = async { tokio::time::sleep(BATCH_DELAY).await }, if !self.batch.1.is_empty() => self.send_batch().await?,
             }
             if self.summary.stopped.is_some() {
                 // The thread may be waiting for input, so it ends with the process.
@@ -211,6 +239,10 @@ impl<'a> Importer<'a> {
     async fn add(&mut self, location: Location, record: Record) -> io::Result<()> {
         match record {
             Record::Exported(line) => self.add_exported(location, &line).await,
+            Record::Listed(item) => match line_of(&item) {
+                (line, true) => self.add_exported(location, line.to_string().as_bytes()).await,
+                (_, false) => self.reject(&location, &LISTED_WITHOUT_VALUE),
+            },
             Record::New(value) => self.add_value(location, value).await,
             Record::Skipped(reason) => {
                 self.summary.skipped += 1;
@@ -227,6 +259,11 @@ impl<'a> Importer<'a> {
             Ok(line) => line,
             Err(error) => return self.reject(&location, &error),
         };
+        if line.get(NAMESPACES_FIELD).is_some() {
+            // The earlier keys must be written under the earlier settings.
+            self.finish_writes().await?;
+            self.write_kinds = None;
+        }
         if let Some(exported) = line.get_mut(NAMESPACES_FIELD).map(Value::take)
             && !self.ignores_namespaces
             && let Err(error) =
@@ -300,12 +337,22 @@ impl<'a> Importer<'a> {
                 return Ok(());
             }
         }
-        while self.writes.len() >= MAX_CONCURRENT_WRITES || self.keys_in_flight.contains(&entry.key) {
+        if self.keys_in_flight.contains(&entry.key) {
+            self.send_batch().await?;
+        }
+        let is_batched = attached.is_ok() && parts.is_empty() && Batch::takes(&entry);
+        while self.summary.stopped.is_none()
+            && (self.keys_in_flight.contains(&entry.key)
+                || (!is_batched && self.writes.len() >= MAX_CONCURRENT_BATCHES))
+        {
             self.finish_one().await?;
         }
         if self.summary.stopped.is_some() {
             parts.discard().await;
             return Ok(());
+        }
+        if is_batched {
+            return self.add_to_batch(location, entry, origin).await;
         }
         self.keys_in_flight.insert(entry.key.clone());
         let session = Arc::clone(self.session);
@@ -318,14 +365,62 @@ impl<'a> Importer<'a> {
             if !matches!(outcome, Err(ReplaceError::Cluster(_))) {
                 parts.discard().await;
             }
-            FinishedWrite { location, key: entry.key, origin, outcome }
+            vec![FinishedWrite { location, key: entry.key, origin, outcome }]
         });
         Ok(())
     }
 
-    /// Waits for all writes in flight.
+    async fn add_to_batch(&mut self, location: Location, entry: Entry, origin: Origin) -> io::Result<()> {
+        match self.write_kind(&entry.key).await {
+            Ok(kind) => {
+                self.keys_in_flight.insert(entry.key.clone());
+                self.batch.0.push(entry, kind);
+                self.batch.1.push((location, origin));
+            }
+            Err(error) => self.count(location, &entry.key, Err(ReplaceError::Cluster(error.to_string())))?,
+        }
+        if self.batch.0.is_full() { self.send_batch().await } else { Ok(()) }
+    }
+
+    async fn write_kind(&mut self, key: &[u8]) -> anyhow::Result<WriteKind> {
+        if let Some((kinds, read_at)) = &self.write_kinds
+            && read_at.elapsed() < MAX_SETTINGS_AGE
+        {
+            return Ok(kinds.of(key));
+        }
+        let kinds = WriteKinds::fetch(self.session).await?;
+        Ok(self.write_kinds.insert((kinds, Instant::now())).0.of(key))
+    }
+
+    /// Starts the write of the batch, unless the import has stopped.
+    async fn send_batch(&mut self) -> io::Result<()> {
+        let (batch, sources) = std::mem::take(&mut self.batch);
+        let Some((first, _)) = sources.first() else { return Ok(()) };
+        while self.writes.len() >= MAX_CONCURRENT_BATCHES {
+            self.finish_one().await?;
+        }
+        if self.stopped_at.is_some() {
+            self.stopped_at = self.stopped_at.take().min(Some(first.clone()));
+            return Ok(());
+        }
+        let session = Arc::clone(self.session);
+        self.writes.spawn(async move {
+            let outcomes = batch.write(&session).await.into_iter().zip(sources);
+            outcomes
+                .map(|((key, outcome), (location, origin))| FinishedWrite { location, key, origin, outcome })
+                .collect()
+        });
+        Ok(())
+    }
+
+    /// Reports any parts that lack their key, and writes the remaining records.
     async fn finish(&mut self) -> io::Result<()> {
         self.take_parts(&[]).await?;
+        self.finish_writes().await
+    }
+
+    async fn finish_writes(&mut self) -> io::Result<()> {
+        self.send_batch().await?;
         while !self.writes.is_empty() {
             self.finish_one().await?;
         }
@@ -337,13 +432,15 @@ impl<'a> Importer<'a> {
         self.on_finished(finished?)
     }
 
-    fn on_finished(&mut self, finished: FinishedWrite) -> io::Result<()> {
-        let FinishedWrite { location, key, origin, outcome } = finished;
-        if outcome.is_ok() && matches!(origin, Origin::NewValue) {
-            self.duplicates.add(&location, &key);
+    fn on_finished(&mut self, finished: Vec<FinishedWrite>) -> io::Result<()> {
+        for FinishedWrite { location, key, origin, outcome } in finished {
+            if outcome.is_ok() && matches!(origin, Origin::NewValue) {
+                self.duplicates.add(&location, &key);
+            }
+            self.keys_in_flight.remove(&key);
+            self.count(location, &key, outcome)?;
         }
-        self.keys_in_flight.remove(&key);
-        self.count(location, &key, outcome)
+        Ok(())
     }
 
     fn count(&mut self, location: Location, key: &[u8], outcome: Result<Replaced, ReplaceError>) -> io::Result<()> {
@@ -430,6 +527,18 @@ impl fmt::Display for Summary {
             write!(f, ", {skipped} skipped")?;
         }
         stopped.iter().try_for_each(|error| write!(f, "; stopped before the end: {error}"))
+    }
+}
+
+fn is_small(record: &(Location, Record)) -> bool {
+    match record {
+        (Location::File(_), _) => false,
+        (_, Record::Exported(line)) => line.len() as u64 <= MAX_SMALL_RECORD_BYTES,
+        (_, Record::New(value)) => value.size <= MAX_SMALL_RECORD_BYTES,
+        (_, Record::Listed(item)) => item.siblings == 1 && item.size <= MAX_SMALL_RECORD_BYTES,
+        (_, Record::Skipped(_) | Record::Note(_)) => true,
+        // An error can quote its record.
+        (_, Record::Invalid(_)) => false,
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! They have their own exit statuses, defined by [`Exit`]. This file connects them to the standard streams.
 
+pub(super) mod batch;
 pub(super) mod compare;
 mod duplicates;
 pub(super) mod entry;

@@ -34,6 +34,11 @@ impl KeyParts {
         &self.key
     }
 
+    /// Returns whether no upload has begun.
+    pub(super) fn is_empty(&self) -> bool {
+        self.values.is_empty()
+    }
+
     /// Uploads a part. A failure is reported by [`Self::attach`].
     pub(super) async fn add(&mut self, session: &Session, part: Part) {
         if self.failure.is_none() {

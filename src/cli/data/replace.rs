@@ -147,7 +147,11 @@ impl KeyWriter<'_> {
 
     fn put(&self, sibling: &Sibling) -> Request {
         let (time, instant) = self.started;
-        with_expiry(put(self.key, sibling), &sibling.expiry, time + instant.elapsed())
+        let request = put(self.key, sibling);
+        match ttl_of(&sibling.expiry, time + instant.elapsed()) {
+            Some(ttl) => request.query("ttl", &ttl),
+            None => request,
+        }
     }
 
     async fn send(&self, request: impl Fn() -> Request) -> Result<Response, ReplaceError> {
@@ -190,23 +194,27 @@ fn inline(sibling: &Sibling) -> Option<&Bytes> {
     }
 }
 
-/// Adds the `ttl` parameter for `expiry` to a write.
-fn with_expiry(request: Request, expiry: &Expiry, now: SystemTime) -> Request {
+/// Returns the `ttl` of a write for `expiry`.
+pub(super) fn ttl_of(expiry: &Expiry, now: SystemTime) -> Option<String> {
     match expiry {
-        Expiry::Never => request.query("ttl", "none"),
+        Expiry::Never => Some("none".into()),
         Expiry::At(at) => {
             let left = at.duration_since(now).unwrap_or_default();
-            request.query("ttl", &format!("{}ms", left.as_millis().clamp(1, MAX_TTL_MS.into())))
+            Some(format!("{}ms", left.as_millis().clamp(1, MAX_TTL_MS.into())))
         }
-        Expiry::Ttl(Some(ttl)) => request.query("ttl", ttl),
-        Expiry::Ttl(None) => request,
+        Expiry::Ttl(ttl) => ttl.clone(),
     }
+}
+
+/// Returns whether a write can have `metadata` as ordinary fields.
+pub(super) fn fits_headers(metadata: &BTreeMap<String, String>) -> bool {
+    metadata.len() <= MAX_METADATA_FIELDS && metadata.values().all(|value| value.trim_ascii() == value)
 }
 
 /// Empties `metadata` and returns the value of [`header::EXPORTED_METADATA`], if one header per field would be refused
 /// or lose spaces.
 pub(super) fn take_exported_metadata(metadata: &mut BTreeMap<String, String>) -> Option<String> {
-    if metadata.len() <= MAX_METADATA_FIELDS && metadata.values().all(|value| value.trim_ascii() == value) {
+    if fits_headers(metadata) {
         return None;
     }
     Some(serde_json::json!(std::mem::take(metadata)).to_string())

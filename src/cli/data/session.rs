@@ -1,6 +1,7 @@
 //! The connection of a command that sends many requests, and that must outlast the restart of a node.
 
 use super::files::connect;
+use crate::process::duration::request_timeout;
 use crate::remote::connection::{ConnectionArgs, Nodes};
 use anyhow::{Result, anyhow, bail};
 use clap::Args;
@@ -34,7 +35,7 @@ pub(crate) struct ClusterArgs {
     #[command(flatten)]
     connection: ConnectionArgs,
     /// Server-side timeout for each request, e.g. 500ms or 2s
-    #[arg(long)]
+    #[arg(long, value_parser = request_timeout)]
     timeout: Option<String>,
 }
 
@@ -148,11 +149,17 @@ impl Session {
         Ok((now, Instant::now()))
     }
 
-    /// Adds the options of this session to a request for keys.
-    pub(crate) fn with_options(&self, mut request: Request) -> Request {
-        if let Some(timeout) = &self.timeout {
-            request = request.query("timeout", timeout);
+    /// Adds only the timeout of this session, for a batch. The preference for unfinished restores would make it read-only.
+    pub(super) fn with_timeout(&self, request: Request) -> Request {
+        match &self.timeout {
+            Some(timeout) => request.query("timeout", timeout),
+            None => request,
         }
+    }
+
+    /// Adds the options of this session to a request for keys.
+    pub(crate) fn with_options(&self, request: Request) -> Request {
+        let mut request = self.with_timeout(request);
         if self.reads_restores {
             request = request.header(header::PREFER, header::READ_RESTORES);
         }

@@ -6,7 +6,8 @@ use crate::support::commands::{
 use crate::support::guide::run_examples;
 use crate::support::manual_cluster::{make_strong, single_node};
 use crate::support::process::{dunlin, wait_for};
-use dunlin_client::Request;
+use dunlin_client::{Method, Request};
+use hyper::header::CONTENT_TYPE;
 use serde_json::json;
 use std::fs;
 use std::io::Write;
@@ -45,7 +46,7 @@ fn values_that_a_namespace_hides_do_not_become_a_conflict() {
     let (_cluster, node) = single_node(&[]);
     write_siblings(&node, b"key", 2, |number| number.to_string());
     set_namespace(&node, "", r#"{"conflicts":"newest"}"#);
-    let expected = json!([{"value_b64": "MQ==", "content_type": "application/octet-stream"}]);
+    let expected = json!([{"value": "1", "content_type": "application/octet-stream"}]);
     assert_eq!(contents(&["--url", &node.url()])[r#"{"key":"key"}"#], expected);
 }
 
@@ -126,7 +127,7 @@ fn last_line_of_a_key_replaces_its_values_in_any_namespace() {
     let stored = contents(&["--url", &node.url()]);
     assert_eq!(stored[r#"{"key":"ttl/k"}"#][0]["expires_at"], 1);
     assert_eq!(stored[r#"{"key":"ttl/own"}"#][0]["expires_at"], 2);
-    let unlimited = json!([{"value_b64": "MQ==", "content_type": "application/json", "metadata": {"a": "b"}}]);
+    let unlimited = json!([{"value": "1", "content_type": "application/json", "metadata": {"a": "b"}}]);
     assert_eq!(stored[r#"{"key":"ttl/none"}"#], unlimited);
 }
 
@@ -156,6 +157,59 @@ fn directory_import_uploads_large_files_and_stops_at_a_quota() {
     set_namespace(&node, "small/", r#"{"max_bytes":1000}"#);
     let output = fails(&["import", &directory, "--key", "small/{path}", "--url", &node.url()], "quota");
     assert!(output.contains(&format!("stopped at {directory}/a.mp4")), "{output}");
+}
+
+#[test]
+fn listing_with_values_imports_like_an_export() {
+    let (cluster, node) = single_node(&[]);
+    let url = node.url();
+    write_samples(&node, "a/");
+    let (file, expected) = (path(&cluster, "listing"), contents(&["--url", &url]));
+    fs::write(&file, succeeds(&["list", "--json", "--url", &url])).unwrap();
+    fails(&["import", &file, "--url", &url], "lacks its value");
+    fs::write(&file, succeeds(&["list", "--json", "--values", "--url", &url])).unwrap();
+    assert_eq!(succeeds(&["delete", "--prefix", "a/", "--dry-run", "--url", &url]), "would delete 5 keys\n");
+    fails(&["delete", "a/plain", "--dry-run", "--url", &url], "--dry-run");
+    assert_eq!(succeeds(&["delete", "--prefix", "a/", "--yes", "--url", &url]), "deleted 5 keys\n");
+    succeeds(&["import", &file, "--url", &url]);
+    assert_eq!(contents(&["--url", &url]), expected);
+}
+
+#[test]
+fn import_of_several_batches_spares_a_lock_and_resets_a_counter() {
+    let (cluster, node) = single_node(&[]);
+    assert!(make_strong(&node, "strong/").status.is_success());
+    set_namespace(&node, "count/", r#"{"type":"counter"}"#);
+    send(&node, Request::put(b"strong/lock", "held").header(CONTENT_TYPE, dunlin_api::LOCK_TYPE).query("ttl", "1h"));
+    send(&node, Request::put(b"strong/k", "old"));
+    let keys =
+        (0..300).map(|number| format!("k{number}")).chain(["strong/lock", "strong/k", "count/k"].map(String::from));
+    let file = path(&cluster, "array");
+    fs::write(&file, json!(Vec::from_iter(keys.map(|key| json!({"key": key, "value": "7"})))).to_string()).unwrap();
+    let output = fails(&["import", &file, "--url", &node.url()], "302 keys written, 0 expired, 1 failed");
+    assert!(output.contains("key \"strong/lock\": it is a held lock"), "{output}");
+    for (key, value) in [("k0", "7"), ("k299", "7"), ("strong/k", "7"), ("count/k", "7"), ("strong/lock", "held")] {
+        assert_eq!(node.send(Request::get(key.as_bytes())).body, value, "{key}");
+    }
+}
+
+#[test]
+fn import_and_restore_send_no_request_for_a_single_key() {
+    let (cluster, node) = single_node(&[]);
+    assert!(make_strong(&node, "k/strong/").status.is_success());
+    let (url, file, backup) = (node.url(), path(&cluster, "keys.csv"), path(&cluster, "backup"));
+    for keys in ["a\nstrong/b\n", "a\nstrong/a\nstrong/b\n", "a\nstrong/a\nstrong/b\nstrong/c\n"] {
+        fs::write(&file, format!("id\n{keys}")).unwrap();
+        succeeds(&["import", &file, "--key", "k/{id}", "--url", &url]);
+    }
+    let expected = contents(&["--url", &url]);
+    succeeds(&["backup", "--to", &backup, "--url", &url]);
+    assert_eq!(succeeds(&["delete", "--prefix", "k/", "--yes", "--url", &url]), "deleted 4 keys\n");
+    succeeds(&["restore", &backup, "--url", &url]);
+    assert_eq!(contents(&["--url", &url]), expected);
+    let metrics = String::from_utf8(node.send(Request::raw(Method::GET, "/metrics")).body.into()).unwrap();
+    let has_requests = |operation| metrics.contains(&format!("dunlin_http_requests_total{{operation=\"{operation}\""));
+    assert_eq!(["batch", "put", "delete"].map(has_requests), [true, false, false]);
 }
 
 #[test]

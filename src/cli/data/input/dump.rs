@@ -1,4 +1,4 @@
-//! Reads the text format of PostgreSQL's `COPY` and of MySQL's `SELECT INTO OUTFILE`.
+//! Reads the text format of PostgreSQL's `COPY` and of MySQL's `SELECT INTO OUTFILE`, whose fields can have quotes.
 //!
 //! Both databases drop the backslash of an unknown escape, but neither writes one. Such a row is refused, because it
 //! shows that the input has literal backslashes.
@@ -10,10 +10,19 @@ use std::io::{self, BufRead, Read};
 const NULL: &[u8] = br"\N";
 const END_OF_DATA: &[u8] = br"\.";
 
+/// What can enclose a field.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Enclosure {
+    None,
+    /// MySQL's `ENCLOSED BY '"'`.
+    Quotes,
+}
+
 /// A reader of rows with backslash escapes.
 pub(super) struct DumpRows<R> {
     input: R,
     delimiter: u8,
+    enclosure: Enclosure,
     lines_read: usize,
     /// Whether the first line ends with CRLF. Otherwise a CR is data, which MySQL does not escape.
     has_crlf: bool,
@@ -21,8 +30,8 @@ pub(super) struct DumpRows<R> {
 }
 
 impl<R: BufRead> DumpRows<R> {
-    pub(super) fn new(input: R, delimiter: u8) -> Self {
-        DumpRows { input, delimiter, lines_read: 0, has_crlf: false, has_ended: false }
+    pub(super) fn new(input: R, delimiter: u8, enclosure: Enclosure) -> Self {
+        DumpRows { input, delimiter, enclosure, lines_read: 0, has_crlf: false, has_ended: false }
     }
 
     /// Returns the bytes before the next line break that is not escaped, or `None` at the end of the input.
@@ -43,7 +52,12 @@ impl<R: BufRead> DumpRows<R> {
             }
             let Some(mut line) = source.strip_suffix(b"\n") else { return Ok(Some(source)) };
             if self.has_crlf {
-                line = line.strip_suffix(b"\r").unwrap_or(line);
+                line = match line.strip_suffix(b"\r") {
+                    Some(line) => line,
+                    // MySQL escapes only the first character of its line terminator.
+                    None if self.enclosure == Enclosure::Quotes => continue,
+                    None => line,
+                };
             }
             let is_escaped = line.iter().rev().take_while(|byte| **byte == b'\\').count() % 2 == 1;
             if !is_escaped {
@@ -69,7 +83,7 @@ impl<R: BufRead + Send> Rows for DumpRows<R> {
                 )));
             }
             if source != END_OF_DATA {
-                return Ok(Some(Row { first_line, fields: split(&source, self.delimiter) }));
+                return Ok(Some(Row { first_line, fields: split(&source, self.delimiter, self.enclosure) }));
             }
             self.has_ended = true;
         }
@@ -84,13 +98,13 @@ pub(super) fn has_escapes(line: &[u8], delimiter: u8) -> bool {
     // A final backslash escapes the line break, for which the delimiter stands in.
     let mut terminated = line.to_vec();
     terminated.push(delimiter);
-    line == END_OF_DATA || !matches!(split(&terminated, delimiter), Err(RecordError::UnknownEscape))
+    line == END_OF_DATA || !matches!(split(&terminated, delimiter, Enclosure::None), Err(RecordError::UnknownEscape))
 }
 
-fn split(mut rest: &[u8], delimiter: u8) -> Result<Vec<Option<String>>, RecordError> {
+fn split(mut rest: &[u8], delimiter: u8, enclosure: Enclosure) -> Result<Vec<Option<String>>, RecordError> {
     let mut fields = Vec::new();
     while fields.len() < MAX_FIELDS {
-        fields.push(take_field(&mut rest, delimiter)?);
+        fields.push(take_field(&mut rest, delimiter, enclosure)?);
         if rest.split_off_first().is_none() {
             return Ok(fields);
         }
@@ -99,32 +113,41 @@ fn split(mut rest: &[u8], delimiter: u8) -> Result<Vec<Option<String>>, RecordEr
 }
 
 /// Removes and decodes the bytes before the next delimiter.
-fn take_field(rest: &mut &[u8], delimiter: u8) -> Result<Option<String>, RecordError> {
+fn take_field(rest: &mut &[u8], delimiter: u8, enclosure: Enclosure) -> Result<Option<String>, RecordError> {
     if let Some(after) = rest.strip_prefix(NULL)
         && after.first().is_none_or(|next| *next == delimiter)
     {
         *rest = after;
         return Ok(None);
     }
+    let is_enclosed = enclosure == Enclosure::Quotes && rest.starts_with(b"\"");
+    let end = if is_enclosed { b'"' } else { delimiter };
+    *rest = rest.split_at(usize::from(is_enclosed)).1;
     let mut field = Vec::new();
     while let Some((&byte, after)) = rest.split_first()
-        && byte != delimiter
+        && byte != end
     {
         *rest = after;
-        field.push(if byte == b'\\' { take_escape(rest, delimiter)? } else { byte });
+        field.push(if byte == b'\\' { take_escape(rest, delimiter, enclosure)? } else { byte });
+    }
+    if is_enclosed && (rest.split_off_first().is_none() || rest.first().is_some_and(|next| *next != delimiter)) {
+        return Err(RecordError::MysqlQuoting);
     }
     String::from_utf8(field).map(Some).map_err(|_| RecordError::NotUtf8)
 }
 
 /// Removes and decodes the bytes that follow a backslash.
-fn take_escape(rest: &mut &[u8], delimiter: u8) -> Result<u8, RecordError> {
+fn take_escape(rest: &mut &[u8], delimiter: u8, enclosure: Enclosure) -> Result<u8, RecordError> {
     match *rest {
+        // Only PostgreSQL has octal escapes.
+        [b'0', ..] if enclosure == Enclosure::Quotes => return take_number(rest, 8, 1),
         [b'0', b'0'..=b'7', ..] => return Err(RecordError::AmbiguousOctal),
         [b'0'..=b'7', ..] => return take_number(rest, 8, 3),
         _ => {}
     }
     match rest.split_off_first().copied() {
         Some(byte) if byte == delimiter || matches!(byte, b'\\' | b'\n' | b'\r' | b'\t') => Ok(byte),
+        Some(b'"') if enclosure == Enclosure::Quotes => Ok(b'"'),
         Some(b'b') => Ok(0x08),
         Some(b'f') => Ok(0x0c),
         Some(b'n') => Ok(b'\n'),

@@ -1,95 +1,122 @@
-//! Reads JSON lines. Values are copied as text, so numbers keep all their digits and members keep their order.
+//! Converts JSON objects into records. Values are copied as text, so numbers keep all their digits and members keep their order.
 
+use super::json_values::{JsonValue, JsonValues, compact};
 use super::record::{JSON, Location, NewValue, Record, RecordError};
 use super::template::KeyTemplate;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use dunlin_api::TimeToLive;
+use dunlin_api::{Item, TimeToLive};
 use dunlin_model::filter::{JsonText, without_byte_order_mark};
 use dunlin_service::kv::{AttributeError, MAX_METADATA_FIELDS};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, BufRead, Read};
-
-/// Maximum length of a line. It exceeds the export line of the largest possible key, which is 252 MiB before base64.
-pub(super) const MAX_LINE_BYTES: u64 = 384 << 20;
+use std::io::{self, BufRead};
 
 const TEXT: &str = "text/plain; charset=utf-8";
 
 type Fields = BTreeMap<String, JsonText>;
 
-/// A reader of one JSON object per line.
-pub(super) struct JsonLines<R> {
-    input: R,
+/// A reader of JSON objects.
+pub(super) struct JsonRecords<R> {
+    values: JsonValues<R>,
     template: Option<KeyTemplate>,
-    max_line_bytes: u64,
-    lines_read: usize,
+    max_bytes: usize,
+    /// Whether the last value was malformed. An indented object that follows it can be a part of it.
+    follows_error: bool,
 }
 
-/// The fields that distinguish a line of an export from a key with its value.
+/// The fields that distinguish a line of an export or a listing from a key with its value.
 #[derive(Deserialize)]
 struct ExportFields {
     siblings: Option<IgnoredAny>,
     part: Option<IgnoredAny>,
     value: Option<IgnoredAny>,
+    modified: Option<IgnoredAny>,
 }
 
-impl<R: BufRead> JsonLines<R> {
-    /// With a template, each whole line is a value. Without one, each line contains its key and value.
-    pub(super) fn new(input: R, template: Option<KeyTemplate>, max_line_bytes: u64) -> Self {
-        JsonLines { input, template, max_line_bytes, lines_read: 0 }
+impl<R: BufRead> JsonRecords<R> {
+    /// With a template, each whole object is a value. Without one, each object contains its key and value.
+    pub(super) fn new(input: R, template: Option<KeyTemplate>, max_bytes: usize) -> Self {
+        JsonRecords { values: JsonValues::new(input, max_bytes), template, max_bytes, follows_error: false }
     }
 
-    /// Reads the next line that is not blank.
+    /// Reads the next object. Fails if an array is malformed, because its later elements cannot be told from nested ones.
     pub(super) fn read(&mut self) -> io::Result<Option<(Location, Record)>> {
         loop {
-            let mut line = Vec::new();
-            if self.input.by_ref().take(self.max_line_bytes + 1).read_until(b'\n', &mut line)? == 0 {
+            let Some(JsonValue { first_line, is_element, is_unindented, text }) = self.values.read()? else {
                 return Ok(None);
+            };
+            let location = Location::Line(first_line);
+            let Some(mut bytes) = text else {
+                return Ok(Some((location, Record::Invalid(RecordError::LineTooLong(self.max_bytes)))));
+            };
+            bytes.truncate(bytes.trim_ascii_end().len());
+            // Concatenated files have several byte-order marks.
+            bytes.drain(..bytes.len() - without_byte_order_mark(&bytes).trim_ascii_start().len());
+            if bytes.is_empty() {
+                continue;
             }
-            self.lines_read += 1;
-            let location = Location::Line(self.lines_read);
-            if line.len() as u64 > self.max_line_bytes && !line.ends_with(b"\n") {
-                self.input.skip_until(b'\n')?;
-                return Ok(Some((location, Record::Invalid(RecordError::LineTooLong(self.max_line_bytes)))));
+            let checked = if self.follows_error && !is_unindented && !is_element {
+                Err(RecordError::Json("the line continues a malformed value".into()))
+            } else {
+                self.check_syntax(&bytes, first_line, is_element)
+            };
+            self.follows_error = checked.is_err();
+            if let Err(error) = &checked
+                && is_element
+            {
+                return Err(io::Error::other(format!("{location}: {error}")));
             }
-            let line = without_byte_order_mark(&line).trim_ascii_end();
-            if !line.is_empty() {
-                return Ok(Some((location, parse(line, self.template.as_ref()).unwrap_or_else(Record::Invalid))));
+            if is_element || bytes.contains(&b'\n') || bytes.contains(&b'\r') {
+                compact(&mut bytes);
             }
+            let record = checked.and_then(|()| parse(bytes, self.template.as_ref()));
+            return Ok(Some((location, record.unwrap_or_else(Record::Invalid))));
         }
+    }
+
+    fn check_syntax(&self, bytes: &[u8], first_line: usize, is_element: bool) -> Result<(), RecordError> {
+        let text = str::from_utf8(bytes).map_err(|_| RecordError::Json(RecordError::NotUtf8.to_string()))?;
+        if !text.starts_with('{') && !is_element {
+            let remedy = if self.template.is_none() { "; CSV needs --key" } else { "" };
+            return Err(RecordError::Json(format!("expected an object{remedy}")));
+        }
+        let Err(error) = serde_json::from_str::<IgnoredAny>(text) else { return Ok(()) };
+        // The parser counts lines from the start of the value.
+        let line = if error.line() == 1 { "at ".into() } else { format!("at line {} ", first_line + error.line() - 1) };
+        Err(RecordError::Json(error.to_string().replace(&format!("at line {} ", error.line()), &line)))
     }
 }
 
-fn parse(line: &[u8], template: Option<&KeyTemplate>) -> Result<Record, RecordError> {
-    let text = str::from_utf8(line).map_err(|_| RecordError::Json(RecordError::NotUtf8.to_string()))?;
-    if !text.trim_ascii_start().starts_with('{') {
-        let remedy = match template {
-            _ if text.starts_with('[') => "; convert an array with jq -c '.[]'",
-            None => "; CSV needs --key",
-            Some(_) => "",
-        };
-        return Err(RecordError::Json(format!("expected one object per line{remedy}")));
-    }
+/// Converts valid JSON.
+fn parse(json: Vec<u8>, template: Option<&KeyTemplate>) -> Result<Record, RecordError> {
     if template.is_none()
-        && let Ok(ExportFields { siblings, part, value: None }) = serde_json::from_str(text)
-        && (siblings.is_some() || part.is_some())
+        && let Ok(ExportFields { siblings, part, value, modified }) = serde_json::from_slice(&json)
     {
-        return Ok(Record::Exported(line.to_vec()));
+        if modified.is_some()
+            && let Ok(item) = serde_json::from_slice::<Item>(&json)
+        {
+            return Ok(Record::Listed(Box::new(item)));
+        }
+        if value.is_none() && (siblings.is_some() || part.is_some()) && json.starts_with(b"{") {
+            return Ok(Record::Exported(json));
+        }
     }
-    // The parser sees only this line, so its own line number would mislead.
-    let invalid = |error: serde_json::Error| RecordError::Json(error.to_string().replace("at line 1 ", "at "));
-    let fields = text.parse::<JsonText>().map_err(invalid)?.members().unwrap_or_default();
-    let Some(template) = template else { return key_and_value(fields).map(Record::New) };
+    let fields = str::from_utf8(&json).ok().and_then(|text| text.parse::<JsonText>().ok()?.members());
+    let fields = fields.ok_or_else(|| RecordError::Json("expected an object".into()))?;
+    let Some(template) = template else {
+        drop(json);
+        return key_and_value(fields).map(Record::New);
+    };
     if is_exported(&fields) {
         return Err(RecordError::ExportWithTemplate);
     }
-    let key = template.key(|name| {
+    let key = template.record_key(|name| {
         let field = find(&fields, name).ok_or_else(|| RecordError::MissingField(name.to_owned()))?;
         key_text(name, &field)
     })?;
-    NewValue::from_bytes(key, line.trim_ascii_start().to_vec(), Some(JSON)).map(Record::New)
+    NewValue::from_bytes(key, json, Some(JSON)).map(Record::New)
 }
 
 /// Recognizes the line of an export by its inner fields, because other records can also have `siblings` or a `part`.

@@ -1,12 +1,17 @@
-//! Reads the input of `dunlin import`: JSON lines, CSV, a database dump or a directory.
+//! Reads the input of `dunlin import`: JSON, CSV, a database dump or a directory.
 
 mod csv;
 mod directory;
 mod dump;
+mod header;
 mod json;
+mod json_values;
+mod numbers;
 pub(crate) mod open;
 pub(super) mod record;
 mod row;
+mod signatures;
+mod table;
 mod template;
 #[cfg(test)]
 mod tests;

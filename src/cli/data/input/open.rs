@@ -1,25 +1,34 @@
 //! Opens the input and determines its format.
 
-use super::csv::{CsvRecords, Quotes};
+use super::csv::Quotes;
 use super::directory::{Directory, PATH_FIELD};
-use super::json::{JsonLines, MAX_LINE_BYTES};
+use super::header::{Header, MAX_TITLE_ROWS};
+use super::json::JsonRecords;
+use super::json_values::MAX_VALUE_BYTES;
+use super::numbers::{Decimal, Numbers};
 use super::record::{Location, Record};
+use super::signatures::{self, Unsupported};
+use super::table::{TableRecords, rows_of};
 use super::template::KeyTemplate;
 use clap::{Args, ValueEnum};
-use dunlin_model::filter::without_byte_order_mark;
+use dunlin_host::text::{Encoding, decoded};
+use flate2::read::MultiGzDecoder;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Cursor, Read};
+use std::io::{self, BufReader, Cursor, Read, Seek, SeekFrom};
 use std::iter;
-use std::path::PathBuf;
+use std::os::fd::AsFd;
+use std::path::{Path, PathBuf};
 
 /// The first bytes of a file written by `dunlin backup`.
 pub(crate) const BACKUP_MAGIC: [u8; 8] = *b"DUNLINBK";
 
-/// The first bytes of the output of `pg_dump`, `mysqldump`, `mariadb-dump` and the `.dump` command of SQLite.
-const SQL_DUMP_STARTS: [&str; 7] = ["--\n", "--\r\n", "PGDMP", "-- MySQL dump", "-- MariaDB dump", "/*M!", "PRAGMA "];
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
-/// Maximum number of bytes that are read to determine the format.
-const MAX_DETECTION_BYTES: u64 = 4096;
+/// Maximum number of bytes that are read to determine the format and the delimiter.
+const MAX_DETECTION_BYTES: usize = 256 << 10;
+
+/// The delimiters that need no option.
+const DELIMITERS: [u8; 4] = *b",;\t|";
 
 /// The records in input order. An error means that the rest of the input cannot be read.
 pub(crate) type Records = Box<dyn Iterator<Item = io::Result<(Location, Record)>> + Send>;
@@ -30,13 +39,16 @@ pub(crate) struct InputArgs {
     /// File or directory to import, or - for standard input
     #[arg(default_value = "-")]
     file: PathBuf,
-    /// Store each JSON line or CSV row under a key made from its fields, e.g. 'user/{id}'. For a directory: 'site/{path}'
+    /// Store each JSON object or CSV row under a key made from its fields, e.g. 'user/{id}'. For a directory: 'site/{path}'
     #[arg(long, value_name = "TEMPLATE")]
     key: Option<KeyTemplate>,
     /// Format of the input [default: from the file name, or else the first character]
     #[arg(long)]
     format: Option<Format>,
-    /// Character between CSV fields, or "tab" [default: a comma, or a tab for a .tsv file or a database dump]
+    /// Character encoding, e.g. windows-1252 or shift_jis [default: UTF-8, or what a byte-order mark says]
+    #[arg(long, value_name = "NAME", value_parser = parse_encoding)]
+    encoding: Option<&'static Encoding>,
+    /// Character between CSV fields, or "tab" [default: the comma, semicolon, tab or | of the header]
     #[arg(long, value_name = "CHARACTER", value_parser = parse_delimiter)]
     delimiter: Option<u8>,
     /// Meaning of quotes and backslashes [default: csv for commas; with other delimiters, an ambiguous row is an error]
@@ -45,12 +57,24 @@ pub(crate) struct InputArgs {
     /// CSV columns to store as JSON numbers instead of strings
     #[arg(long, value_name = "COLUMN,...", value_delimiter = ',')]
     numbers: Vec<String>,
+    /// Decimal mark of those columns [default: either, but an ambiguous number such as 1,234 is an error]
+    #[arg(long, requires = "numbers")]
+    decimal: Option<Decimal>,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum Format {
+    /// JSON lines, an array of objects, or indented objects
+    #[value(alias = "json")]
     Jsonl,
+    /// A table with a header row
     Csv,
+}
+
+/// Decompressed and decoded input, of which the first lines have been read.
+struct Text {
+    start: Vec<u8>,
+    rest: BufReader<Box<dyn Read + Send>>,
 }
 
 /// Why nothing can be imported.
@@ -60,22 +84,15 @@ pub(crate) enum OpenError {
     Path(PathBuf, io::Error),
     #[error(transparent)]
     Read(#[from] io::Error),
-    #[error("the input is a cluster backup, not an export; use `dunlin restore`")]
-    Backup,
-    #[error("the input is UTF-16; convert it with `iconv -f UTF-16 -t UTF-8`")]
-    Utf16,
-    #[error("the input is compressed; decompress it first")]
-    Compressed,
-    #[error(
-        "the input is an SQL dump; export one table with a header row, for example with \
-         psql -c 'COPY users TO STDOUT WITH (HEADER)', and import that with --quotes text"
-    )]
-    SqlDump,
+    #[error(transparent)]
+    Unsupported(#[from] Unsupported),
+    #[error("nothing was written: {0}")]
+    Checked(String),
     #[error("CSV needs a key template with the name of a column, such as --key 'user/{{id}}'")]
     MissingTemplate,
-    #[error("--delimiter, --quotes and --numbers apply only to CSV, not to JSON lines; see --key and --format")]
+    #[error("--delimiter, --quotes and --numbers apply only to CSV, not to JSON; see --key and --format")]
     NotCsv,
-    #[error("--format and the CSV options do not apply to a directory, whose files are stored unchanged")]
+    #[error("--format, --encoding and the CSV options do not apply to a directory, whose files are stored unchanged")]
     DirectoryOptions,
     #[error("the key template of a directory can use only {{path}}, as in --key 'site/{{path}}'")]
     DirectoryTemplate,
@@ -86,12 +103,12 @@ impl InputArgs {
     pub(crate) fn open(&self) -> Result<Records, OpenError> {
         let named = |error| OpenError::Path(self.file.clone(), error);
         if self.file.as_os_str() == "-" {
-            return self.open_stream(Box::new(io::stdin()));
+            return self.open_file(io::stdin().as_fd().try_clone_to_owned()?.into());
         }
         if !self.file.is_dir() {
-            return self.open_stream(Box::new(File::open(&self.file).map_err(named)?));
+            return self.open_file(File::open(&self.file).map_err(named)?);
         }
-        if self.format.is_some() || self.has_csv_options() {
+        if self.format.is_some() || self.encoding.is_some() || self.has_csv_options() {
             return Err(OpenError::DirectoryOptions);
         }
         if let Some(template) = &self.key
@@ -102,69 +119,100 @@ impl InputArgs {
         Ok(Box::new(Directory::open(&self.file, self.key.clone()).map_err(named)?.map(Ok)))
     }
 
+    /// Reads a table twice if it can, because a late row can show that the earlier ones would be misread.
+    fn open_file(&self, mut file: File) -> Result<Records, OpenError> {
+        if file.metadata()?.is_file() {
+            let position = file.stream_position()?;
+            let text = Text::open(Box::new(file.try_clone()?), self.encoding)?;
+            if matches!(self.format_of(&text.start), Format::Csv) {
+                check_table(self.records(text)?)?;
+            }
+            file.seek(SeekFrom::Start(position))?;
+        }
+        self.open_stream(Box::new(file))
+    }
+
     pub(super) fn open_stream(&self, input: Box<dyn Read + Send>) -> Result<Records, OpenError> {
-        let mut input = BufReader::new(input);
-        let start = read_start(&mut input)?;
-        let format = self.format_of(&start)?;
-        let delimiter = self.delimiter_of(&start);
-        let input = Cursor::new(start).chain(input);
-        match format {
+        self.records(Text::open(input, self.encoding)?)
+    }
+
+    fn records(&self, mut text: Text) -> Result<Records, OpenError> {
+        match self.format_of(&text.start) {
             Format::Jsonl if self.has_csv_options() => Err(OpenError::NotCsv),
             Format::Jsonl => {
-                let mut lines = JsonLines::new(input, self.key.clone(), MAX_LINE_BYTES);
-                Ok(Box::new(iter::from_fn(move || lines.read().transpose())))
+                let input = Cursor::new(text.start).chain(text.rest);
+                let mut records = JsonRecords::new(input, self.key.clone(), MAX_VALUE_BYTES);
+                Ok(Box::new(iter::from_fn(move || records.read().transpose())))
             }
             Format::Csv => {
                 let template = self.key.clone().ok_or(OpenError::MissingTemplate)?;
+                let delimiter = self.find_delimiter(&mut text, &template)?;
                 let quotes = self.quotes_for(delimiter);
-                let mut rows = CsvRecords::new(input, delimiter, quotes, template, self.numbers.clone())?;
-                Ok(Box::new(iter::from_fn(move || rows.read().transpose())))
+                let rows = rows_of(Cursor::new(text.start).chain(text.rest), delimiter, quotes);
+                let numbers = Numbers::new(self.decimal, delimiter);
+                let Some(mut records) = TableRecords::new(rows, quotes, template, &self.numbers, numbers)? else {
+                    return Ok(Box::new(iter::empty()));
+                };
+                Ok(Box::new(iter::from_fn(move || records.read().transpose())))
             }
         }
     }
 
-    fn format_of(&self, start: &[u8]) -> Result<Format, OpenError> {
-        match start {
-            _ if start.starts_with(&BACKUP_MAGIC) => return Err(OpenError::Backup),
-            _ if is_sql_dump(start) => return Err(OpenError::SqlDump),
-            [0xff, 0xfe, ..] | [0xfe, 0xff, ..] if start.contains(&0) => return Err(OpenError::Utf16),
-            // gzip, Zstandard and ZIP
-            [0x1f, 0x8b, ..] | [0x28, 0xb5, 0x2f, 0xfd, ..] | [b'P', b'K', 3, 4, ..] => {
-                return Err(OpenError::Compressed);
-            }
-            _ => {}
-        }
+    fn format_of(&self, start: &[u8]) -> Format {
         if let Some(format) = self.format {
-            return Ok(format);
+            return format;
         }
         let starts_like_json = matches!(start.trim_ascii_start(), [b'{' | b'[', ..]);
-        Ok(match self.extension().as_str() {
+        match self.extension().as_str() {
             // An export can have any file name.
             _ if self.key.is_none() && starts_like_json => Format::Jsonl,
             "csv" | "tsv" => Format::Csv,
             "json" | "jsonl" | "ndjson" => Format::Jsonl,
             _ if self.key.is_none() || starts_like_json => Format::Jsonl,
             _ => Format::Csv,
-        })
-    }
-
-    fn delimiter_of(&self, header: &[u8]) -> u8 {
-        let is_dump_with_tabs =
-            self.quotes == Some(Quotes::Text) && (header.contains(&b'\t') || !header.contains(&b','));
-        self.delimiter.unwrap_or(if is_dump_with_tabs || self.extension() == "tsv" { b'\t' } else { b',' })
-    }
-
-    fn quotes_for(&self, delimiter: u8) -> Quotes {
-        match self.quotes {
-            Some(quotes) => quotes,
-            None if delimiter == b'\t' => Quotes::Unknown,
-            None if delimiter == b',' || self.extension() == "csv" => Quotes::DefaultCsv,
-            None => Quotes::AssumedCsv,
         }
     }
 
+    /// Reads lines until one is the header, and returns the delimiter that gives it the most columns.
+    fn find_delimiter(&self, text: &mut Text, template: &KeyTemplate) -> io::Result<u8> {
+        if let Some(delimiter) = self.delimiter {
+            return Ok(delimiter);
+        }
+        let usual = if self.quotes == Some(Quotes::Text) || self.extension() == "tsv" { b'\t' } else { b',' };
+        // Of equal candidates, the last one wins.
+        let candidates = || DELIMITERS.into_iter().chain([usual]);
+        for _ in 0..=MAX_TITLE_ROWS {
+            let width = |delimiter: u8| {
+                let quotes = self.quotes_for(delimiter);
+                let mut rows = rows_of(Cursor::new(text.start.clone()), delimiter, quotes);
+                Some((Header::find(rows.as_mut(), quotes, template).ok()??.names.len(), delimiter))
+            };
+            if let Some((_, delimiter)) = candidates().filter_map(width).max_by_key(|(width, _)| *width) {
+                return Ok(delimiter);
+            }
+            if !text.read_line()? {
+                break;
+            }
+        }
+        let count = |delimiter: &u8| text.start.iter().filter(|byte| *byte == delimiter).count();
+        Ok(candidates().max_by_key(count).unwrap_or(usual))
+    }
+
+    fn quotes_for(&self, delimiter: u8) -> Quotes {
+        match (self.quotes, delimiter, self.extension() == "csv") {
+            (Some(quotes), ..) => quotes,
+            (None, b'\t', false) => Quotes::Unknown,
+            (None, b'\t', true) => Quotes::AssumedCsv,
+            (None, b',', _) | (None, _, true) => Quotes::DefaultCsv,
+            (None, _, false) => Quotes::AssumedCsv,
+        }
+    }
+
+    /// Returns the extension that precedes any `.gz`.
     fn extension(&self) -> String {
-        self.file.extension().unwrap_or_default().to_string_lossy().to_ascii_lowercase()
+        let name = self.file.to_string_lossy().to_ascii_lowercase();
+        let name = Path::new(name.strip_suffix(".gz").unwrap_or(&name));
+        name.extension().unwrap_or_default().to_string_lossy().into_owned()
     }
 
     fn has_csv_options(&self) -> bool {
@@ -172,21 +220,53 @@ impl InputArgs {
     }
 }
 
-fn is_sql_dump(start: &[u8]) -> bool {
-    start.trim_ascii_end().ends_with(b" FROM stdin;")
-        || SQL_DUMP_STARTS.iter().any(|known| start.starts_with(known.as_bytes()))
+impl Text {
+    /// Reads the first line that is not blank. Fails if it shows that the input cannot be imported.
+    fn open(mut input: Box<dyn Read + Send>, encoding: Option<&'static Encoding>) -> Result<Text, OpenError> {
+        let mut magic = Vec::new();
+        input.by_ref().take(GZIP_MAGIC.len() as u64).read_to_end(&mut magic)?;
+        let is_gzip = magic == GZIP_MAGIC;
+        let input = Cursor::new(magic).chain(input);
+        let input: Box<dyn Read + Send> = if is_gzip { Box::new(MultiGzDecoder::new(input)) } else { Box::new(input) };
+        let mut text = Text { start: Vec::new(), rest: BufReader::new(Box::new(decoded(input, encoding))) };
+        text.read_line()?;
+        signatures::check(&text.start)?;
+        Ok(text)
+    }
+
+    /// Extends `start` to the end of the next line that is not blank. Returns false if nothing was left to add.
+    fn read_line(&mut self) -> io::Result<bool> {
+        let length = self.start.len();
+        let mut is_blank = true;
+        for byte in self.rest.by_ref().bytes().take(MAX_DETECTION_BYTES - length) {
+            let byte = byte?;
+            self.start.push(byte);
+            if !is_blank && matches!(byte, b'\n' | b'\r') {
+                break;
+            }
+            is_blank &= byte.is_ascii_whitespace();
+        }
+        Ok(self.start.len() > length)
+    }
 }
 
-/// Reads to the end of the first line that is not blank, and removes a byte-order mark.
-fn read_start(input: &mut dyn BufRead) -> io::Result<Vec<u8>> {
-    let mut input = input.take(MAX_DETECTION_BYTES);
-    let mut start = Vec::new();
-    while without_byte_order_mark(&start).trim_ascii().is_empty() {
-        if input.read_until(b'\n', &mut start)? == 0 {
-            break;
+/// Fails if the table cannot be read to its end, or needs another option.
+fn check_table(records: Records) -> Result<(), OpenError> {
+    for record in records {
+        match record {
+            Ok((location, Record::Invalid(error))) if error.needs_option() => {
+                return Err(OpenError::Checked(format!("{location}: {error}")));
+            }
+            Ok(_) => {}
+            Err(error) => return Err(OpenError::Checked(error.to_string())),
         }
     }
-    Ok(without_byte_order_mark(&start).to_vec())
+    Ok(())
+}
+
+fn parse_encoding(label: &str) -> Result<&'static Encoding, &'static str> {
+    Encoding::for_label_no_replacement(label.as_bytes())
+        .ok_or("expected the name of an encoding, such as windows-1252, iso-8859-2, shift_jis, gbk or utf-16le")
 }
 
 fn parse_delimiter(text: &str) -> Result<u8, &'static str> {

@@ -1,5 +1,6 @@
 //! The records that all input formats produce.
 
+use dunlin_api::Item;
 use dunlin_client::UploadOptions;
 use dunlin_model::base::limits::MAX_KEY_BYTES;
 use dunlin_service::kv::AttributeError;
@@ -18,10 +19,12 @@ pub(crate) enum Location {
     File(PathBuf),
 }
 
-/// A JSON line, a CSV row or a file.
+/// A JSON object, a CSV row or a file.
 pub(crate) enum Record {
     /// A line of an export, not yet decoded.
     Exported(Vec<u8>),
+    /// A line of `dunlin list --json`.
+    Listed(Box<Item>),
     New(NewValue),
     /// A directory entry that is not imported, with the reason.
     Skipped(&'static str),
@@ -45,10 +48,10 @@ pub(crate) enum RecordError {
     #[error(transparent)]
     Read(#[from] io::Error),
     #[error("the line exceeds {0} bytes")]
-    LineTooLong(u64),
+    LineTooLong(usize),
     #[error("invalid JSON: {0}")]
     Json(String),
-    #[error("the text is not UTF-8; convert it, for example with iconv")]
+    #[error("the text is not UTF-8; name its encoding, as in --encoding windows-1252")]
     NotUtf8,
     #[error("the field {0:?} is missing")]
     MissingField(String),
@@ -68,13 +71,26 @@ pub(crate) enum RecordError {
     FieldCount { found: usize, expected: usize },
     #[error("a quoted field is not closed, follows a space, or contains an undoubled quote; the row ends on line {0}")]
     Quoting(usize),
+    #[error("a quoted field is not closed, or contains a quote without a backslash")]
+    MysqlQuoting,
+    #[error("the row has values in several columns without a name")]
+    UnnamedColumns,
+    #[error("the field {name:?} is not a JSON number: {text:?}")]
+    NotNumber { name: String, text: String },
+    #[error(
+        "the field {name:?} is {text:?}, which is ambiguous: pass --decimal comma if the input has decimal commas, or else \
+         --decimal point"
+    )]
+    AmbiguousDecimal { name: String, text: String },
     #[error("the row repeats the header")]
     RepeatedHeader,
     #[error(
         "a quote at the start of a field needs --quotes csv, --quotes text or --quotes none; skipped through line {0}"
     )]
     AmbiguousQuote(usize),
-    #[error("a backslash needs --quotes text if the input is a database dump, or else --quotes none or --quotes csv")]
+    #[error(
+        "a backslash needs --quotes text or --quotes mysql if the input is a database dump, or else --quotes none or --quotes csv"
+    )]
     AmbiguousBackslash,
     #[error("a backslash starts no escape of a database dump; to keep backslashes, import again with --quotes none")]
     UnknownEscape,
@@ -115,6 +131,12 @@ impl NewValue {
 }
 
 impl RecordError {
+    /// Returns whether the whole input needs another option, without which other rows can be misread too.
+    pub(super) fn needs_option(&self) -> bool {
+        use RecordError::{AmbiguousBackslash, AmbiguousDecimal, AmbiguousQuote, NotUtf8, UnknownEscape};
+        matches!(self, NotUtf8 | AmbiguousQuote(_) | AmbiguousBackslash | UnknownEscape | AmbiguousDecimal { .. })
+    }
+
     pub(super) fn field(name: &str, problem: &'static str) -> RecordError {
         RecordError::InvalidField { name: name.to_owned(), problem }
     }

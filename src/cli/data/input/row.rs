@@ -11,7 +11,7 @@ pub(super) const MAX_FIELDS: usize = 1 << 16;
 
 pub(super) struct Row {
     pub(super) first_line: usize,
-    /// `None` is the NULL of a database.
+    /// `None` is the NULL of a database dump, or an empty CSV field without quotes.
     pub(super) fields: Result<Vec<Option<String>>, RecordError>,
 }
 
@@ -19,4 +19,7 @@ pub(super) struct Row {
 pub(super) trait Rows: Send {
     /// Reads the next row that is not an empty line. An error means that the rest of the input cannot be read.
     fn read(&mut self) -> io::Result<Option<Row>>;
+
+    /// States that the last row was the header.
+    fn end_header(&mut self) {}
 }

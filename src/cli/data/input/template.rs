@@ -33,6 +33,25 @@ impl KeyTemplate {
         })
     }
 
+    /// Like [`Self::key`], but also fails if a slash in a field would shift the segments that follow it.
+    pub(super) fn record_key(
+        &self,
+        lookup: impl Fn(&str) -> Result<Vec<u8>, RecordError>,
+    ) -> Result<Vec<u8>, RecordError> {
+        let last_slash = self.0.iter().rposition(|segment| matches!(segment, Segment::Literal(b'/')));
+        self.key(|name| {
+            let field = lookup(name)?;
+            let mut inner = self.0.iter().take(last_slash.unwrap_or(0));
+            if field.contains(&b'/') && inner.any(|segment| matches!(segment, Segment::Field(other) if other == name)) {
+                return Err(RecordError::field(
+                    name,
+                    "contains a slash, so its key would be among those of another value",
+                ));
+            }
+            Ok(field)
+        })
+    }
+
     /// Returns the key of a record whose fields `lookup` returns. Fails if a field is empty.
     pub(super) fn key(&self, lookup: impl Fn(&str) -> Result<Vec<u8>, RecordError>) -> Result<Vec<u8>, RecordError> {
         let mut key = Vec::new();

@@ -1,4 +1,4 @@
-use super::json::JsonLines;
+use super::json::JsonRecords;
 use super::open::InputArgs;
 use super::record::{Location, Record};
 use super::row::MAX_FIELDS;
@@ -8,6 +8,8 @@ use std::fs;
 use std::io::{self, Cursor, Read};
 use std::os::unix::fs::symlink;
 use std::os::unix::net::UnixListener;
+
+const POSSIBLE_NULLS: &str = r#"empty fields were stored as "", but are ambiguous: PostgreSQL writes NULL"#;
 
 #[derive(Parser)]
 struct Command {
@@ -26,7 +28,7 @@ impl Read for SingleBytes {
 
 fn describe((location, record): (Location, Record)) -> String {
     match record {
-        Record::Exported(_) => format!("{location}: exported"),
+        Record::Exported(_) | Record::Listed(_) => format!("{location}: exported"),
         Record::Skipped(_) => format!("{location}: skipped"),
         Record::Note(note) => note,
         Record::Invalid(error) => format!("{location}: {error}"),
@@ -77,7 +79,7 @@ fn line_with_key_and_value_is_stored_exactly_or_refused() {
         (r#"{"key":"a","value":1}{}"#, "invalid JSON: trailing characters at column 22"),
         (r#"{"key":"a","value":1,"metadata":{"A":"x","a":"y"}}"#, r#"the field "metadata" has names"#),
         (r#"{"key":"a","value":1,"metadata":{"a":" x"}}"#, r#"the field "metadata" has a value"#),
-        ("[1, 2]", "invalid JSON: expected one object per line; convert"),
+        ("[1]", "invalid JSON: expected an object"),
     ] {
         check("", format!("\u{feff}\r\n{line}\r\n"), &[&format!("line 2: {expected}")]);
     }
@@ -103,7 +105,7 @@ fn key_template_takes_only_scalar_fields() {
 #[test]
 fn reading_continues_after_a_line_that_is_too_long() {
     let input = b"{\"key\":1,\"value\":23456}\n{\"key\":1,\"value\":2}\n";
-    let mut lines = JsonLines::new(input.as_slice(), None, 19);
+    let mut lines = JsonRecords::new(input.as_slice(), None, 19);
     assert_eq!(describe(lines.read().unwrap().unwrap()), "line 1: the line exceeds 19 bytes");
     assert_eq!(describe(lines.read().unwrap().unwrap()), "line 2: 1 = 2 (application/json)");
 }
@@ -120,6 +122,7 @@ fn csv_rows_have_the_number_of_their_first_line() {
             "line 8: the row repeats the header",
             r#"line 9: 4 = {"id":"4","a":"5\" disk"}"#,
             r#"line 10: 5 = {"id":"5","a":""}"#,
+            POSSIBLE_NULLS,
         ];
         check("--key {id}", input.replace('\n', line_break), &expected);
     }
@@ -149,7 +152,11 @@ fn number_columns_keep_their_digits() {
 #[test]
 fn columns_with_only_numbers_are_named_at_the_end() {
     let note = r#"numbers were stored as strings; to compare or sort them, import again and add --numbers "age""#;
-    check("--key {id}", "id,zip,age,empty\n1,01234,36,\n2,98765,,", &["line 2: 1 = ", "line 3: 2 = ", note]);
+    check(
+        "--key {id}",
+        "id,zip,age,empty\n1,01234,36,\n2,98765,,",
+        &["line 2: 1 = ", "line 3: 2 = ", POSSIBLE_NULLS, note],
+    );
 }
 
 #[test]
@@ -161,14 +168,21 @@ fn format_and_header_are_checked_before_the_first_record() {
         ("a.csv", r#"{"key":"a","siblings":[]}"#, "line 1: exported"),
         ("a.csv", "id\n1", "CSV needs a key template"),
         ("--key {id}", "id,a,a\n1,2,3", r#"line 1: the CSV header has two columns named "a""#),
-        ("--key {id}", "id;a\n1;2", r#"line 1: the CSV header has no column "id", only ["id;a"]"#),
+        ("--key {id}", "id:a\n1:2", r#"line 1: the CSV header has no column "id", only ["id:a"]"#),
+        ("--key {id}", "Users\nno;a\n1;2", r#"line 2: the CSV header has no column "id", only ["no", "a"]"#),
         ("--key {id} --numbers n", "id\n1", r#"line 1: the CSV header has no column "n""#),
         ("--key {id} --numbers id", "{}", "--delimiter, --quotes and --numbers apply only to CSV"),
     ] {
         check(arguments, input, &[expected]);
     }
-    check("", b"\xff\xfe{\0", &["the input is UTF-16"]);
-    check("", b"\x1f\x8b\x08", &["the input is compressed"]);
+    for (start, kind) in [
+        (&b"\x28\xb5\x2f\xfd"[..], "is compressed"),
+        (b"PK\x03\x04\n\n", "is a spreadsheet"),
+        (b"REDIS0011\xfa\n\n", "is a Redis dump"),
+        (b"i\0d\0\n\0", "has NUL bytes"),
+    ] {
+        check("", start, &[&format!("the input {kind}")]);
+    }
     for empty in ["", "\u{feff}\n", "id\n"] {
         check("--key {id}", empty, &[]);
     }
@@ -373,4 +387,126 @@ fn hidden_files_are_skipped() {
     let records = Command::parse_from(["import", root.path().to_str().unwrap()]).input.open().unwrap();
     let skipped = Vec::from_iter(records.map(|record| matches!(record, Ok((_, Record::Skipped(_))))));
     assert_eq!(skipped, [true, true, true, true, false]);
+}
+
+#[test]
+fn table_as_people_save_it_yields_the_same_record() {
+    for (input, line) in [
+        ("id, name\n1, Zoë\n", 2),
+        ("\"id\" , \"name\"\n  \n\"1\" , \"Zoë\" \n", 3),
+        ("id,name,\n1,Zoë,\n", 2),
+        (",id,name,,\n,,,,\n,1,Zoë\n , ,\n", 3),
+        ("\"id\",\"name\",\"\"\n\"1\",\"Zoë\",\n,,\n", 2),
+        ("id;name\r\n1;Zoë\r\n", 2),
+        ("id|name\r1|Zoë\r", 2),
+        ("id\tname\n1\tZoë", 2),
+    ] {
+        check("--key {id}", input, &[&format!(r#"line {line}: 1 = {{"id":"1","name":"Zoë"}} "#)]);
+    }
+    for title in ["Users,,\n,,\n", "sep=;\n\n", "\"Users; all,\nof them\"\n"] {
+        let expected = [r#"line 4: 1 = {"ID":1,"Name":"a,b"}"#, "line 3 is the header"];
+        check("--key {id} --numbers id", format!("{title}ID;Name\n1;a,b\n"), &expected);
+    }
+    check("--key {id}", "id,a\n1, b ", &[r#"line 2: 1 = {"id":"1","a":" b "}"#]);
+    check("--key {id}", "id,,\n1,a,b", &["line 2: the row has values in several columns without a name"]);
+}
+
+#[test]
+fn input_is_decompressed_and_decoded() {
+    let expected = [r#"line 2: 1 = {"id":"1","a":"é€"}"#];
+    let utf16 = Vec::from_iter("\u{feff}id,a\r\n1,é€".encode_utf16().flat_map(u16::to_le_bytes));
+    check("--key {id}", &utf16, &expected);
+    check("--key {id} --encoding utf-16le", &utf16[2..], &expected);
+    check("--key {id} --encoding latin1", b"id,a\n1,\xe9\x80", &expected);
+    check("--key {id} --encoding latin1", "\u{feff}id,a\n1,é€", &expected);
+    let gzip = flate2::read::GzEncoder::new(utf16.as_slice(), flate2::Compression::fast());
+    let gzip = dunlin_host::text::read_at_most(gzip, 1000).unwrap();
+    check("a.csv.gz --key {id}", &gzip, &expected);
+    check("a.csv.gz --key {id}", &gzip[..gzip.len() - 4], &["unexpected end of file"]);
+}
+
+#[test]
+fn csv_of_mysql_needs_its_option() {
+    let sample = "id,a\n0,\\N\n1,\"C:\\\\new\"\n2,\"x,\\\n\\\"y\\\"\\01\"\n3,\"\\\\N\"\n";
+    let expected = [
+        r#"line 2: 0 = {"id":"0","a":null}"#,
+        r#"line 3: 1 = {"id":"1","a":"C:\\new"}"#,
+        r#"line 4: 2 = {"id":"2","a":"x,\n\"y\"\u00001"}"#,
+        r#"line 6: 3 = {"id":"3","a":"\\N"}"#,
+    ];
+    check("--key {id} --quotes mysql", sample, &expected);
+    check("--key {id} --quotes mysql", "id,a\r\n1,\"x\ny\"\r\n", &[r#"line 2: 1 = {"id":"1","a":"x\ny"}"#]);
+    for field in [r"\N", r#""C:\\new""#, r#""a \"b\"""#] {
+        check("--key {id}", format!("id,a\n1,{field}\n"), &["line 2: the backslashes look like the escapes of MySQL"]);
+    }
+    check("--key {id}", "id,a\n1,C:\\New\n2,C:\\\n", &[r#"line 2: 1 = {"id":"1","a":"C:\\New"}"#, "line 3: 2 = "]);
+}
+
+#[test]
+fn decimal_mark_is_read_unless_it_is_ambiguous() {
+    for (option, field, expected) in [
+        ("", "17,25", "17.25"),
+        ("", "-1.234,50", "-1234.50"),
+        ("", "1,234.5", "1234.5"),
+        ("", "1 234", "1234"),
+        ("", "0.125", "0.125"),
+        ("--decimal comma", "1.234", "1234"),
+        ("--decimal point", "1.234", "1.234"),
+    ] {
+        let expected = format!(r#"line 2: 1 = {{"id":"1","n":{expected}}}"#);
+        check(&format!("--key {{id}} --numbers n {option}"), format!("id;n\n1;{field}"), &[&expected]);
+    }
+    let ambiguous = |text| format!(r#"line 3: the field "n" is "{text}", which is ambiguous"#);
+    check("--key {id} --numbers n", "id;n\n1;17,25\n2;1.234", &["line 2: 1 = ", &ambiguous("1.234")]);
+    check("--key {id} --numbers n", "id,n\n1,1.234\n2,\"17,25\"", &["line 2: 1 = ", &ambiguous("17,25")]);
+    check("--key {id} --numbers n", "id,n\n1,1\n2,\"1,234\"", &["line 2: 1 = ", &ambiguous("1,234")]);
+}
+
+#[test]
+fn ambiguous_file_is_refused_before_its_first_record() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for (rows, option) in
+        [(&b"2,\\N"[..], "--quotes mysql"), (b"2,\xe9", "--encoding"), (b"2,\n3,\"\"", "--quotes postgres")]
+    {
+        fs::write(&file, [b"id,a\n1,a\n", rows].concat()).unwrap();
+        let opened = Command::parse_from(["import", file.path().to_str().unwrap(), "--key", "{id}"]).input.open();
+        let error = opened.err().unwrap().to_string();
+        assert!(error.starts_with("nothing was written: line") && error.contains(option), "{error}");
+    }
+}
+
+#[test]
+fn slash_is_refused_in_a_field_that_other_segments_follow() {
+    let refused = r#"line 2: the field "name" contains a slash"#;
+    check("--key user/{name}/{id}", "name,id\nAC/DC,1\nAC,a/b", &[refused, "line 3: user/AC/a/b = "]);
+    check("--key user/{name}/{id}", "\n{\"name\":\"AC/DC\",\"id\":1}", &[refused]);
+}
+
+#[test]
+fn arrays_and_indented_objects_yield_their_outer_objects() {
+    let first = "{\n  \"id\": 1,\n  \"orders\": [\n{ \"id\": 2, \"note\": \"a, \\\"b]\" }\n  ]\n}";
+    let expected = [r#"line 1: 1 = {"id":1,"orders":[{"id":2,"note":"a, \"b]"}]} "#, r#"line 7: 3 = {"id":3} "#];
+    for input in [
+        format!("[{first},\n{{ \"id\": 3 }}]"),
+        format!("{first}\n{{\"id\":3}}"),
+        format!("[{first}]\n[{{\"id\":3}},]"),
+    ] {
+        for line_break in ["\n", "\r\n", "\r"] {
+            check("--key {id}", input.replace('\n', line_break), &expected);
+        }
+    }
+    check("--key {id}", "[\n]", &[]);
+}
+
+#[test]
+fn malformed_json_yields_no_nested_object() {
+    check("--key {id}", "[{\"id\":1,\n\"a\": x},\n{\"id\":2}]", &["line 1: invalid JSON: expected value at line 2"]);
+    check("--key {id}", "[{\"id\":1},\n{\"id\":2", &["line 2: invalid JSON: the input ends within the array"]);
+    let expected = ["line 1: invalid JSON", "line 2: invalid JSON", "line 3: invalid JSON", "line 4: 3 = "];
+    check("--key {id}", "{\"id\": \"1, \"a\": [\n  {\"id\":2}\n]}\n{\"id\":3}", &expected);
+    check(
+        "--key {id}",
+        "{\"id\":1,\n{\"id\":2}\n[INFO]\n{\"id\":3}",
+        &[expected[0], "line 2: 2 = ", expected[2], expected[3]],
+    );
 }
