@@ -21,6 +21,7 @@ use dunlin_api::{
 };
 use dunlin_model::base::ClusterId;
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use hyper::header::ACCEPT;
 use hyper::{Method, StatusCode};
 use serde_json::json;
@@ -35,8 +36,9 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 /// Upper bound of the backoff, so that a restarted node gets traffic again soon.
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
-/// Number of keys in one batch of [`Cluster::delete_prefix`]. A node runs 32 operations of a batch at a time.
-const DELETE_BATCH_KEYS: usize = 128;
+/// Number of keys in one batch of [`Cluster::delete_prefix`]. A node runs 32 operations of a batch at a time, and
+/// needs less CPU time for each if the batches of a page run together.
+const DELETE_BATCH_KEYS: usize = 64;
 
 /// Such a batch may take this many times as long as one operation.
 const DELETE_BATCH_TIMEOUTS: u32 = 4;
@@ -229,11 +231,16 @@ impl Cluster {
         let mut cursor = Some(String::new());
         while let Some(position) = cursor {
             let Page { items, next, .. } = cluster.send(list.clone().query("cursor", &position)).await?.parse()?;
+            let mut batches = FuturesUnordered::new();
             for items in items.chunks(DELETE_BATCH_KEYS) {
-                let (strong, eventual): (Vec<&Item>, _) = items.iter().partition(|item| item.revision.is_some());
-                cluster.delete_listed(&batch, &eventual).await?;
-                cluster.delete_listed(&strong_batch, &strong).await?;
-                deleted += items.len() as u64;
+                batches.push(async {
+                    let (strong, eventual): (Vec<&Item>, _) = items.iter().partition(|item| item.revision.is_some());
+                    cluster.delete_listed(&batch, &eventual).await?;
+                    cluster.delete_listed(&strong_batch, &strong).await.map(|()| items.len() as u64)
+                });
+            }
+            while let Some(count) = batches.next().await {
+                deleted += count?;
                 progress(deleted);
             }
             cursor = next;
