@@ -39,7 +39,7 @@ pub(crate) struct Listing {
 impl NamespaceFile {
     /// Reads and validates a file. An error starts with the file and, if it has one, the line.
     pub(crate) fn load(path: &Path) -> Result<NamespaceFile> {
-        let text = std::fs::read_to_string(path).map_err(|error| anyhow!("{}: {error}", path.display()))?;
+        let text = dunlin_host::text::read_text(path).map_err(|error| anyhow!("{}: {error}", path.display()))?;
         Self::parse(path, &text)
     }
 
