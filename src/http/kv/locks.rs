@@ -8,7 +8,7 @@ use crate::protocol::path;
 use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
 use crate::routing::ApiRequest;
-use dunlin_api::{AcquireLock, Code, LockLease, LockReleased, ReleaseLock, RenewLock, TimeToLive};
+use dunlin_api::{AcquireLock, BareUnit, Code, LockLease, LockReleased, ReleaseLock, RenewLock, TimeToLive};
 use dunlin_service::kv::MAX_TTL_MS;
 use dunlin_service::locks::{AfterWait, Lock, LockError};
 use dunlin_service::watch::MAX_WAIT_MS;
@@ -103,7 +103,7 @@ fn wait_time(wait: Option<TimeToLive>) -> Result<Duration, Problem> {
     if matches!(text.as_str(), "0" | "0ms" | "0s") {
         return Ok(Duration::ZERO);
     }
-    duration_ms("wait", &text, "s", MAX_WAIT_MS).map(Duration::from_millis)
+    duration_ms("wait", &text, BareUnit::Seconds, MAX_WAIT_MS).map(Duration::from_millis)
 }
 
 fn malformed(reason: &dyn std::fmt::Display) -> Problem {

@@ -119,7 +119,7 @@ fn quorum(name: &str, value: &str) -> Result<Quorum, Problem> {
 }
 
 /// Parses a duration from 1 to `max_ms` milliseconds.
-fn duration_ms(name: &str, value: &str, bare: BareUnit, max_ms: u64) -> Result<u64, Problem> {
+pub(super) fn duration_ms(name: &str, value: &str, bare: BareUnit, max_ms: u64) -> Result<u64, Problem> {
     let duration = parse_duration(value, bare);
     let ms = duration.ok().and_then(|duration| u64::try_from(duration.as_millis()).ok());
     ms.filter(|ms| (1..=max_ms).contains(ms)).ok_or_else(|| {
