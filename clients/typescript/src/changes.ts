@@ -98,6 +98,8 @@ export async function* changePages<T>(
       effect: "none",
       timeout: PAGE_TIMEOUT_MS,
       wait,
+      // A request that waits must not delay the write that ends its wait.
+      limit: wait === undefined ? undefined : null,
       retryFor,
       signal,
       read: readJson<{ changes: StoredChange[]; next: string; more: boolean }>,

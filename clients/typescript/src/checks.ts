@@ -3,12 +3,8 @@
 /** The fields that may be `undefined`. None of them selects keys or guards a write. */
 const MAY_BE_UNDEFINED = [
   ...["token", "timeout", "retryFor", "signal", "ttl", "contentType", "metadata", "headers", "merge", "r", "w"],
-<<<<<<< HEAD
   ...["reverse", "limit", "onSkipped", "initial", "after", "then", "else", "by", "wait"],
-=======
-  ...["reverse", "limit", "onSkipped", "initial", "after", "then", "else", "by"],
   ...["cursor", "since", "follow", "pageSize"],
->>>>>>> 575209d7 (wip)
 ];
 /** The fields in which `null` has a meaning: an absent key for `ifMatch`, and otherwise the JSON value. */
 const MAY_BE_NULL = ["ifMatch", "value", "eq", "ne", "contains"];

@@ -59,17 +59,12 @@ export interface Request<T> {
   key?: string;
   /** How many timeouts the node may need in sequence. */
   rounds?: number;
-<<<<<<< HEAD
   /** How many milliseconds the node waits on purpose. */
   wait?: number;
   /** The only node to try. */
   url?: string;
   /** Replaces the client's limit on concurrent requests. `null` means none. */
   limit?: Semaphore | null;
-=======
-  /** How many milliseconds the node may wait for a change. Such a request does not make other calls wait. */
-  wait?: number;
->>>>>>> 575209d7 (wip)
   /** Whether a success has a `stream` instead of `bytes`. */
   isStream?: boolean;
   /** Overrides the client's options. With a `timeout` of `null`, the route's default applies. */
@@ -136,17 +131,9 @@ export class Transport {
         if (nodes.clusterId === undefined) await abortable(nodes.discover(), signal);
         const { token } = this.#options;
         const common = this.#commonHeaders(typeof token === "function" ? await callToken(token, signal) : token);
-<<<<<<< HEAD
         if (limit && !limit.tryAcquire()) lastStart = await this.#awaitPermit(limit, lastStart, retryFor, signal);
         hasPermit = true;
         url = request.url ?? nodes.current;
-=======
-        if (request.wait === undefined) {
-          if (!nodes.requests.tryAcquire()) lastStart = await this.#awaitPermit(lastStart, retryFor, signal);
-          hasPermit = true;
-        }
-        url = nodes.current;
->>>>>>> 575209d7 (wip)
         if (undecided !== undefined) {
           const isStrong = nodes.strongKeys.predict(undecided) ?? (await this.#isStrong(url, request, common));
           if (isStrong) key = automaticKey();
@@ -256,11 +243,7 @@ export class Transport {
       method,
       headers,
       body,
-<<<<<<< HEAD
       timeout: timeout * (request.rounds ?? 1) + GRACE_MS + uploading + (request.wait ?? 0),
-=======
-      timeout: timeout * (request.rounds ?? 1) + (request.wait ?? 0) + GRACE_MS + uploading,
->>>>>>> 575209d7 (wip)
       signal,
     };
     try {
