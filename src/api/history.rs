@@ -31,6 +31,7 @@ pub enum ChangeKind {
 
 /// One committed write. The fields of the value are present for a `put`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = HistoryChange)]
 pub struct Change {
     /// The key, if it is UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
