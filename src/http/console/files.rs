@@ -19,6 +19,7 @@ const FILES: &[(&str, &str)] = embed![
     "keys/detail.js",
     "keys/editor.js",
     "keys/find.js",
+    "keys/history.js",
     "keys/page.js",
     "keys/prefix.js",
     "keys/range.js",

@@ -19,6 +19,7 @@ const pathOf = (prefix) => `admin/namespaces/${toPercent(prefix)}`;
 const nameOf = (prefix) => (prefix ? toDisplay(prefix) : 'All keys');
 const indexesOf = ({ indexes = [] }) => indexes.map((pointer) => pointer || WHOLE_VALUE);
 const ttlOf = ({ ttl_ms }) => (Number.isFinite(ttl_ms) ? duration(ttl_ms) : ttl_ms);
+const historyOf = ({ history_ms }) => history_ms && duration(history_ms);
 
 async function load() {
   const { namespaces, used_bytes } = await get('admin/namespaces');
@@ -63,6 +64,7 @@ export function NamespacesPage() {
         .map((pair) => pair.join('='))
         .join(', ') || null,
     TTL: ttlOf,
+    History: historyOf,
     Compression: ({ compression }) => compression,
     Indexes: (namespace) =>
       namespace.indexes?.length ? indexesOf(namespace).map((pointer) => html`<code>${pointer}</code>${' '}`) : null,
@@ -98,7 +100,7 @@ function NamespaceForm({ namespace, all, onSaved }) {
   const nested = all.filter(({ prefix }) => prefix !== ownPrefix && prefix.startsWith(ownPrefix));
   const changesSchema = String([consistency, type, segments]) !== String([old.consistency, old.type, old.partition_segments]);
 
-  async function save({ prefix: typed, ttl, sloppy, indexes, quota, ...settings }) {
+  async function save({ prefix: typed, ttl, history, sloppy, indexes, quota, ...settings }) {
     const prefix = old.prefix ?? fromTypedPrefix(typed);
     if (!namespace && all.some((other) => other.prefix === prefix)) throw new Error('This namespace already exists.');
     const pointers = indexes
@@ -111,6 +113,7 @@ function NamespaceForm({ namespace, all, onSaved }) {
       type: type || null,
       partition_segments: segments === '' ? null : Number(segments),
       ttl_ms: ttl === 'none' ? ttl : (parseDuration(ttl) ?? null),
+      history_ms: parseDuration(history) ?? null,
       max_bytes: quota ? Number(quota) : null,
       sloppy: sloppy ? sloppy === 'true' : null,
       indexes: pointers.length ? pointers.map((pointer) => (pointer === WHOLE_VALUE ? '' : pointer)) : null,
@@ -180,6 +183,9 @@ function NamespaceForm({ namespace, all, onSaved }) {
       <${Field} label="Default TTL" name="ttl" pattern=${`none|${DURATION_PATTERN}`} placeholder="Inherited"
         hint="For example 30s, 10m, 7d or none. Written values keep their expiry."
         defaultValue=${ttlOf(old)} />
+      <${Field} label="History" name="history" pattern=${DURATION_PATTERN} placeholder="None"
+        hint="How long every change of a strong key is kept, for example 24h. Removing it ends all cursors."
+        defaultValue=${historyOf(old)} />
       <${Field} label="Quota in bytes" name="quota" pattern="[0-9]+" placeholder="Unlimited"
         defaultValue=${old.max_bytes} />
       <${Field} label="Indexes"

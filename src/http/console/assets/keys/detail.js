@@ -1,4 +1,4 @@
-// One key: its value or its siblings, the actions on it, and its replicas.
+// One key: its value or its siblings, the actions on it, its history, and its replicas.
 
 import { can } from '../lib/api.js';
 import { toDisplay } from '../lib/bytes.js';
@@ -7,6 +7,7 @@ import { counted } from '../lib/format.js';
 import { html, useResource } from '../lib/view.js';
 import { Badge, Button, Card, Empty, Facts, Field, Icon, Loaded, Notice, Time } from '../lib/widgets.js';
 import { Editor } from './editor.js';
+import { KeyHistory } from './history.js';
 import { deleteKey, download, fitsInPath, incrementKey, keepSibling, readReplicas } from './store.js';
 import { asText, Value } from './value.js';
 
@@ -26,6 +27,7 @@ export function KeyDetail({ entryKey, resource, backLink, nodes, onChange }) {
       </header>
       <${Loaded} resource=${resource}>${() => html`<${Values} entry=${entry} onChange=${onChange} />`}<//>
     </section>
+    ${(entry?.isStrong || entry?.revision) && html`<${KeyHistory} entry=${entry} />`}
     ${entry && fitsInPath(entryKey) && html`<${Replicas} entry=${entry} nodes=${nodes} />`}`;
 }
 

@@ -21,6 +21,7 @@ let clusterId = null;
 const FIELD_NAMES = new Map([
   ['capacity', 'the weight'],
   ['content_type', 'the content type'],
+  ['history_ms', 'the history in milliseconds'],
   ['max_bytes', 'the quota'],
   ['order_by', 'sorting'],
   ['partition_segments', 'partition segments'],
