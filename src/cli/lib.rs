@@ -17,6 +17,7 @@ mod cluster;
 mod completion;
 mod data;
 mod dev;
+mod history;
 mod inspect;
 mod man;
 mod namespace_file;
@@ -71,6 +72,8 @@ enum Command {
     #[command(hide = true)]
     Supervise(strong::Supervisor),
     Watch(watch::WatchCommand),
+    Changes(history::ChangesCommand),
+    History(history::HistoryCommand),
     Serve(serve::Serve),
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
@@ -136,6 +139,8 @@ pub fn run(words: impl IntoIterator<Item = OsString>, clock: WallClock) -> ExitC
             Err(failure) => Err(failure),
         },
         Command::Watch(watch) => watch.run(),
+        Command::Changes(changes) => changes.run(),
+        Command::History(history) => history.run(),
         Command::Inspect(inspect) => inspect.run(),
         Command::Migrate(migrate) => migrate.run(),
         Command::Backup(backup) if backup.follow => backup::continuous::follow(&backup),

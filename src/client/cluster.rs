@@ -1,5 +1,6 @@
 //! The high-level client, with node discovery, routing by key and failover.
 
+use super::changes::{ChangeQuery, Changes};
 use super::cluster_map::{ClusterMap, Failure};
 use super::connection::{Client, ClientError, ResponseBody};
 use super::idempotency::{kind_of, with_automatic_key};
@@ -422,6 +423,11 @@ impl Cluster {
     /// Returns the first page of [`Cluster::find`], for a result that may not fit in memory.
     pub async fn find_page(&self, query: &Query) -> Result<QueryPage, RequestError> {
         query.page(&self.send(query.request()).await?)
+    }
+
+    /// Returns a reader of the history of a namespace. It sends no request until it is read.
+    pub fn changes(&self, query: ChangeQuery) -> Changes {
+        Changes::new(self.clone(), query)
     }
 
     /// Reads a key, calls `change` on its siblings, and replaces them with the result unless the key has changed. If it

@@ -2,7 +2,7 @@
 //!
 //! Applications should use [`Cluster`], which discovers nodes, routes requests by key and fails over. [`Client`] sends
 //! each request exactly once and is meant for tools and tests. [`Transaction`] and [`Lock`] work on strong keys.
-//! [`Upload`] and [`Download`] transfer values of any size with bounded memory.
+//! [`Upload`] and [`Download`] transfer values of any size with bounded memory. [`Changes`] reads a history.
 //!
 //! Both distinguish a request that was never sent from one whose outcome is unknown. A write with an unknown outcome is
 //! retried only if the caller allows it, or if it has an [idempotency key](Request::idempotency_key).
@@ -10,6 +10,7 @@
 //! A client belongs to one cluster for its whole life, and returns only responses from the nodes of that cluster. See
 //! [`Client::for_cluster`].
 
+mod changes;
 mod cluster;
 mod cluster_map;
 mod connection;
@@ -30,11 +31,13 @@ mod strong;
 mod strong_keys;
 mod watch;
 
+pub use changes::{ChangeQuery, Changes, ChangesError, Since};
 pub use cluster::{Cluster, RetryPolicy};
 pub use connection::{
     Client, ClientError, FetchError, IDLE_TIMEOUT, MAX_IDLE_PER_NODE, MAX_RESPONSE_BYTES, RESPONSE_TIMEOUT,
     ResponseBody,
 };
+pub use dunlin_api::{Change, ChangeKind, ChangePage, ChangedValue, PreviousValue, Timestamp};
 pub use dunlin_api::{Role, ScopedToken, TimeToLive, TxnResults};
 pub use dunlin_model::base::ClusterId;
 pub use dunlin_model::filter::{JsonText, Operator};

@@ -52,6 +52,12 @@ fn large_value_examples_print_what_the_guide_says() {
 }
 
 #[test]
+fn history_examples_print_what_the_guide_says() {
+    let cluster = Cluster::start(1, |_| {});
+    assert_eq!(run_examples(include_str!("../../docs/guide/history.md"), &cluster.urls[0]), 4);
+}
+
+#[test]
 fn in_memory_examples_print_what_the_guide_says() {
     let cluster = Cluster::start(1, |dev| _ = dev.arg("--memory").env("DUNLIN_STORAGE_MAX_MEMORY_BYTES", "256MiB"));
     assert_eq!(run_examples(include_str!("../../docs/guide/in-memory.md"), &cluster.urls[0]), 2);

@@ -7,7 +7,7 @@ pub(super) mod continuous;
 mod create;
 pub(super) mod manifest;
 pub(super) mod marker;
-mod new_file;
+pub(super) mod new_file;
 mod node;
 pub(super) mod pipe;
 mod previous;

@@ -17,7 +17,7 @@ const OLD_PARTIAL_SUFFIX: &str = ".partial";
 const RANDOM_CHARACTERS: usize = 6;
 
 /// A file that is being written. It is locked meanwhile, so that [`remove_partial_files`] spares it.
-pub(super) struct NewFile {
+pub(crate) struct NewFile {
     directory: PathBuf,
     file: Temporary,
 }
@@ -30,7 +30,7 @@ enum Temporary {
 
 impl NewFile {
     /// Creates a file that only its owner can read.
-    pub(super) fn create(directory: &Path) -> io::Result<NewFile> {
+    pub(crate) fn create(directory: &Path) -> io::Result<NewFile> {
         let file = match platform().create_unnamed_file(directory) {
             Ok(file) => Temporary::Unnamed(file),
             Err(_) => Temporary::Named(NamedTempFile::with_prefix_in(PARTIAL_PREFIX, directory)?),
@@ -41,7 +41,7 @@ impl NewFile {
         Ok(new)
     }
 
-    pub(super) fn file(&self) -> &File {
+    pub(crate) fn file(&self) -> &File {
         match &self.file {
             Temporary::Unnamed(file) => file,
             Temporary::Named(file) => file.as_file(),
@@ -62,7 +62,7 @@ impl NewFile {
     }
 
     /// Like [`Self::publish`], but atomically replaces an existing file.
-    pub(super) fn replace(self, name: impl AsRef<Path>) -> io::Result<()> {
+    pub(crate) fn replace(self, name: impl AsRef<Path>) -> io::Result<()> {
         let path = self.directory.join(name);
         match self.file {
             Temporary::Unnamed(file) => {

@@ -1,4 +1,4 @@
-//! The option `--at`.
+//! The options `--at` and `--since`.
 
 use crate::process::duration::duration;
 use anyhow::anyhow;
@@ -7,7 +7,7 @@ use dunlin_model::base::WallTime;
 use std::str::FromStr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The value of `--at`.
+/// The value of `--at` or `--since`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RestoreTime {
     At(SystemTime),

@@ -45,13 +45,18 @@ fn summary_by_size(bytes: u64) -> Option<String> {
     (bytes > MAX_PRINTED_BYTES).then(|| format!("({bytes} bytes, too long to print)"))
 }
 
+/// Formats a value as one field of a line on standard output.
+pub(crate) fn bytes_field(value: &[u8]) -> String {
+    match summary(value) {
+        Some(summary) if io::stdout().is_terminal() => summary,
+        _ => escape::field(value),
+    }
+}
+
 /// Formats the value of a listing item as one field of a line on standard output.
 pub(crate) fn value_field(item: &Item) -> String {
     match item.value_bytes() {
-        Some(value) => match summary(&value) {
-            Some(summary) if io::stdout().is_terminal() => summary,
-            _ => escape::field(&value),
-        },
+        Some(value) => bytes_field(&value),
         None if item.siblings == 1 => format!("({} bytes)", item.size),
         None => format!("({} siblings)", item.siblings),
     }

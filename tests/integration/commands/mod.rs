@@ -3,6 +3,7 @@
 mod bench;
 mod everyday;
 mod failover;
+mod history;
 mod import;
 mod listing;
 mod origin;

@@ -1,0 +1,170 @@
+//! The arguments and the output of both commands.
+
+use super::cursor_file::CursorFile;
+use crate::backup::restore_time::RestoreTime;
+use crate::process::block_on::{block_on, cannot_start};
+use crate::process::escape::{self, Escaped};
+use crate::process::shutdown::Signals;
+use crate::process::terminal::bytes_field;
+use crate::remote::connection::ConnectionArgs;
+use anyhow::{Result, anyhow, bail};
+use dunlin_client::{Change, ChangeKind, ChangeQuery, ChangesError, RequestError, Since};
+use std::ffi::OsString;
+use std::io::{self, ErrorKind, Write};
+use std::ops::ControlFlow;
+use std::os::unix::ffi::OsStrExt;
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+/// The maximum `limit` of a request.
+const PAGE_CHANGES: usize = 1_000;
+
+/// Print every change of the keys with a prefix, as JSON lines
+///
+/// The prefix must be within a namespace with a history: see `dunlin namespace set --history`. The output starts at the
+/// oldest change that is retained. If its node fails, the command continues at another one.
+///
+/// The command fails if changes after the cursor or after --since have expired. It never skips them.
+#[derive(clap::Args)]
+pub(crate) struct ChangesCommand {
+    /// Print the changes of the keys with this prefix
+    prefix: OsString,
+    /// Wait for further changes until the command is interrupted
+    #[arg(long)]
+    follow: bool,
+    /// Continue at the cursor in this file, if it has one, and store the new cursor after printing each page
+    #[arg(long, value_name = "FILE")]
+    cursor_file: Option<PathBuf>,
+    /// Without a cursor, start at this time: now, '10m ago' or 2027-01-03T14:05:00Z
+    #[arg(long, value_name = "TIME")]
+    since: Option<RestoreTime>,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+/// Show who has changed a key, when, and to what
+///
+/// The key must be in a namespace with a history: see `dunlin namespace set --history`. Prints one line per change,
+/// oldest first, with tabs between the time, the kind, the revision, the caller and the value.
+#[derive(clap::Args)]
+pub(crate) struct HistoryCommand {
+    /// The key
+    key: OsString,
+    /// Print each change as a JSON object, as `dunlin changes` does
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+impl ChangesCommand {
+    pub(crate) fn run(self) -> Result<()> {
+        // A signal is noticed only between pages, so that the next run does not repeat a page.
+        let until_interrupted = async {
+            let mut signals = Signals::new().map_err(|error| anyhow!("cannot install signal handlers: {error}"))?;
+            tokio::select! {
+                result = self.print_pages() => result,
+                () = signals.next() => if self.follow { Ok(()) } else { Err(anyhow!("interrupted")) },
+            }
+        };
+        block_on(until_interrupted).map_err(|error| cannot_start(&error))?
+    }
+
+    async fn print_pages(&self) -> Result<()> {
+        let mut file = self.cursor_file.as_deref().map(CursorFile::open).transpose()?;
+        let cursor = file.as_ref().map_or("", CursorFile::cursor).to_owned();
+        let mut changes = self.connection.connect().await?.changes(self.query(&cursor));
+        while let Some(page) = changes.next_page().await.map_err(|error| self.explain(error))? {
+            if print(&page.changes, json_line)?.is_break() {
+                break;
+            }
+            if let Some(file) = &mut file {
+                file.store(page.next)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn query(&self, cursor: &str) -> ChangeQuery {
+        let query = ChangeQuery::prefix(self.prefix.as_bytes()).resume(cursor).page_size(PAGE_CHANGES);
+        let query = match self.since {
+            None => query,
+            Some(RestoreTime::Ago(Duration::ZERO)) => query.since(Since::Now),
+            Some(RestoreTime::Ago(age)) => {
+                query.since(Since::Time(SystemTime::now().checked_sub(age).unwrap_or(UNIX_EPOCH)))
+            }
+            Some(RestoreTime::At(time)) => query.since(Since::Time(time)),
+        };
+        if self.follow { query.follow() } else { query }
+    }
+
+    fn explain(&self, error: ChangesError) -> anyhow::Error {
+        if !matches!(error, ChangesError::Gone(_)) {
+            return failure(error);
+        }
+        let mut remedy = String::from("run the command again");
+        if let Some(path) = &self.cursor_file {
+            remedy = format!("remove {} and {remedy}", path.display());
+        }
+        if self.since.is_some() {
+            remedy.push_str(" without --since");
+        }
+        anyhow!("{}; to accept the gap and start at the oldest change, {remedy}", failure(error))
+    }
+}
+
+impl HistoryCommand {
+    pub(crate) fn run(self) -> Result<()> {
+        block_on(self.print_pages()).map_err(|error| cannot_start(&error))?
+    }
+
+    async fn print_pages(&self) -> Result<()> {
+        let query = ChangeQuery::key(self.key.as_bytes()).page_size(PAGE_CHANGES);
+        let mut changes = self.connection.connect().await?.changes(query);
+        let mut is_empty = true;
+        while let Some(page) = changes.next_page().await.map_err(failure)? {
+            is_empty &= page.changes.is_empty();
+            if print(&page.changes, if self.json { json_line } else { text_line })?.is_break() {
+                break;
+            }
+        }
+        if is_empty {
+            eprintln!("the history has no changes of this key");
+        }
+        Ok(())
+    }
+}
+
+fn failure(error: ChangesError) -> anyhow::Error {
+    let reason = match error {
+        ChangesError::Request(RequestError::Unavailable(reason) | RequestError::OutcomeUnknown(reason)) => reason,
+        ChangesError::Request(RequestError::Refused(problem)) | ChangesError::Gone(problem) => problem.to_string(),
+    };
+    anyhow!("cannot read the history: {}", escape::line(reason))
+}
+
+/// Prints and flushes one line for each change. Breaks if the pipe is closed, as by `| head`.
+fn print(changes: &[Change], line: fn(&Change) -> Result<String>) -> Result<ControlFlow<()>> {
+    let text = changes.iter().map(line).collect::<Result<String>>()?;
+    let mut stdout = Escaped(io::stdout().lock());
+    match stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) {
+        Ok(()) => Ok(ControlFlow::Continue(())),
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(ControlFlow::Break(())),
+        Err(error) => bail!("cannot write to standard output: {error}"),
+    }
+}
+
+fn json_line(change: &Change) -> Result<String> {
+    Ok(serde_json::to_string(change)? + "\n")
+}
+
+fn text_line(change: &Change) -> Result<String> {
+    let (kind, value) = match (change.kind, change.new.value_bytes()) {
+        (ChangeKind::Put, Some(value)) => ("put", format!("\t{}", bytes_field(&value))),
+        (ChangeKind::Put, None) => ("put", format!("\t({} bytes, not kept)", change.new.size.unwrap_or_default())),
+        (ChangeKind::Delete, _) => ("delete", String::new()),
+        (ChangeKind::Expire, _) => ("expire", String::new()),
+    };
+    let caller = escape::line(change.caller.as_deref().unwrap_or("-"));
+    Ok(format!("{}\t{kind}\t{}\t{caller}{value}\n", change.time, change.revision))
+}
