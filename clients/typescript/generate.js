@@ -6,7 +6,16 @@ import openapiTS, { astToString } from "openapi-typescript";
 import { format } from "prettier";
 import ts from "typescript";
 
-const ROOTS = ["GeneratedKey", "LockLease", "LockReleased", "Page", "QueryCondition", "Siblings", "TxnResults", "UploadBegun"];
+const ROOTS = [
+  "GeneratedKey",
+  "LockLease",
+  "LockReleased",
+  "Page",
+  "QueryCondition",
+  "Siblings",
+  "TxnResults",
+  "UploadBegun",
+];
 
 const document = await (await fetch(`${process.argv[2]}/openapi.json`)).json();
 const schemas = {};

@@ -344,8 +344,8 @@ impl From<TransactionError> for Problem {
             TransactionError::Unreachable => return Problem::transient(Code::TooFewReplicas, detail),
             TransactionError::NotIncrementable(_) => Problem::new(Code::NotIncrementable, detail),
             TransactionError::NoHistory(key) => {
-                let command =
-                    format!("dunlin namespace set '{}' --consistency strong --history 24h", suggested_prefix(&key));
+                let prefix = dunlin_api::prefix_argument(suggested_prefix(&key).as_bytes());
+                let command = format!("dunlin namespace set '{prefix}' --consistency strong --history 24h");
                 Problem::new(
                     Code::NoHistory,
                     format!("{detail}; name a longer prefix, or turn one on with `{command}`"),
