@@ -14,6 +14,7 @@ mod changes;
 mod cluster;
 mod cluster_map;
 mod connection;
+mod delete_prefix;
 mod idempotency;
 mod identity;
 mod large;
