@@ -31,7 +31,7 @@ pub struct AcquireLock {
 }
 
 /// A request to extend a lock.
-#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RenewLock {
     /// The key of the lock, if it is UTF-8.
@@ -42,10 +42,8 @@ pub struct RenewLock {
     pub key_b64: Option<String>,
     /// The text with which the lock was acquired.
     pub holder: String,
-    /// How long the lock lasts from now on. The default is 10 seconds.
-    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
-    #[schema(nullable = false)]
-    pub ttl: Option<TimeToLive>,
+    /// How long the lock lasts from now on. It has no default, which could shorten the lock.
+    pub ttl: TimeToLive,
 }
 
 /// A request to end a lock, or the wait for it.

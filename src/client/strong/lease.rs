@@ -124,8 +124,7 @@ impl Holder {
 
     /// Returns `None` if the lock is lost.
     async fn renew(&self, cluster: Cluster) -> Result<Option<Lease>, RequestError> {
-        let ttl = Some(self.ttl.into());
-        let body = RenewLock { key: None, key_b64: base64(&self.key), holder: self.name.clone(), ttl };
+        let body = RenewLock { key: None, key_b64: base64(&self.key), holder: self.name.clone(), ttl: self.ttl.into() };
         let sent_at = Instant::now();
         match cluster.send(request("renew", &body)).await {
             Ok(response) => Ok(Some(Lease::new(response.parse()?, sent_at))),

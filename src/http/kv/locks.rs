@@ -34,7 +34,7 @@ const DEFAULT_TTL_MS: u64 = 10_000;
 )]
 pub(super) async fn acquire_lock(request: ApiRequest) -> Result<Response, Problem> {
     let AcquireLock { key, key_b64, holder, ttl, wait, keep_place } = read_json(&request).await?;
-    let ttl_ms = ttl_ms(ttl)?;
+    let ttl_ms = ttl.map_or(Ok(DEFAULT_TTL_MS), |ttl| lifetime_ms(ttl, MAX_TTL_MS))?;
     let wait = wait_time(wait)?;
     let after_wait = if keep_place { AfterWait::KeepPlace } else { AfterWait::Leave };
     let lock = lock(&request, &ACQUIRE_LOCK, key, key_b64, holder)?;
@@ -52,7 +52,7 @@ pub(super) async fn acquire_lock(request: ApiRequest) -> Result<Response, Proble
 )]
 pub(super) async fn renew_lock(request: ApiRequest) -> Result<Response, Problem> {
     let RenewLock { key, key_b64, holder, ttl } = read_json(&request).await?;
-    let lease = lock(&request, &LOCK, key, key_b64, holder)?.renew(ttl_ms(ttl)?).await;
+    let lease = lock(&request, &LOCK, key, key_b64, holder)?.renew(lifetime_ms(ttl, MAX_TTL_MS)?).await;
     Ok(response::json(StatusCode::OK, &lease.map_err(problem)?))
 }
 
@@ -87,10 +87,6 @@ fn lock<'a>(
         return Err(Problem::invalid_parameter("holder", "is empty or too long", &["1..128 bytes"]));
     }
     Ok(Lock::new(&request.state.service, &request.caller, options, key, holder.into())?)
-}
-
-fn ttl_ms(ttl: Option<TimeToLive>) -> Result<u64, Problem> {
-    ttl.map_or(Ok(DEFAULT_TTL_MS), |ttl| lifetime_ms(ttl, MAX_TTL_MS))
 }
 
 fn wait_time(wait: Option<TimeToLive>) -> Result<Duration, Problem> {

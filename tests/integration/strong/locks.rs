@@ -38,12 +38,13 @@ fn check_one_holder([a, b, c]: &[Node; 3]) {
     let first = revision(call(a, "acquire", "ada", json!({"ttl": "1h"})));
     assert_eq!(revision(call(b, "acquire", "ada", json!({"ttl": "1h"}))), first, "a repeat");
     assert_eq!(revision(call(c, "renew", "ada", json!({"ttl": "1h"}))), first);
+    assert_eq!(call(c, "renew", "ada", json!({})).code().unwrap(), "request_malformed");
     for wait in [json!(0), json!("50ms")] {
         assert_eq!(call(b, "acquire", "bob", json!({"wait": wait})).code().unwrap(), "lock_held");
     }
-    assert_eq!(call(b, "renew", "bob", json!({})).code().unwrap(), "lock_lost");
+    assert_eq!(call(b, "renew", "bob", json!({"ttl": "1h"})).code().unwrap(), "lock_lost");
     assert_eq!([release(b, "bob"), release(c, "ada"), release(a, "ada")], [false, true, false]);
-    assert_eq!(call(a, "renew", "ada", json!({})).code().unwrap(), "lock_lost");
+    assert_eq!(call(a, "renew", "ada", json!({"ttl": "1h"})).code().unwrap(), "lock_lost");
     let short = expect(200, call(b, "acquire", "bob", json!({"ttl": "1ms"}))).json().unwrap();
     assert!(short["revision"].as_u64().unwrap() > first && short["ttl_ms"] == 3400, "{short}");
     release(b, "bob");
