@@ -107,6 +107,7 @@ def test_worker_of_the_guide_handles_each_change_once_through_kills() -> None:
         for state in ("placed", "paid", "shipped"):
             db.put(key, state)
             expected[state] += 1
+        db.touch(key, 1000)
 
     def kill_at_commit() -> Call:
         place_order()

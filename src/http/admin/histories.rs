@@ -1,11 +1,13 @@
-//! Checks the histories of namespaces.
+//! Checks the histories of namespaces, and records what a change of one means for its readers.
 
 use super::strong::invalid;
 use crate::protocol::problem::Problem;
+use dunlin_model::base::WallTime;
 use dunlin_model::base::limits::MAX_HISTORIES;
-use dunlin_model::policy::{KeyPrefix, Namespace};
-use dunlin_model::ring::Layout;
+use dunlin_model::policy::{HISTORY_FROM_FIELD, KeyPrefix, Namespace};
+use dunlin_model::ring::{History, Layout};
 use dunlin_service::kv::MAX_TTL_MS;
+use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
 /// With a shorter retention, changes would expire before a reader gets them.
@@ -46,4 +48,14 @@ pub(super) fn check_histories(layout: &Layout, settings: &BTreeMap<KeyPrefix, Na
         }
     }
     Ok(())
+}
+
+/// If `fields` lengthen the `current` history or turn it off, adds the time before which a reader would miss changes.
+pub(super) fn record_gap(fields: &mut Map<String, Value>, current: History, now: WallTime) {
+    let from = match fields.get("history_ms").map(Value::as_u64) {
+        Some(None) => WallTime(now.0.saturating_add(1)),
+        Some(Some(retention_ms)) if retention_ms > current.retention_ms => current.horizon(now),
+        _ => return,
+    };
+    fields.insert(HISTORY_FROM_FIELD.into(), from.max(current.complete_from).0.into());
 }

@@ -1,6 +1,7 @@
 //! `/admin/namespaces`.
 
 use super::access::{check_no_wildcard, parse_json, policy_admin};
+use super::histories::record_gap;
 use super::namespace_plan::NamespacePlan;
 use super::strong::invalid;
 use crate::audit::{with_change, without_audit};
@@ -147,8 +148,8 @@ pub(super) async fn get_effective_settings(request: ApiRequest) -> Result<Respon
 ///
 /// A namespace holds the settings for all keys with a prefix, and inherits the others from shorter prefixes.
 ///
-/// `consistency`, `type` and `partition_segments` are kept if they are omitted. Changing them requires a prefix without
-/// keys, and all nodes must be up. A request changes all of its settings or none.
+/// `consistency`, `type` and `partition_segments` are kept if they are omitted. Changing them requires all nodes to be
+/// up and, except to become strong, a prefix without keys. A request changes all of its settings or none.
 #[utoipa::path(
     put, path = "/admin/namespaces/{prefix}", tag = "access",
     params(("prefix" = String, Path, description = "Percent-encoded key prefix. Empty for all keys.", example = "logs-")),
@@ -217,8 +218,15 @@ fn plan(
     edit: impl Fn(&KeyPrefix, Map<String, Value>) -> PolicyEdit,
 ) -> Result<NamespacePlan, Problem> {
     let service = &request.state.service;
+    let rules = service.authenticator().rules();
+    let edit = |prefix: &KeyPrefix, mut fields: Map<String, Value>| {
+        if let Some((_, history)) = rules.namespaces.histories().find(|(own, _)| *own == prefix) {
+            record_gap(&mut fields, *history, service.now());
+        }
+        edit(prefix, fields)
+    };
     let mut settings = BTreeMap::new();
-    for (prefix, stored) in service.authenticator().rules().namespaces.iter() {
+    for (prefix, stored) in rules.namespaces.iter() {
         settings.insert(prefix.clone(), service.core().consistency().applicable(prefix.as_bytes(), stored.clone()));
     }
     NamespacePlan::new(Layout::clone(&request.state.admin()?.prefixes.layout()), settings, removals, patches, edit)

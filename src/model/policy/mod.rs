@@ -25,7 +25,7 @@ pub use document::{Policies, PolicyEdit, PolicyEntries, REVOKED_CERTIFICATE, ent
 pub use entry::PolicyEntry;
 pub use limits::{AUTHENTICATION_ENTRY, KindLimit, MAX_DOCUMENT_BYTES, PolicyError};
 pub use namespace::{
-    BlindWrites, Conflicts, DefaultTtl, HISTORY_SEED_FIELD, INHERITS_FIELD, Namespace, Namespaces,
+    BlindWrites, Conflicts, DefaultTtl, HISTORY_FROM_FIELD, HISTORY_SEED_FIELD, INHERITS_FIELD, Namespace, Namespaces,
     namespace_entry_name, parse_namespaces,
 };
 pub use peers::{AfterRemoval, NodeKeys, PeerRules, PolicyChange, Revocation, StoredTicket};

@@ -1,6 +1,7 @@
 //! Namespaces: settings that apply to all keys with a given prefix.
 
 use super::{Compression, KeyPrefix, Policies, PrefixMap, Quorum, quorum};
+use crate::base::WallTime;
 use crate::causal::{Content, Version, WriteMode};
 use crate::ring::History;
 use serde::{Deserialize, Serialize};
@@ -17,6 +18,9 @@ pub const INHERITS_FIELD: &str = "inherits";
 
 /// The field with a random number that an entry gets whenever its history is turned on.
 pub const HISTORY_SEED_FIELD: &str = "history_seed";
+
+/// The field with [`History::complete_from`].
+pub const HISTORY_FROM_FIELD: &str = "history_from";
 
 /// All namespaces. A key gets each setting from the longest prefix that has it, and the indexes and quotas of all prefixes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -83,6 +87,8 @@ struct Stored {
     inherits: bool,
     #[serde(default)]
     history_seed: u64,
+    #[serde(default)]
+    history_from: u64,
     #[serde(flatten)]
     settings: Namespace,
 }
@@ -319,10 +325,11 @@ pub fn parse_namespaces(policies: &Policies, mut on_invalid: impl FnMut(&str, &s
     for (name, text) in policies.with_prefix(ENTRY_PREFIX) {
         let Some(Ok(prefix)) = name.strip_prefix(ENTRY_PREFIX).map(str::parse::<KeyPrefix>) else { continue };
         match serde_json::from_str(text) {
-            Ok(Stored { inherits, history_seed, settings }) => {
+            Ok(Stored { inherits, history_seed, history_from, settings }) => {
                 if let Some(retention_ms) = settings.history_ms {
                     let id = xxh3_64_with_seed(prefix.as_bytes(), history_seed);
-                    histories.push((prefix.clone(), History { id, retention_ms }));
+                    histories
+                        .push((prefix.clone(), History { id, retention_ms, complete_from: WallTime(history_from) }));
                 }
                 if !inherits {
                     unconverted.insert(prefix.clone());
@@ -338,7 +345,7 @@ pub fn parse_namespaces(policies: &Policies, mut on_invalid: impl FnMut(&str, &s
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::{NodeId, WallTime};
+    use crate::base::NodeId;
     use serde_json::json;
 
     #[test]

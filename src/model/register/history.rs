@@ -163,7 +163,7 @@ impl HistoryLog {
 mod tests {
     use super::*;
 
-    const HOUR: History = History { id: 7, retention_ms: 3_600_000 };
+    const HOUR: History = History { id: 7, retention_ms: 3_600_000, complete_from: WallTime(0) };
 
     #[test]
     fn positions_are_consecutive_and_times_never_decrease() {

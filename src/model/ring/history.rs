@@ -14,6 +14,8 @@ pub struct History {
     pub id: u64,
     /// How long a change is kept, in milliseconds.
     pub retention_ms: u64,
+    /// Earlier changes may be missing, because the retention was shorter or the history was turned off.
+    pub complete_from: WallTime,
 }
 
 impl History {
@@ -50,7 +52,8 @@ mod tests {
     fn key_is_in_its_partition_and_names_its_history() {
         let partitioning = Partitioning::default();
         for partition in partitioning.all() {
-            let key = History { id: 7, retention_ms: 1 }.key_of(partitioning, partition, partition.0.into());
+            let history = History { id: 7, retention_ms: 1, complete_from: WallTime(0) };
+            let key = history.key_of(partitioning, partition, partition.0.into());
             assert_eq!((partitioning.of(&key), History::id_in(&key)), (partition, Some(7)));
         }
     }

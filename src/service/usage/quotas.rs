@@ -41,7 +41,7 @@ pub enum QuotaError {
     /// Like `Exceeded`, for a key with a history. Its write needs space even if its value does not grow.
     #[error(
         "the write exceeds the quota of {limit} bytes of the namespace {prefix:?}, which includes its history; wait until \
-         old changes expire, or raise max_bytes"
+         old changes expire, turn the history off, or raise max_bytes"
     )]
     ExceededWithHistory {
         /// The prefix of the namespace.

@@ -69,6 +69,19 @@ fn cursor_file_advances_only_past_printed_changes() {
 }
 
 #[test]
+fn restore_of_an_earlier_backup_keeps_the_history_and_appears_in_it() {
+    let (files, node) = single_node(&[]);
+    wait_for("the namespace", || node.send(turn_history_off()).status.is_success().then_some(()));
+    let (url, path) = (node.url(), files.path("backup"));
+    send(&node, Request::put(b"h/a", "old"));
+    succeeds(&["backup", "--prefix", "h/", "--to", path.to_str().unwrap(), "--url", &url]);
+    turn_history_on(&node);
+    send(&node, Request::put(b"h/a", "new"));
+    succeeds(&["restore", path.to_str().unwrap(), "--prefix", "h/", "--force", "--yes", "--url", &url]);
+    assert_eq!(values(&succeeds(&["changes", "h/", "--url", &url])), ["new", "old"]);
+}
+
+#[test]
 fn history_prints_one_escaped_line_per_change_of_the_key() {
     let (_files, node) = single_node(&[]);
     turn_history_on(&node);

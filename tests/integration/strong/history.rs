@@ -109,13 +109,20 @@ fn cursor_that_would_miss_changes_is_gone() {
     expect(200, node.send(patch_namespace("s/", &json!({"history_ms": 1_000}))));
     let gone = wait_for("the retention", || Some(node.send(resume.clone())).filter(|response| response.status != 200));
     expect_problem(410, "history_gone", gone);
-    expect_problem(410, "history_gone", node.send(since));
+    expect_problem(410, "history_gone", node.send(since.clone()));
     let (none, cursor) = page(&node, &[("prefix", "s/")]);
     assert!(none.is_empty() && page(&node, &[("prefix", "s/"), ("cursor", &cursor), ("wait", "10ms")]).0.is_empty());
+    expect(200, node.send(patch_namespace("s/", &json!({"history_ms": 3_600_000}))));
+    expect(204, node.send(put("s/a", "3")));
+    let last = page(&node, &[("prefix", "s/")]).0.pop().unwrap();
+    let since_last = changes(&[("prefix", "s/"), ("since", last["time"].as_str().unwrap())]);
+    expect(200, node.send(since_last.clone()));
+    expect_problem(410, "history_gone", node.send(since));
     for history_ms in [json!(null), json!(3_600_000)] {
         expect(200, node.send(patch_namespace("s/", &json!({"history_ms": history_ms}))));
         expect_problem(410, "history_gone", node.send(changes(&[("prefix", "s/"), ("cursor", &cursor)])));
     }
+    expect_problem(410, "history_gone", node.send(since_last));
 }
 
 #[test]

@@ -82,9 +82,14 @@ impl NamespaceChanges {
 }
 
 impl Target<'_> {
-    /// Makes a namespace of the backup strong, or a counter namespace, if its keys are such in this cluster.
+    /// Makes a namespace of the backup strong, or a counter namespace, if its keys are such in this cluster. It also keeps
+    /// the cluster's history, whose changes no backup has.
     fn adapt(&self, namespace: &mut Namespace) {
         let prefix = namespace.prefix.clone();
+        let own = self.namespaces.iter().find(|own| own.prefix == prefix);
+        if let Some((name, retention)) = own.and_then(|own| own.settings.get_key_value("history_ms")) {
+            namespace.settings.insert(name.clone(), retention.clone());
+        }
         if self.is_strong(prefix.as_bytes()) {
             for name in namespace.make_strong() {
                 eprintln!("namespace {prefix:?} is strong in this cluster, so its setting {name} is left out");

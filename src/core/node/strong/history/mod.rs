@@ -62,6 +62,7 @@ async fn read_page(request: &Request, history: History, query: &HistoryQuery) ->
         HistoryStart::After(cursor) => cursor.positions.clone(),
         HistoryStart::Now => logs.values().map(|log| log.end()).collect(),
         HistoryStart::Oldest => records.first_positions(&logs, history.horizon(now)).await?,
+        HistoryStart::Time(since) if *since < history.complete_from => return Err(GONE),
         HistoryStart::Time(since) => {
             let starts = records.first_positions(&logs, history.horizon(now).max(*since)).await?;
             let may_lack = |(log, start): (&HistoryLog, &u64)| *start > log.start(now) && log.time() >= *since;
