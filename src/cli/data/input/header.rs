@@ -1,6 +1,7 @@
 //! Finds the row of a table that names its columns.
 
 use super::csv::Quotes;
+use super::numbers::json_number;
 use super::record::RecordError;
 use super::row::{Row, Rows};
 use super::template::KeyTemplate;
@@ -34,6 +35,11 @@ enum HeaderError {
     Missing { name: String, columns: String },
     #[error("the first row must name the columns, and end with LF or CRLF; in PostgreSQL, use COPY with HEADER")]
     Absent,
+    #[error(
+        "the row looks like another header than that on line {0}; remove the title, or import each table separately. If the \
+         row is data, spell --key as line {0} does, and remove the empty rows below that line"
+    )]
+    Second(usize),
 }
 
 impl Header {
@@ -73,14 +79,45 @@ impl Header {
         }
     }
 
+    /// Returns whether a later row repeats the header. Fails if it is another header, because then the rows after it have
+    /// other columns. `is_first` says that only empty rows are between the two.
+    pub(super) fn is_repeated_by(&self, row: &Row, is_first: bool, template: &KeyTemplate) -> io::Result<bool> {
+        let Ok(fields) = &row.fields else { return Ok(false) };
+        // Each of several concatenated files can start with a byte-order mark.
+        let texts = Vec::from_iter(
+            fields.iter().map(|field| field.as_deref().unwrap_or_default().trim_start_matches('\u{feff}').trim()),
+        );
+        if !template.fields().all(|name| texts.iter().any(|text| is_same_name(text, name.trim()))) {
+            return Ok(false);
+        }
+        let own = named_columns(self.names.iter().map(String::as_str));
+        let other = named_columns(texts.iter().copied());
+        if own == other {
+            return Ok(true);
+        }
+        let other_names = BTreeSet::from_iter(other.iter().map(|(_, name)| name));
+        let has_all_names = own.iter().all(|(_, name)| other_names.contains(name));
+
+        // The name of a key column alone proves nothing: ID is also Idaho and Indonesia.
+        let distance = row.first_line.saturating_sub(self.line);
+        let is_spelled_better = template.fields().all(|name| texts.contains(&name.trim()))
+            && !template.fields().all(|name| self.names.iter().any(|column| column == name.trim()));
+        let follows_title = ((is_first && distance > 1) || is_spelled_better)
+            && distance <= MAX_TITLE_ROWS
+            && texts.iter().all(|text| json_number(text).is_none());
+        if has_all_names || follows_title {
+            return Err(at_line(row.first_line, &HeaderError::Second(self.line)));
+        }
+        Ok(false)
+    }
+
     /// Returns the position of the column `name`, or else of the only one whose name differs just in letter case.
     pub(super) fn position(&self, name: &str) -> io::Result<usize> {
         let name = name.trim();
         if let Some(position) = self.names.iter().position(|column| column == name) {
             return Ok(position);
         }
-        let lowercase = name.to_lowercase();
-        let mut similar = self.names.iter().enumerate().filter(|(_, column)| column.to_lowercase() == lowercase);
+        let mut similar = self.names.iter().enumerate().filter(|(_, column)| is_same_name(column, name));
         if let (Some((position, _)), None) = (similar.next(), similar.next()) {
             return Ok(position);
         }
@@ -97,6 +134,15 @@ fn names_of(row: Row, quotes: Quotes, template: &KeyTemplate) -> Result<Vec<Stri
         return Err(HeaderError::Absent);
     }
     Ok(fields.into_iter().map(|name| name.unwrap_or_default().trim().to_owned()).collect())
+}
+
+fn is_same_name(one: &str, other: &str) -> bool {
+    one.chars().flat_map(char::to_uppercase).eq(other.chars().flat_map(char::to_uppercase))
+}
+
+/// Returns the position of each name that is not empty, and the name in upper case.
+fn named_columns<'a>(names: impl Iterator<Item = &'a str>) -> Vec<(usize, String)> {
+    names.map(str::to_uppercase).enumerate().filter(|(_, name)| !name.is_empty()).collect()
 }
 
 fn at_line(line: usize, error: &HeaderError) -> io::Error {

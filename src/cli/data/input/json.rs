@@ -68,6 +68,7 @@ impl<R: BufRead> JsonRecords<R> {
             {
                 return Err(io::Error::other(format!("{location}: {error}")));
             }
+            let checked = checked.map_err(|error| with_last_line(error, &bytes, first_line));
             if is_element || bytes.contains(&b'\n') || bytes.contains(&b'\r') {
                 compact(&mut bytes);
             }
@@ -86,6 +87,18 @@ impl<R: BufRead> JsonRecords<R> {
         // The parser counts lines from the start of the value.
         let line = if error.line() == 1 { "at ".into() } else { format!("at line {} ", first_line + error.line() - 1) };
         Err(RecordError::Json(error.to_string().replace(&format!("at line {} ", error.line()), &line)))
+    }
+}
+
+/// Adds where a malformed value ends, because a line that was cut off can take the next record for its rest.
+fn with_last_line(error: RecordError, value: &[u8], first_line: usize) -> RecordError {
+    let count = |line_break: u8| value.iter().filter(|byte| **byte == line_break).count();
+    let last_line = first_line + count(b'\n').max(count(b'\r'));
+    match error {
+        RecordError::Json(problem) if last_line > first_line => {
+            RecordError::Json(format!("{problem}; lines {first_line} to {last_line} were skipped"))
+        }
+        error => error,
     }
 }
 

@@ -28,8 +28,8 @@ pub(super) struct TableRecords {
     /// The position of the column of each field of the template.
     key_columns: BTreeMap<String, usize>,
     numbers: Numbers,
-    /// The line of the header, if a title precedes it.
-    titled_header: Option<usize>,
+    header: Header,
+    is_first_row: bool,
     /// PostgreSQL writes an empty string with quotes, and NULL without them.
     has_quoted_empty: bool,
     has_unquoted_empty: bool,
@@ -69,7 +69,7 @@ impl TableRecords {
         let key_columns = template.fields().map(|name| Ok((name.to_owned(), header.position(name)?)));
         let key_columns = key_columns.collect::<io::Result<_>>()?;
         let positions = number_columns.iter().map(|name| header.position(name)).collect::<io::Result<Vec<_>>>()?;
-        let columns = header.names.into_iter().enumerate().map(|(position, name)| Column {
+        let columns = header.names.clone().into_iter().enumerate().map(|(position, name)| Column {
             quoted_name: name.as_str().into(),
             name,
             is_number: positions.contains(&position),
@@ -82,7 +82,8 @@ impl TableRecords {
             template,
             key_columns,
             numbers,
-            titled_header: header.has_title.then_some(header.line),
+            header,
+            is_first_row: true,
             has_quoted_empty: false,
             has_unquoted_empty: false,
             notes: None,
@@ -104,6 +105,10 @@ impl TableRecords {
                 continue;
             }
             let location = Location::Line(row.first_line);
+            let is_first = std::mem::take(&mut self.is_first_row);
+            if self.header.is_repeated_by(&row, is_first, &self.template)? {
+                return Ok(Some((location, Record::Invalid(RecordError::RepeatedHeader))));
+            }
             let record = row.fields.and_then(|fields| self.convert(fields)).unwrap_or_else(Record::Invalid);
             if self.has_quoted_empty && self.has_possible_nulls() {
                 return Err(io::Error::other(format!("{location}: {AMBIGUOUS_NULLS}")));
@@ -119,8 +124,8 @@ impl TableRecords {
 
     fn final_notes(&self) -> Vec<String> {
         let mut notes = Vec::new();
-        if let Some(line) = self.titled_header {
-            notes.push(format!("line {line} is the header, and the lines above it were skipped"));
+        if self.header.has_title {
+            notes.push(format!("line {} is the header, and the lines above it were skipped", self.header.line));
         }
         if self.has_possible_nulls() {
             notes.push(POSSIBLE_NULLS.into());
@@ -140,17 +145,19 @@ impl TableRecords {
         notes
     }
 
-    fn convert(&mut self, fields: Vec<Option<String>>) -> Result<Record, RecordError> {
+    fn convert(&mut self, mut fields: Vec<Option<String>>) -> Result<Record, RecordError> {
         // A row may lack the unnamed columns at the end.
         let expected = self.columns.len();
         if fields.len() > expected || self.columns.iter().skip(fields.len()).any(|column| !column.name.is_empty()) {
             return Err(RecordError::FieldCount { found: fields.len(), expected });
         }
-        // Concatenated files have several headers, each of which can start with a byte-order mark.
-        let texts =
-            fields.iter().map(|field| field.as_deref().unwrap_or_default().trim_start_matches('\u{feff}').trim());
-        if texts.eq(self.columns.iter().map(|column| &column.name)) {
-            return Err(RecordError::RepeatedHeader);
+        // Nobody sees a stray space in a spreadsheet, or would find its key. With --quotes, fields are taken exactly.
+        if matches!(self.quotes, Quotes::DefaultCsv | Quotes::AssumedCsv | Quotes::Unknown) {
+            for position in self.key_columns.values() {
+                if let Some(Some(text)) = fields.get_mut(*position) {
+                    *text = text.trim().to_owned();
+                }
+            }
         }
         let key = self.template.record_key(|name| {
             match self.key_columns.get(name).and_then(|position| fields.get(*position)) {

@@ -510,3 +510,53 @@ fn malformed_json_yields_no_nested_object() {
         &[expected[0], "line 2: 2 = ", expected[2], expected[3]],
     );
 }
+
+#[test]
+fn second_header_is_not_taken_for_data() {
+    for input in [
+        "id,name\n1,Ada\nname,id\nBo,2\n",
+        "id,name\n1,Ada\n\u{feff}Name,ID,age\nBo,2,17\n",
+        "Sorted by,ID\n\nid,name\n1,Ada\n",
+        "Sorted by,id\n,\nid,name\n1,Ada\n",
+        "Sorted by,ID\nOwner,Bo\nid,name\n1,Ada\n",
+    ] {
+        check("--key {id}", input, &["line 3: the row looks like another header than that on line 1"]);
+    }
+    let expected = ["line 2: 1 = ", "line 3: the row repeats the header", "line 4: 2 = "];
+    check("--key {id}", "id,name\n1,Ada\nID,Name\n2,Bo\n", &expected);
+}
+
+#[test]
+fn data_can_contain_the_name_of_the_key_column() {
+    check("--key {id}", "id,state\nboise,ID\nid,ID\n", &["line 2: boise = ", "line 3: id = "]);
+    check("--key {id}", "ID,language\n\n1,id\n", &["line 3: 1 = "]);
+}
+
+#[test]
+fn late_decimal_comma_refuses_a_file_with_tabs() {
+    let english = "id\tn\n1\t1.234\n2\t950\n";
+    check("--key {id} --numbers n", english, &[r#"line 2: 1 = {"id":"1","n":1.234}"#, "line 3: 2 = "]);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let german = format!("\u{feff}{english}3\t2,5\n");
+    fs::write(&file, Vec::from_iter(german.encode_utf16().flat_map(u16::to_le_bytes))).unwrap();
+    let command = Command::parse_from(["import", file.path().to_str().unwrap(), "--key", "{id}", "--numbers", "n"]);
+    let error = command.input.open().err().unwrap().to_string();
+    assert!(error.starts_with("nothing was written: line 4") && error.contains("--decimal"), "{error}");
+}
+
+#[test]
+fn spaces_around_a_key_field_are_removed_unless_quotes_are_named() {
+    check("--key u/{id}", "id,a\n7 ,b \n", &[r#"line 2: u/7 = {"id":"7","a":"b "}"#]);
+    check("--key u/{id} --quotes csv", "id,a\n7 ,b\n", &[r#"line 2: u/7  = {"id":"7 ","a":"b"}"#]);
+}
+
+#[test]
+fn malformed_json_names_all_lines_that_it_takes() {
+    for line_break in ["\n", "\r\n", "\r"] {
+        let input = "{\"id\":1,\"a\":\n{\"id\":2}\n{\"id\":3}\n".replace('\n', line_break);
+        let mut records = JsonRecords::new(input.as_bytes(), "{id}".parse().ok(), 100);
+        let error = describe(records.read().unwrap().unwrap());
+        assert!(error.ends_with("; lines 1 to 2 were skipped"), "{error}");
+        assert!(describe(records.read().unwrap().unwrap()).starts_with("line 3: 3 = "));
+    }
+}
