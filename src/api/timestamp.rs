@@ -6,7 +6,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
+use time::format_description::well_known::Iso8601;
 use utoipa::ToSchema;
 
 /// The last millisecond of the year 9999, the latest time that either format supports. Later times, which can come from
@@ -18,14 +18,16 @@ const MAX_MS: u64 = 253_402_300_799_999;
 #[schema(value_type = String, format = DateTime)]
 pub struct Timestamp(pub WallTime);
 
-/// The text is not a time in RFC 3339 format.
+/// The text is not a time with a zone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("expected a time with its zone, such as 2027-01-03T14:05:00Z or 2027-01-03T15:05:00+01:00")]
 pub struct TimeError;
 
-/// Parses an RFC 3339 time with any offset.
+/// Parses an RFC 3339 or ISO 8601 time with any offset.
 pub fn parse_time(text: &str) -> Result<SystemTime, TimeError> {
-    OffsetDateTime::parse(text.trim(), &Rfc3339).map(SystemTime::from).map_err(|_| TimeError)
+    // Only RFC 3339 allows lower case, and a space before the time.
+    let text = text.trim().to_ascii_uppercase().replacen(' ', "T", 1);
+    OffsetDateTime::parse(&text, &Iso8601::DEFAULT).map(SystemTime::from).map_err(|_| TimeError)
 }
 
 impl Timestamp {
@@ -79,6 +81,16 @@ mod tests {
             assert_eq!(parse(text), Some(Timestamp(WallTime(784_111_777_123))), "{text}");
         }
         assert_eq!(parse("1994-11-06T08:49:37"), None);
+    }
+
+    #[test]
+    fn time_may_be_written_as_date_prints_it() {
+        let expected = UNIX_EPOCH + Duration::from_millis(784_111_777_123);
+        for text in ["1994-11-06T14:19:37.123+0530", "1994-11-06T08:49:37,123000000+00:00", "1994-11-06t08:49:37.123z"]
+        {
+            assert_eq!(parse_time(text), Ok(expected), "{text}");
+        }
+        assert_eq!(parse_time("1994-11-06"), Err(TimeError));
     }
 
     #[test]

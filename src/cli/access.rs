@@ -16,6 +16,7 @@ use dunlin_api::{
     NewToken, Page, ScopedToken, ScopedTokenRequest, TokenRequest, UserInfo, UserRequest, Users, ValueType,
 };
 use dunlin_client::{Method, escaped};
+use dunlin_host::settings::parse_size;
 use dunlin_model::policy::{BlindWrites, Conflicts, DefaultTtl, KeyPrefix};
 use dunlin_service::auth::BearerToken;
 use dunlin_store::Compression;
@@ -137,7 +138,7 @@ pub(super) struct SetNamespace {
     #[arg(long, value_name = "FIELD")]
     drop_index: Vec<String>,
     /// Quota for one copy of all data with this prefix, e.g. 1000000 or 10GiB [default: unlimited]
-    #[arg(long, value_name = "SIZE")]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     max_bytes: Option<ByteSize>,
     /// Keep every change of the strong keys for this long, e.g. 24h, for `dunlin changes` and `dunlin history`
     #[arg(long, value_name = "DURATION", value_parser = duration)]

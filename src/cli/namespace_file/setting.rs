@@ -4,9 +4,9 @@
 //! and loses that suffix. A field that ends in `_bytes` is a size.
 
 use anyhow::{Result, anyhow, bail};
-use bytesize::{ByteSize, GB, GIB, KB, KIB, MB, MIB, TB, TIB};
+use bytesize::{GB, GIB, KB, KIB, MB, MIB, TB, TIB};
 use dunlin_api::{NamespaceRequest, SCHEMA_FIELDS};
-use dunlin_host::settings::parse_duration;
+use dunlin_host::settings::{parse_duration, parse_size};
 use dunlin_model::policy::Namespace;
 use serde_json::{Map, Value, json};
 
@@ -53,9 +53,12 @@ pub(super) fn parse(name: &str, given: Value) -> Result<(&'static str, Value)> {
         bail!("unknown setting; the settings are {}", Vec::from_iter(fields().map(name_of)).join(", "));
     };
     let value = match given {
+        Value::String(text) if text == "none" && field.ends_with(DURATION_SUFFIX) && field != "ttl_ms" => {
+            bail!(r#"expected a duration such as "7d"; for no {name}, leave the setting out"#)
+        }
         given if field.ends_with(DURATION_SUFFIX) => duration_ms(&given)?,
         Value::String(text) if field.ends_with(SIZE_SUFFIX) => {
-            let size = text.parse::<ByteSize>().map_err(|_| anyhow!(r#"expected a size such as "10GiB""#))?;
+            let size = parse_size(&text).map_err(|_| anyhow!(r#"expected a size such as "10GiB""#))?;
             size.as_u64().into()
         }
         Value::Number(count) if matches!(field, "r" | "w") => count.to_string().into(),
@@ -95,6 +98,12 @@ mod tests {
             assert_eq!(readable(field, &value), expected);
             assert_eq!(parse(name_of(field), expected).unwrap(), (field, value));
         }
+    }
+
+    #[test]
+    fn history_of_none_is_refused_with_advice() {
+        let error = parse("history", json!("none")).unwrap_err().to_string();
+        assert!(error.ends_with("for no history, leave the setting out"), "{error}");
     }
 
     #[test]

@@ -34,4 +34,4 @@ pub use table::{
     Cluster, Defaults, Limits, Log, Membership, Node, Repair, SECTIONS, SETTING_SPECS, Settings, Storage, Tls,
 };
 pub use types::{LogFormat, LogLevel, ShardCount};
-pub use units::{Size, duration_text, parse_duration};
+pub use units::{Size, SizeError, duration_text, parse_duration, parse_size};

@@ -10,6 +10,20 @@ use std::time::Duration;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Size(pub u64);
 
+/// The text is not a size.
+#[derive(Debug, thiserror::Error)]
+#[error("expected a whole number of bytes, or a size such as 64KiB or 1.5GB")]
+pub struct SizeError;
+
+/// Parses a size. A fraction of bytes is refused, because it means that the unit was forgotten.
+pub fn parse_size(text: &str) -> Result<ByteSize, SizeError> {
+    let has_multiplier = text.trim_end().trim_end_matches(['b', 'B']).ends_with(char::is_alphabetic);
+    if text.contains('.') && !has_multiplier {
+        return Err(SizeError);
+    }
+    text.parse().map_err(|_| SizeError)
+}
+
 /// Parses the duration of a command-line option, in which a bare number is seconds.
 pub fn parse_duration(text: &str) -> Option<Duration> {
     dunlin_api::parse_duration(text, BareUnit::Seconds).ok()
@@ -42,7 +56,7 @@ impl Setting for Size {
     const SHAPE: Shape = Shape::Quoted;
 
     fn read(input: &Input) -> Option<Self> {
-        let bytes = input.number().or_else(|| Some(input.text()?.parse::<ByteSize>().ok()?.as_u64()))?;
+        let bytes = input.number().or_else(|| Some(parse_size(input.text()?).ok()?.as_u64()))?;
         input.bounds.contains(bytes).then_some(Size(bytes))
     }
 
@@ -84,6 +98,14 @@ mod tests {
         }
         for text in ["", "MiB", "-1", "2TiB", "64XB", "99999999999999999999GiB"] {
             assert_eq!(size(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn fraction_of_a_size_needs_a_unit() {
+        assert_eq!(parse_size("1.5 kB").unwrap(), ByteSize(1500));
+        for text in ["1.5", "1.5B", "1.5 b"] {
+            assert!(parse_size(text).is_err(), "{text}");
         }
     }
 
