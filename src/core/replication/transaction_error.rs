@@ -56,7 +56,9 @@ pub enum TransactionError {
     #[error("cannot change \"{key}\", so nothing was written: {1}", key = shortened_key(.0.as_bytes()))]
     Patch(KeyPrefix, Box<PatchError>),
     /// The idempotency record belongs to another request.
-    #[error("the idempotency key was used for a different request; nothing was written")]
+    #[error(
+        "the idempotency key was used for a different request, or before a restore of its keys; nothing was written"
+    )]
     IdempotencyKeyReused,
     /// The idempotency record exceeds its limit, or does not fit into a register together with the changes.
     #[error(

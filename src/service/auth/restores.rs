@@ -2,18 +2,27 @@
 //!
 //! A marker reserves its prefix: other clients and other restores cannot use those keys. It is also an admin token, which
 //! tells the requests of the restore from all others, and lets it continue after it has installed the backup's users.
+//!
+//! A restore that ends leaves a record of its prefix, which outdates the idempotency records of those keys.
 
 use super::caller::{AccessDenied, Caller};
 use super::credential::Credential;
 use dunlin_api::{RestoreMarker, Timestamp, UnfinishedRestore};
-use dunlin_model::base::{Grantee, KeyPrefix};
-use dunlin_model::policy::Policies;
+use dunlin_model::base::{Grantee, Key, KeyPrefix};
+use dunlin_model::policy::{Policies, PolicyEdit, PolicyVersion};
 use dunlin_runtime::cluster::restores::{policy_of_restore, restore_markers};
 use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 /// The id of a restore's token is this prefix followed by the id of the restore.
 pub(super) const RESTORE_TOKEN: &str = "restore-";
+
+/// The name prefix of the policies that record ended restores. Each has a key prefix as its value.
+const RESTORED: &str = "restored/";
+
+/// Maximum number of those records. Removing the oldest refuses the repeats that are under way for its keys.
+const MAX_RESTORED_PREFIXES: usize = 32;
 
 /// The value of a marker.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -53,6 +62,12 @@ impl OtherRestore {
 #[derive(Debug, Default)]
 pub struct Restores {
     markers: BTreeMap<String, StoredMarker>,
+    /// The prefixes of ended restores, newest first.
+    restored: Vec<(PolicyVersion, KeyPrefix)>,
+}
+
+fn policy_of_restored(prefix: &KeyPrefix) -> String {
+    format!("{RESTORED}{}", blake3::hash(prefix.as_bytes()))
 }
 
 impl Restores {
@@ -63,7 +78,30 @@ impl Restores {
                 markers.insert(id.to_owned(), marker);
             }
         }
-        Restores { markers }
+        let mut restored: Vec<(PolicyVersion, KeyPrefix)> = Vec::new();
+        for (name, text) in policies.with_prefix(RESTORED) {
+            restored.extend(policies.version(name).zip(serde_json::from_str::<KeyPrefix>(text).ok()));
+        }
+        restored.sort_by_key(|(version, _)| Reverse(*version));
+        Restores { markers, restored }
+    }
+
+    /// Returns the edits that remove the marker of the restore `id`, and record its prefix.
+    pub(crate) fn ending(&self, id: &str) -> Vec<(String, PolicyEdit)> {
+        let mut edits = vec![(policy_of_restore(id), PolicyEdit::Remove)];
+        if let Some(StoredMarker { prefix, .. }) = self.markers.get(id) {
+            let oldest = self.restored.iter().filter(|(_, other)| other != prefix).skip(MAX_RESTORED_PREFIXES - 1);
+            edits.extend(oldest.map(|(_, other)| (policy_of_restored(other), PolicyEdit::Remove)));
+            let value = serde_json::Value::from(prefix.to_string());
+            edits.push((policy_of_restored(prefix), PolicyEdit::Set(value.to_string())));
+        }
+        edits
+    }
+
+    /// Returns the version of the last ended restore that included any of `keys`.
+    pub(crate) fn last_of(&self, keys: &[&Key]) -> Option<PolicyVersion> {
+        let includes_any = |prefix: &KeyPrefix| keys.iter().any(|key| key.as_bytes().starts_with(prefix.as_bytes()));
+        self.restored.iter().find(|(_, prefix)| includes_any(prefix)).map(|(version, _)| *version)
     }
 
     /// Returns the value to store for a request of `caller`. A restore that continues with its own token keeps its creator.

@@ -3,7 +3,7 @@
 use super::attributes::content_patch;
 use super::counters::{Counters, MAX_COUNTER_BYTES};
 use super::error::{ServiceError, failed};
-use super::idempotency::run_recorded;
+use super::idempotency::{run_recorded, since_restore};
 use super::key_value::KeyValueService;
 use super::mode::{Mode, Session, check_idempotent, check_upgraded, unexpected};
 use super::preconditions::{Preconditions, WriteKind};
@@ -184,6 +184,7 @@ impl<'a> Transactions<'a> {
         if let Some(key) = self.idempotency_key {
             let schemas = self.service.core().consistency();
             check_idempotent(schemas, transaction.client_keys())?;
+            let key = since_restore(self, key, &Vec::from_iter(transaction.client_keys()));
             transaction.make_idempotent(key, schemas.partitioning());
             if transaction.client_keys().into_iter().any(|key| self.service.quotas().applies(self.caller, key)) {
                 transaction.limit_record();

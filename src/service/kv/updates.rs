@@ -3,7 +3,7 @@
 use super::attributes::Ttl;
 use super::counters::Counters;
 use super::error::{ServiceError, failed};
-use super::idempotency::run_recorded;
+use super::idempotency::{run_recorded, since_restore};
 use super::mode::{check_idempotent, check_upgraded};
 use super::prepared_write::PreparedWrite;
 use super::request::Update;
@@ -56,6 +56,7 @@ pub(super) async fn update_eventual(
         KeyUpdate { seen: conditions.seen, ..KeyUpdate::new(key, operation, conditions.condition, &options) };
     if let Some(idempotency_key) = api.idempotency_key {
         check_idempotent(schemas, [&update.key])?;
+        let idempotency_key = since_restore(api, idempotency_key, &[&update.key]);
         update.make_idempotent(idempotency_key, schemas.partitioning());
         if api.service.quotas().applies(api.caller, &update.key) {
             update.idempotency.iter_mut().for_each(|idempotency| idempotency.limit());

@@ -316,7 +316,8 @@ impl AccessAdmin {
         let checking = self.checking.lock().await;
         let policy = policy_of_token(id);
         if policy == AUTHENTICATION_ENTRY || !self.authenticator.rules().has_had_policy(&policy) {
-            return Err(AccessError::NotFound(format!("token {id:?}")));
+            let shown = BearerToken::redact(id).unwrap_or_else(|| id.to_owned());
+            return Err(AccessError::NotFound(format!("token {shown:?}")));
         }
         self.check_last_admin(&policy, id)?;
         self.apply_checked(checking, self.with_authentication_kept(vec![(policy, PolicyEdit::Remove)])).await
@@ -357,7 +358,8 @@ impl AccessAdmin {
     pub async fn remove_restore(&self, id: &str) -> Result<(), AccessError> {
         let policy = policy_of_restore(id);
         self.check_exists(&policy, || format!("restore {id:?}"))?;
-        self.apply(vec![(policy, PolicyEdit::Remove)]).await
+        let edits = self.authenticator.rules().restores.ending(id);
+        self.apply(edits).await
     }
 
     /// Adds or replaces credentials in one atomic change. Other users and tokens are kept. Expired tokens are left out,

@@ -278,3 +278,26 @@ fn metadata_is_limited_for_new_values_but_not_for_stored_ones() {
         assert!(has_same_keys(&node), "{command}");
     }
 }
+
+#[test]
+fn repeat_is_refused_after_a_restore_of_its_key() {
+    let (cluster, node) = single_node(&[]);
+    let (url, file) = (node.url(), path(&cluster, "backup"));
+    set_namespace(&node, "s/", STRONG);
+    send(&node, Request::put(b"s/a/n", "100"));
+    succeeds(&["backup", "--to", &file, "--url", &url]);
+    let increment = |key: &str, id: &str| {
+        let body = json!({"then": [{"op": "increment", "key": key, "by": 10}]});
+        node.send(with_header(post("/txn", &body), "idempotency-key", id))
+    };
+    expect(200, increment("s/a/n", "undone"));
+    expect(200, increment("s/b/n", "kept"));
+    succeeds(&["restore", &file, "--prefix", "s/a/", "--force", "--url", &url]);
+    expect(422, increment("s/a/n", "undone"));
+    for _ in 0..2 {
+        expect(200, increment("s/a/n", "new"));
+        expect(200, increment("s/b/n", "kept"));
+    }
+    assert_eq!(node.send(Request::get(b"s/a/n")).body, "110");
+    assert_eq!(node.send(Request::get(b"s/b/n")).body, "10");
+}
