@@ -1,4 +1,4 @@
-//! The lines of an export. Each key has one line with its values, and the first line also has the namespaces.
+//! The lines of an export. Each key has one line with its values and its namespaces.
 //!
 //! An export has text in `value`, and other bytes in `value_b64`. A backup has only the latter.
 //!

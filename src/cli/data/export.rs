@@ -1,6 +1,6 @@
 //! `dunlin list` and `dunlin export`.
 
-use super::entry::show_text;
+use super::entry::{key_bytes, show_text};
 use super::exporter::{ClearText, ExportError, Exporter, ReadQuorum};
 use super::kv::{Exit, Output};
 use super::namespaces::{self, NAMESPACES_FIELD, Namespace};
@@ -44,7 +44,7 @@ pub(crate) struct ListArgs {
 ///
 /// Each key has one line. The bytes of a value above 1 MiB precede it in lines of about 8 MiB each.
 ///
-/// The first line also has the settings of the namespaces. An export has no locks, users or tokens.
+/// Each line also has the settings of its namespaces, so lines can be filtered. An export has no locks, users or tokens.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ExportArgs {
     #[command(flatten)]
@@ -155,18 +155,23 @@ pub(super) async fn export(args: &ExportArgs, mut output: Output<'_>) -> io::Res
         Ok(session) => session,
         Err(error) => return failed(&mut output, error),
     };
-    let mut namespaces = match prepare_export(args, &session).await {
+    let namespaces = match prepare_export(args, &session).await {
         Ok(namespaces) => namespaces,
         Err(error) => return failed(&mut output, error),
     };
+    let mut is_first = true;
     let mut write_line = |line: &Value| {
         let mut line = line.clone();
         show_text(&mut line);
         // The namespaces have no line of their own, so that programs can rely on a key in every line.
+        // The first line also has those without keys.
+        let key = key_bytes(&line).unwrap_or_default();
+        let own = Vec::from_iter(namespaces.iter().filter(|namespace| is_first || namespace.contains(&key)));
+        is_first = false;
         if let Some(fields) = line.as_object_mut()
-            && !namespaces.is_empty()
+            && !own.is_empty()
         {
-            fields.insert(NAMESPACES_FIELD.into(), json!(std::mem::take(&mut namespaces)));
+            fields.insert(NAMESPACES_FIELD.into(), json!(own));
         }
         output.stdout.write_all(format!("{line}\n").as_bytes())
     };

@@ -124,6 +124,8 @@ struct Importer<'a> {
     parts: Option<(Location, KeyParts)>,
     duplicates: Duplicates,
     ignores_namespaces: bool,
+    /// The namespaces that were applied last. The following lines repeat them.
+    applied_namespaces: Vec<Value>,
     /// The earliest record that failed because the cluster took no more writes.
     stopped_at: Option<Location>,
     summary: Summary,
@@ -191,6 +193,7 @@ impl<'a> Importer<'a> {
             parts: None,
             duplicates: Duplicates::default(),
             ignores_namespaces: false,
+            applied_namespaces: Vec::new(),
             stopped_at: None,
             summary: Summary::default(),
             problems: 0,
@@ -259,22 +262,24 @@ impl<'a> Importer<'a> {
             Ok(line) => line,
             Err(error) => return self.reject(&location, &error),
         };
-        if line.get(NAMESPACES_FIELD).is_some() {
+        if let Some(exported) = line.get_mut(NAMESPACES_FIELD).map(Value::take)
+            && !self.ignores_namespaces
+            && !exported.as_array().is_some_and(|all| all.iter().all(|each| self.applied_namespaces.contains(each)))
+        {
             // The earlier keys must be written under the earlier settings.
             self.finish_writes().await?;
             self.write_kinds = None;
-        }
-        if let Some(exported) = line.get_mut(NAMESPACES_FIELD).map(Value::take)
-            && !self.ignores_namespaces
-            && let Err(error) =
+            self.applied_namespaces = exported.as_array().cloned().unwrap_or_default();
+            if let Err(error) =
                 async { namespaces::import(self.session, serde_json::from_value(exported)?).await }.await
-        {
-            self.summary.failed += 1;
-            self.summary.stopped = Some(escape::line(format!(
-                "cannot apply the namespaces of the export: {error}. Let an admin set them, or pass --ignore-namespaces to \
-                 import the keys under the settings of this cluster"
-            )));
-            return Ok(());
+            {
+                self.summary.failed += 1;
+                self.summary.stopped = Some(escape::line(format!(
+                    "cannot apply the namespaces of the export: {error}. Let an admin set them, or pass --ignore-namespaces to \
+                     import the keys under the settings of this cluster"
+                )));
+                return Ok(());
+            }
         }
         match Line::from_json(line) {
             Ok(Line::Part(part)) => self.add_part(location, part).await,

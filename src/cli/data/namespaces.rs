@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
-/// The field of an export's first line that has its namespaces.
+/// The field of an export's line that has the namespaces of its key. In the first line, it has all namespaces.
 pub(super) const NAMESPACES_FIELD: &str = "namespaces";
 
 /// A namespace as the API lists it. The settings are not interpreted, so a backup includes all that the cluster has.

@@ -49,6 +49,24 @@ fn import_applies_the_namespaces_of_an_export_or_writes_nothing() {
 }
 
 #[test]
+fn filtered_export_keeps_the_namespaces_of_its_keys() {
+    let (source, from) = single_node(&[]);
+    let (url, file) = (from.url(), path(&source, "export"));
+    set_namespace(&from, "views/", r#"{"type":"counter"}"#);
+    let expected = from.get_json("/admin/namespaces")["namespaces"].take();
+    set_namespace(&from, "other/", r#"{"compression":"lz4"}"#);
+    for key in ["views/a", "views/b"] {
+        succeeds(&["increment", key, "--url", &url]);
+    }
+    fs::write(&file, exported(&["--url", &url]).lines().last().unwrap()).unwrap();
+
+    let (_target, node) = single_node(&[]);
+    succeeds(&["import", &file, "--url", &node.url()]);
+    assert_eq!(node.get_json("/admin/namespaces")["namespaces"], expected);
+    assert_eq!(succeeds(&["increment", "views/b", "--url", &node.url()]), "2\n");
+}
+
+#[test]
 fn data_of_an_encrypted_cluster_is_written_in_clear_only_on_request() {
     let keys = tempfile::tempdir().unwrap();
     let key = keys.path().join("key").display().to_string();
