@@ -439,7 +439,7 @@ impl TokenCommand {
             }
             Self::Revoke(RevokeToken { id, admin }) => {
                 // Request paths are logged, so send only the id if the user passed a whole token.
-                let id = BearerToken::parse(&id).map_or(id, |token| token.id().to_owned());
+                let id = BearerToken::parse(id.trim()).map_or(id, |token| token.id().to_owned());
                 admin.request(Method::DELETE, &format!("/admin/tokens/{}", escaped(id.as_bytes())), None)
             }
         }

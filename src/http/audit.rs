@@ -148,6 +148,8 @@ mod tests {
             ("/kv/session/0123456789abcdef0123456789abcdef01234567", "/kv/session/01234567*"),
             ("/kv/reset%2F123e4567-e89b-12d3-a456-426614174000%2Fmail", "/kv/reset/123e4567*/mail"),
             ("/kv/:1:app.sessions.0123456789ab", "/kv/:1:app.sessions.012*"),
+            ("/kv/sess:Xk3pQ9z%2FaB7mN2vL0c%2FR5tYw8", "/kv/sess:Xk3pQ9*"),
+            ("/kv/Users/ACME/orders/42", "/kv/Users/ACME/orders/42"),
             ("/admin/namespaces/notifications/", "/admin/namespaces/notifications/"),
         ] {
             assert_eq!(AuditLog::default().loggable_path(path), logged);

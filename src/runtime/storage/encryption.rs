@@ -28,6 +28,9 @@ pub enum EncryptionKeyError {
         /// The operating system's error message.
         detail: String,
     },
+    /// A key was given in place of a path, so the message leaves it out.
+    #[error("expected the path of an encryption key file, but got what looks like a key; save it in a file")]
+    KeyAsPath,
     /// A file does not contain a valid key.
     #[error("the encryption key file {} does not contain a key; expected 32 random bytes (not text) or 64 \
      hexadecimal digits", .0.display())]
@@ -67,8 +70,14 @@ fn keys_from_variable(text: &str) -> Result<Vec<SecretKey>, EncryptionKeyError> 
 }
 
 fn key_from_file(file: &PathBuf) -> Result<SecretKey, EncryptionKeyError> {
-    let unreadable =
-        |error: io::Error| EncryptionKeyError::Unreadable { file: file.clone(), detail: error.to_string() };
+    let unreadable = |error: io::Error| {
+        let name = file.file_name().unwrap_or_default().to_string_lossy();
+        if name.split(|digit: char| !digit.is_ascii_hexdigit()).any(|digits| digits.len() >= RAW_KEY_BYTES) {
+            EncryptionKeyError::KeyAsPath
+        } else {
+            EncryptionKeyError::Unreadable { file: file.clone(), detail: error.to_string() }
+        }
+    };
     let mut bytes = read_binary(file).map_err(unreadable)?;
     // A raw key can start like a byte-order mark.
     if bytes.len() != RAW_KEY_BYTES {
@@ -109,6 +118,7 @@ mod tests {
         assert_eq!(keys(&[file("utf16", &utf16)], None), Ok(vec![SecretKey::new([0x1e; 32])]));
         let marked: [u8; 32] = utf16[..32].try_into().unwrap();
         assert_eq!(keys(&[file("marked", &marked)], None), Ok(vec![SecretKey::new(marked)]));
+        assert_eq!(keys(&[directory.path().join(&digits)], None), Err(EncryptionKeyError::KeyAsPath));
         let short = file("short", b"0f0f");
         assert_eq!(keys(std::slice::from_ref(&short), None), Err(EncryptionKeyError::BadFile(short)));
         let three = [digits.as_str(); 3].join(",");

@@ -334,4 +334,6 @@ def key_text(key: str | bytes) -> str:
 
 def shown_key(key: str | bytes) -> str:
     """Quotes a key for a message. Each word that is long enough to be a secret, such as a session id, is cut short."""
-    return repr(re.sub(r"[\w+=%-]{16,}", lambda word: word[0][: min(len(word[0]) // 3, 12)] + "...", key_text(key)))
+    # A word of mixed case can be base64, in which a slash is a digit.
+    secret = r"(?=[\w+]*[a-z])(?=[\w+]+[A-Z])[\w+=%/-]{16,}|[\w+=%-]{16,}"
+    return repr(re.sub(secret, lambda word: word[0][: min(len(word[0]) // 3, 12)] + "...", key_text(key)))
