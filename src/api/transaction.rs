@@ -32,16 +32,20 @@ pub struct TxnComparison {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key_b64: Option<String>,
     /// The value, if it is UTF-8.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     pub value: Option<String>,
     /// Replaces `value` with base64, for bytes that are not UTF-8.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     pub value_b64: Option<String>,
     /// A key without a value has revision 0.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     pub revision: Option<u64>,
     /// Whether the key has a value.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     pub exists: Option<bool>,
     /// The conditions of a query, which must all hold for the value. False for an absent key. The list can also be given
     /// as a string with its JSON text.

@@ -9,6 +9,10 @@ use std::time::{Duration, SystemTime};
 const INVALID_BODIES: &str = r#"POST /batch {"ops":[{"op":"put","key":"a","value":"","ttl":null}]}
 POST /batch {"ops":[{"op":"put","key":"a","value":"","context":null}]}
 POST /batch {"ops":[{"op":"delete","key":"a","if_match":null}]}
+POST /txn {"if":[{"key":"strong/a","exists":true,"value":null}]}
+POST /txn {"if":[{"key":"strong/a","exists":true,"revision":null}]}
+POST /admin/tokens {"grants":[{"role":"admin"},{"role":"write","prefix":""}]}
+PUT /admin/users/u {"password":"long-enough","grants":[{"role":"admin"},{"role":"read","prefix":""}]}
 POST /transactions {"exclusive":null}
 POST /uploads {"key":"a","ttl":null}
 POST /uploads {"key":"a","metadata":{"":"1"}}

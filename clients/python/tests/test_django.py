@@ -117,7 +117,14 @@ def test_incr_supersedes_a_large_sibling(cluster: Cluster, key: str) -> None:
 
 def test_unknown_option_is_refused() -> None:
     with pytest.raises(ImproperlyConfigured, match="MAX_ENTRIES"):
-        DunlinCache("", {"OPTIONS": {"MAX_ENTRIES": 10}})
+        DunlinCache("http://127.0.0.1:1", {"OPTIONS": {"MAX_ENTRIES": 10}})
+
+
+def test_unset_prefix_or_location_is_refused() -> None:
+    with pytest.raises(ImproperlyConfigured, match="prefix"):
+        DunlinCache("http://127.0.0.1:1", {"OPTIONS": {"prefix": None}})
+    with pytest.raises(ImproperlyConfigured, match="LOCATION"):
+        DunlinCache("", {})
 
 
 def test_forked_worker_shares_a_session_with_the_settings_of_the_guide(cluster: Cluster) -> None:

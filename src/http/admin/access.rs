@@ -246,7 +246,13 @@ pub(super) fn parse_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem>
 fn parse_with_grants<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem> {
     let fields: Value = parse_json(body)?;
     for grant in fields.get("grants").and_then(Value::as_array).into_iter().flatten() {
-        check_no_wildcard(grant.get("prefix").and_then(Value::as_str).unwrap_or_default())?;
+        let Some(prefix) = grant.get("prefix").and_then(Value::as_str) else { continue };
+        // An unset variable must not widen a grant. The admin role always covers all keys.
+        if prefix.is_empty() && grant.get("role").and_then(Value::as_str) != Some("admin") {
+            let allowed = ["the start of the keys", "no prefix field for all keys"];
+            return Err(Problem::invalid_parameter("prefix", "is empty", &allowed));
+        }
+        check_no_wildcard(prefix)?;
     }
     parse_json(body)
 }

@@ -22,7 +22,6 @@ from django.core.exceptions import ImproperlyConfigured
 
 from . import errors
 from ._client import Client
-from ._connection import DEFAULT_URL
 from ._delivery import Options
 from ._siblings import read_all_siblings
 from ._translation import MIN_DURATION_SECONDS
@@ -96,11 +95,15 @@ class DunlinCache(BaseCache):
         super().__init__(params)
         options = dict(params.get("OPTIONS", {}))
         prefix = options.pop("prefix", _DEFAULT_PREFIX)
+        if not isinstance(prefix, str):
+            raise ImproperlyConfigured(f"the prefix of a Dunlin cache must be a str, not {type(prefix).__name__}")
+        if not location:
+            raise ImproperlyConfigured("a Dunlin cache needs the URLs of its nodes in LOCATION")
         # `clear` needs a prefix that no other cache shares, whatever KEY_FUNCTION does with KEY_PREFIX.
         self._prefix = f"{prefix}{quote(self.key_prefix, safe='')}:"
         self._repeats_writes = options.get("repeat_writes", False)
         # The first attempt of a write that is repeated without an idempotency key could arrive after a later write.
-        self._db = _shared_client(location or DEFAULT_URL, options).with_options(repeat_writes=False)
+        self._db = _shared_client(location, options).with_options(repeat_writes=False)
         self._unread: _UnreadSession | None = None
         self._existing_session: str | None = None
         self._refused_add: str | None = None

@@ -107,7 +107,9 @@ function Tokens() {
 
 /** Returns the grants in the format of the API. Throws if a prefix is mistyped. */
 const grantsOf = (rows) =>
-  rows.map(({ role, prefix }) => ({ role, prefix: takesPrefix(role) ? toPercent(fromTypedPrefix(prefix)) : '' }));
+  rows.map(({ role, prefix }) =>
+    takesPrefix(role) && prefix ? { role, prefix: toPercent(fromTypedPrefix(prefix)) } : { role },
+  );
 
 /** Returns the rows for `grantsOf`, and the controls that edit them. */
 function useGrants(initial = [{ role: isAnonymous() ? 'admin' : 'read' }]) {
