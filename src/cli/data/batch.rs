@@ -26,6 +26,9 @@ pub(crate) const MAX_CONCURRENT_BATCHES: usize = 16;
 /// A batch is full once its keys and values have this many bytes. Larger values gain nothing from a batch.
 const MAX_BATCH_BYTES: usize = 256 << 10;
 
+/// A batch is full once it has this many writes of one key. A node runs them in order, so they take as long as a full batch.
+const MAX_WRITES_OF_A_KEY: usize = 8;
+
 /// Number of the remaining keys of one batch that are written at once.
 const MAX_CONCURRENT_SINGLE_WRITES: usize = 4;
 
@@ -41,10 +44,13 @@ pub(super) enum WriteKind {
 /// The prefixes whose keys need a conditional write. None of them starts with another.
 pub(super) struct WriteKinds(BTreeSet<Vec<u8>>);
 
-/// Keys with one small value each.
+/// Writes of one small value each. Those of the same key take effect in order.
 #[derive(Default)]
 pub(super) struct Batch {
     writes: Vec<Write>,
+    /// The number of writes of each key.
+    keys: BTreeMap<Vec<u8>, usize>,
+    most_writes_of_a_key: usize,
     bytes: usize,
 }
 
@@ -132,14 +138,27 @@ impl Batch {
         )
     }
 
-    /// Adds an entry that it [takes](Self::takes), and whose key it does not have yet.
+    /// Adds an entry that it [takes](Self::takes).
     pub(super) fn push(&mut self, entry: Entry, kind: WriteKind) {
         self.bytes += entry.key.len() + value_of(&entry).map_or(0, |(_, value)| value.len());
+        let count = self.keys.entry(entry.key.clone()).or_default();
+        *count += 1;
+        self.most_writes_of_a_key = self.most_writes_of_a_key.max(*count);
         self.writes.push(Write { entry, kind, progress: Progress::Untried });
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.writes.len() >= MAX_BATCH_KEYS || self.bytes >= MAX_BATCH_BYTES
+        self.writes.len() >= MAX_BATCH_KEYS
+            || self.bytes >= MAX_BATCH_BYTES
+            || self.most_writes_of_a_key >= MAX_WRITES_OF_A_KEY
+    }
+
+    pub(super) fn contains(&self, key: &[u8]) -> bool {
+        self.keys.contains_key(key)
+    }
+
+    pub(super) fn keys(&self) -> impl Iterator<Item = &Vec<u8>> {
+        self.keys.keys()
     }
 
     /// Returns each key with its outcome, in the order in which they were added.
@@ -151,7 +170,8 @@ impl Batch {
         for (position, write) in remaining {
             singles.push(async move { (position, replace(session, &write.entry).await) });
         }
-        let mut singles = stream::iter(singles).buffer_unordered(MAX_CONCURRENT_SINGLE_WRITES);
+        let concurrency = if self.most_writes_of_a_key > 1 { 1 } else { MAX_CONCURRENT_SINGLE_WRITES };
+        let mut singles = stream::iter(singles).buffer_unordered(concurrency);
         while stopped.is_none()
             && let Some((position, outcome)) = singles.next().await
         {
@@ -231,7 +251,20 @@ impl Batch {
                 _ => Progress::Unusual,
             };
         }
+        self.keep_order();
         Ok(())
+    }
+
+    /// Marks for a repeat each write that has overtaken an earlier one of its key.
+    fn keep_order(&mut self) {
+        let mut unwritten = BTreeSet::<&[u8]>::new();
+        for Write { entry, progress, .. } in &mut self.writes {
+            if *progress != Progress::Written {
+                unwritten.insert(entry.key.as_slice());
+            } else if unwritten.contains(entry.key.as_slice()) {
+                *progress = Progress::Unusual;
+            }
+        }
     }
 }
 
@@ -296,6 +329,7 @@ fn put_of(entry: &Entry, condition: Condition, now: SystemTime) -> Option<BatchO
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::data::entry::Expiry;
 
     #[test]
     fn key_needs_a_condition_under_any_of_its_prefixes() {
@@ -303,5 +337,36 @@ mod tests {
         let kinds = WriteKinds::new(["ab", "a", "b/"].map(str::as_bytes));
         let found = ["abc", "ac", "b", "b/", "b/y", "c", "0"].map(|key| kinds.of(key.as_bytes()));
         assert_eq!(found, [Conditional, Conditional, Plain, Conditional, Conditional, Plain, Plain]);
+    }
+
+    fn batch_of(keys: &[&str]) -> Batch {
+        let mut batch = Batch::default();
+        for key in keys {
+            let sibling = Sibling {
+                content: Content::Inline(Vec::<u8>::new().into()),
+                content_type: String::new(),
+                metadata: BTreeMap::new(),
+                headers: BTreeMap::new(),
+                expiry: Expiry::Never,
+            };
+            batch.push(Entry { key: key.as_bytes().to_vec(), siblings: vec![sibling] }, WriteKind::Plain);
+        }
+        batch
+    }
+
+    #[test]
+    fn batch_takes_a_few_writes_of_one_key() {
+        assert!(!batch_of(&["a"; MAX_WRITES_OF_A_KEY - 1]).is_full());
+        assert!(batch_of(&["a"; MAX_WRITES_OF_A_KEY]).is_full());
+    }
+
+    #[test]
+    fn writes_after_a_failed_one_of_their_key_are_repeated() {
+        let mut batch = batch_of(&["a", "a", "b", "a"]);
+        for (position, write) in batch.writes.iter_mut().enumerate() {
+            write.progress = if position == 1 { Progress::Unusual } else { Progress::Written };
+        }
+        batch.keep_order();
+        assert_eq!(Vec::from_iter(batch.writes.iter().map(Write::is_done)), [true, false, true, false]);
     }
 }

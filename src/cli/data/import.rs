@@ -16,7 +16,7 @@ use clap::Args;
 use dunlin_model::base::shortened_key;
 use serde::Serialize;
 use serde_json::Value;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::fmt;
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -118,14 +118,14 @@ struct Importer<'a> {
     /// The batch that is being filled, and where each of its keys comes from.
     batch: (Batch, Vec<(Location, Origin)>),
     write_kinds: Option<(WriteKinds, Instant)>,
-    /// Includes the keys of `batch`.
+    /// The keys of `writes`. No two tasks write the same key.
     keys_in_flight: BTreeSet<Vec<u8>>,
     /// The part lines whose key line has not been read yet, with the location of the first.
     parts: Option<(Location, KeyParts)>,
     duplicates: Duplicates,
     ignores_namespaces: bool,
-    /// The namespaces that were applied last. The following lines repeat them.
-    applied_namespaces: Vec<Value>,
+    /// The namespaces that have been applied. Each line repeats those of its key.
+    applied_namespaces: HashSet<Value>,
     /// The earliest record that failed because the cluster took no more writes.
     stopped_at: Option<Location>,
     summary: Summary,
@@ -193,7 +193,7 @@ impl<'a> Importer<'a> {
             parts: None,
             duplicates: Duplicates::default(),
             ignores_namespaces: false,
-            applied_namespaces: Vec::new(),
+            applied_namespaces: HashSet::new(),
             stopped_at: None,
             summary: Summary::default(),
             problems: 0,
@@ -269,7 +269,7 @@ impl<'a> Importer<'a> {
             // The earlier keys must be written under the earlier settings.
             self.finish_writes().await?;
             self.write_kinds = None;
-            self.applied_namespaces = exported.as_array().cloned().unwrap_or_default();
+            self.applied_namespaces.extend(exported.as_array().into_iter().flatten().cloned());
             if let Err(error) =
                 async { namespaces::import(self.session, serde_json::from_value(exported)?).await }.await
             {
@@ -342,13 +342,13 @@ impl<'a> Importer<'a> {
                 return Ok(());
             }
         }
-        if self.keys_in_flight.contains(&entry.key) {
+        let is_batched = attached.is_ok() && parts.is_empty() && Batch::takes(&entry);
+        if !is_batched && self.batch.0.contains(&entry.key) {
             self.send_batch().await?;
         }
-        let is_batched = attached.is_ok() && parts.is_empty() && Batch::takes(&entry);
-        while self.summary.stopped.is_none()
-            && (self.keys_in_flight.contains(&entry.key)
-                || (!is_batched && self.writes.len() >= MAX_CONCURRENT_BATCHES))
+        while !is_batched
+            && self.summary.stopped.is_none()
+            && (self.keys_in_flight.contains(&entry.key) || self.writes.len() >= MAX_CONCURRENT_BATCHES)
         {
             self.finish_one().await?;
         }
@@ -378,7 +378,6 @@ impl<'a> Importer<'a> {
     async fn add_to_batch(&mut self, location: Location, entry: Entry, origin: Origin) -> io::Result<()> {
         match self.write_kind(&entry.key).await {
             Ok(kind) => {
-                self.keys_in_flight.insert(entry.key.clone());
                 self.batch.0.push(entry, kind);
                 self.batch.1.push((location, origin));
             }
@@ -401,13 +400,14 @@ impl<'a> Importer<'a> {
     async fn send_batch(&mut self) -> io::Result<()> {
         let (batch, sources) = std::mem::take(&mut self.batch);
         let Some((first, _)) = sources.first() else { return Ok(()) };
-        while self.writes.len() >= MAX_CONCURRENT_BATCHES {
+        while self.writes.len() >= MAX_CONCURRENT_BATCHES || batch.keys().any(|key| self.keys_in_flight.contains(key)) {
             self.finish_one().await?;
         }
         if self.stopped_at.is_some() {
             self.stopped_at = self.stopped_at.take().min(Some(first.clone()));
             return Ok(());
         }
+        self.keys_in_flight.extend(batch.keys().cloned());
         let session = Arc::clone(self.session);
         self.writes.spawn(async move {
             let outcomes = batch.write(&session).await.into_iter().zip(sources);
