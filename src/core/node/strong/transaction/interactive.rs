@@ -7,7 +7,7 @@ use super::coordinator::Coordinator;
 use super::exclusive::{Exclusive, PrefixReleaser};
 use super::open_transactions::{OpenTransactions, Waiting};
 use super::recorded_commit::record_of;
-use super::write_buffer::WriteBuffer;
+use super::write_buffer::{WriteBuffer, entry_memory};
 use crate::node::strong::consensus::evaluate::{check_condition, content_after, read_result, write_result};
 use crate::node::strong::consensus::executor::Io;
 use crate::node::strong::consensus::request::{Request, as_unwritten};
@@ -18,7 +18,7 @@ use crate::replication::{
 };
 use dunlin_model::base::limits::MAX_TRANSACTION_KEYS;
 use dunlin_model::base::{ClusterVersion, Key, KeyPrefix, Tenant, WallTime, majority};
-use dunlin_model::causal::{Actor, Content, Dot, DotSet, Version};
+use dunlin_model::causal::{Actor, Dot, DotSet, Version};
 use dunlin_model::register::{Author, KeyChange, revision_of};
 use futures_channel::mpsc::Receiver;
 use futures_util::StreamExt;
@@ -34,10 +34,6 @@ const MAX_CACHED_READ_BYTES: usize = 16 << 10;
 
 /// Maximum size of the values in a snapshot, in bytes. Larger ones are left to ordinary reads.
 const MAX_SNAPSHOT_BYTES: usize = 2 << 20;
-
-/// The memory of a buffered key and of a metadata field, besides their contents.
-const ENTRY_BYTES: usize = 2048;
-const METADATA_FIELD_BYTES: usize = 128;
 
 /// How often an idle exclusive transaction checks whether it has lost its prefix.
 const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -160,13 +156,6 @@ async fn read_snapshot(
     Ok(values.collect())
 }
 
-/// Attributes count twice, because a write keeps them in its operation and in its version.
-fn entry_memory(key: &Key, content: Option<&Content>) -> usize {
-    let attributes =
-        |content: &Content| content.bytes() - content.value.len() + content.metadata.len() * METADATA_FIELD_BYTES;
-    ENTRY_BYTES + key.as_bytes().len() + content.map_or(0, |content| content.value.len() + 2 * attributes(content))
-}
-
 fn is_small(version: Option<&Version>) -> bool {
     version.is_none_or(|version| version.content.bytes() <= MAX_CACHED_READ_BYTES)
 }
@@ -239,17 +228,17 @@ impl Interactive {
     /// Estimates the memory of everything that the transaction buffers.
     fn memory_bytes(&self) -> usize {
         let entries = self
-            .buffer
-            .versions()
-            .chain(self.reads.iter().map(|(key, read)| (key, read.cached.as_ref().and_then(Option::as_ref))))
+            .reads
+            .iter()
+            .map(|(key, read)| (key, read.cached.as_ref().and_then(Option::as_ref)))
             .chain(self.snapshot.iter().map(|(key, version)| (key, version.as_ref())))
             .chain(self.prefetch.iter().map(|key| (key, None)));
-        self.buffer.operation_bytes()
+        self.buffer.memory_bytes()
             + entries.map(|(key, version)| entry_memory(key, version.map(|version| &*version.content))).sum::<usize>()
     }
 
     fn keys(&self) -> BTreeSet<&Key> {
-        self.reads.keys().chain(self.buffer.versions().map(|(key, _)| key)).collect()
+        self.reads.keys().chain(self.buffer.keys()).collect()
     }
 
     async fn execute(&mut self, request: &Request, operation: InteractiveOperation) -> Result<Outcome, Failure> {

@@ -3,27 +3,43 @@
 use crate::replication::{IfAbsent, KeyOperation, NewExpiry, TransactionError};
 use dunlin_model::base::Key;
 use dunlin_model::base::limits::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_DEPTH, MAX_TRANSACTION_VALUE_BYTES};
-use dunlin_model::causal::Version;
+use dunlin_model::causal::{Content, Version};
 use std::collections::BTreeMap;
 
 /// Maximum number of buffered increments and touches. The commit repeats them all.
 const MAX_UPDATES: usize = 1000;
 
+/// The memory of a buffered key and of a metadata field, besides their contents.
+const ENTRY_BYTES: usize = 2048;
+const METADATA_FIELD_BYTES: usize = 128;
+
 /// A stack with one level of writes for each nested transaction. The transaction has ended once it has no level.
 pub(super) struct WriteBuffer {
-    /// Outermost first.
-    levels: Vec<BTreeMap<Key, Write>>,
+    depth: usize,
+    /// The write of each level that has written a key, outermost first.
+    writes: BTreeMap<Key, Vec<Write>>,
     /// The sizes that all calls of [`Self::list_sizes`] have covered. A commit does not say with which listing it was charged.
     listed: Option<BTreeMap<Key, Option<usize>>>,
 }
 
 /// The effect of one level on one key.
 struct Write {
+    depth: usize,
     /// The last put or delete of this or an outer level, and the increments and touches after it.
     operations: Vec<KeyOperation>,
     version: Option<Version>,
     /// False if the operations only increment or touch a committed value, which needs no quota.
     is_new_value: bool,
+    /// Includes the key's writes in outer levels, so that the cost of an operation does not depend on the depth.
+    usage: Usage,
+}
+
+/// What writes count toward the limits of a transaction.
+#[derive(Clone, Copy, Default)]
+struct Usage {
+    value_bytes: usize,
+    memory_bytes: usize,
+    updates: usize,
 }
 
 impl Write {
@@ -34,42 +50,48 @@ impl Write {
 
 impl WriteBuffer {
     pub(super) fn new() -> WriteBuffer {
-        WriteBuffer { levels: vec![BTreeMap::new()], listed: None }
+        WriteBuffer { depth: 1, writes: BTreeMap::new(), listed: None }
     }
 
     pub(super) fn depth(&self) -> usize {
-        self.levels.len()
+        self.depth
     }
 
     pub(super) fn has_ended(&self) -> bool {
-        self.levels.is_empty()
+        self.depth == 0
     }
 
     pub(super) fn begin_level(&mut self) -> Result<(), TransactionError> {
-        if self.levels.len() >= MAX_TRANSACTION_DEPTH {
+        if self.depth >= MAX_TRANSACTION_DEPTH {
             return Err(TransactionError::TooDeep);
         }
-        self.levels.push(BTreeMap::new());
+        self.depth += 1;
         Ok(())
     }
 
     pub(super) fn roll_back_level(&mut self) {
-        self.levels.pop();
+        let depth = self.depth.saturating_sub(1);
+        self.depth = depth;
+        self.writes.retain(|_, writes| {
+            writes.retain(|write| write.depth <= depth);
+            !writes.is_empty()
+        });
     }
 
     /// Discards all levels.
     pub(super) fn end(&mut self) {
-        self.levels.clear();
+        self.depth = 0;
+        self.writes.clear();
     }
 
-    /// Iterates over the writes of all levels, outermost first.
-    pub(super) fn versions(&self) -> impl Iterator<Item = (&Key, Option<&Version>)> {
-        self.levels.iter().flatten().map(|(key, write)| (key, write.version.as_ref()))
+    /// Iterates over the keys that any level has written.
+    pub(super) fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.writes.keys()
     }
 
     /// Returns the version that a commit gives each key.
     pub(super) fn latest(&self) -> BTreeMap<&Key, Option<&Version>> {
-        self.versions().collect()
+        self.buffered().map(|(key, write)| (key, write.version.as_ref())).collect()
     }
 
     /// Returns the operations that a commit executes.
@@ -83,17 +105,17 @@ impl WriteBuffer {
 
     /// Returns the size of the values of all levels.
     pub(super) fn value_bytes(&self) -> usize {
-        self.writes().map(Write::bytes).sum()
+        self.buffered().map(|(_, write)| write.usage.value_bytes).sum()
     }
 
-    /// Returns the memory of the operations, without their values.
-    pub(super) fn operation_bytes(&self) -> usize {
-        self.writes().map(|write| size_of_val(write.operations.as_slice())).sum()
+    /// Estimates the memory of all levels.
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.buffered().map(|(_, write)| write.usage.memory_bytes).sum()
     }
 
     /// Returns whether another increment or touch fits.
     pub(super) fn has_room_for_update(&self) -> bool {
-        self.writes().map(|write| write.operations.len() - 1).sum::<usize>() < MAX_UPDATES
+        self.buffered().map(|(_, write)| write.usage.updates).sum::<usize>() < MAX_UPDATES
     }
 
     /// Returns whether a commit would write a key that [`Self::list_sizes`] has not reported, or store more for it.
@@ -129,27 +151,37 @@ impl WriteBuffer {
         version: Option<Version>,
     ) {
         let replaces = matches!(operation, KeyOperation::Put(_) | KeyOperation::Delete);
-        let is_new_value =
-            replaces || before.is_none() || self.buffered().get(&key).is_some_and(|write| write.is_new_value);
+        let latest = self.latest_write(&key);
+        let is_new_value = replaces || before.is_none() || latest.is_some_and(|write| write.is_new_value);
         if let KeyOperation::Put(content) = &mut operation
             && let NewExpiry::Keep(if_absent) = content.expiry
-            && let Some(replaced) = self.buffered().remove(&key)
+            && let Some(replaced) = latest
         {
             content.expiry = expiry_after(&replaced.operations, if_absent);
         }
-        let earlier = match self.buffered().remove(&key) {
-            Some(write) if !replaces => Some(write.operations.clone()),
-            _ => None,
+        let depth = self.depth;
+        let content = version.as_ref().map(|version| &*version.content);
+        let value_bytes = content.map_or(0, |content| content.value.len());
+        let memory_bytes = entry_memory(&key, content);
+        let writes = self.writes.entry(key).or_default();
+        let mut operations = match writes.pop_if(|write| write.depth == depth) {
+            _ if replaces => Vec::new(),
+            Some(replaced) => replaced.operations,
+            None => writes.last().map(|outer| outer.operations.clone()).unwrap_or_default(),
         };
-        let operations = earlier.into_iter().flatten().chain([operation]).collect();
-        if let Some(level) = self.levels.last_mut() {
-            level.insert(key, Write { operations, version, is_new_value });
-        }
+        operations.reserve_exact(1);
+        operations.push(operation);
+        let mut usage = writes.last().map(|outer| outer.usage).unwrap_or_default();
+        usage.value_bytes += value_bytes;
+        usage.memory_bytes += memory_bytes + size_of_val(operations.as_slice());
+        usage.updates += operations.len() - 1;
+        writes.reserve_exact(1);
+        writes.push(Write { depth, operations, version, is_new_value, usage });
     }
 
     /// Checks that a value of `bytes` for `key` fits into the transaction.
     pub(super) fn check_size(&self, key: &Key, bytes: usize) -> Result<(), TransactionError> {
-        let replaced = self.levels.last().and_then(|level| level.get(key));
+        let replaced = self.latest_write(key).filter(|write| write.depth == self.depth);
         let added = bytes.saturating_sub(replaced.map_or(0, Write::bytes));
         if bytes > MAX_TRANSACTION_VALUE_BYTES {
             return Err(TransactionError::ValueTooLarge);
@@ -162,18 +194,24 @@ impl WriteBuffer {
 
     /// Returns the latest write of `key`, in which `None` is a delete.
     pub(super) fn get(&self, key: &Key) -> Option<Option<Version>> {
-        let write = self.levels.iter().rev().find_map(|level| level.get(key))?;
-        Some(write.version.clone())
+        Some(self.latest_write(key)?.version.clone())
     }
 
-    fn writes(&self) -> impl Iterator<Item = &Write> {
-        self.levels.iter().flat_map(BTreeMap::values)
+    fn latest_write(&self, key: &Key) -> Option<&Write> {
+        self.writes.get(key)?.last()
     }
 
-    /// Returns the latest write of each key over all levels.
-    fn buffered(&self) -> BTreeMap<&Key, &Write> {
-        self.levels.iter().flatten().collect()
+    /// Iterates over the latest write of each key.
+    fn buffered(&self) -> impl Iterator<Item = (&Key, &Write)> {
+        self.writes.iter().filter_map(|(key, writes)| Some((key, writes.last()?)))
     }
+}
+
+/// Attributes count twice, because a write keeps them in its operation and in its version.
+pub(super) fn entry_memory(key: &Key, content: Option<&Content>) -> usize {
+    let attributes =
+        |content: &Content| content.bytes() - content.value.len() + content.metadata.len() * METADATA_FIELD_BYTES;
+    ENTRY_BYTES + key.as_bytes().len() + content.map_or(0, |content| content.value.len() + 2 * attributes(content))
 }
 
 /// Returns the expiry that buffered `operations` give their key. A put that keeps it needs a copy, because the
