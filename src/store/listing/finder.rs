@@ -6,6 +6,7 @@ use super::memory_index::IndexSource;
 use super::ordered::OrderedPage;
 use super::page::Selection;
 use super::search::{SearchError, Searcher};
+use super::sorted::SortedRanges;
 use super::{IndexStatus, KeyLister, KeyPage, KeySnapshot, ListError, Search};
 use crate::key_file::NewestEntry;
 use crate::merged::{Family, KEYS_FAMILY, MergeError, MergeInput, MergeOptions, MergedFiles, Merger};
@@ -29,6 +30,7 @@ pub struct KeyFinder<D: Disk> {
     lister: KeyLister<D>,
     indexes: Indexes<D>,
     merger: Mutex<Merger<D>>,
+    sorted: SortedRanges,
 }
 
 /// Returns the indexes that `namespaces` define. Invalid pointers, which the HTTP API refuses, are skipped.
@@ -46,7 +48,14 @@ impl<D: Disk> KeyFinder<D> {
     /// Creates a finder for the store on `disk`. It keeps at most half as many key files open as `reader` does segments.
     pub fn new(disk: Arc<D>, reader: Reader<D>) -> Self {
         let lister = KeyLister::new(disk.clone()).with_max_open_files(reader.max_open_segments() / 2);
-        KeyFinder { indexes: Indexes::new(disk.clone()), disk, reader, lister, merger: Mutex::new(Merger::new()) }
+        KeyFinder {
+            indexes: Indexes::new(disk.clone()),
+            disk,
+            reader,
+            lister,
+            merger: Mutex::new(Merger::new()),
+            sorted: SortedRanges::default(),
+        }
     }
 
     /// Sets the function that returns the current partition key of all keys that start with the given bytes. Stored keys
@@ -84,6 +93,7 @@ impl<D: Disk> KeyFinder<D> {
         reserve_bytes: u64,
     ) -> IndexStatus {
         self.lister.evict_unused(snapshot);
+        self.sorted.discard_idle();
         self.indexes.update(&self.source(snapshot), definitions, reserve_bytes)
     }
 
@@ -174,6 +184,8 @@ impl<D: Disk> KeyFinder<D> {
                     source: self.source(snapshot),
                     key_files,
                     skipped: RefCell::default(),
+                    omitted: RefCell::default(),
+                    sorted: &self.sorted,
                 };
                 let selection = match (&lookup, &search.query.order) {
                     (Some((definition, lookup)), _) => self.look_up(&searcher, definition, lookup),

@@ -275,7 +275,7 @@ impl MemoryIndex {
 }
 
 /// Returns the highest sequence number in the run of an unsealed segment.
-fn last_sequence<D: Disk>(run: &KeyRun) -> Result<Sequence, KeyFileError> {
+pub(super) fn last_sequence<D: Disk>(run: &KeyRun) -> Result<Sequence, KeyFileError> {
     let mut last = Sequence(0);
     for mut cursor in run.cursors_from::<D>(&[]).skip(run.chunks().saturating_sub(1)) {
         while let Some(entry) = cursor.next()? {

@@ -34,6 +34,7 @@ mod query;
 mod range_tests;
 mod search;
 mod snapshot;
+mod sorted;
 #[cfg(test)]
 mod tests;
 

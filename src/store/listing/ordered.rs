@@ -4,6 +4,7 @@ use super::indexes::IndexReader;
 use super::merge::Merge;
 use super::page::{Selection, position_of};
 use super::search::{ENTRIES_PER_RECORD, FirstEntries, SearchError, Searcher, record_cost};
+use super::sorted::SortedRange;
 use super::{ListError, PageEnd};
 use crate::key_file::NewestEntry;
 use crate::{Disk, ReadError};
@@ -22,12 +23,19 @@ const MAX_COST: usize = ENTRIES_PER_RECORD << 21;
 /// overwritten entries, and a key can be missed if it moves between two pages (recheck rule).
 const MIN_COST_PER_KEY: usize = 64;
 
+/// The order is kept for later pages if a page has sorted more than twice its limit of records, and more than this many.
+const MIN_KEPT_RECORDS: usize = 64;
+
 /// A page that is being built.
 pub(super) struct OrderedPage<'a, D: Disk> {
     searcher: &'a Searcher<'a, D>,
     field: &'a Pointer,
     positions: Span,
     first: FirstEntries,
+    /// Also has the positions that do not fit on the page.
+    sorted: SortedRange,
+    /// The number of records that were read to find their positions.
+    sorted_records: usize,
     /// The work so far, as a number of index entries.
     cost: usize,
 }
@@ -36,28 +44,71 @@ impl<'a, D: Disk> OrderedPage<'a, D> {
     pub(super) fn new(searcher: &'a Searcher<'a, D>, field: &'a Pointer) -> Self {
         let query = searcher.search.query;
         let first = FirstEntries::new(query.direction, query.limit);
-        OrderedPage { searcher, field, positions: query.positions(), first, cost: 0 }
+        let sorted = SortedRange::new(query, field);
+        OrderedPage { searcher, field, positions: query.positions(), first, sorted, sorted_records: 0, cost: 0 }
     }
 
     /// Reads the record of every key.
     pub(super) fn scan(mut self) -> Result<Selection, SearchError> {
-        let mut keys = self.searcher.all_keys()?;
-        while let Some(entry) = keys.next_key()? {
-            if self.searcher.is_wanted(&entry) {
-                self.add_record(&entry)?;
-            }
-        }
+        self.add_all()?;
         Ok(self.first.finish(PageEnd::End))
     }
 
-    /// Reads the index entries in `terms` until the page is full.
+    /// Reads the index entries in `terms` until the page is full, unless an earlier page has sorted their records.
     pub(super) fn look_up(mut self, index: &IndexReader<'_, D>, terms: &Span) -> Result<Selection, SearchError> {
+        let searcher = self.searcher;
+        let query = searcher.search.query;
+        let snapshot = searcher.source.snapshot;
+        let kept = searcher.sorted.take(searcher.search, snapshot);
+        let is_resumed = kept.is_some();
+        if let Some(kept) = kept {
+            let (sorted, written) = kept.open::<D>(snapshot)?;
+            self.sorted = sorted;
+            self.add_keys(written)?;
+        }
+        self.add_unindexed(index, &query.keys())?;
+        // The next page reads the unindexed records again, so this one spends at least as much on the index.
+        let min_cost = (2 * self.cost).max(MIN_COST_PER_KEY.saturating_mul(query.limit));
+        let reach = if is_resumed && self.sorted.covers_start_of(&self.positions) {
+            self.read_sorted(min_cost)?
+        } else {
+            let reach = self.read_index(index, terms, min_cost)?;
+            self.sorted.end_at(reach.clone());
+            reach
+        };
+        if is_resumed || self.sorted_records > query.limit.saturating_mul(2).max(MIN_KEPT_RECORDS) {
+            searcher.sorted.keep(self.sorted, snapshot, searcher.omitted.take());
+        }
+        Ok(self.first.finish(reach))
+    }
+
+    /// Adds the keys at the first positions of the sorted range. Returns how far it has read.
+    fn read_sorted(&mut self, min_cost: usize) -> Result<PageEnd, SearchError> {
+        let query = self.searcher.search.query;
+        let mut rest = self.positions.clone();
+        let mut batch_size = query.limit.clamp(1, MAX_BATCH_ENTRIES);
+        loop {
+            let (keys, reach) = self.sorted.take_keys(&rest, batch_size);
+            self.add_keys(keys)?;
+            let Some(last) = reach.through() else { return Ok(PageEnd::End) };
+            rest = rest.remainder(query.direction, Span::only(last).exit(query.direction));
+            if !self.sorted.covers_start_of(&rest) || self.may_end_at(&reach, min_cost) {
+                return Ok(reach);
+            }
+            batch_size = MAX_BATCH_ENTRIES.min(2 * batch_size);
+        }
+    }
+
+    /// Adds the first index entries in `terms`. Returns how far it has read.
+    fn read_index(
+        &mut self,
+        index: &IndexReader<'_, D>,
+        terms: &Span,
+        min_cost: usize,
+    ) -> Result<PageEnd, SearchError> {
         let search = self.searcher.search;
         let direction = search.query.direction;
         let keys = search.query.keys();
-        self.add_unindexed(index, &keys)?;
-        // The next page reads the unindexed records again, so this one spends at least as much on the index.
-        let min_cost = (2 * self.cost).max(MIN_COST_PER_KEY.saturating_mul(search.query.limit));
         let mut uncounted_keys = self.searcher.all_keys()?;
         let span = entries_at(self.positions.clone()).intersection(terms.clone());
         let mut entries = index.entries(&self.searcher.scoped_traversal(&span, direction))?;
@@ -69,7 +120,8 @@ impl<'a, D: Disk> OrderedPage<'a, D> {
             entries_read += 1;
             // The range has so few keys that reading all their records costs less than the entries have so far.
             if entries_read.is_multiple_of(ENTRIES_PER_RECORD) && uncounted_keys.next_key()?.is_none() {
-                return self.scan();
+                self.add_all()?;
+                return Ok(PageEnd::End);
             }
             // The page must not end at another key, because its cursor would show that key to the client.
             let (term, key) = split_entry(entry.key.as_bytes());
@@ -83,13 +135,47 @@ impl<'a, D: Disk> OrderedPage<'a, D> {
             self.add_batch(index, std::mem::take(&mut batch))?;
             batch_size = MAX_BATCH_ENTRIES.min(2 * batch_size);
             if let Some(reach) = reach_after(&entry.key, entries.peek(), direction)
-                && (self.first.is_full_at(&reach) || (self.cost >= min_cost && (search.is_due)()))
+                && self.may_end_at(&reach, min_cost)
             {
-                return Ok(self.first.finish(reach));
+                return Ok(reach);
             }
         }
         self.add_batch(index, batch)?;
-        Ok(self.first.finish(PageEnd::End))
+        Ok(PageEnd::End)
+    }
+
+    fn may_end_at(&mut self, reach: &PageEnd, min_cost: usize) -> bool {
+        self.first.is_full_at(reach) || (self.cost >= min_cost && (self.searcher.search.is_due)())
+    }
+
+    fn add_all(&mut self) -> Result<(), SearchError> {
+        let mut keys = self.searcher.all_keys()?;
+        while let Some(entry) = keys.next_key()? {
+            if self.searcher.is_wanted(&entry) {
+                self.add_record(&entry)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the current records of `keys`, which may be in any order.
+    fn add_keys(&mut self, mut keys: Vec<Bytes>) -> Result<(), SearchError> {
+        if keys.is_empty() {
+            return Ok(());
+        }
+        keys.sort_unstable();
+        keys.dedup();
+        let Searcher { search, source, key_files, .. } = self.searcher;
+        let mut all_keys =
+            source.lister.merge(source.snapshot, key_files, &search.query.keys(), Direction::Ascending)?;
+        for key in keys {
+            if let Some(current) = all_keys.find_live(&key)?
+                && self.searcher.is_wanted(&current)
+            {
+                self.add_record(&current)?;
+            }
+        }
+        Ok(())
     }
 
     /// Adds the current records of the segments that have no index yet.
@@ -132,11 +218,11 @@ impl<'a, D: Disk> OrderedPage<'a, D> {
             if tie_of(&term).is_some() || current.sequence != entry.sequence {
                 self.add_record(current)?;
             } else if search.query.filter.is_none() {
-                self.first.insert(term, current.clone());
+                self.insert(term, current);
             } else {
                 self.charge(record_cost(current))?;
                 if self.searcher.may_match(current) {
-                    self.first.insert(term, current.clone());
+                    self.insert(term, current);
                 }
             }
         }
@@ -146,18 +232,24 @@ impl<'a, D: Disk> OrderedPage<'a, D> {
     /// Adds the position of each matching value of a record. An unreadable record could be anywhere, so it is an error.
     fn add_record(&mut self, entry: &NewestEntry) -> Result<(), ListError> {
         self.charge(record_cost(entry))?;
+        self.sorted_records += 1;
         let record = self.searcher.source.reader.read_untracked(entry.location).map_err(|error| match error {
             ReadError::Corrupt { reason: ReadError::NO_SEGMENT, .. } => ListError::Stale,
             error => ListError::Unreadable(error.to_string()),
         })?;
         for value in self.searcher.matching_values(&record) {
-            if let Some(term) = order_term(self.field, &value)
-                && self.positions.contains(&position_of(&term, &entry.key))
-            {
-                self.first.insert(term, entry.clone());
+            if let Some(term) = order_term(self.field, &value) {
+                self.insert(term, entry);
             }
         }
         Ok(())
+    }
+
+    fn insert(&mut self, term: Bytes, entry: &NewestEntry) {
+        self.sorted.insert(&term, &entry.key);
+        if self.positions.contains(&position_of(&term, &entry.key)) {
+            self.first.insert(term, entry.clone());
+        }
     }
 
     fn charge(&mut self, cost: usize) -> Result<(), ListError> {

@@ -246,6 +246,46 @@ fn cost_follows_the_page_and_not_the_store() {
 }
 
 #[test]
+fn pages_of_a_tie_read_its_records_once_and_see_later_writes() {
+    let mut store = Store::new(8 << 20);
+    for number in 0..1_000 {
+        store.put(format!("k{number:03}"), &[10 + number % 10]);
+    }
+    store.maintain();
+    for direction in DIRECTIONS {
+        let query = KeyQuery { direction, ..top("", 20) };
+        store.examined.set(0);
+        assert_eq!(store.list(query.clone()), store.expected(&query, |_| true));
+        assert!(store.examined.get() < 5_000, "{}", store.examined.get());
+        store.put("new", &[15]);
+        store.put("k001", &[19, 10]);
+        store.put("k002", &[]);
+        store.put("k003", &[1]);
+        store.put("k004", &[99]);
+        assert_eq!(store.list(query.clone()), store.expected(&query, |_| true));
+    }
+}
+
+#[test]
+fn sorted_tie_is_not_used_for_other_partitions_or_an_older_snapshot() {
+    let mut store = Store::new(8 << 20);
+    (0..200).for_each(|number| store.put(format!("k{number:03}"), &[15]));
+    store.maintain();
+    let old = store.fixture.store.log.key_snapshot();
+    store.put("k199", &[11]);
+    let new = store.fixture.store.log.key_snapshot();
+    let query = top("", 1);
+    let keys = |snapshot, is_wanted: bool| {
+        let search = Search { query: &query, wanted: &|_| is_wanted, indexes: &store.indexes, is_due: &|| false };
+        store.finder.page(snapshot, search).unwrap().keys.iter().map(Key::to_string).collect::<String>()
+    };
+    assert_eq!(keys(&new, true), "k198");
+    assert_eq!(keys(&new, false), "");
+    assert_eq!(keys(&new, true), "k198");
+    assert_eq!(keys(&old, true), "k199");
+}
+
+#[test]
 fn overwritten_top_entries_are_purged_and_an_older_snapshot_is_refused() {
     let mut store = Store::new(8 << 20);
     (0..20).for_each(|number| store.put(format!("k{number}"), &[100 + number]));

@@ -5,6 +5,7 @@ use super::is_opaque;
 use super::memory_index::IndexSource;
 use super::merge::Merge;
 use super::page::{Selection, compare, position_of};
+use super::sorted::SortedRanges;
 use super::{KeyQuery, ListError, PageEnd};
 use crate::key_file::{KeyFileError, NewestEntry, Traversal};
 use crate::merged::Sources;
@@ -71,6 +72,9 @@ pub(super) struct Searcher<'a, D: Disk> {
     pub(super) key_files: &'a Sources<D>,
     /// The first keys with opaque values.
     pub(super) skipped: RefCell<BTreeSet<Key>>,
+    /// The partitions of the keys that were not wanted.
+    pub(super) omitted: RefCell<BTreeSet<PartitionId>>,
+    pub(super) sorted: &'a SortedRanges,
 }
 
 impl<D: Disk> Searcher<'_, D> {
@@ -229,7 +233,14 @@ impl<D: Disk> Searcher<'_, D> {
     }
 
     pub(super) fn is_wanted(&self, entry: &NewestEntry) -> bool {
-        entry.kind.is_live() && (self.search.wanted)(entry.partition) && self.source.snapshot.keeps(entry)
+        if !entry.kind.is_live() {
+            return false;
+        }
+        if !(self.search.wanted)(entry.partition) {
+            self.omitted.borrow_mut().insert(entry.partition);
+            return false;
+        }
+        self.source.snapshot.keeps(entry)
     }
 
     /// Returns whether an index entry makes `current`, the snapshot's newest entry of its key, a candidate. An index can be
