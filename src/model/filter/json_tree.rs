@@ -180,16 +180,18 @@ impl Expander {
         Ok(Some(tree))
     }
 
-    /// Like [`Self::find`], and prepares the value for one [`Tree::add`] or [`Tree::remove`].
+    /// Like [`Self::find`], and prepares the value for one [`Tree::add`] or [`Tree::remove`] at `step`.
     pub(super) fn find_parent<'a>(
         &mut self,
         root: &'a mut Tree,
         pointer: &str,
+        step: &str,
     ) -> Result<Option<&'a mut Tree>, PatchError> {
         let Some(parent) = self.find(root, pointer)? else { return Ok(None) };
         self.expand(parent)?;
         if let Tree::Array(elements) = parent {
-            self.charge(elements.len() / SHIFTS_PER_BYTE)?;
+            let shifted = array_index(step).map_or(0, |index| elements.len().saturating_sub(index));
+            self.charge(shifted / SHIFTS_PER_BYTE)?;
         }
         Ok(Some(parent))
     }

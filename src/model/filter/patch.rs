@@ -331,13 +331,13 @@ impl Operation {
             *root = Tree::Text(value);
             return Ok(());
         };
-        let parent = self.require(expander.find_parent(root, parent)?)?;
+        let parent = self.require(expander.find_parent(root, parent, step)?)?;
         self.require(parent.add(step, Tree::Text(value)))
     }
 
     fn remove(&self, expander: &mut Expander, root: &mut Tree, pointer: &str) -> Result<(), PatchError> {
         let (parent, step) = self.require(pointer.rsplit_once('/'))?;
-        let parent = self.require(expander.find_parent(root, parent)?)?;
+        let parent = self.require(expander.find_parent(root, parent, step)?)?;
         self.require(parent.remove(step)).map(drop)
     }
 
@@ -458,6 +458,12 @@ mod tests {
     fn repeated_doubling_is_refused() {
         let patch = json!(vec![json!({"op": "copy", "from": "", "path": "/-"}); 64]);
         assert_eq!(apply("[1]", &patch.to_string()), Err(PatchError::TooExpensive));
+    }
+
+    #[test]
+    fn appends_are_not_charged_for_the_length_of_the_array() {
+        let patch = format!("[{}]", vec![r#"{"op":"add","path":"/-","value":1}"#; 25_000].join(","));
+        assert_eq!(apply("[]", &patch).map(|patched| patched.len()), Ok(50_001));
     }
 
     #[test]
