@@ -1,6 +1,6 @@
 // Compiles the package as ES modules and as CommonJS. npm runs this when it packs the package or installs its folder.
 import { execSync } from "node:child_process";
-import { existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 
 process.chdir(fileURLToPath(new URL(".", import.meta.url)));
@@ -26,3 +26,8 @@ run(`${tsc} --noCheck --esModuleInterop ${commonJs}`);
 run(`${tsc} ${testing} ${commonJs}`);
 const imports = JSON.parse(JSON.stringify(manifest.imports).replaceAll("./dist/", "./"));
 writeFileSync("dist/cjs/package.json", JSON.stringify({ type: "commonjs", imports }));
+// `tsc --module commonjs` targets ES5 by default, which has neither private names nor the types that the client uses.
+for (const name of readdirSync("dist/cjs").filter((name) => name.endsWith(".d.ts"))) {
+  const types = readFileSync(`dist/cjs/${name}`, "utf8").replace(/^ *#private;\r?\n/gm, "");
+  writeFileSync(`dist/cjs/${name}`, `/// <reference lib="es2022" />\n${types}`);
+}

@@ -2,6 +2,8 @@
 
 const assert = require("node:assert/strict");
 const { once } = require("node:events");
+const { createServer } = require("node:http");
+const { json } = require("node:stream/consumers");
 const { after, before, test } = require("node:test");
 const { promisify } = require("node:util");
 const { Dunlin } = require("dunlin");
@@ -81,7 +83,60 @@ for (const prefix of ["sessions/", "strong/sessions/"]) {
     await call("/late");
     assert.deepEqual([await call("/show"), await length()], [0, 0]);
   });
+
+  for (const size of [1, 1_100_000]) {
+    test(`a session of ${size} bytes under ${prefix} is plain JSON, and a late touch keeps its lifetime`, async () => {
+      const store = sessionStore(session, db, { prefix: `${prefix}${size}/` });
+      const [load, set, touch] = ["load", "set", "touch"].map((name) => promisify(store[name].bind(store)));
+      const minutesLeft = async () => Math.round(((await db.get(`${prefix}${size}/id`)).expiresAt - Date.now()) / 600_000) * 10;
+      const data = { bytes: Buffer.from("a"), nan: NaN, big: 2.5e18, text: "x".repeat(size) };
+      await set("id", { ...data, cookie: { originalMaxAge: 3_600_000, expires: new Date(Date.now() + 600_000) } });
+      const [slow, remembering] = [await load("id"), await load("id")];
+      assert.deepEqual([slow.bytes, slow.nan, slow.big], [{ type: "Buffer", data: [97] }, null, 2.5e18]);
+      await touch("id", slow.touch());
+      assert.equal(await minutesLeft(), 60);
+      remembering.cookie.maxAge = 36_000_000;
+      await touch("id", remembering);
+      await touch("id", slow.touch());
+      assert.equal(await minutesLeft(), 600);
+      assert.equal((await load("id")).cookie.originalMaxAge, remembering.cookie.originalMaxAge);
+      await db.delete(`${prefix}${size}/id`);
+      await touch("id", remembering);
+      assert.equal(await load("id"), undefined);
+    });
+  }
 }
+
+/** A node that shows its cluster, and passes other requests to `handle`. */
+function fakeNode(context, handle) {
+  const server = createServer((request, response) => {
+    response.setHeader("dunlin-cluster", "fake");
+    if (request.url === "/livez") response.end();
+    else handle(request, response);
+  });
+  return serve(context, server);
+}
+
+test("64 lock waiters wait at a node, and the others poll", { timeout: 60_000 }, async (context) => {
+  const lease = { revision: 1, waited_ms: 0, ttl_ms: 600_000, renew_after_ms: 100_000 };
+  const asked = new Set();
+  const waiting = [];
+  const url = await fakeNode(context, async (request, response) => {
+    const { holder, keep_place } = await json(request);
+    if (keep_place) return waiting.push(response);
+    if (asked.has(holder)) return response.end(JSON.stringify(lease));
+    asked.add(holder);
+    response.writeHead(409, { "content-type": "application/problem+json" });
+    response.end(JSON.stringify({ code: "lock_held", status: 409, retryable: true }));
+  });
+  const client = new Dunlin(url, { timeout: 60_000 });
+  const calls = Array.from({ length: 65 }, (_, index) => client.lock(`strong/${index}`, () => {}));
+  await Promise.race(calls);
+  while (waiting.length < 64) await new Promise(setImmediate);
+  for (const response of waiting) response.end(JSON.stringify(lease));
+  await Promise.all(calls);
+  assert.equal(waiting.length, 64);
+});
 
 test("a rate limit counts concurrent requests exactly", async (context) => {
   const store = new RateLimitStore(db, "strong/limit/");
@@ -113,9 +168,45 @@ for (const name of ["keyv", "keyv6"]) {
     await caches[0].clear();
     await caches[2].clear();
     assert.deepEqual(await Promise.all(caches.map(contents)), [{}, { k: 1 }, {}]);
-    const shared = new KeyvDunlin(db);
-    open("logins", shared);
-    assert.throws(() => open("pages", shared), /new KeyvDunlin/);
+  });
+
+  test(`${name} takes an adapter that has a listener, and can change its namespace`, async () => {
+    const cache = open("before", new KeyvDunlin(db).on("error", () => {}));
+    cache.namespace = "after";
+    await cache.set("a::b", 1);
+    assert.deepEqual(await contents(cache), { "a::b": 1 });
+    await cache.clear();
+    assert.deepEqual(await contents(cache), {});
+  });
+
+  test(`${name} never mixes the namespaces of a shared adapter`, async () => {
+    for (const other of ["pages", undefined]) {
+      const store = new KeyvDunlin(db, { prefix: `shared/${name}/${other}/` });
+      const [a, same] = [open("users", store), open("users", store)];
+      await same.clear();
+      await a.set("k", "A");
+      const b = open(other, store);
+      if (name === "keyv") {
+        await b.set("k", "B");
+        assert.deepEqual([await a.get("k"), await contents(a), await contents(b)], ["A", { k: "A" }, { k: "B" }]);
+      } else {
+        for (const call of [() => b.get("k"), () => b.set("k", "B"), () => contents(b)]) {
+          await assert.rejects(call, /new KeyvDunlin/);
+        }
+      }
+      await assert.rejects(b.clear(), /new KeyvDunlin/);
+      assert.equal(await open("users", new KeyvDunlin(db, { prefix: `shared/${name}/${other}/` })).get("k"), "A");
+    }
+  });
+
+  test(`${name} does not wait for a node whose peers are down`, { timeout: 30_000 }, async (context) => {
+    const urls = [await fakeNode(context, () => {})];
+    const dead = [0, 1].map(() => createServer().listen(0, "127.0.0.1"));
+    await Promise.all(dead.map((server) => once(server, "listening")));
+    urls.push(...dead.map((server) => `http://127.0.0.1:${server.address().port}`));
+    for (const server of dead) server.close();
+    const cache = open("down", new KeyvDunlin(new Dunlin(urls, { timeout: 60_000 })));
+    await assert.rejects(cache.get("k"), /2 of 3 nodes are unreachable/);
   });
 
   test(`${name} has its own results for several keys`, async () => {

@@ -43,6 +43,12 @@ def test_adapter_passes_the_keyv_test_suite(project: Path, url: str, monkeypatch
     print(run(project, "npx", "vitest", "run", "keyv.test.js"))
 
 
+def test_types_resolve_without_exports(project: Path) -> None:
+    modules = ["dunlin", "dunlin/keyv", "dunlin/express", "dunlin/testing"]
+    (project / "classic.ts").write_text("".join(f'export * as m{i} from "{name}";\n' for i, name in enumerate(modules)))
+    run(project, "npx", "tsc", "--noEmit", "--module", "commonjs", "classic.ts")
+
+
 def test_integrations_work_from_commonjs(project: Path) -> None:
     # Without this, a recent Node.js would load the ES modules, which an older one or Jest cannot.
     can_require_modules = run(project, "node", "--print", "process.features.require_module").strip() == "true"

@@ -192,6 +192,29 @@ def test_waiters_are_served_in_order_and_do_not_block_renewals(cluster: Cluster,
     assert not [*other.list(key.rstrip("k"))]
 
 
+def test_waiters_beyond_the_limit_poll(cluster: Cluster, other: Client, key: str, monkeypatch: Any) -> None:
+    monkeypatch.setattr("dunlin._concurrency.MAX_WAITING_REQUESTS", 1)
+
+    async def take(db: AsyncClient, name: str, wait: float | None = None) -> None:
+        async with db.lock(name, wait=wait):
+            pass
+
+    async def run() -> None:
+        async with AsyncClient(cluster.urls) as db:
+            async with db.lock(key):
+                queued = asyncio.create_task(take(db, key))
+                await asyncio.to_thread(wait_until, lambda: count_waiters(other, key) == 1)
+                async with db.lock(key + "/inner"):
+                    polling = asyncio.create_task(take(db, key + "/inner"))
+                    with pytest.raises(errors.LockHeld):
+                        await take(db, key + "/inner", wait=0.2)
+                    assert count_waiters(other, key + "/inner") == 0
+                await polling
+            await queued
+
+    asyncio.run(run())
+
+
 def test_lock_and_transaction_survive_a_frozen_node(own_cluster: Cluster, key: str) -> None:
     frozen: list[str] = []
 

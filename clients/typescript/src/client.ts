@@ -59,6 +59,11 @@ export class Dunlin {
     return other;
   }
 
+  /** @internal */
+  checkMajority(): Promise<void> {
+    return this.#transport.nodes.checkMajority();
+  }
+
   /** Returns the key's entry, or `null`. Throws `SiblingsError` if the key has conflicting values. */
   async get<T = unknown>(key: string, options: Abortable = {}): Promise<Entry<T> | null> {
     checkFields(options, ["signal"]);

@@ -7,8 +7,13 @@ import { storedKey } from "./stored-key.js";
 import { MAX_TTL_MS, type Entry } from "./values.js";
 
 const DEFAULT_SESSION_TTL_MS = 24 * 3600 * 1000;
+/** express-session computes `originalMaxAge` from two readings of the clock, so it drifts. */
+const MAX_DRIFT_MS = 100;
+/** Ends an update that has nothing to write. */
+const OUTDATED = new Error("the session has ended, or has another lifetime");
 
-type Session = { cookie?: { expires?: Date | string | null } };
+type Lifetime = number | null | undefined;
+type Session = { cookie?: { expires?: Date | string | null; originalMaxAge?: Lifetime } };
 type Callback<T> = (error: unknown, result?: T) => void;
 
 export interface SessionStoreOptions {
@@ -30,7 +35,7 @@ export function sessionStore<Store extends object>(
   class DunlinStore extends Base {
     override createSession(request: object, data: object): Session {
       const session = super.createSession(request, data);
-      sessions.stored.add(session);
+      sessions.stored.set(session, session.cookie?.originalMaxAge);
       return session;
     }
     get(id: string, callback: Callback<Session | null>): void {
@@ -71,11 +76,16 @@ async function succeeds(write: Promise<unknown>, code: string): Promise<boolean>
   }
 }
 
+/** Converts a session as other stores do. The client itself refuses what JSON changes, such as a Buffer or NaN. */
+function plain(session: Session): Session {
+  return JSON.parse(JSON.stringify(session));
+}
+
 /** All writes are conditional, because a plain write of an eventual key is not ordered with a logout. */
 class Sessions {
   readonly prefix: string;
-  /** The sessions that have been read or written. If their key is absent, they have ended. */
-  readonly stored = new WeakSet<Session>();
+  /** The sessions that have been read or written, with their lifetime then. If their key is absent, they have ended. */
+  readonly stored = new WeakMap<Session, Lifetime>();
   readonly #db: Dunlin;
   readonly #ttl: number;
 
@@ -96,23 +106,39 @@ class Sessions {
   }
 
   async set(id: string, session: Session): Promise<void> {
+    const value = plain(session);
     const key = await storedKey(this.prefix, id);
     const ttl = this.#ttlOf(session);
     const write = (ifMatch: "*" | null): Promise<boolean> =>
-      succeeds(this.#db.set(key, session, { ttl, ifMatch }), "precondition_failed");
+      succeeds(this.#db.set(key, value, { ttl, ifMatch }), "precondition_failed");
     if (this.stored.has(session) || !(await write(null))) await write("*");
-    this.stored.add(session);
+    this.stored.set(session, value.cookie?.originalMaxAge);
   }
 
-  /** Changes only the cookie, so that it cannot undo the changes of a concurrent request. */
+  /**
+   * Changes only the cookie, so that it cannot undo the changes of a concurrent request. If such a request has set
+   * another lifetime and this one has not, it changes nothing.
+   */
   async touch(id: string, session: Session): Promise<void> {
     const key = await storedKey(this.prefix, id);
-    const patch = [{ op: "add", path: "/cookie", value: session.cookie }];
+    const { cookie } = plain({ cookie: session.cookie });
+    const ttl = this.#ttlOf(session);
+    const read = this.stored.get(session);
+    const isRenewal = read !== undefined && Math.abs((read ?? 0) - (cookie?.originalMaxAge ?? 0)) <= MAX_DRIFT_MS;
+    const value = isRenewal ? { ...cookie, originalMaxAge: read } : cookie;
+    const tests = isRenewal ? [{ op: "test", path: "/cookie/originalMaxAge", value: read }] : [];
+    const change = (stored?: Session): Session => {
+      if (!stored || (isRenewal && stored.cookie?.originalMaxAge !== read)) throw OUTDATED;
+      return { ...stored, cookie: value };
+    };
     try {
-      await succeeds(this.#db.patch(key, patch, { ttl: this.#ttlOf(session) }), "not_found");
+      await this.#db.patch(key, [...tests, { op: "add", path: "/cookie", value }], { ttl }).catch((error) => {
+        // A node patches only a single value of up to 1 MiB.
+        if (!["siblings", "value_too_large"].includes(error.code)) throw error;
+        return this.#db.update(key, change, { ttl, merge: ([newest]) => newest });
+      });
     } catch (error) {
-      if ((error as DunlinError).code !== "siblings") throw error;
-      await this.set(id, session);
+      if (error !== OUTDATED && !["not_found", "test_failed"].includes((error as DunlinError).code)) throw error;
     }
   }
 

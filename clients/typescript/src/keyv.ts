@@ -7,15 +7,25 @@ import { MAX_TTL_MS, type Entry } from "./values.js";
 /** The value of a key that is stored under its hash. */
 type Wrapped<T> = { key: string; value: T };
 
-/** A storage adapter for Keyv 5 and 6. Each namespace needs its own adapter, because Keyv sets `namespace`. */
+/** A read that takes longer makes the client check whether most nodes are down. */
+const SLOW_READ_MS = 25;
+const SHARED = "cannot tell which of the adapter's namespaces is meant: give each Keyv instance a new KeyvDunlin(db)";
+
+/**
+ * A storage adapter for Keyv 5 and 6. If several namespaces share one, it refuses the calls that do not show theirs:
+ * `clear` in Keyv 5, and all in Keyv 6. Keyv 6 can prefix keys instead of setting `namespace`, but then the key `a::b`
+ * of an instance without a namespace would belong to the namespace `a`.
+ */
 export class KeyvDunlin {
   /** Keyv 5 uses the iterator only of the dialects that it knows. */
   readonly opts = { dialect: "etcd" };
   readonly #db: Dunlin;
   readonly #cache: Dunlin;
   readonly #prefix: string;
-  #namespace?: string;
-  #users = 0;
+  /** The namespaces of the Keyv instances before the latest one. */
+  readonly #earlier = new Set<string>();
+  #latest: { namespace?: string; isAttached?: true } = {};
+  #hasNewListener = false;
   #isKeyv6 = false;
 
   /** The keys are stored under `<prefix><namespace>/`. */
@@ -27,45 +37,77 @@ export class KeyvDunlin {
     this.#prefix = options.prefix ?? "keyv/";
   }
 
-  /** Only Keyv 6 asks for this. Its `deleteMany` has another result. */
+  /** Only Keyv 6 asks for this, once for each instance. Its `deleteMany` has another result. */
   get capabilities(): undefined {
     this.#isKeyv6 = true;
+    this.#attach();
     return undefined;
   }
 
+  /** A shared adapter has none. Keyv 5 would filter the iterators of all instances by it. */
   get namespace(): string | undefined {
-    return this.#namespace;
+    return this.#isShared ? undefined : this.#latest.namespace;
   }
 
   set namespace(namespace: string | undefined) {
-    // `clear` has no argument that would tell which Keyv instance calls it.
-    if (this.#users > 1 && namespace !== this.#namespace) {
-      throw new TypeError("this adapter belongs to another namespace: give each Keyv instance a new KeyvDunlin(db)");
+    if (!this.#isKeyv6) {
+      // A new instance of Keyv 5 subscribes just before this. Otherwise, an instance changes its namespace.
+      if (this.#hasNewListener) this.#attach();
+      else if (this.#earlier.size > 0 && namespace !== this.#latest.namespace) throw new TypeError(SHARED);
     }
-    this.#namespace = namespace;
+    this.#hasNewListener = false;
+    this.#latest.namespace = namespace;
   }
 
-  get #folder(): string {
-    return `${this.#prefix}${encodeURIComponent(this.#namespace ?? "")}/`;
+  #attach(): void {
+    if (this.#latest.isAttached) {
+      this.#earlier.add(this.#latest.namespace ?? "");
+      this.#latest = {};
+    }
+    this.#latest.isAttached = true;
+  }
+
+  get #isShared(): boolean {
+    return this.#earlier.size > (this.#earlier.has(this.#latest.namespace ?? "") ? 1 : 0);
+  }
+
+  #folder(namespace = ""): string {
+    if (this.#isKeyv6 && this.#isShared) throw new TypeError(SHARED);
+    return `${this.#prefix}${encodeURIComponent(namespace)}/`;
+  }
+
+  /** Keyv 5 starts each key with its namespace. */
+  #folderOf(key: string): string {
+    if (!this.#isShared) return this.#folder(this.#latest.namespace);
+    const all = [...this.#earlier, this.#latest.namespace ?? ""];
+    const matches = all.filter((namespace) => namespace === "" || key.startsWith(`${namespace}:`));
+    if (matches.length === 0) throw new TypeError(SHARED);
+    return this.#folder(matches.sort((a, b) => b.length - a.length)[0]);
   }
 
   async get<T>(key: string): Promise<T | undefined> {
-    const entry = await this.#cache.get(await storedKey(this.#folder, key));
-    return entry ? this.#unwrap<T>(entry).value : undefined;
+    const folder = this.#folderOf(key);
+    const stored = await storedKey(folder, key);
+    // For some seconds after its peers have died, a node still waits for them until the timeout.
+    const down = new AbortController();
+    const timer = setTimeout(() => this.#db.checkMajority().catch((error) => down.abort(error)), SLOW_READ_MS);
+    const entry = await this.#cache.get(stored, { signal: down.signal }).finally(() => clearTimeout(timer));
+    return entry ? unwrap<T>(folder, entry).value : undefined;
   }
 
   /** `ttl` is in milliseconds. */
   async set(key: string, value: unknown, ttl?: number): Promise<boolean> {
-    const stored = await storedKey(this.#folder, key);
+    const folder = this.#folderOf(key);
+    const stored = await storedKey(folder, key);
     const expiry = ttl ? (ttl > MAX_TTL_MS ? "none" : Math.max(ttl, 1)) : undefined;
-    await this.#cache.set(stored, isHashed(this.#folder, stored) ? { key, value } : value, { ttl: expiry });
+    await this.#cache.set(stored, isHashed(folder, stored) ? { key, value } : value, { ttl: expiry });
     return true;
   }
 
   /** Returns whether the key had a value. */
   async delete(key: string): Promise<boolean> {
     try {
-      await this.#cache.delete(await storedKey(this.#folder, key), { ifMatch: "*" });
+      await this.#cache.delete(await storedKey(this.#folderOf(key), key), { ifMatch: "*" });
       return true;
     } catch (error) {
       if ((error as DunlinError).code === "precondition_failed") return false;
@@ -98,32 +140,39 @@ export class KeyvDunlin {
 
   /** Deletes the keys of the namespace. */
   async clear(): Promise<void> {
-    await this.#db.deletePrefix(this.#folder);
+    if (this.#isShared) throw new TypeError(SHARED);
+    await this.#db.deletePrefix(this.#folder(this.#latest.namespace));
   }
 
-  /** Yields the keys of the namespace with their values. */
-  async *iterator<T>(): AsyncGenerator<[string, T], void> {
-    for await (const listed of this.#db.list({ prefix: this.#folder })) {
+  /** Yields the keys of the namespace with their values. Each instance of Keyv 5 gets this function when it starts. */
+  get iterator(): <T>() => AsyncGenerator<[string, T], void> {
+    const instance = this.#latest;
+    return () => this.#entries(this.#folder(instance.namespace));
+  }
+
+  async *#entries<T>(folder: string): AsyncGenerator<[string, T], void> {
+    for await (const listed of this.#db.list({ prefix: folder })) {
       let wrapped;
       try {
-        wrapped = this.#unwrap<T>(listed);
+        wrapped = unwrap<T>(folder, listed);
       } catch {
         // A listing omits large values.
         const entry = await this.#db.get(listed.key);
-        wrapped = entry && this.#unwrap<T>(entry);
+        wrapped = entry && unwrap<T>(folder, entry);
       }
       if (wrapped) yield [wrapped.key, wrapped.value];
     }
   }
 
   /** Each Keyv instance subscribes to connection errors. There are none, because each call reports its own failure. */
+  on(event?: string, listener?: (error: unknown) => void): this;
   on(): this {
-    this.#users += 1;
+    this.#hasNewListener = true;
     return this;
   }
+}
 
-  #unwrap<T>({ key, value }: Entry<unknown>): Wrapped<T> {
-    if (isHashed(this.#folder, key)) return value as Wrapped<T>;
-    return { key: key.slice(this.#folder.length), value: value as T };
-  }
+function unwrap<T>(folder: string, { key, value }: Entry<unknown>): Wrapped<T> {
+  if (isHashed(folder, key)) return value as Wrapped<T>;
+  return { key: key.slice(folder.length), value: value as T };
 }

@@ -11,6 +11,9 @@ const DEFAULT_TTL_MS = 10_000;
 const WAIT_PER_REQUEST_MS = 2000;
 /** How many calls of one client wait at a node for one lock. The others wait in the process. */
 const MAX_QUEUED_WAITERS = 16;
+/** How many calls of one client wait at a node for any lock, each with a connection. The others poll. */
+const MAX_WAITING_REQUESTS = 64;
+const POLL_INTERVAL_MS = 500;
 /** Concurrent renewals and releases. They have their own limit, so that other calls cannot delay them. */
 const MAX_HOLDER_REQUESTS = 64;
 /** While a renewal is overdue, this many attempts start per renewal interval, each on the next node. */
@@ -45,6 +48,7 @@ interface Lease {
 /** The limits that the locks of one client share. */
 export class Locks {
   readonly #requests = new Semaphore(MAX_HOLDER_REQUESTS);
+  readonly #waiting = new Semaphore(MAX_WAITING_REQUESTS);
   readonly #waiters = new Map<string, { places: Semaphore; calls: number }>();
 
   async hold<T>(
@@ -76,15 +80,29 @@ export class Locks {
     try {
       if (!waiters.places.tryAcquire()) await awaitPlace(waiters.places, holder.remaining, signal);
       try {
-        let lease: Lease | undefined;
-        while (!lease) lease = await holder.acquire(Math.min(holder.remaining, WAIT_PER_REQUEST_MS), signal);
-        return lease;
+        return await this.#acquire(holder, signal);
       } finally {
         waiters.places.release();
       }
     } finally {
       waiters.calls -= 1;
       if (waiters.calls === 0) this.#waiters.delete(key);
+    }
+  }
+
+  async #acquire(holder: Holder, signal?: AbortSignal): Promise<Lease> {
+    let lease: Lease | undefined;
+    // To wait for a permit could deadlock: all may belong to waiters for a lock whose holder makes this call.
+    while (!this.#waiting.tryAcquire()) {
+      await pause(Math.min(holder.remaining, POLL_INTERVAL_MS), signal);
+      lease = await holder.acquire(0, signal);
+      if (lease) return lease;
+    }
+    try {
+      while (!lease) lease = await holder.acquire(Math.min(holder.remaining, WAIT_PER_REQUEST_MS), signal);
+      return lease;
+    } finally {
+      this.#waiting.release();
     }
   }
 }

@@ -24,6 +24,7 @@ export class Nodes {
   readonly #respondedAt = new Map<string, number>();
   #current = 0;
   #discovery?: Promise<void>;
+  #check?: Promise<void>;
 
   constructor(urls: string[], clusterId?: string) {
     this.urls = [...new Set(urls.map(baseOf))];
@@ -91,6 +92,16 @@ export class Nodes {
     clearTimeout(timer);
     this.clusterId = id;
     while (shown.get(this.current) !== id) this.suspect(this.current);
+  }
+
+  /** Throws if most URLs are unreachable. Concurrent calls share their probes. */
+  checkMajority(): Promise<void> {
+    return (this.#check ??= Promise.allSettled(this.urls.map((url) => this.probe(url))).then((probes) => {
+      this.#check = undefined;
+      const down = probes.filter(({ status }) => status === "rejected").length;
+      const { length } = this.urls;
+      if (down > length / 2) throw new UnavailableError("unreachable", `${down} of ${length} nodes are unreachable`);
+    }));
   }
 
   /** Returns the cluster id of the node at `url`. */

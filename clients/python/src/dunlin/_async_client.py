@@ -620,7 +620,11 @@ class AsyncClient(Connection):
         session = await self._sessions.current()
         try:
             async with session.waiting(lock):
-                await self._run(lock._acquire(), is_limited=False)
+                while True:
+                    with session.waiting_permits.take() as may_wait:
+                        if await self._run(lock._acquire(may_wait=may_wait), is_limited=not may_wait):
+                            break
+                    await asyncio.sleep(lock._poll_delay())
         except BaseException:
             await asyncio.shield(self._drive(lock._give_up(), is_limited=False))
             raise

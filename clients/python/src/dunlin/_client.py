@@ -621,7 +621,11 @@ class Client(Connection):
         session = self._sessions.current()
         try:
             with session.waiting(lock):
-                self._run(lock._acquire(), is_limited=False)
+                while True:
+                    with session.waiting_permits.take() as may_wait:
+                        if self._run(lock._acquire(may_wait=may_wait), is_limited=not may_wait):
+                            break
+                    time.sleep(lock._poll_delay())
         except BaseException:
             self._drive(lock._give_up(), is_limited=False)
             raise

@@ -33,6 +33,9 @@ from ._transport import Transport
 MAX_QUEUED_WAITERS = 16
 """How many waiters of one client join the queue of one lock. The others wait in the process, and send no requests."""
 
+MAX_WAITING_REQUESTS = 64
+"""How many waiters of one client wait at a node for any lock, each with a connection. The others poll."""
+
 H = TypeVar("H", Transport, AsyncTransport)
 
 
@@ -92,6 +95,25 @@ class Pool(Generic[H]):
                 self._idle[url].pop(0).close()
 
 
+class WaitingPermits:
+    """Never blocks, because all permits may belong to waiters for a lock that the caller holds."""
+
+    def __init__(self) -> None:
+        self._free = [True] * MAX_WAITING_REQUESTS
+
+    @contextmanager
+    def take(self) -> Iterator[bool]:
+        """Yields whether the block has a permit."""
+        has_permit = False
+        try:
+            with suppress(IndexError):
+                has_permit = self._free.pop()
+            yield has_permit
+        finally:
+            if has_permit:
+                self._free.append(True)
+
+
 class Session:
     """The connections, limits and background requests of one process."""
 
@@ -100,6 +122,7 @@ class Session:
         self._run = run
         self._requests = threading.Semaphore(settings.max_requests)
         self._waiters: WeakValueDictionary[bytes, threading.Semaphore] = WeakValueDictionary()
+        self.waiting_permits = WaitingPermits()
         self.discovery: set[str] = set()
         """The URLs that are being asked for their cluster."""
         self.pool = Pool(settings, lambda: Transport(settings.tls))
@@ -196,6 +219,7 @@ class AsyncSession:
         self._tasks: set[asyncio.Task[None]] = set()
         self._requests = asyncio.Semaphore(settings.max_requests)
         self._waiters: WeakValueDictionary[bytes, asyncio.Semaphore] = WeakValueDictionary()
+        self.waiting_permits = WaitingPermits()
         self._lifetime = self._close_with_loop()
         self.discovery: set[str] = set()
         self.pool = Pool(settings, lambda: AsyncTransport(settings.tls))

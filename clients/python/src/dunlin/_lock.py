@@ -23,6 +23,9 @@ from .values import Ttl, key_bytes, shown_key
 WAIT_PER_REQUEST_SECONDS = 2.0
 """How long one request waits for the lock. A longer wait would hide a node that hangs."""
 
+POLL_INTERVAL_SECONDS = 0.5
+"""The time between the attempts of a waiter that may not wait at a node."""
+
 ATTEMPTS_PER_INTERVAL = 4
 """While a renewal is overdue, this many attempts start per renewal interval, each on the next node."""
 
@@ -66,24 +69,31 @@ class Lock:
     def _timeout_error(self) -> errors.LockHeld:
         return errors.LockHeld(f"another client holds the lock {shown_key(self._key)}")
 
-    def _acquire(self) -> Steps[None]:
-        """Waits for the lock. After a failure, this holder can still have it, or a place in its queue."""
+    def _poll_delay(self) -> float:
+        return min(self._remaining(), POLL_INTERVAL_SECONDS)
+
+    def _acquire(self, *, may_wait: bool) -> Steps[bool]:
+        """Returns whether it has taken the lock. After a failure, this holder can still have it, or a queue entry."""
         self._has_asked = True
         # After a slow response, the next request renews the lease.
         while time.monotonic() + 2 * self._interval >= self._renewed_at + self._lease:
-            sent_at, wait = time.monotonic(), min(self._remaining(), WAIT_PER_REQUEST_SECONDS)
-            fields = {"ttl": self._ttl, "wait": f"{math.ceil(1000 * wait)}ms", "keep_place": True}
+            sent_at, wait = time.monotonic(), min(self._remaining(), WAIT_PER_REQUEST_SECONDS if may_wait else 0.0)
+            fields = {"ttl": self._ttl, "wait": f"{math.ceil(1000 * wait)}ms", "keep_place": may_wait}
             try:
                 lease = (yield from self._send(self._operations, "acquire", fields, wait)).json()
             except errors.LockHeld as error:
+                self._has_asked = may_wait
                 if not error.members.get("retryable") and time.monotonic() >= self._refuse_data_at:
                     raise errors.LockHeld(f"cannot lock {shown_key(self._key)}: {error}") from None
                 if not self._remaining():
                     raise self._timeout_error() from None
+                if not may_wait:
+                    return False
                 continue
             self.revision = lease["revision"]
             self._interval, self._lease = lease["renew_after_ms"] / 1000, lease["ttl_ms"] / 1000
             self._renewed_at = sent_at + lease["waited_ms"] / 1000
+        return True
 
     def _start_renewals(self, start: Callable[[Steps[None]], None]) -> Iterator[float]:
         """Passes each renewal to `start` when it is due, and yields the seconds to wait, until the lock is lost.
