@@ -184,11 +184,12 @@ def write_all(file: BinaryIO | io.RawIOBase, data: bytes) -> None:
     if not isinstance(file, io.RawIOBase):
         _check_not_awaitable(file.write(data))
         return
-    while data:
-        count = file.write(data)
+    rest = memoryview(data)
+    while rest:
+        count = file.write(rest)
         if count is None:
             raise ValueError("the file must be in blocking mode")
-        data = data[count:]
+        rest = rest[count:]
 
 
 def _check_not_awaitable(result: object) -> None:
