@@ -1,13 +1,23 @@
 // JSON with exact integers.
 
-import * as lossless from "lossless-json";
+import { compareNumber, isInteger, isNumber } from "lossless-json";
 import { DunlinError } from "./errors.js";
+
+/** Matches the escapes, the quotes and the numbers of valid JSON, and digits in its strings. */
+const TOKEN = /\\.|"|-?\d[\d.eE+-]*/g;
 
 /** Like `JSON.parse`, but an integer outside the safe range of `number` becomes a `bigint`. */
 export function parse<T>(text: string): T {
-  // The built-in parser is faster, and is exact for up to 15 digits. Digits in a string rarely follow these signs.
-  if (!/(?:^|[:,[])\s*-?\d{16}/.test(text)) return JSON.parse(text);
-  return lossless.parse(text, undefined, { parseNumber, onDuplicateKey: ({ newValue }) => newValue }) as T;
+  const value = JSON.parse(text);
+  // That is exact for up to 15 digits. Digits in a string rarely follow these signs.
+  if (!/(?:^|[:,[])\s*-?\d{16}/.test(text)) return value;
+  // Before Node.js 21, a reviver cannot see the digits of a number, so they are put in a string.
+  const marker = newMarker();
+  const marked = replaceNumbers(text, (number) => (isLarge(number) ? `"${marker}${number}"` : number));
+  if (marked.length === text.length) return value;
+  return JSON.parse(marked, (_, item) =>
+    typeof item === "string" && item.startsWith(marker) ? BigInt(item.slice(marker.length)) : item,
+  );
 }
 
 /** Parses a response. Its values are strings, so only a revision can be a large integer, and it becomes a string. */
@@ -17,21 +27,34 @@ export function parseResponse<T>(text: string): T {
 
 /** Like `parse`, but throws `unreadable` if writing the result would change the value of a number. */
 export function parseExact<T>(text: string): T {
-  lossless.parse(text, undefined, { parseNumber: checkExact, onDuplicateKey: () => undefined });
-  return parse(text);
+  const value = parse<T>(text);
+  replaceNumbers(text, checkExact);
+  return value;
 }
 
 /** `isSafeNumber` is unsuitable, because it also refuses large floats that keep their value, such as 6.02e23. */
-function checkExact(text: string): number | bigint {
-  const number = parseNumber(text);
-  const written = String(number);
-  if (lossless.isNumber(written) && lossless.compareNumber(text, written) === 0) return number;
+function checkExact(text: string): string {
+  const written = String(Number(text));
+  if (written === text || isLarge(text) || (isNumber(written) && compareNumber(text, written) === 0)) return text;
   throw new DunlinError("unreadable", `the stored number ${text} would become ${written}: use patch() or set()`);
 }
 
-function parseNumber(text: string): number | bigint {
-  const number = Number(text);
-  return lossless.isInteger(text) && !Number.isSafeInteger(number) ? BigInt(text) : number;
+function isLarge(number: string): boolean {
+  return isInteger(number) && !Number.isSafeInteger(Number(number));
+}
+
+/** Replaces the numbers in valid JSON. The parser of lossless-json needs about 30 bytes for each character of a string. */
+function replaceNumbers(text: string, replace: (number: string) => string): string {
+  let isInString = false;
+  return text.replace(TOKEN, (token) => {
+    if (token === '"') isInString = !isInString;
+    return isInString || token === '"' ? token : replace(token);
+  });
+}
+
+/** Returns a string that no value contains. */
+function newMarker(): string {
+  return crypto.getRandomValues(new Uint32Array(4)).join("_");
 }
 
 /**
@@ -41,7 +64,7 @@ function parseNumber(text: string): number | bigint {
 export function stringify(root: unknown): string {
   // Before Node.js 21, a replacer cannot return raw JSON. It returns a string that no value contains instead.
   let marker: string | undefined;
-  const raw = (digits: string) => (marker ??= crypto.getRandomValues(new Uint32Array(4)).join("_")) + digits;
+  const raw = (digits: string) => (marker ??= newMarker()) + digits;
   const text = JSON.stringify(root, function (this: Record<string, unknown>, name, value) {
     const original = this[name];
     if (typeof original === "bigint") return raw(String(original));

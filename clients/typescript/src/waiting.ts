@@ -1,15 +1,36 @@
 // Waits that a signal can end.
 
+/** Node.js scans all listeners of a signal to add one, so the waits that share a signal also share a listener. */
+class AbortListener extends Set<() => void> {
+  handleEvent(): void {
+    for (const callback of this) callback();
+  }
+}
+
+const LISTENERS = new WeakMap<AbortSignal, AbortListener>();
+
+/** Calls `callback` when `signal` aborts, unless the returned function has been called. */
+function onAbort(signal: AbortSignal | undefined, callback: () => void): () => void {
+  if (!signal) return () => {};
+  const listener = LISTENERS.get(signal) ?? new AbortListener();
+  LISTENERS.set(signal, listener.add(callback));
+  if (listener.size === 1) signal.addEventListener("abort", listener);
+  return () => {
+    listener.delete(callback);
+    if (listener.size === 0) signal.removeEventListener("abort", listener);
+  };
+}
+
 /** Waits for `ms` milliseconds, or until `signal` aborts. */
 export function pause(ms: number, signal?: AbortSignal): Promise<void> {
   return new Promise((resolve) => {
     const end = (): void => {
       clearTimeout(timer);
-      signal?.removeEventListener("abort", end);
+      stopListening();
       resolve();
     };
     const timer = setTimeout(end, signal?.aborted ? 0 : ms);
-    signal?.addEventListener("abort", end);
+    const stopListening = onAbort(signal, end);
   });
 }
 
@@ -18,8 +39,7 @@ export function abortable<T>(promise: Promise<T>, signal?: AbortSignal): Promise
   return new Promise((resolve, reject) => {
     const abort = (): void => reject(signal?.reason);
     if (signal?.aborted) abort();
-    signal?.addEventListener("abort", abort);
-    void promise.then(resolve, reject).finally(() => signal?.removeEventListener("abort", abort));
+    void promise.then(resolve, reject).finally(onAbort(signal, abort));
   });
 }
 
