@@ -11,6 +11,7 @@ use crate::process::terminal::value_field;
 use clap::Args;
 use dunlin_api::{Folder, text_or_base64};
 use dunlin_client::{Listed, Query, skipped_warning};
+use dunlin_model::base::PrefixMap;
 use serde_json::{Value, json};
 use std::io::{self, Write};
 
@@ -156,7 +157,7 @@ pub(super) async fn export(args: &ExportArgs, mut output: Output<'_>) -> io::Res
         Err(error) => return failed(&mut output, error),
     };
     let namespaces = match prepare_export(args, &session).await {
-        Ok(namespaces) => namespaces,
+        Ok(namespaces) => PrefixMap::new(namespaces.into_iter().map(|namespace| (namespace.prefix.clone(), namespace))),
         Err(error) => return failed(&mut output, error),
     };
     let mut is_first = true;
@@ -166,7 +167,9 @@ pub(super) async fn export(args: &ExportArgs, mut output: Output<'_>) -> io::Res
         // The namespaces have no line of their own, so that programs can rely on a key in every line.
         // The first line also has those without keys.
         let key = key_bytes(&line).unwrap_or_default();
-        let own = Vec::from_iter(namespaces.iter().filter(|namespace| is_first || namespace.contains(&key)));
+        let found = if is_first { Vec::from_iter(namespaces.iter()) } else { Vec::from_iter(namespaces.matches(&key)) };
+        let mut own = Vec::from_iter(found.into_iter().map(|(_, namespace)| namespace));
+        own.sort_by(|one, other| one.prefix.cmp(&other.prefix));
         is_first = false;
         if let Some(fields) = line.as_object_mut()
             && !own.is_empty()

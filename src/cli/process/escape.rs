@@ -19,6 +19,10 @@ pub(crate) struct Escaped<W>(pub(crate) W);
 
 impl<W: Write> Write for Escaped<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        // Most output needs no escapes, and decoding it would dominate the cost of exporting large values.
+        if bytes.iter().all(|byte| matches!(byte, b' '..=b'~' | b'\n' | b'\t')) {
+            return self.0.write_all(bytes).map(|()| bytes.len());
+        }
         let text = escape(bytes, |character| is_control(character) && !matches!(character, '\n' | '\t'));
         self.0.write_all(text.as_bytes()).map(|()| bytes.len())
     }
