@@ -1,7 +1,7 @@
 // Tests the package from CommonJS, with the real Express middleware and both versions of Keyv.
 
 const assert = require("node:assert/strict");
-const { once } = require("node:events");
+const { getEventListeners, once } = require("node:events");
 const { createServer } = require("node:http");
 const { json } = require("node:stream/consumers");
 const { after, before, test } = require("node:test");
@@ -30,6 +30,16 @@ async function serve(context, app) {
 
 test("a cluster that cannot start is an error", async () => {
   await assert.rejects(temporaryCluster({ args: ["--no-such-option"] }), /no-such-option/);
+});
+
+test("waiting calls share one listener of their signal", async () => {
+  const controller = new AbortController();
+  const { signal } = controller;
+  const fresh = new Dunlin(cluster.urls);
+  const calls = Array.from({ length: 1000 }, () => fresh.get("k", { signal }).catch((error) => error.name));
+  assert.equal(getEventListeners(signal, "abort").length, 1);
+  controller.abort();
+  assert.deepEqual(await Promise.all(calls), Array(1000).fill("AbortError"));
 });
 
 test("a transaction takes one from a field if any is left", async () => {
@@ -216,6 +226,16 @@ for (const name of ["keyv", "keyv6"]) {
     assert.deepEqual(await cache.deleteMany(["a", "b"]), name === "keyv" ? false : [true, false]);
   });
 
+  test(`${name} reads several keys with one request`, async () => {
+    let requests = 0;
+    const counted = new Dunlin(cluster.urls, { token: () => ((requests += 1), "") });
+    const cache = open("batch", new KeyvDunlin(counted, { prefix: `${name}/` }));
+    await cache.set("b", 2);
+    requests = 0;
+    assert.deepEqual(await cache.getMany(["a", "b", "c"]), [undefined, 2, undefined]);
+    assert.equal(requests, 1);
+  });
+
   test(`${name} caches long keys, large values and huge TTLs`, async () => {
     const cache = open("odd");
     const all = { ["é".repeat(600)]: 1, ["é".repeat(601)]: 2, "sha256=": 3, large: "x".repeat(1_100_000) };
@@ -229,5 +249,6 @@ for (const name of ["keyv", "keyv6"]) {
     const cache = new Keyv({ store: new KeyvDunlin(down) });
     cache.on("error", () => {});
     assert.deepEqual([await cache.get("k"), await cache.set("k", 1)], [undefined, false]);
+    if (name === "keyv") assert.deepEqual(await cache.getMany(["k"]), [undefined]);
   });
 }

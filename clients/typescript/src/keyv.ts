@@ -88,11 +88,38 @@ export class KeyvDunlin {
   async get<T>(key: string): Promise<T | undefined> {
     const folder = this.#folderOf(key);
     const stored = await storedKey(folder, key);
-    // For some seconds after its peers have died, a node still waits for them until the timeout.
+    const entry = await this.#unlessDown((signal) => this.#cache.get(stored, { signal }));
+    return entry ? unwrap<T>(folder, entry).value : undefined;
+  }
+
+  /** Keyv 5 expects a miss for each read that fails. */
+  async getMany<T>(keys: string[]): Promise<(T | undefined)[]> {
+    const reads = this.#readAll<T>(keys);
+    return Promise.all(this.#isKeyv6 ? reads : reads.map((read) => read.catch(() => undefined)));
+  }
+
+  #readAll<T>(keys: string[]): Promise<T | undefined>[] {
+    const gets = Promise.all(
+      keys.map(async (key) => ({ op: "get" as const, key: await storedKey(this.#folderOf(key), key) })),
+    );
+    const results = gets.then((all) => this.#unlessDown((signal) => this.#cache.batch(all, { signal })));
+    return keys.map(async (key, index) => {
+      try {
+        const entry = (await results)[index] as Entry<unknown> | null;
+        return entry ? unwrap<T>(this.#folderOf(key), entry).value : undefined;
+      } catch (error) {
+        if ((error as DunlinError).code === "unreachable") throw error;
+        // A batch omits large values, and fails as a whole if one of its keys does.
+        return this.get<T>(key);
+      }
+    });
+  }
+
+  /** For some seconds after its peers have died, a node still waits for them until the timeout. */
+  #unlessDown<T>(read: (signal: AbortSignal) => Promise<T>): Promise<T> {
     const down = new AbortController();
     const timer = setTimeout(() => this.#db.checkMajority().catch((error) => down.abort(error)), SLOW_READ_MS);
-    const entry = await this.#cache.get(stored, { signal: down.signal }).finally(() => clearTimeout(timer));
-    return entry ? unwrap<T>(folder, entry).value : undefined;
+    return read(down.signal).finally(() => clearTimeout(timer));
   }
 
   /** `ttl` is in milliseconds. */
@@ -122,7 +149,7 @@ export class KeyvDunlin {
   }
 
   async hasMany(keys: string[]): Promise<boolean[]> {
-    return Promise.all(keys.map((key) => this.has(key)));
+    return (await Promise.all(this.#readAll(keys))).map((value) => value !== undefined);
   }
 
   /** Keyv 5 returns this result to its caller, although its types declare none. */
