@@ -17,7 +17,7 @@ use utoipa::{PartialSchema, ToSchema};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Consistency {
-    /// Writable without a majority. Concurrent writes can become siblings.
+    /// Quorum reads and writes. Concurrent writes can become siblings.
     #[default]
     Eventual,
     /// Linearizable, with transactions. Needs a majority of the replicas.

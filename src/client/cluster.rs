@@ -3,6 +3,7 @@
 use super::changes::{ChangeQuery, Changes};
 use super::cluster_map::{ClusterMap, Failure};
 use super::connection::{Client, ClientError, ResponseBody};
+use super::delete_prefix::delete_prefix;
 use super::idempotency::{kind_of, with_automatic_key};
 use super::large::Upload;
 use super::operation::{increment, only_result, sum, touch};
@@ -188,6 +189,25 @@ impl Cluster {
     /// Deletes the key's current values.
     pub async fn delete(&self, key: &[u8]) -> Result<(), RequestError> {
         self.send(Request::delete(key)).await.map(drop)
+    }
+
+    /// Deletes all keys with a prefix, and returns the number that it has found. An empty prefix is refused.
+    ///
+    /// The deletion is not atomic, and a key that is written meanwhile may remain. After any error, some keys may have
+    /// been deleted, and another call deletes the rest.
+    pub async fn delete_prefix(&self, prefix: &[u8]) -> Result<u64, RequestError> {
+        self.delete_prefix_with(prefix, &[], |_| {}).await
+    }
+
+    /// Like [`Cluster::delete_prefix`], with any of the query parameters `r`, `w`, `sloppy` and `timeout`. Strong
+    /// keys are always deleted by a majority. Calls `progress` after each batch with the number of keys deleted so far.
+    pub async fn delete_prefix_with(
+        &self,
+        prefix: &[u8],
+        parameters: &[(&str, &str)],
+        progress: impl FnMut(u64),
+    ) -> Result<u64, RequestError> {
+        delete_prefix(self, prefix, parameters, progress).await
     }
 
     /// Adds `by` to the decimal value of a strong key or a convergent counter, and returns the sum. The sum of a

@@ -18,83 +18,72 @@ const DELETE_BATCH_KEYS: usize = 64;
 /// Such a batch may take this many times as long as one operation.
 const DELETE_BATCH_TIMEOUTS: u32 = 4;
 
-impl Cluster {
-    /// Deletes all keys with a prefix, and returns the number that it has found. An empty prefix is refused.
-    ///
-    /// The deletion is not atomic, and a key that is written meanwhile may remain. After any error, some keys may have
-    /// been deleted, and another call deletes the rest.
-    pub async fn delete_prefix(&self, prefix: &[u8]) -> Result<u64, RequestError> {
-        self.delete_prefix_with(prefix, &[], |_| {}).await
+/// See [`Cluster::delete_prefix_with`].
+pub(super) async fn delete_prefix(
+    cluster: &Cluster,
+    prefix: &[u8],
+    parameters: &[(&str, &str)],
+    mut progress: impl FnMut(u64),
+) -> Result<u64, RequestError> {
+    if prefix.is_empty() {
+        return Err(RequestError::invalid_argument("an empty prefix would delete all keys"));
     }
-
-    /// Like [`Cluster::delete_prefix`], with any of the query parameters `r`, `w`, `sloppy` and `timeout`. Strong
-    /// keys are always deleted by a majority. Calls `progress` after each batch with the number of keys deleted so far.
-    pub async fn delete_prefix_with(
-        &self,
-        prefix: &[u8],
-        parameters: &[(&str, &str)],
-        mut progress: impl FnMut(u64),
-    ) -> Result<u64, RequestError> {
-        if prefix.is_empty() {
-            return Err(RequestError::invalid_argument("an empty prefix would delete all keys"));
+    let add = |request: Request, (name, value): &(&str, &str)| request.query(name, value);
+    let batch = parameters.iter().fold(Request::raw(Method::POST, "/batch"), add);
+    let strong_batch =
+        parameters.iter().filter(|(name, _)| *name == "timeout").fold(Request::raw(Method::POST, "/batch"), add);
+    let list = parameters.iter().filter(|(name, _)| *name != "w").fold(Request::raw(Method::GET, "/kv"), add);
+    let list = list.query_bytes("prefix", prefix).query("limit", &MAX_BATCH_OPERATIONS.to_string());
+    let attempt_timeout = cluster.retry_policy().attempt_timeout.saturating_mul(DELETE_BATCH_TIMEOUTS);
+    let retry_for = cluster.retry_policy().retry_for.saturating_mul(DELETE_BATCH_TIMEOUTS);
+    let cluster = cluster.with_retry_policy(RetryPolicy { attempt_timeout, retry_for, in_doubt: InDoubt::Retry });
+    let mut deleted = 0;
+    let mut cursor = Some(String::new());
+    while let Some(position) = cursor {
+        let Page { items, next, .. } = cluster.send(list.clone().query("cursor", &position)).await?.parse()?;
+        let mut batches = FuturesUnordered::new();
+        for items in items.chunks(DELETE_BATCH_KEYS) {
+            batches.push(async {
+                let (strong, eventual): (Vec<&Item>, _) = items.iter().partition(|item| item.revision.is_some());
+                delete_listed(&cluster, &batch, &eventual).await?;
+                delete_listed(&cluster, &strong_batch, &strong).await.map(|()| items.len() as u64)
+            });
         }
-        let add = |request: Request, (name, value): &(&str, &str)| request.query(name, value);
-        let batch = parameters.iter().fold(Request::raw(Method::POST, "/batch"), add);
-        let strong_batch =
-            parameters.iter().filter(|(name, _)| *name == "timeout").fold(Request::raw(Method::POST, "/batch"), add);
-        let list = parameters.iter().filter(|(name, _)| *name != "w").fold(Request::raw(Method::GET, "/kv"), add);
-        let list = list.query_bytes("prefix", prefix).query("limit", &MAX_BATCH_OPERATIONS.to_string());
-        let attempt_timeout = self.retry_policy().attempt_timeout.saturating_mul(DELETE_BATCH_TIMEOUTS);
-        let retry_for = self.retry_policy().retry_for.saturating_mul(DELETE_BATCH_TIMEOUTS);
-        let cluster = self.with_retry_policy(RetryPolicy { attempt_timeout, retry_for, in_doubt: InDoubt::Retry });
-        let mut deleted = 0;
-        let mut cursor = Some(String::new());
-        while let Some(position) = cursor {
-            let Page { items, next, .. } = cluster.send(list.clone().query("cursor", &position)).await?.parse()?;
-            let mut batches = FuturesUnordered::new();
-            for items in items.chunks(DELETE_BATCH_KEYS) {
-                batches.push(async {
-                    let (strong, eventual): (Vec<&Item>, _) = items.iter().partition(|item| item.revision.is_some());
-                    cluster.delete_listed(&batch, &eventual).await?;
-                    cluster.delete_listed(&strong_batch, &strong).await.map(|()| items.len() as u64)
-                });
-            }
-            while let Some(count) = batches.next().await {
-                deleted += count?;
-                progress(deleted);
-            }
-            cursor = next;
+        while let Some(count) = batches.next().await {
+            deleted += count?;
+            progress(deleted);
         }
-        Ok(deleted)
+        cursor = next;
     }
+    Ok(deleted)
+}
 
-    /// Deletes keys with the request `batch`, and repeats the operations that fail transiently.
-    async fn delete_listed(&self, batch: &Request, items: &[&Item]) -> Result<(), RequestError> {
-        if items.is_empty() {
+/// Deletes keys with the request `batch`, and repeats the operations that fail transiently.
+async fn delete_listed(cluster: &Cluster, batch: &Request, items: &[&Item]) -> Result<(), RequestError> {
+    if items.is_empty() {
+        return Ok(());
+    }
+    let started = Instant::now();
+    let mut pending = Vec::from_iter(items.iter().copied().map(delete_if_present));
+    loop {
+        let BatchResults { results } = cluster.send(batch.clone().json(&json!({"ops": pending}))).await?.parse()?;
+        if results.len() != pending.len() {
+            return Err(InvalidResponse::Field("results").into());
+        }
+        for (operation, result) in std::mem::take(&mut pending).into_iter().zip(results) {
+            match successful(result) {
+                Ok(_) | Err(RequestError::Refused(Problem { status: StatusCode::PRECONDITION_FAILED, .. })) => {}
+                Err(RequestError::Unavailable(_) | RequestError::OutcomeUnknown(_))
+                    if started.elapsed() < cluster.retry_policy().retry_for =>
+                {
+                    pending.push(operation)
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        if pending.is_empty() {
             return Ok(());
         }
-        let started = Instant::now();
-        let mut pending = Vec::from_iter(items.iter().copied().map(delete_if_present));
-        loop {
-            let BatchResults { results } = self.send(batch.clone().json(&json!({"ops": pending}))).await?.parse()?;
-            if results.len() != pending.len() {
-                return Err(InvalidResponse::Field("results").into());
-            }
-            for (operation, result) in std::mem::take(&mut pending).into_iter().zip(results) {
-                match successful(result) {
-                    Ok(_) | Err(RequestError::Refused(Problem { status: StatusCode::PRECONDITION_FAILED, .. })) => {}
-                    Err(RequestError::Unavailable(_) | RequestError::OutcomeUnknown(_))
-                        if started.elapsed() < self.retry_policy().retry_for =>
-                    {
-                        pending.push(operation)
-                    }
-                    Err(error) => return Err(error),
-                }
-            }
-            if pending.is_empty() {
-                return Ok(());
-            }
-            tokio::time::sleep(MAX_BACKOFF).await;
-        }
+        tokio::time::sleep(MAX_BACKOFF).await;
     }
 }

@@ -6,7 +6,7 @@ use dunlin_api::Consistency;
 /// Returns a parser that also describes the values in `--help`.
 pub(crate) fn consistency_parser() -> impl TypedValueParser<Value = Consistency> {
     let values = [
-        PossibleValue::new("eventual").help("Writable without a majority. Concurrent writes can become siblings"),
+        PossibleValue::new("eventual").help("Quorum reads and writes. Concurrent writes can become siblings"),
         PossibleValue::new("strong").help("Linearizable, with transactions. Needs a majority of the replicas"),
     ];
     PossibleValuesParser::new(values)

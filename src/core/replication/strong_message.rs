@@ -220,7 +220,7 @@ pub enum Step {
         condition: Condition,
         /// Set if the key has a history.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        author: Option<Author>,
+        author: Option<Box<Author>>,
     },
     /// Executes a transaction whose keys are all in this partition. Returns [`StepResult::Written`].
     Execute(Box<Transaction>),

@@ -350,7 +350,7 @@ mod tests {
 
     #[test]
     fn namespace_json_uses_the_request_syntax() {
-        let text = r#"{"conflicts":"newest","blind_writes":"reject","ttl_ms":5,"r":"1","w":"quorum","sloppy":false,"compression":"zstd","indexes":["/a"],"max_bytes":9}"#;
+        let text = r#"{"conflicts":"newest","blind_writes":"reject","ttl_ms":5,"r":"1","w":"quorum","sloppy":false,"compression":"zstd","indexes":["/a"],"max_bytes":9,"history_ms":7}"#;
         let namespace: Namespace = serde_json::from_str(text).unwrap();
         assert_eq!(serde_json::to_string(&namespace).unwrap(), text);
         let fields: Value = serde_json::from_str(text).unwrap();

@@ -188,7 +188,7 @@ impl Explorer {
                 request.json(&json!({"then": [{"op": "increment", "key": "views/home"}]}))
             }
             ("/changes", "prefix" | "key") => {
-                request.path = request.path.replacen("prefix=orders%2F&", "", 1);
+                request.path = operation.path.into();
                 request
             }
             ("/batch", "Idempotency-Key") => request.json(&json!({"ops": [{"op": "increment", "key": "strong/sum"}]})),
@@ -330,8 +330,8 @@ fn every_example_succeeds_and_every_response_matches_the_document() {
                 let created = explorer.send(Request::raw(Method::POST, "/admin/tickets").body("{}"));
                 operation.example(&text(&created.json().unwrap()["id"]))
             }
-            // It uses up the staged change, so its one request includes its one parameter.
             false if operation.path == "/changes" => operation.example(token).query("prefix", "orders/"),
+            // It uses up the staged change, so its one request includes its one parameter.
             false if operation.path == APPLY => with(operation.example(token), "query", "force", "false"),
             false => operation.example(token),
         };

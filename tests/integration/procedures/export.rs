@@ -78,9 +78,9 @@ fn data_of_an_encrypted_cluster_is_written_in_clear_only_on_request() {
         [&["export"][..], &["backup", "--to", &file], &["backup", "--to", "-"], &["backup", "--follow", "--to", &file]]
     {
         let output = fails(&[command, &["--url", &url]].concat(), "--unencrypted");
-        assert!(!output.contains("c2VjcmV0") && !output.contains("DUNLINBK") && !fs::exists(&file).unwrap());
+        assert!(!output.contains(r#""secret""#) && !output.contains("DUNLINBK") && !fs::exists(&file).unwrap());
     }
-    assert!(exported(&["--unencrypted", "--url", &url]).contains("c2VjcmV0"));
+    assert!(exported(&["--unencrypted", "--url", &url]).contains(r#""secret""#));
     succeeds(&["backup", "--to", &file, "--unencrypted", "--url", &url]);
     succeeds(&["backup", "--to", &file, "--force", "--encryption-key-file", &key, "--url", &url]);
 }

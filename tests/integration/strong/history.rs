@@ -72,7 +72,7 @@ fn every_committed_write_appears_once_at_any_node_and_after_a_lost_disk() {
                 .filter(|response| response.status != 504)
         }),
     );
-    std::fs::remove_dir_all(cluster.path("a").join("data")).unwrap();
+    std::fs::remove_dir_all(cluster.home().join("a").join("data")).unwrap();
     let a = cluster.serve("a", &[]);
     a.wait_ready();
     for node in [&a, &b, &c] {

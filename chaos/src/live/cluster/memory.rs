@@ -17,7 +17,7 @@ const BASELINE_BYTES: u64 = 48 << 20;
 /// The default of `storage.cache_bytes`. No scenario changes it.
 const CACHE_BYTES: u64 = 24 << 20;
 
-/// Memory allowed per key (see docs/guide/operations.md).
+/// Memory allowed per key (see docs/guide/sizing.md).
 const KEY_BYTES: u64 = 90;
 
 /// The default of `limits.max_buffered_body_bytes`, which bounds the bodies of all requests in flight.

@@ -274,7 +274,7 @@ class Client(Connection):
 
         The value keeps the content type, metadata and headers of the newest sibling, and the latest expiry of all
         siblings (none if one has none). To change them, return a `Sibling`. A `str` for a value with a
-        `content-encoding` raises `TypeError`. During a fault, racing updates of an eventual key can become siblings.
+        `content-encoding` raises `TypeError`.
         """
         return self._run(Update(self._operations, key).apply(change))
 

@@ -20,6 +20,7 @@ pub(super) struct Header {
     pub(super) names: Vec<String>,
     /// Whether rows with text precede the header.
     pub(super) has_title: bool,
+    has_later_row: bool,
 }
 
 /// Why a row is not a usable header.
@@ -53,7 +54,7 @@ impl Header {
             let (width, error) = match names_of(row, quotes, template) {
                 Ok(names) if names.iter().all(String::is_empty) => continue,
                 Ok(names) => {
-                    let header = Header { line, names, has_title: widest.is_some() };
+                    let header = Header { line, names, has_title: widest.is_some(), has_later_row: false };
                     let Err(error) = template.fields().try_for_each(|name| header.position(name).map(drop)) else {
                         rows.end_header();
                         return Ok(Some(header));
@@ -80,8 +81,9 @@ impl Header {
     }
 
     /// Returns whether a later row repeats the header. Fails if it is another header, because then the rows after it have
-    /// other columns. `is_first` says that only empty rows are between the two.
-    pub(super) fn is_repeated_by(&self, row: &Row, is_first: bool, template: &KeyTemplate) -> io::Result<bool> {
+    /// other columns. It must see every row that has text.
+    pub(super) fn is_repeated_by(&mut self, row: &Row, template: &KeyTemplate) -> io::Result<bool> {
+        let is_first = !std::mem::replace(&mut self.has_later_row, true);
         let Ok(fields) = &row.fields else { return Ok(false) };
         // Each of several concatenated files can start with a byte-order mark.
         let texts = Vec::from_iter(

@@ -29,7 +29,6 @@ pub(super) struct TableRecords {
     key_columns: BTreeMap<String, usize>,
     numbers: Numbers,
     header: Header,
-    is_first_row: bool,
     /// PostgreSQL writes an empty string with quotes, and NULL without them.
     has_quoted_empty: bool,
     has_unquoted_empty: bool,
@@ -83,7 +82,6 @@ impl TableRecords {
             key_columns,
             numbers,
             header,
-            is_first_row: true,
             has_quoted_empty: false,
             has_unquoted_empty: false,
             notes: None,
@@ -105,8 +103,7 @@ impl TableRecords {
                 continue;
             }
             let location = Location::Line(row.first_line);
-            let is_first = std::mem::take(&mut self.is_first_row);
-            if self.header.is_repeated_by(&row, is_first, &self.template)? {
+            if self.header.is_repeated_by(&row, &self.template)? {
                 return Ok(Some((location, Record::Invalid(RecordError::RepeatedHeader))));
             }
             let record = row.fields.and_then(|fields| self.convert(fields)).unwrap_or_else(Record::Invalid);

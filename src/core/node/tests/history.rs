@@ -53,7 +53,8 @@ fn write(scene: &mut Scene, at: NodeId, key: &'static str, cut_off: &[NodeId]) {
 fn read(scene: &mut Scene, at: NodeId, start: HistoryStart, cut_off: &[NodeId]) -> HistoryPage {
     let query = HistoryQuery { keys: HistoryKeys::Prefix("s/".into()), start, limit: 10, only: None };
     let request = scene.strong_command(at, StrongOperation::ReadHistory(query.into()));
-    run_for(scene, 600, cut_off);
+    // A round whose messages were lost must time out first.
+    run_for(scene, 1_900, cut_off);
     match scene.outcome(request) {
         Some(Outcome::Strong(StrongOutcome::History(page))) => *page,
         other => panic!("{other:?}"),

@@ -131,7 +131,7 @@ impl Edit {
     fn perform(&mut self, step: Step) -> StepResult {
         match step {
             Step::Get(key) => self.state_of(&key),
-            Step::Write { key, content, condition, author } => self.write(key, content, condition, author.as_ref()),
+            Step::Write { key, content, condition, author } => self.write(key, content, condition, author.as_deref()),
             Step::Update(update) => self.update(&update),
             Step::Execute(transaction) => self.execute(&transaction),
             Step::Lock { key, attempt, writes, opens_record } => {

@@ -120,7 +120,7 @@ impl Coordinator {
             key: key.clone(),
             content: content.clone(),
             condition: condition.clone(),
-            author: author.clone(),
+            author: author.clone().map(Box::new),
         };
         // Only a proposer may create a chunked value (open-upload rule).
         let result = if content.as_ref().is_some_and(|content| content.chunks.is_some()) {

@@ -37,7 +37,12 @@ pub fn history_messages() -> Vec<Message> {
     let first = KeyChange::new(1, Some(version.content)).in_batch(None, 0, author.clone());
     let batched = KeyChange::new(2, None).in_batch(Some(first), 1, None);
     let steps = [
-        Step::Write { key: key.clone(), content: None, condition: Condition::Always, author: author.clone() },
+        Step::Write {
+            key: key.clone(),
+            content: None,
+            condition: Condition::Always,
+            author: author.clone().map(Box::new),
+        },
         Step::Execute(Transaction { author, ..Transaction::default() }.into()),
         Step::ReleaseAll(attempt, [(key, Some(batched))].into()),
         Step::ReadLog(HISTORY.id),
