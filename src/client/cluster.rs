@@ -40,7 +40,8 @@ pub(super) const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// It discovers the nodes, sends each request to a replica of the key, and fails over to other nodes. A failed node is
 /// tried last until it passes a background probe. Cloning is cheap, and clones share connections. Requires a Tokio runtime.
 ///
-/// It runs at most 64 calls at a time, besides streams, long polls and locks. Further calls wait.
+/// It runs at most 64 calls at a time, besides streams, long polls and locks. Further calls wait. Beyond 64 waiters for
+/// locks, the others poll and have no place in the queue.
 ///
 /// It prefers the nodes with the lowest round-trip time. Requests that may use `local_quorum` stay in one zone while that
 /// zone can serve them: the nearest, or that of the first URL if several are equally near.
@@ -431,6 +432,10 @@ impl Cluster {
     /// to a patch, and under [`InDoubt::Report`] to a put or delete that has a condition or a strong key.
     pub async fn send(&self, request: Request) -> Result<Response, RequestError> {
         self.send_unchanged(with_automatic_key(self, request).await?).await
+    }
+
+    pub(super) fn request_limit(&self) -> &RequestLimit {
+        &self.shared.requests
     }
 
     pub(super) fn automatic_keys(&self) -> &AutomaticKeys {

@@ -9,16 +9,24 @@ use tokio::time::timeout;
 /// Each request needs a connection, and so a file descriptor.
 const MAX_REQUESTS: usize = 64;
 
+/// Maximum number of further requests that wait at a node for a lock.
+const MAX_WAITING_REQUESTS: usize = 64;
+
 /// Admits requests in the order of their arrival.
 #[derive(Debug)]
 pub(super) struct RequestLimit {
     permits: Semaphore,
+    waiting: Semaphore,
     responses: AtomicU64,
 }
 
 impl RequestLimit {
     pub(super) fn new() -> RequestLimit {
-        RequestLimit { permits: Semaphore::new(MAX_REQUESTS), responses: AtomicU64::new(0) }
+        RequestLimit {
+            permits: Semaphore::new(MAX_REQUESTS),
+            waiting: Semaphore::new(MAX_WAITING_REQUESTS),
+            responses: AtomicU64::new(0),
+        }
     }
 
     /// Waits for as long as the cluster serves the earlier requests. Fails if it serves none for `patience`.
@@ -32,6 +40,11 @@ impl RequestLimit {
                 _ => return Err(RequestError::Unavailable("no node has served the calls before this one".into())),
             }
         }
+    }
+
+    /// Never blocks, because all permits may belong to waiters for a lock that the caller holds.
+    pub(super) fn try_wait(&self) -> Option<SemaphorePermit<'_>> {
+        self.waiting.try_acquire().ok()
     }
 
     pub(super) fn record_response(&self) {

@@ -10,10 +10,13 @@ use hyper::{Method, StatusCode};
 use serde::Serialize;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// How long one request waits for the lock. A longer wait would hide a node that hangs.
 const WAIT_PER_REQUEST: Duration = Duration::from_secs(2);
+
+/// The time between the attempts of a waiter that may not wait at a node.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// While a renewal is overdue, this many attempts start per renewal interval, each on the next node.
 const ATTEMPTS_PER_INTERVAL: u32 = 4;
@@ -53,19 +56,25 @@ impl Holder {
         let policy = self.cluster.retry_policy();
         let attempt_timeout = policy.attempt_timeout.saturating_add(WAIT_PER_REQUEST);
         let cluster = self.cluster.with_retry_policy(RetryPolicy { attempt_timeout, ..policy });
-        let body = AcquireLock {
-            key: None,
-            key_b64: base64(&self.key),
-            holder: self.name.clone(),
-            ttl: Some(self.ttl.into()),
-            wait: Some(WAIT_PER_REQUEST.into()),
-            keep_place: true,
-        };
+        let limit = cluster.request_limit();
         let started = Instant::now();
+        let mut place = None;
         loop {
+            place = place.or_else(|| limit.try_wait());
+            let poll =
+                if place.is_some() { None } else { Some(limit.admit(policy.retry_for.max(attempt_timeout)).await?) };
+            let body = AcquireLock {
+                key: None,
+                key_b64: base64(&self.key),
+                holder: self.name.clone(),
+                ttl: Some(self.ttl.into()),
+                wait: place.is_some().then(|| WAIT_PER_REQUEST.into()),
+                keep_place: place.is_some(),
+            };
             let sent_at = Instant::now();
             // For a read, a 409 is a result.
             let response = cluster.send(request("acquire", &body).read_only()).await?;
+            drop(poll);
             if response.status.is_success() {
                 let lease = Lease::new(response.parse()?, sent_at);
                 // After a slow response, the next request renews the lease.
@@ -78,6 +87,8 @@ impl Holder {
                 && started.elapsed() >= self.ttl
             {
                 return Err(RequestError::invalid_argument(&problem.detail));
+            } else if place.is_none() {
+                sleep(POLL_INTERVAL).await;
             }
         }
     }

@@ -11,7 +11,7 @@ use dunlin_model::register::{Attempt, Author, Change, ChangeKind, KeyChange, Rec
 use dunlin_model::ring::{History, Partitioning};
 use std::sync::Arc;
 
-const HISTORY: History = History { id: 7, retention_ms: 60_000 };
+const HISTORY: History = History { id: 7, retention_ms: 60_000, complete_from: WallTime(0) };
 
 /// Returns the messages, which require cluster version 5.
 pub fn history_messages() -> Vec<Message> {
