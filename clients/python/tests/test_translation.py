@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 from dunlin import Condition, Delete, Entry, Get, Put, Sibling, Written, errors
 from dunlin._batches import Parts
-from dunlin._translation import batch_item_of, entry_of_item, result_of
+from dunlin._delivery import Response
+from dunlin._translation import batch_item_of, entry_of_item, result_of, sibling_of_response, written
 
 SEEN = Written("k", "token", True, 2, 3)
 
@@ -81,3 +83,9 @@ def test_listing_item_has_the_values_that_a_get_returns() -> None:
     conflict = {"key": "k", "context": "t", "siblings": 2, "versions": [newest, older]}
     assert [sibling.text for sibling in entry_of_item(conflict).siblings] == ["b", "a"]
     assert entry_of_item({**conflict, **newest}).text == "b"
+
+
+def test_results_have_all_their_fields() -> None:
+    response = Response(200, {}, b"")
+    for result in (written("k", response), sibling_of_response(response)):
+        assert vars(result) == vars(replace(result))

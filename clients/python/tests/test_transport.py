@@ -17,6 +17,7 @@ from dev_cluster import TIMEOUT_SECONDS
 from proxy import proxy
 
 from dunlin import AsyncClient, Options, _large, errors
+from dunlin._http import Message, Reply
 
 HEAD = b"HTTP/1.1 200 OK\r\ndunlin-cluster: " + b"7" * 32 + b"\r\n"
 PLAIN = HEAD + b"content-length: 2\r\n\r\nok"
@@ -57,6 +58,18 @@ def test_interim_responses_and_trailers_are_ignored(connect, response):
     with server(response) as (url, _):
         only = connect(url).get("k").only
     assert (only.text, only.metadata) == ("ok", {})
+
+
+def test_response_leaves_nothing_for_the_next_one_of_its_connection():
+    chunked = HEAD + b"transfer-encoding: chunked\r\n\r\n2\r\nno\r\n0\r\ndunlin-meta-a: b\r\n\r\n"
+    reply = Reply()
+    for first, is_head in [(chunked, False), (HEAD + b"content-length: 9\r\n\r\n", True)]:
+        for response in (first, PLAIN):
+            reply.expect(Message(None, [], is_head and response is first, 1.0, 1.0))
+            reply.feed(response)
+            body = reply.take()
+            assert (reply.is_complete, reply.keeps_connection) == (True, True)
+        assert (body, [*reply.headers]) == (b"ok", ["dunlin-cluster", "content-length"])
 
 
 @pytest.mark.parametrize("response", [b"SSH-2.0\r\n", HEAD, HEAD + b"content-length: 3\r\n\r\nok"])

@@ -48,6 +48,7 @@ from .values import (
     Upload,
     Value,
     Written,
+    from_fields,
     key_bytes,
 )
 
@@ -99,7 +100,17 @@ class AsyncClient(Connection):
         raises `IdempotencyKeyReused`. Raises `ParameterInvalid` where the cluster cannot ensure that. By default, the
         client generates one for a strong key.
         """
-        put = Put(key, value, content_type, metadata, ttl, context, only_if, headers)
+        fields = {
+            "key": key,
+            "value": value,
+            "content_type": content_type,
+            "metadata": metadata,
+            "ttl": ttl,
+            "context": context,
+            "only_if": only_if,
+            "headers": headers,
+        }
+        put = from_fields(Put, fields)
         return await self._run(Uploads(self._operations.with_idempotency_key(idempotency_key)).put(put))
 
     async def post(
@@ -694,7 +705,8 @@ class AsyncClient(Connection):
             yield await self._run(self._operations.page(listing))
 
     async def _run(self, steps: Steps[T], *, is_limited: bool = True) -> T:
-        await self._check_nodes()
+        if self._identity.is_discovery_due() or self._operations.nodes.has_due_checks():
+            await self._check_nodes()
         return await self._drive(steps, is_limited=is_limited)
 
     async def _check_nodes(self) -> None:
@@ -702,9 +714,8 @@ class AsyncClient(Connection):
         if self._identity.is_discovery_due():
             await self._discover(session)
         nodes = self._operations.nodes
-        if nodes.has_due_checks():
-            for steps in (*nodes.due_probes(), *nodes.due_measurements()):
-                session.start(steps)
+        for steps in (*nodes.due_probes(), *nodes.due_measurements()):
+            session.start(steps)
         while nodes.awaits_measurements():
             await asyncio.sleep(POLL_SECONDS)
 
@@ -743,10 +754,12 @@ class AsyncClient(Connection):
         if attempt.after:
             await asyncio.sleep(attempt.after)
         session = await self._sessions.current()
-        if refusal := await self._refusal(attempt, session):
+        if attempt.url not in self._identity.trusted and (refusal := await self._refusal(attempt, session)):
             return refusal
+        if not is_limited or (limit := session.request_limit()) is None:
+            return await self._exchange(attempt, session)
         queued_at = time.monotonic()
-        async with session.requesting(is_limited=is_limited):
+        async with limit:
             # The time behind other requests does not count while the cluster serves those.
             waited = time.monotonic() - max(queued_at, self._operations.nodes.responded_at)
             if waited > attempt.request.timeout + GRACE_SECONDS:

@@ -6,9 +6,10 @@ import asyncio
 import math
 import ssl
 import time
+from collections.abc import Callable
 from typing import cast
 
-from ._http import CONNECT_SECONDS, IDLE_SECONDS, READ_BYTES, Message, Reply, Server, TransportError, is_readable
+from ._http import CONNECT_SECONDS, IDLE_SECONDS, READ_BYTES, Message, Reply, Server, TransportError, poller
 from ._process import current_process
 
 MAX_UNREAD_PIECES = 16
@@ -18,7 +19,7 @@ MAX_UNREAD_PIECES = 16
 class AsyncTransport(asyncio.BufferedProtocol):
     """Sends one request at a time to one server. It connects for the first one."""
 
-    _reply: Reply
+    _is_readable: Callable[[], object]
 
     def __init__(self, tls: ssl.SSLContext) -> None:
         self._tls = tls
@@ -26,7 +27,7 @@ class AsyncTransport(asyncio.BufferedProtocol):
         self._process = current_process()
         self._buffer = memoryview(bytearray(READ_BYTES))
         self._stream: asyncio.Transport | None = None
-        self._descriptor = -1
+        self._reply = Reply()
         self._progress: asyncio.Future[None] | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._deadline = math.inf
@@ -40,16 +41,17 @@ class AsyncTransport(asyncio.BufferedProtocol):
         if self._failure is not None or not self._reply.keeps_connection:
             return False
         # A loop that was blocked or not running has not noticed the end of the connection yet.
-        return time.monotonic() < self._used_at + IDLE_SECONDS and not is_readable(self._descriptor)
+        return time.monotonic() < self._used_at + IDLE_SECONDS and not self._is_readable()
 
     async def send(self, message: Message) -> Reply:
-        reply = self._reply = Reply(message)
+        reply = self._reply
+        reply.expect(message)
         stream = self._stream or await self._connect(message.server)
         if self._failure is not None:
             raise TransportError(self._failure, sent=False)
         self._used_at = time.monotonic()
         self._read_timeout = message.read_timeout
-        for piece in message.pieces():
+        for piece in message.pieces:
             while not self._can_write and not reply.status:
                 await self._wait(message.write_timeout)
             if reply.status:
@@ -126,6 +128,7 @@ class AsyncTransport(asyncio.BufferedProtocol):
 
     def _fail(self, reason: str) -> None:
         self._failure = self._failure or reason
+        self._reply.close()
         if self._timer is not None:
             self._timer.cancel()
         if self._stream is not None:
@@ -134,6 +137,9 @@ class AsyncTransport(asyncio.BufferedProtocol):
         self._wake()
 
     def _feed(self, data: bytes | memoryview) -> None:
+        # Without its parser, the reply would take late bytes for the end of a complete body.
+        if self._failure is not None:
+            return
         try:
             self._reply.feed(data)
         except TransportError as error:
@@ -144,7 +150,7 @@ class AsyncTransport(asyncio.BufferedProtocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._stream = cast(asyncio.Transport, transport)
         if self._failure is None:
-            self._descriptor = transport.get_extra_info("socket").fileno()
+            self._is_readable = poller(transport.get_extra_info("socket").fileno())
         else:
             self._fail(self._failure)
 
@@ -160,7 +166,7 @@ class AsyncTransport(asyncio.BufferedProtocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._stream = None
-        if exc is None and self._failure is None:
+        if exc is None:
             self._feed(b"")
         self._fail(str(exc or "the server has closed the connection"))
 

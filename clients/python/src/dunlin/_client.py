@@ -49,6 +49,7 @@ from .values import (
     Upload,
     Value,
     Written,
+    from_fields,
     key_bytes,
 )
 
@@ -100,7 +101,17 @@ class Client(Connection):
         raises `IdempotencyKeyReused`. Raises `ParameterInvalid` where the cluster cannot ensure that. By default, the
         client generates one for a strong key.
         """
-        put = Put(key, value, content_type, metadata, ttl, context, only_if, headers)
+        fields = {
+            "key": key,
+            "value": value,
+            "content_type": content_type,
+            "metadata": metadata,
+            "ttl": ttl,
+            "context": context,
+            "only_if": only_if,
+            "headers": headers,
+        }
+        put = from_fields(Put, fields)
         return self._run(Uploads(self._operations.with_idempotency_key(idempotency_key)).put(put))
 
     def post(
@@ -695,7 +706,8 @@ class Client(Connection):
             yield self._run(self._operations.page(listing))
 
     def _run(self, steps: Steps[T], *, is_limited: bool = True) -> T:
-        self._check_nodes()
+        if self._identity.is_discovery_due() or self._operations.nodes.has_due_checks():
+            self._check_nodes()
         return self._drive(steps, is_limited=is_limited)
 
     def _check_nodes(self) -> None:
@@ -703,9 +715,8 @@ class Client(Connection):
         if self._identity.is_discovery_due():
             self._discover(session)
         nodes = self._operations.nodes
-        if nodes.has_due_checks():
-            for steps in (*nodes.due_probes(), *nodes.due_measurements()):
-                session.start(steps)
+        for steps in (*nodes.due_probes(), *nodes.due_measurements()):
+            session.start(steps)
         while nodes.awaits_measurements():
             time.sleep(POLL_SECONDS)
 
@@ -744,10 +755,12 @@ class Client(Connection):
         if attempt.after:
             time.sleep(attempt.after)
         session = self._sessions.current()
-        if refusal := self._refusal(attempt, session):
+        if attempt.url not in self._identity.trusted and (refusal := self._refusal(attempt, session)):
             return refusal
+        if not is_limited or (limit := session.request_limit()) is None:
+            return self._exchange(attempt, session)
         queued_at = time.monotonic()
-        with session.requesting(is_limited=is_limited):
+        with limit:
             # The time behind other requests does not count while the cluster serves those.
             waited = time.monotonic() - max(queued_at, self._operations.nodes.responded_at)
             if waited > attempt.request.timeout + GRACE_SECONDS:

@@ -12,14 +12,7 @@ import queue
 import ssl
 import threading
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterator
-from contextlib import (
-    AbstractAsyncContextManager,
-    AbstractContextManager,
-    asynccontextmanager,
-    contextmanager,
-    nullcontext,
-    suppress,
-)
+from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 from weakref import WeakValueDictionary
@@ -80,8 +73,11 @@ class Pool(Generic[H]):
 
     def put(self, url: str, http: H) -> None:
         """Adds an idle connection."""
-        self._idle[url].append(http)
-        self._trim(url, 0 if self._settings.is_closed else self._settings.max_idle_per_url)
+        idle = self._idle[url]
+        idle.append(http)
+        limit = 0 if self._settings.is_closed else self._settings.max_idle_per_url
+        if len(idle) > limit:
+            self._trim(url, limit)
 
     def close(self) -> None:
         """Closes the idle connections. Requests in progress close their own."""
@@ -146,9 +142,9 @@ class Session:
             # Python 3.12 starts no threads in `atexit` functions.
             run()
 
-    def requesting(self, *, is_limited: bool) -> AbstractContextManager[object]:
-        """Encloses one request, and applies `max_connections` to it if `is_limited`."""
-        return self._requests if is_limited and not is_main_thread() else nullcontext()
+    def request_limit(self) -> threading.Semaphore | None:
+        """Returns the semaphore for `max_connections`, unless the caller is exempt."""
+        return None if is_main_thread() else self._requests
 
     @contextmanager
     def waiting(self, lock: Lock) -> Iterator[None]:
@@ -243,8 +239,8 @@ class AsyncSession:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    def requesting(self, *, is_limited: bool) -> AbstractAsyncContextManager[object]:
-        return self._requests if is_limited else nullcontext()
+    def request_limit(self) -> asyncio.Semaphore | None:
+        return self._requests
 
     @asynccontextmanager
     async def waiting(self, lock: Lock) -> AsyncIterator[None]:

@@ -14,7 +14,7 @@ from urllib.parse import quote, unquote, urlsplit
 
 from ._concurrency import PoolSettings
 from ._delivery import Attempt, ConnectionFailure, Nodes, Options, Outcome, Response
-from ._http import Message, Reply, Server
+from ._http import Message, Reply, Server, pieces_of
 from ._identity import Identity
 from ._operations import Operations
 
@@ -119,8 +119,10 @@ class Connection:
         method, body = request.method, request.body or b""
         # Without Accept-Encoding, proxies do not compress, so a response has the stored bytes.
         head = f"{method} {server.path}{request.path} HTTP/1.1\r\n{server.headers}"
-        for name, text in request.all_headers.items():
+        for name, text in request.headers.items():
             head += f"{name}: {text}\r\n"
+        if request.idempotency_key is not None:
+            head += f"idempotency-key: {request.idempotency_key.text}\r\n"
         if (cluster_id := self._identity.cluster_id) is not None:
             head += f"dunlin-cluster: {cluster_id}\r\n"
         if method in ("GET", "HEAD"):
@@ -129,15 +131,16 @@ class Connection:
         else:
             head += f"content-length: {len(body)}\r\n\r\n"
         waiting = request.timeout + GRACE_SECONDS
-        return Message(server, head.encode(), body, waiting, waiting + len(body) // MIN_BYTES_PER_SECOND)
+        read_timeout = waiting + len(body) // MIN_BYTES_PER_SECOND
+        return Message(server, pieces_of(head.encode(), body), method == "HEAD", waiting, read_timeout)
 
     def _outcome(self, attempt: Attempt, reply: Reply, body: bytes) -> Outcome:
         response = Response(reply.status, reply.headers, body, attempt.url)
         if not attempt.request.is_checked:
             return response
         outcome = self._identity.check(attempt, response)
-        has_value = reply.is_complete and reply.status in (200, 206) and attempt.request.method != "HEAD"
-        if outcome is response and has_value and not reply.has_length():
+        has_value = reply.status in (200, 206) and reply.is_complete and attempt.request.method != "HEAD"
+        if has_value and outcome is response and not reply.has_length():
             return ConnectionFailure(sent=True, reason="a proxy has removed the length of the response")
         return outcome
 

@@ -10,8 +10,9 @@ import json
 import math
 import re
 import time
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import lru_cache
 from typing import Any, TypeAlias, TypeVar
 
 from . import errors
@@ -39,8 +40,8 @@ MAX_TIMEOUT_SECONDS = 60
 MAX_MISDIRECTED_ROUNDS = 6
 """How often in a row all URLs may lead to wrong servers. A load balancer may choose a right one in the next round."""
 
-NORMALIZABLE_KEY = re.compile(rb"^/|//|(^|/)\.\.?(/|$)")
-"""Matches the keys that become other keys if a proxy decodes and normalizes the path."""
+NORMALIZED_SEGMENTS = frozenset({b"", b".", b".."})
+"""A key with such a segment becomes another key if a proxy decodes and normalizes the path."""
 
 HEADER_NAME = re.compile("[-0-9A-Za-z!#$%&'*+.^_`|~]+")
 HEADER_VALUE = re.compile("[\t -~]*")
@@ -123,13 +124,8 @@ class Request:
     """Whether the write gets an idempotency key if it is conditional, or if `key` is strong."""
     fails_fast: bool = False
     """Whether the first failure is final if nothing was written, because the caller has a faster alternative."""
-
-    @property
-    def all_headers(self) -> Mapping[str, str]:
-        """The headers, including the idempotency key."""
-        if self.idempotency_key is None:
-            return self.headers
-        return {**self.headers, "idempotency-key": self.idempotency_key.text}
+    is_strong: bool | None = None
+    """The kind of `key`, if it has been predicted."""
 
     @property
     def applies_once(self) -> bool:
@@ -145,11 +141,6 @@ class Request:
     def is_in_transaction(self) -> bool:
         """Whether the request is served by the node that began its transaction."""
         return "dunlin-transaction" in self.headers or self.path.startswith("/transactions/")
-
-    @property
-    def has_local_quorum(self) -> bool:
-        """Whether `r` or `w` is `local_quorum`."""
-        return "=local_quorum" in self.path
 
 
 @dataclass(slots=True)
@@ -202,6 +193,7 @@ class Attempt:
 
 Outcome: TypeAlias = Response | ConnectionFailure
 Steps: TypeAlias = Generator[Attempt, Outcome, T]
+Ranks: TypeAlias = dict[str, tuple[float, ...]]
 
 
 class Nodes:
@@ -224,10 +216,12 @@ class Nodes:
         self._silent: set[str] = set()
         self._proximity = Proximity(self._urls)
         self._measure_at = dict.fromkeys(self._urls if len(self._urls) > 1 else (), -math.inf)
+        self._first_measure_at = -math.inf
+        """No time in `_measure_at` is earlier."""
         self._unmeasured = set(self._measure_at)
         self._wait_until = math.inf
-        self._tiers: dict[tuple[bool, str | None], list[list[str]]] = {}
-        """Caches the URLs of equal rank. Each change replaces it, so that a racing thread stores no stale ranks."""
+        self._orders: dict[tuple[bool, str | None], tuple[Ranks, list[list[str]]]] = {}
+        """Caches `_orders_of`. Each change replaces it, so that a racing thread stores no stale ranks."""
         self.responded_at = -math.inf
         """When a request has last succeeded."""
         self.automatic_keys = AutomaticKeys()
@@ -235,35 +229,34 @@ class Nodes:
         self.strong_replicas = (0, -math.inf)
         """The replication factor that a read of a strong key has last shown, and when."""
 
-    def ordered(self, request: Request | None = None) -> list[str]:
+    def ordered(self, request: Request | None = None) -> Sequence[str]:
         """Returns all node URLs in the order in which to try them."""
-        if len(self._urls) == 1:
-            return self._urls.copy()
-        choice = (False, None) if request is None else (request.has_local_quorum, request.preferred)
-        cache = self._tiers
+        choice = (False, None) if request is None else ("=local_quorum" in request.path, request.preferred)
+        cache = self._orders
         if choice not in cache:
-            ranks = self._ranks(*choice)
-            cache[choice] = [[*tier] for _, tier in itertools.groupby(sorted(ranks, key=ranks.__getitem__), ranks.get)]
+            cache[choice] = _orders_of(self._ranks(*choice))
+        ranks, orders = cache[choice]
         turn = next(self._counter)
-        tiers = [_rotated(tier, turn) for tier in cache[choice]]
+        order = orders[turn % len(orders)]
         # A URL that has never responded keeps its turn, because otherwise its name would remain unknown.
-        if request is not None and tiers[0][0] in self._names:
-            if request.key is not None:
-                primaries = self._placement.primaries(request.key)
-            else:
-                primaries = self._placement.primaries_of_prefix(request.prefix)
-            if primaries:
-                # Any primary can serve a read, but the others forward conditional and strong writes to the first one.
-                first = primaries if request.writes else _rotated(primaries, turn)
-                positions = {name: position for position, name in enumerate(first)}
-                for tier in tiers:
-                    tier.sort(key=lambda url: positions.get(self._names.get(url, ""), len(positions)))
-        return tiers[0] if len(tiers) == 1 else [*itertools.chain(*tiers)]
+        if not self._placement.is_known or request is None or order[0] not in self._names:
+            return order
+        if request.key is not None:
+            primaries = self._placement.primaries(request.key)
+        else:
+            primaries = self._placement.primaries_of_prefix(request.prefix)
+        # Any primary can serve a read, but the others forward conditional and strong writes to the first one.
+        return self._routed(order, ranks, primaries if request.writes else _rotated(primaries, turn))
 
-    def _ranks(self, has_local_quorum: bool, preferred: str | None) -> dict[str, tuple[float, ...]]:
+    def _routed(self, order: Sequence[str], ranks: Ranks, primaries: list[str]) -> list[str]:
+        """Moves `primaries` to the front of the URLs of equal rank."""
+        positions = {name: position for position, name in enumerate(primaries)}
+        return sorted(order, key=lambda url: (ranks[url], positions.get(self._names.get(url, ""), len(positions))))
+
+    def _ranks(self, has_local_quorum: bool, preferred: str | None) -> Ranks:
         is_local = has_local_quorum or self._proximity.has_local_quorum_default()
         zones = self._proximity.zone_ranks() if is_local else {}
-        ranks: dict[str, tuple[float, ...]] = {}
+        ranks: Ranks = {}
         for url, distance in self._proximity.distance_ranks().items():
             has_failed = url in self._probe_at
             zone = (has_failed and url in self._silent, zones[url]) if is_local else ()
@@ -280,7 +273,7 @@ class Nodes:
     def _recovered(self, url: str) -> None:
         self._probe_at.pop(url, None)
         self._silent.discard(url)
-        self._tiers = {}
+        self._orders = {}
 
     def failed(self, url: str, outcome: Outcome | None = None) -> None:
         """Moves a node to the end of the order until a probe or a request succeeds there."""
@@ -290,17 +283,17 @@ class Nodes:
             self._silent.add(url)
         if len(self._urls) > 1:
             self._probe_at[url] = time.monotonic() + PROBE_SECONDS
-        self._tiers = {}
+        self._orders = {}
 
     def interrupted(self, url: str) -> None:
         """Avoids a node until it passes a probe. A caller with a short deadline never sees a frozen node time out."""
         if len(self._urls) > 1:
             self._probe_at.setdefault(url, time.monotonic())
-            self._tiers = {}
+            self._orders = {}
 
     def has_due_checks(self) -> bool:
-        """Returns whether `due_probes` or `due_measurements` may yield anything."""
-        return bool(self._probe_at) or time.monotonic() >= min(self._measure_at.values(), default=math.inf)
+        """Returns whether `due_probes`, `due_measurements` or `awaits_measurements` may have a result."""
+        return time.monotonic() >= self._first_measure_at or bool(self._probe_at or self._unmeasured)
 
     def due_probes(self) -> Iterator[Steps[None]]:
         """Yields the probes of failed nodes that should start now."""
@@ -316,7 +309,7 @@ class Nodes:
             self._recovered(url)
         elif isinstance(outcome, ConnectionFailure) and url in self._probe_at:
             self._silent.add(url)
-            self._tiers = {}
+            self._orders = {}
 
     def due_measurements(self) -> Iterator[Steps[None]]:
         """Yields the measurements of zones and round-trip times that should start now."""
@@ -327,6 +320,7 @@ class Nodes:
                 # A measurement is repeated if it fails, or if a fork or the end of an event loop interrupts it.
                 self._measure_at[url] = now + PROBE_SECONDS
                 yield self._measure(url)
+        self._first_measure_at = min(self._measure_at.values(), default=math.inf)
 
     def awaits_measurements(self) -> bool:
         """Returns whether requests should wait, because the nearest zone is not known yet."""
@@ -338,22 +332,28 @@ class Nodes:
         outcome = yield Attempt(url, Request("GET", "/cluster", PROBE_SECONDS / 2), 0.0)
         if isinstance(outcome, Response) and outcome.status < 500:
             location.update(outcome.json())
-            self._tiers = {}
+            self._orders = {}
             for _ in range(SAMPLES):
                 sent_at = time.monotonic()
                 if isinstance((yield Attempt(url, Request("GET", "/livez", PROBE_SECONDS / 2), 0.0)), Response):
                     location.round_trip = min(location.round_trip, time.monotonic() - sent_at)
-                    self._tiers = {}
+                    self._orders = {}
                     self._wait_until = min(self._wait_until, time.monotonic() + INITIAL_WAIT_SECONDS)
                 if location.round_trip <= TOLERANCE_SECONDS:
                     break
             self._measure_at[url] = time.monotonic() + MEASURE_SECONDS
         self._unmeasured.discard(url)
 
+    def may_change_key(self, url: str, key: bytes | None) -> bool:
+        """Returns whether a proxy at `url` may normalize the path of `key`."""
+        if not key or NORMALIZED_SEGMENTS.isdisjoint(key.removesuffix(b"/").split(b"/")):
+            return False
+        return url not in self._preserves_paths
+
     def send(self, attempt: Attempt) -> Steps[Outcome]:
         """Makes an attempt, unless a proxy at its URL would change the key."""
         url = attempt.url
-        if url not in self._preserves_paths and NORMALIZABLE_KEY.search(attempt.request.key or b""):
+        if self.may_change_key(url, attempt.request.key):
             for path in ("/livez%2F..%2Flivez", "/%2Flivez"):
                 probe = Request("GET", path, attempt.request.timeout, is_checked=False)
                 outcome = yield replace(attempt, request=probe)
@@ -368,10 +368,12 @@ class Nodes:
             self._preserves_paths.add(url)
         return (yield attempt)
 
+    def count_request(self) -> bool:
+        """Counts a request that can be routed, and returns whether its sender should call `refresh_placement`."""
+        return len(self._urls) > 1 and self._placement.count_request()
+
     def refresh_placement(self) -> Steps[None]:
-        """Fetches the ring if that is due. A failure is not an error, because any node can serve any request."""
-        if len(self._urls) == 1 or not self._placement.count_request():
-            return
+        """Fetches the ring. A failure is not an error, because any node can serve any request."""
         url = self.ordered()[0]
         outcome = yield Attempt(url, Request("GET", "/cluster/ring", RING_SECONDS), 0.0)
         if isinstance(outcome, Response):
@@ -386,8 +388,11 @@ def deliver(request: Request, nodes: Nodes, options: Options, after: float = 0.0
     A write is retried only if it certainly had no effect, if it has an idempotency key, or if `repeat_writes` is set.
     The first attempt starts after `after` seconds.
     """
-    _check_headers(request.all_headers)
-    if request.key is not None or request.prefix:
+    for name, text in request.headers.items():
+        _check_header(name, text)
+    if request.idempotency_key is not None and not request.idempotency_key.is_automatic:
+        _check_header("idempotency-key", request.idempotency_key.text)
+    if (request.key is not None or request.prefix) and nodes.count_request():
         yield from nodes.refresh_placement()
     last_start = time.monotonic() + options.retry_for
     backoff, in_doubt = INITIAL_BACKOFF_SECONDS, False
@@ -396,14 +401,18 @@ def deliver(request: Request, nodes: Nodes, options: Options, after: float = 0.0
         retry_after = 0.0
         misdirected_rounds += 1
         for url in nodes.ordered(request):
-            if request.protects_strong_key:
-                outcome = yield from _send_protected(Attempt(url, request, after), nodes)
+            attempt = Attempt(url, request, after)
+            if request.protects_strong_key and not _protect(request, nodes):
+                outcome = yield from _ask_kind_and_send(attempt, nodes)
+            elif nodes.may_change_key(url, request.key):
+                outcome = yield from nodes.send(attempt)
             else:
-                outcome = yield from nodes.send(Attempt(url, request, after))
+                outcome = yield attempt
             after = 0.0
-            while _may_name_option(outcome) and (reduced := (yield from _without_option(url, request, outcome, nodes))):
+            while isinstance(outcome, Response) and outcome.status in (400, 507):
+                reduced = yield from _without_option(url, request, outcome, nodes)
                 # During an upgrade, another node may have accepted the idempotency key.
-                if in_doubt and not _is_repeatable(reduced, options):
+                if reduced is None or (in_doubt and not _is_repeatable(reduced, options)):
                     break
                 request = reduced
                 outcome = yield Attempt(url, request, 0.0)
@@ -439,51 +448,65 @@ def deliver(request: Request, nodes: Nodes, options: Options, after: float = 0.0
         backoff = min(2 * backoff, MAX_BACKOFF_SECONDS)
 
 
+def _orders_of(ranks: Ranks) -> tuple[Ranks, list[list[str]]]:
+    """Returns `ranks`, and the order of the URLs for each turn. URLs of equal rank take turns."""
+    tiers = [[*tier] for _, tier in itertools.groupby(sorted(ranks, key=ranks.__getitem__), ranks.get)]
+    # This spreads the requests evenly over the first tier, and their failovers over the second.
+    turns = math.lcm(*map(len, tiers[:2]))
+    return ranks, [[url for tier in tiers for url in _rotated(tier, turn)] for turn in range(turns)]
+
+
 def _rotated(items: list[str], turn: int) -> list[str]:
-    start = turn % len(items)
+    start = turn % len(items) if items else 0
     return items[start:] + items[:start]
 
 
-def _send_protected(attempt: Attempt, nodes: Nodes) -> Steps[Outcome]:
-    """Adds an idempotency key to a write if it is conditional or its key is strong, and sends it."""
-    request, key = attempt.request, attempt.request.key or b""
-    if not request.is_conditional and nodes.strong_keys.predict(key) is None:
-        # This read needs no quorum and returns no value. A strong key refuses its parameters.
-        path = request.path.partition("?")[0] + "?r=1&sloppy=true"
-        question = Request("GET", path, request.timeout, {"if-none-match": "*"}, key=key)
-        answer = yield from nodes.send(replace(attempt, request=question))
-        if isinstance(answer, ConnectionFailure):
-            return replace(answer, sent=False, kind=None if answer.kind is errors.OutcomeUnknown else answer.kind)
-        if answer.status == 503:
-            return answer
-        if answer.status == 400 and is_quorum_of_strong_key(answer.json()):
-            nodes.strong_keys.record(key, is_strong=True)
-        _record_kind(question, answer, nodes)
-        attempt.after = 0.0
-    request.protects_strong_key = False
-    if request.is_conditional or nodes.strong_keys.predict(key):
+def _protect(request: Request, nodes: Nodes) -> bool:
+    """Adds an idempotency key to a write if it is conditional or its key is strong. Returns false if it cannot tell."""
+    key = request.key or b""
+    request.is_strong = nodes.strong_keys.predict(key)
+    if request.is_strong or request.is_conditional:
         request.idempotency_key = nodes.automatic_keys.generate(key)
-    return (yield from nodes.send(attempt))
+    elif request.is_strong is None:
+        return False
+    request.protects_strong_key = False
+    return True
+
+
+def _ask_kind_and_send(attempt: Attempt, nodes: Nodes) -> Steps[Outcome]:
+    """Finds out whether the key of a write is strong, protects the write if so, and sends it."""
+    request, key = attempt.request, attempt.request.key or b""
+    # This read needs no quorum and returns no value. A strong key refuses its parameters.
+    path = request.path.partition("?")[0] + "?r=1&sloppy=true"
+    question = Request("GET", path, request.timeout, {"if-none-match": "*"}, key=key)
+    answer = yield from nodes.send(replace(attempt, request=question))
+    if isinstance(answer, ConnectionFailure):
+        return replace(answer, sent=False, kind=None if answer.kind is errors.OutcomeUnknown else answer.kind)
+    if answer.status == 503:
+        return answer
+    if answer.status == 400 and is_quorum_of_strong_key(answer.json()):
+        nodes.strong_keys.record(key, is_strong=True)
+    _record_kind(question, answer, nodes)
+    _protect(request, nodes)
+    request.protects_strong_key = False
+    return (yield from nodes.send(replace(attempt, after=0.0)))
 
 
 def _record_kind(request: Request, response: Response, nodes: Nodes) -> None:
-    if request.key is not None and request.path.startswith("/kv/"):
-        is_strong = response.headers.get("dunlin-consistency") == "strong"
-        if is_strong or "dunlin-context" in response.headers:
-            nodes.strong_keys.record(request.key, is_strong=is_strong)
+    is_strong = response.headers.get("dunlin-consistency") == "strong"
+    if is_strong is request.is_strong or request.key is None or not request.path.startswith("/kv/"):
+        return
+    if is_strong or "dunlin-context" in response.headers:
+        nodes.strong_keys.record(request.key, is_strong=is_strong)
 
 
-def _may_name_option(outcome: Outcome) -> bool:
-    return isinstance(outcome, Response) and outcome.status in (400, 507)
-
-
-def _check_headers(headers: Mapping[str, str]) -> None:
+@lru_cache(maxsize=64)
+def _check_header(name: str, text: str) -> None:
     """Raises `ValueError` for a header that HTTP cannot transmit unchanged (RFC 9110, section 5)."""
-    for name, text in headers.items():
-        if not HEADER_NAME.fullmatch(name):
-            raise ValueError(f"{name!r} is not a valid header name")
-        if not HEADER_VALUE.fullmatch(text) or text != text.strip():
-            raise ValueError(f"{name} is invalid: header values must be printable ASCII without surrounding spaces")
+    if not HEADER_NAME.fullmatch(name):
+        raise ValueError(f"{name!r} is not a valid header name")
+    if not HEADER_VALUE.fullmatch(text) or text != text.strip():
+        raise ValueError(f"{name} is invalid: header values must be printable ASCII without surrounding spaces")
 
 
 def is_quorum_of_strong_key(problem: Mapping[str, Any]) -> bool:

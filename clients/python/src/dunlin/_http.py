@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import select
-from collections.abc import Iterator
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 
 import httptools
 
@@ -51,22 +52,24 @@ class Message:
     """An encoded request."""
 
     server: Server
-    head: bytes
-    body: bytes
+    pieces: Sequence[bytes | memoryview]
+    is_head: bool
     write_timeout: float
     read_timeout: float
 
-    def pieces(self) -> Iterator[bytes]:
-        """Yields the bytes to send. A small request is one piece, so that it takes one packet."""
-        yield self.head + self.body[:PIECE_BYTES]
-        for start in range(PIECE_BYTES, len(self.body), PIECE_BYTES):
-            yield self.body[start : start + PIECE_BYTES]
+
+def pieces_of(head: bytes, body: bytes) -> list[bytes | memoryview]:
+    """Returns the bytes to send. A small request is one piece, so that it takes one packet."""
+    if len(body) <= PIECE_BYTES:
+        return [head + body]
+    starts = range(PIECE_BYTES, len(body), PIECE_BYTES)
+    return [head + body[:PIECE_BYTES], *(memoryview(body)[start : start + PIECE_BYTES] for start in starts)]
 
 
 class Reply:
-    """A response that is being received. The `on_` methods are the callbacks of the parser."""
+    """The latest response of a connection. The `on_` methods are the callbacks of the parser."""
 
-    def __init__(self, message: Message) -> None:
+    def __init__(self) -> None:
         self.status = 0
         """0 until the headers are complete."""
         self.headers: dict[str, str] = {}
@@ -74,13 +77,28 @@ class Reply:
         self.is_complete = False
         self.keeps_connection = False
         self.on_body = self.pieces.append
-        self._is_head = message.head.startswith(b"HEAD ")
+        self._is_head = False
         self._head_bytes = 0
-        self._parser: httptools.HttpResponseParser | None = httptools.HttpResponseParser(self)
+        self._parser: httptools.HttpResponseParser | None = None
+
+    def expect(self, message: Message) -> None:
+        """Prepares for the response to the next request."""
+        # After a HEAD, the parser waits for a body.
+        if self._parser is None or self._is_head:
+            self._parser = httptools.HttpResponseParser(self)
+        self.status = self._head_bytes = 0
+        self.headers = {}
+        self.is_complete = self.keeps_connection = False
+        self._is_head = message.is_head
+
+    def close(self) -> None:
+        """Drops the parser. It refers to this object, and the cycle would leave both to the garbage collector."""
+        self._parser = None
+        self.keeps_connection = False
 
     def feed(self, data: bytes | memoryview) -> None:
         """Takes the next bytes of the connection, which are empty at its end."""
-        if not data or self._parser is None:
+        if not data or self._parser is None or self.is_complete:
             self._end()
             return
         try:
@@ -90,14 +108,12 @@ class Reply:
             raise error.__context__ or error from None
         except (httptools.HttpParserError, httptools.HttpParserUpgrade) as error:
             raise TransportError(f"the response is not valid HTTP: {error}") from error
-        if self.is_complete:
-            # The parser refers to this object, and a cycle would leave both to the garbage collector.
-            self._parser = None
-            self.keeps_connection &= not (self._is_head and self.pieces)
-        elif not self.status:
+        if not self.status:
             self._head_bytes += len(data)
             if self._head_bytes > MAX_HEAD_BYTES:
                 raise TransportError(f"the headers of the response exceed {MAX_HEAD_BYTES} bytes")
+        elif self._is_head and self.pieces:
+            self.keeps_connection = False
 
     def take(self) -> bytes:
         """Removes and returns the part of the body that has arrived."""
@@ -110,8 +126,7 @@ class Reply:
         return "content-length" in self.headers or "transfer-encoding" in self.headers
 
     def _end(self) -> None:
-        self._parser = None
-        self.keeps_connection = False
+        self.close()
         if not self.is_complete and (not self.status or self.has_length()):
             raise TransportError("the server has closed the connection")
         self.is_complete = True
@@ -140,11 +155,14 @@ class Reply:
         self.is_complete = self.status != 0
 
 
-def is_readable(descriptor: int) -> bool:
-    """An idle connection is readable only if the server has closed it, or has sent an unsolicited response."""
+def poller(descriptor: int) -> Callable[[], object]:
+    """Returns a function whose result is true if a connection is readable.
+
+    An idle connection is readable only if the server has closed it, or has sent an unsolicited response.
+    """
     if not hasattr(select, "poll"):
-        return bool(select.select([descriptor], [], [], 0)[0])
+        return lambda: select.select([descriptor], [], [], 0)[0]
     # Unlike `select`, this takes descriptors above 1,023.
     poll = select.poll()
     poll.register(descriptor, select.POLLIN)
-    return bool(poll.poll(0))
+    return partial(poll.poll, 0)

@@ -48,6 +48,8 @@ class Identity:
         self._wrong_paths: set[str] = set()
         self._has_found_node = False
         self._discover_at = -math.inf
+        self.trusted: set[str] = set()
+        """The URLs that have last shown the confirmed cluster. Their requests need no discovery and no `refusal`."""
 
     @property
     def cluster_id(self) -> str | None:
@@ -62,7 +64,7 @@ class Identity:
 
     def is_discovery_due(self) -> bool:
         """Returns whether the next request must first ask the URLs for their cluster."""
-        return not self.is_settled() and time.monotonic() >= self._discover_at
+        return not self.trusted and not self.is_settled() and time.monotonic() >= self._discover_at
 
     def discovery_timeout(self) -> float:
         """Returns how many seconds a request waits for `probes`."""
@@ -86,6 +88,7 @@ class Identity:
         elif outcome.status == 404 or "dunlin-context" in outcome.headers:
             # With a URL that ends in /kv, other requests would succeed for the wrong keys.
             self._wrong_paths.add(url)
+            self.trusted.discard(url)
         else:
             self._wrong_paths.discard(url)
             self._record(url, outcome)
@@ -113,9 +116,11 @@ class Identity:
     def check(self, attempt: Attempt, response: Response) -> Outcome:
         """Returns `response` if it comes from the requested endpoint of the client's cluster, and else a failure."""
         url = attempt.url
-        if not response.is_from_node:
+        shown = response.headers.get("dunlin-cluster")
+        if url in self.trusted and shown == self._chosen[0] and response.status != 404:
+            return response
+        if shown is None:
             return response if _is_unavailable(response) else _not_from_node(attempt, response)
-        shown = response.headers["dunlin-cluster"]
         if not self._is_confirmed or self._shown.get(url) != shown:
             self._record(url, response)
             self._choose_unanimous()
@@ -128,9 +133,12 @@ class Identity:
             return ConnectionFailure(False, self._describe(url, shown), errors.WrongCluster, response.status)
         if _is_unknown_endpoint(attempt.request, response):
             return _wrong_path(url)
+        if self._is_confirmed and url not in self._wrong_paths:
+            self.trusted.add(url)
         return response
 
     def _record(self, url: str, response: Response) -> None:
+        self.trusted.discard(url)
         self._shown[url] = response.headers["dunlin-cluster"]
         shown = self._shown.copy()
         if not self._is_confirmed:

@@ -85,10 +85,10 @@ class Uploads:
         """Writes a value of any size."""
         body = body_of(put.value)
         if not self._needs_parts(put, len(body)) or self._operations.active_transaction():
-            return (yield from self._operations.put(put))
+            return self._operations.put(put, body)
         if self._operations.idempotency_key is not None:
             raise ValueError(f"a value above {MAX_PUT_BYTES} bytes is sent in parts, and takes no idempotency_key")
-        return (yield from self.put_file(io.BytesIO(body), put))
+        return self.put_file(io.BytesIO(body), put)
 
     def _needs_parts(self, put: Put, size: int) -> bool:
         if size > MAX_PUT_BYTES:

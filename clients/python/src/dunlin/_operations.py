@@ -225,7 +225,8 @@ class Operations:
 
     def get(self, key: str | bytes) -> Steps[Entry]:
         """Reads a key."""
-        response = yield from self.send("GET", path_of(key), results=READ_STATUSES, key=key_bytes(key))
+        raw = key_bytes(key)
+        response = yield from self.send("GET", path_of(raw), results=READ_STATUSES, key=raw)
         if response.status == 409 and response.json().get("truncated"):
             # The envelope has a higher size limit than the 409 response.
             response = yield from self.send("GET", path_of(key), headers={"accept": ENVELOPE}, results=READ_STATUSES)
@@ -257,10 +258,10 @@ class Operations:
             headers=attributes.headers,
         )
 
-    def put(self, put: Put) -> Steps[Written]:
-        """Writes a value."""
+    def put(self, put: Put, body: bytes) -> Steps[Written]:
+        """Writes `body`, the encoded value of `put`, in one request."""
         headers, ttl = put_attributes(put)
-        key, body = key_bytes(put.key), body_of(put.value)
+        key = key_bytes(put.key)
         response = yield from self.send("PUT", path_of(key), ttl, headers, body, PUT_STATUSES, key=key)
         return written(put.key, response)
 
@@ -497,50 +498,45 @@ class Operations:
         key: bytes | None = None,
     ) -> Steps[Response]:
         """Sends a request with the options' query parameters, as part of the active transaction if there is one."""
-        transaction = None if path.startswith("/transactions") else self.active_transaction()
-        operations = self if transaction is None else self.at_node_of(transaction)
-        if transaction is not None:
-            headers = {**(headers or {}), "dunlin-transaction": transaction.id}
-        query = _timeout_query(self.options.timeout)
+        options = self.options
+        target = f"{path}?{_timeout_query(options.timeout)}"
         if parameters:
-            query += "&" + urlencode(parameters, quote_via=quote)
-        # All keys of a transaction are strong.
-        quorum = self._quorum_query(listing=(method, path) in LISTINGS) if transaction is None else ""
+            target += "&" + urlencode(parameters, quote_via=quote)
         writes = method not in ("GET", "HEAD") if writes is None else writes
         has_key_path = path.startswith("/kv/")
         if key is None and has_key_path:
             key = unquote_to_bytes(path.removeprefix("/kv/"))
         prefix = key_bytes(prefix) if prefix else b""
-        check_strong = partial(
-            check_strong_quorums, self.nodes, self.options, key or prefix, reads=not writes, writes=writes
-        )
+        request = Request(method, target, options.timeout * rounds, headers or {}, body, results, writes, key, prefix)
+        request.preferred, request.fails_fast = self.preferred, self.fails_fast
+        request.idempotency_key = self.idempotency_key
         is_protected = writes and has_key_path and self.protects_strong_keys and len(body or b"") <= MAX_VALUE_BYTES
-        idempotency_key = self.idempotency_key
-        if self.protects_all_keys and idempotency_key is None and (is_protected or (writes and path == "/batch")):
-            idempotency_key = self.nodes.automatic_keys.generate(key)
+        if self.protects_all_keys and self.idempotency_key is None and (is_protected or (writes and path == "/batch")):
+            request.idempotency_key = self.nodes.automatic_keys.generate(key)
+        if not path.startswith("/transactions") and (transaction := self.active_transaction()):
+            return self._send_in(transaction, request, is_batch=path == "/batch")
+        request.protects_strong_key = is_protected and request.idempotency_key is None
+        has_quorum = options.r is not None or options.w is not None or options.sloppy is not None
+        if has_quorum and (quorum := self._quorum_query(listing=(method, path) in LISTINGS)):
+            request.path, request.strong_path = target + quorum, target
+            request.check_strong = self._quorum_check(request)
+        return deliver(request, self.nodes, options, self.delay)
+
+    def _quorum_check(self, request: Request) -> partial[Steps[None]]:
+        key, writes = request.key or request.prefix, request.writes
+        return partial(check_strong_quorums, self.nodes, self.options, key, reads=not writes, writes=writes)
+
+    def _send_in(self, transaction: OpenTransaction, request: Request, *, is_batch: bool) -> Steps[Response]:
+        """Sends a request of a transaction. It has no quorums, because all keys of a transaction are strong."""
+        operations = self.at_node_of(transaction)
+        request.headers = {**request.headers, "dunlin-transaction": transaction.id}
+        request.preferred = operations.preferred
         # A batch checks its own operations.
-        if transaction is not None and path != "/batch":
-            yield from check_strong(is_known_strong=False)
-        request = Request(
-            method=method,
-            path=f"{path}?{query}{quorum}",
-            strong_path=f"{path}?{query}" if quorum else None,
-            check_strong=check_strong,
-            timeout=self.options.timeout * rounds,
-            headers=headers or {},
-            body=body,
-            results=results,
-            writes=writes,
-            key=key,
-            prefix=prefix,
-            preferred=operations.preferred,
-            idempotency_key=idempotency_key,
-            protects_strong_key=is_protected and transaction is None and idempotency_key is None,
-            fails_fast=self.fails_fast,
-        )
+        if not is_batch:
+            yield from self._quorum_check(request)(is_known_strong=False)
         steps = deliver(request, self.nodes, operations.options, self.delay)
-        response = yield from (steps if transaction is None else transaction.track(steps, writes=request.writes))
-        if transaction is not None and request.key is not None and not request.writes:
+        response = yield from transaction.track(steps, writes=request.writes)
+        if request.key is not None and not request.writes:
             # The response to a HEAD has no error code to check. The 404 of a key without a value has a context, and
             # strong keys have no siblings.
             if response.status == 404 and not context_of(response):
@@ -556,8 +552,6 @@ class Operations:
 
     def _quorum_query(self, *, listing: bool) -> str:
         r, w, sloppy = self.options.r, self.options.w, self.options.sloppy
-        if r is None and w is None and sloppy is None:
-            return ""
         parameters = {"r": r, "w": None if listing else w, "sloppy": None if sloppy is None else str(sloppy).lower()}
         given = {name: value for name, value in parameters.items() if value is not None}
         return "&" + urlencode(given) if given else ""

@@ -30,6 +30,7 @@ class Placement:
         self._rules: list[tuple[bytes, int]] = []
         self._requests = 0
         self._refreshed = -math.inf
+        self.is_known = False
 
     def primaries(self, key: bytes) -> list[str]:
         """Returns the names of a key's primaries in preference order, or no names if the ring is unknown."""
@@ -52,17 +53,19 @@ class Placement:
 
     def count_request(self) -> bool:
         """Counts a single-key request. Returns whether its sender should fetch the ring and call `update`."""
-        self._requests += 1
-        now = time.monotonic()
-        if not HAS_KEY_HASH or self._requests <= REFRESH_REQUESTS or now < self._refreshed + REFRESH_SECONDS:
+        if not HAS_KEY_HASH:
             return False
-        self._requests, self._refreshed = 0, now
+        self._requests += 1
+        if self._requests <= REFRESH_REQUESTS or time.monotonic() < self._refreshed + REFRESH_SECONDS:
+            return False
+        self._requests, self._refreshed = 0, time.monotonic()
         return True
 
     def update(self, ring: Mapping[str, Any]) -> None:
         """Takes the body of `GET /cluster/ring`. Any other body, such as an error, leaves the placement unchanged."""
         try:
             self._partitions = [[str(name) for name in row["primaries"]] for row in ring["partitions"]]
+            self.is_known = True
             rules = ring.get("partition_keys", [])
             self._rules = [(unquote_to_bytes(rule["prefix"]), rule["segments"]) for rule in rules]
         except (KeyError, TypeError):

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import re
-
 MAX_FOLDERS = 256
 """Further folders are grouped by their first byte, so that few writes need a request to find out."""
 
 MAX_GROUPS = 4096
 """The client forgets all groups at this number."""
 
-FOLDER = re.compile(rb"[^0-9]*[/:]|")
-"""Matches up to the last separator before any digit. Digits are usually part of an id, and not of a namespace."""
+SHAPE = bytes.maketrans(b"123456789:", b"000000000/")
+"""Makes all digits alike, and all separators."""
 
 
 class StrongKeys:
@@ -43,8 +41,8 @@ class StrongKeys:
             self._samples[self._group(key)] = (key, is_strong)
 
     def _group(self, key: bytes) -> bytes:
-        match = FOLDER.match(key)
-        group = match[0] if match else b""
+        # The folder ends at the last separator before any digit. Digits are usually part of an id, not of a namespace.
+        group = key[: key.translate(SHAPE).partition(b"0")[0].rfind(b"/") + 1]
         if group not in self._samples and len(self._samples) >= MAX_FOLDERS:
             group = key[:1]
         while group in self._divided and group != key:

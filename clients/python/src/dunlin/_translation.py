@@ -6,10 +6,12 @@ import base64
 import json
 import math
 import re
+import string
 from collections.abc import Iterable, Mapping
+from dataclasses import replace
 from datetime import datetime, timedelta, timezone
 from email.utils import parsedate_to_datetime
-from types import NoneType
+from functools import lru_cache
 from typing import Any
 from urllib.parse import quote
 
@@ -37,17 +39,17 @@ from .values import (
     Value,
     Written,
     check_type,
+    from_fields,
     key_bytes,
     key_text,
 )
 
 OCTET_STREAM = "application/octet-stream"
-NO_ATTRIBUTES = Sibling(b"", OCTET_STREAM)
 META = "dunlin-meta-"
 STORED_HEADERS = ("cache-control", "content-disposition", "content-encoding", "content-language")
 
-SIMPLE_KEY = re.compile(rb"[-_.~0-9A-Za-z/:]*")
-"""Matches the usual keys, which are encoded faster than by `quote`."""
+SIMPLE_BYTES = (string.ascii_letters + string.digits + "-_.~/:").encode()
+"""The bytes of the usual keys, which are encoded faster than by `quote`."""
 
 HTTP_DATE = re.compile(r"..., (\d\d) (...) (\d{4}) (\d\d:\d\d:\d\d) GMT")
 MONTH_NAMES = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
@@ -62,8 +64,8 @@ MIN_DURATION_SECONDS = 0.001
 
 def path_of(key: str | bytes) -> str:
     """Returns the URL path of a key, escaping `/` and dot segments so that no proxy normalizes it."""
-    raw = key_bytes(key)
-    path = raw.decode().replace("/", "%2F").replace(":", "%3A") if SIMPLE_KEY.fullmatch(raw) else quote(raw, safe="")
+    raw = key if type(key) is bytes else key_bytes(key)
+    path = quote(raw, safe="") if raw.strip(SIMPLE_BYTES) else raw.decode().replace("/", "%2F").replace(":", "%3A")
     return "/kv/" + (path.replace(".", "%2E") if path in (".", "..") else path)
 
 
@@ -89,6 +91,8 @@ def bytes_field(name: str, key: str | bytes) -> dict[str, str]:
 
 def body_of(value: Value) -> bytes:
     """Returns the bytes to store for a value."""
+    if type(value) is bytes:
+        return value
     if isinstance(value, Sibling):
         value = value.value
     check_type("the value", value, (str, bytes, bytearray, memoryview), "str or bytes; for JSON, use json.dumps()")
@@ -97,28 +101,44 @@ def body_of(value: Value) -> bytes:
 
 def put_attributes(put: Put) -> tuple[dict[str, str], dict[str, str]]:
     """Returns the headers and query parameters of a put. A `Sibling` value supplies the defaults."""
-    check_type("content_type", put.content_type, (str, NoneType), "str")
-    check_type("metadata", put.metadata, (NoneType, Mapping), "a mapping")
-    check_type("headers", put.headers, (NoneType, Mapping), "a mapping")
-    attributes = put.value if isinstance(put.value, Sibling) else NO_ATTRIBUTES
-    content_type = "text/plain; charset=utf-8" if isinstance(put.value, str) else attributes.content_type
-    headers = {"content-type": content_type if put.content_type is None else put.content_type, **conditions(put)}
-    for name, text in (attributes.metadata if put.metadata is None else put.metadata).items():
-        check_type("a metadata name", name, str, "str")
-        check_type(f"metadata[{name!r}]", text, str, "str")
-        _add_header(headers, META + name, text)
-    for name, text in (attributes.headers if put.headers is None else put.headers).items():
-        if str(name).lower() not in STORED_HEADERS:
-            raise ValueError(f"the header {name!r} cannot be stored; use metadata, or one of {STORED_HEADERS}")
-        check_type(f"headers[{name!r}]", text, str, "str")
-        _add_header(headers, name, text)
+    if isinstance(put.value, Sibling):
+        put = _with_defaults(put, put.value)
+    headers = {"content-type": "text/plain; charset=utf-8" if isinstance(put.value, str) else OCTET_STREAM}
+    if put.content_type is not None:
+        check_type("content_type", put.content_type, str, "str")
+        headers["content-type"] = put.content_type
+    if put.context is not None or put.only_if is not None:
+        headers |= conditions(put)
+    if put.metadata is not None:
+        check_type("metadata", put.metadata, Mapping, "a mapping")
+        for name, text in put.metadata.items():
+            check_type("a metadata name", name, str, "str")
+            check_type(f"metadata[{name!r}]", text, str, "str")
+            _add_header(headers, META + name, text)
+    if put.headers is not None:
+        check_type("headers", put.headers, Mapping, "a mapping")
+        for name, text in put.headers.items():
+            if str(name).lower() not in STORED_HEADERS:
+                raise ValueError(f"the header {name!r} cannot be stored; use metadata, or one of {STORED_HEADERS}")
+            check_type(f"headers[{name!r}]", text, str, "str")
+            _add_header(headers, name, text)
+    return headers, {} if put.ttl is None else ttl_field(put.ttl)
+
+
+def _with_defaults(put: Put, sibling: Sibling) -> Put:
     ttl = put.ttl
-    if ttl is None and attributes.expires_at is not None:
-        ttl = attributes.expires_at - datetime.now(timezone.utc)
-    elif ttl is None and attributes.modified is not None:
+    if ttl is None and sibling.expires_at is not None:
+        ttl = sibling.expires_at - datetime.now(timezone.utc)
+    elif ttl is None and sibling.modified is not None:
         # The value was read and does not expire, so the namespace's default must not apply.
         ttl = "none"
-    return headers, ttl_field(ttl)
+    return replace(
+        put,
+        content_type=sibling.content_type if put.content_type is None else put.content_type,
+        metadata=sibling.metadata if put.metadata is None else put.metadata,
+        headers=sibling.headers if put.headers is None else put.headers,
+        ttl=ttl,
+    )
 
 
 def _add_header(headers: dict[str, str], name: str, text: str) -> None:
@@ -237,18 +257,26 @@ def revision_of(response: Response) -> int | None:
 
 def written(key: str | bytes, response: Response, *, is_delete: bool = False) -> Written:
     """Parses the response to a write."""
-    acks, _, replicas = response.headers.get("dunlin-acks", "0/0").partition("/")
-    return Written(
-        key=key_text(key),
-        context=context_of(response),
-        created=response.status == 201,
-        acks=int(acks),
-        replicas=int(replicas),
-        hinted=int(response.headers.get("dunlin-hinted", "0")),
-        expires_at=_time(response.headers.get("dunlin-expires-at")),
-        revision=revision_of(response),
-        _is_absent=is_delete,
-    )
+    headers = response.headers
+    acks, replicas, hinted = _copies(headers.get("dunlin-acks", "0/0"), headers.get("dunlin-hinted", "0"))
+    fields = {
+        "key": key_text(key),
+        "context": context_of(response),
+        "created": response.status == 201,
+        "acks": acks,
+        "replicas": replicas,
+        "hinted": hinted,
+        "expires_at": _time(headers.get("dunlin-expires-at")),
+        "revision": revision_of(response),
+        "_is_absent": is_delete,
+    }
+    return from_fields(Written, fields)
+
+
+@lru_cache(maxsize=64)
+def _copies(acks: str, hinted: str) -> tuple[int, int, int]:
+    durable, _, replicas = acks.partition("/")
+    return int(durable), int(replicas), int(hinted)
 
 
 def sibling_of_response(response: Response) -> Sibling:
@@ -259,14 +287,17 @@ def sibling_of_response(response: Response) -> Sibling:
     # This is the default for a value without a stored Cache-Control.
     if stored.get("cache-control") == "no-cache":
         del stored["cache-control"]
-    return Sibling(
-        value=response.body,
-        content_type=headers.get("content-type", OCTET_STREAM),
-        metadata={name.removeprefix(META): text for name, text in headers.items() if name.startswith(META)},
-        modified=_http_date(modified) if modified else None,
-        expires_at=_time(headers.get("dunlin-expires-at")),
-        headers=stored,
-    )
+    fields = {
+        "value": response.body,
+        "content_type": headers.get("content-type", OCTET_STREAM),
+        "metadata": {name.removeprefix(META): text for name, text in headers.items() if name.startswith(META)},
+        "modified": _http_date(modified) if modified else None,
+        "expires_at": _time(headers.get("dunlin-expires-at")),
+        "id": None,
+        "node": None,
+        "headers": stored,
+    }
+    return from_fields(Sibling, fields)
 
 
 def entry_of(envelope: Mapping[str, Any]) -> Entry:

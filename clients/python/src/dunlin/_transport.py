@@ -12,33 +12,34 @@ import math
 import socket
 import ssl
 import time
+from collections.abc import Callable
 
-from ._http import CONNECT_SECONDS, IDLE_SECONDS, READ_BYTES, Message, Reply, Server, TransportError, is_readable
+from ._http import CONNECT_SECONDS, IDLE_SECONDS, READ_BYTES, Message, Reply, Server, TransportError, poller
 from ._process import is_from_signal_handler
 
 
 class Transport:
     """Sends one request at a time to one server. It connects for the first one."""
 
-    _reply: Reply
+    _is_readable: Callable[[], object]
 
     def __init__(self, tls: ssl.SSLContext) -> None:
         self._tls = tls
         self._socket: socket.socket | None = None
+        self._reply = Reply()
         self._used_at = -math.inf
 
     def is_reusable(self) -> bool:
         """Returns whether a connection that has received a complete response can take another request."""
-        if self._socket is None or not self._reply.keeps_connection:
-            return False
-        return time.monotonic() < self._used_at + IDLE_SECONDS and not is_readable(self._socket.fileno())
+        is_recent = time.monotonic() < self._used_at + IDLE_SECONDS
+        return is_recent and self._reply.keeps_connection and not self._is_readable()
 
     def send(self, message: Message) -> Reply:
         """Sends a request, and returns the response once its headers have arrived."""
         connection = None
         try:
             connection = self._socket or self._connect(message.server)
-            self._reply = Reply(message)
+            self._reply.expect(message)
             self._used_at = time.monotonic()
             self._write(connection, message)
         except OSError as error:
@@ -62,6 +63,7 @@ class Transport:
 
     def close(self) -> None:
         """Closes the descriptor without a TCP or TLS shutdown, because a parent process may still use the socket."""
+        self._reply.close()
         if self._socket is not None:
             self._socket.close()
             self._socket = None
@@ -71,20 +73,18 @@ class Transport:
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if server.is_tls:
             self._socket = self._tls.wrap_socket(self._socket, server_hostname=server.host)
+        self._is_readable = poller(self._socket.fileno())
         return self._socket
 
     def _write(self, connection: socket.socket, message: Message) -> None:
-        _set_timeout(connection, message.write_timeout)
+        # Setting a timeout is a system call.
+        if connection.gettimeout() != message.write_timeout:
+            connection.settimeout(message.write_timeout)
         try:
-            for piece in message.pieces():
+            for piece in message.pieces:
                 connection.sendall(piece)
         except (ConnectionError, ssl.SSLError):
             # A server that refuses the request may close the connection early. Its response is still readable.
             self._used_at = -math.inf
-        _set_timeout(connection, message.read_timeout)
-
-
-def _set_timeout(connection: socket.socket, seconds: float) -> None:
-    # Setting a timeout is a system call.
-    if connection.gettimeout() != seconds:
-        connection.settimeout(seconds)
+        if message.read_timeout != message.write_timeout:
+            connection.settimeout(message.read_timeout)

@@ -11,9 +11,11 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from datetime import datetime, timedelta
 from enum import Enum
-from typing import Any, Literal, Protocol, TypeAlias, runtime_checkable
+from typing import Any, Literal, Protocol, TypeAlias, TypeVar, runtime_checkable
 
 from . import errors
+
+_T = TypeVar("_T")
 
 
 @runtime_checkable
@@ -311,6 +313,13 @@ class TxnResult:
 
     def __bool__(self) -> bool:
         return self.succeeded
+
+
+def from_fields(kind: type[_T], fields: dict[str, Any]) -> _T:
+    """Creates a frozen dataclass from all its fields. The constructor's cost is a noticeable part of a get or a put."""
+    instance = object.__new__(kind)
+    object.__setattr__(instance, "__dict__", fields)
+    return instance
 
 
 def check_type(name: str, value: object, types: type | tuple[type, ...], expected: str) -> None:
