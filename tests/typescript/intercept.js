@@ -1,25 +1,17 @@
-// The scenarios inject faults by replacing `fetch`. In Node.js, this passes the client's requests to that replacement.
+// The scenarios inject faults by replacing `fetch`. In Node.js, the client calls `fetch` only with a custom dispatcher.
 
-import { Agent, setGlobalDispatcher } from "undici";
+const DISPATCHER = Symbol.for("undici.globalDispatcher.1");
 
-const agent = new Agent();
-const builtIn = globalThis.fetch;
-globalThis.fetch = (url, init) => builtIn(url, { ...init, dispatcher: agent });
+// This loads the default dispatcher.
+new Headers();
+const standard = globalThis[DISPATCHER];
+const custom = { dispatch: (options, handler) => standard.dispatch(options, handler) };
 
-async function replay({ origin, path, method, headers, body }, handler) {
-  const controller = new AbortController();
-  handler.onConnect(() => controller.abort());
-  const init = { method, headers: new Headers(headers), body, signal: controller.signal };
-  const response = await globalThis.fetch(origin + path, init);
-  handler.onHeaders(response.status, [...response.headers].flat().map((text) => Buffer.from(text)));
-  handler.onData(Buffer.from(await response.arrayBuffer()));
-  handler.onComplete();
-}
-
-setGlobalDispatcher({
-  dispatch(options, handler) {
-    if (!globalThis.fetch.isFaulty) return agent.dispatch(options, handler);
-    replay(options, handler).catch((error) => handler.onError(error));
-    return true;
+let current = globalThis.fetch;
+Object.defineProperty(globalThis, "fetch", {
+  get: () => current,
+  set(replacement) {
+    current = replacement;
+    globalThis[DISPATCHER] = replacement.name === "bound fetch" ? standard : custom;
   },
 });

@@ -31,7 +31,6 @@ function inject(pattern, ...faults) {
     const fault = pattern.test(`${init.method} ${url}`) ? faults.shift() : undefined;
     return (fault ?? realFetch)(url, init);
   };
-  globalThis.fetch.isFaulty = true;
 }
 
 async function loseResponse(url, init) {
@@ -276,7 +275,6 @@ const SCENARIOS = {
       requests += 1;
       return realFetch(url, init);
     };
-    globalThis.fetch.isFaulty = true;
     for (const call of calls) await fails(call, TypeError);
     equal(requests, 0);
     await db.set("input/1", { a: null }, { ttl: undefined, signal: undefined });

@@ -1,4 +1,4 @@
-// Requests with `fetch`. Node.js uses it only for streams.
+// Requests with `fetch`. Node.js uses it only for streams, and if the program has configured it.
 
 import { UnavailableError } from "./errors.js";
 import { isOk, joined, MAX_SILENCE_MS, NotSent, TIMED_OUT, type Message, type Reply } from "./http.js";

@@ -1,4 +1,4 @@
-// One HTTP exchange. `#exchange` is undici.ts in Node.js, and fetch.ts elsewhere.
+// One HTTP exchange. `#exchange` is sockets.ts in Node.js, and fetch.ts elsewhere.
 
 /** The longest pause within a response body. A watch has a heartbeat at least every 10 seconds. */
 export const MAX_SILENCE_MS = 15_000;

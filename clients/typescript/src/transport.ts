@@ -204,8 +204,9 @@ export class Transport {
   }
 
   #commonHeaders(token?: string): Record<string, string> {
-    // Without the last header, a 401 opens the browser's login dialog.
-    const headers = { "dunlin-cluster": this.nodes.clusterId!, "x-requested-with": "dunlin" };
+    // Without this header, a 401 opens the browser's login dialog.
+    const headers = { "x-requested-with": "dunlin" };
+    addHeader(headers, "dunlin-cluster", this.nodes.clusterId!);
     if (token) addHeader(headers, "authorization", `Bearer ${token}`);
     return headers;
   }
@@ -235,7 +236,7 @@ export class Transport {
     const { method, body, signal } = request;
     const timeout = request.timeout ?? this.#options.timeout ?? DEFAULT_TIMEOUT_MS;
     const pairs = queryString(request.query);
-    const query = request.timeout === null ? pairs.slice(0, -1) : `${pairs}timeout=${timeout}ms`;
+    const query = request.timeout === null ? pairs.slice(0, -1) : `${pairs}timeout=${Number(timeout)}ms`;
     const uploading = Math.floor((body?.length ?? 0) / MIN_UPLOAD_BYTES_PER_MS);
     const message: Message = {
       url,

@@ -10,7 +10,7 @@ class AbortListener extends Set<() => void> {
 const LISTENERS = new WeakMap<AbortSignal, AbortListener>();
 
 /** Calls `callback` when `signal` aborts, unless the returned function has been called. */
-function onAbort(signal: AbortSignal | undefined, callback: () => void): () => void {
+export function onAbort(signal: AbortSignal | undefined, callback: () => void): () => void {
   if (!signal) return () => {};
   const listener = LISTENERS.get(signal) ?? new AbortListener();
   LISTENERS.set(signal, listener.add(callback));
