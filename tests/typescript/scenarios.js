@@ -214,7 +214,7 @@ const SCENARIOS = {
     equal([after.value, after.metadata, after.expiresAt], [5, { team: "red" }, before.expiresAt]);
     equal(after.headers["content-language"], "nb");
     equal((await db.update("new", (count = 0) => count + 1)).value, 1);
-    await fails(() => db.set("new", 2, { ifMatch: undefined }), TypeError);
+    for (const ifMatch of [undefined, ""]) await fails(() => db.set("new", 2, { ifMatch }), TypeError);
   },
 
   async transactionsReturnTheExecutedList({ db }) {

@@ -84,6 +84,7 @@ export function headersOf(options: Conditions & Attributes): Record<string, stri
   const context = options.context?.replace(ABSENT, "");
   // `siblings` needs a token for each large value, and only `If-Match` takes several.
   if (context?.includes(",")) throw new TypeError("this context covers large siblings: pass it as ifMatch instead");
+  if (ifMatch === "") throw new TypeError("ifMatch is empty: pass the context of a read, or null for an absent key");
   const headers: Record<string, string | undefined> = { ...options.headers, "dunlin-context": context };
   if (ifMatch === null || ifMatch?.startsWith(ABSENT)) headers["if-none-match"] = "*";
   else if (ifMatch !== undefined) headers["if-match"] = ifMatch === "*" ? "*" : `"${ifMatch.replaceAll(",", '", "')}"`;

@@ -10,6 +10,7 @@ use crate::remote::quorum::QuorumArgs;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 use dunlin_api::{ProblemDetails, Sibling, header};
 use dunlin_client::{
     ClientError, HeaderMap, Problem, Request, RequestError, Response, ResponseBody, StatusCode, Upload, UploadOptions,
@@ -66,7 +67,7 @@ struct ConditionArgs {
     #[arg(long)]
     if_present: bool,
     /// Fail if the key has changed since the response with this context, which --json prints
-    #[arg(long, value_name = "CONTEXT", allow_hyphen_values = true)]
+    #[arg(long, value_name = "CONTEXT", allow_hyphen_values = true, value_parser = NonEmptyStringValueParser::new())]
     if_match: Option<String>,
 }
 
@@ -138,7 +139,7 @@ pub(crate) struct PatchArgs {
     #[arg(long)]
     ttl: Option<String>,
     /// Fail if the key has changed since the response with this context, which --json prints
-    #[arg(long, value_name = "CONTEXT", allow_hyphen_values = true)]
+    #[arg(long, value_name = "CONTEXT", allow_hyphen_values = true, value_parser = NonEmptyStringValueParser::new())]
     if_match: Option<String>,
     #[command(flatten)]
     idempotency: IdempotencyArgs,

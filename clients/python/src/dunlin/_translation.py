@@ -188,6 +188,8 @@ def conditions(write: Put | Patch | Delete) -> dict[str, str]:
         if isinstance(write.only_if, Entry) and any(omitted.id for omitted in write.only_if.omitted):
             remedy = "merge them with update() or resolve(), or replace all with only_if=Condition.PRESENT"
             raise errors.ValueOmitted(f"the write would leave the large siblings that the entry omits: {remedy}")
+        if not write.only_if.context:
+            raise ValueError("only_if has an empty context: pass the result of a read or a write")
         headers["if-match"] = ", ".join(f'"{token}"' for token in write.only_if.context.split(","))
     return headers
 
