@@ -361,7 +361,7 @@ impl SimNode {
             cx.count("disk: keys found by value");
         }
         cx.record(self.index, "keys", id, page.as_ref().map_or(u64::MAX, |page| page.keys.len() as u64));
-        Input::Listed { id, page }
+        Input::Listed { id, page: page.map(Box::new) }
     }
 
     /// Returns the durable states of a key, including hints, or `None` if the disk cannot be read.

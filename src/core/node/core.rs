@@ -373,7 +373,7 @@ impl Node {
         };
         match input {
             Input::List { request, command } => listings.start(cx, request, *command),
-            Input::Listed { id, page } => listings.on_local_page(cx, id, page),
+            Input::Listed { id, page } => listings.on_local_page(cx, id, page.map(|page| *page)),
             Input::Message { from, message: Message::List(message) } => listings.on_message(cx, from, message),
             _ => {}
         }

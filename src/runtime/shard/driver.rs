@@ -372,7 +372,7 @@ impl ShardDriver {
             StorageEvent::Flushed(FlushResponse::Poisoned(why)) => return Err(DriverExit::Poisoned(why)),
             StorageEvent::Flushed(FlushResponse::Closed(_)) => {}
             StorageEvent::Read((shard, id, response)) => inputs.push(Input::Store { shard, id, response }),
-            StorageEvent::Listed((id, page)) => inputs.push(Input::Listed { id, page }),
+            StorageEvent::Listed((id, page)) => inputs.push(Input::Listed { id, page: page.map(Box::new) }),
             StorageEvent::FlusherExited => return Err(DriverExit::flusher_exited()),
         }
         Ok(())

@@ -46,7 +46,7 @@ pub enum Input {
         /// The id from the effect.
         id: u64,
         /// The page, or `None` if the store could not be read.
-        page: Option<KeyPage>,
+        page: Option<Box<KeyPage>>,
     },
     /// A message from a peer.
     Message {

@@ -612,7 +612,7 @@ impl Scene {
     pub(super) fn list(&mut self, at: NodeId) {
         while let Some((id, query, partitions)) = self.test_node(at).lists.pop_front() {
             let page = page_of(&self.test_node(at).log, &query, &partitions);
-            self.feed(at, Input::Listed { id, page: Some(page) });
+            self.feed(at, Input::Listed { id, page: Some(Box::new(page)) });
         }
     }
 
