@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import re
 import subprocess
 import sys
@@ -12,6 +13,7 @@ from pathlib import Path
 import pytest
 from dev_cluster import Cluster, wait_until
 from django.core.exceptions import ImproperlyConfigured
+from proxy import Call, Reply, proxy
 
 from dunlin import Client
 from dunlin.django import DunlinCache
@@ -69,6 +71,26 @@ def test_batches_take_any_key_and_large_values(cache: DunlinCache) -> None:
     assert {key: cache.get(key, "absent") for key in data} == data
     cache.delete_many([*data, "absent"])
     assert cache.get_many(data) == {}
+
+
+def test_set_many_sends_most_values_once(cluster: Cluster, prefix: str) -> None:
+    sent: list[dict[str, str]] = []
+
+    def record(call: Call) -> Reply:
+        if call.path.startswith("/batch"):
+            sent.extend(item for item in json.loads(call.body)["ops"] if item["op"] == "put")
+        return call.forward(cluster.urls[0])
+
+    with proxy(record) as front:
+        cache = DunlinCache(front.url, {"OPTIONS": {"prefix": prefix}})
+        # The keys are new, then exist, and then differ from the first ones in both ways.
+        for numbers, most in [(range(20), 20), (range(20), 25), (range(30), 45), (range(-10, 10), 30)]:
+            data = {f"k{number}": (most, number) for number in numbers}
+            sent.clear()
+            assert cache.set_many(data) == []
+            assert len(data) <= len(sent) <= most
+            assert all("if_match" in item or "if_none_match" in item for item in sent)
+            assert cache.get_many(data) == data
 
 
 def test_clear_leaves_other_caches(cache: DunlinCache, cluster: Cluster, prefix: str) -> None:

@@ -45,6 +45,9 @@ _WRITTEN_BY_SET = {"operation": "set"}
 _SET_CONDITIONS = (Condition.ABSENT, Condition.PRESENT) * 4
 """The attempts of `set`. More than two are needed only if the key is deleted meanwhile."""
 
+_SAMPLE_KEYS = 5
+"""How many keys `set_many` writes first, to guess whether the others exist."""
+
 _NO_ROOM = (errors.QuotaExceeded, errors.DiskFull, errors.ValueTooLarge)
 """The refusals of a write that cause a miss instead of an exception."""
 
@@ -222,14 +225,24 @@ class DunlinCache(BaseCache):
         for key, body in pending.items():
             if len(body) <= _MAX_BATCH_VALUE_BYTES:
                 puts[key] = Put(self._stored_key(key, version), body, metadata=_WRITTEN_BY_SET, ttl=seconds or "none")
-        for condition in (Condition.ABSENT, Condition.PRESENT):
-            results = self._writer().batch([replace(put, only_if=condition) for put in puts.values()])
-            for key, result in zip(list(puts), results, strict=True):
+
+        def attempt(conditions: dict[Any, Condition]) -> None:
+            unwritten = {key: replace(puts[key], only_if=conditions[key]) for key in conditions if key in pending}
+            for key, result in zip(unwritten, self._writer().batch(unwritten.values()), strict=True):
                 if isinstance(result, Written):
-                    del puts[key], pending[key]
+                    del pending[key]
                 elif isinstance(result, errors.OutcomeUnknown):
                     # Another write would not keep this one from being applied later.
                     raise result
+
+        # Each write needs a condition, as in `_put`, and a false one costs as much as a write.
+        sample, others = list(puts)[:_SAMPLE_KEYS], list(puts)[_SAMPLE_KEYS:]
+        attempt(dict.fromkeys(sample, Condition.ABSENT))
+        likely, unlikely = Condition.ABSENT, Condition.PRESENT
+        if 2 * sum(key in pending for key in sample) > len(sample):
+            likely, unlikely = unlikely, likely
+        attempt(dict.fromkeys(sample, Condition.PRESENT) | dict.fromkeys(others, likely))
+        attempt(dict.fromkeys(others, unlikely))
         refused = []
         for key, body in pending.items():
             if not self._store(key, body, seconds, version):
