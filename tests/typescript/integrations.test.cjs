@@ -1,6 +1,7 @@
 // Tests the package from CommonJS, with the real Express middleware and both versions of Keyv.
 
 const assert = require("node:assert/strict");
+const { execFileSync } = require("node:child_process");
 const { getEventListeners, once } = require("node:events");
 const { createServer } = require("node:http");
 const { json } = require("node:stream/consumers");
@@ -40,6 +41,20 @@ test("waiting calls share one listener of their signal", async () => {
   assert.equal(getEventListeners(signal, "abort").length, 1);
   controller.abort();
   assert.deepEqual(await Promise.all(calls), Array(1000).fill("AbortError"));
+});
+
+test("a blocked event loop does not make a call time out", async () => {
+  const known = new Dunlin(cluster.urls, { timeout: 1000, retryFor: 0 });
+  await known.set("blocked", 1);
+  // The first call has been sent when the loop blocks. The last ones find no idle socket, and are still connecting.
+  const calls = [known.set("blocked", 2), ...Array.from({ length: 63 }, () => known.get("absent"))];
+  execFileSync("sleep", ["3.5"]);
+  await Promise.all(calls);
+  assert.equal((await db.get("blocked")).value, 2);
+});
+
+test("metadata that is not a string is refused by name", async () => {
+  await assert.rejects(db.set("k", "v", { metadata: { age: 36 } }), /dunlin-meta-age must be a string/);
 });
 
 test("a transaction takes one from a field if any is left", async () => {

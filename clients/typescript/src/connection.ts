@@ -2,7 +2,7 @@
 
 import { Buffer } from "node:buffer";
 import { connect, isIP, type Socket } from "node:net";
-import { clearTimeout, setTimeout, type Timeout } from "node:timers";
+import { clearTimeout, setImmediate, setTimeout, type Timeout } from "node:timers";
 import { connect as connectTls } from "node:tls";
 import { HTTPParser } from "http-parser-js";
 import { joined, MAX_SILENCE_MS, NotSent, TIMED_OUT, type Message, type Reply } from "./http.js";
@@ -110,7 +110,10 @@ export class Connection {
 
   #onConnect(): void {
     this.#isConnected = true;
-    if (this.#call) this.#write(this.#call.message);
+    if (!this.#call) return;
+    // A blocked event loop can have used up the time before the node has seen the request.
+    this.#closeAfter(this.#call.message.timeout);
+    this.#write(this.#call.message);
   }
 
   #write({ method, path, headers, body = "" }: Message): void {
@@ -169,10 +172,12 @@ export class Connection {
     if (this.#deadline >= this.#timerEnd) return;
     clearTimeout(this.#timer);
     this.#timerEnd = this.#deadline;
-    this.#timer = setTimeout(() => this.#onTimer(), ms).unref();
+    // After a blocked event loop, timers run before sockets are read. The immediate lets a waiting response come first.
+    this.#timer = setTimeout(() => setImmediate(() => this.#onTimer()), ms).unref();
   }
 
   #onTimer(): void {
+    if (this.#socket.destroyed) return;
     this.#timerEnd = Infinity;
     const left = this.#deadline - performance.now();
     if (left > 0) this.#closeAfter(left);

@@ -23,6 +23,7 @@ declare module "node:net" {
     ref(): void;
     unref(): void;
     destroy(): void;
+    readonly destroyed: boolean;
     readonly writableLength: number;
   }
   export function connect(options: Options): Socket;
@@ -39,5 +40,6 @@ declare module "node:timers" {
     unref(): Timeout;
   }
   export function setTimeout(callback: () => void, ms: number): Timeout;
+  export function setImmediate(callback: () => void): void;
   export function clearTimeout(timer?: Timeout): void;
 }

@@ -297,6 +297,7 @@ function headersOf(request: Request<unknown>): Record<string, string> {
 
 function addHeader(headers: Record<string, string>, name: string, text: string): void {
   if (!/^[-\w!#$%&'*+.^`|~]+$/.test(name)) throw new TypeError(`${name} is not a valid header name`);
+  if (typeof text !== "string") throw new TypeError(`the header ${name} must be a string`);
   if (!/^[\t -~]*$/.test(text) || text !== text.trim()) {
     throw new TypeError(`the header ${name} must be printable ASCII without surrounding spaces`);
   }
