@@ -251,6 +251,39 @@ for (const name of ["keyv", "keyv6"]) {
     assert.equal(requests, 1);
   });
 
+  for (const prefix of ["", "strong/"]) {
+    test(`${name} writes and deletes several keys under "${prefix}" with one request`, async () => {
+      let requests = 0;
+      const counted = new Dunlin(cluster.urls, { token: () => ((requests += 1), "") });
+      const cache = open("writes", new KeyvDunlin(counted, { prefix: `${prefix}${name}/` }));
+      const keys = ["a", "b", "é".repeat(600)];
+      await cache.setMany(keys.map((key, value) => ({ key, value, ttl: 60_000 })));
+      assert.equal(requests, 1);
+      assert.deepEqual(await contents(cache), { a: 0, b: 1, [keys[2]]: 2 });
+      for await (const { expiresAt } of db.list({ prefix: `${prefix}${name}/writes/` })) assert.ok(expiresAt);
+      requests = 0;
+      assert.deepEqual(await cache.deleteMany(keys), name === "keyv" ? true : [true, true, true]);
+      assert.equal(requests, 1);
+      assert.deepEqual(await contents(cache), {});
+
+      const values = ["small", "é".repeat(600_000)];
+      await cache.setMany(values.map((value, index) => ({ key: keys[index], value })));
+      assert.deepEqual(await cache.getMany(["a", "b"]), values);
+    });
+  }
+
+  test(`${name} repeats a batch of deletes after a lost response`, async (context) => {
+    const keys = [];
+    const handle = (request, response) => {
+      if (keys.push(request.headers["idempotency-key"]) === 1) request.socket.destroy();
+      else response.end(JSON.stringify({ results: [{ status: 204 }] }));
+    };
+    const urls = [await fakeNode(context, handle), await fakeNode(context, handle)];
+    await open("lost", new KeyvDunlin(new Dunlin(urls))).deleteMany(["a"]);
+    assert.match(keys[0], /^auto:/);
+    assert.deepEqual(keys, [keys[0], keys[0]]);
+  });
+
   test(`${name} caches long keys, large values and huge TTLs`, async () => {
     const cache = open("odd");
     const all = { ["é".repeat(600)]: 1, ["é".repeat(601)]: 2, "sha256=": 3, large: "x".repeat(1_100_000) };

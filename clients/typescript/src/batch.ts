@@ -4,6 +4,7 @@ import { stringify } from "./json.js";
 import type { BatchOptions } from "./options.js";
 import { fieldsOf, resultOf, type Operation, type OperationResult } from "./transaction.js";
 import { isOutcomeUnknown, readJson, type Transport } from "./transport.js";
+import { bytesOf } from "./values.js";
 
 /** The server's maximum for one request. */
 const MAX_OPERATIONS = 1000;
@@ -13,6 +14,7 @@ const MAX_REQUEST_BYTES = 15 << 20;
 const MAX_RESPONSE_BYTES = 16 << 20;
 /** A node runs this many operations at a time, and each has its own timeout. */
 export const BATCH_CONCURRENCY = 32;
+const IF_PRESENT = { if_match: "*" };
 
 type Result = Schemas["BatchResult"];
 
@@ -28,12 +30,8 @@ export async function batch(
   operations: Operation[],
   { r, w, signal }: BatchOptions,
 ): Promise<OperationResult[]> {
-  const encoder = new TextEncoder();
   // All operations are encoded first, so that a wrong type is reported before anything is written.
-  const items = operations.map((operation): Item => {
-    const json = stringify(fieldsOf(operation));
-    return { operation, json, bytes: /[^ -~]/.test(json) ? encoder.encode(json).length : json.length };
-  });
+  const items = operations.map((operation) => itemOf(operation, fieldsOf(operation)));
   let maxReads = MAX_OPERATIONS;
   let hasWritten = false;
   for (const stage of stages(items)) {
@@ -64,6 +62,44 @@ export async function batch(
     }
   }
   return items.map(({ operation, result }) => resultOf(operation, result!));
+}
+
+/**
+ * Sets and deletes keys, and returns false for each delete of an absent key. Like the single writes that they replace,
+ * deletes and writes of strong keys have an idempotency key, so they continue at another node after a lost response.
+ */
+export async function writeAll(transport: Transport, operations: Operation[]): Promise<boolean[]> {
+  const { strongKeys } = transport.nodes;
+  const pending = operations
+    .map((operation) => itemOf(operation, { ...fieldsOf(operation), ...(operation.op === "delete" && IF_PRESENT) }))
+    .reverse();
+  const written: boolean[] = [];
+  while (pending.length > 0) {
+    const part = take(pending, 0);
+    const sent = part.map(({ operation }) => operation);
+    const isPlain = sent.every(({ op, key }) => op === "set" && !strongKeys.predict(key));
+    const results = await transport
+      .send({
+        method: "POST",
+        path: "/batch",
+        body: `{"ops":[${part.map(({ json }) => json).join()}]}`,
+        effect: "write",
+        idempotency: isPlain ? undefined : "automatic",
+        rounds: Math.ceil(part.length / BATCH_CONCURRENCY),
+        read: (reply) => readResults(reply, sent, "precondition_failed"),
+      })
+      .catch((error) => Promise.reject(written.includes(true) ? partlyApplied(error) : error));
+    for (const [index, { problem, revision }] of results.entries()) {
+      if (sent[index].op === "set") strongKeys.record(sent[index].key, revision !== undefined);
+      written.push(!problem);
+    }
+  }
+  return written;
+}
+
+function itemOf(operation: Operation, fields: object): Item {
+  const json = stringify(fields);
+  return { operation, json, bytes: /[^ -~]/.test(json) ? bytesOf(json).length : json.length };
 }
 
 /** A write comes in a later stage than a read of its key, because that read may have to be repeated. */
@@ -103,7 +139,7 @@ function isOmitted({ op }: Operation, { problem }: Result): boolean {
  * Throws the first failure. The transport may then repeat the batch, unless one of its writes may have been applied.
  * A read that did not fit into the response is a failure only if no other operation has a result.
  */
-export function readResults(reply: Reply, operations: Operation[]): Result[] {
+export function readResults(reply: Reply, operations: Operation[], expectedCode?: string): Result[] {
   const { results } = readJson<Pick<Schemas["TxnResults"], "results">>(reply);
   const hasProgress = results.some((result, index) => !isOmitted(operations[index], result));
   let failure;
@@ -112,7 +148,7 @@ export function readResults(reply: Reply, operations: Operation[]): Result[] {
     const { status, problem } = result;
     const isRead = operations[index].op === "get";
     const isExpected = (isRead && status === 404) || (hasProgress && isOmitted(operations[index], result));
-    if (problem && !isExpected) failure ??= errorOf(problem);
+    if (problem && !isExpected && problem.code !== expectedCode) failure ??= errorOf(problem);
     if (!isRead && (!problem || isOutcomeUnknown(status))) mayHaveWritten = true;
   }
   if (!failure) return results;

@@ -1,4 +1,4 @@
-import { batch, readResults } from "./batch.js";
+import { batch, readResults, writeAll } from "./batch.js";
 import { changePages, changes, type Change, type ChangePage, type ChangesOptions } from "./changes.js";
 import { checkFields, checkPatch, checkPrefix } from "./checks.js";
 import { DunlinError, PreconditionFailedError, SiblingsError, UnavailableError } from "./errors.js";
@@ -22,7 +22,7 @@ import {
 import { readJson, Transport, type ClientOptions, type Request } from "./transport.js";
 import { upload } from "./upload.js";
 import { checkReplacement, encode, entryOf, inherited, isEncoded, keyOf, pathOf, ttlOf } from "./values.js";
-import { bytesOf, withVersion, writtenOf } from "./values.js";
+import { bytesOf, MAX_IDEMPOTENT_BYTES, withVersion, writtenOf } from "./values.js";
 import type { Entry, Version, Written } from "./values.js";
 import { pause } from "./waiting.js";
 import { watch, type Watch } from "./watch.js";
@@ -32,8 +32,6 @@ const CONFLICT_RETRY_FACTOR = 6;
 const MAX_CONFLICT_BACKOFF_MS = 4000;
 /** How often a read starts again because a large value has changed between its requests. */
 const MAX_LARGE_READS = 8;
-/** The largest value that a write with an idempotency key can have. */
-const MAX_IDEMPOTENT_BYTES = 1 << 20;
 
 const ATTRIBUTES = ["ttl", "contentType", "metadata", "headers"];
 const CONDITIONS = ["ifMatch", "context"];
@@ -62,6 +60,11 @@ export class Dunlin {
   /** @internal */
   checkMajority(): Promise<void> {
     return this.#transport.nodes.checkMajority();
+  }
+
+  /** @internal */
+  writeAll(operations: Operation[]): Promise<boolean[]> {
+    return writeAll(this.#transport, operations);
   }
 
   /** Returns the key's entry, or `null`. Throws `SiblingsError` if the key has conflicting values. */

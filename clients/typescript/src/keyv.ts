@@ -2,10 +2,12 @@ import { checkFields } from "./checks.js";
 import type { Dunlin } from "./client.js";
 import type { DunlinError } from "./errors.js";
 import { isHashed, storedKey } from "./stored-key.js";
-import { MAX_TTL_MS, type Entry } from "./values.js";
+import type { Operation } from "./transaction.js";
+import { bytesOf, encode, MAX_IDEMPOTENT_BYTES, MAX_TTL_MS, type Entry } from "./values.js";
 
 /** The value of a key that is stored under its hash. */
 type Wrapped<T> = { key: string; value: T };
+type Put = Extract<Operation, { op: "set" }>;
 
 /** A read that takes longer makes the client check whether most nodes are down. */
 const SLOW_READ_MS = 25;
@@ -124,11 +126,19 @@ export class KeyvDunlin {
 
   /** `ttl` is in milliseconds. */
   async set(key: string, value: unknown, ttl?: number): Promise<boolean> {
+    await this.#setAlone(await this.#putOf(key, value, ttl));
+    return true;
+  }
+
+  async #putOf(key: string, value: unknown, ttl?: number): Promise<Put> {
     const folder = this.#folderOf(key);
     const stored = await storedKey(folder, key);
     const expiry = ttl ? (ttl > MAX_TTL_MS ? "none" : Math.max(ttl, 1)) : undefined;
-    await this.#cache.set(stored, isHashed(folder, stored) ? { key, value } : value, { ttl: expiry });
-    return true;
+    return { op: "set", key: stored, value: isHashed(folder, stored) ? { key, value } : value, ttl: expiry };
+  }
+
+  async #setAlone({ key, value, ttl }: Put): Promise<void> {
+    await this.#cache.set(key, value, { ttl });
   }
 
   /** Returns whether the key had a value. */
@@ -155,13 +165,17 @@ export class KeyvDunlin {
   /** Keyv 5 returns this result to its caller, although its types declare none. */
   async setMany<Result = boolean[]>(entries: { key: string; value: unknown; ttl?: number }[]): Promise<Result> {
     const last = new Map(entries.map((entry) => [entry.key, entry]));
-    await Promise.all([...last.values()].map(({ key, value, ttl }) => this.set(key, value, ttl)));
+    const puts = await Promise.all([...last.values()].map(({ key, value, ttl }) => this.#putOf(key, value, ttl)));
+    const large = new Set(puts.filter(({ value }) => bytesOf(encode(value).body).length > MAX_IDEMPOTENT_BYTES));
+    const batch = this.#cache.writeAll(puts.filter((put) => !large.has(put)));
+    await Promise.all([batch, ...[...large].map((put) => this.#setAlone(put))]);
     return entries.map(() => true) as Result;
   }
 
   /** Returns whether each key had a value for Keyv 6, and whether all had one for Keyv 5. */
   async deleteMany<Result = boolean | boolean[]>(keys: string[]): Promise<Result> {
-    const deleted = await Promise.all(keys.map((key) => this.delete(key)));
+    const stored = await Promise.all(keys.map(async (key) => storedKey(this.#folderOf(key), key)));
+    const deleted = await this.#cache.writeAll(stored.map((key) => ({ op: "delete", key })));
     return (this.#isKeyv6 ? deleted : deleted.every(Boolean)) as Result;
   }
 

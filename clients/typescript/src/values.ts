@@ -41,6 +41,8 @@ export interface Encoded {
 
 /** The server's limit of 100 years. */
 export const MAX_TTL_MS = 100 * 365 * 24 * 3600 * 1000;
+/** The largest value that a write with an idempotency key can have. */
+export const MAX_IDEMPOTENT_BYTES = 1 << 20;
 
 const ENCODER = new TextEncoder();
 const DECODER = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
