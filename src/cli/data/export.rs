@@ -184,6 +184,7 @@ pub(super) async fn export(args: &ExportArgs, mut output: Output<'_>) -> io::Res
         Ok(0) => Ok(Exit::Done),
         Ok(keys) => failed(&mut output, format!("all keys were exported, but {keys} have an incomplete value")),
         Err(ExportError::Output(error)) => Err(error),
+        Err(error) if is_first => failed(&mut output, error),
         Err(error) => failed(&mut output, format!("{error}; to resume, pass the last exported key to --start")),
     }
 }

@@ -520,6 +520,9 @@ fn finish(response: Result<Response, ClientError>, output: Output<'_>) -> io::Re
     }
     let ProblemDetails { title, detail, siblings, .. } = response.problem().unwrap_or_default();
     let _ = writeln!(stderr, "dunlin: {}: {title}: {}", response.status.as_u16(), escape::line(detail));
+    if response.status == StatusCode::PRECONDITION_REQUIRED {
+        let _ = writeln!(stderr, "pass --context with the context that `dunlin get --json` prints, or a condition");
+    }
     if exit_of(&response) == Exit::Siblings {
         for sibling in siblings.iter().flatten() {
             let _ = writeln!(stderr, "{}", escape::line(summary(sibling)));

@@ -322,8 +322,9 @@ impl JoinServer {
             Some(Caller::Unrestricted) => Ok(()),
             Some(creator) => authenticator.authorize_policy_change(&creator).map_err(|_| unsynchronized()),
             None => refused(
-                "this ticket was revoked, has ended with its creator's access or a rotation, or was not issued with \
-                 this cluster's authority key; get one from a running node with `dunlin cluster invite`"
+                "this ticket was revoked, has ended with its creator's access or a rotation, is from before \
+                 authentication was turned on, or was not issued with this cluster's authority key; \
+                 get one from a running node with `dunlin cluster invite`"
                     .into(),
             ),
         }

@@ -129,6 +129,8 @@ class Download:
         check_type("start", start, int, "int")
         if only_if is not None:
             check_type("only_if", only_if, Seen, "a Head or an Entry")
+            if not only_if.context:
+                raise ValueError("only_if has an empty context: pass the result of a read")
         if start < 0:
             raise ValueError("start must not be negative")
         self._operations, self._key, self._offset = operations, key, start
