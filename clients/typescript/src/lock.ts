@@ -9,10 +9,13 @@ import { pause, Semaphore } from "./waiting.js";
 const DEFAULT_TTL_MS = 10_000;
 /** How long one request waits for the lock. A longer wait would hide a node that hangs. */
 const WAIT_PER_REQUEST_MS = 2000;
+/**
+ * How many calls of one client wait at a node for any lock, each with a connection. The others poll. A browser has six
+ * connections to a node for all its tabs, and the holder needs one to renew and release.
+ */
+const MAX_WAITING_REQUESTS = "XMLHttpRequest" in globalThis ? 1 : 64;
 /** How many calls of one client wait at a node for one lock. The others wait in the process. */
-const MAX_QUEUED_WAITERS = 16;
-/** How many calls of one client wait at a node for any lock, each with a connection. The others poll. */
-const MAX_WAITING_REQUESTS = 64;
+const MAX_QUEUED_WAITERS = Math.min(16, MAX_WAITING_REQUESTS);
 const POLL_INTERVAL_MS = 500;
 /** Concurrent renewals and releases. They have their own limit, so that other calls cannot delay them. */
 const MAX_HOLDER_REQUESTS = 64;
