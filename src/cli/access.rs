@@ -131,7 +131,8 @@ pub(super) struct SetNamespace {
     /// Compression of new values: none, lz4 (faster) or zstd (smaller) [default: each node's storage.compression]
     #[arg(long, value_parser = named::<Compression>)]
     compression: Option<Compression>,
-    /// Add an index for `dunlin find` on this field: a JSON Pointer such as /city, or '' for the whole value. Repeatable
+    /// Add an index for `dunlin find` on this field: a JSON Pointer such as /city, '' for the whole value as bytes, or
+    /// '#' for it as JSON. Repeatable
     #[arg(long = "index", alias = "indexes", value_name = "FIELD")]
     indexes: Vec<String>,
     /// Remove the index on this field. Repeatable

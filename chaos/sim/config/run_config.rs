@@ -553,6 +553,7 @@ impl RunConfig {
             config.cached_versions = self.recent_dots.saturating_sub(2);
             // Small values then also take the paths of those that are slow to transfer.
             config.slow_transfer_bytes = 1;
+            config.store_from_vote_bytes = 1;
             // Full syncs treat their few keys like those of a large partition.
             config.max_clock_ranges = self.recent_dots;
         }

@@ -30,9 +30,11 @@ pub struct NodeConfig {
     pub unresponsive_after: Duration,
     /// Minimum delay before a read is also sent to another replica.
     pub min_hedge_delay: Duration,
-    /// From this size, a read response is announced, and a strong write is stored from the registers instead of being sent
-    /// again. The default takes 5 ms at 50 Mbit/s, more than the shortest hedge delay.
+    /// From this size, a read response is announced. The default takes 5 ms at 50 Mbit/s, more than the shortest hedge delay.
     pub slow_transfer_bytes: usize,
+    /// From this size, the owners store a strong write from their votes, so it is not sent again. Smaller writes gain
+    /// less than 5% from that, and an owner that has missed the round would lack them until anti-entropy.
+    pub store_from_vote_bytes: usize,
     /// Maximum number of objects per anti-entropy page. A full page occupies its receiver for about 2 ms.
     pub page_objects: usize,
     /// Number of recent dots per partition that can be mapped to their keys, at most 128. A peer that lacks older dots
@@ -72,6 +74,7 @@ impl Default for NodeConfig {
             unresponsive_after: Duration::from_millis(10),
             min_hedge_delay: Duration::from_millis(2),
             slow_transfer_bytes: 32 << 10,
+            store_from_vote_bytes: 8 << 10,
             page_objects: 128,
             recent_dots: 128,
             max_clock_ranges: 64,

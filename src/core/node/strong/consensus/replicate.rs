@@ -104,7 +104,7 @@ impl Replication {
             stamp,
             key: key.clone(),
             write: write.clone(),
-            is_large: write.change.as_ref().map_or(0, KeyChange::bytes) >= config.slow_transfer_bytes,
+            is_large: write.change.as_ref().map_or(0, KeyChange::bytes) >= config.store_from_vote_bytes,
             hint_delay: config.hint_delay,
         }
     }
