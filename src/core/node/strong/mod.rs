@@ -40,6 +40,7 @@ use consensus::executor::Executor;
 use consensus::proposal::Proposal;
 use consensus::proposer::ProposerHandle;
 use consensus::request::Request;
+use consensus::summary::Summarizer;
 use consensus::{acceptor, executor, proposer, read};
 use dunlin_model::base::limits::MAX_OPEN_COMMANDS;
 use dunlin_model::base::{Key, NodeId};
@@ -66,6 +67,7 @@ pub(crate) struct Strong {
     proposers: BTreeMap<PartitionId, ProposerHandle>,
     transactions: Services,
     sweep: Sweep,
+    summarizer: Summarizer,
     freeze: Freeze,
     /// Each delete of an expired key holds a clone while it is in progress.
     expiring: Arc<()>,
@@ -99,6 +101,7 @@ impl Strong {
             proposers: BTreeMap::new(),
             transactions,
             sweep: Sweep::default(),
+            summarizer: Summarizer::default(),
             freeze: Freeze::default(),
             expiring: Arc::default(),
         }
@@ -245,7 +248,7 @@ impl Strong {
                 acceptor::read_register(cx, store, caller, partition, &prefix)
             }
             StrongRequest::SummarizeUnstored { prefix, layout } => {
-                acceptor::summarize_unstored(cx, store, caller, &prefix, layout)
+                self.summarizer.serve(cx, store, caller, &prefix, layout)
             }
             StrongRequest::ReadLogs { history, prefix, partitions } => {
                 acceptor::read_logs(cx, store, caller, (history, &prefix), &partitions)

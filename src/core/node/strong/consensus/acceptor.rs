@@ -4,7 +4,7 @@ use super::read::is_covered;
 use crate::control::StoreCheck;
 use crate::node::context::Context;
 use crate::node::local::{Completion, Found, LocalStore, ReadTag, Replica, StrongCaller, VotePhase};
-use crate::replication::{KeyReport, LogReport, Message, StrongMessage, StrongResponse, UnstoredSummary, VoteReport};
+use crate::replication::{KeyReport, LogReport, Message, StrongMessage, StrongResponse, VoteReport};
 use dunlin_model::base::Key;
 use dunlin_model::causal::{Actor, DotSet, Filled};
 use dunlin_model::register::{Register, RegisterBallot, RegisterVote, VoterId, revision_dot};
@@ -247,42 +247,7 @@ pub(crate) fn read_register(
     respond(cx, caller, StrongResponse::Register(Box::new(report)));
 }
 
-/// Like [`list_unstored`], without the heads of the registers (summary rule).
-pub(crate) fn summarize_unstored(
-    cx: &mut Context,
-    store: &LocalStore,
-    caller: StrongCaller,
-    prefix: &[u8],
-    layout: u64,
-) {
-    if cx.view.layouts.versions.iter().any(|live| live.version != layout) {
-        return respond(cx, caller, StrongResponse::Unavailable);
-    }
-    let mut summary =
-        UnstoredSummary { shard: cx.me.shard, shards: cx.me.shards, excluded: Vec::new(), keys: Vec::new() };
-    for partition in cx.owned_partitions() {
-        match summarized_register(cx, store, partition) {
-            Some(register) if register.entries() == 0 => {}
-            Some(register) => summary.keys.extend(unstored_keys(register, prefix)),
-            None => summary.excluded.push(partition),
-        }
-    }
-    respond(cx, caller, StrongResponse::Summary(summary));
-}
-
-/// Returns the accepted register, unless a summary must exclude the partition.
-fn summarized_register<'a>(cx: &Context, store: &'a LocalStore, partition: PartitionId) -> Option<&'a Register> {
-    let table = store.get(partition).filter(|replica| replica.is_healthy())?.table();
-    let register = table.vote.accepted.as_deref()?;
-    let layout = cx.view.layout();
-    let is_voter = may_vote(cx, store, partition)
-        && Some(table.vote.promised.generation) == layout.strong_generation()
-        && table.vote.is_handed_over(cx.me.node, layout, partition);
-    let has_all = table.clock.of(Actor::STRONG).map_or(0, |stored| stored.base()) >= register.head.revision;
-    if is_voter && (has_all || register.stored_revisions().is_subset(&table.clock)) { Some(register) } else { None }
-}
-
-fn unstored_keys(register: &Register, prefix: &[u8]) -> Vec<Key> {
+pub(super) fn unstored_keys(register: &Register, prefix: &[u8]) -> Vec<Key> {
     let keys = register.pending.keys().chain(register.locks.keys());
     keys.filter(|key| !key.is_internal() && key.as_bytes().starts_with(prefix)).cloned().collect()
 }

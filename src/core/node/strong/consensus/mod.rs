@@ -3,6 +3,7 @@
 //! | File | Responsibility |
 //! |---|---|
 //! | `acceptor` | Votes on registers and reports them to readers |
+//! | `summary` | Reports the unstored keys of all registers to listings |
 //! | `proposal`, `proposer` | Runs the Paxos rounds of one partition |
 //! | `batch` | Selects the steps of one round |
 //! | `backoff` | Lengthens a proposer's timeouts and pauses while its rounds fail |
@@ -32,6 +33,7 @@ pub(super) mod read;
 mod recorder;
 mod replicate;
 pub(super) mod request;
+pub(super) mod summary;
 mod trace;
 mod update;
 pub(super) mod voters;
