@@ -90,7 +90,7 @@ pub enum CallKind {
 impl From<&Step> for CallKind {
     fn from(step: &Step) -> CallKind {
         let name = match step {
-            Step::Get(_) | Step::Expire(_) | Step::Hold { .. } | Step::EndHold(_) | Step::ReadLog(_) => "read",
+            Step::Get(_) | Step::Hold { .. } | Step::EndHold(_) | Step::ReadLog(_) => "read",
             Step::Write { .. } | Step::Update(_) => "write",
             Step::Execute(_) | Step::Record(_, RecordStep::Decide(_)) => "commit",
             Step::Lock { .. } | Step::LockPrefix(..) => "lock",

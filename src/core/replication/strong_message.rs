@@ -264,8 +264,6 @@ pub enum Step {
     ReleaseAll(Attempt, Decision),
     /// Returns [`StepResult::Log`] for the history with this id.
     ReadLog(u64),
-    /// Like `Get`, but returns no value. No client waits for it, so it may wait for the round of another step.
-    Expire(Key),
 }
 
 /// When the proposer responds to the step that opens an attempt.
@@ -351,7 +349,7 @@ impl Step {
     /// Returns the keys whose current values the step needs.
     pub fn keys_to_load(&self) -> SmallVec<[&Key; 1]> {
         match self {
-            Step::Get(key) | Step::Expire(key) | Step::Write { key, .. } | Step::Lock { key, .. } => [key].into(),
+            Step::Get(key) | Step::Write { key, .. } | Step::Lock { key, .. } => [key].into(),
             Step::Execute(transaction) => transaction.keys().into_iter().collect(),
             Step::Update(update) => update.idempotency.iter().map(|each| &each.record).chain([&update.key]).collect(),
             _ => SmallVec::new(),

@@ -20,7 +20,7 @@ impl Freeze {
     pub(super) fn admit(&self, layouts: &LiveLayouts, caller: NodeId, step: &Step) -> Result<Arc<()>, Failure> {
         let is_writable = |key: &Key| layouts.is_writable(key) && is_current(layouts, key);
         let is_allowed = match step {
-            Step::Get(key) | Step::Expire(key) => may_read(layouts, caller, key),
+            Step::Get(key) => may_read(layouts, caller, key),
             Step::Lock { key, writes: 0, .. } => is_current(layouts, key),
             Step::Write { key, .. } | Step::Lock { key, .. } => is_writable(key),
             Step::Execute(transaction) => transaction.keys().into_iter().all(is_writable),

@@ -209,10 +209,7 @@ impl Strong {
 
     /// Requests that the proposer deletes a key if it has expired by the proposer's clock (strong-expiry rule).
     pub(crate) fn expire(&mut self, cx: &mut Context, key: Key) {
-        let partition = cx.partition_of(&key);
-        // Nodes of cluster version 4 cannot decode the step.
-        let step = if cx.view.layouts.newest().decides_conditions() { Step::Expire(key) } else { Step::Get(key) };
-        let job = sweep::Job::Step(partition, Box::new(step));
+        let job = sweep::Job::Step(cx.partition_of(&key), Box::new(Step::Get(key)));
         let expiring = Arc::clone(&self.expiring);
         let releaser = self.transactions.releaser.clone();
         self.executor.enter(cx, |io| io.spawn(job.run(io.clone(), releaser).map(move |()| drop(expiring))));

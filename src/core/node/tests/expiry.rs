@@ -1,7 +1,6 @@
 //! Expired versions are removed from all replicas by a delete that affects no other version.
 
 use super::scene::{CommandExt, Scene, failure, get, put, put_sibling, values, written};
-use super::transactions::{rounds, run_for, strong_scene_with_shards};
 use crate::control::{ClusterTime, View};
 use crate::node::{Input, NodeEvent, ReadKind};
 use crate::replication::{Command, Condition, Failure, IfAbsent, NewExpiry, Operation, Outcome, Quorum};
@@ -312,22 +311,4 @@ fn expiry_and_its_sweep_start_a_limited_number_of_background_reads() {
         assert!((256..=limit).contains(&reads.len()), "{}", reads.len());
         assert!(reads.iter().all(|kind| *kind == ReadKind::Background));
     }
-}
-
-#[test]
-fn strong_keys_that_expire_one_after_another_share_rounds() {
-    let (mut scene, [node, ..]) = strong_scene_with_shards(1, [1; 3]);
-    let before = scene.key_count(node);
-    for number in 0..50 {
-        let key = Key::new(format!("s/{number}")).unwrap();
-        written(scene.run(node, Command { key, ..expiring(put("s/", "goes"), 2_000 + 20 * number) }));
-    }
-    run_for(&mut scene, 1_500, &[]);
-    assert_eq!(scene.key_count(node), before + 50);
-    let earlier = rounds(&mut scene);
-    run_for(&mut scene, 3_000, &[]);
-    assert_eq!(scene.key_count(node), before);
-    // Five passes find the keys, and each needs one round.
-    let used = rounds(&mut scene) - earlier;
-    assert!(used <= 7, "{used}");
 }

@@ -200,7 +200,7 @@ fn begin(
     move |operation| StrongOperation::Continue(InteractiveRequest { id, user: None, operation })
 }
 
-pub(super) fn rounds(scene: &mut Scene) -> usize {
+fn rounds(scene: &mut Scene) -> usize {
     scene.primaries().into_iter().map(|node| scene.event_count(node, NodeEvent::StrongRoundChosen)).sum()
 }
 

@@ -131,10 +131,6 @@ impl Edit {
     fn perform(&mut self, step: Step) -> StepResult {
         match step {
             Step::Get(key) => self.state_of(&key),
-            Step::Expire(key) => {
-                self.state_of(&key);
-                StepResult::Done
-            }
             Step::Write { key, content, condition, author } => self.write(key, content, condition, author.as_deref()),
             Step::Update(update) => self.update(&update),
             Step::Execute(transaction) => self.execute(&transaction),

@@ -9,9 +9,6 @@ use dunlin_model::register::StepId;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long an expiry waits for a round that is needed anyway. The expiries of a partition then share one.
-const MAX_EXPIRY_WAIT: Duration = Duration::from_millis(100);
-
 /// A step and the task that waits for its result.
 #[derive(Debug)]
 pub(crate) struct Proposal {
@@ -20,8 +17,6 @@ pub(crate) struct Proposal {
     pub(super) id: Option<StepId>,
     /// For an update, the state that a quorum had after the step arrived.
     pub(super) known: Option<Box<Filled>>,
-    /// From then on, the step starts a round.
-    pub(super) due_at: Time,
     /// From then on, the step does not wait for a hold.
     pub(super) urgent_at: Time,
     /// If no round has included the step by then, it is refused, so that the caller learns that nothing was written.
@@ -43,7 +38,6 @@ impl Proposal {
     ) -> Proposal {
         Proposal {
             caller,
-            due_at: if matches!(step, Step::Expire(_)) { now + MAX_EXPIRY_WAIT } else { now },
             step,
             id,
             known: None,

@@ -171,19 +171,16 @@ impl Proposer {
             if self.maintenance != Maintenance::ChangeVoters {
                 self.enrolling.drain(..).for_each(|proposal| proposal.reply(&self.io, Ok(StepResult::Done)));
             }
-            let now = self.io.now().time;
-            let admit_at = self.holds.admit(&mut self.queue, now);
-            let is_due = self.queue.iter().any(|proposal| proposal.due_at <= now);
-            if !is_due && self.in_doubt.is_empty() && self.maintenance == Maintenance::None {
+            let admit_at = self.holds.admit(&mut self.queue, self.io.now().time);
+            if self.queue.is_empty() && self.in_doubt.is_empty() && self.maintenance == Maintenance::None {
                 let io = self.io.clone();
-                let wake_at = self.queue.front().map_or(admit_at, |first| admit_at.min(first.due_at));
-                let due = self.deferred.first().map_or(wake_at, |(at, _)| wake_at.min(*at));
+                let due = self.deferred.first().map_or(admit_at, |(at, _)| admit_at.min(*at));
                 let timer =
                     if due == Time::NEVER { Either::Left(pending()) } else { Either::Right(io.sleep_until(due)) };
                 match select(self.inputs.next(), pin!(timer)).await {
                     Either::Left((Some(input), _)) => self.receive(input),
                     Either::Left((None, _)) => return,
-                    Either::Right(_) if due == wake_at => {}
+                    Either::Right(_) if due == admit_at => {}
                     Either::Right(_) => self.maintenance = Maintenance::Flush,
                 }
                 continue;

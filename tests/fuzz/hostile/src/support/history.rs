@@ -44,9 +44,8 @@ pub fn history_messages() -> Vec<Message> {
             author: author.clone().map(Box::new),
         },
         Step::Execute(Transaction { author, ..Transaction::default() }.into()),
-        Step::ReleaseAll(attempt, [(key.clone(), Some(batched))].into()),
+        Step::ReleaseAll(attempt, [(key, Some(batched))].into()),
         Step::ReadLog(HISTORY.id),
-        Step::Expire(key),
     ];
     let detail = LogReport { log, writers: [attempt].into() };
     let report = VoteReport { voter: None, generation: 0, head: Default::default(), detail };
