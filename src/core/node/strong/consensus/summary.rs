@@ -68,7 +68,8 @@ fn summarize(
     idle: &mut Option<IdleRegister>,
 ) -> Option<Vec<Key>> {
     let table = store.get(partition).filter(|replica| replica.is_healthy())?.table();
-    let (vote, layout) = (&table.vote, cx.view.layout());
+    let vote = &table.vote;
+    let layout = cx.view.layout();
     let register = vote.accepted.as_ref()?;
     if !may_vote(cx, store, partition) || Some(vote.promised.generation) != layout.strong_generation() {
         return None;
