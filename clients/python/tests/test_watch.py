@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import urllib.request
-from collections.abc import Callable, Iterator
-from contextlib import closing
+from collections.abc import Callable, Generator, Iterator
+from contextlib import ExitStack, closing
 from typing import Any
 
 import pytest
@@ -17,10 +17,10 @@ Open = Callable[..., Iterator[Event]]
 
 
 @pytest.fixture(params=["sync", "async"])
-def watch(request: pytest.FixtureRequest) -> Open:
-    """Returns a function that opens a watch with the synchronous and the asyncio client in turn."""
+def watch(request: pytest.FixtureRequest) -> Iterator[Open]:
+    """Provides a function that opens a watch with the synchronous and the asyncio client in turn."""
 
-    def events(urls: list[str], *args: Any, **named: Any) -> Iterator[Event]:
+    def events(urls: list[str], *args: Any, **named: Any) -> Generator[Event, None, None]:
         options = named.pop("options", None)
         if request.param == "sync":
             with Client(urls, options=options) as db:
@@ -37,7 +37,9 @@ def watch(request: pytest.FixtureRequest) -> Open:
                 loop.run_until_complete(client.close())
                 loop.run_until_complete(loop.shutdown_asyncgens())
 
-    return events
+    # The garbage collector could otherwise close a watch while the event loop of a later test is running.
+    with ExitStack() as watches:
+        yield lambda *args, **named: watches.enter_context(closing(events(*args, **named)))
 
 
 def until(events: Iterator[Event], kind: str, key: str = "") -> Event:
