@@ -1,7 +1,7 @@
 //! Nodes whose data directory was rolled back, provisioned again or copied.
 
 use crate::support::manual_cluster::{Cluster, Node, free_port_pair};
-use crate::support::process::{BlockingClient, wait_for};
+use crate::support::process::{BlockingClient, dunlin, wait_for};
 use dunlin_client::{Method, Request, Response};
 use rustix::process::Signal;
 use std::fs;
@@ -77,12 +77,14 @@ fn assert_readable(node: &Node, keys: Range<usize>, quorum: &str) {
     }
 }
 
-/// Waits until the node has durably recorded that the node with the decimal id `peer` has a log of at least `records` records.
-fn wait_until_recorded(cluster: &Cluster, name: &str, peer: &str, records: usize) {
+/// Waits until the node has durably recorded that the node with the decimal id `peer` has more records than `snapshot`.
+fn wait_until_recorded(cluster: &Cluster, name: &str, peer: &str, snapshot: &Path) {
+    let report = dunlin().args(["inspect", "--json"]).arg(snapshot).output().unwrap().stdout;
+    let last = serde_json::from_slice::<serde_json::Value>(&report).unwrap()["records"]["last"].as_u64().unwrap();
     wait_for("the position of the peer to be recorded", || {
         let runs: serde_json::Value =
             serde_json::from_slice(&fs::read(data(cluster, name).join("runs.json")).ok()?).ok()?;
-        (runs["history"]["peers"][peer]["position"]["log"].as_u64()? >= records as u64).then_some(())
+        (runs["history"]["peers"][peer]["position"]["log"].as_u64()? > last).then_some(())
     });
 }
 
@@ -121,7 +123,7 @@ fn rollback_within_one_run_is_detected_after_the_node_has_served_alone() {
         fs::read_dir(data(&cluster, "a")).unwrap().try_for_each(|entry| copy(entry?).map(drop)).ok()
     });
     write(&a, group(1), "2", &[]);
-    wait_until_recorded(&cluster, "b", &id, 2 * KEYS);
+    wait_until_recorded(&cluster, "b", &id, snapshot.path());
     drop((a, b));
 
     copy_files(snapshot.path(), &data(&cluster, "a"));
