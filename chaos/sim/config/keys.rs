@@ -2,7 +2,7 @@
 
 use super::run_config::RunConfig;
 use dunlin_model::base::{Key, KeyPrefix, Random};
-use dunlin_model::ring::{PartitionKeys, PartitionRule, Partitioning};
+use dunlin_model::ring::{CounterKeys, PartitionKeys, PartitionRule, Partitioning};
 
 /// The prefix of all strong keys.
 pub(crate) const STRONG_PREFIX: &str = "strong/";
@@ -20,6 +20,12 @@ pub(super) fn partition_keys(config: &RunConfig) -> PartitionKeys {
     PartitionKeys::new(["key", "chunked/", "probe/", STRONG_PREFIX].map(rule).into())
 }
 
+/// Returns the counter namespaces of the first layout. Each has one key, and these follow the ordinary keys.
+pub(super) fn counter_keys(config: &RunConfig) -> CounterKeys {
+    let indexes = config.keys..config.keys + config.counters;
+    CounterKeys::new(indexes.map(|index| KeyPrefix::new(eventual_prefix(config, index))).collect())
+}
+
 /// Returns the key that a node's service passes to the core for `name`.
 pub(crate) fn placed_key(config: &RunConfig, name: &str) -> Key {
     let partitioning = Partitioning::new(config.partitions).expect("the partition count is a power of two");
@@ -28,8 +34,13 @@ pub(crate) fn placed_key(config: &RunConfig, name: &str) -> Key {
 
 /// Returns an eventual key. Without partition keys, `salt` makes different seeds place it in different partitions.
 pub(crate) fn eventual_key(config: &RunConfig, index: usize, salt: u64) -> Key {
+    placed_key(config, &format!("{}{salt:016x}", eventual_prefix(config, index)))
+}
+
+/// Returns a prefix that only the eventual key with this index has.
+fn eventual_prefix(config: &RunConfig, index: usize) -> String {
     let group = if config.partition_keys { ["0/", "0/", "1/", "2/", ""][index % 5] } else { "" };
-    placed_key(config, &format!("key-{group}{index}-{salt:016x}"))
+    format!("key-{group}{index}-")
 }
 
 /// Returns a strong key. Two of three are in [`STRONG_GROUP`].

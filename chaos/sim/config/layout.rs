@@ -1,6 +1,6 @@
 //! Builds the layouts, views and identities of simulated nodes.
 
-use super::keys::partition_keys;
+use super::keys::{counter_keys, partition_keys};
 use super::run_config::RunConfig;
 use dunlin_core::control::{ClusterTime, Confirmation, LiveLayouts, OwnerTable, PeerState, StoreCheck, View};
 use dunlin_core::membership::Identity;
@@ -47,7 +47,7 @@ fn plan(
         _ => Layout::first(cluster, partitioning, config.replicas, nodes),
     }?;
     let cluster_version = if config.mixed_versions { VersionRange::SUPPORTED.oldest } else { layout.cluster_version };
-    Ok(Layout { cluster_version, partition_keys: partition_keys(config), ..layout })
+    Ok(Layout { cluster_version, partition_keys: partition_keys(config), counters: counter_keys(config), ..layout })
 }
 
 /// Divides `nodes` into groups of `size`. Returns `None` if some would be left over.

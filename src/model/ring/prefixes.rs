@@ -323,6 +323,11 @@ impl SchemaChange {
 }
 
 impl CounterKeys {
+    /// Makes the keys with these prefixes counters. A layout validates them.
+    pub fn new(prefixes: Vec<KeyPrefix>) -> Self {
+        Self(prefixes)
+    }
+
     /// Returns the prefixes in the order in which they were added.
     pub fn prefixes(&self) -> &[KeyPrefix] {
         &self.0
