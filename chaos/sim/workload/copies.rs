@@ -11,6 +11,9 @@ pub(super) struct DurableCopies {
     /// The nodes whose logs have made each dot durable. A lost disk is not removed, because its acknowledgement was
     /// valid and the oracle accounts for the loss.
     holders: BTreeMap<(PartitionId, Dot), BTreeSet<usize>>,
+    /// The same for the revisions of registers, which are too many to list. A node can have a revision without its
+    /// version, because a later write of the same round has replaced that.
+    revisions: BTreeMap<PartitionId, BTreeMap<usize, DotSet>>,
     /// Replicas that have reset their clock (clock-reset rule) and not yet merged a peer's clock, with the dots that
     /// they have stored since the reset.
     since_reset: BTreeMap<(PartitionId, usize), BTreeSet<Dot>>,
@@ -28,16 +31,19 @@ impl DurableCopies {
             }
             _ => return,
         };
-        for dot in eventual(dots).dots().chain(versions.iter().map(|version| version.dot)) {
-            self.hold(node, record.partition, dot);
+        self.recovered(node, record.partition, dots);
+        for version in versions {
+            self.hold(node, record.partition, version.dot);
         }
     }
 
     /// Records that recovery on `node` found these dots, which are durable from now on.
     pub(super) fn recovered(&mut self, node: usize, partition: PartitionId, dots: &DotSet) {
-        for dot in eventual(dots).dots() {
+        let eventual = eventual(dots);
+        for dot in eventual.dots() {
             self.hold(node, partition, dot);
         }
+        self.revisions.entry(partition).or_default().entry(node).or_default().union(&dots.difference(&eventual));
     }
 
     /// Records that a replica has reset its clock. It keeps its versions.
@@ -56,7 +62,10 @@ impl DurableCopies {
     /// Returns the number of nodes on which the live dot of a put is durable, or `None` if the write left no value.
     pub(super) fn count(&self, partition: PartitionId, live: &DotSet) -> Option<usize> {
         let dot = live.dots().next()?;
-        Some(self.holders.get(&(partition, dot)).map_or(0, BTreeSet::len))
+        let mut nodes = self.holders.get(&(partition, dot)).cloned().unwrap_or_default();
+        let revisions = self.revisions.get(&partition).into_iter().flatten();
+        nodes.extend(revisions.filter(|(_, revisions)| revisions.contains(dot)).map(|(node, _)| *node));
+        Some(nodes.len())
     }
 
     fn hold(&mut self, node: usize, partition: PartitionId, dot: Dot) {
@@ -88,6 +97,17 @@ mod tests {
         assert_eq!(copies.count(PartitionId(0), &dot.into()), Some(2));
         assert_eq!(copies.count(PartitionId(1), &dot.into()), Some(0));
         assert_eq!(copies.count(PartitionId(0), &DotSet::EMPTY), None);
+    }
+
+    #[test]
+    fn revision_is_counted_only_on_the_nodes_that_have_it() {
+        let [first, second] = [1, 2].map(|counter| DotSet::from(Dot { actor: Actor::STRONG, counter }));
+        let mut copies = DurableCopies::default();
+        copies.recovered(0, PartitionId(0), &first);
+        copies.recovered(1, PartitionId(0), &first);
+        copies.recovered(1, PartitionId(0), &second);
+        assert_eq!([&first, &second].map(|live| copies.count(PartitionId(0), live)), [Some(2), Some(1)]);
+        assert_eq!(copies.count(PartitionId(1), &first), Some(0));
     }
 
     #[test]
