@@ -7,8 +7,8 @@ use crate::sweep;
 use dunlin_core::control::View;
 use dunlin_core::node::{Effect, Input, StoreResponse};
 use dunlin_core::replication::{
-    Command, Condition, Failure, Forwarding, Message, Operation, Outcome, ReadId, ReadReply, ReadRequest, ReadResult,
-    ReplicateRequest, RequestId, StoreReply, Want, WriteId, WriteResult,
+    Command, Condition, Failure, Forwarding, Message, Operation, Outcome, Overlap, ReadId, ReadReply, ReadRequest,
+    ReadResult, ReplicateRequest, RequestId, StoreReply, Want, WriteId, WriteResult,
 };
 use dunlin_model::base::{HybridTime, Key, NodeId, Now, Random, Time};
 use dunlin_model::causal::{Actor, Content, Dot, DotSet, Filled, Object, WriteMode, entry_hash};
@@ -238,11 +238,11 @@ impl Toy {
         let needs_first_primary = job.command.operation.is_conditional() && matches!(job.origin, Origin::Client(_));
         if !primaries.contains(&self.view.me) || (needs_first_primary && to != Some(self.view.me)) {
             job.stage = Stage::Forwarded;
-            let message = Message::Forward {
-                request: number,
-                command: job.command.clone().into(),
-                forwarding: Forwarding::default(),
-            };
+            // The encoding has no overlap, because real nodes forward no reads.
+            let mut command = job.command.clone();
+            command.options.overlap = Overlap::Unknown;
+            let message =
+                Message::Forward { request: number, command: command.into(), forwarding: Forwarding::default() };
             effects.push(Effect::Send { to: to.into_iter().collect(), message });
             self.jobs.insert(number, job);
             return;

@@ -6,7 +6,7 @@ use crate::machine::DunlinMachine;
 use crate::run::probes::call;
 use crate::run::simulation::Simulation;
 use crate::workload::ClientRequest;
-use dunlin_core::replication::{Command, CounterOperation, KeyView, Operation, Options, Outcome, Quorum};
+use dunlin_core::replication::{Command, CounterOperation, KeyView, Operation, Options, Outcome, Quorum, Sloppiness};
 use dunlin_model::base::{Key, Random, WallTime};
 use dunlin_model::causal::Filled;
 use dunlin_model::policy::Namespace;
@@ -23,7 +23,7 @@ pub(super) fn increment(by: i64) -> Operation {
     Operation::Counter(CounterOperation::Increment { by, ttl_ms: None })
 }
 
-/// Sends a request to `node`, with `quorum` as both R and W.
+/// Sends a request to `node`, with `quorum` as both R and W. A quorum of one is sloppy, so that any node can serve it.
 pub(super) fn send(
     simulation: &mut Simulation,
     node: usize,
@@ -31,8 +31,9 @@ pub(super) fn send(
     operation: Operation,
     quorum: Quorum,
 ) -> Result<Outcome, String> {
-    let command =
-        Command { key: key.clone(), operation, options: Options { r: quorum, w: quorum, ..Options::default() } };
+    let sloppiness = if quorum == Quorum::Count(1) { Sloppiness::Sloppy } else { Sloppiness::Strict };
+    let options = Options { r: quorum, w: quorum, sloppiness, ..Options::default() };
+    let command = Command { key: key.clone(), operation, options };
     match call(simulation, &[node], ClientRequest::Command(command.clone())) {
         Some(outcome @ (Outcome::Read(_) | Outcome::Written(_) | Outcome::Incremented { .. })) => Ok(outcome),
         other => Err(format!("{command:?} at node {node} returned {other:?}; {:?}", simulation.world.cx.violations())),
