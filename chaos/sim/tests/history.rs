@@ -6,7 +6,7 @@ use dunlin_sim::{Counters, Verbosity, history};
 #[test]
 fn history_has_each_committed_write_once_and_in_order() {
     let mut counters = Counters::default();
-    for seed in 0..sweep::size(3, 100) {
+    for seed in 0..sweep::size(3, 200) {
         let report = history(seed, Verbosity::Quiet);
         assert!(report.passed(), "{report}");
         counters.merge(&report.counters);

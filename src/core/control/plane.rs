@@ -393,6 +393,9 @@ impl Control {
                 RunEffect::ModeConflict(peer, conflict) => effects.push(ControlEffect::ModeConflict { peer, conflict }),
                 RunEffect::RolledBack(peer) => {
                     effects.push(ControlEffect::RolledBack { peer });
+                    if !self.policies.is_synced() {
+                        self.publish_view(View { lacks_policies: true, ..View::clone(&self.view) }, effects);
+                    }
                     self.run_layouts(now, LayoutInput::RolledBack, effects);
                 }
             }
@@ -478,7 +481,7 @@ impl Control {
             effects.push(effect.into());
         }
         self.from_policies = from_policies;
-        if self.view.lacks_policies && !self.policies.lacks_entries() {
+        if self.view.lacks_policies && self.policies.is_synced() {
             self.publish_view(View { lacks_policies: false, ..View::clone(&self.view) }, effects);
         }
     }

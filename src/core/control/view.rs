@@ -35,7 +35,7 @@ pub struct View {
     pub checked_by: BTreeSet<NodeId>,
     /// The settings of each key prefix.
     pub namespaces: Arc<Namespaces>,
-    /// Whether this node may have lost namespaces with its disk, and has not received those of its peers yet.
+    /// Whether this node may have lost namespaces with its disk or by a rollback, and has not received those of its peers yet.
     pub lacks_policies: bool,
     /// The correction of the local wall clock.
     pub time: ClusterTime,
@@ -202,6 +202,13 @@ impl View {
     /// Returns whether this node may handle data and layout messages from `peer` (rollback rule).
     pub(crate) fn admits(&self, peer: NodeId) -> bool {
         self.store_check == StoreCheck::Confirmed && self.checked_by.contains(&peer)
+    }
+
+    /// Returns whether this node may have forgotten a namespace. It then cannot refuse a request for lack of a setting.
+    pub(crate) fn may_lack_namespaces(&self) -> bool {
+        self.lacks_policies
+            || self.store_check != StoreCheck::Confirmed
+            || self.layouts.freshness != LayoutFreshness::Current
     }
 
     /// Returns whether the cluster may have collected the GC epoch of this node's newest layout.

@@ -6,7 +6,7 @@ use super::transactions::run_for;
 use crate::control::{LiveLayouts, View};
 use crate::node::Input;
 use crate::replication::{
-    Command, HistoryKeys, HistoryPage, HistoryQuery, HistoryStart, Operation, Outcome, RecordStep, Step,
+    Command, Failure, HistoryKeys, HistoryPage, HistoryQuery, HistoryStart, Operation, Outcome, RecordStep, Step,
     StrongOperation, StrongOutcome,
 };
 use dunlin_model::base::{KeyPrefix, NodeId, WallTime};
@@ -110,4 +110,16 @@ fn node_that_has_lost_its_policies_proposes_no_write() {
     scene.feed(a, Input::View(Arc::new(view)));
     write(&mut scene, b, "s/g/key", &[]);
     assert_eq!(keys(&read(&mut scene, b, HistoryStart::Oldest, &[])), ["s/g/key"]);
+}
+
+#[test]
+fn node_that_has_lost_its_policies_does_not_report_a_cursor_as_expired() {
+    let (mut scene, [a, b, _]) = history_scene();
+    let start = HistoryStart::After(read(&mut scene, b, HistoryStart::Oldest, &[]).next);
+    let view = View { lacks_policies: true, ..View::clone(&scene.view(a, &[])) };
+    scene.feed(a, Input::View(Arc::new(view)));
+    let query = HistoryQuery { keys: HistoryKeys::Prefix("s/".into()), start, limit: 10, only: None };
+    let request = scene.strong_command(a, StrongOperation::ReadHistory(query.into()));
+    run_for(&mut scene, 100, &[]);
+    assert_eq!(scene.outcome(request), Some(Outcome::Failed(Failure::NotReady)));
 }

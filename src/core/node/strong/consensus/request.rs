@@ -143,7 +143,8 @@ impl Request {
         let oldest = view.layouts.oldest();
         let newest = view.layouts.newest();
         if !newest.is_strong(prefix) {
-            return Err(TransactionError::NotStrong(KeyPrefix::new(prefix)).into());
+            let not_strong = TransactionError::NotStrong(KeyPrefix::new(prefix));
+            return Err(if view.may_lack_namespaces() { Failure::NotReady } else { not_strong.into() });
         }
         let is_usable = (oldest.is_strong(prefix) || oldest.decides_conditions())
             && (oldest.strong_generation() == newest.strong_generation() || view.layouts.is_settled());

@@ -30,7 +30,12 @@ const GONE: Failure = Failure::Transaction(TransactionError::HistoryGone);
 /// Returns one page of changes.
 pub(super) async fn read(request: &Request, query: HistoryQuery) -> Result<Outcome, Failure> {
     let prefix = query.keys.as_bytes();
-    let Some(history) = request.io().view().namespaces.history_of(prefix) else {
+    let view = request.io().view();
+    // An outdated setting would make a valid cursor look expired, and readers do not retry that.
+    if view.may_lack_namespaces() {
+        return Err(Failure::NotReady);
+    }
+    let Some(history) = view.namespaces.history_of(prefix) else {
         let has_cursor = matches!(query.start, HistoryStart::After(_));
         return Err(if has_cursor { GONE } else { TransactionError::NoHistory(KeyPrefix::new(prefix)).into() });
     };
