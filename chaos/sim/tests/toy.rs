@@ -572,7 +572,7 @@ mod tests {
             .map(|seed| run_reduced(seed, &start, &build, Verbosity::Quiet))
             .find(|report| !report.passed())
             .expect("some seed detects the flaw");
-        let shrunk = shrink(failing.seed, &start, &build, sweep::size(1, 10), &mut |_| {}).expect("the seed fails");
+        let shrunk = shrink(failing.seed, &start, &build, sweep::size(1, 20), &mut |_| {}).expect("the seed fails");
         assert_eq!(shrunk.report.violations[0].property, failing.violations[0].property);
         let again = run_reduced(failing.seed, &shrunk.reduction, &build, Verbosity::Quiet);
         assert_eq!((again.trace_hash, &again.violations), (shrunk.report.trace_hash, &shrunk.report.violations));
