@@ -225,10 +225,25 @@ impl Request {
                 break;
             }
         }
-        if !is_speculative {
-            poll_fn(|cx| copies.poll(cx, None)).await;
+        if let Step::Lock { attempt, opens_record: Some(Opening::Speculative), .. } = step
+            && let Some((proposer, call)) = copies.calls.pop()
+        {
+            copies.in_doubt = Some(proposer);
+            self.abort_after(call, *attempt);
         }
+        poll_fn(|cx| copies.poll(cx, None)).await;
         copies.finish()
+    }
+
+    /// Aborts an abandoned attempt once the `call` that opens it has ended. The coordinator's immediate abort goes to another
+    /// proposer and can overtake that call, whose lock would then block other writers until they lose patience.
+    fn abort_after(&self, mut call: Call, attempt: Attempt) {
+        let (io, timeout) = (self.io.clone(), self.timeout);
+        self.io.spawn(async move {
+            if call.next().await.is_some() {
+                drop(Request::new(&io, timeout).record(attempt, RecordStep::Abort).await);
+            }
+        });
     }
 
     /// Applies a step to the record of an attempt, and returns the previous record.
