@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from itertools import groupby
+from operator import itemgetter
 from typing import Any
 from urllib.parse import quote
 
@@ -31,6 +32,7 @@ NAMESPACES: dict[str, dict[str, object]] = {
     "quota/": {"max_bytes": 1_000_000},
     "counted/": {"type": "counter"},
     "grouped/": {"partition_segments": 1},
+    "logged/": {"consistency": "strong", "history_ms": TTL_MS // 2},
 }
 
 # The headers of a GET that must never change.
@@ -73,7 +75,9 @@ class Dataset:
 
     def write(self, tag: str) -> None:
         self.write_values(f"plain/{tag}")
-        self.write_siblings(tag)
+        self.write_siblings(f"plain/{tag}/siblings")
+        self.put(f"apart/{tag}", b"left")
+        self.put(f"apart/{tag}", b"right", f"ttl={TTL_MS}ms")
         for prefix in ("ttl", "ttl/nested", "lz4", "zstd", "quota"):
             self.put(f"{prefix}/{tag}", b"compressible " * 30)
         for user, city in [("ada", "Rome"), ("bob", "Oslo"), ("ada", "Oslo"), ("bob", "Rome")]:
@@ -83,6 +87,10 @@ class Dataset:
         self.write_strong_keys(f"strong/{tag}")
         self.write_large_values(tag)
         self.write_counters(f"counted/{tag}")
+        self.write_updates(f"plain/{tag}")
+        self.write_updates(f"logged/{tag}")
+        self.convert(f"converted/{tag}")
+        self.lock(f"strong/{tag}/lock")
 
     def write_values(self, prefix: str) -> None:
         headers = {"Content-Type": "text/csv", "Content-Language": "no", "Dunlin-Meta-Color": "red"}
@@ -101,13 +109,32 @@ class Dataset:
         for key in ("overwritten", "recreated"):
             self.put(f"{prefix}/{key}", b"second")
 
-    def write_siblings(self, tag: str) -> None:
-        key = f"plain/{tag}/siblings"
+    def write_siblings(self, key: str) -> None:
         seen = {"Dunlin-Context": self.put(key, b"replaced").headers["dunlin-context"]}
         for name in self.cluster.processes:
             self.cluster.send("PUT", f"/kv/{key}?timeout=30s&w=all", name.encode(), seen, name)
-        self.put(f"apart/{tag}", b"left")
-        self.put(f"apart/{tag}", b"right", f"ttl={TTL_MS}ms")
+
+    def write_updates(self, prefix: str) -> None:
+        """Makes the writes that a register decides, also for eventual keys."""
+        key = f"{prefix}/updated"
+        self.put(key, {"left": 3}, headers={"Content-Type": "application/json"})
+        merge = {"Content-Type": "application/merge-patch+json"}
+        self.cluster.send("PATCH", f"/kv/{key}?timeout=30s", {"name": "tea"}, merge)
+        for operation in ({"op": "increment", "field": "/left", "by": -1}, {"op": "touch", "ttl": f"{TTL_MS}ms"}):
+            self.cluster.send("POST", "/txn?timeout=30s", {"then": [{"key": key, **operation}]})
+        self.write_idempotently(f"{prefix}/removed")
+        self.delete(f"{prefix}/removed")
+
+    def convert(self, prefix: str) -> None:
+        """Makes a prefix with eventual keys strong."""
+        self.write_values(prefix)
+        self.write_siblings(f"{prefix}/siblings")
+        self.cluster.run(f"namespace set {prefix}/ --consistency strong")
+        self.put(f"{prefix}/overwritten", b"third")
+
+    def lock(self, key: str) -> None:
+        self.keys.add(key)
+        self.cluster.send("POST", "/locks/acquire?timeout=30s", {"key": key, "holder": "ada", "ttl": f"{TTL_MS}ms"})
 
     def write_strong_keys(self, prefix: str) -> None:
         self.write_values(prefix)
@@ -179,6 +206,16 @@ class Dataset:
     def namespaces(self) -> dict[str, Any]:
         listed = self.cluster.send("GET", "/admin/namespaces").json()["namespaces"]
         return {one["prefix"]: {name: value for name, value in one.items() if name != "used_bytes"} for one in listed}
+
+    def changes(self, query: str) -> tuple[list[dict[str, Any]], str]:
+        """Returns the selected changes under `logged/`, ordered by key and then by commit, and the next cursor."""
+        changes = []
+        while True:
+            page = self.cluster.send("GET", f"/changes?prefix=logged/&timeout=30s&{query}").json()
+            changes += page["changes"]
+            if not page["more"]:
+                return sorted(changes, key=itemgetter("key")), page["next"]
+            query = f"cursor={page['next']}"
 
     def answer(self, key: str, query: str = "") -> dict[str, Any]:
         """Returns what node a answers about a key. A large value has `runs`: pairs of a byte and its count."""

@@ -24,6 +24,7 @@ class Recording:
         self.expected: dict[str, Any] = {}
         self.answers: dict[str, dict[str, Any]] = {}
         self.is_encrypted = False
+        self.history_cursor = ""
 
     def init(self) -> None:
         """Forms an encrypted cluster from files. With two replicas, a hint can be the only copy of a write."""
@@ -68,6 +69,7 @@ class Recording:
         self.expected["tokens"] = self.dataset.create_credentials()
         cluster.wait_until_ready()
         self.dataset.write("sealed")
+        _, self.history_cursor = self.dataset.changes("")
         for name, weight in zip(NAMES, (2, 2, 3), strict=True):
             cluster.run(f"cluster weight {name} {weight}")
         self.apply_layout()
@@ -97,6 +99,11 @@ class Recording:
             "listed_tokens": cluster.send("GET", "/admin/tokens").json()["tokens"],
             "namespaces": list(self.dataset.namespaces().values()),
             "probes": self.dataset.probe_namespaces(),
+            "history": {
+                "changes": self.dataset.changes("")[0],
+                "cursor": self.history_cursor,
+                "changes_after_cursor": self.dataset.changes(f"cursor={self.history_cursor}")[0],
+            },
         }
         self.answers = {key: self.dataset.answer(key) for key in self.dataset.keys}
 
@@ -108,7 +115,6 @@ class Recording:
             dataset.put(key, b"outdated", "w=all")
         cluster.stop("c")
         cluster.wait_for_members()
-        # These writes leave no hints.
         for key in missed[::2]:
             dataset.put(key, b"missed by c", "w=1&sloppy=false")
         for key in missed[1::2]:
@@ -128,9 +134,10 @@ class Recording:
     def write_hints(self, prefix: str, name: str) -> None:
         for number in range(SPREAD):
             key = f"{prefix}/{number}"
-            self.cluster.send("PUT", f"/kv/{key}?timeout=30s&w={len(self.cluster.processes)}", key.encode(), name=name)
+            path = f"/kv/{key}?timeout=30s&sloppy=true&w={len(self.cluster.processes)}"
+            self.cluster.send("PUT", path, key.encode(), name=name)
             primaries = self.cluster.send("GET", f"/cluster/ring/{key}").json()["primaries"]
-            self.answers[key] = self.dataset.answer(key, "r=1")
+            self.answers[key] = self.dataset.answer(key, "r=1&sloppy=true")
             self.answers[key]["only_in_hints"] = not any(node["name"] in self.cluster.processes for node in primaries)
         wait_until(f"hints on {name}", lambda: self.cluster.metric(name, "dunlin_hints") > 0)
 

@@ -15,6 +15,16 @@ pub(super) struct Expected {
     pub(super) namespaces: Value,
     pub(super) probes: Vec<Probe>,
     pub(super) keys: Vec<Answer>,
+    /// Absent before release 0.4.0.
+    pub(super) history: Option<History>,
+}
+
+/// The changes under `logged/`, ordered by key and then by commit.
+#[derive(Deserialize)]
+pub(super) struct History {
+    pub(super) changes: Value,
+    pub(super) cursor: String,
+    pub(super) changes_after_cursor: Value,
 }
 
 #[derive(Deserialize)]

@@ -35,6 +35,8 @@ test_clusters! {
     joined_cluster_of_0_2_0_opens_whole: "0.2.0/joined",
     encrypted_cluster_of_0_3_0_opens_whole: "0.3.0/init",
     joined_cluster_of_0_3_0_opens_whole: "0.3.0/joined",
+    encrypted_cluster_of_0_4_0_opens_whole: "0.4.0/init",
+    joined_cluster_of_0_4_0_opens_whole: "0.4.0/joined",
 }
 
 #[test]
@@ -77,6 +79,9 @@ fn check_cluster(name: &str) {
     reads::check_listing_and_index(&cluster, expected);
     reads::check_credentials(&cluster, expected);
     reads::check_namespaces(&cluster, expected);
+    if let Some(history) = &expected.history {
+        reads::check_history(&cluster, history);
+    }
     writes::check_namespaces_apply(&cluster, expected);
     let written = writes::write_on_top(&cluster, &expected.keys);
     cluster.upgrade();

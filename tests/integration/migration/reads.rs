@@ -1,6 +1,6 @@
 //! Compares the answers of every node with the recorded ones.
 
-use super::expected::{Answer, Expected};
+use super::expected::{Answer, Expected, History};
 use super::recorded::Running;
 use crate::support::requests::{expect, keys, with_header};
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -89,6 +89,28 @@ pub(super) fn check_namespaces(cluster: &Running, expected: &Expected) {
     for node in cluster.nodes() {
         let found = cluster.get_json(node, "/admin/namespaces");
         assert_includes(&found["namespaces"], &expected.namespaces, "the namespaces");
+    }
+}
+
+pub(super) fn check_history(cluster: &Running, history: &History) {
+    for node in cluster.nodes() {
+        assert_includes(&changes(cluster, node, ""), &history.changes, "the history");
+        let resumed = changes(cluster, node, &format!("&cursor={}", history.cursor));
+        assert_includes(&resumed, &history.changes_after_cursor, "the history after the cursor");
+    }
+}
+
+fn changes(cluster: &Running, node: usize, query: &str) -> Value {
+    let mut changes = Vec::new();
+    let mut query = query.to_owned();
+    loop {
+        let page = cluster.get_json(node, &format!("/changes?prefix=logged/{query}"));
+        changes.extend_from_slice(page["changes"].as_array().unwrap());
+        if page["more"] == false {
+            changes.sort_by_key(|change| change["key"].to_string());
+            return changes.into();
+        }
+        query = format!("&cursor={}", page["next"].as_str().unwrap());
     }
 }
 
