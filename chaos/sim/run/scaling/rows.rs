@@ -46,7 +46,8 @@ fn single_keys(cluster: &mut Cluster, count: usize, report: &mut ScalingReport) 
     let cost = cluster.measure(4 * count, FAST, |node, number| get(node, name(number)));
     report.add("GET", Constant(5.0), cost);
     let cost = cluster.measure(count / 2, SLOW, |node, number| delete(node, name(number)));
-    report.add("DELETE", Constant(26.0), cost);
+    // A delete is a quorum read and a consensus step, so its limit is the sum of those of GET and strong PUT.
+    report.add("DELETE", Constant(55.0), cost);
     report.add("Counter increment", Constant(26.0), cluster.measure(count / 2, SLOW, increment));
     let cost = cluster.measure(count / 2, SLOW, |node, number| put(node, format!("strong/{number}")));
     report.add("Strong PUT", Constant(50.0), cost);
