@@ -58,10 +58,12 @@ impl Nodes {
         &self.first
     }
 
-    /// Returns the newest layout in the view of any running node.
+    /// Returns the newest layout in the view of any running node, or on any disk if no node is running.
     pub(crate) fn newest_layout(&self) -> Arc<Layout> {
         let newest = self.views().map(|(_, view)| view.layouts.newest()).max_by_key(|layout| layout.version);
-        Arc::clone(newest.unwrap_or(&self.first))
+        let saved = self.iter().flat_map(|node| node.metadata.layouts().versions().to_vec());
+        let newest = newest.cloned().or_else(|| saved.max_by_key(|layout| layout.version));
+        newest.unwrap_or_else(|| Arc::clone(&self.first))
     }
 
     /// Returns the index and view of each node that runs a control plane.
