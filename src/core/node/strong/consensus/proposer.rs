@@ -454,6 +454,10 @@ impl Proposer {
         // The first round of a ballot keeps the voters, because the adopted register may not have been chosen.
         if stamp.round > 1 {
             let view = self.io.view();
+            // Since the last round, a node may have lost and regained the partition, and with it its voter id.
+            if next.layout < view.layouts.newest().version {
+                self.responders.clear();
+            }
             let voters = next_voters(&next, &view, self.partition, &self.responders);
             next.voters_chosen = voters.is_none();
             next.layout = next.layout.max(view.layouts.newest().version);
