@@ -486,6 +486,9 @@ impl Proposer {
                 self.has_lost_revision = true;
             }
         }
+        // Preparing and loading can outlast an update, which must not supersede the writes that follow its timeout.
+        let now = self.io.now().time;
+        batch.retain(|proposal| proposal.deadline > now || !matches!(proposal.step, Step::Update(_)));
         batch
     }
 
