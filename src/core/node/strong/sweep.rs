@@ -111,7 +111,9 @@ impl Sweep {
         let blank = RegisterVote::default();
         for partition in cx.owned_partitions().into_iter().filter(|partition| may_vote(cx, store, *partition)) {
             let vote = store.get(partition).map_or(&blank, |replica| &replica.table().vote);
-            if needs_voter_change(cx, store, partition, vote) {
+            // The first votes of a new cluster are not durable yet, and its owners would all propose to add themselves.
+            let pending = store.get(partition).map_or(&blank, |replica| replica.pending_vote());
+            if needs_voter_change(cx, store, partition, pending) {
                 found
                     .insert(Subject::Voters(partition), (Duration::ZERO, Job::Step(partition, Box::new(Step::Enroll))));
             }
