@@ -67,7 +67,7 @@ pub(crate) struct LocalStore {
     space: DiskSpace,
     /// Set from the discovery of corruption until the actor has been rotated. No dots are allocated meanwhile.
     awaits_rotation: bool,
-    /// Whether the store was created for a new cluster, by this process.
+    /// Whether the store was created for a new cluster, and has no records yet.
     is_genesis: bool,
 }
 
@@ -83,7 +83,8 @@ impl LocalStore {
             restore_check: RestoreCheck::new(recovered),
             space: DiskSpace::default(),
             awaits_rotation: false,
-            is_genesis: recovered.outcome == OpenOutcome::New
+            // A node can restart before it has cast its first votes.
+            is_genesis: matches!(recovered.outcome, OpenOutcome::New | OpenOutcome::SameActor)
                 && recovered.complete_by_default
                 && recovered.tables.is_empty(),
         }
