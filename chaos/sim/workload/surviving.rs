@@ -63,10 +63,11 @@ impl SurvivingStates {
         let has_effect = |state: &Outline| match oracle.write(id).kind {
             WriteKind::Put => lineage.dots.get(&id).is_some_and(|dot| covers(&state.context, *dot)),
             // Responses do not reveal the dot of a delete.
-            WriteKind::Delete => lineage
-                .superseded
-                .iter()
-                .any(|(by, deleted)| *by == id && eventual(&deleted.context).dots().all(|dot| supersedes(state, dot))),
+            WriteKind::Delete => lineage.superseded.iter().any(|(by, deleted)| {
+                // Revisions are too many to list, so only those of live versions are compared.
+                let has_victim = state.versions.iter().any(|version| covers(&deleted.context, version.dot));
+                *by == id && !has_victim && eventual(&deleted.context).dots().all(|dot| supersedes(state, dot))
+            }),
         };
         if self.objects.iter().any(has_effect) {
             Remains::OnReplica
