@@ -10,5 +10,6 @@ mod transport;
 mod versions;
 
 pub(crate) use cluster::World;
+pub(crate) use network::MAX_REPLAY_DELAY;
 pub(crate) use transport::Traffic;
 pub(crate) use versions::operate_upgrade;

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The maximum delay of a replayed message. It is long enough to span crashes, disk losses and restarts.
-const MAX_REPLAY_DELAY: Duration = Duration::from_secs(60);
+pub(crate) const MAX_REPLAY_DELAY: Duration = Duration::from_secs(60);
 
 /// The maximum time for which a slow link holds back all messages.
 const MAX_LINK_STALL: Duration = Duration::from_secs(5);

@@ -4,6 +4,7 @@ use crate::checkers::Property;
 use crate::run::script::{run_script, wait_for};
 use crate::run::simulation::{CHECK_INTERVAL, Simulation};
 use crate::workload::{ClusterIo, FIRST_GROUP, NodeIo, TABLE_PREFIX, draw_key, overwrite};
+use crate::world::MAX_REPLAY_DELAY;
 use dunlin_core::listing::{ListDetail, ListingError, ListingMode, Pager};
 use dunlin_core::replication::{Options, Quorum};
 use dunlin_model::base::{Key, KeyPrefix, NodeId, WallTime};
@@ -43,38 +44,38 @@ pub(super) fn change_schema(simulation: &mut Simulation, schema: KeySchema) -> O
         }
         Ok(keys)
     })?;
+    let mut is_in_doubt = false;
     for attempt in 0..MAX_ATTEMPTS {
-        run_script(simulation, "emptying the prefix", async move |cluster| {
-            for key in &keys {
-                cluster.until_success(async |node| overwrite(&node, key, None).await).await;
-            }
-            Ok(())
-        })?;
+        delete(simulation, keys)?;
         let is_frozen = SchemaChange::is_freezing;
         let freeze = |layout: &Layout| begin(layout, schema, policies.clone());
         let mut is_written = false;
         if attempt == 0 {
             propose(simulation, is_frozen, freeze);
-            is_written = try_put(simulation, &before)?;
+            is_written = try_put(simulation, &before, &mut is_in_doubt)?;
         }
         change_layout(simulation, is_frozen, freeze)?;
-        keys = run_script(simulation, "listing the frozen prefix", async |cluster| {
-            Ok(cluster.until_success(list_everywhere).await)
-        })?;
+        keys = list(simulation)?;
         if keys.is_empty() {
-            is_written |= try_put(simulation, &before)?;
+            is_written |= try_put(simulation, &before, &mut is_in_doubt)?;
             let apply = |layout: &Layout| SchemaChange::apply(layout, REVISION_FLOOR);
             simulation.world.watchers.on_schema_change();
             change_layout(simulation, |layout| !is_frozen(layout), apply)?;
             simulation.world.watchers.on_schema_change();
             expect_settings(simulation, &settings, Outcome::Applied);
             if KeySchema::own(&before, &KeyPrefix::new(TABLE_PREFIX)).partition_segments != schema.partition_segments {
-                is_written |= try_put(simulation, &before)?;
+                is_written |= try_put(simulation, &before, &mut is_in_doubt)?;
             }
             if is_written {
                 simulation.world.cx.fail(Property::Durability, "the switch hides an acknowledged write".into());
             }
             simulation.world.cx.count("ranges: switch completed");
+            // A put with an unknown outcome may arrive after the switch, and the next stage expects an empty table.
+            if is_in_doubt {
+                simulation.run_for(MAX_REPLAY_DELAY);
+                let late = list(simulation)?;
+                delete(simulation, late)?;
+            }
             return Some(());
         }
         change_layout(simulation, |layout| !is_frozen(layout), SchemaChange::cancel)?;
@@ -83,6 +84,19 @@ pub(super) fn change_schema(simulation: &mut Simulation, schema: KeySchema) -> O
     }
     simulation.world.cx.fail(Property::NoResurrection, format!("the deleted keys {keys:?} prevent the switch"));
     None
+}
+
+fn list(simulation: &mut Simulation) -> Option<Vec<Key>> {
+    run_script(simulation, "listing the prefix", async |cluster| Ok(cluster.until_success(list_everywhere).await))
+}
+
+fn delete(simulation: &mut Simulation, keys: Vec<Key>) -> Option<()> {
+    run_script(simulation, "emptying the prefix", async move |cluster| {
+        for key in &keys {
+            cluster.until_success(async |node| overwrite(&node, key, None).await).await;
+        }
+        Ok(())
+    })
 }
 
 /// Freezes the table. In every other layout, it is the second prefix of the change.
@@ -118,18 +132,18 @@ fn placed_key(cluster: &ClusterIo, layout: &Layout) -> Key {
     layout.place(Key::new(draw_key(cluster, FIRST_GROUP)).expect("the key is short"))
 }
 
-/// Sends a put with the old placement and the weakest quorum. Returns whether it was acknowledged.
-fn try_put(simulation: &mut Simulation, layout: &Arc<Layout>) -> Option<bool> {
+/// Sends a put with the old placement and the weakest quorum. Returns whether it was acknowledged, and sets
+/// `is_in_doubt` if its outcome is unknown.
+fn try_put(simulation: &mut Simulation, layout: &Arc<Layout>, is_in_doubt: &mut bool) -> Option<bool> {
     let layout = Arc::clone(layout);
-    run_script(simulation, "racing with the switch", async move |cluster| {
+    let result = run_script(simulation, "racing with the switch", async move |cluster| {
         cluster.think().await;
         let node = cluster.until_success(async |node| Ok(node)).await;
         let options = Options { w: Quorum::Count(1), ..Options::default() };
-        Ok(node
-            .write(&placed_key(&cluster, &layout), Some("racing".into()), Some(DotSet::EMPTY), options)
-            .await
-            .is_ok())
-    })
+        Ok(node.write(&placed_key(&cluster, &layout), Some("racing".into()), Some(DotSet::EMPTY), options).await)
+    })?;
+    *is_in_doubt |= matches!(&result, Err(ListingError::Failed(failure)) if !failure.nothing_written());
+    Some(result.is_ok())
 }
 
 async fn list_everywhere(node: NodeIo) -> Result<Vec<Key>, ListingError> {
