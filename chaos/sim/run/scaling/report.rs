@@ -30,8 +30,8 @@ pub struct ScalingReport {
 #[derive(Debug, Clone, PartialEq)]
 struct Row {
     name: &'static str,
-    limit: Limit,
-    /// One cost for each cluster size.
+    /// One limit and one cost for each cluster size.
+    limits: Vec<Limit>,
     costs: Vec<Cost>,
 }
 
@@ -43,8 +43,11 @@ impl ScalingReport {
     /// Adds the cost for the next cluster size to a row.
     pub(super) fn add(&mut self, name: &'static str, limit: Limit, cost: Cost) {
         match self.rows.iter_mut().find(|row| row.name == name) {
-            Some(row) => row.costs.push(cost),
-            None => self.rows.push(Row { name, limit, costs: vec![cost] }),
+            Some(row) => {
+                row.limits.push(limit);
+                row.costs.push(cost);
+            }
+            None => self.rows.push(Row { name, limits: vec![limit], costs: vec![cost] }),
         }
     }
 
@@ -52,8 +55,8 @@ impl ScalingReport {
     pub fn exceeded_limits(&self) -> Vec<String> {
         let mut exceeded = Vec::new();
         let Some(first) = self.sizes.iter().position(|nodes| *nodes >= BASE_NODES) else { return exceeded };
-        for Row { name, limit, costs } in &self.rows {
-            for (&nodes, cost) in self.sizes.iter().zip(costs).skip(first) {
+        for Row { name, limits, costs } in &self.rows {
+            for ((&nodes, cost), limit) in self.sizes.iter().zip(costs).zip(limits).skip(first) {
                 let linear = MAX_GROWTH * nodes as f64 / self.sizes[first] as f64;
                 let (messages, count_growth, size_growth) = match *limit {
                     Limit::Constant(messages) => (messages, MAX_GROWTH, MAX_GROWTH),

@@ -105,7 +105,11 @@ fn join(nodes: usize, options: ScalingOptions, report: &mut ScalingReport) -> Re
     cluster.measure(options.requests, FAST, |node, number| put(node, name(number)));
     let (traffic, saved) = cluster.measure_join();
     // In a small cluster, most messages belong to the sessions of the partitions that move.
-    report.add("Join, per node", Linear(10.0 + f64::from(options.partitions / 64)), traffic);
+    let sessions = 10.0 + f64::from(options.partitions / 64);
+    // Each of those partitions also changes two voters, which takes about 40 messages.
+    let nodes = nodes as f64;
+    let voter_messages = 50.0 * 3.0 * f64::from(options.partitions) / nodes;
+    report.add("Join, per node", Linear(sessions + voter_messages / (nodes * nodes)), traffic);
     report.add("Join: metadata files written, per node", ConstantCount(50.0), saved);
     cluster.finish()
 }
