@@ -238,7 +238,8 @@ impl Request {
     /// Aborts an abandoned attempt once the `call` that opens it has ended. The coordinator's immediate abort goes to another
     /// proposer and can overtake that call, whose lock would then block other writers until they lose patience.
     fn abort_after(&self, mut call: Call, attempt: Attempt) {
-        let (io, timeout) = (self.io.clone(), self.timeout);
+        let io = self.io.clone();
+        let timeout = self.timeout;
         self.io.spawn(async move {
             if call.next().await.is_some() {
                 drop(Request::new(&io, timeout).record(attempt, RecordStep::Abort).await);
