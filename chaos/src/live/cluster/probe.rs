@@ -94,6 +94,12 @@ impl Probe {
         Ok(partitions.into_iter().map(summary).collect())
     }
 
+    /// Returns the partitions in which the node has pending writes, locks or transaction records.
+    pub(crate) async fn busy_registers(&self, node: usize) -> Result<Vec<u32>, String> {
+        let Partitions { partitions } = self.json(node, "/cluster/partitions").await?;
+        Ok(partitions.iter().filter(|status| status.register_entries > 0).map(|status| status.partition).collect())
+    }
+
     /// Returns the names of each partition's primaries.
     pub(crate) async fn ring(&self, node: usize) -> Result<BTreeMap<u32, Vec<String>>, String> {
         let ring: Ring = self.json(node, "/cluster/ring").await?;
