@@ -7,7 +7,7 @@ use super::progress::NodeProgress;
 use super::round_trips::RoundTrips;
 use super::runs::{ModeConflict, Removal, RunEffect, RunTracker};
 use super::slow_nodes::SlowNodes;
-use super::time_sync::{TimeSync, round_trip};
+use super::time_sync::TimeSync;
 use super::{
     ApplyError, LayoutEffect, LayoutEvent, LayoutInput, LayoutReplicator, LayoutState, PeerState, PolicyEffect,
     PolicyInput, PolicyReplicator, RunHistory, RunInput, TransferMode, View,
@@ -250,7 +250,7 @@ impl Control {
             detector,
             layouts,
             policies,
-            time_sync: TimeSync::new(runs.clock_lag_ms()),
+            time_sync: TimeSync::new(runs.current().boot_id, runs.clock_lag_ms()),
             round_trips: RoundTrips::default(),
             slow_nodes: SlowNodes::default(),
             progress: NodeProgress::new(shards),
@@ -357,8 +357,8 @@ impl Control {
     fn on_time_message(&mut self, now: Now, from: NodeId, message: TimeMessage, effects: &mut Vec<ControlEffect>) {
         self.slow_nodes.on_message(now.time, &self.view, from, message);
         if let TimeMessage::Response { sent_at, .. } = message
-            && let Some(sample) = round_trip(Time(sent_at), now.time)
-            && let Some(estimate) = self.round_trips.record(from, sample, self.view.round_trip(from))
+            && let Some(sent_at) = self.time_sync.request_time(sent_at, now.time)
+            && let Some(estimate) = self.round_trips.record(from, now.time.since(sent_at), self.view.round_trip(from))
         {
             let mut view = View::clone(&self.view);
             view.round_trips.insert(from, estimate);

@@ -34,6 +34,9 @@ const RESOLUTION_MS: u64 = 25;
 /// The clock measurements of one node.
 #[derive(Debug, Default)]
 pub(super) struct TimeSync {
+    /// Added to the time in each request. The monotonic clock starts again with each process, so a late response to an
+    /// earlier process could otherwise pass for a recent one.
+    boot_id: u64,
     samples: BTreeMap<NodeId, Sample>,
     rounds: TimeRounds,
     /// Whether the last round left out a peer that is up.
@@ -56,8 +59,8 @@ struct Sample {
 }
 
 impl TimeSync {
-    pub(super) fn new(saved_lag_ms: u64) -> Self {
-        Self { saved_lag_ms, ..Self::default() }
+    pub(super) fn new(boot_id: u64, saved_lag_ms: u64) -> Self {
+        Self { boot_id, saved_lag_ms, ..Self::default() }
     }
 
     /// Returns when the next round of requests is due.
@@ -85,7 +88,18 @@ impl TimeSync {
         }
         let peers = self.rounds.next(now, view.me, &up);
         self.has_skipped_peers = peers.len() < up.len();
-        Some((peers, TimeMessage::Request { sent_at: now.0 }))
+        Some((peers, self.request(now)))
+    }
+
+    fn request(&self, now: Time) -> TimeMessage {
+        TimeMessage::Request { sent_at: now.0.wrapping_add(self.boot_id) }
+    }
+
+    /// Returns when the request with this `sent_at` was sent, or `None` if its response is too late or is for an earlier
+    /// process.
+    pub(super) fn request_time(&self, sent_at: u64, now: Time) -> Option<Time> {
+        let time = Time(sent_at.wrapping_sub(self.boot_id));
+        (time <= now && now.since(time) <= MAX_ROUND_TRIP).then_some(time)
     }
 
     /// Handles a message, and returns the response if it is a request. `now` is the uncorrected time.
@@ -101,10 +115,10 @@ impl TimeSync {
                 let cluster = time.offset_ms.map(|offset_ms| wall_at(offset_ms, now.time));
                 return Some(TimeMessage::Response { sent_at, wall: now.wall, cluster });
             }
-            TimeMessage::Response { sent_at, wall, cluster } => (Time(sent_at), wall, cluster),
+            TimeMessage::Response { sent_at, wall, cluster } => (sent_at, wall, cluster),
             TimeMessage::Lag { .. } => return None,
         };
-        if round_trip(sent_at, now.time).is_some() {
+        if let Some(sent_at) = self.request_time(sent_at, now.time) {
             // The peer read its clock at some point of the round trip. Assuming the point that implies the least skew
             // keeps a slow response from looking like a wrong clock.
             let expected = offset_of(time.correct(now).wall, now.time);
@@ -167,11 +181,6 @@ impl TimeSync {
     }
 }
 
-/// Returns the round-trip time of a request, or `None` if its response is too late or is for an earlier process.
-pub(super) fn round_trip(sent_at: Time, now: Time) -> Option<Duration> {
-    Some(now.since(sent_at)).filter(|elapsed| sent_at <= now && *elapsed <= MAX_ROUND_TRIP)
-}
-
 fn differs_noticeably(old: &ClusterTime, new: &ClusterTime) -> bool {
     let numbers = |time: &ClusterTime| time.offset_ms.iter().chain(time.skews_ms.values()).copied().collect::<Vec<_>>();
     (old.is_measuring, old.confirmed_until) != (new.is_measuring, new.confirmed_until)
@@ -224,7 +233,7 @@ mod tests {
 
         /// Lets host `at` measure `peer`, with a response that takes `delay`.
         fn measure(&mut self, at: usize, peer: usize, delay: Duration) {
-            let request = TimeMessage::Request { sent_at: self.now(at).time.0 };
+            let request = self.hosts[at].sync.request(self.now(at).time);
             let (now, host) = (self.now(peer), &mut self.hosts[peer]);
             let response = host.sync.on_message(now, &host.time, NodeId(at as u64), request).unwrap();
             self.elapsed = self.elapsed + delay;
@@ -372,6 +381,20 @@ mod tests {
             cluster.hosts[0] = Host::start(skew, cluster.elapsed);
             cluster.round();
             assert_eq!(cluster.errors(), [0, 0]);
+        }
+    }
+
+    #[test]
+    fn response_to_an_earlier_process_with_the_same_uptime_is_ignored() {
+        let now = Now { time: Time(500_000), wall: WallTime(EPOCH_MS) };
+        let time = ClusterTime::default();
+        let boot_id = u64::MAX - 1;
+        for (requester, samples) in [(boot_id, 1), (boot_id >> 1, 0)] {
+            let request = TimeSync::new(requester, 0).request(now.time);
+            let response = TimeSync::default().on_message(now, &time, NodeId(0), request).unwrap();
+            let mut sync = TimeSync::new(boot_id, 0);
+            sync.on_message(now, &time, NodeId(1), response);
+            assert_eq!(sync.samples.len(), samples);
         }
     }
 

@@ -66,7 +66,7 @@ impl RunHistory {
         self.clock_lag_ms = lag_ms;
     }
 
-    pub(super) fn current(&self) -> Run {
+    pub(crate) fn current(&self) -> Run {
         self.current
     }
 
