@@ -366,8 +366,8 @@ impl Cluster {
     /// has, starts again until [`RetryPolicy::retry_for`] has passed, and then fails with status 412. The new value has
     /// the latest expiry of the siblings, and the content type, metadata and stored headers of the newest.
     ///
-    /// The change is applied at most once: its write is repeated only with an idempotency key. While nodes fail, racing
-    /// updates of an eventual key can become siblings. Fails with the code `siblings` if those exceed one response.
+    /// The change is applied at most once: its write is repeated only with an idempotency key. Fails with the code
+    /// `siblings` if the key's siblings exceed one response.
     pub async fn update<V: Into<Bytes>>(
         &self,
         key: &[u8],

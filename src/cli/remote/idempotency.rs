@@ -1,10 +1,10 @@
 //! The `--idempotency-key` option.
 
-/// The option of the commands that write one strong key.
+/// The option of the commands that write one key.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct IdempotencyArgs {
-    /// Unique name of this write of a strong key. The write is repeated if a node fails, and applies only once, even if
-    /// the command runs again within ten minutes
+    /// Unique name of this write. The write is repeated if a node fails, and applies only once, even if the command
+    /// runs again within ten minutes. Not for convergent counters
     #[arg(long, value_name = "NAME")]
     idempotency_key: Option<String>,
 }

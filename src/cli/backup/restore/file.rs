@@ -68,7 +68,7 @@ impl BackupFile {
             }
         }
         if prefix.is_some() && backup.keys == 0 {
-            return Err(io::Error::other("the backup has no keys with this prefix, so nothing was restored"));
+            return Err(io::Error::other("the backup has no keys with this prefix"));
         }
         Ok((backup, manifest))
     }

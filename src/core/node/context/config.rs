@@ -59,7 +59,7 @@ pub struct NodeConfig {
     pub change_log_bytes: usize,
     /// Maximum number of scheduled expiries per shard, at about 25 bytes each. The latest ones are left to a sweep.
     pub max_scheduled_expiries: usize,
-    /// When the store acknowledges appends. A node with [`Durability::Os`] does not vote on strong keys.
+    /// When the store acknowledges appends.
     pub durability: Durability,
 }
 
