@@ -78,6 +78,13 @@ def test_strong_django_cache_repeats_its_writes(lossy: str, key: str) -> None:
 
 
 @pytest.mark.parametrize("namespace", ["strong", "eventual"])
+def test_django_increments_once_after_a_lost_response(db: Any, lossy: str, key: str, namespace: str) -> None:
+    cache = DunlinCache(lossy, {"OPTIONS": {"prefix": f"{namespace}/{key}/"}})
+    db.put(cache._stored_key("k", None), "5")
+    assert [cache.incr("k"), cache.incr("k"), cache.get("k")] == [6, 7, 7]
+
+
+@pytest.mark.parametrize("namespace", ["strong", "eventual"])
 @pytest.mark.parametrize("write", ["set", "add", "set_many", "large"])
 def test_late_write_of_django_does_not_undo_a_delete(cluster: Cluster, key: str, namespace: str, write: str) -> None:
     delayed: list[Call] = []

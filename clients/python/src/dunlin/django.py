@@ -185,7 +185,8 @@ class DunlinCache(BaseCache):
     def incr(self, key: Any, delta: int = 1, version: int | None = None) -> int:
         stored_key = self._stored_key(key, version)
         try:
-            if _is_int64(delta):
+            # An eventual key refuses the transaction, which leaves the outcome unknown if an earlier attempt was lost.
+            if _is_int64(delta) and self._db._operations.nodes.strong_keys.predict(stored_key.encode()):
                 # A full namespace accepts an update that does not grow the value.
                 with suppress(errors.NotStrong, errors.NotIncrementable, errors.QuotaExceeded):
                     return self._increment_on_server(stored_key, delta)
