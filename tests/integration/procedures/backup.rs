@@ -111,6 +111,7 @@ fn restore_to_a_time_changes_only_the_differences_and_can_be_undone() {
     send(&node, Request::raw(Method::DELETE, "/admin/namespaces/app/s/"));
     send(&node, with_header(Request::put(b"app/s/large", "eventual"), "if-none-match", "*"));
     fails(&restore(&good_time, "--yes"), "nothing was changed, because namespace");
+    fails(&restore(&good_time, "--yes"), &format!("and repeat the command with --at {good_time}"));
     fails(&["backup", "--follow", "--to", &directory, "--prefix", "other/", "--url", &url], "a backup of the prefix");
 }
 

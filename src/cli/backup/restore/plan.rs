@@ -194,10 +194,13 @@ impl Planner<'_> {
     }
 
     fn check_not_retyped(&self, key: &[u8]) -> Result<()> {
-        if let Some(prefix) = self.comparison.retyped.iter().find(|prefix| key.starts_with(prefix.as_bytes())) {
+        if let Some(prefix) = self.comparison.retyped.iter().find(|prefix| key.starts_with(prefix.as_bytes()))
+            && let Some(times) = self.comparison.source.times
+        {
             bail!(
                 "nothing was changed, because namespace {prefix:?} had another consistency, type or partition key. Delete its \
-                 keys with `dunlin delete --prefix`, and repeat the command with the --at shown above"
+                 keys with `dunlin delete --prefix`, and repeat the command with --at {}",
+                times.restore_point
             );
         }
         Ok(())
