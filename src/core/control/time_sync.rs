@@ -11,6 +11,7 @@ use crate::replication::TimeMessage;
 use dunlin_model::base::{NodeId, Now, Time};
 use std::collections::BTreeMap;
 use std::time::Duration;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// Time between two rounds of measurements.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -34,9 +35,9 @@ const RESOLUTION_MS: u64 = 25;
 /// The clock measurements of one node.
 #[derive(Debug, Default)]
 pub(super) struct TimeSync {
-    /// Added to the time in each request. The monotonic clock starts again with each process, so a late response to an
-    /// earlier process could otherwise pass for a recent one.
-    boot_id: u64,
+    /// The hash of the boot id, which is added to the time in each request. The monotonic clock starts again with each
+    /// process, so a late response to an earlier process could otherwise pass for a recent one.
+    time_shift: u64,
     samples: BTreeMap<NodeId, Sample>,
     rounds: TimeRounds,
     /// Whether the last round left out a peer that is up.
@@ -60,7 +61,7 @@ struct Sample {
 
 impl TimeSync {
     pub(super) fn new(boot_id: u64, saved_lag_ms: u64) -> Self {
-        Self { boot_id, saved_lag_ms, ..Self::default() }
+        Self { time_shift: xxh3_64(&boot_id.to_le_bytes()), saved_lag_ms, ..Self::default() }
     }
 
     /// Returns when the next round of requests is due.
@@ -92,13 +93,13 @@ impl TimeSync {
     }
 
     fn request(&self, now: Time) -> TimeMessage {
-        TimeMessage::Request { sent_at: now.0.wrapping_add(self.boot_id) }
+        TimeMessage::Request { sent_at: now.0.wrapping_add(self.time_shift) }
     }
 
     /// Returns when the request with this `sent_at` was sent, or `None` if its response is too late or is for an earlier
     /// process.
     pub(super) fn request_time(&self, sent_at: u64, now: Time) -> Option<Time> {
-        let time = Time(sent_at.wrapping_sub(self.boot_id));
+        let time = Time(sent_at.wrapping_sub(self.time_shift));
         (time <= now && now.since(time) <= MAX_ROUND_TRIP).then_some(time)
     }
 
@@ -388,8 +389,8 @@ mod tests {
     fn response_to_an_earlier_process_with_the_same_uptime_is_ignored() {
         let now = Now { time: Time(500_000), wall: WallTime(EPOCH_MS) };
         let time = ClusterTime::default();
-        let boot_id = u64::MAX - 1;
-        for (requester, samples) in [(boot_id, 1), (boot_id >> 1, 0)] {
+        let boot_id = 2;
+        for (requester, samples) in [(boot_id, 1), (boot_id - 1, 0)] {
             let request = TimeSync::new(requester, 0).request(now.time);
             let response = TimeSync::default().on_message(now, &time, NodeId(0), request).unwrap();
             let mut sync = TimeSync::new(boot_id, 0);

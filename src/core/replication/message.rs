@@ -229,7 +229,7 @@ pub enum ReportMessage {
 pub enum TimeMessage {
     /// Requests the receiver's clock readings.
     Request {
-        /// The sender's monotonic time in microseconds plus its boot id, with wrapping. The receiver only returns it.
+        /// The sender's monotonic time in microseconds plus a constant of its process. The receiver only returns it.
         sent_at: u64,
     },
     /// The response to [`TimeMessage::Request`].
