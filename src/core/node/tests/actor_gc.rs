@@ -398,8 +398,9 @@ fn backup_from_before_gc_removes_no_data() {
     let mut scene = Scene::of(3);
     let [a, b, c] = scene.primaries();
     let first = written(scene.run(a, put("k", "1")));
-    scene.command(c, put("k", "2").with_context(&first.context));
+    scene.command(c, put("k", "2").with_context(&first.context).unread());
     scene.settle_without(&[a, b]);
+    assert_ne!(scene.report(c).data_hash, scene.report(a).data_hash, "only the backup will have the write");
     let backup = scene.log(c);
     scene.wipe(c);
     scene.anti_entropy();
@@ -474,8 +475,9 @@ fn restore_check_survives_a_restart() {
     let mut scene = Scene::of(3);
     let [a, b, c] = scene.primaries();
     let first = written(scene.run(a, put("k", "1")));
-    scene.command(c, put("k", "2").with_context(&first.context));
+    scene.command(c, put("k", "2").with_context(&first.context).unread());
     scene.settle_without(&[a, b]);
+    assert_ne!(scene.report(c).data_hash, scene.report(a).data_hash, "only the backup will have the write");
     let backup = scene.log(c);
     scene.wipe(c);
     scene.anti_entropy();
