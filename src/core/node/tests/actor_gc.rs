@@ -511,7 +511,7 @@ fn restored_replica_refuses_writes_until_it_has_compared_clocks() {
     [a, b].into_iter().for_each(|node| scene.set_layouts(node, LiveLayouts::single(Arc::clone(&before))));
     // Otherwise they would forward the write to the third node, which may be complete.
     [a, b].into_iter().for_each(|node| scene.down(node, c));
-    let early = scene.command(a, put("k", "2").with_context(&first.context));
+    let early = scene.command(a, put("k", "2").with_context(&first.context).unread());
     scene.settle_without(&[c]);
     scene.wait(60_000);
     assert!(matches!(scene.outcome(early), Some(Outcome::Failed(_))));

@@ -31,6 +31,25 @@ fn synchronize_without(scene: &mut Scene, dead: &[NodeId]) {
     }
 }
 
+/// Runs `nodes` for five rounds of anti-entropy, in which all their pulls are lost.
+fn run_without_repair(scene: &mut Scene, nodes: &[NodeId]) {
+    for step in 0..100 {
+        if step % 20 == 0 {
+            scene.start_round();
+        }
+        scene.wait(100);
+        for from in nodes {
+            scene.flush(*from);
+            let packets: Vec<_> = nodes.iter().flat_map(|to| scene.lose(*from, *to)).collect();
+            for packet in packets {
+                if !matches!(packet.message, Message::AntiEntropy(AntiEntropyMessage::Pull(_))) {
+                    scene.deliver_packet(packet);
+                }
+            }
+        }
+    }
+}
+
 /// No node gains or leaves the partition, but the write's quorum of three out of five becomes one copy out of three.
 #[test]
 fn survivor_hands_over_the_writes_that_it_shared_with_dead_owners() {
@@ -42,8 +61,10 @@ fn survivor_hands_over_the_writes_that_it_shared_with_dead_owners() {
 
     let after = Arc::new(scene.next_layout(&scene.first_layout(), &[a, b, c]).declaring_dead(dead).unwrap());
     start_change(&mut scene, &after);
+    // The change also waits for the new voters, which would hide a missing handover.
+    run_without_repair(&mut scene, &[a, b, c]);
     assert_eq!([b, c].map(|node| scene.report(node).keys), [0, 0]);
-    assert_eq!(scene.bootstrapped(a), [1]);
+    assert_eq!([a, b].map(|node| scene.bootstrapped(node)), [vec![1], vec![1, 2]]);
     synchronize_without(&mut scene, &dead);
     for node in [a, b, c] {
         assert_eq!(scene.bootstrapped(node), [1, 2]);

@@ -322,11 +322,9 @@ fn new_owner_needs_only_one_full_sync() {
 /// A regained replica with old keys does not have an exact clock, so the missing dots are not enough.
 #[test]
 fn regained_replica_needs_a_full_sync_with_each_source() {
-    let mut change = Move::new();
+    let mut change = Move::without_hints();
     let ([old, new], node) = (change.kept, change.from);
-    change.scene.run(old, put("k", "old"));
-    change.scene.command(new, put("k", "new"));
-    change.scene.settle_without(&[old]);
+    overwrite_without(&mut change.scene, old, new);
     let again = Arc::new(change.scene.next_layout(&change.after, &[old, new, node]));
     change.scene.set_layouts(node, LiveLayouts::single(Arc::clone(&change.after)));
     change.scene.flush_one(node);
