@@ -40,8 +40,8 @@ use dunlin_model::base::{Key, NodeId};
 use dunlin_model::causal::{Actor, Dot, DotSet, Filled, bytes_of_all, is_deleted};
 use dunlin_model::ring::{Layout, PartitionId};
 use dunlin_store::{
-    Body, DiskSpace, OpenOutcome, PartitionTable, PreviousEntry, Record, RecordLocation, RecordOwner, Recovered,
-    Relocation, Sequence,
+    Body, DiskSpace, PartitionTable, PreviousEntry, Record, RecordLocation, RecordOwner, Recovered, Relocation,
+    Sequence,
 };
 use hash_range::FullSyncRanges;
 use loads::Loads;
@@ -67,8 +67,8 @@ pub(crate) struct LocalStore {
     space: DiskSpace,
     /// Set from the discovery of corruption until the actor has been rotated. No dots are allocated meanwhile.
     awaits_rotation: bool,
-    /// Whether the store was created for a new cluster, and has no records yet.
-    is_genesis: bool,
+    /// For a store that was created with its cluster and has lost no records, the partitions that had any at startup.
+    used_since_genesis: Option<BTreeSet<PartitionId>>,
 }
 
 impl LocalStore {
@@ -83,10 +83,7 @@ impl LocalStore {
             restore_check: RestoreCheck::new(recovered),
             space: DiskSpace::default(),
             awaits_rotation: false,
-            // A node can restart before it has cast its first votes.
-            is_genesis: matches!(recovered.outcome, OpenOutcome::New | OpenOutcome::SameActor)
-                && recovered.complete_by_default
-                && recovered.tables.is_empty(),
+            used_since_genesis: recovered.complete_by_default.then(|| recovered.tables.keys().copied().collect()),
         }
     }
 
@@ -115,9 +112,9 @@ impl LocalStore {
         self.replicas.take_changed()
     }
 
-    /// Returns whether no earlier store of this node can have voted. Only the first call can return true.
-    pub(crate) fn take_genesis(&mut self) -> bool {
-        std::mem::take(&mut self.is_genesis)
+    /// Returns the only partitions in which this node can have voted, if the store can tell. Later calls return `None`.
+    pub(crate) fn take_used_since_genesis(&mut self) -> Option<BTreeSet<PartitionId>> {
+        self.used_since_genesis.take()
     }
 
     /// Returns whether a partition without state counts as complete.

@@ -12,6 +12,7 @@ mod corruption;
 mod disk_loss;
 mod expiry;
 mod failover;
+mod first_votes;
 mod forced_recovery;
 mod handoff;
 mod history;

@@ -29,13 +29,15 @@ pub(crate) fn may_vote(cx: &Context, store: &LocalStore, partition: PartitionId)
 /// Gives the partitions of a new cluster their registers, so that no owner must be up to create them (generation rule).
 pub(crate) fn cast_first_votes(cx: &mut Context, store: &mut LocalStore) {
     // A node that its peers refuse must leave its directory as it was.
-    if cx.view.store_check == StoreCheck::Pending || !store.take_genesis() {
+    if cx.view.store_check == StoreCheck::Pending {
         return;
     }
+    let Some(used) = store.take_used_since_genesis() else { return };
     let layout = Arc::clone(cx.view.layouts.newest());
     let is_usable = matches!(cx.view.store_check, StoreCheck::Confirmed | StoreCheck::Unconfirmed);
     if is_usable && layout.version == 1 && layout.decides_conditions() {
-        for partition in cx.owned_partitions() {
+        // A crash can leave any number of the first votes on disk.
+        for partition in cx.owned_partitions().into_iter().filter(|partition| !used.contains(partition)) {
             store.append(cx, partition, Body::Vote(RegisterVote::first(layout.primaries(partition))), Completion::None);
         }
     }

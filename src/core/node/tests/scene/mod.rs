@@ -253,6 +253,12 @@ impl Scene {
         self.restart_with(id, None);
     }
 
+    /// Like [`Scene::restart`], with `log` as the records on the node's disk.
+    pub(super) fn restart_from(&mut self, id: NodeId, log: Vec<Record>) {
+        self.test_node(id).log = log;
+        self.restart(id);
+    }
+
     /// Like [`Scene::restart`], with `shards` shards, the appends in flight and the result of [`Node::stop`].
     pub(super) fn stop_and_restart(&mut self, id: NodeId, shards: usize) {
         self.shards.insert(id, shards);
