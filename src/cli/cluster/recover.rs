@@ -13,6 +13,7 @@ A forced recovery rebuilds the state of all strong keys from the disks that rema
   - Acknowledged writes that were only on the lost disks, or that are newer than a restored backup, are lost.
   - A transaction can be left partially applied.
   - A write whose outcome was unknown can take effect.
+  - The history of changes is discarded wherever most replicas were lost or restored.
 
 Strong keys and conditional writes are unavailable until it completes. Eventual keys lose nothing.";
 

@@ -7,11 +7,11 @@ use crate::control::{LiveLayouts, View};
 use crate::node::Input;
 use crate::replication::{
     Command, Failure, HistoryKeys, HistoryPage, HistoryQuery, HistoryStart, Operation, Outcome, RecordStep, Step,
-    StrongOperation, StrongOutcome,
+    StrongOperation, StrongOutcome, TransactionError,
 };
 use dunlin_model::base::{KeyPrefix, NodeId, WallTime};
 use dunlin_model::policy::{Policies, PolicyEdit};
-use dunlin_model::register::{Attempt, KeyChange};
+use dunlin_model::register::{Attempt, KeyChange, revision_at};
 use dunlin_model::ring::{Layout, PartitionKeys, PartitionRule};
 use std::sync::Arc;
 
@@ -51,12 +51,17 @@ fn write(scene: &mut Scene, at: NodeId, key: &'static str, cut_off: &[NodeId]) {
 }
 
 fn read(scene: &mut Scene, at: NodeId, start: HistoryStart, cut_off: &[NodeId]) -> HistoryPage {
+    try_read(scene, at, start, cut_off).unwrap()
+}
+
+fn try_read(scene: &mut Scene, at: NodeId, start: HistoryStart, cut_off: &[NodeId]) -> Result<HistoryPage, Failure> {
     let query = HistoryQuery { keys: HistoryKeys::Prefix("s/".into()), start, limit: 10, only: None };
     let request = scene.strong_command(at, StrongOperation::ReadHistory(query.into()));
     // A round whose messages were lost must time out first.
     run_for(scene, 1_900, cut_off);
     match scene.outcome(request) {
-        Some(Outcome::Strong(StrongOutcome::History(page))) => *page,
+        Some(Outcome::Strong(StrongOutcome::History(page))) => Ok(*page),
+        Some(Outcome::Failed(failure)) => Err(failure),
         other => panic!("{other:?}"),
     }
 }
@@ -122,4 +127,30 @@ fn node_that_has_lost_its_policies_does_not_report_a_cursor_as_expired() {
     let request = scene.strong_command(a, StrongOperation::ReadHistory(query.into()));
     run_for(&mut scene, 100, &[]);
     assert_eq!(scene.outcome(request), Some(Outcome::Failed(Failure::NotReady)));
+}
+
+#[test]
+fn reader_that_starts_before_a_recovery_fails_only_if_changes_were_discarded() {
+    for has_lost_quorum in [false, true] {
+        let (mut scene, nodes @ [a, b, c]) = history_scene();
+        let before = HistoryStart::Time(scene.wall_clock());
+        write(&mut scene, a, "s/g/old", &[]);
+        if has_lost_quorum {
+            [b, c].into_iter().for_each(|node| scene.wipe(node));
+            nodes.into_iter().for_each(|node| set_view(&mut scene, node, &[]));
+            run_for(&mut scene, 10_000, &[]);
+            assert!(scene.is_complete(b) && scene.is_complete(c));
+        }
+        let after = HistoryStart::Time(scene.wall_clock());
+        let strong = Arc::clone(scene.view(a, &[]).layouts.newest());
+        let recovered = Arc::new(strong.with_forced_recovery(revision_at(scene.wall_clock())).unwrap());
+        start_generation(&mut scene, a, &strong, &recovered);
+        run_for(&mut scene, 3_000, &[]);
+        finish_generation(&mut scene, &recovered);
+        nodes.into_iter().for_each(|node| set_view(&mut scene, node, &[]));
+        write(&mut scene, a, "s/g/new", &[]);
+        assert_eq!(keys(&read(&mut scene, a, after, &[])), ["s/g/new"]);
+        let expected = if has_lost_quorum { Err(TransactionError::HistoryGone.into()) } else { Ok(2) };
+        assert_eq!(try_read(&mut scene, a, before, &[]).map(|page| page.changes.len()), expected);
+    }
 }

@@ -16,7 +16,7 @@ use crate::replication::{
     TransactionError,
 };
 use dunlin_model::base::KeyPrefix;
-use dunlin_model::register::HistoryLog;
+use dunlin_model::register::{HistoryLog, revision_at};
 use dunlin_model::ring::{History, PartitionId};
 use page::Page;
 use records::Records;
@@ -68,6 +68,8 @@ async fn read_page(request: &Request, history: History, query: &HistoryQuery) ->
         HistoryStart::Now => logs.values().map(|log| log.end()).collect(),
         HistoryStart::Oldest => records.first_positions(&logs, history.horizon(now)).await?,
         HistoryStart::Time(since) if *since < history.complete_from => return Err(GONE),
+        // A recovery has discarded the earlier changes (history-floor rule).
+        HistoryStart::Time(since) if logs.values().any(|log| revision_at(*since) < log.start(now)) => return Err(GONE),
         HistoryStart::Time(since) => {
             let starts = records.first_positions(&logs, history.horizon(now).max(*since)).await?;
             let may_lack = |(log, start): (&HistoryLog, &u64)| *start > log.start(now) && log.time() >= *since;
