@@ -127,7 +127,7 @@ impl Caller {
     pub fn authorize(&self, role: Role, prefix: &[u8]) -> Result<(), AccessDenied> {
         self.check_grants(role, prefix)?;
         if role != Role::Public && self.only_key().is_some() {
-            return Err(self.forbidden(role, " for a prefix, because the token is valid for only one key"));
+            return Err(self.forbidden(role, " for a prefix or a history, because the token is valid for only one key"));
         }
         Ok(())
     }
