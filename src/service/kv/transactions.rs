@@ -209,6 +209,7 @@ impl<'a> Transactions<'a> {
         }
         let timeout_ms = self.await_switch(&keys, self.timeout_ms()).await?;
         let mut writes: Vec<_> = transaction.operations().filter_map(stored_bytes).collect();
+        let stores_values = !writes.is_empty();
         let mut copying = transaction.copying_keys();
         // A history stores the whole value again.
         for key in transaction.touched_keys().into_iter().filter(|key| self.has_history(key)) {
@@ -220,6 +221,12 @@ impl<'a> Transactions<'a> {
             Ok(charges) => Ok(with_charges(charges, self.run(StrongOperation::Execute(transaction), timeout_ms)).await),
             Err(refusal @ QuotaError::Exceeded { .. }) => {
                 Ok(Box::pin(self.run_unless_growing(&transaction, timeout_ms, refusal)).await?)
+            }
+            Err(QuotaError::ExceededWithHistory { .. }) if !stores_values => {
+                for key in copying {
+                    Box::pin(self.service.quotas().check_room_for_touch(self.caller, key)).await?;
+                }
+                Ok(self.run(StrongOperation::Execute(transaction), timeout_ms).await)
             }
             Err(error) => Err(error.into()),
         }

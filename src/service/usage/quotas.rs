@@ -24,13 +24,16 @@ const FULL_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The approximate size of a change in a history without its key and values, in bytes.
 const CHANGE_OVERHEAD_BYTES: usize = 200;
 
+/// Touches can fill a history up to this multiple of the quota, so that locks and sessions survive a full namespace.
+const MAX_QUOTAS_WITH_TOUCHES: u64 = 2;
+
 /// Why a write was refused. Nothing was written.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum QuotaError {
     /// The namespace is full, or the write is larger than the whole quota.
     #[error(
         "the write exceeds the quota of {limit} bytes of the namespace {prefix:?}; delete keys or raise max_bytes. \
-         Unfinished uploads also count"
+         Unfinished uploads and histories also count"
     )]
     Exceeded {
         /// The prefix of the namespace.
@@ -164,18 +167,35 @@ impl Quotas {
 
     /// Fails if a namespace of `key` would be full even with `freed` bytes less.
     pub(crate) async fn check_room(&self, caller: &Caller, key: &Key, freed: u64) -> Result<(), QuotaError> {
-        let Some(exchange) = &self.exchange else { return Ok(()) };
+        let full = self.find_full(caller, key, |usage, limit| usage.saturating_sub(freed) >= limit).await?;
+        full.map_or(Ok(()), |(prefix, limit)| Err(QuotaError::Exceeded { prefix, limit }))
+    }
+
+    /// Fails if a namespace of `key` has no room for the change that a touch adds to its history.
+    pub(crate) async fn check_room_for_touch(&self, caller: &Caller, key: &Key) -> Result<(), QuotaError> {
+        let full = self.find_full(caller, key, |usage, limit| usage / MAX_QUOTAS_WITH_TOUCHES >= limit).await?;
+        full.map_or(Ok(()), |(prefix, limit)| Err(QuotaError::ExceededWithHistory { prefix, limit }))
+    }
+
+    /// Returns a namespace of `key` that refuses writes, and whose usage and quota satisfy `is_full`, with that quota.
+    async fn find_full(
+        &self,
+        caller: &Caller,
+        key: &Key,
+        is_full: impl Fn(u64, u64) -> bool,
+    ) -> Result<Option<(KeyPrefix, u64)>, QuotaError> {
+        let Some(exchange) = &self.exchange else { return Ok(None) };
         // A refusal then reports a new measurement.
         self.on_delete(key);
         for (prefix, limit) in self.bytes_by_quota(caller, &[(key, 0)]).into_keys() {
             let Ok(charge) = timeout(CHARGE_TIMEOUT, exchange.charge(&prefix, limit, 1)).await else {
                 return Err(QuotaError::Unmeasured(prefix.clone()));
             };
-            if charge.is_none() && exchange.known_usage(&prefix).saturating_sub(freed) >= limit {
-                return Err(QuotaError::Exceeded { prefix, limit });
+            if charge.is_none() && is_full(exchange.known_usage(&prefix), limit) {
+                return Ok(Some((prefix, limit)));
             }
         }
-        Ok(())
+        Ok(None)
     }
 
     /// Returns the keys whose writes this node has refused since the last call, each with the refusing namespace.

@@ -150,3 +150,42 @@ fn history_marks_large_values_and_counts_toward_the_quota() {
     expect_problem(507, "quota_exceeded", refused);
     expect(204, node.send(delete("s/same")));
 }
+
+#[test]
+fn lock_is_renewed_in_a_full_namespace_until_its_history_has_twice_the_quota() {
+    let (_cluster, node) = single_node(&[]);
+    expect(200, set(&node, "s/", &json!({"consistency": "strong", "history_ms": 3_600_000, "max_bytes": 100_000})));
+    let lock = json!({"key": "s/lock", "holder": "a", "ttl": "1h"});
+    expect(200, node.send(post("/locks/acquire", &lock)));
+    let write = || node.send(put("s/session", &"x".repeat(5_000)));
+    expect_problem(
+        507,
+        "quota_exceeded",
+        (0..20).map(|_| write()).find(|response| !response.status.is_success()).unwrap(),
+    );
+    expect(200, node.send(post("/locks/renew", &lock)));
+    let touch = || node.send(post("/txn", &json!({"then": [{"op": "touch", "key": "s/session", "ttl": "1h"}]})));
+    expect(200, touch());
+    expect_problem(507, "quota_exceeded", node.send(put("s/other", "x")));
+    expect(200, node.send(post("/locks/renew", &lock)));
+    expect_problem(
+        507,
+        "quota_exceeded",
+        (0..20).map(|_| touch()).find(|response| !response.status.is_success()).unwrap(),
+    );
+}
+
+#[test]
+fn token_for_one_key_cannot_read_its_earlier_values() {
+    let (_cluster, node) = single_node(&[]);
+    expect(200, set(&node, "s/", &json!({"consistency": "strong", "history_ms": 3_600_000})));
+    expect(201, node.send(put("s/doc", "draft")));
+    expect(204, node.send(put("s/doc", "final")));
+    for (scope, name, status) in [("key", "s/doc", 403), ("prefix", "s/", 200)] {
+        let created = node.send(post("/auth/scoped-tokens", &json!({scope: name, "role": "read", "ttl": "1h"})));
+        let created = expect(201, created).json().unwrap();
+        let token = created["token"].as_str().unwrap();
+        assert_eq!(value(node.send(get("s/doc").query("access_token", token))), "final");
+        expect(status, node.send(changes(&[("key", "s/doc"), ("access_token", token)])));
+    }
+}
