@@ -95,8 +95,8 @@ impl<'a> Restorer<'a> {
         self.access.forget_token();
         ensure!(
             summary.is_complete(),
-            "{summary}. The failed keys cannot hold their values from the backup. Everything else was restored. If they are \
-             counters in this cluster, restore the backup into a new cluster to read those values"
+            "{summary}. The failed keys cannot hold their values from the backup. Everything else was restored. To read \
+             the siblings of strong keys or the values that counters have refused, restore the backup into a new cluster"
         );
         Ok((counts, summary))
     }
