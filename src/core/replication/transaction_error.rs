@@ -87,7 +87,7 @@ pub enum TransactionError {
     /// The history no longer has all changes from the start of a query on.
     #[error(
         "the history no longer has all changes since then, because they are older than its retention, or from before it \
-         was turned off or its cluster was recovered; copy the keys again, and continue from a new cursor"
+         was turned off, restored or recovered; copy the keys again, and continue from a new cursor"
     )]
     HistoryGone,
 }

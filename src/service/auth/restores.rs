@@ -193,7 +193,7 @@ impl Restores {
     }
 
     /// Returns whether `credential` is the token of one of these restores.
-    pub(crate) fn has_token(&self, credential: &Credential) -> bool {
+    pub fn has_token(&self, credential: &Credential) -> bool {
         self.marker_of(credential).is_some()
     }
 

@@ -158,3 +158,19 @@ fn reader_continues_at_another_node_after_a_kill() {
         assert!(matches!(error, ChangesError::Gone(_)), "{error}");
     });
 }
+
+#[test]
+fn reader_of_a_restored_history_cannot_start_before_the_restore() {
+    let (files, source) = single_node(&[]);
+    turn_history_on(&source);
+    send(&source, Request::put(b"h/a", "1"));
+    let backup = files.path("backup");
+    succeeds(&["backup", "--to", backup.to_str().unwrap(), "--url", &source.url()]);
+    let (_files, target) = single_node(&[]);
+    let url = target.url();
+    succeeds(&["restore", backup.to_str().unwrap(), "--url", &url]);
+    fails(&["changes", "h/", "--since", "10m ago", "--url", &url], "history_gone");
+    let restored = succeeds(&["changes", "h/", "--url", &url]);
+    let time = serde_json::from_str::<Value>(&restored).unwrap()["time"].as_str().unwrap().to_owned();
+    assert_eq!(values(&succeeds(&["changes", "h/", "--since", &time, "--url", &url])), ["1"]);
+}
