@@ -6,7 +6,8 @@ use dunlin_sim::{Counters, Verbosity, takeover};
 #[test]
 fn takeover_under_load_keeps_the_writes_that_survivors_stored() {
     let mut counters = Counters::default();
-    for seed in 1..=sweep::size(3, 60) {
+    // Only about one seed in sixty ends with a chosen write that survives in a register alone.
+    for seed in 1..=sweep::size(3, 300) {
         let report = takeover(seed, Verbosity::Quiet);
         assert!(report.passed(), "{report}");
         counters.merge(&report.counters);
