@@ -1,6 +1,7 @@
 //! A hand-driven test cluster. Each test decides which logs are flushed, which messages arrive and when time passes.
 
 mod commands;
+mod restarts;
 
 pub(super) use commands::{CommandExt, delete, failure, get, increment, put, put_sibling, values, written};
 
@@ -11,11 +12,11 @@ use crate::node::{
 };
 use crate::replication::{Command, Condition, ListCommand, Message, Outcome, StrongCommand, StrongOperation};
 use dunlin_model::base::{ClusterId, ClusterVersion, Key, NodeId, Now, Time, WallTime};
-use dunlin_model::causal::{Actor, DotSet, entry_hash};
+use dunlin_model::causal::{Actor, entry_hash};
 use dunlin_model::ring::{Layout, LayoutNode, PartitionId, Partitioning};
 use dunlin_store::{
-    Body, KeyPage, KeyQuery, LostRecord, MemoryDisk, OpenOptions, OpenOutcome, Opened, PageEnd, PartitionTable,
-    PreviousEntry, Reader, Record, RecordLocation, RecordOwner, Recovered, Relocation, RotationReason, Sequence, open,
+    Body, KeyPage, KeyQuery, LostRecord, MemoryDisk, OpenOutcome, PageEnd, PartitionTable, PreviousEntry, Reader,
+    Record, RecordLocation, RecordOwner, Recovered, Relocation, RotationReason, Sequence,
 };
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -234,65 +235,6 @@ impl Scene {
         };
         self.nodes.insert(id, test_node);
         self.feed(id, Input::Tick);
-    }
-
-    /// Restarts a node with an empty disk and a new actor. It must then bootstrap.
-    pub(super) fn wipe(&mut self, id: NodeId) {
-        self.open(id, false);
-    }
-
-    /// Restarts a node with a new actor, keeping its durable objects but not its hints.
-    pub(super) fn restart_with_new_actor(&mut self, id: NodeId) {
-        let log = std::mem::take(&mut self.test_node(id).log);
-        let complete = self.is_complete(id);
-        self.open_with(id, complete, log);
-    }
-
-    /// Restarts a node cleanly through a real store, with a new actor.
-    pub(super) fn restart(&mut self, id: NodeId) {
-        self.restart_with(id, None);
-    }
-
-    /// Like [`Scene::restart`], with `log` as the records on the node's disk.
-    pub(super) fn restart_from(&mut self, id: NodeId, log: Vec<Record>) {
-        self.test_node(id).log = log;
-        self.restart(id);
-    }
-
-    /// Like [`Scene::restart`], with `shards` shards, the appends in flight and the result of [`Node::stop`].
-    pub(super) fn stop_and_restart(&mut self, id: NodeId, shards: usize) {
-        self.shards.insert(id, shards);
-        let test_node = self.test_node(id);
-        let saved = test_node.node.stop();
-        test_node.log.extend(test_node.appends.drain(..).map(|(_, _, record)| record));
-        self.restart_with(id, saved);
-    }
-
-    fn restart_with(&mut self, id: NodeId, change_log: Option<Vec<u8>>) {
-        let disk = Arc::new(MemoryDisk::default());
-        let options = OpenOptions::new(self.actor(id), 1 << 16);
-        let mut log = open(disk.clone(), options.clone()).unwrap().log;
-        log.append(&std::mem::take(&mut self.test_node(id).log)).unwrap();
-        log.close().unwrap();
-        let fresh = Actor(self.actor(id).0 + (1 << 32));
-        let Opened { reader, recovered, .. } = open(disk, options).unwrap().renew_actor(fresh).unwrap();
-        self.start(id, Recovered { change_log, ..recovered }, Vec::new(), Some(reader));
-    }
-
-    /// Restarts a node as if it had found corruption but lost no current record. It gets a new actor and must
-    /// bootstrap, and its clock has only the dots of its live versions (clock-reset rule).
-    pub(super) fn corrupt(&mut self, id: NodeId) {
-        let mut log = std::mem::take(&mut self.test_node(id).log);
-        let mut live: BTreeMap<Key, DotSet> = BTreeMap::new();
-        for record in &log {
-            if let Body::Object { key, object, .. } = &record.body {
-                live.insert(key.clone(), object.versions.iter().map(|version| version.dot).collect());
-            }
-        }
-        let mut clock = DotSet::EMPTY;
-        live.values().for_each(|dots| clock.union(dots));
-        log.push(Record { partition: PARTITION, body: Body::Reset { clock } });
-        self.open_with(id, false, log);
     }
 
     pub(super) fn view(&self, me: NodeId, down: &[NodeId]) -> Arc<View> {
@@ -575,28 +517,6 @@ impl Scene {
     /// Returns a copy of the node's log, as a backup.
     pub(super) fn log(&mut self, at: NodeId) -> Vec<Record> {
         self.test_node(at).log.clone()
-    }
-
-    /// Restarts a node from a backup. It gets a provisional actor and must bootstrap.
-    pub(super) fn restore(&mut self, at: NodeId, log: Vec<Record>) {
-        self.open_as(at, OpenOutcome::NewActor { reason: RotationReason::Restored }, false, log);
-    }
-
-    /// Restarts a restored node before it has finished bootstrapping.
-    pub(super) fn restart_restored(&mut self, at: NodeId) {
-        let (log, actor) = (std::mem::take(&mut self.test_node(at).log), self.actor(at));
-        let tables = replay(&log, false);
-        let (hints, findings) = Default::default();
-        let recovered = Recovered {
-            actor,
-            outcome: OpenOutcome::SameActor,
-            tables,
-            hints,
-            complete_by_default: false,
-            findings,
-            change_log: None,
-        };
-        self.start(at, recovered, log, None);
     }
 
     /// Returns how often the node has requested actor GC.
