@@ -50,11 +50,10 @@ lint:
     cargo fmt --all && cargo clippy --workspace --all-targets --all-features -- -D warnings
     .ci/lint --format
 
-# Run every check that a change must pass
+# Run the checks of the CI workflow, or the named ones (needs cargo-deny and rustup)
 [group("check")]
-ci: && sweeps
-    .ci/run
-    cargo test --workspace --lib --test inputs -- --ignored
+ci *checks:
+    .ci/check {{checks}}
 
 # Type-check for macOS (needs `rustup target add aarch64-apple-darwin` and `pip install cargo-zigbuild ziglang`)
 [group("check")]
