@@ -55,12 +55,16 @@ jobs:
       fail-fast: false
       matrix:
         scenario: ${{ fromJSON(needs.build.outputs.scenarios) }}
+        settings: [test]
+        include:
+          - {scenario: soak, settings: shipped}
     runs-on: ubuntu-24.04
-    timeout-minutes: 45
+    timeout-minutes: ${{ matrix.settings == 'shipped' && 100 || 45 }}
     env:
       SCENARIO: ${{ matrix.scenario }}
-      # The soak test needs at least twelve rounds to detect a leak.
-      DURATION: ${{ matrix.scenario == 'soak' && '30m' || '60s' }}
+      # The soak test needs at least twelve rounds to detect a leak. The shipped buffers take longer to fill.
+      DURATION: ${{ matrix.settings == 'shipped' && '1h' || matrix.scenario == 'soak' && '30m' || '60s' }}
+      SETTINGS: ${{ matrix.settings == 'shipped' && '--shipped-settings' || '' }}
     steps:
       - uses: actions/download-artifact@v4
         with: {name: binaries}
@@ -71,11 +75,11 @@ jobs:
           mkdir run
           trap 'sudo chown --recursive "$USER" run' EXIT
           sudo TMPDIR="$PWD/run" target/release/chaos live --scenario "$SCENARIO" --duration "$DURATION" --seed "$SEED" \
-            --old-binary target/release/dunlin-old --report run/report.json --html run/report.html
+            ${SETTINGS:+"$SETTINGS"} --old-binary target/release/dunlin-old --report run/report.json --html run/report.html
       - uses: actions/upload-artifact@v4
         if: failure()
         with:
-          name: live-${{ matrix.scenario }}
+          name: live-${{ matrix.scenario }}-${{ matrix.settings }}
           path: |
             run
             !run/**/data/**
@@ -87,14 +91,15 @@ jobs:
       fail-fast: false
       matrix:
         include:
+          # Unlike the release build, the `sim` profile has assertions.
           - name: simulation
-            run: target/release/chaos sim --seeds "$SEED..$((SEED + 10000))" --jobs "$(nproc)" --keep-going
+            run: cargo run --locked --profile sim -p chaos --no-default-features -- sim --seeds "$SEED..$((SEED + 10000))" --jobs "$(nproc)" --keep-going
           - name: takeovers
-            run: target/release/chaos sim --takeover --seeds "$SEED..$((SEED + 10000))" --jobs "$(nproc)" --keep-going
+            run: cargo run --locked --profile sim -p chaos --no-default-features -- sim --takeover --seeds "$SEED..$((SEED + 10000))" --jobs "$(nproc)" --keep-going
           - name: ranges
-            run: target/release/chaos sim --ranges --seeds "$SEED..$((SEED + 10000))" --jobs "$(nproc)" --keep-going
+            run: cargo run --locked --profile sim -p chaos --no-default-features -- sim --ranges --seeds "$SEED..$((SEED + 10000))" --jobs "$(nproc)" --keep-going
           - name: restore-points
-            run: target/release/chaos sim --restore-points --seeds "$SEED..$((SEED + 5000))" --jobs "$(nproc)" --keep-going
+            run: cargo run --locked --profile sim -p chaos --no-default-features -- sim --restore-points --seeds "$SEED..$((SEED + 5000))" --jobs "$(nproc)" --keep-going
           - name: scaling
             run: target/release/chaos scaling
           - name: storage

@@ -18,7 +18,7 @@ jobs:
   ci:
     uses: ./.github/workflows/ci.yaml
 
-  # `just release-checks` has run these and further checks before the tag was pushed.
+  # `just release-checks` has run the console suite, a sample of the mutations and further checks before the tag was pushed.
   slow-checks:
     strategy:
       matrix:
