@@ -98,8 +98,6 @@ pub(crate) fn fingerprint(message: &Message) -> u64 {
         Message::Report(_) | Message::HintCheck(_) => [0; 4],
         Message::ReadAnnouncement(read) => [read.0, 0, 0, 0],
         Message::ReplicateChosen(stamp, write) => [stamp.round, write.key.hash64(), 0, 0],
-        Message::ConsentRequest { request, .. } | Message::ConsentGrant { request, .. } => [*request, 0, 0, 0],
-        Message::ConsentPrefetch { partition } => [partition.0.into(), 0, 0, 0],
         Message::BulkProgress => [0; 4],
         Message::LatencyQuery { request, period_ms } => [*request, *period_ms, 0, 0],
         Message::LatencyResponse { request, load } => [*request, load.per_second, load.tail_us, 0],
@@ -130,12 +128,12 @@ mod tests {
     #[test]
     fn truncated_encoding_is_reported() {
         let message = Message::AntiEntropy(AntiEntropyMessage::ClockQuery { session: 7, clocks: Vec::new() });
-        let Ok(Packet::Encoded(bytes, _)) = Packet::pack(message.clone(), Encoding::Wire, ClusterVersion::V4) else {
+        let Ok(Packet::Encoded(bytes, _)) = Packet::pack(message.clone(), Encoding::Wire, ClusterVersion::V5) else {
             panic!("expected an encoded packet")
         };
-        assert_eq!(Packet::Encoded(bytes.clone(), ClusterVersion::V4).unpack(ClusterVersion::V4), Ok(message));
+        assert_eq!(Packet::Encoded(bytes.clone(), ClusterVersion::V5).unpack(ClusterVersion::V5), Ok(message));
         assert!(
-            Packet::Encoded(bytes[..bytes.len() - 1].into(), ClusterVersion::V4).unpack(ClusterVersion::V4).is_err()
+            Packet::Encoded(bytes[..bytes.len() - 1].into(), ClusterVersion::V5).unpack(ClusterVersion::V5).is_err()
         );
     }
 }

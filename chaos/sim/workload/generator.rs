@@ -534,10 +534,7 @@ impl Workload {
         let known = self.oracle.causal_past(&[id].into_iter().collect());
         let live_hash = dunlin_model::causal::live_hash(result.live.dots());
         self.remember(pending, Token { context: result.context, live: result.live, live_hash, known });
-        // Cluster version 4 promises one winner only without faults.
-        let has_one_winner = !self.config.mixed_versions || self.config.is_fault_free() || self.config.racing;
-        let second_winner = has_one_winner.then(|| check_one_winner(&self.oracle, &self.conditions, id));
-        violation.into_iter().chain(second_winner.flatten()).collect()
+        violation.into_iter().chain(check_one_winner(&self.oracle, &self.conditions, id)).collect()
     }
 
     fn record_claims(&mut self, key: usize, id: WriteId, context: &DotSet, on_disks: OnDisks<'_>) {

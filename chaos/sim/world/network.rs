@@ -263,7 +263,6 @@ pub(super) fn kind_of(message: &Message) -> &'static str {
         Message::Report(_) => "quota",
         Message::ReadAnnouncement(_) => "read announcement",
         Message::HintCheck(_) => "hint check",
-        Message::ConsentRequest { .. } | Message::ConsentGrant { .. } | Message::ConsentPrefetch { .. } => "consent",
         Message::BulkProgress => "bulk progress",
         Message::LatencyQuery { .. } => "latency query",
         Message::LatencyResponse { .. } => "latency response",

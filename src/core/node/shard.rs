@@ -102,7 +102,7 @@ impl Shard {
         }
         let Self { cx, store, .. } = self;
         match input {
-            Input::Command { request, command } if cx.is_strong(&command.key) || strong::is_update(cx, &command) => {
+            Input::Command { request, command } if cx.is_strong(&command.key) || strong::is_update(&command) => {
                 cx.client_latency.on_start(request, now.time);
                 self.strong.start_command(cx, Origin::Client { request }, *command)
             }
@@ -177,12 +177,6 @@ impl Shard {
             Message::Forward { request, command, forwarding } if from == cx.me.node => {
                 coordinator.start(cx, store, Origin::Task { call: request }, *command, forwarding)
             }
-            // The sender does not have the layout yet that raises the cluster version.
-            Message::Forward { request, command, .. }
-                if command.operation.is_conditional() && strong::is_update(cx, &command) =>
-            {
-                self.strong.start_command(cx, Origin::Peer { node: from, request }, *command)
-            }
             Message::Forward { request, command, forwarding } => {
                 coordinator.start(cx, store, Origin::Peer { node: from, request }, *command, forwarding)
             }
@@ -220,9 +214,6 @@ impl Shard {
             Message::ReadAnnouncement(read) => coordinator.on_read_announcement(from, read),
             Message::ReplicateChosen(stamp, write) => self.replica.serve_chosen(cx, store, from, stamp, *write),
             Message::HintCheck(message) => self.expiry.on_message(cx, store, from, message),
-            Message::ConsentRequest { .. } | Message::ConsentGrant { .. } | Message::ConsentPrefetch { .. } => {
-                coordinator.on_consent(cx, store, from, message)
-            }
             Message::BulkProgress => cx.peers.on_bulk_progress(from, cx.now.time),
             Message::LatencyQuery { request, period_ms } => RateControl::serve_query(cx, from, request, period_ms),
             Message::LatencyResponse { request, load } => self.rate_control.on_response(cx, from, request, load),
@@ -411,7 +402,6 @@ impl Shard {
             self.sync.complete_bootstraps(cx, store);
         }
         self.sync.actor_gc_mut().check_epoch(cx, store);
-        self.coordinator.on_view_change(cx, store, &previous);
         cx.timers.set(cx.now.time, Timer::Handoff);
     }
 

@@ -137,9 +137,6 @@ impl Sharding {
                 HintCheckMessage::Query { .. } => return Route::All,
                 HintCheckMessage::Response { request, .. } => self.of_id(*request),
             },
-            Message::ConsentRequest { partition, .. }
-            | Message::ConsentGrant { partition, .. }
-            | Message::ConsentPrefetch { partition } => self.of(*partition),
             Message::BulkProgress => return Route::All,
             Message::Layout(_) | Message::Policy(_) | Message::Time(_) | Message::Run(_) => 0,
         })

@@ -101,30 +101,6 @@ pub enum Message {
     ReplicateChosen(Stamp, Box<ReplicateRequest>),
     /// A message of the check that precedes the purge of deleted counters.
     HintCheck(HintCheckMessage),
-    /// Requests the receiver's consent to coordinate conditional writes (consent rule).
-    #[serde(rename = "PermitRequest")]
-    ConsentRequest {
-        /// The partition of the writes.
-        partition: PartitionId,
-        /// The sender's id for the request.
-        request: u64,
-    },
-    /// The response to [`Message::ConsentRequest`], once the sender's conditional writes in the partition have ended.
-    #[serde(rename = "PermitGrant")]
-    ConsentGrant {
-        /// The partition from the request.
-        partition: PartitionId,
-        /// The id from the request.
-        request: u64,
-        /// The nodes that are connected to the sender and have requested its consent for the partition, and the
-        /// sender if it has just coordinated a conditional write or a plain delete there.
-        coordinators: BTreeSet<NodeId>,
-    },
-    /// Precedes a forwarded conditional write, so that the receiver requests its consents.
-    ConsentPrefetch {
-        /// The partition of the write.
-        partition: PartitionId,
-    },
 }
 
 impl Message {
@@ -137,7 +113,6 @@ impl Message {
                 | Message::ForwardResponse { .. }
                 | Message::Strong(StrongMessage::Response(..))
                 | Message::LatencyResponse { .. }
-                | Message::ConsentGrant { .. }
                 | Message::ReadAnnouncement(_)
                 | Message::BulkProgress
                 | Message::AntiEntropy(
@@ -371,9 +346,9 @@ pub struct Forwarding {
     pub eligibility: Eligibility,
     /// The sender's zone, if the write has a local quorum.
     pub zone: Option<String>,
-    /// The key's state on other primaries, read after the client sent the write.
+    /// Unused. It keeps its position in the encoding of cluster version 5.
     pub contexts: Vec<(NodeId, Outline)>,
-    /// The layout version under which `contexts` were read.
+    /// Unused, like `contexts`.
     pub layout: u64,
 }
 

@@ -213,7 +213,7 @@ pub enum Comparison {
     Exists,
     /// The precondition of a single write holds.
     Condition(Condition),
-    /// The key has a value that matches, as in a query. Requires cluster version 5.
+    /// The key has a value that matches, as in a query.
     Where(Arc<Filter>),
 }
 
@@ -319,7 +319,7 @@ pub enum StrongOutcome {
     Keys(Vec<Key>),
     /// The keys that a transaction has written in ascending order, each with the outcome of reading it.
     Writes(Vec<(Key, Outcome)>),
-    /// Keys, each with the size of its new value and metadata in bytes. Before cluster version 5, only those that have one.
+    /// Keys, each with the size of its new value and metadata in bytes.
     Sizes(Vec<(Key, Option<usize>)>),
     /// Writes are being delayed, except those of the transactions that have already locked these keys.
     Held(Box<Hold>, Vec<Key>),

@@ -154,7 +154,7 @@ mod tests {
     const GOLDEN: &str = include_str!("../../../tests/golden/layouts-1.json");
 
     /// Progress since [`GOLDEN`].
-    const GOLDEN_PROGRESS: &str = include_str!("../../../tests/golden/v4/layout-progress.json");
+    const GOLDEN_PROGRESS: &str = include_str!("../../../tests/golden/v5/layout-progress.json");
 
     fn parse(text: &str) -> serde_json::Result<LayoutState> {
         WithId::from_json(text).map(|file| file.body)

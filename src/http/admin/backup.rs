@@ -6,7 +6,6 @@ use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
 use crate::routing::ApiRequest;
 use dunlin_api::{BackupKind, BackupRequest, Code, RestoreMarker, RestoreStatus};
-use dunlin_model::base::ClusterVersion;
 use dunlin_model::policy::MAX_DOCUMENT_BYTES;
 use dunlin_service::auth::StoredCredentials;
 use dunlin_service::policies::AccessError;
@@ -28,10 +27,7 @@ const MAX_REQUEST_BYTES: usize = 4 << 10;
 ))]
 pub(super) async fn export_credentials(request: ApiRequest) -> Response {
     let service = &request.state.service;
-    let mut credentials = StoredCredentials::of(&service.authenticator().rules());
-    if !service.core().consistency().has_version(ClusterVersion::V5) {
-        credentials = credentials.without_removals();
-    }
+    let credentials = StoredCredentials::of(&service.authenticator().rules());
     let mut response = response::json(StatusCode::OK, &credentials);
     response::set(&mut response, CACHE_CONTROL, "no-store");
     if request.head.method == Method::HEAD {

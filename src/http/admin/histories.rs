@@ -24,9 +24,6 @@ pub(super) fn check_histories(layout: &Layout, settings: &BTreeMap<KeyPrefix, Na
         if !(MIN_HISTORY_MS..=MAX_TTL_MS).contains(&retention_ms) {
             return refuse(format!("history_ms must be between {MIN_HISTORY_MS} and {MAX_TTL_MS}"));
         }
-        if !layout.decides_conditions() {
-            return refuse("a history needs cluster version 5; run `dunlin cluster upgrade` first".into());
-        }
         if !layout.is_strong(prefix.as_bytes()) {
             return refuse(format!(
                 "only strong keys can have a history; give {prefix:?} the consistency strong, or no history"

@@ -9,7 +9,7 @@ use dunlin_model::base::{ClusterVersion, NodeId, WallTime};
 use dunlin_store::Encryption;
 
 /// The cluster version of a migrated directory.
-pub const TARGET_VERSION: ClusterVersion = ClusterVersion::V4;
+pub const TARGET_VERSION: ClusterVersion = ClusterVersion::V5;
 
 /// What a migration needs besides the directory.
 #[derive(Debug, Clone)]

@@ -10,10 +10,10 @@ pub struct ClusterVersion(pub u8);
 impl ClusterVersion {
     /// The version of a layout that names none. A cluster keeps its first layout and its records when its version rises.
     pub const FIRST: Self = Self(1);
-    /// The formats of release 0.3.0.
-    pub const V4: Self = Self(4);
     /// The formats of release 0.4.0.
     pub const V5: Self = Self(5);
+    /// The formats of release 0.5.0.
+    pub const V6: Self = Self(6);
 }
 
 impl Default for ClusterVersion {
@@ -33,7 +33,7 @@ pub struct VersionRange {
 
 impl VersionRange {
     /// The range of this binary.
-    pub const SUPPORTED: Self = Self { oldest: ClusterVersion::V4, newest: ClusterVersion::V5 };
+    pub const SUPPORTED: Self = Self { oldest: ClusterVersion::V5, newest: ClusterVersion::V6 };
 
     /// Returns the versions in ascending order.
     pub fn iter(self) -> impl Iterator<Item = ClusterVersion> {

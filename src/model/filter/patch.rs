@@ -36,7 +36,6 @@ pub struct Patch {
 enum Kind {
     Merge,
     Json,
-    /// Requires cluster version 5.
     Increment(Arc<FieldIncrement>),
 }
 

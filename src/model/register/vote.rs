@@ -90,7 +90,7 @@ impl RegisterVote {
     pub fn is_voter(&self, node: NodeId, layout: &Layout) -> bool {
         self.accepted.as_ref().is_some_and(|register| {
             register.voters_chosen
-                && Some(register.head.generation()) >= layout.strong_generation()
+                && register.head.generation() >= layout.strong_generation()
                 && self.voter.is_some_and(|voter| register.head.voters.get(&node) == Some(&voter))
         })
     }

@@ -331,15 +331,9 @@ impl Layout {
         !self.strong.prefixes.is_empty() || self.partition_keys.revision_floor() > 0
     }
 
-    /// Returns whether the registers decide the conditions of eventual keys. Nodes of cluster version 4 cannot take part in that.
-    pub fn decides_conditions(&self) -> bool {
-        self.cluster_version >= ClusterVersion::V5
-    }
-
-    /// Returns the generation of the registers, or `None` if the cluster has none. Registers outlive the last strong
-    /// prefix, so that no revision is used twice.
-    pub fn strong_generation(&self) -> Option<u64> {
-        (self.decides_conditions() || self.has_had_strong_keys()).then_some(self.strong.base_revision)
+    /// Returns the generation of the registers.
+    pub fn strong_generation(&self) -> u64 {
+        self.strong.base_revision
     }
 
     /// Returns the actor that `node` had when this layout was proposed, if it is an actor GC layout.

@@ -44,8 +44,7 @@ pub struct SchemaChange {
     /// unless `further` follows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     is_catching_up: Option<bool>,
-    /// Other prefixes with their new schemas, which are set in this order. Omitted if empty, as always before cluster
-    /// version 5.
+    /// Other prefixes with their new schemas, which are set in this order. Omitted if empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     further: Vec<PrefixSchema>,
 }
@@ -163,7 +162,7 @@ impl KeySchema {
     /// Returns whether this schema only makes the eventual keys of `prefix` strong. The prefix may then have keys.
     pub fn converts(self, layout: &Layout, prefix: &KeyPrefix) -> bool {
         let before = KeySchema::own(layout, prefix);
-        layout.decides_conditions() && !before.is_strong && self == KeySchema { is_strong: true, ..before }
+        !before.is_strong && self == KeySchema { is_strong: true, ..before }
     }
 
     /// Returns the successor of `layout` in which `prefix` has this schema. Only [`SchemaChange`] makes that safe beside
@@ -197,7 +196,7 @@ impl SchemaChange {
         Self::begin_several(layout, (prefix, schema), Vec::new(), policies)
     }
 
-    /// Like [`Self::begin`], for different prefixes that change together. Any `further` one requires cluster version 5.
+    /// Like [`Self::begin`], for different prefixes that change together.
     pub fn begin_several(
         layout: &Layout,
         (prefix, schema): (KeyPrefix, KeySchema),
@@ -493,7 +492,7 @@ mod tests {
         assert_eq!(strong.partition_keys.revision_floor(), 0);
         let eventual = change(&strong, KeySchema::default(), 200);
         assert!(!eventual.is_strong(b"s/"));
-        assert_eq!((eventual.strong_generation(), eventual.partition_keys.revision_floor()), (Some(0), 200));
+        assert_eq!((eventual.strong_generation(), eventual.partition_keys.revision_floor()), (0, 200));
         let moved = change(&change(&eventual, STRONG, 300), KeySchema { partition_segments: Some(1), ..STRONG }, 50);
         assert_eq!(moved.partition_keys.revision_floor(), 200 + FLOOR_MARGIN);
     }

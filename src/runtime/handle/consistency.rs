@@ -32,8 +32,6 @@ struct Prefixes {
     is_recovering: bool,
     /// Whether the node has lost its layouts, and has not received the current ones yet.
     is_outdated: bool,
-    /// See [`dunlin_model::ring::Layout::decides_conditions`].
-    decides_conditions: bool,
     /// The partition keys of the newest layout.
     partition_keys: PartitionKeys,
     partitioning: Partitioning,
@@ -75,7 +73,6 @@ impl ConsistencyMap {
             usable,
             is_recovering,
             is_outdated: layouts.freshness == LayoutFreshness::Unknown,
-            decides_conditions: newest.decides_conditions(),
             partition_keys: newest.partition_keys.clone(),
             partitioning: newest.partitioning,
             counters: newest.counters.clone(),
@@ -96,7 +93,7 @@ impl ConsistencyMap {
 
     /// Returns whether the cluster version allows increments, touches and idempotency keys on all keys that are not counters.
     pub fn has_updates(&self) -> bool {
-        self.prefixes.load().decides_conditions
+        self.has_version(ClusterVersion::V5)
     }
 
     /// Returns how keys map to partitions.

@@ -46,12 +46,6 @@ impl StoredCredentials {
         }
     }
 
-    /// Returns the credentials without the fields that nodes and commands before cluster version 5 refuse.
-    #[must_use]
-    pub fn without_removals(self) -> StoredCredentials {
-        StoredCredentials { removed_users: BTreeMap::new(), forgotten_through: None, ..self }
-    }
-
     /// Returns whether restoring these credentials turns authentication on.
     pub fn enables_authentication(&self) -> bool {
         self.requires_authentication || !self.users.is_empty() || !self.tokens.is_empty()

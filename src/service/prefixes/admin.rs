@@ -269,9 +269,8 @@ impl PrefixAdmin {
         if view.layouts.versions.len() > 1 {
             return Err(PrefixAdminError::ChangeInProgress);
         }
-        let max_prefixes = if newest.decides_conditions() { MAX_PREFIXES_PER_CHANGE } else { 1 };
         for next in later {
-            if group.prefix_count() == max_prefixes {
+            if group.prefix_count() == MAX_PREFIXES_PER_CHANGE {
                 break;
             }
             if !next.is_in(&after) {

@@ -12,7 +12,7 @@ use dunlin_model::ring::{CounterKeysError, LayoutError, PartitionRuleError};
 pub enum PrefixAdminError {
     /// The prefix has this key. Nothing was changed.
     #[error(
-        "this change needs a prefix without keys, but the key \"{}\" exists; choose another prefix, or export and delete its keys first. Only `--consistency strong` on its own keeps existing keys, and in a cluster from release 0.3.0 only after `dunlin cluster upgrade`",
+        "this change needs a prefix without keys, but the key \"{}\" exists; choose another prefix, or export and delete its keys first. Only `--consistency strong` on its own keeps existing keys",
         shortened_key(.0.as_bytes())
     )]
     NotEmpty(KeyPrefix),

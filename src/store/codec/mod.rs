@@ -22,7 +22,7 @@ pub use rules::{CompressionChoice, CompressionRules};
 use crate::cipher::{CipherPosition, DataKeys, SegmentKey};
 use crate::format::limits::{MAX_PAYLOAD_BYTES, MAX_RECORD_BYTES, TAG_BYTES};
 use crate::{Encryption, Record};
-use dunlin_model::base::{ClusterVersion, Key, NodeVersions};
+use dunlin_model::base::{Key, NodeVersions};
 
 use std::sync::Arc;
 
@@ -55,7 +55,6 @@ impl Default for CodecOptions {
 pub(crate) struct Codec {
     compression: Arc<dyn CompressionChoice>,
     keys: DataKeys,
-    version: ClusterVersion,
 }
 
 /// A serialized and possibly compressed payload. Unless it has a stored nonce, it is encrypted once its position is known.
@@ -88,17 +87,7 @@ impl Undecodable {
 
 impl Codec {
     pub(crate) fn new(compression: Arc<dyn CompressionChoice>, keys: DataKeys) -> Codec {
-        Codec { compression, keys, version: ClusterVersion::FIRST }
-    }
-
-    /// Sets the cluster version whose formats the store writes.
-    pub(crate) fn with_version(self, version: ClusterVersion) -> Codec {
-        Codec { version, ..self }
-    }
-
-    /// Returns whether new entries of key files may have a summary, which older binaries cannot read.
-    pub(crate) fn writes_summaries(&self) -> bool {
-        self.version >= ClusterVersion::V5
+        Codec { compression, keys }
     }
 
     pub(crate) fn keys(&self) -> &DataKeys {

@@ -291,7 +291,7 @@ impl<'a, D: Disk> Audit<'a, D> {
                 match window.record(self.reader.codec(), frame_ref, generation)? {
                     Some(record) => {
                         self.contents.count(&record);
-                        tail.add_record(self.reader.codec(), frame_ref.sequence, &record, frame_ref.location);
+                        tail.add_record(frame_ref.sequence, &record, frame_ref.location);
                     }
                     None => self.contents.undecodable += 1,
                 }

@@ -22,7 +22,7 @@ pub(crate) struct KeyEntry {
     /// counter.
     pub(crate) content_bytes: u64,
     pub(crate) kind: EntryKind,
-    /// Only for larger values, and from cluster version 5.
+    /// Only for larger values. Files from before cluster version 5 have none.
     pub(crate) summary: Option<Summary>,
 }
 

@@ -40,7 +40,7 @@ pub struct KeyQuery {
     pub order: Option<FieldOrder>,
     /// Also requests the states of the keys.
     pub copies: Option<CopyRequest>,
-    /// Also requests the [clocks](super::KeyPage::clocks) of the partitions. Needs cluster version 5.
+    /// Also requests the [clocks](super::KeyPage::clocks) of the partitions.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reports_clocks: bool,
 }

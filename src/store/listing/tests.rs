@@ -377,30 +377,25 @@ fn copies_have_the_records_and_the_clock_of_their_snapshot() {
 }
 
 #[test]
-fn summaries_of_larger_values_need_no_record_from_cluster_version_5() {
+fn summaries_of_larger_values_need_no_record() {
     use super::{CopyDetail, CopyRequest, KeyFinder, Search};
-    use dunlin_model::base::{ClusterVersion, NodeVersions};
-    for (cluster_version, has_summaries) in [(ClusterVersion::V4, false), (ClusterVersion::V5, true)] {
-        let mut options = options(64 << 10);
-        options.codec.versions = NodeVersions::at(cluster_version);
-        let mut fixture = Fixture::with_options(options);
-        for counter in 1..=20 {
-            let record = object(&format!("k{counter:02}"), counter, [version(counter, 10_000)].into());
-            fixture.store.log.append(&[record]).unwrap();
-            fixture.store.log.run_jobs().unwrap();
-        }
-        let snapshot = fixture.store.log.key_snapshot();
-        assert!(!snapshot.sealed.is_empty());
-        // This reader knows no segment.
-        let reader = crate::Reader::new(fixture.disk.clone(), snapshot.codec.clone());
-        let copies = Some(CopyRequest { detail: CopyDetail::Summary, limit: 90, partition: None });
-        let query = KeyQuery { copies, ..query("k", b"", 100) };
-        let copies = |reader| {
-            let search = Search { query: &query, wanted: &|_| true, indexes: &[], is_due: &|| false };
-            KeyFinder::new(fixture.disk.clone(), reader).page(&snapshot, search).unwrap().copies
-        };
-        let expected = copies(fixture.store.reader.clone());
-        assert_eq!(Vec::from_iter(expected.iter().map(|copy| copy.omitted_bytes)), [10_000; 20]);
-        assert_eq!(copies(reader), if has_summaries { expected } else { Vec::new() });
+    let mut fixture = Fixture::with_options(options(64 << 10));
+    for counter in 1..=20 {
+        let record = object(&format!("k{counter:02}"), counter, [version(counter, 10_000)].into());
+        fixture.store.log.append(&[record]).unwrap();
+        fixture.store.log.run_jobs().unwrap();
     }
+    let snapshot = fixture.store.log.key_snapshot();
+    assert!(!snapshot.sealed.is_empty());
+    // This reader knows no segment.
+    let reader = crate::Reader::new(fixture.disk.clone(), snapshot.codec.clone());
+    let copies = Some(CopyRequest { detail: CopyDetail::Summary, limit: 90, partition: None });
+    let query = KeyQuery { copies, ..query("k", b"", 100) };
+    let copies = |reader| {
+        let search = Search { query: &query, wanted: &|_| true, indexes: &[], is_due: &|| false };
+        KeyFinder::new(fixture.disk.clone(), reader).page(&snapshot, search).unwrap().copies
+    };
+    let expected = copies(fixture.store.reader.clone());
+    assert_eq!(Vec::from_iter(expected.iter().map(|copy| copy.omitted_bytes)), [10_000; 20]);
+    assert_eq!(copies(reader), expected);
 }

@@ -175,7 +175,7 @@ impl<D: Disk> Writer<D> {
         bytes.resize(padded_length(end, bytes.len(), active.bytes), 0);
         directory.disk().write_at(&active.file, u64::from(end), &bytes).map_err(|error| directory.poison(error))?;
         for (encoded, location) in records.iter().zip(&locations) {
-            active.tail.add_record(directory.reader().codec(), encoded.sequence, encoded.record, *location);
+            active.tail.add_record(encoded.sequence, encoded.record, *location);
         }
         if manifest.current().durability == Durability::Fsync {
             for encoded in records {

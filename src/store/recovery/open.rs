@@ -121,7 +121,7 @@ impl<D: Disk> Attempts<D> {
 
         let plan = RecoveryPlan::new(&dir_scan, self.options.boot, level);
         let manifest = next_manifest(&self.options, &dir_scan, &plan);
-        let codec = Arc::new(Codec::new(compression.clone(), keys).with_version(manifest.version));
+        let codec = Arc::new(Codec::new(compression.clone(), keys));
         Recovery::begin(self.disk.clone(), &self.options, manifest, dir_scan, plan, level, &codec)?.run()
     }
 }

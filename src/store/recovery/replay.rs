@@ -279,7 +279,7 @@ impl<D: Disk> Recovery<D> {
                 let FrameRef { sequence, location } = *frame_ref;
                 let record = window.record(self.directory.reader().codec(), frame_ref, generation)?;
                 let record = record.ok_or(OpenError::UndecodableRecord { sequence, location })?;
-                tail.add_record(self.directory.reader().codec(), sequence, &record, location);
+                tail.add_record(sequence, &record, location);
                 remember(&mut self.tables, &record);
             }
         }

@@ -87,7 +87,7 @@ impl DecodedSegment {
             let record = record
                 .ok_or(OpenError::UndecodableRecord { sequence: frame_ref.sequence, location: frame_ref.location })?;
             visit(&record);
-            decoded.found.add_record(reader.codec(), frame_ref.sequence, &record, frame_ref.location);
+            decoded.found.add_record(frame_ref.sequence, &record, frame_ref.location);
             decoded.sequences.insert(frame_ref.sequence.0);
         }
         Ok(decoded)

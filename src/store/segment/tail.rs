@@ -2,7 +2,6 @@
 
 use super::header::SEGMENT_HEADER_BYTES;
 use crate::cipher::SegmentKey;
-use crate::codec::Codec;
 use crate::format::meta_state::MetaDelta;
 use crate::format::sealed::{KeyFileStamp, SealedSegment};
 use crate::key_file::{EntryKind, KeyEntry, KeyRun, Summary};
@@ -42,14 +41,14 @@ impl TailSegment {
     }
 
     /// Adds a record. Records must arrive in sequence order, and `actor` is the store's current actor.
-    pub(crate) fn add_record(&mut self, codec: &Codec, sequence: Sequence, record: &Record, location: RecordLocation) {
+    pub(crate) fn add_record(&mut self, sequence: Sequence, record: &Record, location: RecordLocation) {
         self.end = self.end.max(location.offset.saturating_add(location.length));
         let (lowest, highest) = self.sequences.unwrap_or((sequence, sequence));
         self.sequences = Some((lowest.min(sequence), highest.max(sequence)));
         self.records += 1;
         self.bytes += u64::from(location.length);
         if let Some(mut entry) = entry_of(sequence, record, location) {
-            if codec.writes_summaries() && entry.kind.is_live() && !entry.key.is_internal() {
+            if entry.kind.is_live() && !entry.key.is_internal() {
                 entry.summary = Summary::of(record.body.versions());
             }
             self.run.push(entry);

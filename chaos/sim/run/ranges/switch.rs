@@ -102,7 +102,7 @@ fn delete(simulation: &mut Simulation, keys: Vec<Key>) -> Option<()> {
 /// Freezes the table. In every other layout, it is the second prefix of the change.
 fn begin(layout: &Layout, schema: KeySchema, policies: String) -> Result<Layout, LayoutError> {
     let table = KeyPrefix::new(TABLE_PREFIX);
-    if layout.decides_conditions() && layout.version.is_multiple_of(2) {
+    if layout.version.is_multiple_of(2) {
         let unused = (KeyPrefix::new("unused/"), KeySchema::default());
         return SchemaChange::begin_several(layout, unused, vec![(table, schema)], policies);
     }

@@ -68,13 +68,11 @@ impl LiveLayouts {
     /// Returns the prefixes that serve strong requests (switch rule).
     pub fn usable_strong_prefixes(&self) -> &[KeyPrefix] {
         let is_recovering = self.oldest().strong_generation() != self.newest().strong_generation();
-        // Under cluster version 4, the first strong prefix has no registers until the older layouts have ended.
-        let layout = if self.oldest().decides_conditions() { self.newest() } else { self.oldest() };
-        if is_recovering && !self.is_settled() { &[] } else { &layout.strong.prefixes }
+        if is_recovering && !self.is_settled() { &[] } else { &self.newest().strong.prefixes }
     }
 
     /// Returns the newest live layout that all active members have acknowledged.
-    pub(crate) fn settled_layout(&self) -> &Arc<Layout> {
+    fn settled_layout(&self) -> &Arc<Layout> {
         self.versions.iter().rfind(|layout| layout.version <= self.settled).unwrap_or(self.oldest())
     }
 
@@ -229,7 +227,7 @@ impl LiveLayouts {
         let voters = self.versions.iter().map(|layout| layout.copies()).min().unwrap_or_default();
         let is_dead = |node: &&NodeId| next.dead.contains(node) || self.declared_dead(**node);
         let lacks_quorum = |partition| 2 * self.replicas(partition).iter().filter(is_dead).count() >= voters;
-        if !next.dead.is_empty() && next.strong_generation().is_some() && next.partitioning.all().any(lacks_quorum) {
+        if !next.dead.is_empty() && next.partitioning.all().any(lacks_quorum) {
             next.strong.base_revision = base_revision.max(next.strong.base_revision.saturating_add(1));
         }
         next

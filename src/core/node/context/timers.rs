@@ -3,7 +3,6 @@
 use super::ids::{ForwardId, SessionId};
 use crate::replication::{ReadId, WriteId};
 use dunlin_model::base::Time;
-use dunlin_model::ring::PartitionId;
 use indexmap::IndexMap;
 use rustc_hash::FxBuildHasher;
 use std::cmp::Reverse;
@@ -48,8 +47,6 @@ pub(crate) enum CoordinatorTimer {
     ReadHedge(ReadId),
     /// A forwarded write, or the probe before it, has no response.
     ForwardDeadline(ForwardId),
-    /// Grant or request the consents for conditional writes, or stop waiting for them.
-    Consents(PartitionId),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

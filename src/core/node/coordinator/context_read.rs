@@ -48,8 +48,6 @@ pub(super) enum ContextProgress {
 pub(super) enum Dependency {
     /// At most the context.
     Context,
-    /// The live dots of a majority, for a condition.
-    LiveDots,
     /// The versions of a majority, for their expiry times or values.
     Versions,
     /// The versions that have raced with those in the client's context (race rule).
@@ -64,8 +62,6 @@ impl Dependency {
     pub(super) fn of(operation: &Operation, options: &Options) -> Dependency {
         match operation {
             Operation::Write { content: Some(content), .. } if content.keeps_expiry() => Dependency::Versions,
-            Operation::Patch(..) => Dependency::Versions,
-            Operation::Counter(_) if operation.is_conditional() => Dependency::Versions,
             Operation::Counter(CounterOperation::Purge { .. }) => Dependency::AllOwners,
             Operation::Counter(CounterOperation::Expire) => Dependency::Counter(Quorum::Count(1)),
             // An increment counts whatever it has read, so it waits for no more distant nodes than its copies need.
@@ -85,7 +81,6 @@ impl Dependency {
                 Dependency::Counter(Quorum::All)
             }
             Operation::Counter(_) => Dependency::Counter(options.r),
-            _ if operation.is_conditional() => Dependency::LiveDots,
             _ => Dependency::Context,
         }
     }
@@ -97,18 +92,13 @@ impl Dependency {
     pub(super) fn want(self) -> Want {
         match self {
             Dependency::Versions | Dependency::Rivals | Dependency::Counter(_) => Want::Values,
-            Dependency::Context | Dependency::LiveDots | Dependency::AllOwners => Want::Outline,
+            Dependency::Context | Dependency::AllOwners => Want::Outline,
         }
-    }
-
-    /// Returns the dependency of a write that has found it needs values after all.
-    pub(super) fn with_values(self) -> Dependency {
-        if self.needs_majority() { Dependency::Versions } else { Dependency::Rivals }
     }
 }
 
 impl ContextRead {
-    /// Prepares to read the contexts that a write needs, except those that came with `forwarding`.
+    /// Prepares to read the contexts that a write needs.
     pub(super) fn new(
         cx: &Context,
         store: &mut LocalStore,
@@ -128,20 +118,8 @@ impl ContextRead {
         let members = owners.quorum_members(r, forwarding.zone_or(cx.view.zone()));
         let own = usize::from(members.contains(&cx.me.node) && store.replica(partition).is_readable());
         let from_peers = |quorum| owners.quorum_size(&members, quorum).unwrap_or(members.len()).saturating_sub(own);
-        let mut tally = ReadTally::new(from_peers(r));
-        for (node, outline) in forwarding.contexts {
-            if want == Want::Outline
-                && forwarding.layout == layout.version
-                && node != cx.me.node
-                && members.contains(&node)
-            {
-                tally.add_response(node, ReadReply::Outline(outline));
-            }
-        }
+        let tally = ReadTally::new(from_peers(r));
         let mut candidates = if tally.is_enough() { Nodes::new() } else { cx.nearest_peers(&members, Work::Read) };
-        if tally.responses() > 0 {
-            candidates.retain(|node| !tally.has(*node));
-        }
         if !cx.view.slow.is_empty() {
             candidates.sort_by_key(|node| cx.view.is_slow(*node));
         }
@@ -171,7 +149,7 @@ impl ContextRead {
     }
 
     pub(super) fn start(&mut self, cx: &mut Context, key: &Key) -> ContextProgress {
-        self.query(cx, key, self.tally.required().saturating_sub(self.tally.responses()))
+        self.query(cx, key, self.tally.required())
     }
 
     /// Ends the read of a write that depends only on its client's context.

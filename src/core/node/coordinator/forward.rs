@@ -5,27 +5,24 @@
 //! the write, and has no copy that it could apply later. If no primary responds for half of the timeout while enough
 //! fallbacks do, the network is partitioned, and this node coordinates a sloppy write as a fallback.
 //!
-//! Under cluster version 4, a conditional write or a plain delete tries the primaries in preference order, so that all nodes choose the same one
-//! (consent rule). Its probe also reads the contexts of the primaries that are nearer, which usually saves the
-//! coordinator that round trip. Other writes share one probe per primary and instant.
+//! Writes share one probe per primary and instant.
 
-use super::consents::needs_first_primary;
 use crate::control::View;
 use crate::node::context::{Awaited, Context, CoordinatorTimer, ForwardId, NodeEvent, Origin, Work};
 use crate::replication::{
-    Command, Eligibility, Failure, Forwarding, Message, Options, Outcome, Quorum, ReadReply, ReadRequest, RequestId,
-    Sloppiness, Want,
+    Command, Eligibility, Failure, Forwarding, Message, Options, Outcome, Quorum, ReadRequest, RequestId, Sloppiness,
+    Want,
 };
 use dunlin_model::base::{NodeId, Nodes, Time};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long a conditional write waits for a probe before it tries the next primary. A busy node responds much sooner,
-/// because a probe waits for no `fsync`, and half of the default timeout remains for the write.
+/// The longest wait for a probe before the next primary is tried. A busy node responds much sooner, because a probe
+/// waits for no `fsync`, and half of the default timeout remains for the write.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Other writes promise no single winner, and skip a primary that is silent for its peer timeout. They wait for one that
-/// still sends messages for a round trip plus their timeout divided by this.
+/// A write skips a primary that is silent for its peer timeout. It waits for one that still sends messages for a round
+/// trip plus its timeout divided by this.
 const PROBE_DIVISOR: u32 = 8;
 
 #[derive(Debug, Default)]
@@ -52,8 +49,6 @@ struct Forward {
     local: LocalAttempt,
     /// Whether this node coordinates as a fallback if no primary responds to its probe.
     may_fall_back: bool,
-    /// See [`needs_first_primary`].
-    is_ordered: bool,
 }
 
 /// The request that a forward is waiting for.
@@ -70,8 +65,6 @@ enum Stage {
 /// Whether this node may coordinate the write itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum LocalAttempt {
-    /// It is a complete primary, and takes its place in the preference order.
-    InOrder,
     /// Only if no complete primary is available.
     LastResort,
     /// It has already tried and failed.
@@ -83,7 +76,7 @@ impl Forwards {
         self.open.len()
     }
 
-    /// Forwards a write to the best primary. Returns the command if that is this node, or if no other primary is up.
+    /// Forwards a write to the best primary. Returns the command if no other primary is up.
     pub(super) fn start(
         &mut self,
         cx: &mut Context,
@@ -94,23 +87,12 @@ impl Forwards {
         let partition = cx.partition_of(&command.key);
         let Options { r, w, .. } = command.options;
         let primaries = cx.primaries(partition);
-        let is_ordered = needs_first_primary(cx, &command);
-        let mut untried = if is_ordered {
-            let is_usable =
-                |node: &NodeId| if *node == cx.me.node { local == LocalAttempt::InOrder } else { cx.view.is_up(*node) };
-            let mut usable: Vec<NodeId> = primaries.iter().copied().filter(is_usable).collect();
-            usable.sort_by_key(|node| cx.view.is_slow(*node));
-            if !command.operation.is_conditional() {
-                usable.sort_by_key(|node| is_silent(cx, *node));
-            }
-            usable
-        } else {
-            let members = cx.view.owners(partition).quorum_members(w, cx.view.zone());
-            let others: Nodes = primaries.iter().copied().filter(|node| !members.contains(node)).collect();
-            [members, others].iter().flat_map(|nodes| cx.nearest_peers(nodes, Work::Forward)).collect::<Vec<_>>()
-        };
+        let members = cx.view.owners(partition).quorum_members(w, cx.view.zone());
+        let others: Nodes = primaries.iter().copied().filter(|node| !members.contains(node)).collect();
+        let mut untried: Vec<_> =
+            [members, others].iter().flat_map(|nodes| cx.nearest_peers(nodes, Work::Forward)).collect();
         untried.reverse();
-        let Some(to) = untried.pop().filter(|to| *to != cx.me.node) else { return Some(command) };
+        let Some(to) = untried.pop() else { return Some(command) };
         let deadline = cx.now.time + Duration::from_millis(command.options.timeout_ms);
         cx.emit(NodeEvent::CommandForwarded);
         let zone = [r, w].contains(&Quorum::LocalMajority).then(|| cx.view.zone().to_owned());
@@ -120,7 +102,6 @@ impl Forwards {
         let may_fall_back = cx.primaries(partition).len() > 1
             && local == LocalAttempt::LastResort
             && command.operation.adds_value()
-            && !is_ordered
             && !cx.is_replica(partition)
             && may_be_fallback(cx, &command.options);
         let forward = Forward {
@@ -135,41 +116,29 @@ impl Forwards {
             forwarding,
             local,
             may_fall_back,
-            is_ordered,
         };
-        self.attempt(cx, forward).map(|(_, command)| command)
+        self.attempt(cx, forward);
+        None
     }
 
-    /// Tries the primary `forward.to`. Returns the command if that is this node.
-    fn attempt(&mut self, cx: &mut Context, forward: Forward) -> Option<(Origin, Command)> {
-        if forward.to == cx.me.node {
-            return Some((forward.origin, forward.remaining_command(cx.now.time)));
-        }
+    /// Tries the primary `forward.to`.
+    fn attempt(&mut self, cx: &mut Context, forward: Forward) {
         if forward.untried.is_empty() && !forward.may_fall_back {
             self.send(cx, forward);
         } else {
             self.probe(cx, forward);
         }
-        None
     }
 
-    fn probe(&mut self, cx: &mut Context, mut forward: Forward) {
+    fn probe(&mut self, cx: &mut Context, forward: Forward) {
         let id = ForwardId(cx.next_id());
         let now = cx.now.time;
         let mut probe = id;
-        forward.forwarding.contexts = Vec::new();
-        if forward.is_ordered {
-            forward.forwarding.layout = cx.view.layout().version;
-            let is_nearer =
-                |node: &NodeId| cx.view.is_up(*node) && cx.view.distance(*node) < cx.view.distance(forward.to);
-            let primaries = cx.primaries(cx.partition_of(&forward.command.key));
-            let to: Nodes = primaries.iter().copied().filter(is_nearer).chain([forward.to]).collect();
-            forward.send_probe(cx, &to, id);
-        } else if let Some((_, shared)) = self.shared_probes.get(&forward.to).filter(|(sent_at, _)| *sent_at == now) {
+        if let Some((_, shared)) = self.shared_probes.get(&forward.to).filter(|(sent_at, _)| *sent_at == now) {
             probe = *shared;
         } else {
             self.shared_probes.insert(forward.to, (now, id));
-            forward.send_probe(cx, &[forward.to], id);
+            forward.send_probe(cx, id);
         }
         let mut until = forward.deadline.min(now + probe_timeout(cx, &forward.command, forward.to));
         if forward.untried.is_empty() {
@@ -182,28 +151,17 @@ impl Forwards {
     }
 
     fn await_probe(&mut self, cx: &mut Context, id: ForwardId, forward: Forward, until: Time) {
-        let is_conditional = forward.command.operation.is_conditional();
-        let check_at = if is_conditional { until } else { until.min(cx.now.time + cx.peer_timeout(forward.to)) };
-        cx.timers.set(check_at, CoordinatorTimer::ForwardDeadline(id));
+        cx.timers.set(until.min(cx.now.time + cx.peer_timeout(forward.to)), CoordinatorTimer::ForwardDeadline(id));
         self.open.insert(id, forward);
     }
 
-    /// Forwards the writes of a probe if the response is from their primary, and otherwise keeps the context in it.
-    pub(super) fn on_probe_response(&mut self, cx: &mut Context, from: NodeId, id: ForwardId, reply: ReadReply) {
-        if let Some(forward) = self.open.get_mut(&id).filter(|forward| forward.to != from) {
-            if let ReadReply::Outline(outline) = reply {
-                forward.forwarding.contexts.push((from, outline));
-            }
-            return;
-        }
+    /// Forwards the writes that have waited for this probe.
+    pub(super) fn on_probe_response(&mut self, cx: &mut Context, from: NodeId, id: ForwardId) {
         self.shared_probes.remove(&from);
         let mut ready = Vec::new();
         for (other, forward) in self.open.range(id..) {
             if forward.to == from && matches!(forward.stage, Stage::Probing { probe, .. } if probe == id) {
                 ready.push(*other);
-                if forward.is_ordered {
-                    break;
-                }
             }
         }
         for id in ready {
@@ -247,9 +205,7 @@ impl Forwards {
                 forward.not_ready.push(from);
                 true
             }
-            // An overloaded primary still accepts some conditional writes, which would race with this one.
-            Outcome::Failed(Failure::Overloaded) => !forward.command.operation.is_conditional(),
-            Outcome::Failed(Failure::DiskFull) => true,
+            Outcome::Failed(Failure::Overloaded | Failure::DiskFull) => true,
             // An early failure suggests that the primary has just started and has no connections yet. A late one means
             // that it waited for unresponsive replicas, which are the ones a retry would go to.
             Outcome::Failed(Failure::TooFewReplicas { .. }) => forward.is_early(cx.now.time),
@@ -269,11 +225,11 @@ impl Forwards {
             forward.untried = std::mem::take(&mut forward.not_ready);
             next = forward.next_target(&cx.view);
         }
-        let Some(to) = next else {
-            cx.respond(forward.origin, outcome);
-            return None;
-        };
-        self.attempt(cx, Forward { to, ..forward })
+        match next {
+            Some(to) => self.attempt(cx, Forward { to, ..forward }),
+            None => cx.respond(forward.origin, outcome),
+        }
+        None
     }
 
     /// Makes the requests to a peer that has gone down time out now.
@@ -284,7 +240,7 @@ impl Forwards {
     }
 
     /// Handles a request without a response. A forwarded write fails as unknown, naming the primary that had it. After
-    /// a probe the next primary is tried, and the command is returned if that is this node.
+    /// a probe the next primary is tried, or the command is returned for this node to coordinate.
     pub(super) fn on_timeout(&mut self, cx: &mut Context, id: ForwardId) -> Option<(Origin, Command)> {
         let forward = self.remove(cx, id)?;
         let failure = match forward.stage {
@@ -327,7 +283,7 @@ impl Forwards {
         if now < until && !forward.should_skip_primary(cx) {
             // The primary's last message may have been sent before the probe arrived.
             if cx.peers.waited(forward.to, Awaited::Message, now).is_none() {
-                forward.send_probe(cx, &[forward.to], probe);
+                forward.send_probe(cx, probe);
             }
             self.await_probe(cx, id, Forward { stage: Stage::Probing { probe, until }, ..forward }, until);
             return None;
@@ -335,16 +291,14 @@ impl Forwards {
         match forward.next_target(&cx.view) {
             Some(to) => {
                 forward.skipped.push(forward.to);
-                self.attempt(cx, Forward { to, ..forward })
+                self.attempt(cx, Forward { to, ..forward });
             }
             // The other primaries have gone down during the probe.
             None if cx.view.is_up(forward.to) && !is_last => self.attempt(cx, forward),
-            None if forward.may_fall_back => Some((forward.origin, forward.remaining_command(now))),
-            None => {
-                cx.fail(forward.origin, Failure::NotReady);
-                None
-            }
+            None if forward.may_fall_back => return Some((forward.origin, forward.remaining_command(now))),
+            None => cx.fail(forward.origin, Failure::NotReady),
         }
+        None
     }
 
     fn remove(&mut self, cx: &mut Context, id: ForwardId) -> Option<Forward> {
@@ -363,9 +317,6 @@ pub(super) fn may_be_fallback(cx: &Context, options: &Options) -> bool {
 }
 
 fn probe_timeout(cx: &Context, command: &Command, primary: NodeId) -> Duration {
-    if command.operation.is_conditional() {
-        return PROBE_TIMEOUT;
-    }
     let share = Duration::from_millis(command.options.timeout_ms) / PROBE_DIVISOR;
     PROBE_TIMEOUT.min(share + cx.view.round_trip(primary))
 }
@@ -379,12 +330,12 @@ fn is_responsive(cx: &Context, node: NodeId) -> bool {
 }
 
 impl Forward {
-    fn send_probe(&self, cx: &mut Context, to: &[NodeId], probe: ForwardId) {
+    fn send_probe(&self, cx: &mut Context, probe: ForwardId) {
         cx.peers.on_request(self.to, cx.now.time);
         let request = RequestId::Probe(probe.0);
         let key = self.command.key.clone();
         let layout = cx.view.layout().version;
-        cx.send(to, Message::Read(ReadRequest { request, key, known: None, want: Want::Outline, layout }));
+        cx.send(&[self.to], Message::Read(ReadRequest { request, key, known: None, want: Want::Outline, layout }));
     }
 
     fn required_copies(&self, cx: &Context) -> usize {

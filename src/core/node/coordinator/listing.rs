@@ -9,7 +9,7 @@ use crate::replication::{
     Assignment, Failure, ListCommand, ListMessage, ListingTally, MAX_PAGE_KEYS, Message, Options, Outcome, ReadRepair,
     Sloppiness, Uncovered,
 };
-use dunlin_model::base::{ClusterVersion, NodeId, Nodes, Now, Random, Time};
+use dunlin_model::base::{NodeId, Nodes, Now, Random, Time};
 use dunlin_model::register::state_of;
 use dunlin_model::ring::PartitionId;
 use dunlin_store::{CopyRequest, KeyCopy, KeyPage, KeyQuery};
@@ -277,7 +277,6 @@ impl Listings {
             return cx.fail(request, Failure::Overloaded);
         };
         query.limit = query.limit.clamp(1, MAX_PAGE_KEYS);
-        query.reports_clocks &= cx.view.layouts.newest().cluster_version >= ClusterVersion::V5;
         query.copies = query.copies.map(|copies| CopyRequest { partition: only, ..copies });
         // A read would query all replicas, or would refuse to evaluate expiry.
         if options.read_repair != ReadRepair::Background || cx.view.time.is_measuring {

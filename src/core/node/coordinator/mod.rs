@@ -2,7 +2,6 @@
 
 mod blocking_repair;
 mod change;
-mod consents;
 mod context_read;
 mod copies;
 mod counter;
@@ -22,14 +21,13 @@ pub(crate) use superseded::{
     check_siblings, condition_holds, conflicts_of, expiry_source, is_counter_newer, race_losers,
 };
 
-use crate::control::{ActorGcMode, View};
+use crate::control::ActorGcMode;
 use crate::node::context::{Context, CoordinatorTimer, ForwardId, NodeEvent, Origin, Work};
 use crate::node::local::{Base, Found, LocalStore, UpdateError};
 use crate::replication::{
-    Command, Eligibility, Failure, Forwarding, Message, Operation, Outcome, ReadId, ReadReply, RequestId, StoreReply,
-    TallyRow, WriteId,
+    Command, Eligibility, Failure, Forwarding, Operation, Outcome, ReadId, ReadReply, RequestId, StoreReply, TallyRow,
+    WriteId,
 };
-use consents::{Consents, WaitingWrite, first_primary, needs_first_primary, request_prefetch};
 use copies::{Copies, NewVersion};
 use dunlin_model::base::limits::MAX_OPEN_COMMANDS;
 use dunlin_model::base::{IdMap, Key, NodeId};
@@ -38,7 +36,6 @@ use dunlin_model::ring::PartitionId;
 use dunlin_store::DiskSpace;
 use forward::{Forwards, LocalAttempt, may_be_fallback};
 use read::Read;
-use std::collections::BTreeMap;
 use write::Write;
 
 /// The commands in flight on one shard.
@@ -48,9 +45,6 @@ pub(crate) struct Coordinator {
     writes: IdMap<WriteId, Box<Write>>,
     reads: IdMap<ReadId, Box<Read>>,
     forwards: Forwards,
-    consents: BTreeMap<PartitionId, Consents>,
-    /// The number of writes in `consents`.
-    waiting_writes: usize,
     clock: HybridClock,
 }
 
@@ -74,32 +68,27 @@ impl Coordinator {
         }
         match command.operation {
             Operation::Get if cx.view.layouts.newest().is_misplaced(&command.key) => cx.fail(origin, Failure::NotReady),
-            Operation::Write { .. } | Operation::Counter(_) | Operation::Patch(..)
-                if !cx.view.layouts.is_writable(&command.key) =>
-            {
+            Operation::Write { .. } | Operation::Counter(_) if !cx.view.layouts.is_writable(&command.key) => {
                 cx.fail(origin, Failure::NotReady)
             }
             // A gateway that was unreachable may not know yet that the key is a counter.
-            Operation::Write { content: Some(_), .. } | Operation::Patch(..)
+            Operation::Write { content: Some(_), .. }
                 if !command.key.is_internal() && cx.view.layouts.newest().counters.covers(command.key.as_bytes()) =>
             {
                 cx.fail(origin, Failure::NotReady)
             }
-            // The front end has a newer layout, in which the key is strong.
-            Operation::Authored(..) => cx.fail(origin, Failure::NotReady),
+            // Only a register executes these. The front end may have a newer layout, in which the key is strong.
+            Operation::Authored(..) | Operation::Patch(..) => cx.fail(origin, Failure::NotReady),
             Operation::Get => match Read::start(cx, store, origin, command) {
                 Ok(read) if read.is_finished() => {}
                 Ok(read) => self.reads.insert(read.id(), read),
                 Err(failure) => cx.fail(origin, failure),
             },
-            Operation::Write { .. } | Operation::Counter(_) | Operation::Patch(..) => {
-                self.start_write(cx, store, origin, command, forwarding)
-            }
+            Operation::Write { .. } | Operation::Counter(_) => self.start_write(cx, store, origin, command, forwarding),
         }
     }
 
     /// Coordinates a write on this node if it is eligible. Otherwise forwards a client's write and refuses any other.
-    /// Under cluster version 4, a client's conditional write is also forwarded if an earlier primary is up.
     pub(crate) fn start_write(
         &mut self,
         cx: &mut Context,
@@ -127,31 +116,21 @@ impl Coordinator {
             return cx.fail(origin, Failure::DiskFull);
         }
         let has_space = store.space() == DiskSpace::Available || !is_put;
-        let is_able = eligible && has_space && store.may_allocate(cx, partition);
-        // A peer needs this node's consent before it can race with a plain delete, and a grant waits for open deletes.
-        let has_other_coordinators = || self.consents.get(&partition).is_some_and(Consents::has_other_coordinators);
-        let may_race = command.operation.is_conditional()
-            || (needs_first_primary(cx, &command) && (has_other_coordinators() || cx.view.is_slow(cx.me.node)));
-        if is_able && !(may_race && origin.may_forward()) {
-            return self.coordinate(cx, store, origin, command, quorums, forwarding);
+        if eligible && has_space && store.may_allocate(cx, partition) {
+            return self.open_write(cx, store, origin, command, quorums, forwarding);
         }
         match origin {
             Origin::Peer { .. } if !has_space => cx.fail(origin, Failure::DiskFull),
             Origin::Peer { .. } | Origin::Internal => cx.fail(origin, Failure::NotReady),
             Origin::Client { .. } | Origin::Task { .. } => {
-                if command.operation.is_conditional() {
-                    request_prefetch(cx, partition);
-                }
-                let local = if is_able { LocalAttempt::InOrder } else { LocalAttempt::LastResort };
-                if let Some(command) = self.forwards.start(cx, origin, command, local) {
+                if let Some(command) = self.forwards.start(cx, origin, command, LocalAttempt::LastResort) {
                     self.coordinate_unforwarded(cx, store, origin, command);
                 }
             }
         }
     }
 
-    /// Coordinates a write that no preferred node can take: as the first available primary, as a bootstrapping replica
-    /// or as a fallback.
+    /// Coordinates a write that no preferred node can take: as a bootstrapping replica or as a fallback.
     fn coordinate_unforwarded(&mut self, cx: &mut Context, store: &mut LocalStore, origin: Origin, command: Command) {
         // The layout may have changed while the write was being forwarded (freeze rule).
         if !cx.view.layouts.is_writable(&command.key) {
@@ -166,91 +145,7 @@ impl Coordinator {
             let required = quorums.iter().map(|quorum| quorum.required).max().unwrap_or_default();
             return cx.fail(origin, Failure::TooFewReplicas { required, reachable: 0 });
         }
-        self.coordinate(cx, store, origin, command, quorums, Forwarding::default());
-    }
-
-    /// Opens a write on this node. A conditional write first needs the consents of the other owners.
-    fn coordinate(
-        &mut self,
-        cx: &mut Context,
-        store: &mut LocalStore,
-        origin: Origin,
-        command: Command,
-        quorums: Vec<TallyRow>,
-        forwarding: Forwarding,
-    ) {
-        if !command.operation.is_conditional() {
-            return self.open_write(cx, store, origin, command, quorums, forwarding);
-        }
-        let partition = cx.partition_of(&command.key);
-        let write = WaitingWrite { origin, command, forwarding, since: cx.now.time };
-        self.consents.entry(partition).or_default().enqueue(write);
-        self.waiting_writes += 1;
-        self.advance_consents(cx, store, partition);
-    }
-
-    /// Handles a message about consents.
-    pub(crate) fn on_consent(&mut self, cx: &mut Context, store: &mut LocalStore, from: NodeId, message: Message) {
-        match message {
-            Message::ConsentRequest { partition, request } if partition.0 < cx.view.layout().partitioning.count() => {
-                self.consents.entry(partition).or_default().on_request(cx, from, request);
-                self.advance_consents(cx, store, partition);
-            }
-            Message::ConsentGrant { partition, request, coordinators } => {
-                if let Some(consents) = self.consents.get_mut(&partition) {
-                    consents.on_grant(cx, from, request, &coordinators);
-                }
-                self.advance_consents(cx, store, partition);
-            }
-            Message::ConsentPrefetch { partition } => self.prefetch_consents(cx, store, partition),
-            _ => {}
-        }
-    }
-
-    /// Prefetches the consents of the partitions with conditional writes, if their first primaries may have changed.
-    pub(crate) fn on_view_change(&mut self, cx: &mut Context, store: &mut LocalStore, previous: &View) {
-        let view = &cx.view;
-        if previous.slow == view.slow
-            && previous.peers == view.peers
-            && previous.layouts.revision == view.layouts.revision
-        {
-            return;
-        }
-        let in_use = self.consents.iter().filter(|(_, consents)| consents.is_in_use());
-        for partition in in_use.map(|(partition, _)| *partition).collect::<Vec<_>>() {
-            self.prefetch_consents(cx, store, partition);
-        }
-    }
-
-    fn prefetch_consents(&mut self, cx: &mut Context, store: &mut LocalStore, partition: PartitionId) {
-        if first_primary(cx, partition) == Some(cx.me.node) && store.replica(partition).is_readable() {
-            self.consents.entry(partition).or_default().prefetch(cx, partition);
-        }
-    }
-
-    /// Grants the consents that no open write needs, and opens the writes that have theirs.
-    fn advance_consents(&mut self, cx: &mut Context, store: &mut LocalStore, partition: PartitionId) {
-        let Some(consents) = self.consents.get_mut(&partition) else { return };
-        if consents.has_requests()
-            && !self.writes.values().any(|write| write.partition() == partition && write.is_ordered())
-        {
-            consents.grant(cx, partition);
-        }
-        for WaitingWrite { origin, command, forwarding, since } in consents.take_ready(cx, partition) {
-            self.waiting_writes -= 1;
-            // The layout may have changed during the wait (freeze rule, switch rule).
-            let is_writable = cx.view.layouts.is_writable(&command.key)
-                && !cx.is_strong(&command.key)
-                && needs_first_primary(cx, &command);
-            if !is_writable || (since < cx.now.time && !cx.is_replica(partition)) {
-                cx.fail(origin, Failure::NotReady);
-                continue;
-            }
-            match write_quorums(&cx.view, partition, &command.options, forwarding.zone_or(cx.view.zone())) {
-                Ok(quorums) => self.open_write(cx, store, origin, command, quorums, forwarding),
-                Err(failure) => cx.fail(origin, failure),
-            }
-        }
+        self.open_write(cx, store, origin, command, quorums, Forwarding::default());
     }
 
     fn open_write(
@@ -262,7 +157,9 @@ impl Coordinator {
         quorums: Vec<TallyRow>,
         forwarding: Forwarding,
     ) {
-        let Some(write) = Write::new(cx, store, origin, command, quorums, forwarding) else { return };
+        let Some(write) = Write::new(cx, store, origin, command, quorums, forwarding) else {
+            return cx.fail(origin, Failure::NotReady);
+        };
         let id = write.id();
         self.writes.insert(id, write);
         self.step_write(cx, id, |write, cx, clock| write.start(cx, store, clock));
@@ -287,11 +184,7 @@ impl Coordinator {
         for timer in [CoordinatorTimer::WriteDeadline, CoordinatorTimer::WriteContexts, CoordinatorTimer::WriteHint] {
             cx.timers.cancel(timer(id));
         }
-        let write = self.writes.remove(&id)?;
-        if write.is_ordered() {
-            self.consents.entry(write.partition()).or_default().on_write_end(cx, write.partition());
-        }
-        Some(write)
+        self.writes.remove(&id)
     }
 
     /// Ends a write with a failure. If the cause is local to this node, a client's write is forwarded to another
@@ -332,7 +225,6 @@ impl Coordinator {
                     write.resend(cx);
                 }
             }
-            CoordinatorTimer::Consents(partition) => self.advance_consents(cx, store, partition),
             CoordinatorTimer::ReadDeadline(id) => self.step_read(id, |read| read.on_deadline(cx)),
             CoordinatorTimer::ReadHedge(id) => self.step_read(id, |read| read.hedge(cx, store)),
             CoordinatorTimer::ForwardDeadline(id) => {
@@ -386,7 +278,7 @@ impl Coordinator {
             RequestId::Write(id) | RequestId::BackgroundWrite(id) => {
                 self.step_write(cx, id, |write, cx, clock| write.on_context(cx, store, clock, from, reply))
             }
-            RequestId::Probe(id) => self.forwards.on_probe_response(cx, from, ForwardId(id), reply),
+            RequestId::Probe(id) => self.forwards.on_probe_response(cx, from, ForwardId(id)),
             RequestId::Recheck(..) | RequestId::Handoff(_) | RequestId::ActorGc(_) => {}
             RequestId::Strong(_) | RequestId::StrongChange(_) => {}
         }
@@ -508,14 +400,11 @@ impl Coordinator {
         let mut calls = Vec::from_iter(self.forwards.open_calls());
         calls.extend(self.writes.values().flat_map(|write| write.open_calls()));
         calls.extend(self.reads.values().flat_map(|read| read.open_calls()));
-        if self.waiting_writes > 0 {
-            calls.extend(self.consents.values().flat_map(Consents::open_calls));
-        }
         calls
     }
 
     pub(crate) fn open_commands(&self) -> usize {
-        self.writes.len() + self.reads.len() + self.forwards.len() + self.waiting_writes
+        self.writes.len() + self.reads.len() + self.forwards.len()
     }
 
     /// Returns the number of open writes that the node has started itself.

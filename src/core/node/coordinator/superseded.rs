@@ -3,32 +3,12 @@
 use crate::control::View;
 use crate::node::context::{Context, NodeEvent};
 use crate::node::local::Replica;
-use crate::replication::{Condition, ContentPatch, Failure, KeyView, NewContent, TransactionError};
+use crate::replication::{Condition, Failure, NewContent};
 use dunlin_model::base::limits::{MAX_SIBLING_BYTES, MAX_SIBLINGS};
-use dunlin_model::base::{HybridTime, Key, WallTime};
-use dunlin_model::causal::{Actor, Content, DotSet, Filled, Version, WriteMode, bytes_of_all, has_value};
-use dunlin_model::filter::PatchError;
+use dunlin_model::base::{Key, WallTime};
+use dunlin_model::causal::{Actor, Content, DotSet, Filled, Version, bytes_of_all, has_value};
 use dunlin_model::policy::Conflicts;
 use std::cmp::Reverse;
-
-/// Applies a patch to the value that a read of `visible` would return. The result is conditional, so that readers never
-/// merge it with a concurrent patch.
-pub(super) fn patched_content(
-    cx: &Context,
-    key: &Key,
-    patch: &ContentPatch,
-    visible: &Filled,
-    written_at: HybridTime,
-) -> Result<Content, TransactionError> {
-    let namespace = cx.view.namespaces.effective(key.as_bytes()).cloned().unwrap_or_default();
-    let view = KeyView::new(visible.clone(), cx.now.wall, &namespace);
-    if view.values.len() > 1 && !view.newest_wins {
-        return Err(TransactionError::of_patch(key, PatchError::Siblings));
-    }
-    let current = view.values.first().map(|newest| &*newest.content);
-    let content = patch.apply(key, current)?.stamp(written_at, cx.now.wall, current);
-    Ok(Content { mode: WriteMode::Conditional, ..content })
-}
 
 /// Returns the version whose expiry a write with the context `seen` keeps. Of the values that a read returns and the write
 /// supersedes, it is the last to expire, so that merging siblings never shortens the life of their data. An outdated

@@ -9,22 +9,21 @@
 //! copy or a hint.
 
 use super::change::{Change, ChangeKind};
-use super::consents::needs_first_primary;
 use super::context_read::{ContextProgress, ContextRead, Dependency};
 use super::copies::{Copies, NewVersion};
 use super::counter::{CounterUpdate, CounterWrite};
 use super::hybrid_clock::HybridClock;
 use super::superseded::{
-    check_contexts, check_siblings, conflicts_of, expiry_source, lacks_rivals, patched_content, race_losers,
+    check_contexts, check_siblings, conflicts_of, expiry_source, is_counter_newer, lacks_rivals, race_losers,
 };
 use crate::node::context::{Context, CoordinatorTimer, NodeEvent, Origin};
 use crate::node::local::{Base, Completion, LocalStore, Replica, UpdateError, sibling_count};
 use crate::replication::{
-    Command, ContentPatch, CopyKind, Failure, Forwarding, Options, Outcome, Quorum, ReadReply, ReadResult, ReadTally,
-    TallyRow, Want, WriteId, WriteResult, WriteTally,
+    Command, CopyKind, Failure, Forwarding, Options, Outcome, Quorum, ReadReply, ReadTally, TallyRow, Want, WriteId,
+    WriteResult, WriteTally,
 };
 use dunlin_model::base::{HybridTime, Key, NodeId, Time, WallTime, majority};
-use dunlin_model::causal::{Actor, Content, Dot, DotSet, Filled, has_value, is_deleted};
+use dunlin_model::causal::{Actor, Content, Dot, DotSet, Filled, WriteMode, has_value, is_deleted};
 use dunlin_model::policy::Conflicts;
 use dunlin_model::ring::PartitionId;
 use dunlin_store::{Body, DiskSpace, HintBody, PreviousEntry};
@@ -39,8 +38,6 @@ pub(super) struct Write {
     key: Key,
     partition: PartitionId,
     change: Change,
-    /// See [`needs_first_primary`].
-    is_ordered: bool,
     dependency: Dependency,
     options: Options,
     deadline: Time,
@@ -75,7 +72,7 @@ enum Phase {
 }
 
 impl Write {
-    /// Creates a write and starts its deadline. Returns `None` if `command` is not a write.
+    /// Creates a write and starts its deadline. Returns `None` if [`Change::of`] refuses the command.
     pub(super) fn new(
         cx: &mut Context,
         store: &mut LocalStore,
@@ -84,7 +81,6 @@ impl Write {
         quorums: Vec<TallyRow>,
         forwarding: Forwarding,
     ) -> Option<Box<Write>> {
-        let is_ordered = needs_first_primary(cx, &command);
         let Command { key, operation, options } = command;
         let dependency = Dependency::of(&operation, &options);
         let change = Change::of(operation)?;
@@ -103,7 +99,6 @@ impl Write {
             key,
             partition,
             change,
-            is_ordered,
             dependency,
             options,
             deadline,
@@ -133,10 +128,6 @@ impl Write {
 
     pub(super) fn revision(&self) -> u64 {
         self.revision
-    }
-
-    pub(super) fn is_ordered(&self) -> bool {
-        self.is_ordered
     }
 
     pub(super) fn is_finished(&self) -> bool {
@@ -209,7 +200,7 @@ impl Write {
         }
         let mut contexts = read.take_tally();
         let base = if self.copies.role() == CopyKind::Primary {
-            // A condition may need more than the version's dot, such as its expiry time. So does a race with another version.
+            // A write may need more than the version's dot, such as its expiry time. So does a race with another version.
             let rivals = || contexts.merged().versions.iter().map(|version| version.dot);
             let supersedes = |dot: Dot| {
                 self.dependency == Dependency::Context
@@ -267,7 +258,9 @@ impl Write {
             let known = current.chain(visible.versions.iter().filter(|_| has_values));
             losers = race_losers(conflicts_of(&cx.view, &self.key), known, seen);
         }
-        if !self.change.preconditions_hold(&visible, &losers, cx.now.wall) {
+        if matches!(self.change.kind, ChangeKind::Counter(_))
+            && is_counter_newer(self.change.seen.as_ref(), &visible, cx.now.wall)
+        {
             if let Some(origin) = self.origin.take() {
                 cx.respond(origin, Outcome::PreconditionFailed { live_hash: visible.live_hash() });
             }
@@ -282,7 +275,6 @@ impl Write {
         let created = !has_value(&visible.versions, cx.now.wall) && !superseded_was_live;
         let Draft { content, seen, expires_at } = match &self.change.kind {
             ChangeKind::Value(_) => self.draft_value(cx, replica, (&own, &visible), &losers, written_at)?,
-            ChangeKind::Patch(patch) => self.draft_patch(cx, replica, patch, &visible, written_at)?,
             ChangeKind::Counter(operation) => {
                 let replica = store.replica(self.partition);
                 let role = self.copies.role();
@@ -325,7 +317,7 @@ impl Write {
         store: &mut LocalStore,
         clock: &mut HybridClock,
     ) -> Result<(), Failure> {
-        self.dependency = self.dependency.with_values();
+        self.dependency = Dependency::Rivals;
         let timeout_ms = self.deadline.since(cx.now.time).as_millis() as u64;
         let request = (&Options { timeout_ms, ..self.options }, self.dependency);
         let read = ContextRead::new(cx, store, (self.id, self.partition), request, Forwarding::default());
@@ -347,20 +339,6 @@ impl Write {
         check_siblings(self.change.content(), own, &seen)?;
         let content = self.take_content(cx, written_at, visible, &seen);
         Ok(Draft { expires_at: content.as_ref().and_then(|content| content.expires_at), content, seen })
-    }
-
-    fn draft_patch(
-        &self,
-        cx: &mut Context,
-        replica: Option<&Replica>,
-        patch: &ContentPatch,
-        visible: &Filled,
-        written_at: HybridTime,
-    ) -> Result<Draft, Failure> {
-        let seen = visible.context.clone();
-        check_contexts(cx, replica, &seen, &visible.context)?;
-        let content = patched_content(cx, &self.key, patch, visible, written_at)?;
-        Ok(Draft { expires_at: content.expires_at, content: Some(Arc::new(content)), seen })
     }
 
     fn draft_counter(
@@ -388,7 +366,7 @@ impl Write {
         visible: &Filled,
         seen: &DotSet,
     ) -> Option<Arc<Content>> {
-        let mode = self.change.condition.write_mode(self.change.seen.as_ref().and(Some(seen)), visible);
+        let mode = if self.change.seen.is_some() { WriteMode::WithContext } else { WriteMode::Plain };
         let ChangeKind::Value(content) = &mut self.change.kind else { return None };
         let content = content.take()?;
         let mut previous = None;
@@ -400,9 +378,7 @@ impl Write {
 
     /// Checks that the local store can take the write now.
     fn check_store(&self, cx: &mut Context, store: &LocalStore) -> Result<(), Failure> {
-        if matches!(self.change.kind, ChangeKind::Value(Some(_)) | ChangeKind::Patch(_))
-            && store.space() != DiskSpace::Available
-        {
+        if self.change.content().is_some() && store.space() != DiskSpace::Available {
             return Err(Failure::DiskFull);
         }
         if self.copies.role() == CopyKind::Hint && !store.hints().has_capacity() {
@@ -503,12 +479,6 @@ impl Write {
             match self.sum {
                 Some(value) => {
                     cx.respond(origin, Outcome::Incremented { value: value.into(), written: written.into() })
-                }
-                None if matches!(self.change.kind, ChangeKind::Patch(_)) => {
-                    let versions =
-                        version.state.versions.iter().filter(|own| own.dot == version.dot).cloned().collect();
-                    let state = Filled { versions, context: written.context };
-                    cx.respond(origin, Outcome::Read(ReadResult { state, responses: acks, replicas, hinted }));
                 }
                 None => cx.respond(origin, Outcome::Written(written)),
             }

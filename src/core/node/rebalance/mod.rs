@@ -254,9 +254,7 @@ impl Rebalance {
         // If the old version ended earlier, the leaving voters would take the quorum with them (voter-handover rule).
         let has_vote = |partition| {
             let is_handed_over = |replica: &Replica| replica.table().vote.is_handed_over(cx.me.node, newest, partition);
-            cx.view.layouts.versions.len() == 1
-                || newest.strong_generation().is_none()
-                || store.get(partition).is_some_and(is_handed_over)
+            cx.view.layouts.versions.len() == 1 || store.get(partition).is_some_and(is_handed_over)
         };
         !holds_data && owned.all(|partition| has_data(partition) && has_vote(partition))
     }

@@ -11,7 +11,7 @@ use crate::node::context::{AntiEntropyTimer, Context, NodeEvent, Timer};
 use crate::node::local::{Change, Commit, Found, LocalStore, ReadTag, Replica};
 use crate::replication::{Command, Condition, CounterOperation, HintCheckMessage, Operation, Options};
 use dunlin_model::base::{Key, NodeId, Time, WallTime};
-use dunlin_model::causal::{Actor, Counter, DotSet, is_deleted};
+use dunlin_model::causal::{Counter, DotSet, is_deleted};
 use dunlin_model::ring::PartitionId;
 use dunlin_store::DiskSpace;
 use std::collections::{BTreeSet, VecDeque};
@@ -163,14 +163,9 @@ impl Expiry {
         }
         cx.emit(NodeEvent::VersionExpired);
         let expired: DotSet = expiring.filter(|(at, _)| *at <= cx.now.wall).map(|(_, dot)| dot).collect();
-        let needs_step = if cx.view.layouts.newest().decides_conditions() {
-            let is_whole =
-                state.versions.iter().all(|version| !version.content.is_counter() && expired.contains(version.dot));
-            is_whole && (cx.is_strong(&key) || key.is_idempotency_record())
-        } else {
-            expired.of(Actor::STRONG).is_some()
-        };
-        if needs_step {
+        let is_whole =
+            state.versions.iter().all(|version| !version.content.is_counter() && expired.contains(version.dot));
+        if is_whole && (cx.is_strong(&key) || key.is_idempotency_record()) {
             return Some(Cleanup::Strong(key));
         }
         // A deleted counter beside a value of a later schema would never be purged, so it is removed like an expired value.

@@ -3,7 +3,6 @@
 use super::consensus::request::{Request, as_write_failure};
 use super::freeze::may_update;
 use crate::control::View;
-use crate::node::context::Context;
 use crate::node::coordinator::write_quorums;
 use crate::replication::{
     Command, Explain, Failure, KeyUpdate, Options, Outcome, Quorum, Sloppiness, Step, StepResult,
@@ -12,12 +11,10 @@ use crate::replication::{
 /// Returns whether `command` is a write that the register orders. A plain delete that is content with less than a majority
 /// does without it.
 #[inline]
-pub(crate) fn is_update(cx: &Context, command: &Command) -> bool {
+pub(crate) fn is_update(command: &Command) -> bool {
     let Options { w, sloppiness, .. } = command.options;
     let needs_majority = || sloppiness == Sloppiness::Strict && !matches!(w, Quorum::Count(1) | Quorum::LocalMajority);
-    command.is_ordered()
-        && (command.operation.is_conditional() || needs_majority())
-        && cx.view.layouts.newest().decides_conditions()
+    command.is_ordered() && (command.operation.is_conditional() || needs_majority())
 }
 
 /// Executes a command for which [`is_update`] holds.
@@ -73,11 +70,9 @@ async fn attempt(request: &Request, update: &KeyUpdate) -> Result<Outcome, Failu
 /// Fails if the update cannot succeed under `view`. Otherwise returns the lowest number of copies that satisfies its `w`.
 fn check(view: &View, update: &KeyUpdate) -> Result<usize, Failure> {
     let layouts = &view.layouts;
-    // A node that has not acknowledged the new cluster version may still decide conditions by itself.
-    let is_upgraded = layouts.settled_layout().decides_conditions();
     // A GC watermark above the current epoch predates a cluster restore, and would supersede unread versions.
     let is_context_valid = update.seen.as_ref().is_none_or(|seen| seen.gc_watermark() <= layouts.newest().epoch);
-    if !is_upgraded || !is_context_valid || !may_update(layouts, update) {
+    if !is_context_valid || !may_update(layouts, update) {
         return Err(Failure::NotReady);
     }
     let partition = view.layout().partitioning.of(&update.key);

@@ -355,9 +355,8 @@ impl Strong {
 
 /// Checks whether this node should propose a step. Otherwise the caller tries the next owner.
 fn check_step(cx: &Context, store: &LocalStore, partition: PartitionId, step: &Step) -> Result<(), Failure> {
-    let has_registers = cx.view.layouts.newest().strong_generation().is_some();
     // The proposer's clock decides when a key expires (strong-expiry rule).
-    if !cx.is_replica(partition) || !has_registers || cx.view.time.is_measuring {
+    if !cx.is_replica(partition) || cx.view.time.is_measuring {
         return Err(Failure::NotReady);
     }
     // A proposer that does not know a history would not record its writes (history rule).

@@ -86,10 +86,9 @@ pub(super) enum Job {
 type Found = BTreeMap<Subject, (Duration, Job)>;
 
 impl Sweep {
-    /// Ensures that a scan runs soon, if the cluster has registers.
+    /// Ensures that a scan runs soon.
     pub(super) fn schedule(cx: &mut Context) {
-        let is_scheduled = cx.timers.deadline(Timer::StrongSweep) != Time::NEVER;
-        if !is_scheduled && cx.view.layouts.newest().strong_generation().is_some() {
+        if cx.timers.deadline(Timer::StrongSweep) == Time::NEVER {
             cx.timers.set(cx.now.time + INTERVAL, Timer::StrongSweep);
         }
     }
@@ -191,7 +190,8 @@ fn needs_voter_change(cx: &Context, store: &LocalStore, partition: PartitionId, 
     }
     let all_up = owners.iter().all(|owner| cx.view.is_up(*owner));
     let register = vote.accepted.as_ref();
-    let is_new_generation = register.map(|register| register.head.generation()) < layouts.newest().strong_generation();
+    let is_new_generation =
+        register.is_none_or(|register| register.head.generation() < layouts.newest().strong_generation());
     if is_new_generation && layouts.oldest().strong_generation() != layouts.newest().strong_generation() {
         return all_up;
     }

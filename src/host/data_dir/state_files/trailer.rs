@@ -9,8 +9,8 @@ use xxhash_rust::xxh3::xxh3_64;
 /// The format version of all state files.
 pub(super) const FORMAT: u32 = 1;
 
-/// The cluster version whose formats the values have.
-pub(super) const WRITTEN_UNDER: ClusterVersion = ClusterVersion::V4;
+/// The cluster version that last changed the formats of the values.
+pub(super) const WRITTEN_UNDER: ClusterVersion = ClusterVersion(4);
 
 const FORMAT_MEMBER: &str = r#","format":"#;
 const TRAILER_MEMBER: &str = r#","state_file":"#;

@@ -285,8 +285,7 @@ fn forced_change_continues_after_finishing_an_accepted_layout() {
         assert_eq!(live.versions[1], earlier, "the lost majority may have chosen it");
         assert!(live.newest().has_same_nodes(&forced));
         assert_eq!(live.newest().fenced, fenced.iter().copied().map(NodeId).collect::<Vec<_>>());
-        let recovers = live.newest().strong.base_revision > earlier.strong.base_revision;
-        assert_eq!(recovers, earlier.strong_generation().is_some());
+        assert!(live.newest().strong_generation() > earlier.strong_generation());
     }
 }
 

@@ -6,7 +6,7 @@ use crate::node::context::Context;
 use crate::node::local::{Completion, Found, LocalStore, ReadTag, Replica, StrongCaller, VotePhase};
 use crate::replication::{KeyReport, LogReport, Message, StrongMessage, StrongResponse, VoteReport};
 use dunlin_model::base::Key;
-use dunlin_model::causal::{Actor, DotSet, Filled};
+use dunlin_model::causal::{Actor, DotSet};
 use dunlin_model::register::{Register, RegisterBallot, RegisterVote, VoterId, revision_dot};
 use dunlin_model::ring::PartitionId;
 use dunlin_store::{Body, DiskSpace, Durability};
@@ -35,7 +35,7 @@ pub(crate) fn cast_first_votes(cx: &mut Context, store: &mut LocalStore) {
     let Some(used) = store.take_used_since_genesis() else { return };
     let layout = Arc::clone(cx.view.layouts.newest());
     let is_usable = matches!(cx.view.store_check, StoreCheck::Confirmed | StoreCheck::Unconfirmed);
-    if is_usable && layout.version == 1 && layout.decides_conditions() {
+    if is_usable && layout.version == 1 {
         // A crash can leave any number of the first votes on disk.
         for partition in cx.owned_partitions().into_iter().filter(|partition| !used.contains(partition)) {
             store.append(cx, partition, Body::Vote(RegisterVote::first(layout.primaries(partition))), Completion::None);
@@ -169,7 +169,6 @@ pub(crate) fn on_key_loaded(
         Some((key, state)) => {
             let replica = store.replica(partition);
             let mut report = report(&replica.table().vote, |register| key_report(register, &key));
-            let state = if cx.view.layouts.newest().decides_conditions() { state } else { strong_part(state) };
             report.detail.stored = replica.is_healthy().then_some(state);
             let KeyReport { change, stored, irrelevant, .. } = &mut report.detail;
             if change.is_some()
@@ -191,16 +190,6 @@ fn key_report(register: &Register, key: &Key) -> KeyReport {
         irrelevant: register.revisions_irrelevant_to(key),
         stored: None,
     }
-}
-
-/// Removes the versions and dots of eventual writes. A node of cluster version 4 would take any leftover for a strong value.
-fn strong_part(mut state: Filled) -> Filled {
-    state.versions.retain(|version| version.dot.actor == Actor::STRONG);
-    let mut context = DotSet::EMPTY;
-    if let Some(revisions) = state.context.of(Actor::STRONG) {
-        context.insert_all(Actor::STRONG, revisions);
-    }
-    Filled { context, ..state }
 }
 
 /// Responds with the pending and locked keys of this shard's partitions.
@@ -273,7 +262,7 @@ pub(crate) fn is_vote_missing(cx: &Context, store: &LocalStore, partition: Parti
     let layouts = &cx.view.layouts;
     let newest = layouts.newest();
     let vote = store.get(partition).map(|replica| &replica.table().vote);
-    if newest.strong_generation().is_none() || vote.is_some_and(|vote| vote.is_voter(me, newest)) {
+    if vote.is_some_and(|vote| vote.is_voter(me, newest)) {
         return false;
     }
     if cx.config.durability == Durability::Memory {

@@ -14,9 +14,8 @@ use crate::replication::{
 use dunlin_model::base::{Key, KeyPrefix, Shares, WallTime};
 use dunlin_model::causal::{Actor, DotSet, Filled, Version};
 use dunlin_model::register::{
-    ADOPTED_REVISION, Attempt, Author, Decision, HistoryLogs, KeyChange, KeyLock, MAX_RESULT_BYTES, PrefixLock,
-    Receipt, Receipts, Register, StepId, TransactionRecord, are_several, decided_keys, revision_at, revision_dot,
-    revisions_up_to,
+    ADOPTED_REVISION, Attempt, Author, Decision, KeyChange, KeyLock, MAX_RESULT_BYTES, PrefixLock, Receipt, Receipts,
+    Register, StepId, TransactionRecord, are_several, decided_keys, revision_at, revision_dot, revisions_up_to,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -57,10 +56,6 @@ impl Edit {
             write.dots = write.dots.difference(stored);
             !write.dots.is_empty()
         });
-        // Nodes of cluster version 4 cannot decode the floor that a recovery sets.
-        if !view.layouts.newest().decides_conditions() {
-            register.history = HistoryLogs::default();
-        }
         register.history.prune(wall, |id| view.namespaces.histories().any(|(_, history)| history.id == id));
         let recorder = Recorder::new(&register);
         Edit { register, loaded: BTreeMap::new(), wall, view, receipts: None, recorded_bytes: 0, recorder }

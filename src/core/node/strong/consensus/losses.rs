@@ -19,10 +19,10 @@ pub(crate) enum Loss {
 
 /// For each affected partition, the generation of its register and the time until which the loss is reported.
 #[derive(Debug, Default)]
-pub(super) struct Losses(BTreeMap<PartitionId, (Option<u64>, Time)>);
+pub(super) struct Losses(BTreeMap<PartitionId, (u64, Time)>);
 
 impl Losses {
-    pub(super) fn record(&mut self, now: Time, generation: Option<u64>, partition: PartitionId, loss: Loss) {
+    pub(super) fn record(&mut self, now: Time, generation: u64, partition: PartitionId, loss: Loss) {
         let until = match loss {
             Loss::Votes => now + LOST_VOTES_LEASE,
             Loss::Revision => Time::NEVER,
@@ -31,7 +31,7 @@ impl Losses {
     }
 
     /// Returns the partitions with a loss in `generation`.
-    pub(super) fn partitions(&self, now: Time, generation: Option<u64>) -> Vec<PartitionId> {
+    pub(super) fn partitions(&self, now: Time, generation: u64) -> Vec<PartitionId> {
         let current = self.0.iter().filter(|(_, (of, until))| *of == generation && now < *until);
         current.map(|(partition, _)| *partition).collect()
     }

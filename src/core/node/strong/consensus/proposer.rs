@@ -283,7 +283,7 @@ impl Proposer {
         let view = self.io.view();
         let layouts = &view.layouts;
         let owners = view.owners(self.partition).all();
-        let generation = layouts.newest().strong_generation().ok_or(Failure::NotReady)?;
+        let generation = layouts.newest().strong_generation();
         // Before a rebuild, all owners may have forgotten the earlier ballots and revisions. The clock exceeds both.
         let is_rebuildable = is_rebuildable(layouts, self.config.durability);
         let has_lost_revision = std::mem::take(&mut self.has_lost_revision);
@@ -317,7 +317,7 @@ impl Proposer {
             }
             // A generation starts only while the layout that introduces it is being applied, and only with promises
             // from all owners (generation rule).
-            let may_start = current.is_none() && layouts.oldest().strong_generation() != Some(generation);
+            let may_start = current.is_none() && layouts.oldest().strong_generation() != generation;
             let has_all = view.owners(self.partition).living().all(|owner| voters.contains_key(&owner));
             let is_lost = is_rebuildable && may_rebuild(highest.as_deref(), &voters, layouts, self.partition);
             if let Some(stored) = &all_stored
@@ -370,8 +370,7 @@ impl Proposer {
     /// Returns the register to build on, unless this proposer is known to need a new ballot.
     fn held_register(&self) -> Option<Arc<Register>> {
         let generation = self.io.view().layouts.newest().strong_generation();
-        let is_current =
-            |ballot: RegisterBallot| ballot >= self.highest_ballot && Some(ballot.generation) == generation;
+        let is_current = |ballot: RegisterBallot| ballot >= self.highest_ballot && ballot.generation == generation;
         self.register.clone().filter(|register| is_current(register.head.stamp.ballot) && !self.has_lost_revision)
     }
 

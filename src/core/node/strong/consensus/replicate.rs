@@ -122,8 +122,7 @@ impl Replication {
             let resume_at = self.io.after(pause);
             waiters.retain(|waiter| waiter.proposal.deadline > resume_at);
             // A recovery may have given up the revision, and the owners would then acknowledge it without storing it.
-            if waiters.is_empty()
-                || self.io.view().layouts.newest().strong_generation() != Some(self.stamp.ballot.generation)
+            if waiters.is_empty() || self.io.view().layouts.newest().strong_generation() != self.stamp.ballot.generation
             {
                 return report.into_iter().for_each(|report| report(false));
             }
@@ -179,8 +178,7 @@ impl Replication {
     }
 
     fn message(&self, view: &View, attempt: usize, id: u64) -> Message {
-        let may_be_adopted = view.layouts.newest().decides_conditions() && !self.key.is_internal();
-        let id = if self.write.supersedes_all() && may_be_adopted {
+        let id = if self.write.supersedes_all() && !self.key.is_internal() {
             RequestId::StrongChange(id)
         } else {
             RequestId::Strong(id)

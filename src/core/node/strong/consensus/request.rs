@@ -146,8 +146,7 @@ impl Request {
             let not_strong = TransactionError::NotStrong(KeyPrefix::new(prefix));
             return Err(if view.may_lack_namespaces() { Failure::NotReady } else { not_strong.into() });
         }
-        let is_usable = (oldest.is_strong(prefix) || oldest.decides_conditions())
-            && (oldest.strong_generation() == newest.strong_generation() || view.layouts.is_settled());
+        let is_usable = oldest.strong_generation() == newest.strong_generation() || view.layouts.is_settled();
         if is_usable { Ok(()) } else { Err(Failure::NotReady) }
     }
 

@@ -71,7 +71,7 @@ fn summarize(
     let vote = &table.vote;
     let layout = cx.view.layout();
     let register = vote.accepted.as_ref()?;
-    if !may_vote(cx, store, partition) || Some(vote.promised.generation) != layout.strong_generation() {
+    if !may_vote(cx, store, partition) || vote.promised.generation != layout.strong_generation() {
         return None;
     }
     let stored = table.clock.of(Actor::STRONG).map_or(0, |stored| stored.base());

@@ -86,7 +86,7 @@ pub(super) fn may_rebuild(
         let left = head.voters.iter().filter(|(node, voter)| voters.get(node) == Some(voter)).count();
         // A register that has followed a newer layout may have voters that this proposer does not know.
         let is_disposable = !layouts.has_strong_keys() && *layout <= layouts.newest().version;
-        Some(head.generation()) <= generation
+        head.generation() <= generation
             && (is_disposable || left == 0 || (2 * left == owners && head.voters.len() == owners))
     })
 }

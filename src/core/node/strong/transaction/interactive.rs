@@ -17,7 +17,7 @@ use crate::replication::{
     TransactionError, WriteResult,
 };
 use dunlin_model::base::limits::MAX_TRANSACTION_KEYS;
-use dunlin_model::base::{ClusterVersion, Key, KeyPrefix, Tenant, WallTime, majority};
+use dunlin_model::base::{Key, KeyPrefix, Tenant, WallTime, majority};
 use dunlin_model::causal::{Actor, Dot, DotSet, Version};
 use dunlin_model::register::{Author, KeyChange, revision_of};
 use futures_channel::mpsc::Receiver;
@@ -275,11 +275,7 @@ impl Interactive {
             }
             InteractiveOperation::ListWrites(prefix) => return self.list_writes(&prefix),
             InteractiveOperation::ListSizes | InteractiveOperation::ListSizesOrFence => {
-                let mut sizes = self.buffer.list_sizes();
-                if self.io.view().layouts.newest().cluster_version < ClusterVersion::V5 {
-                    sizes.retain(|(_, bytes)| bytes.is_some());
-                }
-                return Ok(Outcome::Strong(StrongOutcome::Sizes(sizes)));
+                return Ok(Outcome::Strong(StrongOutcome::Sizes(self.buffer.list_sizes())));
             }
             InteractiveOperation::Begin => self.buffer.begin_level()?,
             InteractiveOperation::Rollback => self.buffer.roll_back_level(),

@@ -1,6 +1,6 @@
 use crate::node::Input;
 use crate::node::tests::scene::{CommandExt, Packet, Scene, failure, get, put, values, written};
-use crate::replication::{Condition, Failure, Message, Outcome, Quorum, Sloppiness};
+use crate::replication::{Failure, Message, Outcome, Quorum, Sloppiness};
 use dunlin_model::base::NodeId;
 
 fn answer_probe(scene: &mut Scene, forwarder: NodeId, primary: NodeId) {
@@ -256,11 +256,10 @@ fn retry_skips_primaries_that_have_gone_down() {
 
 #[test]
 fn late_quorum_failure_is_not_retried() {
-    let mut scene = Scene::of(4).at_version_4();
+    let mut scene = Scene::of(4);
     let [_, b, c] = scene.primaries();
     let [f] = scene.fallbacks();
-    scene.prepare_conditions();
-    let request = scene.command(f, put("k", "1").only_if(Condition::Absent));
+    let request = scene.command(f, put("k", "1"));
     for _ in 0..2 {
         scene.settle_without(&[b, c]);
         scene.wait(500);

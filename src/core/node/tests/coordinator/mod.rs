@@ -3,7 +3,6 @@
 mod chunks;
 mod conditions;
 mod confirmation;
-mod consents;
 mod costs;
 mod counters;
 mod explain;

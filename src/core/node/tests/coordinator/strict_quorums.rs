@@ -6,28 +6,17 @@ use dunlin_model::causal::DotSet;
 
 #[test]
 fn plain_delete_fails_rather_than_miss_an_acknowledged_write() {
-    let mut scene = Scene::of(3).at_version_4();
-    let request = delete_without_a_majority(&mut scene, 11);
-    scene.settle();
-    assert!(matches!(failure(scene.outcome(request)), Failure::TooFewReplicas { .. }));
-
-    // A silent owner may have received the step.
     let mut scene = Scene::of(3);
-    let request = delete_without_a_majority(&mut scene, 21);
-    assert!(matches!(failure(scene.outcome(request)), Failure::OutcomeUnknown { .. }));
-}
-
-/// Starts a delete at a replica that lacks the value, and lets it hear from no peer for `waits` times 100 ms.
-fn delete_without_a_majority(scene: &mut Scene, waits: usize) -> u64 {
     let [a, b, c] = scene.primaries();
     scene.command(b, put("k", "1"));
     scene.settle_without(&[a]);
     let request = scene.command(a, delete("k"));
-    for _ in 0..waits {
+    for _ in 0..21 {
         scene.settle_without(&[b, c]);
         scene.wait(100);
     }
-    request
+    // A silent owner may have received the step.
+    assert!(matches!(failure(scene.outcome(request)), Failure::OutcomeUnknown { .. }));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Requests use the nearest replicas, and local quorums need no other zone.
 
 use crate::control::LiveLayouts;
-use crate::node::tests::scene::{CommandExt, Packet, Scene, delete, failure, get, put, values, written};
+use crate::node::tests::scene::{CommandExt, Packet, Scene, failure, get, put, values, written};
 use crate::replication::{Command, Condition, Failure, ListCommand, Message, Outcome, Quorum, ReadId, RequestId};
 use dunlin_model::base::NodeId;
 use dunlin_model::causal::DotSet;
@@ -80,24 +80,6 @@ fn first_conditional_write_takes_at_most_five_round_trips_through_every_node() {
 }
 
 #[test]
-fn forwarded_context_is_ignored_if_a_delete_has_ended_before_the_grant() {
-    let mut scene = Scene::in_zones("abc", 3).at_version_4();
-    let [a, b, c] = scene.primaries();
-    written(scene.run(a, put("k", "1")));
-    let request = scene.command(c, put("k", "2").only_if(Condition::Exists));
-    let delayed = scene.lose(c, a);
-    scene.down(b, a);
-    written(run_without(&mut scene, &[a], b, delete("k")));
-    scene.up(b, a);
-    // The hint does not reach the first primary.
-    scene.lose(b, a);
-    delayed.into_iter().for_each(|packet| scene.deliver_packet(packet));
-    scene.settle();
-    let outcome = scene.outcome(request);
-    assert!(matches!(outcome, Some(Outcome::PreconditionFailed { .. })), "{outcome:?}");
-}
-
-#[test]
 fn near_replica_is_avoided_only_when_the_distance_does_not_explain_its_silence() {
     let mut scene = Scene::in_zones("aabbcc", 3);
     let [node, ..] = scene.fallbacks::<3>();
@@ -110,8 +92,8 @@ fn near_replica_is_avoided_only_when_the_distance_does_not_explain_its_silence()
 }
 
 #[test]
-fn condition_is_checked_against_the_contexts_that_were_forwarded() {
-    let mut scene = Scene::in_zones("abc", 3).at_version_4();
+fn condition_sees_a_write_that_the_first_primary_has_missed() {
+    let mut scene = Scene::in_zones("abc", 3);
     let [a, b, c] = scene.primaries();
     scene.prepare_conditions();
     scene.down(b, a);

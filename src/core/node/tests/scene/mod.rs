@@ -11,7 +11,7 @@ use crate::node::{
     WaitTarget,
 };
 use crate::replication::{Command, Condition, ListCommand, Message, Outcome, StrongCommand, StrongOperation};
-use dunlin_model::base::{ClusterId, ClusterVersion, Key, NodeId, Now, Time, WallTime};
+use dunlin_model::base::{ClusterId, Key, NodeId, Now, Time, WallTime};
 use dunlin_model::causal::{Actor, entry_hash};
 use dunlin_model::ring::{Layout, LayoutNode, PartitionId, Partitioning};
 use dunlin_store::{
@@ -133,14 +133,6 @@ impl Scene {
     /// Recreates a new scene without space for hints, so that a missed write reaches a replica only by repair.
     pub(super) fn without_hints(mut self) -> Self {
         self.config.hint_bytes = 0;
-        self.nodes.clear();
-        self.generation = 0;
-        self.open_all()
-    }
-
-    /// Recreates a new scene under the cluster version of release 0.3.0.
-    pub(super) fn at_version_4(mut self) -> Self {
-        self.layout = Arc::new(Layout { cluster_version: ClusterVersion::V4, ..Layout::clone(&self.layout) });
         self.nodes.clear();
         self.generation = 0;
         self.open_all()
@@ -338,7 +330,7 @@ impl Scene {
         self.outcome(request).expect("the command must have an outcome once the scene is idle")
     }
 
-    /// Lets the first primary win the ballot for conditional writes, or acquire their consents.
+    /// Lets the first primary win the ballot for conditional writes.
     pub(super) fn prepare_conditions(&mut self) {
         self.run(self.primaries()[0], delete("absent").only_if(Condition::Exists));
     }

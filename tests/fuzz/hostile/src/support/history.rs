@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 const HISTORY: History = History { id: 7, retention_ms: 60_000, complete_from: WallTime(0) };
 
-/// Returns the messages, which require cluster version 5.
+/// Returns the messages about histories.
 pub fn history_messages() -> Vec<Message> {
     let (key, partition) = strong_key();
     let attempt = Attempt { started: 5, id: 6 };

@@ -527,8 +527,6 @@ pub fn counter_messages() -> Vec<Message> {
         HintCheckMessage::Response { request: 2, layout: 1, hinted: [PartitionId(1)].into() },
     ];
     messages.extend(hint_check.map(Message::HintCheck));
-    messages.push(Message::ConsentRequest { partition: PartitionId(1), request: 2 });
-    messages.push(Message::ConsentGrant { partition: PartitionId(1), request: 2, coordinators: [NodeId(3)].into() });
     messages
 }
 

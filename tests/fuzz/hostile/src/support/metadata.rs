@@ -1,4 +1,4 @@
-//! The messages that require cluster version 4 or 5.
+//! The messages about policies, schemas and updates.
 
 use super::messages::{documents, dots, layout_update, layouts, state, strong_key, vote};
 use dunlin_core::replication::{
@@ -8,13 +8,13 @@ use dunlin_core::replication::{
 };
 use dunlin_model::base::{ClusterVersion, KeyPrefix};
 use dunlin_model::register::{Receipts, Register, StepId};
-use dunlin_model::ring::{KeySchema, Layout, PartitionId, SchemaChange};
+use dunlin_model::ring::{KeySchema, Layout, SchemaChange};
 use std::sync::Arc;
 
 /// Returns the messages of a policy change, a schema change, a repeated step and a slow node.
 pub fn metadata_messages() -> Vec<Message> {
     let [first, second] = documents();
-    let layout = Layout { cluster_version: ClusterVersion::V4, ..Layout::clone(&layouts()[0]) };
+    let layout = Layout { cluster_version: ClusterVersion(4), ..Layout::clone(&layouts()[0]) };
     let schema = KeySchema { partition_segments: Some(1), ..KeySchema::default() };
     let frozen = SchemaChange::begin(&layout, KeyPrefix::new("chat/"), schema, "{}".into()).unwrap();
     let applied = SchemaChange::apply(&frozen, 1 << 50).unwrap();
@@ -43,12 +43,11 @@ pub fn metadata_messages() -> Vec<Message> {
         response(StepResult::AlreadyApplied),
         response(StepResult::Expired(5)),
         Message::Time(TimeMessage::Lag { percent: 90, slow_for_ms: 100 }),
-        Message::ConsentPrefetch { partition: PartitionId(1) },
         request(StrongRequest::PauseCommits(CommitPause::Start)),
     ]
 }
 
-/// Returns the messages of an update and a conversion, which require cluster version 5.
+/// Returns the messages of an update and a conversion.
 pub fn update_messages() -> Vec<Message> {
     let (key, partition) = strong_key();
     let layout = Layout { cluster_version: ClusterVersion::V5, ..Layout::clone(&layouts()[0]) };

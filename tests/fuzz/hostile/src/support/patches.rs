@@ -7,7 +7,7 @@ use dunlin_core::replication::{
 };
 use dunlin_model::filter::{Filter, Operator, Patch, PatchFormat, Pointer, ValueCondition};
 
-/// Returns a transaction with a condition on a field and an increment of it, which require cluster version 5.
+/// Returns a transaction with a condition on a field and an increment of it.
 pub(super) fn field_message() -> Message {
     let (key, _) = strong_key();
     let field = Pointer::try_from("/left".to_owned()).unwrap();
