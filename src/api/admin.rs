@@ -230,8 +230,7 @@ pub struct Certificates {
 /// The unfinished restores.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct RestoreStatus {
-    /// All restores that are running or were interrupted. Release 0.3.0 omits an empty list.
-    #[serde(default)]
+    /// All restores that are running or were interrupted.
     pub restores: Vec<UnfinishedRestore>,
 }
 

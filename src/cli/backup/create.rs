@@ -48,7 +48,7 @@ pub(super) async fn create(session: &Session, options: &Backup, key: Option<&Sec
         previous.check_prefix(manifest.key_prefix())?;
     }
     std::fs::create_dir_all(directory)?;
-    if let Err(error) = remove_partial_files(directory, name.to_str()) {
+    if let Err(error) = remove_partial_files(directory) {
         eprintln!("warning: cannot remove the files of interrupted backups: {error}");
     }
     let file = NewFile::create(directory)?;

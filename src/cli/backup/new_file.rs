@@ -10,9 +10,6 @@ use tempfile::NamedTempFile;
 /// Starts the name of a temporary file.
 const PARTIAL_PREFIX: &str = ".partial-";
 
-/// Ends the name of a temporary file of release 0.3.0, after the name of its backup and some random characters.
-const OLD_PARTIAL_SUFFIX: &str = ".partial";
-
 /// The number of random characters in the name of a temporary file.
 const RANDOM_CHARACTERS: usize = 6;
 
@@ -77,17 +74,15 @@ impl NewFile {
     }
 }
 
-/// Removes the files that killed backups were writing. Those of release 0.3.0 are recognized if their `backup` is named.
-pub(super) fn remove_partial_files(directory: &Path, backup: Option<&str>) -> io::Result<()> {
+/// Removes the files that killed backups were writing.
+pub(super) fn remove_partial_files(directory: &Path) -> io::Result<()> {
     for entry in directory.read_dir()? {
         let entry = entry?;
         let name = entry.file_name();
         let name = name.to_string_lossy();
-        let random =
-            name.strip_prefix(PARTIAL_PREFIX).or_else(|| name.strip_prefix(backup?)?.strip_suffix(OLD_PARTIAL_SUFFIX));
         let is_random =
             |text: &str| text.len() == RANDOM_CHARACTERS && text.bytes().all(|byte| byte.is_ascii_alphanumeric());
-        if random.is_some_and(is_random)
+        if name.strip_prefix(PARTIAL_PREFIX).is_some_and(is_random)
             && entry.file_type()?.is_file()
             && let Ok(file) = File::open(entry.path())
             && flock(&file, FlockOperation::NonBlockingLockExclusive).is_ok()

@@ -4,7 +4,7 @@
 //! locks, retries and errors.
 
 use super::entry::{Content, Entry, Sibling};
-use super::namespaces::Namespace;
+use super::namespaces::readable;
 use super::replace::{ReplaceError, Replaced, fits_headers, replace, ttl_of};
 use super::session::Session;
 use anyhow::Result;
@@ -72,11 +72,6 @@ enum Progress {
     Unusual,
 }
 
-#[derive(Deserialize)]
-struct NamespaceList {
-    namespaces: Vec<Namespace>,
-}
-
 #[derive(Serialize)]
 struct Operations<'a> {
     ops: &'a [BatchOperation],
@@ -101,10 +96,9 @@ impl OperationResult {
 }
 
 impl WriteKinds {
-    /// Reads the namespaces. A node of release 0.3.0 does not list them, so every key could need a condition.
+    /// Reads the namespaces.
     pub(super) async fn fetch(session: &Session) -> Result<WriteKinds> {
-        let response = session.send(|| Request::raw(Method::GET, "/cluster/namespaces")).await?;
-        let Ok(NamespaceList { mut namespaces }) = response.parse() else { return Ok(WriteKinds::new([&b""[..]])) };
+        let mut namespaces = readable(session).await?;
         namespaces.retain(|namespace| {
             namespace.is_strong() || namespace.settings.get("blind_writes").is_some_and(|policy| policy != "overwrite")
         });

@@ -93,7 +93,6 @@ pub(super) async fn print_listing(
     if result.is_count() {
         query = query.count_only();
     }
-    let allows_skipped = query.allows_skipped();
     let mut pages = Pages::of_query(&session, result.apply(query), parameters);
     let mut count = 0;
     let mut skipped = 0;
@@ -117,11 +116,8 @@ pub(super) async fn print_listing(
         let line = if format == ItemFormat::Json { json!({"count": count}) } else { json!(count) };
         writeln!(output.stdout, "{line}")?;
     }
-    match skipped {
-        0 => {}
-        _ if allows_skipped => writeln!(output.stderr, "warning: {}", skipped_warning(skipped))?,
-        // A node of release 0.3.0 does not refuse the query.
-        _ => return failed(&mut output, skipped_warning(skipped)),
+    if skipped > 0 {
+        writeln!(output.stderr, "warning: {}", skipped_warning(skipped))?;
     }
     Ok(Exit::Done)
 }

@@ -4,7 +4,7 @@ use super::pages::has_keys;
 use super::session::{Session, describe_problem};
 use anyhow::{Result, bail, ensure};
 use dunlin_api::{NamespaceChanges, NamespacePatch};
-use dunlin_client::{Method, Request, Response, StatusCode, escaped};
+use dunlin_client::{Method, Request, escaped};
 use dunlin_model::policy::{self, KeyPrefix};
 use dunlin_model::ring::PartitionRule;
 use serde::{Deserialize, Serialize};
@@ -122,22 +122,13 @@ async fn send(session: &Session, changes: &NamespaceChanges) -> Result<()> {
         return Ok(());
     }
     let response = session.send(|| Request::raw(Method::PATCH, "/admin/namespaces").json(changes)).await?;
-    ensure!(!is_unknown_route(&response), "the node is older than this command; upgrade the nodes first");
     ensure!(response.status.is_success(), "{}", describe_problem(&response));
     Ok(())
 }
 
-fn is_unknown_route(response: &Response) -> bool {
-    matches!(response.status, StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED)
-}
-
 /// Returns the namespaces of the keys that the session may read, sorted by prefix.
 pub(super) async fn readable(session: &Session) -> Result<Vec<Namespace>> {
-    let mut response = session.send(|| Request::raw(Method::GET, "/cluster/namespaces")).await?;
-    // During an upgrade, a node of release 0.3.0 lists them only for admins.
-    if is_unknown_route(&response) {
-        response = session.send(|| Request::raw(Method::GET, "/admin/namespaces")).await?;
-    }
+    let response = session.send(|| Request::raw(Method::GET, "/cluster/namespaces")).await?;
     ensure!(response.status.is_success(), "cannot read the namespaces: {}", describe_problem(&response));
     Ok(response.parse::<NamespaceList>()?.namespaces)
 }

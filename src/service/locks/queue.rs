@@ -1,4 +1,4 @@
-//! The value of a lock's queue key. The clients of release 0.3.0 write the same format.
+//! The value of a lock's queue key. Stored queues and the nodes of the previous release have this format.
 
 use super::keys::Stored;
 use std::collections::BTreeMap;

@@ -101,9 +101,9 @@ fn backup_to_a_pipe_does_not_count_as_the_last_backup() {
 #[test]
 fn backup_removes_the_files_of_killed_backups_and_no_others() {
     let (cluster, node) = single_node(&[]);
-    let names = ["backupAb3dE9.partial", ".partial-Ab3dE9", ".partial-InUse1", "download.partial"];
+    let names = [".partial-Ab3dE9", ".partial-InUse1", "download.partial"];
     let files = names.map(|name| File::create(cluster.path(name)).unwrap());
-    rustix::fs::flock(&files[2], rustix::fs::FlockOperation::LockExclusive).unwrap();
+    rustix::fs::flock(&files[1], rustix::fs::FlockOperation::LockExclusive).unwrap();
     succeeds(&["backup", "--to", &path(&cluster, "backup"), "--url", &node.url()]);
-    assert_eq!(names.map(|name| cluster.path(name).exists()), [false, false, true, true]);
+    assert_eq!(names.map(|name| cluster.path(name).exists()), [false, true, true]);
 }

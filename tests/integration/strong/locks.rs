@@ -73,7 +73,7 @@ fn check_order(nodes: &[Node; 3]) {
     assert!(listed_keys(nodes[0].send(list("lock"))).is_empty());
 }
 
-/// The clients of release 0.3.0 create the key themselves.
+/// A program can also hold a lock by creating its key.
 fn check_holder_that_writes_the_key(node: &Node) {
     let create = json!({
         "if": [{"key": "lock", "revision": 0}],

@@ -132,7 +132,7 @@ fn lock_directory(directory: &Path) -> Result<File> {
     let lock =
         try_lock(directory, FlockOperation::NonBlockingLockExclusive).map_err(|error| unusable(directory, &error))?;
     let lock = lock.with_context(|| format!("another `dunlin backup --follow` is using {}", directory.display()))?;
-    remove_partial_files(directory, None)?;
+    remove_partial_files(directory)?;
     Ok(lock)
 }
 
