@@ -1,5 +1,6 @@
 //! `/admin/tickets` and `/admin/layout`: inviting nodes, and staging, planning and applying layout changes.
 
+use super::namespaces::convert_namespaces;
 use crate::audit::with_change;
 use crate::protocol::endpoint::{Endpoint, Example, Kind, Location, Parameter};
 use crate::protocol::problem::Problem;
@@ -9,7 +10,7 @@ use dunlin_api::{
     Applied, ChangeRequest, Code, LayoutReport, NewTicket, Role, Staged, TicketRequest, Transfers, Upgraded,
 };
 use dunlin_core::control::{ApplyError, TransferMode};
-use dunlin_model::policy::AfterRemoval;
+use dunlin_model::policy::{AfterRemoval, KeyPrefix};
 use dunlin_model::ring::{ChangeError, ChangePlan};
 use dunlin_service::join::InviteError;
 use dunlin_service::layouts::checks::{Force, Obstacle};
@@ -144,6 +145,10 @@ pub(super) async fn revert_change(request: ApiRequest) -> Result<Response, Probl
     (status = 200, description = "All nodes use this cluster version", body = Upgraded),
 ))]
 pub(super) async fn upgrade_cluster(request: ApiRequest) -> Result<Response, Problem> {
+    // The conversion comes first, so that no cluster of version 6 has a namespace that inherits nothing.
+    if layouts(&request)?.plan_upgrade().await?.is_some() {
+        convert_namespaces(&request, &KeyPrefix::default()).await?;
+    }
     let upgraded = layouts(&request)?.upgrade().await?;
     Ok(with_change(response::json(StatusCode::OK, &upgraded), json!(upgraded)))
 }

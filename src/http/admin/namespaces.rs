@@ -241,7 +241,7 @@ async fn execute(request: &ApiRequest, switches: &[Switch], histories: &[KeyPref
         request.state.admin()?.prefixes.check_all_up()?;
     }
     for switch in switches {
-        access.convert_namespaces(&switch.prefix, &node_defaults(service), service.core().consistency()).await?;
+        convert_namespaces(request, &switch.prefix).await?;
     }
     request.state.admin()?.prefixes.switch(service, switches).await?;
     // The settings are already in force if this request has changed the schema, but another request may have done that.
@@ -250,6 +250,12 @@ async fn execute(request: &ApiRequest, switches: &[Switch], histories: &[KeyPref
         request.state.admin()?.prefixes.confirm_on_all_nodes(histories).await?;
     }
     Ok(())
+}
+
+/// Lets the namespaces under `prefix` that are from before cluster version 4 inherit, without changing their settings.
+pub(super) async fn convert_namespaces(request: &ApiRequest, prefix: &KeyPrefix) -> Result<(), Problem> {
+    let service = &request.state.service;
+    Ok(policy_admin(request)?.convert_namespaces(prefix, &node_defaults(service), service.core().consistency()).await?)
 }
 
 /// Returns the prefixes of all namespaces, including those that have only a schema.

@@ -256,19 +256,26 @@ impl LayoutService {
         Ok(Upgraded { previous, cluster_version: cluster_version.0 })
     }
 
-    async fn propose_upgrade(&self) -> Result<(), LayoutServiceError> {
+    /// Returns the layout that raises the cluster version, or `None` if no node supports a higher one. Fails while a node
+    /// is down or has an older binary.
+    pub async fn plan_upgrade(&self) -> Result<Option<Layout>, LayoutServiceError> {
         // The failure detector needs seconds to notice a node that has just stopped.
         let reports = self.reports.collect_fresh().await;
         let snapshot = self.members();
         let layouts = &snapshot.view.layouts;
         let Some(target) = upgrade_target(layouts, &snapshot.members, |node| reports.of(node).is_some())? else {
-            return Ok(());
+            return Ok(None);
         };
         // The gossip of a node that has just been downgraded may not have arrived.
         if let Some(old) = reports.nodes.iter().find(|report| report.newest_cluster_version < target.0) {
             return Err(UpgradeError::OldBinaries(old.name.clone()).into());
         }
-        self.propose(layouts.newest().upgraded(target).map_err(ApplyError::from)?, Force::No).await.map(drop)
+        Ok(Some(layouts.newest().upgraded(target).map_err(ApplyError::from)?))
+    }
+
+    async fn propose_upgrade(&self) -> Result<(), LayoutServiceError> {
+        let Some(next) = self.plan_upgrade().await? else { return Ok(()) };
+        self.propose(next, Force::No).await.map(drop)
     }
 
     async fn propose(&self, next: Layout, force: Force) -> Result<u64, LayoutServiceError> {
