@@ -16,8 +16,8 @@ defaults:
 env:
   # A million seeds for each run.
   SEED: ${{ github.run_number }}000000
-  # Release 0.3.0, the last one without the newest cluster version.
-  PREVIOUS_RELEASE: 6f728076bb523b1153fab5333e8ddf009a60d409
+  # Release 0.4.0, the last one without the newest cluster version.
+  PREVIOUS_RELEASE: b66ce46b2375999e5e837d1111ab78030ae042f1
 
 jobs:
   # A new security advisory can fail these checks without any change.

@@ -134,7 +134,7 @@ def field_comparison(cluster: Cluster) -> None:
 
 
 # These are refused until the cluster has the newest version.
-NEW_FEATURES = [eventual_increment, conversion, field_increment, field_comparison]
+NEW_FEATURES = []
 
 # These work between nodes of both binaries.
 SHARED_FEATURES = [
@@ -152,4 +152,8 @@ SHARED_FEATURES = [
     removed_schema,
     token_for_one_key,
     idempotency_key,
+    eventual_increment,
+    conversion,
+    field_increment,
+    field_comparison,
 ]

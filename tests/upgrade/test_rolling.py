@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from dev_cluster import wait_until
-from dunlin import Client, Condition, errors
+from dunlin import Client, errors
 
 from dataset import Keys, Policies, Unfinished, create_namespaces, secure
 from features import NEW_FEATURES, SHARED_FEATURES, disable_authentication
@@ -43,9 +43,8 @@ class Rollout:
         for keys, policies in self._data:
             keys.check(self._db)
             policies.check(self._cluster)
-        # Nodes of the old binary have no routes for locks, and its clients create the key themselves.
-        with pytest.raises(errors.PreconditionFailed):
-            self._db.put("strong/lock", "rival", only_if=Condition.ABSENT)
+        with pytest.raises(errors.LockHeld), self._db.lock("strong/lock", wait=0):
+            pass
 
 
 @contextmanager
@@ -101,8 +100,6 @@ def test_data_survives_upgrade_downgrade_and_new_cluster_version(tmp_path: Path)
                 unfinished.finish(cluster, db)
                 # The stores switch their format at this restart.
                 rollout.restart_all("raised", NEW)
-                with pytest.raises(errors.LockHeld), db.lock("strong/lock", wait=0):
-                    pass
             with db.lock("strong/lock", wait=0) as successor:
                 assert successor.revision > revision
         disable_authentication(cluster)

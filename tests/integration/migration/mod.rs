@@ -3,8 +3,10 @@
 mod expected;
 mod reads;
 mod recorded;
+mod updates;
 mod writes;
 
+use crate::support::process::wait_for;
 use dunlin_model::base::VersionRange;
 use recorded::{Recorded, clusters};
 use std::collections::BTreeSet;
@@ -82,9 +84,12 @@ fn check_cluster(name: &str) {
     if let Some(history) = &expected.history {
         reads::check_history(&cluster, history);
     }
-    writes::check_namespaces_apply(&cluster, expected);
-    let written = writes::write_on_top(&cluster, &expected.keys);
+    writes::check_namespaces_apply(&cluster, expected, "new");
+    let mut written = writes::write_on_top(&cluster, &expected.keys);
+    updates::check_updates(&cluster, &mut written, "migrated");
+    assert_eq!(recorded.has_unconverted_namespaces(), expected.cluster_version < Some(4));
     cluster.upgrade();
+    wait_for("the conversion of the namespaces", || (!recorded.has_unconverted_namespaces()).then_some(()));
     cluster.check_logs();
     cluster.stop();
     check_nothing_is_migrated(&recorded, 0);
@@ -96,6 +101,9 @@ fn check_cluster(name: &str) {
         reads::check_key(&cluster, node, answer);
     }
     reads::check_credentials(&cluster, expected);
+    reads::check_namespaces(&cluster, expected);
+    writes::check_namespaces_apply(&cluster, expected, "converted");
+    updates::check_updates(&cluster, &mut written, "upgraded");
     cluster.check_logs();
 }
 

@@ -6,6 +6,7 @@ use crate::support::process::{BlockingClient, Process, dunlin, wait_for};
 use crate::support::requests::{expect, with_header};
 use dunlin_client::{Method, Request, Response};
 use dunlin_model::base::VersionRange;
+use dunlin_model::policy::parse_namespaces;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -111,6 +112,19 @@ impl Recorded {
             files.insert(path, (modified, contents));
         }
         files
+    }
+
+    /// Returns whether any node has saved a namespace that inherits nothing.
+    pub(super) fn has_unconverted_namespaces(&self) -> bool {
+        self.expected.nodes.iter().any(|node| {
+            let (option, path) = &node.options;
+            let mut directory = self.directory.path().join(path);
+            if option == "--config" {
+                directory.set_file_name("data");
+            }
+            let policies = serde_json::from_slice(&fs::read(directory.join("policies.json")).unwrap()).unwrap();
+            !parse_namespaces(&policies, |name, error| panic!("{name}: {error}")).unconverted().is_empty()
+        })
     }
 
     #[track_caller]

@@ -12,19 +12,19 @@ use std::collections::BTreeMap;
 pub(super) type Written = BTreeMap<String, Option<String>>;
 
 /// A write that times out cannot be repeated, so it gets the longest timeout.
-fn write(method: Method, path: impl Into<String>) -> Request {
+pub(super) fn write(method: Method, path: impl Into<String>) -> Request {
     Request::raw(method, path).query("timeout", "60s")
 }
 
-fn put(key: &str, value: &str) -> Request {
+pub(super) fn put(key: &str, value: &str) -> Request {
     write(Method::PUT, format!("/kv/{key}")).body(value.to_owned())
 }
 
 /// Checks that each namespace treats a new key as the recording binary did, although the rules of inheritance differ.
-pub(super) fn check_namespaces_apply(cluster: &Running, expected: &Expected) {
+pub(super) fn check_namespaces_apply(cluster: &Running, expected: &Expected, name: &str) {
     for probe in &expected.probes {
         let mut attempts = 0..;
-        let mut send = || cluster.send(0, put(&format!("{}new{}", probe.prefix, attempts.next().unwrap()), "probe"));
+        let mut send = || cluster.send(0, put(&format!("{}{name}{}", probe.prefix, attempts.next().unwrap()), "probe"));
         // A quota is in force only after its first measurement.
         let response = wait_for("the quota", || Some(send()).filter(|one| probe.status != 507 || one.status != 201));
         let found = (response.status.as_u16(), response.header("dunlin-expires-at").is_some());
@@ -108,6 +108,6 @@ pub(super) fn check_written(cluster: &Running, written: &Written) {
     }
 }
 
-fn get(cluster: &Running, node: usize, key: &str) -> Response {
+pub(super) fn get(cluster: &Running, node: usize, key: &str) -> Response {
     cluster.send(node, Request::raw(Method::GET, format!("/kv/{key}")))
 }

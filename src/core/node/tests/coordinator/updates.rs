@@ -65,6 +65,27 @@ fn new_cluster_decides_conditions_soon_without_its_first_primary() {
 }
 
 #[test]
+fn migrated_cluster_starts_its_registers_without_a_request() {
+    let mut scene = Scene::of(3).migrated();
+    let [a, b, c] = scene.primaries();
+    assert_eq!(scene.replayed(a).vote.accepted, None);
+    for _ in 0..50 {
+        scene.wait(100);
+        scene.settle();
+    }
+    // The first register needs all owners, so it must exist by now.
+    let requests = [b, c].map(|node| scene.command(node, create("1")));
+    assert_eq!(count_winners(&finish(&mut scene, &requests, &[a]).0), 1);
+}
+
+#[test]
+fn first_conditional_writes_after_a_migration_have_one_winner() {
+    let mut scene = Scene::of(3).migrated();
+    let requests = scene.primaries().map(|node| scene.command(node, create("1")));
+    assert_eq!(count_winners(&finish(&mut scene, &requests, &[]).0), 1);
+}
+
+#[test]
 fn no_response_precedes_the_copies_that_a_read_needs() {
     let mut scene = Scene::of(3);
     let [a, b, c] = scene.primaries();

@@ -138,6 +138,14 @@ impl Scene {
         self.open_all()
     }
 
+    /// Recreates a new scene without registers, as a migration leaves a cluster that has never had strong keys.
+    pub(super) fn migrated(mut self) -> Self {
+        self.layout = Arc::new(Layout { version: 2, ..Layout::clone(&self.layout) });
+        self.nodes.clear();
+        self.generation = 0;
+        self.open_all()
+    }
+
     fn with_layout(layout: Layout, shards: &[usize]) -> Self {
         let scene = Self {
             layout: Arc::new(layout),
