@@ -16,7 +16,7 @@ use dunlin_runtime::fairness::FairSemaphore;
 use dunlin_service::AdminServices;
 use dunlin_service::kv::KeyValueService;
 use dunlin_service::large::LargeValues;
-use dunlin_service::watch::NodeIo;
+use dunlin_service::watch::Watches;
 use hyper::HeaderMap;
 use hyper::body::Incoming;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -52,8 +52,7 @@ pub struct HttpState {
     pub(super) batch_values: FairSemaphore,
     pub(super) audit: AuditLog,
     pub(super) log_limit: Mutex<LogLimit>,
-    /// Connects watches to the core.
-    pub(super) watches: NodeIo,
+    pub(super) watches: Watches,
     /// Each thread has its own copy, so that threads do not contend for the reference counts of the values.
     templates: ThreadLocal<HeaderTemplates>,
     draining: AtomicBool,
@@ -68,7 +67,7 @@ impl HttpState {
         HttpState {
             allowed_hosts: ["localhost", name.as_str()].iter().filter_map(|host| host.parse().ok()).collect(),
             allowed_origins: Vec::new(),
-            watches: NodeIo::new(service.core().clone()),
+            watches: Watches::new(&service),
             large: LargeValues::new(&service),
             name,
             cluster: cluster.to_string(),

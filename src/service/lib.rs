@@ -10,6 +10,7 @@
 mod admin;
 pub mod admission;
 pub mod auth;
+pub mod client;
 pub mod join;
 pub mod kv;
 pub mod large;

@@ -129,9 +129,9 @@ impl Simulation {
                 }
                 self.schedule_poll(node);
             }
-            Event::Chunked { node, call } => {
+            Event::Chunked { call, .. } => {
                 if let Some(chunked) = world.clients.chunked() {
-                    chunked.resume(&mut world.cx, &world.nodes[node], call);
+                    chunked.resume(&mut world.cx, &world.nodes, call);
                 }
             }
             Event::Client { client } => world.clients.send_next(&mut world.cx, &world.nodes, client),

@@ -3,11 +3,13 @@
 use super::io::read_store;
 use super::map::WatchedMap;
 use crate::checkers::Property;
-use crate::engine::{Context, Event, Mailbox, ProcessEvent};
+use crate::engine::{Context, Event, ProcessEvent};
 use crate::node::Nodes;
+use crate::workload::{self, ClusterIo};
 use bytes::Bytes;
-use dunlin_core::node::{Input, Watch, WatchCursor, WatchEvent, WatchRequest, WatchStart};
+use dunlin_core::node::{Input, Watch, WatchCursor, WatchEvent, WatchStart};
 use dunlin_core::replication::{Failure, Outcome, WatchedPrefixes};
+use dunlin_model::base::Random;
 use dunlin_model::causal::DotSet;
 use dunlin_store::Durability;
 use std::collections::BTreeMap;
@@ -56,7 +58,7 @@ struct Watcher {
 /// One call of [`Watch::next`], which may be followed by a read of the whole store.
 struct Call {
     node: usize,
-    mailbox: Mailbox<WatchRequest>,
+    cluster: ClusterIo,
     future: Pin<Box<dyn Future<Output = CallResult>>>,
 }
 
@@ -118,16 +120,17 @@ impl Watchers {
         let Some((node, mut watch)) = watcher.idle.take().or_else(connect) else {
             return Self::schedule_connection(cx, index);
         };
-        let mailbox = Mailbox::default();
+        // A watch draws no random numbers.
+        let cluster = ClusterIo::new(Random::from_seed(0));
         let is_comparing = self.is_comparing;
-        let io = mailbox.clone();
+        let io = cluster.connect((node, nodes[node].boot()));
         let future = Box::pin(async move {
             let events = watch.next(&io, WAIT_MS).await;
             let is_quiet = events.as_ref().is_ok_and(Vec::is_empty);
             let store = if is_comparing && is_quiet { read_store(&io, prefixes).await } else { None };
             (watch, events, store)
         });
-        watcher.call = Some(Call { node, mailbox, future });
+        watcher.call = Some(Call { node, cluster, future });
         self.poll(cx, nodes, index);
     }
 
@@ -136,7 +139,7 @@ impl Watchers {
             return cx.fail(Property::SingleResponse, format!("a second response to a watch's request: {outcome:?}"));
         };
         if let Some(call) = &self.all[index].call {
-            call.mailbox.deliver(number, outcome);
+            call.cluster.mailbox().deliver(number, outcome);
         }
         self.poll(cx, nodes, index);
     }
@@ -168,22 +171,18 @@ impl Watchers {
     }
 
     fn poll(&mut self, cx: &mut Context, nodes: &Nodes, index: usize) {
-        let Some(Call { node, mailbox, future }) = &mut self.all[index].call else { return };
+        let Some(Call { node, cluster, future }) = &mut self.all[index].call else { return };
         let node = *node;
+        cluster.update(cx, nodes, &[]);
         if let Poll::Ready(result) = future.as_mut().poll(&mut std::task::Context::from_waker(Waker::noop())) {
             return self.finish_call(cx, nodes, (index, node), result);
         }
-        for (number, sent) in mailbox.take_unsent() {
+        for (number, sent) in cluster.mailbox().take_unsent() {
+            let workload::Call::Request(_, sent) = sent else { unreachable!("a watch does not sleep") };
             self.last_request += 1;
             let request = self.last_request;
             self.requests.insert(request, (index, number));
-            let input = match sent {
-                WatchRequest::Changes(command) => Input::Changes { request, command: command.into() },
-                WatchRequest::List(command) => Input::List { request, command: Box::new(command) },
-                WatchRequest::Strong(command) => Input::Strong { request, command: command.into() },
-                WatchRequest::Read(command) => Input::Command { request, command: Box::new(command) },
-            };
-            nodes[node].after(cx, Duration::ZERO, ProcessEvent::Request(Box::new(input)));
+            nodes[node].after(cx, Duration::ZERO, ProcessEvent::Request(Box::new(Input::of_client(request, sent))));
         }
     }
 

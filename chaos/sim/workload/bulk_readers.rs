@@ -8,9 +8,9 @@ use crate::config::{EVENTUAL_GROUP, RunConfig, STRONG_GROUP, strong_key};
 use crate::engine::{Context, Event, Phase};
 use crate::node::{Nodes, SimNode};
 use bytes::Bytes;
-use dunlin_core::listing::{ListingIo, ListingMode};
-use dunlin_core::node::{Input, WatchRequest};
-use dunlin_core::replication::{Failure, Options, Outcome, Overlap, Sloppiness};
+use dunlin_core::listing::ListingMode;
+use dunlin_core::node::Input;
+use dunlin_core::replication::{ClientRequest, Failure, Options, Outcome, Overlap, Sloppiness};
 use dunlin_model::base::{Direction, Random, Time};
 use dunlin_model::filter::Filter;
 use dunlin_store::KeyQuery;
@@ -236,7 +236,7 @@ impl BulkReaders {
         for (call, sent) in self.cluster.mailbox().take_unsent() {
             match sent {
                 Call::Request(process @ (node, _), sent) if self.cluster.is_running(process) => {
-                    requests.push(BulkRequest::new(FIRST_REQUEST + call, node, *sent));
+                    requests.push(BulkRequest::new(FIRST_REQUEST + call, node, sent));
                 }
                 Call::Request(..) => cx.after(Duration::ZERO, Event::BulkRead { call }),
                 Call::Sleep(duration) => cx.after(duration, Event::BulkRead { call }),
@@ -247,18 +247,8 @@ impl BulkReaders {
 }
 
 impl BulkRequest {
-    fn new(request: u64, node: usize, sent: WatchRequest) -> BulkRequest {
-        let (timeout_ms, input) = match sent {
-            WatchRequest::Changes(command) => (command.timeout_ms, Input::Changes { request, command: command.into() }),
-            WatchRequest::List(command) => {
-                (command.options.timeout_ms, Input::List { request, command: Box::new(command) })
-            }
-            WatchRequest::Strong(command) => (command.timeout_ms, Input::Strong { request, command: command.into() }),
-            WatchRequest::Read(command) => {
-                (command.options.timeout_ms, Input::Command { request, command: Box::new(command) })
-            }
-        };
-        BulkRequest { id: request, node, timeout_ms, input }
+    fn new(id: u64, node: usize, mut sent: ClientRequest) -> BulkRequest {
+        BulkRequest { id, node, timeout_ms: *sent.timeout_ms_mut(), input: Input::of_client(id, sent) }
     }
 }
 

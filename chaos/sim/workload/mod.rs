@@ -17,7 +17,7 @@ mod strong_keys;
 mod surviving;
 mod table;
 
-pub(crate) use bulk::{ClusterIo, JobError, NodeIo, Source, Values, list_all, with_retries};
+pub(crate) use bulk::{Call, ClusterIo, JobError, NodeIo, Source, Values, list_all, with_retries};
 pub(crate) use clients::{Clients, PROBE_PREFIX, RESPONSE_MARGIN};
 pub(crate) use generator::{ClientRequest, Workload};
 pub(crate) use strong_keys::STRONG_PREFIX;

@@ -70,21 +70,26 @@ impl View {
 
     /// Returns the view at startup, with the replicator's layouts and without peers or namespaces.
     pub fn initial(me: NodeId, layouts: &LayoutReplicator) -> Self {
+        View { confirmation: layouts.confirmation(), ..View::new(me, layouts.live()) }
+    }
+
+    /// Returns the view of a confirmed member with these layouts, and without peers or namespaces.
+    pub fn new(me: NodeId, layouts: &Arc<LiveLayouts>) -> Self {
         View {
             me,
-            layouts: Arc::clone(layouts.live()),
-            owner_table: Arc::new(OwnerTable::new(me, layouts.live())),
+            layouts: Arc::clone(layouts),
+            owner_table: Arc::new(OwnerTable::new(me, layouts)),
             peers: BTreeMap::new(),
             full: BTreeSet::new(),
             slow: BTreeSet::new(),
-            confirmation: layouts.confirmation(),
-            store_check: StoreCheck::initial(me, layouts.live()),
+            confirmation: Confirmation::Confirmed,
+            store_check: StoreCheck::initial(me, layouts),
             checked_by: BTreeSet::new(),
             namespaces: Arc::default(),
             lacks_policies: false,
             configured_zone: String::new(),
             round_trips: BTreeMap::new(),
-            time: ClusterTime::initial(me, layouts.live().read_layout()),
+            time: ClusterTime::initial(me, layouts.read_layout()),
         }
     }
 

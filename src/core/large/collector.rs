@@ -4,10 +4,10 @@
 //! cluster, so that restarts and layout changes cannot postpone the collection indefinitely.
 
 use super::completion::Completions;
+use super::duty::{CollectionDuty, Reclaim};
 use super::entry::{Entry, UploadSettings, partition_bounds, upload_prefix};
-use super::objects::{
-    self, Attempts, CollectionDuty, ObjectStore, UploadError, apply, decode, encode, newest, read, write,
-};
+use super::objects::{self, Attempts, UploadError, apply, decode, encode, newest, read, write};
+use crate::client::NodeClient;
 use crate::replication::{Command, Condition, Failure, Operation, Quorum};
 use bytes::Bytes;
 use dunlin_model::base::limits::MAX_TIMEOUT_MS;
@@ -41,6 +41,7 @@ const ACTIVE_TIME: Duration = Duration::from_secs(60);
 pub struct Collector<S> {
     store: S,
     grace: Duration,
+    reclaim: Reclaim,
     waiting: BTreeMap<UploadId, Waiting>,
 }
 
@@ -118,10 +119,10 @@ impl Usage {
     }
 }
 
-impl<S: ObjectStore> Collector<S> {
+impl<S: NodeClient> Collector<S> {
     /// Creates a collector that leaves unused chunks in place for `grace`, so that readers in progress can finish.
-    pub fn new(store: S, grace: Duration) -> Collector<S> {
-        Collector { store, grace, waiting: BTreeMap::new() }
+    pub fn new(store: S, grace: Duration, reclaim: Reclaim) -> Collector<S> {
+        Collector { store, grace, reclaim, waiting: BTreeMap::new() }
     }
 
     /// Examines each upload in `scope` for which this node is responsible.
@@ -141,13 +142,22 @@ impl<S: ObjectStore> Collector<S> {
         Pass { waiting: self.waiting.len(), ..pass }
     }
 
+    fn duty(&self, key: &Key) -> Option<CollectionDuty> {
+        CollectionDuty::of(&self.store, &self.reclaim, key)
+    }
+
+    /// Returns whether a client's key is from before its namespace had partition keys. It then has no visible value.
+    fn is_misplaced(&self, key: &Key) -> bool {
+        self.store.view().layouts.newest().is_misplaced(key)
+    }
+
     fn queries(&self, scope: &PassScope) -> Vec<KeyQuery> {
         let all = KeyQuery { prefix: Keyspace::Uploads.prefix(&[]).into(), limit: PAGE_KEYS, ..KeyQuery::default() };
         let PassScope::Partitions(partitioning, partitions) = scope else { return vec![all] };
         let mut queries = Vec::new();
         for partition in partitions {
             let (start, end) = partition_bounds(*partitioning, *partition);
-            if self.store.collection_duty(&start).is_some() {
+            if self.duty(&start).is_some() {
                 let from = Bytes::copy_from_slice(start.as_bytes());
                 queries.push(KeyQuery { from, end: Bytes::copy_from_slice(end.as_bytes()), ..all.clone() });
             }
@@ -215,7 +225,7 @@ impl<S: ObjectStore> Collector<S> {
                     entries.push(entry);
                 }
             }
-            _ if self.store.collection_duty(key).is_some() => found.push((id, vec![entry])),
+            _ if self.duty(key).is_some() => found.push((id, vec![entry])),
             _ => {}
         }
     }
@@ -223,7 +233,7 @@ impl<S: ObjectStore> Collector<S> {
     async fn visit(&self, id: UploadId, entries: &[Entry]) -> Result<Progress, UploadError> {
         let store = &self.store;
         let waiting = self.waiting.get(&id).copied();
-        let Some(duty) = store.collection_duty(&Entry::Open.key(id)) else { return Ok(Progress::Nothing) };
+        let Some(duty) = self.duty(&Entry::Open.key(id)) else { return Ok(Progress::Nothing) };
         let in_grace = waiting.filter(|waiting| store.now().time < waiting.until);
         if let Some(waiting) = in_grace
             && !duty.needs_space
@@ -273,7 +283,7 @@ impl<S: ObjectStore> Collector<S> {
             objects::delete_all(store, &[Entry::Grace.key(id)]).await?;
             return Ok(Progress::Nothing);
         }
-        if store.collection_duty(&Entry::Open.key(id)).and_then(|duty| duty.stable_layout) != Some(layout) {
+        if self.duty(&Entry::Open.key(id)).and_then(|duty| duty.stable_layout) != Some(layout) {
             return Ok(Progress::Nothing);
         }
         delete_unused(store, id, &usage).await.map(Progress::Deleted)
@@ -307,7 +317,7 @@ impl<S: ObjectStore> Collector<S> {
     /// Returns the parts and records that the versions on a majority of the replicas need.
     async fn usage(&self, id: UploadId) -> Result<(Usage, Completions), UploadError> {
         let completions = Completions::read(&self.store, Attempts::Few, id, Quorum::Majority).await?;
-        let Some(key) = completions.key().filter(|key| !self.store.is_misplaced(key)) else {
+        let Some(key) = completions.key().filter(|key| !self.is_misplaced(key)) else {
             return Ok((Usage::default(), completions));
         };
         let state = read(&self.store, Attempts::Few, key, Quorum::Majority).await?;
@@ -318,12 +328,12 @@ impl<S: ObjectStore> Collector<S> {
     async fn final_usage(&self, id: UploadId, quorum: Quorum) -> Result<Usage, UploadError> {
         let store = &self.store;
         let completions = Completions::read(store, Attempts::Few, id, quorum).await?;
-        let Some(key) = completions.key().filter(|key| !store.is_misplaced(key)) else { return Ok(Usage::default()) };
+        let Some(key) = completions.key().filter(|key| !self.is_misplaced(key)) else { return Ok(Usage::default()) };
         // A write whose condition is never true still takes a round, which decides all earlier proposals.
         let operation = Operation::Write { content: None, seen: None, condition: Condition::LiveHashIn(Vec::new()) };
         apply(store, Attempts::Few, Command { key: key.clone(), operation, options: objects::options(quorum) }).await?;
         let state = read(store, Attempts::Few, key.clone(), quorum).await?;
-        if !store.is_strong(&key) {
+        if !store.view().layouts.newest().is_strong(key.as_bytes()) {
             // Each replica must know of every version that is superseded, or a hint could still deliver it.
             let superseded = state.context.without(&state.live_dots());
             apply(store, Attempts::Few, write(key, None, Some(superseded), quorum)).await?;
@@ -343,7 +353,7 @@ impl<S: ObjectStore> Collector<S> {
 
 /// Returns the settings of an upload and the milliseconds since its last activity, or `None` if it is not open.
 pub(super) async fn read_idle_ms(
-    store: &impl ObjectStore,
+    store: &impl NodeClient,
     id: UploadId,
 ) -> Result<Option<(UploadSettings, u64)>, UploadError> {
     let open = read(store, Attempts::Few, Entry::Open.key(id), Quorum::Majority).await?;
@@ -357,18 +367,18 @@ pub(super) async fn read_idle_ms(
 
 /// Closes an upload, and deletes all of it unless a request has begun to complete it (discard rule). Returns the number
 /// of deleted objects.
-pub(super) async fn discard(store: &impl ObjectStore, id: UploadId) -> Result<u64, UploadError> {
+pub(super) async fn discard(store: &impl NodeClient, id: UploadId) -> Result<u64, UploadError> {
     close(store, id, Quorum::Majority).await?;
     let completions = Completions::read(store, Attempts::Few, id, Quorum::Majority).await?;
     if completions.key().is_some() { Ok(0) } else { delete_unused(store, id, &Usage::default()).await }
 }
 
-pub(super) async fn close(store: &impl ObjectStore, id: UploadId, quorum: Quorum) -> Result<(), UploadError> {
+pub(super) async fn close(store: &impl NodeClient, id: UploadId, quorum: Quorum) -> Result<(), UploadError> {
     let open = read(store, Attempts::Few, Entry::Open.key(id), quorum).await?;
     apply(store, Attempts::Few, write(Entry::Open.key(id), None, Some(open.context), quorum)).await
 }
 
-async fn delete_unused(store: &impl ObjectStore, id: UploadId, usage: &Usage) -> Result<u64, UploadError> {
+async fn delete_unused(store: &impl NodeClient, id: UploadId, usage: &Usage) -> Result<u64, UploadError> {
     let mut deleted = 0;
     let mut after = None;
     loop {

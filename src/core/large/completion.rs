@@ -1,7 +1,8 @@
 //! Writes the value of an upload at most once (single-completion rule).
 
 use super::entry::{Completion, Entry};
-use super::objects::{Attempts, ObjectStore, UploadError, apply, check_open, decode, encode, read, write};
+use super::objects::{Attempts, UploadError, apply, check_open, decode, encode, read, write};
+use crate::client::NodeClient;
 use crate::replication::{Command, NewContent, Outcome, Quorum, WriteResult};
 use dunlin_model::base::{Key, WallTime};
 use dunlin_model::causal::{Dot, DotSet, UploadId};
@@ -19,7 +20,7 @@ pub(super) struct Completions(Vec<(Dot, Completion)>);
 
 impl Completions {
     pub(super) async fn read(
-        store: &impl ObjectStore,
+        store: &impl NodeClient,
         attempts: Attempts,
         id: UploadId,
         quorum: Quorum,
@@ -52,7 +53,7 @@ impl Completions {
 ///
 /// A request writes its record to a majority and then reads a majority, so of two requests at least one sees the other.
 pub(super) async fn write_once(
-    store: &impl ObjectStore,
+    store: &impl NodeClient,
     id: UploadId,
     retention_ms: u64,
     command: Command,
@@ -89,7 +90,7 @@ pub(super) async fn write_once(
 
 /// Executes `command`, and updates the request's record, which has the dots `own`.
 async fn write_value(
-    store: &impl ObjectStore,
+    store: &impl NodeClient,
     id: UploadId,
     (record, own): (Completion, DotSet),
     command: Command,
@@ -106,7 +107,7 @@ async fn write_value(
 }
 
 async fn replace(
-    store: &impl ObjectStore,
+    store: &impl NodeClient,
     id: UploadId,
     seen: DotSet,
     record: Option<NewContent>,

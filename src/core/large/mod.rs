@@ -1,7 +1,7 @@
 //! Large values: uploads, chunks and their collection. See docs/internals/large-values.md.
 //!
-//! Everything here is a client of the ordinary read and write path. The code consists of `async` functions over an
-//! [`ObjectStore`], which the runtime and the simulator both provide.
+//! Everything here is a client of the ordinary read and write path. The code consists of `async` functions over a
+//! [`crate::client::NodeClient`].
 //!
 //! | File | Responsibility |
 //! |---|---|
@@ -11,10 +11,12 @@
 //! | `writer`, `reader` | Write the chunks of a part, and read those of a byte range |
 //! | `completion` | Writes the value of an upload at most once |
 //! | `named` | Uploads that are addressed by a name |
+//! | `duty` | Which node collects an upload, and how urgently |
 //! | `collector` | Deletes the chunks that no version refers to |
 
 mod collector;
 mod completion;
+mod duty;
 mod entry;
 mod named;
 mod objects;
@@ -24,10 +26,11 @@ mod writer;
 
 pub(crate) use collector::IN_DOUBT_DELAY;
 pub use collector::{Collector, Pass, PassScope};
+pub use duty::{CollectionDuty, Reclaim};
 pub use entry::{Entry, UploadOwner, UploadSettings};
 pub(crate) use entry::{RetainedCompletion, has_result};
 pub use named::NamedUpload;
-pub use objects::{CollectionDuty, ObjectStore, UploadError};
+pub use objects::UploadError;
 pub use reader::{ChunkRange, ChunkRanges};
 pub use upload::{Upload, UploadState};
 pub use writer::PartWriter;

@@ -1,8 +1,9 @@
 //! Uploads for clients that keep no id and send their parts one after another.
 
 use super::entry::UploadSettings;
-use super::objects::{Attempts, ObjectStore, UploadError, apply, decode, encode, newest, read, write};
+use super::objects::{Attempts, UploadError, apply, decode, encode, newest, read, write};
 use super::upload::{Upload, UploadState};
+use crate::client::NodeClient;
 use crate::replication::{NewContent, Quorum};
 use dunlin_model::base::limits::MAX_UPLOAD_PARTS;
 use dunlin_model::base::{Key, Keyspace};
@@ -17,7 +18,7 @@ pub struct NamedUpload<S> {
     parts: u16,
 }
 
-impl<S: ObjectStore> NamedUpload<S> {
+impl<S: NodeClient> NamedUpload<S> {
     /// Returns the upload of `key` that has this `name`, unless it has been completed or closed.
     pub async fn find(store: S, name: &[u8], key: &Key) -> Result<Option<NamedUpload<S>>, UploadError> {
         let record = record_key(name, key);

@@ -1,12 +1,13 @@
 //! Reads and writes of internal objects. They use strict quorums, so no hint ever holds one.
 
 use super::entry::Entry;
+use crate::client::NodeClient;
 use crate::replication::{
     Command, Condition, Failure, ListCommand, NewContent, Operation, Options, Outcome, Quorum, Sloppiness,
 };
 use bytes::Bytes;
 use dunlin_model::base::limits::MAX_UPLOAD_PARTS;
-use dunlin_model::base::{Key, Now, successor};
+use dunlin_model::base::{Key, successor};
 use dunlin_model::causal::{DotSet, Filled, UploadId, Version};
 use dunlin_store::{KeyPage, KeyQuery};
 use futures_util::future::try_join_all;
@@ -23,45 +24,6 @@ const MAX_RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// Number of deletes in flight for one upload. A delete may read its chunk.
 const CONCURRENT_DELETES: usize = 4;
-
-/// The cluster, as seen from one node.
-pub trait ObjectStore: Clone + Send + Sync + 'static {
-    /// Executes a command as a client of this node.
-    fn execute(&self, command: Command) -> impl Future<Output = Outcome> + Send;
-
-    /// Fetches a page of keys as a client of this node.
-    fn list(&self, command: ListCommand) -> impl Future<Output = Outcome> + Send;
-
-    /// Waits for `duration` of monotonic time.
-    fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + Send;
-
-    /// Returns the monotonic time and the cluster time.
-    fn now(&self) -> Now;
-
-    /// Returns a random number. Upload ids are made of these.
-    fn random(&self) -> u64;
-
-    /// Returns the replication factor N.
-    fn replicas(&self) -> usize;
-
-    /// Returns whether a client's key is strong.
-    fn is_strong(&self, key: &Key) -> bool;
-
-    /// Returns whether a client's key is from before its namespace had partition keys. It then has no visible value.
-    fn is_misplaced(&self, key: &Key) -> bool;
-
-    /// Returns the conditions for collecting `key`, if this node is the first of its primaries that is up.
-    fn collection_duty(&self, key: &Key) -> Option<CollectionDuty>;
-}
-
-/// The state of the cluster that decides how a partition's uploads are collected.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct CollectionDuty {
-    /// The layout version, if it is the only live one and all primaries of the partition are up.
-    pub stable_layout: Option<u64>,
-    /// Whether a node refuses puts for lack of space.
-    pub needs_space: bool,
-}
 
 /// Why a request for an upload or a chunk failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -137,7 +99,7 @@ pub(super) fn newest(state: &Filled) -> Option<&Version> {
 
 /// Executes the commands that `command` builds from the number of the attempt, until one does not fail.
 pub(super) async fn retry(
-    store: &impl ObjectStore,
+    store: &impl NodeClient,
     attempts: Attempts,
     mut command: impl FnMut(u32) -> Command + Send,
 ) -> Result<Outcome, UploadError> {
@@ -156,11 +118,11 @@ pub(super) async fn retry(
 }
 
 /// Executes a write that may take effect more than once.
-pub(super) async fn apply(store: &impl ObjectStore, attempts: Attempts, command: Command) -> Result<(), UploadError> {
+pub(super) async fn apply(store: &impl NodeClient, attempts: Attempts, command: Command) -> Result<(), UploadError> {
     retry(store, attempts, move |_| command.clone()).await.map(drop)
 }
 
-pub(super) async fn delete_all(store: &impl ObjectStore, keys: &[Key]) -> Result<(), UploadError> {
+pub(super) async fn delete_all(store: &impl NodeClient, keys: &[Key]) -> Result<(), UploadError> {
     for keys in keys.chunks(CONCURRENT_DELETES) {
         let delete = |key: &Key| apply(store, Attempts::Few, write(key.clone(), None, None, Quorum::Majority));
         let deletes: Vec<_> = keys.iter().map(delete).collect();
@@ -170,13 +132,13 @@ pub(super) async fn delete_all(store: &impl ObjectStore, keys: &[Key]) -> Result
 }
 
 /// Fails with [`UploadError::NotFound`] if an upload has been closed.
-pub(super) async fn check_open(store: &impl ObjectStore, upload: UploadId) -> Result<(), UploadError> {
+pub(super) async fn check_open(store: &impl NodeClient, upload: UploadId) -> Result<(), UploadError> {
     let open = read(store, Attempts::Many, Entry::Open.key(upload), Quorum::Majority).await?;
     if open.versions.is_empty() { Err(UploadError::NotFound) } else { Ok(()) }
 }
 
 pub(super) async fn read(
-    store: &impl ObjectStore,
+    store: &impl NodeClient,
     attempts: Attempts,
     key: Key,
     quorum: Quorum,
@@ -190,7 +152,7 @@ pub(super) async fn read(
 
 /// Lists up to `limit` keys with `prefix` that come after `after`.
 pub(super) async fn list(
-    store: &impl ObjectStore,
+    store: &impl NodeClient,
     prefix: Vec<u8>,
     after: Option<Vec<u8>>,
     limit: usize,
@@ -199,7 +161,7 @@ pub(super) async fn list(
     list_page(store, KeyQuery { prefix: prefix.into(), from, limit, ..KeyQuery::default() }).await
 }
 
-pub(super) async fn list_page(store: &impl ObjectStore, query: KeyQuery) -> Result<KeyPage, UploadError> {
+pub(super) async fn list_page(store: &impl NodeClient, query: KeyQuery) -> Result<KeyPage, UploadError> {
     match store.list(ListCommand { query, options: options(Quorum::Majority) }).await {
         Outcome::Listed(page) => Ok(*page),
         Outcome::Failed(failure) => Err(failure.into()),

@@ -1,7 +1,8 @@
 //! Maps a byte range of a value to chunks, and reads them.
 
 use super::entry::Entry;
-use super::objects::{Attempts, ObjectStore, UploadError, read};
+use super::objects::{Attempts, UploadError, read};
+use crate::client::NodeClient;
 use crate::replication::Quorum;
 use bytes::Bytes;
 use dunlin_model::base::Key;
@@ -66,7 +67,7 @@ impl ChunkRange {
     }
 
     /// Reads the bytes. A chunk never changes, so any replica that has it will do.
-    pub async fn read(self, store: impl ObjectStore) -> Result<Bytes, UploadError> {
+    pub async fn read(self, store: impl NodeClient) -> Result<Bytes, UploadError> {
         for (quorum, attempts) in
             [(Quorum::Count(1), Attempts::Many), (Quorum::Majority, Attempts::Many), (Quorum::All, Attempts::Few)]
         {

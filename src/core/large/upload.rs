@@ -3,9 +3,10 @@
 use super::collector;
 use super::completion::{self, Completions};
 use super::entry::{Entry, UploadSettings, parts_prefix};
-use super::objects::{self, Attempts, ObjectStore, UploadError, apply, decode, encode, newest, read, write};
+use super::objects::{self, Attempts, UploadError, apply, decode, encode, newest, read, write};
 use super::reader::ChunkRanges;
 use super::writer::{PartWriter, record_activity};
+use crate::client::NodeClient;
 use crate::replication::{Command, MAX_PAGE_KEYS, NewContent, Operation, Outcome, Quorum, Sloppiness, WriteResult};
 use dunlin_model::base::{Key, WallTime};
 use dunlin_model::causal::{ChunkList, DotSet, Part, UploadId};
@@ -32,7 +33,7 @@ pub enum UploadState<S> {
     Completed(Key, Option<WriteResult>),
 }
 
-impl<S: ObjectStore> Upload<S> {
+impl<S: NodeClient> Upload<S> {
     /// Begins an upload.
     pub async fn begin(store: S, settings: UploadSettings) -> Result<Upload<S>, UploadError> {
         let mut id = UploadId(0);
@@ -83,7 +84,12 @@ impl<S: ObjectStore> Upload<S> {
 
     /// Starts a new part. Its chunks wait for `w` copies, and at least for a majority.
     pub fn writer(&self, w: Quorum) -> PartWriter<S> {
-        PartWriter::new(self.store.clone(), self.id, &self.settings, w.at_least_majority(self.store.replicas()))
+        PartWriter::new(
+            self.store.clone(),
+            self.id,
+            &self.settings,
+            w.at_least_majority(self.store.view().layout().copies()),
+        )
     }
 
     /// Gives a written part its `number`, replacing any part that had it. Fails if the upload has been closed.
@@ -177,7 +183,7 @@ impl<S: ObjectStore> Upload<S> {
         if matches!(&command.operation, Operation::Write { content: Some(content), .. } if content.chunks.is_some()) {
             // The collector cannot see hints (open-upload rule).
             command.options.sloppiness = Sloppiness::Strict;
-            command.options.w = command.options.w.at_least_majority(self.store.replicas());
+            command.options.w = command.options.w.at_least_majority(self.store.view().layout().copies());
         }
         completion::write_once(&self.store, self.id, self.settings.retention_ms, command).await
     }

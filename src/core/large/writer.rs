@@ -1,9 +1,8 @@
 //! Writes the chunks of one part, several at a time.
 
 use super::entry::{Entry, UploadSettings};
-use super::objects::{
-    Attempts, ObjectStore, UploadError, apply, check_open, content, delete_all, encode, retry, write,
-};
+use super::objects::{Attempts, UploadError, apply, check_open, content, delete_all, encode, retry, write};
+use crate::client::NodeClient;
 use crate::replication::Quorum;
 use bytes::Bytes;
 use dunlin_model::base::Time;
@@ -34,7 +33,7 @@ pub struct PartWriter<S> {
     in_flight: FuturesUnordered<BoxFuture<'static, Result<(), UploadError>>>,
 }
 
-impl<S: ObjectStore> PartWriter<S> {
+impl<S: NodeClient> PartWriter<S> {
     pub(super) fn new(store: S, upload: UploadId, settings: &UploadSettings, quorum: Quorum) -> PartWriter<S> {
         let activity_interval = Duration::from_millis(settings.idle_ms / 4).min(MAX_ACTIVITY_INTERVAL);
         PartWriter {
@@ -119,7 +118,7 @@ impl<S: ObjectStore> PartWriter<S> {
 }
 
 /// Postpones the expiry of an upload. Fails if it has been closed.
-pub(super) async fn record_activity(store: impl ObjectStore, upload: UploadId) -> Result<(), UploadError> {
+pub(super) async fn record_activity(store: impl NodeClient, upload: UploadId) -> Result<(), UploadError> {
     apply(
         &store,
         Attempts::Many,

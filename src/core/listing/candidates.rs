@@ -2,9 +2,10 @@
 //! and the writes of the listing's transaction (candidate rule).
 
 use super::counters::{CATCH_UP_DELAYS, KnownWrites, divergent_keys, examined_counters};
-use super::io::{ListingError, ListingIo, RegisterScan};
+use super::page_context::{ListingError, PageContext, unstored_keys};
 use super::snapshot::{Attempt, Snapshot};
 use super::states::{Copies, READ_CONCURRENCY, read_views, stored_keys};
+use crate::client::NodeClient;
 use crate::replication::{
     Failure, InteractiveOperation, InteractiveRequest, KeyView, ListCommand, Options, Outcome, Quorum, Sloppiness,
     StrongCommand, StrongOperation, StrongOutcome, TransactionId,
@@ -89,13 +90,13 @@ impl Candidates {
     /// Starts over with one attempt to read a snapshot of `range`. [`Self::end_snapshot`] must follow.
     pub(super) async fn begin_snapshot(
         &mut self,
-        io: &impl ListingIo,
+        io: &PageContext<'_, impl NodeClient>,
         range: &KeyQuery,
         attempt: Attempt,
         options: Options,
     ) -> Result<(), ListingError> {
         let strong = strong_prefixes_in(io, range);
-        let timeout_ms = io.await_switch(&strong, options.timeout_ms).await.map_err(ListingError::Failed)?;
+        let timeout_ms = io.await_switch(&strong, options.timeout_ms).await?;
         let (snapshot, hold) = Snapshot::begin(io, range.shared_prefix(), attempt, timeout_ms).await?;
         *self = Candidates { snapshot: Some(snapshot), is_covered: true, ..Candidates::default() };
         if let Some(hold) = hold {
@@ -107,7 +108,7 @@ impl Candidates {
     }
 
     /// Fails unless all reads since [`Self::begin_snapshot`] saw the same state.
-    pub(super) async fn end_snapshot(&mut self, io: &impl ListingIo) -> Result<(), ListingError> {
+    pub(super) async fn end_snapshot(&mut self, io: &PageContext<'_, impl NodeClient>) -> Result<(), ListingError> {
         std::mem::take(self).snapshot.ok_or(ListingError::UnexpectedOutcome)?.end(io).await
     }
 
@@ -115,7 +116,7 @@ impl Candidates {
     /// The page has only copies that equal the result of a read.
     pub(super) async fn next(
         &mut self,
-        io: &impl ListingIo,
+        io: &PageContext<'_, impl NodeClient>,
         mode: &ListingMode,
         range: &KeyQuery,
         command: ListCommand,
@@ -137,7 +138,7 @@ impl Candidates {
     /// (whole-sum rule).
     async fn collect_with_counters(
         &mut self,
-        io: &impl ListingIo,
+        io: &PageContext<'_, impl NodeClient>,
         mode: &ListingMode,
         range: &KeyQuery,
         mut command: ListCommand,
@@ -150,7 +151,7 @@ impl Candidates {
                 return Ok(page);
             }
             match delays.next() {
-                Some(delay) => io.sleep(delay).await,
+                Some(delay) => io.node.sleep(delay).await,
                 None => {
                     let keys = divergent_keys(io, range, command.options).await?;
                     self.divergent = Some(self.positions_of(io, range, keys, command.options).await?);
@@ -165,7 +166,7 @@ impl Candidates {
 
     async fn collect(
         &mut self,
-        io: &impl ListingIo,
+        io: &PageContext<'_, impl NodeClient>,
         mode: &ListingMode,
         range: &KeyQuery,
         mut command: ListCommand,
@@ -175,29 +176,31 @@ impl Candidates {
             // Fetching the unstored keys visits every partition, so avoid it while pages end before the strong keys.
             let starts_before = !strong.is_empty() && strong.iter().all(|prefix| starts_before(range, prefix));
             if starts_before && *mode == ListingMode::Committed {
-                let page = stored_keys(io, command.clone()).await?;
+                let page = stored_keys(io.node, command.clone()).await?;
                 if strong.iter().all(|prefix| ends_before(range, &page, prefix)) {
                     return Ok(page);
                 }
             }
             self.unstored = self.fetch(io, mode, range, &strong, command.options).await?;
         }
-        let Unstored::Keys(unstored) = &self.unstored else { return stored_keys(io, command).await };
+        let Unstored::Keys(unstored) = &self.unstored else { return stored_keys(io.node, command).await };
         // A majority need not include a replica of an eventual write with a local quorum.
         let mut local = None;
-        if command.options.r == Quorum::LocalMajority && !is_within(range, &io.strong_prefixes()) {
-            let mut page = stored_keys(io, command.clone()).await?;
+        if command.options.r == Quorum::LocalMajority
+            && !is_within(range, &io.node.view().layouts.newest().strong.prefixes)
+        {
+            let mut page = stored_keys(io.node, command.clone()).await?;
             remove_strong_copies(io, range, &mut page);
             command.query.copies = None;
             local = Some(page);
         }
         // A write that has left its register is only known to be on a majority (pending-write rule).
-        command.options.r = command.options.r.at_least_majority(io.replicas());
+        command.options.r = command.options.r.at_least_majority(io.node.view().layout().copies());
         command.options.sloppiness = Sloppiness::Strict;
         let query = command.query.clone();
         let mut page = match &mut self.snapshot {
             Some(snapshot) => snapshot.list(io, command).await?,
-            None => stored_keys(io, command).await?,
+            None => stored_keys(io.node, command).await?,
         };
         if unstored.is_empty() && local.is_none() {
             return Ok(page);
@@ -214,7 +217,7 @@ impl Candidates {
 
     async fn fetch(
         &mut self,
-        io: &impl ListingIo,
+        io: &PageContext<'_, impl NodeClient>,
         mode: &ListingMode,
         range: &KeyQuery,
         strong: &[KeyPrefix],
@@ -222,7 +225,7 @@ impl Candidates {
     ) -> Result<Unstored, ListingError> {
         let timeout_ms = options.timeout_ms;
         if let Some(command) = mode.command(InteractiveOperation::ListWrites(range.prefix.clone()), timeout_ms) {
-            match io.execute_strong(command).await {
+            match io.node.execute_strong(command).await {
                 Outcome::Strong(StrongOutcome::Writes(writes)) => self.known = writes.into_iter().collect(),
                 other => return Err(ListingError::of(other)),
             }
@@ -230,27 +233,28 @@ impl Candidates {
         if strong.is_empty() || *mode == ListingMode::BestEffort {
             return Ok(Unstored::NotNeeded);
         }
-        let timeout_ms = io.await_switch(strong, timeout_ms).await.map_err(ListingError::Failed)?;
-        self.outdated =
-            self.unstored_keys(io, range, timeout_ms).await.map_err(ListingError::of)?.into_iter().collect();
+        let timeout_ms = io.await_switch(strong, timeout_ms).await?;
+        self.outdated = self.unstored_keys(io, range, timeout_ms).await?.into_iter().collect();
         self.outdated.extend(self.known.keys().cloned());
         Ok(Unstored::Keys(self.locate(io, range, options).await?))
     }
 
     async fn unstored_keys(
         &mut self,
-        io: &impl ListingIo,
+        io: &PageContext<'_, impl NodeClient>,
         range: &KeyQuery,
         timeout_ms: u64,
-    ) -> Result<Vec<Key>, Outcome> {
+    ) -> Result<Vec<Key>, ListingError> {
         let shared = range.shared_prefix();
         self.is_covered = false;
-        if io.has_partition_key(&shared) {
-            return io.unstored_keys(RegisterScan::Heads, &shared, timeout_ms).await;
+        if io.node.view().layouts.partition_of_prefix(&shared).is_some() {
+            return unstored_keys(io.node, StrongOperation::ListUnstored { prefix: shared }, timeout_ms).await;
         }
-        match io.unstored_keys(RegisterScan::Summaries, &range.prefix, timeout_ms).await {
-            Err(Outcome::Failed(Failure::NotReady)) => {
-                io.unstored_keys(RegisterScan::Heads, &range.prefix, timeout_ms).await
+        match unstored_keys(io.node, StrongOperation::SummarizeUnstored { prefix: range.prefix.clone() }, timeout_ms)
+            .await
+        {
+            Err(ListingError::Failed(Failure::NotReady)) => {
+                unstored_keys(io.node, StrongOperation::ListUnstored { prefix: range.prefix.clone() }, timeout_ms).await
             }
             result => {
                 self.is_covered = result.is_ok();
@@ -262,18 +266,19 @@ impl Candidates {
     /// Returns the positions of the outdated keys.
     async fn locate(
         &mut self,
-        io: &impl ListingIo,
+        io: &PageContext<'_, impl NodeClient>,
         range: &KeyQuery,
         options: Options,
     ) -> Result<Vec<Candidate>, ListingError> {
-        let keys: Vec<Key> = self.outdated.iter().filter(|key| !io.is_misplaced(key)).cloned().collect();
+        let keys: Vec<Key> =
+            self.outdated.iter().filter(|key| !io.node.view().layouts.newest().is_misplaced(key)).cloned().collect();
         self.positions_of(io, range, keys, options).await
     }
 
     /// In the order of a field the positions depend on the values, so the keys are read.
     async fn positions_of(
         &mut self,
-        io: &impl ListingIo,
+        io: &PageContext<'_, impl NodeClient>,
         range: &KeyQuery,
         keys: Vec<Key>,
         options: Options,
@@ -295,14 +300,14 @@ impl Candidates {
     }
 }
 
-fn remove_strong_copies(io: &impl ListingIo, range: &KeyQuery, page: &mut KeyPage) {
+fn remove_strong_copies(io: &PageContext<'_, impl NodeClient>, range: &KeyQuery, page: &mut KeyPage) {
     for prefix in strong_prefixes_in(io, range) {
         page.copies.retain(|copy| !copy.key.as_bytes().starts_with(prefix.as_bytes()));
     }
 }
 
-fn strong_prefixes_in(io: &impl ListingIo, range: &KeyQuery) -> Vec<KeyPrefix> {
-    io.strong_prefixes().into_iter().filter(|prefix| overlaps(range, prefix)).collect()
+fn strong_prefixes_in(io: &PageContext<'_, impl NodeClient>, range: &KeyQuery) -> Vec<KeyPrefix> {
+    io.node.view().layouts.newest().strong.prefixes.iter().filter(|prefix| overlaps(range, prefix)).cloned().collect()
 }
 
 /// Returns whether keys with `prefix` may be in `range`.

@@ -1,7 +1,8 @@
 //! Makes a query find the counters whose increments are spread over several replicas (whole-sum rule).
 
-use super::io::{ListingError, ListingIo};
+use super::page_context::{ListingError, PageContext};
 use super::states::stored_keys;
+use crate::client::NodeClient;
 use crate::replication::{Failure, ListCommand, MAX_PAGE_KEYS, Options};
 use dunlin_model::base::{Key, Span};
 use dunlin_model::causal::DotSet;
@@ -43,19 +44,25 @@ impl KnownWrites {
 }
 
 /// Returns the parts of `range` that have counters, if the listing depends on their sums.
-pub(super) fn examined_counters(io: &impl ListingIo, range: &KeyQuery) -> Vec<Span> {
+pub(super) fn examined_counters(io: &PageContext<'_, impl NodeClient>, range: &KeyQuery) -> Vec<Span> {
     if !range.examines_values() {
         return Vec::new();
     }
-    let prefixes = io.counter_prefixes();
-    let spans = prefixes.iter().map(|prefix| range.keys().intersection(Span::of_prefix(prefix.as_bytes())));
+    let view = io.node.view();
+    let spans = view
+        .layouts
+        .newest()
+        .counters
+        .prefixes()
+        .iter()
+        .map(|prefix| range.keys().intersection(Span::of_prefix(prefix.as_bytes())));
     spans.filter(|span| !span.is_empty()).collect()
 }
 
 /// Lists all counters in `range`, and returns those on which the read quorum does not agree. Fails as not ready if that
 /// takes too long, so the client repeats the query when anti-entropy has made progress.
 pub(super) async fn divergent_keys(
-    io: &impl ListingIo,
+    io: &PageContext<'_, impl NodeClient>,
     range: &KeyQuery,
     options: Options,
 ) -> Result<Vec<Key>, ListingError> {
@@ -65,11 +72,11 @@ pub(super) async fn divergent_keys(
         let prefix = range.prefix.clone();
         let mut query = KeyQuery { prefix, from: start, end, limit: MAX_PAGE_KEYS, copies, ..KeyQuery::default() };
         loop {
-            let page = stored_keys(io, ListCommand { query: query.clone(), options }).await?;
+            let page = stored_keys(io.node, ListCommand { query: query.clone(), options }).await?;
             let agreed = BTreeSet::from_iter(page.copies.iter().map(|copy| &copy.key));
             divergent.extend(page.keys.iter().filter(|key| !agreed.contains(key)).cloned());
             let Some(last) = page.reach.through() else { break };
-            if divergent.len() > MAX_DIVERGENT_KEYS || io.is_page_due() {
+            if divergent.len() > MAX_DIVERGENT_KEYS || io.budget.is_due() {
                 return Err(ListingError::Failed(Failure::NotReady));
             }
             query.resume_at(Span::only(last).exit(query.direction));

@@ -2,7 +2,7 @@
 //!
 //! | File | Responsibility |
 //! |---|---|
-//! | `io` | The requests that a driver performs |
+//! | `page_context` | The node, the budget and the settings of one page |
 //! | `candidates` | Collects the keys that may have a value |
 //! | `snapshot` | Makes a page of strong keys within one partition key a snapshot |
 //! | `states` | Reads the candidates |
@@ -14,9 +14,9 @@
 mod candidates;
 mod counters;
 mod draft;
-mod io;
 mod item;
 mod last_keys;
+mod page_context;
 mod pages;
 mod snapshot;
 mod states;
@@ -25,7 +25,7 @@ mod tests;
 
 pub use candidates::ListingMode;
 pub use draft::ListPage;
-pub use io::{ListingError, ListingIo, RegisterScan};
 pub use item::{ListDetail, ListItem, ListedValues};
 pub use last_keys::last_keys;
+pub use page_context::{ListingError, PageBudget, PageContext, Work, visible_values};
 pub use pages::Pager;

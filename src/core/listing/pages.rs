@@ -2,10 +2,11 @@
 
 use super::candidates::{Candidates, ListingMode, is_within};
 use super::draft::{Draft, ListPage};
-use super::io::{ListingError, ListingIo};
 use super::item::{ListDetail, ListItem};
+use super::page_context::{ListingError, PageContext};
 use super::snapshot::{ATTEMPTS, Attempt};
 use super::states::{Copies, READ_CONCURRENCY, read_views, state_of};
+use crate::client::NodeClient;
 use crate::replication::{Failure, InteractiveOperation, KeyView, ListCommand, MAX_PAGE_KEYS, Operation, Options};
 use bytes::Bytes;
 use dunlin_model::base::{Key, Span};
@@ -58,21 +59,29 @@ impl Pager {
     ///
     /// The page ends early when it is due, on a failure, or when its values reach 8 MiB, so it may be empty without being
     /// the last. Returns an error only if the listing made no progress; the call can then be retried.
-    pub async fn next_page(&mut self, io: &impl ListingIo, limit: usize) -> Result<ListPage, ListingError> {
+    pub async fn next_page(
+        &mut self,
+        io: &PageContext<'_, impl NodeClient>,
+        limit: usize,
+    ) -> Result<ListPage, ListingError> {
         Ok(self.read(io, limit, Output::Items).await?.1)
     }
 
     /// Counts up to `limit` more items and folders, page by page. Returns their number, and the last page with the
     /// skipped keys of all.
     /// Like a page, a count ends early when it is due or on a failure.
-    pub async fn count(&mut self, io: &impl ListingIo, limit: usize) -> Result<(usize, ListPage), ListingError> {
+    pub async fn count(
+        &mut self,
+        io: &PageContext<'_, impl NodeClient>,
+        limit: usize,
+    ) -> Result<(usize, ListPage), ListingError> {
         self.read(io, limit, Output::Count).await
     }
 
     /// Like [`Self::read_pages`], but repeats it until it has read a snapshot, if the range has snapshots.
     async fn read(
         &mut self,
-        io: &impl ListingIo,
+        io: &PageContext<'_, impl NodeClient>,
         limit: usize,
         output: Output,
     ) -> Result<(usize, ListPage), ListingError> {
@@ -82,8 +91,8 @@ impl Pager {
         }
         // The prefix lock of a transaction already excludes other writers.
         let is_snapshot = !matches!(self.mode, ListingMode::Transaction { .. })
-            && io.has_partition_key(&self.query.shared_prefix())
-            && is_within(&self.query, &io.strong_prefixes());
+            && io.node.view().layouts.partition_of_prefix(&self.query.shared_prefix()).is_some()
+            && is_within(&self.query, &io.node.view().layouts.newest().strong.prefixes);
         if !is_snapshot {
             return self.read_pages(io, limit, output).await;
         }
@@ -103,7 +112,7 @@ impl Pager {
 
     async fn read_snapshot(
         &mut self,
-        io: &impl ListingIo,
+        io: &PageContext<'_, impl NodeClient>,
         limit: usize,
         output: Output,
         attempt: Attempt,
@@ -119,7 +128,7 @@ impl Pager {
     /// Reads one page, or several for a count. Returns the number of their items and folders, and the last page.
     async fn read_pages(
         &mut self,
-        io: &impl ListingIo,
+        io: &PageContext<'_, impl NodeClient>,
         limit: usize,
         output: Output,
     ) -> Result<(usize, ListPage), ListingError> {
@@ -136,13 +145,17 @@ impl Pager {
                 Err(error) => return Err(error),
             };
             count += last.items.len() + last.folders.len();
-            if matches!(output, Output::Items) || last.next.is_none() || count >= limit || io.is_page_due() {
+            if matches!(output, Output::Items) || last.next.is_none() || count >= limit || io.budget.is_due() {
                 return Ok((count, last));
             }
         }
     }
 
-    async fn build_page(&mut self, io: &impl ListingIo, limit: usize) -> Result<ListPage, ListingError> {
+    async fn build_page(
+        &mut self,
+        io: &PageContext<'_, impl NodeClient>,
+        limit: usize,
+    ) -> Result<ListPage, ListingError> {
         let mut draft = Draft::new(KeyQuery { limit, ..self.query.clone() });
         // After some progress the page is returned, and the next call repeats the request that has failed.
         if let Err(error) = self.fill(io, &mut draft).await
@@ -163,7 +176,7 @@ impl Pager {
         Ok(page)
     }
 
-    async fn fill(&mut self, io: &impl ListingIo, draft: &mut Draft) -> Result<(), ListingError> {
+    async fn fill(&mut self, io: &PageContext<'_, impl NodeClient>, draft: &mut Draft) -> Result<(), ListingError> {
         let mut examined = 0;
         let mut needs_recheck = false;
         let mut read = BTreeSet::new();
@@ -195,7 +208,7 @@ impl Pager {
             }
             examined += page.keys.len();
             draft.pass_page(&query, &page.reach);
-            let is_finished = draft.missing() == 0 || io.is_page_due();
+            let is_finished = draft.missing() == 0 || io.budget.is_due();
             needs_recheck |= !is_finished && self.query.order.is_some() && !self.candidates.is_snapshot();
             if needs_recheck {
                 read.extend(page.keys);
@@ -210,13 +223,13 @@ impl Pager {
     /// a key can move from the range of the second into that of the first (recheck rule).
     async fn recheck(
         &mut self,
-        io: &impl ListingIo,
+        io: &PageContext<'_, impl NodeClient>,
         draft: &mut Draft,
         mut read: BTreeSet<Key>,
     ) -> Result<(), ListingError> {
         let mut query =
             KeyQuery { limit: (2 * read.len()).clamp(MIN_RECHECK_KEYS, MAX_PAGE_KEYS), ..self.query.clone() };
-        while !io.is_page_due() {
+        while !io.budget.is_due() {
             let command = ListCommand { query: query.clone(), options: self.options };
             let mut page = self.candidates.next(io, &self.mode, &self.query, command).await?;
             let mut moved = Vec::new();
@@ -243,9 +256,9 @@ impl Pager {
 
     /// Returns the number of `keys` from the first that a read confirms as opaque. A replica may have reported a value that
     /// is overwritten or expired, but reading them all would cost more than the page.
-    async fn count_skipped(&self, io: &impl ListingIo, mut keys: &[Key]) -> usize {
+    async fn count_skipped(&self, io: &PageContext<'_, impl NodeClient>, mut keys: &[Key]) -> usize {
         while let Some((first, rest)) = keys.split_at_checked(1)
-            && !io.is_page_due()
+            && !io.budget.is_due()
         {
             match read_views(io, first, &mut Copies::default(), self.candidates.known(), self.options).await {
                 Ok(views) if !views.iter().any(|(_, view)| view.shows_opaque_value()) => keys = rest,
@@ -260,12 +273,12 @@ impl Pager {
     /// (witness rule).
     async fn search_folder(
         &mut self,
-        io: &impl ListingIo,
+        io: &PageContext<'_, impl NodeClient>,
         draft: &mut Draft,
         folder: &[u8],
     ) -> Result<(), ListingError> {
         let mut limit = READ_CONCURRENCY;
-        while !draft.has_passed(folder) && !io.is_page_due() {
+        while !draft.has_passed(folder) && !io.budget.is_due() {
             let query = draft.folder_query(folder, limit);
             let mut page = self.list(io, draft, &query).await?;
             let mut copies = Copies::take_from(&mut page);
@@ -283,7 +296,7 @@ impl Pager {
 
     async fn list(
         &mut self,
-        io: &impl ListingIo,
+        io: &PageContext<'_, impl NodeClient>,
         draft: &mut Draft,
         query: &KeyQuery,
     ) -> Result<KeyPage, ListingError> {
@@ -299,7 +312,7 @@ impl Pager {
     /// Reads `keys`, and returns the items of those that have a matching value in the same order, each with its term.
     async fn read_items(
         &self,
-        io: &impl ListingIo,
+        io: &PageContext<'_, impl NodeClient>,
         draft: &mut Draft,
         keys: &[Key],
         copies: &mut Copies,
@@ -309,10 +322,9 @@ impl Pager {
             draft.skip(views.iter().filter(|(_, view)| view.shows_opaque_value()).map(|(key, _)| key.clone()));
         }
         let mut items = Vec::with_capacity(views.len());
-        let secret = io.signing_secret();
-        let strong = io.strong_prefixes();
+        let layout = Arc::clone(io.node.view().layouts.newest());
         let mut add = |term, key, view| {
-            if let Some(item) = ListItem::new(key, view, self.detail, &secret, &strong) {
+            if let Some(item) = ListItem::new(key, view, self.detail, &io.secret, &layout.strong.prefixes) {
                 items.push((term, item));
             }
         };
@@ -332,7 +344,7 @@ impl Pager {
     /// was overwritten since (filter rule, position rule).
     async fn confirm(
         &self,
-        io: &impl ListingIo,
+        io: &PageContext<'_, impl NodeClient>,
         matcher: Arc<Matcher>,
         views: Vec<(Key, KeyView)>,
     ) -> Result<Vec<(Bytes, Key, KeyView)>, ListingError> {
@@ -346,11 +358,15 @@ impl Pager {
 
     /// Adds the item that expires first to the read set of the listing's transaction, if it has one (listed-expiry
     /// rule). Removes items that have just expired.
-    async fn validate_expiry(&self, io: &impl ListingIo, draft: &mut Draft) -> Result<(), ListingError> {
+    async fn validate_expiry(
+        &self,
+        io: &PageContext<'_, impl NodeClient>,
+        draft: &mut Draft,
+    ) -> Result<(), ListingError> {
         while let Some(key) = first_to_expire(draft) {
             let read = InteractiveOperation::Key(key.clone(), Operation::Get);
             let Some(command) = self.mode.command(read, self.options.timeout_ms) else { break };
-            if !state_of(io.execute_strong(command).await)?.versions.is_empty() {
+            if !state_of(io.node.execute_strong(command).await)?.versions.is_empty() {
                 break;
             }
             draft.remove(&key);

@@ -1,8 +1,9 @@
 //! Makes a page of strong keys within one partition key a snapshot (unchanged-register rule, hold rule).
 
 use super::draft::Draft;
-use super::io::{ListingError, ListingIo};
+use super::page_context::{ListingError, PageContext};
 use super::states::{READ_CONCURRENCY, state_of, stored_keys};
+use crate::client::NodeClient;
 use crate::replication::{
     Command, Failure, Hold, ListCommand, MAX_PAGE_KEYS, Operation, Options, Outcome, Quorum, Sloppiness,
     SnapshotOperation, StrongCommand, StrongOperation, StrongOutcome,
@@ -56,7 +57,7 @@ pub(super) struct Snapshot {
 impl Snapshot {
     /// Starts an attempt on the keys with `prefix`. Also returns its hold, if it has one.
     pub(super) async fn begin(
-        io: &impl ListingIo,
+        io: &PageContext<'_, impl NodeClient>,
         prefix: Bytes,
         attempt: Attempt,
         timeout_ms: u64,
@@ -85,7 +86,7 @@ impl Snapshot {
     /// Lists the stored keys. Fails as not ready if the page must end before them.
     pub(super) async fn list(
         &mut self,
-        io: &impl ListingIo,
+        io: &PageContext<'_, impl NodeClient>,
         mut command: ListCommand,
     ) -> Result<KeyPage, ListingError> {
         if self.remaining.requests == 0 {
@@ -95,7 +96,7 @@ impl Snapshot {
         command.query.limit = command.query.limit.min(self.remaining.keys);
         command.options.r = Quorum::Count(1);
         command.options.sloppiness = Sloppiness::Strict;
-        let page = stored_keys(io, command.clone()).await?;
+        let page = stored_keys(io.node, command.clone()).await?;
         let stored = self.stored.get_or_insert_with(|| page.revisions.clone());
         if self.hold.is_none() && *stored != page.revisions {
             return Err(ListingError::Failed(Failure::NotReady));
@@ -106,12 +107,16 @@ impl Snapshot {
         // The replica lacks a write. A majority has all keys, and the read of each key applies the coverage rule.
         command.options.r = Quorum::Majority;
         command.query.copies = None;
-        stored_keys(io, command).await
+        stored_keys(io.node, command).await
     }
 
     /// Removes the items that have expired while `draft` was read. The proposer deletes expired keys one by one, also during a
     /// hold, so the page may already lack others with the same expiry time (snapshot-expiry rule).
-    pub(super) async fn remove_expired(&mut self, io: &impl ListingIo, draft: &mut Draft) -> Result<(), ListingError> {
+    pub(super) async fn remove_expired(
+        &mut self,
+        io: &PageContext<'_, impl NodeClient>,
+        draft: &mut Draft,
+    ) -> Result<(), ListingError> {
         let mut expiring = Vec::from_iter(draft.items().filter_map(|item| Some((item.expires_at?, item.key.clone()))));
         expiring.sort_unstable();
         let mut rest = expiring.as_slice();
@@ -142,7 +147,11 @@ impl Snapshot {
         Ok(())
     }
 
-    async fn is_live(&self, io: &impl ListingIo, (at, key): &(WallTime, Key)) -> Result<bool, ListingError> {
+    async fn is_live(
+        &self,
+        io: &PageContext<'_, impl NodeClient>,
+        (at, key): &(WallTime, Key),
+    ) -> Result<bool, ListingError> {
         match self.execute(io, SnapshotOperation::Expire(key.clone(), *at)).await {
             Outcome::Strong(StrongOutcome::IsSnapshot(is_live)) => Ok(is_live),
             other => Err(ListingError::of(other)),
@@ -150,7 +159,7 @@ impl Snapshot {
     }
 
     /// Ends the attempt. Fails as overloaded unless all of its reads saw the same state.
-    pub(super) async fn end(self, io: &impl ListingIo) -> Result<(), ListingError> {
+    pub(super) async fn end(self, io: &PageContext<'_, impl NodeClient>) -> Result<(), ListingError> {
         let operation = match self.hold {
             Some(id) => SnapshotOperation::EndHold(id),
             None => SnapshotOperation::Validate(self.stored.clone().unwrap_or_default()),
@@ -164,13 +173,18 @@ impl Snapshot {
 
     /// Returns the states that the `locked` keys of a hold had at one instant. Each can be written only once during the
     /// hold, so two equal passes prove that. A read can take several consensus rounds, so each has its own timeout.
-    async fn read_together(&self, io: &impl ListingIo, locked: &[Key]) -> Result<Vec<Outcome>, ListingError> {
+    async fn read_together(
+        &self,
+        io: &PageContext<'_, impl NodeClient>,
+        locked: &[Key],
+    ) -> Result<Vec<Outcome>, ListingError> {
         let options = Options { timeout_ms: self.timeout_ms, ..Options::default() };
         let mut previous = Vec::new();
         for _ in 0..MAX_PASSES {
             let mut outcomes = Vec::new();
             for keys in locked.chunks(READ_CONCURRENCY) {
-                let read = |key: &Key| io.execute(Command { key: key.clone(), operation: Operation::Get, options });
+                let read =
+                    |key: &Key| io.node.execute(Command { key: key.clone(), operation: Operation::Get, options });
                 outcomes.extend(join_all(keys.iter().map(read)).await);
             }
             let states = outcomes.iter().cloned().map(state_of).collect::<Result<Vec<_>, _>>()?;
@@ -182,8 +196,8 @@ impl Snapshot {
         Err(ListingError::Failed(Failure::Overloaded))
     }
 
-    async fn execute(&self, io: &impl ListingIo, operation: SnapshotOperation) -> Outcome {
+    async fn execute(&self, io: &PageContext<'_, impl NodeClient>, operation: SnapshotOperation) -> Outcome {
         let operation = StrongOperation::Snapshot(self.prefix.clone(), operation);
-        io.execute_strong(StrongCommand::new(operation, self.timeout_ms)).await
+        io.node.execute_strong(StrongCommand::new(operation, self.timeout_ms)).await
     }
 }

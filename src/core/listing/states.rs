@@ -1,6 +1,7 @@
 //! Reads the candidates of one page, unless the page has their states (agreed-copy rule).
 
-use super::io::{ListingError, ListingIo};
+use super::page_context::{ListingError, PageContext};
+use crate::client::NodeClient;
 use crate::replication::{Command, KeyView, ListCommand, Operation, Options, Outcome};
 use dunlin_model::base::Key;
 use dunlin_model::causal::Filled;
@@ -31,7 +32,7 @@ impl Copies {
 /// Returns the views of `keys` in the same order. Reads those concurrently that have no copy. The keys must be the next
 /// ones of the page of `copies`.
 pub(super) async fn read_views(
-    io: &impl ListingIo,
+    io: &PageContext<'_, impl NodeClient>,
     keys: &[Key],
     copies: &mut Copies,
     known: &BTreeMap<Key, Outcome>,
@@ -61,17 +62,17 @@ pub(super) async fn read_views(
 }
 
 async fn read_key(
-    io: &impl ListingIo,
+    io: &PageContext<'_, impl NodeClient>,
     key: &Key,
     known: &BTreeMap<Key, Outcome>,
     options: Options,
 ) -> Result<Filled, ListingError> {
-    if io.is_misplaced(key) {
+    if io.node.view().layouts.newest().is_misplaced(key) {
         return Ok(Filled::default());
     }
     match known.get(key) {
         Some(outcome) => state_of(outcome.clone()),
-        None => state_of(io.execute(Command { key: key.clone(), operation: Operation::Get, options }).await),
+        None => state_of(io.node.execute(Command { key: key.clone(), operation: Operation::Get, options }).await),
     }
 }
 
@@ -83,8 +84,8 @@ pub(super) fn state_of(outcome: Outcome) -> Result<Filled, ListingError> {
     }
 }
 
-pub(super) async fn stored_keys(io: &impl ListingIo, command: ListCommand) -> Result<KeyPage, ListingError> {
-    match io.list(command).await {
+pub(super) async fn stored_keys(node: &impl NodeClient, command: ListCommand) -> Result<KeyPage, ListingError> {
+    match node.list(command).await {
         Outcome::Listed(page) => Ok(*page),
         other => Err(ListingError::of(other)),
     }

@@ -1,24 +1,28 @@
-//! Tests of listings against a node whose nearest replica lags. Keys that start with `s` are strong.
+//! Tests of listings against a node whose nearest replica lags. Keys that start with `s` are strong, and `sp/` has
+//! partition keys.
 
 use super::*;
+use crate::client::NodeClient;
+use crate::control::{LiveLayouts, View};
 use crate::replication::{
-    Command, Failure, Hold, InteractiveOperation, KeyView, ListCommand, NewContent, Options, Outcome, Quorum,
+    ClientRequest, Command, Failure, Hold, InteractiveOperation, ListCommand, NewContent, Options, Outcome, Quorum,
     ReadResult, SnapshotOperation, StrongCommand, StrongOperation, StrongOutcome, TransactionId,
 };
 use bytes::Bytes;
-use dunlin_model::base::{Direction, HybridTime, Key, KeyPrefix, NodeId, Random, WallTime};
+use dunlin_model::base::{ClusterId, Direction, HybridTime, Key, KeyPrefix, NodeId, Now, Random, WallTime};
 use dunlin_model::causal::{Actor, Dot, DotSet, Filled, TokenSecret, Version};
 use dunlin_model::filter::{Filter, order_term};
-use dunlin_model::policy::Namespace;
-use dunlin_model::ring::PartitionId;
+use dunlin_model::policy::Namespaces;
+use dunlin_model::ring::{CounterKeys, Layout, LayoutNode, PartitionId, PartitionKeys, PartitionRule, Partitioning};
 use dunlin_store::{Candidate, FieldOrder, KeyCopy, KeyPage, KeyQuery, PageEnd};
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use std::collections::BTreeMap;
-use std::sync::Mutex;
+use std::sync::{Arc, LazyLock, Mutex};
 
 type States = BTreeMap<Key, Filled>;
 
-#[derive(Default)]
+#[derive(Default, Clone)]
 struct FakeNode {
     majority: States,
     nearest: States,
@@ -35,12 +39,11 @@ struct FakeNode {
     /// The request that fails.
     failing: &'static str,
     is_due: bool,
-    has_partition_key: bool,
     /// The keys that the proposer finds to have expired.
     expired: States,
     /// The counters as two replicas have them until the listing has waited this many times. Each has one write of its own.
     partial_sums: Option<([States; 2], usize)>,
-    requests: Mutex<Vec<String>>,
+    requests: Arc<Mutex<Vec<String>>>,
 }
 
 /// Each number is the value, its revision and its expiry time.
@@ -51,7 +54,7 @@ fn states(entries: &[(&str, u64)]) -> States {
         let content = new.stamp(HybridTime::default(), WallTime(0), None).into();
         let dot = Dot { actor: if key.starts_with('s') { Actor::STRONG } else { Actor(1) }, counter: number };
         states.insert(
-            Key::new(key).unwrap(),
+            VIEW.layout().place(Key::new(key).unwrap()),
             Filled { versions: vec![Version { dot, content }].into(), context: dot.into() },
         );
     }
@@ -82,24 +85,29 @@ impl FakeNode {
         outcome
     }
 
+    fn context(&self) -> PageContext<'_, FakeNode> {
+        static NAMESPACES: LazyLock<Namespaces> = LazyLock::new(Namespaces::default);
+        PageContext::new(self, self, TokenSecret::new([1; 32]), &NAMESPACES)
+    }
+
     fn has_received(&self, request: &str) -> bool {
         self.requests.lock().unwrap().iter().any(|received| received == request)
     }
 
     fn count(&self, pager: &mut Pager, limit: usize) -> Result<(usize, Option<Bytes>), ListingError> {
-        pager.count(self, limit).now_or_never().unwrap().map(|(count, page)| (count, page.next))
+        pager.count(&self.context(), limit).now_or_never().unwrap().map(|(count, page)| (count, page.next))
     }
 
     /// Returns the next items as `key=value`.
     fn page(&self, pager: &mut Pager, limit: usize) -> Result<Vec<String>, ListingError> {
-        let page = pager.next_page(self, limit).now_or_never().unwrap()?;
+        let page = pager.next_page(&self.context(), limit).now_or_never().unwrap()?;
         let text = |item: ListItem| format!("{}={}", item.key, item.values.unwrap().siblings[0].dot.counter);
         Ok(page.items.into_iter().map(text).collect())
     }
 }
 
-impl ListingIo for FakeNode {
-    async fn list(&self, ListCommand { query, options }: ListCommand) -> Outcome {
+impl FakeNode {
+    fn list(&self, ListCommand { query, options }: ListCommand) -> Outcome {
         let quorum = self.states_at(options.r);
         let mut replicas = [quorum, &self.nearest];
         let mut clocks = Vec::new();
@@ -128,7 +136,7 @@ impl ListingIo for FakeNode {
         }))
     }
 
-    async fn execute(&self, Command { key, options, .. }: Command) -> Outcome {
+    fn execute(&self, Command { key, options, .. }: Command) -> Outcome {
         let request = format!("read {key}");
         let earlier_reads = self.requests.lock().unwrap().iter().filter(|received| **received == request).count();
         if let Some(state) = self.locked.get(earlier_reads).and_then(|states| states.get(&key)) {
@@ -138,7 +146,11 @@ impl ListingIo for FakeNode {
         self.respond(request, self.pending.get(&key).or(stored.get(&key)))
     }
 
-    async fn execute_strong(&self, command: StrongCommand) -> Outcome {
+    fn execute_strong(&self, command: StrongCommand) -> Outcome {
+        if let StrongOperation::ListUnstored { .. } | StrongOperation::SummarizeUnstored { .. } = command.operation {
+            self.requests.lock().unwrap().push("unstored".into());
+            return Outcome::Strong(StrongOutcome::Keys(self.pending.keys().cloned().collect()));
+        }
         if let StrongOperation::Snapshot(_, operation) = command.operation {
             let states = self.pending.iter().map(|(key, state)| (key.clone(), read(Some(state)))).collect();
             let hold = Hold { id: 1, stored: revisions(&self.majority), states, unstored: Vec::new() };
@@ -161,56 +173,51 @@ impl ListingIo for FakeNode {
         let writes = self.own_writes.iter().map(|(key, state)| (key.clone(), read(Some(state))));
         Outcome::Strong(StrongOutcome::Writes(writes.collect()))
     }
+}
 
-    async fn await_switch(&self, _: &[KeyPrefix], timeout_ms: u64) -> Result<u64, Failure> {
-        Ok(timeout_ms)
-    }
-
-    async fn unstored_keys(&self, _: RegisterScan, _: &Bytes, _: u64) -> Result<Vec<Key>, Outcome> {
-        self.requests.lock().unwrap().push("unstored".into());
-        Ok(self.pending.keys().cloned().collect())
-    }
-
-    async fn compute<T: Send + 'static>(
-        &self,
-        work: impl FnOnce(&dyn Fn() -> bool) -> T + Send + 'static,
-    ) -> Result<T, ListingError> {
-        Ok(work(&|| false))
-    }
-
-    fn view_of(&self, _: &Key, state: Filled) -> KeyView {
-        KeyView::new(state, WallTime(0), &Namespace::default())
-    }
-
-    fn signing_secret(&self) -> TokenSecret {
-        TokenSecret::new([1; 32])
-    }
-
-    fn strong_prefixes(&self) -> Vec<KeyPrefix> {
-        vec![KeyPrefix::new("s")]
-    }
-
-    fn counter_prefixes(&self) -> Vec<KeyPrefix> {
-        vec![KeyPrefix::new("n")]
+impl NodeClient for FakeNode {
+    async fn submit(&self, request: ClientRequest) -> Outcome {
+        match request {
+            ClientRequest::Command(command) => self.execute(*command),
+            ClientRequest::List(command) => self.list(*command),
+            ClientRequest::Strong(command) => self.execute_strong(*command),
+            ClientRequest::Changes(command) => panic!("{command:?}"),
+        }
     }
 
     async fn sleep(&self, _: std::time::Duration) {
         self.requests.lock().unwrap().push("sleep".into());
     }
 
-    fn is_misplaced(&self, _: &Key) -> bool {
-        false
+    fn now(&self) -> Now {
+        Now::default()
     }
 
-    fn has_partition_key(&self, prefix: &[u8]) -> bool {
-        self.has_partition_key && prefix == b"s"
+    fn random(&self) -> u64 {
+        0
     }
 
-    fn replicas(&self) -> usize {
-        3
+    fn view(&self) -> Arc<View> {
+        Arc::clone(&VIEW)
+    }
+}
+
+static VIEW: LazyLock<Arc<View>> = LazyLock::new(|| {
+    let nodes = (1..=3).map(LayoutNode::numbered).collect();
+    let mut layout = Layout::first(ClusterId(1), Partitioning::new(16).unwrap(), 3, nodes).unwrap();
+    layout.strong.prefixes = vec![KeyPrefix::new("s")];
+    layout.counters = CounterKeys::new(vec![KeyPrefix::new("n")]);
+    layout.partition_keys = PartitionKeys::new(vec![PartitionRule { prefix: KeyPrefix::new("sp/"), segments: 1 }]);
+    View::new(NodeId(1), &LiveLayouts::single(layout.into()).into()).into()
+});
+
+impl PageBudget for FakeNode {
+    fn run(&self, work: Work) -> BoxFuture<'_, Result<(), ListingError>> {
+        work(&|| false);
+        Box::pin(async { Ok(()) })
     }
 
-    fn is_page_due(&self) -> bool {
+    fn is_due(&self) -> bool {
         self.is_due
     }
 }
@@ -329,7 +336,7 @@ fn random_states(random: &mut Random, prefix: &str, count: u64) -> States {
         if random.chance(0.2) {
             let version = &mut one.values_mut().next().unwrap().versions[0];
             version.dot.counter = 9;
-            std::sync::Arc::make_mut(&mut version.content).expires_at = Some(WallTime(0));
+            Arc::make_mut(&mut version.content).expires_at = Some(WallTime(0));
         }
         all.extend(one);
     }
@@ -392,7 +399,7 @@ fn pages_and_counts_equal_a_sorted_map_despite_stale_expired_and_unstored_keys()
             if !node.is_due && listed.is_empty() {
                 assert_eq!(node.count(&mut pager(), usize::MAX), Ok((expected.len(), None)));
             }
-            let page = pager().next_page(&node, limit).now_or_never().unwrap().unwrap();
+            let page = pager().next_page(&node.context(), limit).now_or_never().unwrap().unwrap();
             let mut names: Vec<String> = page.items.iter().map(|item| item.key.to_string()).collect();
             for folder in &page.folders {
                 let index = names.partition_point(|name| query.direction.compare(name.as_bytes(), folder).is_lt());
@@ -455,46 +462,44 @@ fn transaction_lists_a_folder_whose_witness_has_just_expired() {
 
 #[test]
 fn snapshot_has_the_pending_writes_and_those_that_the_nearest_replica_lacks() {
-    let majority = states(&[("s1", 2), ("s2", 3), ("s3", 4)]);
-    for nearest in [majority.clone(), states(&[("s1", 1)])] {
+    let majority = states(&[("sp/a/1", 2), ("sp/a/2", 3), ("sp/a/3", 4)]);
+    for nearest in [majority.clone(), states(&[("sp/a/1", 1)])] {
         let mut node = FakeNode {
             majority: majority.clone(),
             nearest,
-            pending: states(&[("s0", 5), ("s2", 6)]),
-            has_partition_key: true,
+            pending: states(&[("sp/a/0", 5), ("sp/a/2", 6)]),
             failing: "hold",
             ..FakeNode::default()
         };
-        let query = KeyQuery { prefix: "s".into(), ..KeyQuery::default() };
+        let query = KeyQuery { prefix: "sp/a/".into(), ..KeyQuery::default() };
         let mut pager = Pager::new(query, committed().detail(), ListingMode::Committed, Options::default());
         assert_eq!(node.page(&mut pager, 2), Err(ListingError::Failed(Failure::Overloaded)));
         node.failing = "";
-        assert_eq!(node.page(&mut pager, 9).unwrap(), ["s0=5", "s1=2", "s2=6", "s3=4"]);
-        assert_eq!(node.has_received("read s1"), node.nearest != majority);
+        assert_eq!(node.page(&mut pager, 9).unwrap(), ["sp/a/0=5", "sp/a/1=2", "sp/a/2=6", "sp/a/3=4"]);
+        assert_eq!(node.has_received("read sp/a/1"), node.nearest != majority);
     }
 }
 
 #[test]
 fn locked_keys_are_read_until_two_passes_are_equal() {
-    let committed_state = states(&[("s1", 3), ("s2", 4)]);
+    let committed_state = states(&[("sp/a/1", 3), ("sp/a/2", 4)]);
     // The transaction commits between the two reads of the first pass.
-    let locked = vec![states(&[("s1", 1), ("s2", 4)]), committed_state.clone(), committed_state];
-    let node = FakeNode { locked, has_partition_key: true, ..FakeNode::default() };
-    let query = KeyQuery { prefix: "s".into(), ..KeyQuery::default() };
+    let locked = vec![states(&[("sp/a/1", 1), ("sp/a/2", 4)]), committed_state.clone(), committed_state];
+    let node = FakeNode { locked, ..FakeNode::default() };
+    let query = KeyQuery { prefix: "sp/a/".into(), ..KeyQuery::default() };
     let mut pager = Pager::new(query, committed().detail(), ListingMode::Committed, Options::default());
-    assert_eq!(node.page(&mut pager, 9).unwrap(), ["s1=3", "s2=4"]);
+    assert_eq!(node.page(&mut pager, 9).unwrap(), ["sp/a/1=3", "sp/a/2=4"]);
 }
 
 #[test]
 fn snapshot_has_all_or_none_of_the_keys_with_one_expiry_time() {
-    // The proposer has deleted `s0`, which had the same expiry time as `s1` and `s2`.
-    let majority = states(&[("s1", 5), ("s2", 5), ("s3", 9)]);
-    let expired = states(&[("s1", 5), ("s2", 5)]);
-    let node =
-        FakeNode { nearest: majority.clone(), majority, expired, has_partition_key: true, ..FakeNode::default() };
-    let query = KeyQuery { prefix: "s".into(), ..KeyQuery::default() };
+    // The proposer has deleted `sp/a/0`, which had the same expiry time as `sp/a/1` and `sp/a/2`.
+    let majority = states(&[("sp/a/1", 5), ("sp/a/2", 5), ("sp/a/3", 9)]);
+    let expired = states(&[("sp/a/1", 5), ("sp/a/2", 5)]);
+    let node = FakeNode { nearest: majority.clone(), majority, expired, ..FakeNode::default() };
+    let query = KeyQuery { prefix: "sp/a/".into(), ..KeyQuery::default() };
     let pager = || Pager::new(query.clone(), committed().detail(), ListingMode::Committed, Options::default());
-    assert_eq!(node.page(&mut pager(), 9).unwrap(), ["s3=9"]);
+    assert_eq!(node.page(&mut pager(), 9).unwrap(), ["sp/a/3=9"]);
     assert_eq!(node.count(&mut pager(), 9), Ok((1, None)));
 }
 

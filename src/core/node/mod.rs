@@ -48,4 +48,4 @@ pub use context::{
 };
 pub use sharding::{Route, Sharding};
 pub use strong::Preview;
-pub use watch::{Watch, WatchCursor, WatchEvent, WatchIo, WatchRequest, WatchStart, changed_keys};
+pub use watch::{Watch, WatchCursor, WatchEvent, WatchStart, changed_keys};

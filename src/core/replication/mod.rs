@@ -18,6 +18,7 @@ mod options;
 mod policy_message;
 mod quota_message;
 mod read_tally;
+mod request;
 mod run_message;
 mod snapshot;
 mod strong_message;
@@ -49,6 +50,7 @@ pub use options::{Options, Overlap, ReadRepair, Sloppiness};
 pub use policy_message::PolicyMessage;
 pub use quota_message::{AllowanceRequest, AllowanceResponse, MeasurePurpose, QuotaMessage};
 pub use read_tally::ReadTally;
+pub use request::ClientRequest;
 pub use run_message::{DiskPosition, Run, RunReport};
 pub use snapshot::{Hold, SnapshotOperation};
 pub use strong_message::{

@@ -10,8 +10,8 @@ use dunlin_api::{Code, PartInfo, UploadBegun, UploadInfo, UploadRequest, text_or
 use dunlin_core::large::{Upload, UploadError};
 use dunlin_model::base::limits::MAX_UPLOAD_PARTS;
 use dunlin_model::causal::UploadId;
+use dunlin_service::client::LocalClient;
 use dunlin_service::kv::{StoredHeaders, WriteRequest};
-use dunlin_service::large::ClusterStore;
 use hyper::StatusCode;
 use hyper::header::LOCATION;
 use serde_json::json;
@@ -118,7 +118,7 @@ pub(super) async fn abort_upload(request: ApiRequest) -> Result<Response, Proble
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
-async fn open(request: &ApiRequest) -> Result<Upload<ClusterStore>, Problem> {
+async fn open(request: &ApiRequest) -> Result<Upload<LocalClient>, Problem> {
     let timeout_ms = timeout_ms(request)?;
     Ok(request.state.large.open(&request.caller, id(request)?, timeout_ms).await?)
 }

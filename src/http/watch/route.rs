@@ -78,7 +78,7 @@ pub(crate) fn routes() -> Vec<Route> {
 ))]
 async fn watch_keys(request: ApiRequest) -> Result<Response, Problem> {
     let ApiRequest { state, caller, head, .. } = request;
-    let mut stream = EventStream::new(&state.service, state.watches.clone(), caller, parse(&WATCH, &head)?)?;
+    let mut stream = EventStream::new(&state.service, &state.watches, caller, parse(&WATCH, &head)?)?;
     // A new watch is established before the response, so that it reports every later write. A resumed one responds at
     // once, because EventSource would give up after an error status.
     let first =
@@ -118,11 +118,9 @@ async fn list_changes(request: ApiRequest) -> Result<Response, Problem> {
     let StreamRequest { prefixes, start, .. } = parse(&CHANGES, &request.head)?;
     let prefix = prefixes.as_slice().first().cloned().unwrap_or_default();
     let after = if let WatchStart::After(cursor) = start { Some(cursor) } else { None };
-    let report = changed_keys(&request.state.watches, prefix, after).await.map_err(|failure| ServiceError::Failed {
-        failure,
-        coordinator: None,
-        context: None,
-    })?;
+    let report = changed_keys(request.state.service.client(), prefix, after)
+        .await
+        .map_err(|failure| ServiceError::Failed { failure, coordinator: None, context: None })?;
     let changes = ChangedKeys {
         keys_b64: report.keys.map(|keys| keys.iter().map(|key| STANDARD.encode(key)).collect()),
         id: report.cursor.encode(&prefixes),

@@ -24,7 +24,13 @@ impl ClusterClock {
 
     /// Returns the cluster time.
     pub fn now(&self) -> WallTime {
-        self.estimate.load().correct(self.uncorrected()).wall
+        self.corrected().wall
+    }
+
+    /// Returns the monotonic time and the cluster time.
+    #[inline]
+    pub fn corrected(&self) -> Now {
+        self.estimate.load().correct(self.uncorrected())
     }
 
     /// Returns the cluster time if it is reliable enough to delete expired data.

@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 /// A caller gets only the result of a read that started after its call, so sharing preserves linearizability.
-#[derive(Debug, Default)]
-pub(crate) struct Coalescer<K, V> {
+#[derive(Debug)]
+pub struct Coalescer<K, V> {
     groups: Mutex<BTreeMap<K, Weak<Group<V>>>>,
 }
 
@@ -20,15 +20,16 @@ struct Group<V> {
     last: tokio::sync::Mutex<Option<(u64, V)>>,
 }
 
+impl<K, V> Default for Coalescer<K, V> {
+    fn default() -> Self {
+        Coalescer { groups: Mutex::default() }
+    }
+}
+
 impl<K: Ord, V: Clone> Coalescer<K, V> {
     /// Returns the result of `read`, or that of another caller with the same `key`. Waits at most `max_wait` for other
     /// callers. Errors are not shared.
-    pub(crate) async fn run<E>(
-        &self,
-        key: K,
-        max_wait: Duration,
-        read: impl Future<Output = Result<V, E>>,
-    ) -> Result<V, E> {
+    pub async fn run<E>(&self, key: K, max_wait: Duration, read: impl Future<Output = Result<V, E>>) -> Result<V, E> {
         let group = self.group(key);
         let first_usable = group.started_reads.load(Ordering::SeqCst);
         let Ok(mut last) = tokio::time::timeout(max_wait, group.last.lock()).await else { return read.await };

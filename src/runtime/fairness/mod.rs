@@ -8,7 +8,7 @@ mod pacer;
 mod semaphore;
 mod task;
 
-pub(crate) use coalescer::Coalescer;
+pub use coalescer::Coalescer;
 pub use keyed_lock::KeyedLock;
 pub use pacer::Pacer;
 pub use semaphore::{FairSemaphore, Permit};

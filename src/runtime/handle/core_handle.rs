@@ -2,18 +2,18 @@
 
 use super::consistency::ConsistencyMap;
 use crate::cluster::admissions::{Admission, Admissions};
-use crate::fairness::{Coalescer, TaskTimer, current_tenant};
+use crate::fairness::{TaskTimer, current_tenant};
 use crate::telemetry::callers::CallerCounter;
 use crate::telemetry::delays::Delays;
 use crate::telemetry::request_sampler::RequestSampler;
 use crate::usage::SharedCharges;
-use bytes::Bytes;
+use arc_swap::ArcSwap;
 use dunlin_api::ClusterStatus;
-use dunlin_core::listing::RegisterScan;
-use dunlin_core::node::{ClientActivity, Input, Sharding};
+use dunlin_core::control::View;
+use dunlin_core::node::{ClientActivity, Sharding};
 use dunlin_core::replication::{
-    ChangesCommand, Command, Failure, InteractiveOperation, ListCommand, Operation, Options, Outcome, Quorum,
-    StrongCommand, StrongOperation, StrongOutcome,
+    ChangesCommand, ClientRequest, Command, Failure, InteractiveOperation, ListCommand, Operation, Options, Outcome,
+    Quorum, StrongCommand, StrongOperation,
 };
 use dunlin_model::base::{Key, Tenant};
 use dunlin_model::causal::Version;
@@ -36,27 +36,8 @@ pub const REQUEST_QUEUE_CAPACITY: usize = 16_384;
 /// matters only if the driver thread hangs.
 const RESPONSE_GRACE: Duration = Duration::from_secs(2);
 
-/// A listing waits for the request of another listing for at most its timeout divided by this number.
-const COALESCING_DIVISOR: u64 = 10;
-
-/// A request for the core.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ClientRequest {
-    /// A read or write of one key.
-    Command(Box<Command>),
-    /// A request for one page of keys.
-    List(Box<ListCommand>),
-    /// A request that involves several strong keys.
-    Strong(Box<StrongCommand>),
-    /// A watch's request for the keys that have changed.
-    Changes(Box<ChangesCommand>),
-}
-
 /// A request, the channel for its outcome, its tenant, and the quota charges to keep until it has ended.
 pub type CoreRequest = (ClientRequest, oneshot::Sender<Outcome>, Tenant, SharedCharges);
-
-/// The requests for pending and locked keys that listings share.
-type UnstoredKeys = Coalescer<(Tenant, RegisterScan, Bytes), Vec<Key>>;
 
 /// Submits requests to the shards and provides the cluster status. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -66,7 +47,7 @@ pub struct CoreHandle {
     sharding: Sharding,
     status: watch::Receiver<Arc<ClusterStatus>>,
     consistency: ConsistencyMap,
-    unstored_keys: Arc<UnstoredKeys>,
+    view: Arc<ArcSwap<View>>,
     activity: ClientActivity,
     sampler: Arc<RequestSampler>,
     callers: Arc<CallerCounter>,
@@ -76,8 +57,12 @@ pub struct CoreHandle {
 
 impl CoreHandle {
     /// Creates a handle for a node with one shard.
-    pub fn new(commands: mpsc::Sender<CoreRequest>, status: watch::Receiver<Arc<ClusterStatus>>) -> CoreHandle {
-        CoreHandle::sharded(vec![commands], Sharding::one(), status)
+    pub fn new(
+        commands: mpsc::Sender<CoreRequest>,
+        status: watch::Receiver<Arc<ClusterStatus>>,
+        view: View,
+    ) -> CoreHandle {
+        CoreHandle::sharded(vec![commands], Sharding::one(), status, Arc::new(ArcSwap::from_pointee(view)))
     }
 
     /// Creates a handle with one queue per shard, in shard order.
@@ -85,13 +70,14 @@ impl CoreHandle {
         commands: Vec<mpsc::Sender<CoreRequest>>,
         sharding: Sharding,
         status: watch::Receiver<Arc<ClusterStatus>>,
+        view: Arc<ArcSwap<View>>,
     ) -> CoreHandle {
         CoreHandle {
             commands: commands.into(),
             sharding,
             status,
             consistency: ConsistencyMap::default(),
-            unstored_keys: Arc::default(),
+            view,
             activity: ClientActivity::default(),
             sampler: Arc::default(),
             callers: Arc::default(),
@@ -152,21 +138,27 @@ impl CoreHandle {
         &self.consistency
     }
 
+    /// Returns the latest view.
+    pub fn view(&self) -> Arc<View> {
+        self.view.load_full()
+    }
+
     /// Returns the latest cluster status. This takes a lock that all threads share, so avoid it on the hot path.
     pub fn status(&self) -> Arc<ClusterStatus> {
         self.status.borrow().clone()
     }
 
     /// Fetches one page of keys. The outcome is [`Outcome::Listed`] or a failure.
-    pub async fn list(&self, mut command: ListCommand) -> Outcome {
+    pub async fn list(&self, mut command: Box<ListCommand>) -> Outcome {
         command.query.tenant = current_tenant();
-        self.submit(self.any_shard(), command.options, ClientRequest::List(command.into()), Self::read_lost).await
+        self.submit(self.any_shard(), command.options, ClientRequest::List(command), Self::read_lost).await
     }
 
     /// Fetches the keys that have changed. The outcome is [`Outcome::Changes`] or a failure.
-    pub async fn changes(&self, command: ChangesCommand) -> Outcome {
+    pub async fn changes(&self, command: impl Into<Box<ChangesCommand>>) -> Outcome {
+        let command = command.into();
         let options = Options { timeout_ms: command.timeout_ms, ..Options::default() };
-        self.submit(0, options, ClientRequest::Changes(command.into()), |_, _| Failure::NotReady).await
+        self.submit(0, options, ClientRequest::Changes(command), |_, _| Failure::NotReady).await
     }
 
     /// Reads the committed versions of a key, whose space a write to a full namespace can reuse. Returns none if the read
@@ -182,7 +174,8 @@ impl CoreHandle {
     }
 
     /// Executes a request that needs the registers. Fails like [`Self::execute`].
-    pub async fn execute_strong(&self, command: StrongCommand) -> Outcome {
+    pub fn execute_strong(&self, command: impl Into<Box<StrongCommand>>) -> impl Future<Output = Outcome> {
+        let command: Box<StrongCommand> = command.into();
         let lost = match command.operation {
             StrongOperation::Execute(_) | StrongOperation::Update(_) | StrongOperation::Continue(_) => Self::write_lost,
             StrongOperation::Begin { .. }
@@ -197,7 +190,7 @@ impl CoreHandle {
         };
         let options = Options { timeout_ms: command.timeout_ms, ..Options::default() };
         let shard = self.sharding.preferred_for(&command.operation).unwrap_or_else(|| self.any_shard());
-        self.submit(shard, options, ClientRequest::Strong(command.into()), lost).await
+        self.submit(shard, options, ClientRequest::Strong(command), lost)
     }
 
     /// Executes a command. Fails with `Overloaded` if the queue is full and with `NotReady` if it is closed; in both
@@ -211,25 +204,6 @@ impl CoreHandle {
             }
         };
         self.submit(self.sharding.of_key(&command.key), command.options, ClientRequest::Command(command), lost)
-    }
-
-    /// Returns the strong keys with `prefix` that are pending or locked. This visits every partition, so concurrent
-    /// listings share a request.
-    pub async fn unstored_keys(
-        &self,
-        scan: RegisterScan,
-        prefix: &Bytes,
-        timeout_ms: u64,
-    ) -> Result<Vec<Key>, Outcome> {
-        let read = async {
-            let operation = scan.operation(prefix.clone());
-            match self.execute_strong(StrongCommand::new(operation, timeout_ms)).await {
-                Outcome::Strong(StrongOutcome::Keys(keys)) => Ok(keys),
-                other => Err(other),
-            }
-        };
-        let max_wait = Duration::from_millis(timeout_ms / COALESCING_DIVISOR);
-        self.unstored_keys.run((current_tenant().user(), scan, prefix.clone()), max_wait, read).await
     }
 
     /// Selects a shard for a request that any shard can coordinate.
@@ -327,41 +301,13 @@ impl CoreHandle {
     }
 }
 
-impl ClientRequest {
-    fn may_write(&self) -> bool {
-        match self {
-            ClientRequest::Command(command) => !matches!(command.operation, Operation::Get),
-            ClientRequest::Strong(_) => true,
-            ClientRequest::List(_) | ClientRequest::Changes(_) => false,
-        }
-    }
-
-    /// Returns the timeout of the request in milliseconds.
-    pub fn timeout_ms_mut(&mut self) -> &mut u64 {
-        match self {
-            ClientRequest::Command(command) => &mut command.options.timeout_ms,
-            ClientRequest::List(command) => &mut command.options.timeout_ms,
-            ClientRequest::Strong(command) => &mut command.timeout_ms,
-            ClientRequest::Changes(command) => &mut command.timeout_ms,
-        }
-    }
-
-    /// Converts the request into a core input. The core's response carries the id `request`.
-    pub fn into_input(self, request: u64) -> Input {
-        match self {
-            ClientRequest::Command(command) => Input::Command { request, command },
-            ClientRequest::List(command) => Input::List { request, command },
-            ClientRequest::Strong(command) => Input::Strong { request, command },
-            ClientRequest::Changes(command) => Input::Changes { request, command },
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use dunlin_core::control::LiveLayouts;
     use dunlin_core::replication::{Condition, Options};
-    use dunlin_model::base::Key;
+    use dunlin_model::base::{ClusterId, Key, NodeId};
+    use dunlin_model::ring::{Layout, LayoutNode, Partitioning};
 
     fn delete() -> Command {
         let operation = Operation::Write { content: None, seen: None, condition: Condition::Always };
@@ -372,7 +318,9 @@ mod tests {
         let (commands, requests) = mpsc::channel(1);
         let status = ClusterStatus { replicas: 3, ..ClusterStatus::default() };
         let (_, status) = watch::channel(Arc::new(status));
-        (CoreHandle::new(commands, status), requests)
+        let layout = Layout::first(ClusterId(1), Partitioning::default(), 1, vec![LayoutNode::numbered(1)]).unwrap();
+        let view = View::new(NodeId(1), &LiveLayouts::single(layout.into()).into());
+        (CoreHandle::new(commands, status, view), requests)
     }
 
     fn run<F: Future>(future: F) -> F::Output {

@@ -24,6 +24,7 @@ use crate::storage::space_monitor::SpaceMonitor;
 use crate::telemetry::metrics::Metrics;
 use crate::transport::{Received, Transport};
 use crate::usage::{Scanner, UsageExchange};
+use arc_swap::ArcSwap;
 use dunlin_api::ClusterStatus;
 use dunlin_core::control::View;
 use dunlin_core::node::{Node, NodeConfig, NodeOptions, Sharding};
@@ -148,6 +149,7 @@ impl Drivers {
             delays: Arc::default(),
             loopback,
             consistency,
+            view: Arc::new(ArcSwap::new(Arc::clone(&view))),
         };
         let mut supervisor = Some(supervisor);
         let (requests, inputs) = shard_inputs(settings, storage, parts.received, own_messages, maintenance);
@@ -157,7 +159,8 @@ impl Drivers {
         }
         let mut drivers = drivers.into_iter();
         let first = drivers.next().ok_or_else(|| ServeError::Failed("a node needs at least one shard".into()))?;
-        let core = CoreHandle::sharded(requests, sharding, status.clone()).with_consistency(context.consistency);
+        let core =
+            CoreHandle::sharded(requests, sharding, status.clone(), context.view).with_consistency(context.consistency);
         let ShardContext { reports, usage, delays, .. } = context;
         let core = core.with_activity(activity).with_delays(delays).with_admissions(reports.admissions());
         Ok(Drivers { first, others: drivers.collect(), core, status, transport, reports, usage })

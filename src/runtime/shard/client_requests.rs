@@ -2,11 +2,11 @@
 
 use super::request_cost::{RecordSizes, RequestCosts};
 use super::request_queue::{RequestQueue, shed};
-use crate::handle::{ClientRequest, CoreRequest};
+use crate::handle::CoreRequest;
 use crate::transport::limits::{IDLE_TIMEOUT, KEEP_ALIVE};
 use crate::usage::SharedCharges;
 use dunlin_core::node::Input;
-use dunlin_core::replication::{Failure, Outcome};
+use dunlin_core::replication::{ClientRequest, Failure, Outcome};
 use dunlin_model::base::{Shares, Tenant, Time};
 use rustc_hash::FxHashMap;
 use std::collections::BTreeSet;
@@ -119,7 +119,7 @@ impl ClientRequests {
     fn submit(&mut self, (request, client, tenant, charges): CoreRequest, inputs: &mut Vec<Input>) {
         self.last_number += 1;
         self.in_flight.insert(self.last_number, (client, tenant, charges));
-        inputs.push(request.into_input(self.last_number));
+        inputs.push(Input::of_client(self.last_number, request));
     }
 
     /// Sends the outcome of a request to its client.

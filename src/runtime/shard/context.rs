@@ -12,6 +12,8 @@ use crate::telemetry::delays::Delays;
 use crate::telemetry::metrics::Metrics;
 use crate::transport::Transport;
 use crate::usage::UsageExchange;
+use arc_swap::ArcSwap;
+use dunlin_core::control::View;
 use dunlin_core::replication::ReportMessage;
 use dunlin_core::usage::QuotaInput;
 use dunlin_model::base::{NodeId, Now};
@@ -40,6 +42,8 @@ pub(super) struct ShardContext {
     pub(super) delays: Arc<Delays>,
     pub(super) loopback: Loopback,
     pub(super) consistency: ConsistencyMap,
+    /// The view of the request handlers.
+    pub(super) view: Arc<ArcSwap<View>>,
 }
 
 impl ShardContext {

@@ -1,8 +1,9 @@
 //! Estimates the work of a request in slots, so that large requests cannot fill the log's queue and those of the peers.
 
 use super::concurrency_limiter::Claim;
-use crate::handle::ClientRequest;
-use dunlin_core::replication::{InteractiveOperation, Operation, Outcome, StrongOperation, StrongOutcome};
+use dunlin_core::replication::{
+    ClientRequest, InteractiveOperation, Operation, Outcome, StrongOperation, StrongOutcome,
+};
 use dunlin_model::base::{Key, Tenant, Time};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -170,8 +170,8 @@ pub(super) fn shed((_, client_tx, ..): CoreRequest) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::handle::ClientRequest;
     use crate::usage::SharedCharges;
+    use dunlin_core::replication::ClientRequest;
     use dunlin_core::replication::{Command, Operation, Options};
     use dunlin_model::base::Key;
     use tokio::sync::oneshot;

@@ -68,8 +68,9 @@ impl NodeSupervisor {
         }
     }
 
-    /// Passes the strong prefixes in a new snapshot to the request handlers, and its names and addresses to the transport.
+    /// Passes the view in a new snapshot to the request handlers, and its names and addresses to the transport.
     pub(super) fn on_snapshot(&mut self, context: &ShardContext, snapshot: &Arc<ClusterSnapshot>) {
+        context.view.store(Arc::clone(&snapshot.view));
         context.consistency.update(&snapshot.view.layouts);
         let previous = self.status_builder.replace_snapshot(Arc::clone(snapshot));
         // The transport also dials the nodes of the layout that have been down since this process started.

@@ -12,6 +12,7 @@ use super::response::{Acks, ConditionMode, ReadResponse, ReadStatus, Reply, Writ
 use super::spans::CallSpans;
 use super::uuids::UuidGenerator;
 use crate::auth::{AuthError, Authenticator, Caller, Delegation, TokenSecrets};
+use crate::client::LocalClient;
 use crate::usage::{QuotaError, Quotas, UsageScope};
 use bytes::Bytes;
 use dunlin_api::{Consistency, Role};
@@ -43,6 +44,7 @@ const MAX_BATCH_OPERATIONS_IN_PROGRESS: usize = 1024;
 #[derive(Debug)]
 pub struct KeyValueService {
     config: ServiceConfig,
+    client: LocalClient,
     quotas: Arc<Quotas>,
     listing_permits: ListingPermits,
     batch_permits: FairSemaphore,
@@ -65,6 +67,7 @@ impl KeyValueService {
         KeyValueService {
             quotas: Arc::new(Quotas::new(Arc::clone(&config.authenticator), config.usage.clone())),
             listing_permits: ListingPermits::new(config.max_listings, config.core.shards()),
+            client: LocalClient::new(config.core.clone(), config.clock.clone()),
             transaction_begins: Notify::new(),
             uuids: UuidGenerator::default(),
             batch_permits: FairSemaphore::new(MAX_BATCH_OPERATIONS_IN_PROGRESS),
@@ -112,6 +115,11 @@ impl KeyValueService {
     /// Returns the handle to the core.
     pub fn core(&self) -> &CoreHandle {
         &self.config.core
+    }
+
+    /// Returns the client through which the protocols of the core use this node.
+    pub fn client(&self) -> &LocalClient {
+        &self.client
     }
 
     /// Attaches its partition key to a client's key, if it has one. The methods of the service do that themselves.
@@ -232,7 +240,9 @@ impl KeyValueService {
     /// for acknowledged writes, if their quorums overlap with `options`. The caller must have authorized the write.
     pub async fn generate_key(&self, prefix: Bytes, options: RequestOptions) -> Bytes {
         let options = options.for_write(self.defaults(), &self.settings_of(&prefix));
-        ListingNode::new(&self.config, &self.listing_permits).generate_key(&self.uuids, prefix, options).await
+        ListingNode::new(&self.config, &self.client, &self.listing_permits)
+            .generate_key(&self.uuids, self.clock(), prefix, options)
+            .await
     }
 
     /// Like [`Self::prepare_put`], for a generated key. Every setting of `blind_writes` allows the write.
@@ -339,7 +349,7 @@ impl KeyValueService {
             None => ListingMode::of_quorum(request.options.r),
         };
         let pager = Pager::new(query, request.detail, mode, options);
-        Listing::new(pager, options.timeout_ms, ListingNode::new(&self.config, &self.listing_permits))
+        Listing::new(pager, options.timeout_ms, ListingNode::new(&self.config, &self.client, &self.listing_permits))
     }
 
     pub(super) fn namespace(&self, key: &Key) -> Namespace {

@@ -2,21 +2,25 @@
 
 use super::config::ServiceConfig;
 use super::error::{ServiceError, failed};
-use super::mode::expiry_time;
 use super::uuids::{UuidGenerator, latest_predecessor, successor};
 use crate::auth::{Authenticator, TokenSecrets};
+use crate::client::LocalClient;
 use bytes::Bytes;
 use dunlin_api::{prefix_argument, shell_word};
-use dunlin_core::listing::{ListItem, ListPage, ListingError, ListingIo, Pager, RegisterScan, last_keys};
-use dunlin_core::replication::{Command, Failure, KeyView, ListCommand, Options, Outcome, StrongCommand};
-use dunlin_model::base::{Key, KeyPrefix, WallTime};
-use dunlin_model::causal::{Filled, TokenSecret};
+use dunlin_core::client::NodeClient;
+use dunlin_core::listing::{
+    ListItem, ListPage, ListingError, PageBudget, PageContext, Pager, Work, last_keys, visible_values,
+};
+use dunlin_core::replication::Options;
+use dunlin_model::base::Key;
+use dunlin_model::causal::Filled;
 use dunlin_model::filter::{Filter, Pointer};
-use dunlin_model::policy::{Namespace, Namespaces};
+use dunlin_model::policy::Namespaces;
 use dunlin_runtime::cluster::clock::ClusterClock;
 use dunlin_runtime::fairness::{FairSemaphore, Permit};
 use dunlin_runtime::handle::CoreHandle;
 use dunlin_store::{KeyQuery, indexes_of};
+use futures_util::future::BoxFuture;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
@@ -50,8 +54,7 @@ pub struct Listing {
 /// The parts of a node that a listing uses.
 #[derive(Debug)]
 pub(super) struct ListingNode {
-    core: CoreHandle,
-    clock: ClusterClock,
+    client: LocalClient,
     secrets: TokenSecrets,
     /// Provides the namespaces.
     authenticator: Arc<Authenticator>,
@@ -96,15 +99,13 @@ impl ListingPermits {
     }
 }
 
-/// Performs the requests of one page.
-struct PageIo<'a> {
-    node: &'a ListingNode,
+/// The right to build one page.
+struct PagePermit<'a> {
+    patterns: &'a FairSemaphore,
     /// The source of `permit`.
     pages: &'a FairSemaphore,
     permit: Arc<Permit>,
     started: Instant,
-    /// The cluster time at which the page evaluates the expiry of eventual keys.
-    now: WallTime,
     timeout: Duration,
     has_pattern: bool,
 }
@@ -134,14 +135,18 @@ impl Listing {
     /// Returns up to `limit` more items, as [`Pager::next_page`] does. Also fails if the node is busy with other listings
     /// until the timeout.
     pub async fn next_page(&mut self, limit: usize) -> Result<ListPage, ServiceError> {
-        let io = self.node.begin_page(self.pager.query(), self.timeout).await?;
-        self.pager.next_page(&io, limit).await.map_err(|error| self.node.error_of(error))
+        let permit = self.node.begin_page(self.pager.query(), self.timeout).await?;
+        let rules = Arc::clone(&self.node.authenticator.rules());
+        let context = PageContext::new(&self.node.client, &permit, self.node.secrets.signing(), &rules.namespaces);
+        self.pager.next_page(&context, limit).await.map_err(|error| self.node.error_of(error))
     }
 
     /// Like [`Self::next_page`], for [`Pager::count`].
     pub async fn count(&mut self, limit: usize) -> Result<(usize, ListPage), ServiceError> {
-        let io = self.node.begin_page(self.pager.query(), self.timeout).await?;
-        self.pager.count(&io, limit).await.map_err(|error| self.node.error_of(error))
+        let permit = self.node.begin_page(self.pager.query(), self.timeout).await?;
+        let rules = Arc::clone(&self.node.authenticator.rules());
+        let context = PageContext::new(&self.node.client, &permit, self.node.secrets.signing(), &rules.namespaces);
+        self.pager.count(&context, limit).await.map_err(|error| self.node.error_of(error))
     }
 
     /// Like [`Self::next_page`], for a response that has already started and therefore cannot ask its client to retry.
@@ -160,13 +165,14 @@ impl Listing {
 
     /// Returns the item that this listing has for a key in `state`, or `None` if the key has no visible value.
     pub fn item_of(&self, key: Key, state: Filled) -> Option<ListItem> {
-        let view = self.node.view_of(&key, state, self.node.clock.now());
+        let ListingNode { client, secrets, authenticator, .. } = &self.node;
+        let view = visible_values(client, &authenticator.rules().namespaces, client.now().wall, &key, state);
         ListItem::new(
             key,
             view,
             self.pager.detail(),
-            &self.node.secrets.signing(),
-            &self.node.core.consistency().strong_prefixes(),
+            &secrets.signing(),
+            &client.view().layouts.newest().strong.prefixes,
         )
     }
 }
@@ -179,10 +185,9 @@ fn index_command(namespaces: &Namespaces, prefix: &[u8], field: &Pointer) -> Str
 }
 
 impl ListingNode {
-    pub(super) fn new(config: &ServiceConfig, permits: &ListingPermits) -> ListingNode {
+    pub(super) fn new(config: &ServiceConfig, client: &LocalClient, permits: &ListingPermits) -> ListingNode {
         ListingNode {
-            core: config.core.clone(),
-            clock: config.clock.clone(),
+            client: client.clone(),
             secrets: config.secrets.clone(),
             authenticator: Arc::clone(&config.authenticator),
             permits: permits.clone(),
@@ -190,18 +195,26 @@ impl ListingNode {
     }
 
     /// Returns `prefix` and a new UUID. Within a partition key, it follows the UUIDs that the read quorum has under `prefix`.
-    pub(super) async fn generate_key(&self, uuids: &UuidGenerator, prefix: Bytes, mut options: Options) -> Bytes {
+    pub(super) async fn generate_key(
+        &self,
+        uuids: &UuidGenerator,
+        clock: &ClusterClock,
+        prefix: Bytes,
+        mut options: Options,
+    ) -> Bytes {
         let key_of = |uuid: Uuid| Bytes::from([&*prefix, uuid.to_string().as_bytes()].concat());
-        let mut uuid = uuids.generate(&self.clock);
-        if self.core.consistency().partition_of_prefix(&prefix).is_none() {
+        let mut uuid = uuids.generate(clock);
+        if self.client.core().consistency().partition_of_prefix(&prefix).is_none() {
             return key_of(uuid);
         }
         let end = key_of(latest_predecessor(uuid));
         let range = KeyQuery { prefix: prefix.clone(), from: key_of(uuid), end, ..KeyQuery::default() };
         options.timeout_ms = options.timeout_ms.div_ceil(PREDECESSOR_TIMEOUT_DIVISOR);
         let timeout = Duration::from_millis(options.timeout_ms);
-        let search =
-            async { last_keys(&self.begin_page(&range, timeout).await.ok()?, range.clone(), options).await.ok() };
+        let search = async {
+            let _permit = self.begin_page(&range, timeout).await.ok()?;
+            last_keys(&self.client, range.clone(), options).await.ok()
+        };
         // Like a plain write without a read quorum, the write continues after a failure, and the clocks decide its order.
         for key in tokio::time::timeout(timeout, search).await.ok().flatten().unwrap_or_default() {
             let text = key.as_bytes().get(prefix.len()..prefix.len() + Hyphenated::LENGTH).unwrap_or_default();
@@ -227,15 +240,14 @@ impl ListingNode {
         if query.lookup(&indexes).is_some() { Plan::Index } else { Plan::Scan }
     }
 
-    async fn begin_page(&self, query: &KeyQuery, timeout: Duration) -> Result<PageIo<'_>, ServiceError> {
-        let pages = self.permits.of_prefix(&self.core, &query.shared_prefix());
+    async fn begin_page(&self, query: &KeyQuery, timeout: Duration) -> Result<PagePermit<'_>, ServiceError> {
+        let pages = self.permits.of_prefix(self.client.core(), &query.shared_prefix());
         let permit = tokio::time::timeout(timeout, pages.acquire(1)).await;
-        Ok(PageIo {
-            node: self,
+        Ok(PagePermit {
+            patterns: &self.permits.patterns,
             pages,
             permit: Arc::new(permit.map_err(|_| ServiceError::TooManyListings)?),
             started: Instant::now(),
-            now: self.clock.now(),
             timeout,
             has_pattern: query.filter.as_deref().is_some_and(Filter::has_pattern),
         })
@@ -243,101 +255,34 @@ impl ListingNode {
 
     fn error_of(&self, error: ListingError) -> ServiceError {
         match error {
-            ListingError::Failed(failure) => failed(failure, &self.core, None),
+            ListingError::Failed(failure) => failed(failure, self.client.core(), None),
             ListingError::InvalidPattern(error) => ServiceError::InvalidPattern(error),
             ListingError::FilterTimeout => ServiceError::FilterTimeout,
             ListingError::ShuttingDown => ServiceError::ShuttingDown,
             ListingError::UnexpectedOutcome => ServiceError::UnexpectedOutcome { in_doubt: false },
         }
     }
-
-    fn view_of(&self, key: &Key, state: Filled, now: WallTime) -> KeyView {
-        // The item of a single value without an expiry time depends on neither the conflict policy nor the time.
-        if matches!(&*state.versions, [only] if only.content.expires_at.is_none()) {
-            return KeyView::new(state, WallTime(0), &Namespace::default());
-        }
-        let namespace = self.authenticator.rules().namespaces.effective(key.as_bytes()).cloned();
-        let now = expiry_time(self.core.consistency().of(key.as_bytes()), now);
-        KeyView::new(state, now, &namespace.unwrap_or_default())
-    }
 }
 
-impl ListingIo for PageIo<'_> {
-    fn list(&self, command: ListCommand) -> impl Future<Output = Outcome> + Send {
-        self.node.core.list(command)
-    }
-
-    fn execute(&self, command: Command) -> impl Future<Output = Outcome> + Send {
-        self.node.core.execute(command)
-    }
-
-    fn execute_strong(&self, command: StrongCommand) -> impl Future<Output = Outcome> + Send {
-        self.node.core.execute_strong(command)
-    }
-
-    async fn await_switch(&self, prefixes: &[KeyPrefix], timeout_ms: u64) -> Result<u64, Failure> {
-        let prefixes: Vec<&[u8]> = prefixes.iter().map(KeyPrefix::as_bytes).collect();
-        self.node.core.consistency().await_switch(&prefixes, timeout_ms).await
-    }
-
-    async fn unstored_keys(&self, scan: RegisterScan, prefix: &Bytes, timeout_ms: u64) -> Result<Vec<Key>, Outcome> {
-        self.node.core.unstored_keys(scan, prefix, timeout_ms).await
-    }
-
+impl PageBudget for PagePermit<'_> {
     /// Runs `work` outside the threads that serve requests, within the timeout. The permits are held until it ends.
-    async fn compute<T: Send + 'static>(
-        &self,
-        work: impl FnOnce(&dyn Fn() -> bool) -> T + Send + 'static,
-    ) -> Result<T, ListingError> {
+    fn run(&self, work: Work) -> BoxFuture<'_, Result<(), ListingError>> {
         let run = async {
             let page_permit = Arc::clone(&self.permit);
-            let pattern_permit =
-                if self.has_pattern { Some(self.node.permits.patterns.acquire(1).await) } else { None };
-            let (sender, result) = oneshot::channel();
+            let pattern_permit = if self.has_pattern { Some(self.patterns.acquire(1).await) } else { None };
+            let (sender, ended) = oneshot::channel();
             tokio::task::spawn_blocking(move || {
-                let result = work(&|| sender.is_closed());
+                work(&|| sender.is_closed());
                 // The listing may have timed out.
-                let _ = sender.send(result);
+                let _ = sender.send(());
                 drop((page_permit, pattern_permit));
             });
-            result.await.map_err(|_| ListingError::ShuttingDown)
+            ended.await.map_err(|_| ListingError::ShuttingDown)
         };
-        tokio::time::timeout(self.timeout, run).await.map_err(|_| ListingError::FilterTimeout)?
+        Box::pin(async { tokio::time::timeout(self.timeout, run).await.map_err(|_| ListingError::FilterTimeout)? })
     }
 
-    fn view_of(&self, key: &Key, state: Filled) -> KeyView {
-        self.node.view_of(key, state, self.now)
-    }
-
-    fn signing_secret(&self) -> TokenSecret {
-        self.node.secrets.signing()
-    }
-
-    fn strong_prefixes(&self) -> Vec<KeyPrefix> {
-        self.node.core.consistency().strong_prefixes()
-    }
-
-    fn counter_prefixes(&self) -> Vec<KeyPrefix> {
-        self.node.core.consistency().counter_prefixes()
-    }
-
-    async fn sleep(&self, duration: Duration) {
-        tokio::time::sleep(duration).await;
-    }
-
-    fn is_misplaced(&self, key: &Key) -> bool {
-        self.node.core.consistency().is_misplaced(key)
-    }
-
-    fn has_partition_key(&self, prefix: &[u8]) -> bool {
-        self.node.core.consistency().partition_of_prefix(prefix).is_some()
-    }
-
-    fn replicas(&self) -> usize {
-        self.node.core.status().replicas
-    }
-
-    fn is_page_due(&self) -> bool {
+    fn is_due(&self) -> bool {
         let elapsed = self.started.elapsed();
         let is_contended = self.pages.shortfall(1) > 0;
         elapsed >= self.timeout || (is_contended && elapsed >= CONTENDED_PAGE_TIME)

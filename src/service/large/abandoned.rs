@@ -1,10 +1,12 @@
 //! Discards the uploads of revoked credentials, and idle uploads whose quota or number is needed.
 
+use super::collection::collection_triggers;
 use super::open_uploads::OpenUploads;
-use super::store::ClusterStore;
 use crate::auth::{ACCESS_CHECK_INTERVAL, Authenticator, Credential};
+use crate::client::LocalClient;
 use crate::usage::Quotas;
-use dunlin_core::large::{Entry, ObjectStore, Upload, UploadError};
+use dunlin_core::client::NodeClient;
+use dunlin_core::large::{CollectionDuty, Entry, Reclaim, Upload, UploadError};
 use dunlin_core::usage::OpenUpload;
 use dunlin_model::base::{Key, KeyPrefix};
 use dunlin_runtime::usage::UsageExchange;
@@ -53,7 +55,8 @@ impl Demand {
 
 /// The task that checks the open uploads in this node's store.
 pub(super) struct AbandonedUploads {
-    pub(super) store: ClusterStore,
+    pub(super) store: LocalClient,
+    pub(super) reclaim: Reclaim,
     pub(super) authenticator: Arc<Authenticator>,
     pub(super) quotas: Arc<Quotas>,
     pub(super) open_uploads: Arc<OpenUploads>,
@@ -65,7 +68,7 @@ impl AbandonedUploads {
         let mut were_full = BTreeSet::new();
         for round in 1_u64.. {
             tokio::time::sleep(ACCESS_CHECK_INTERVAL).await;
-            let (internal_keys, _) = self.store.collection_triggers();
+            let (internal_keys, _) = collection_triggers(&self.store);
             let uploads = if internal_keys > 0 { usage.local_uploads().await } else { Vec::new() };
             self.open_uploads.replace(&uploads);
             let collected = uploads.iter().filter(|upload| self.is_collector_of(upload));
@@ -79,7 +82,7 @@ impl AbandonedUploads {
     }
 
     fn is_collector_of(&self, upload: &OpenUpload) -> bool {
-        self.store.collection_duty(&Entry::Open.key(upload.id)).is_some()
+        CollectionDuty::of(&self.store, &self.reclaim, &Entry::Open.key(upload.id)).is_some()
     }
 
     async fn check(&self, upload: OpenUpload, demand: &Demand) {

@@ -3,15 +3,12 @@
 mod abandoned;
 mod collection;
 mod open_uploads;
-mod pacing;
 mod quotas;
 mod reader;
 mod service;
-mod store;
 mod writer;
 
 pub use open_uploads::MAX_OPEN_UPLOADS;
 pub use reader::ValueReader;
 pub use service::LargeValues;
-pub use store::ClusterStore;
 pub use writer::{CHUNK_BYTES, ChunkWriter, StreamedUpload};

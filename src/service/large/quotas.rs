@@ -1,7 +1,7 @@
 //! Charges uploads to quotas. An upload may exceed them by the size of the large value that it replaces.
 
-use super::store::ClusterStore;
 use crate::auth::Caller;
+use crate::client::LocalClient;
 use crate::kv::{PreparedPut, ServiceError};
 use crate::usage::{QuotaError, Quotas};
 use dunlin_core::large::{Upload, UploadError, UploadState};
@@ -10,7 +10,6 @@ use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin_model::base::{Key, KeyPrefix};
 use dunlin_model::causal::UploadId;
 use dunlin_runtime::fairness::lock;
-use dunlin_runtime::handle::CoreHandle;
 use dunlin_runtime::usage::Charge;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -25,8 +24,7 @@ const OVERHEAD_DIVISOR: u64 = 64;
 #[derive(Debug)]
 pub(super) struct UploadQuotas {
     quotas: Arc<Quotas>,
-    core: CoreHandle,
-    store: ClusterStore,
+    store: LocalClient,
     /// At most one for each key. Those that have ended are removed when the next one in their namespace starts.
     replacements: Mutex<BTreeMap<UploadId, Replacement>>,
 }
@@ -40,13 +38,13 @@ struct Replacement {
 }
 
 impl UploadQuotas {
-    pub(super) fn new(quotas: Arc<Quotas>, core: CoreHandle, store: ClusterStore) -> Self {
-        UploadQuotas { quotas, core, store, replacements: Mutex::default() }
+    pub(super) fn new(quotas: Arc<Quotas>, store: LocalClient) -> Self {
+        UploadQuotas { quotas, store, replacements: Mutex::default() }
     }
 
     /// Returns the bytes by which an upload of `key` may exceed a quota, or `None` if the key has no large value.
     pub(super) async fn max_excess(&self, key: &Key) -> Option<u64> {
-        let versions = self.core.replaceable_versions(key, Options::default()).await;
+        let versions = self.store.core().replaceable_versions(key, Options::default()).await;
         let bytes = versions.iter().filter_map(|old| Some(old.content.chunks.as_ref()?.size())).max()?;
         Some(bytes + (bytes / OVERHEAD_DIVISOR).max(MAX_INLINE_VALUE_BYTES as u64))
     }
@@ -55,7 +53,7 @@ impl UploadQuotas {
     pub(super) async fn charge(
         &self,
         caller: &Caller,
-        upload: &Upload<ClusterStore>,
+        upload: &Upload<LocalClient>,
         bytes: usize,
     ) -> Result<Option<Vec<Charge>>, ServiceError> {
         let charged = self.quotas.charge(caller, &[(&upload.settings().key, bytes)]).await;
@@ -72,7 +70,7 @@ impl UploadQuotas {
     }
 
     /// Adds `upload` to the replacements, if the limits allow that.
-    async fn start_replacement(&self, upload: &Upload<ClusterStore>, prefix: &KeyPrefix) -> Result<(), UploadError> {
+    async fn start_replacement(&self, upload: &Upload<LocalClient>, prefix: &KeyPrefix) -> Result<(), UploadError> {
         if lock(&self.replacements).contains_key(&upload.id()) {
             return Ok(());
         }
@@ -111,7 +109,7 @@ impl UploadQuotas {
     pub(super) async fn check_completion(
         &self,
         put: &PreparedPut<'_>,
-        upload: &Upload<ClusterStore>,
+        upload: &Upload<LocalClient>,
         bytes: u64,
     ) -> Result<(), ServiceError> {
         if self.quotas.applies(put.caller(), put.key()) && upload.is_over_quota().await? {

@@ -1,6 +1,6 @@
 //! Reads a byte range of a value, with read-ahead.
 
-use super::store::ClusterStore;
+use crate::client::LocalClient;
 use crate::kv::ServiceError;
 use bytes::Bytes;
 use dunlin_core::large::{ChunkRanges, UploadError};
@@ -19,7 +19,7 @@ type ChunkRead = BoxFuture<'static, (Result<Bytes, UploadError>, Option<Permit>)
 /// Returns the bytes of a value in order, at most one chunk at a time.
 #[derive(Debug)]
 pub struct ValueReader {
-    store: ClusterStore,
+    store: LocalClient,
     /// A piece that is available without waiting.
     ready: Option<Bytes>,
     remaining: Option<ChunkRanges>,
@@ -32,7 +32,7 @@ pub struct ValueReader {
 impl ValueReader {
     /// Creates a reader and reads its first piece.
     pub(super) async fn open(
-        store: ClusterStore,
+        store: LocalClient,
         (content, range): (&Content, Range<u64>),
         read_ahead: FairSemaphore,
         metrics: LargeValueMetrics,

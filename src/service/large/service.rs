@@ -5,14 +5,15 @@ use super::collection;
 use super::open_uploads::OpenUploads;
 use super::quotas::UploadQuotas;
 use super::reader::ValueReader;
-use super::store::ClusterStore;
 use super::writer::{CHUNK_BYTES, ChunkWriter, STREAM_LEASE, StreamedUpload};
 use crate::auth::{AccessDenied, Authenticator, Caller, Credential};
+use crate::client::LocalClient;
 use crate::kv::{KeyValueService, PreparedPut, Reply, ServiceError, Ttl, ValueAttributes, WriteResponse};
 use crate::usage::{QuotaError, Quotas};
 use bytes::Bytes;
 use dunlin_api::Role;
-use dunlin_core::large::{NamedUpload, ObjectStore, Upload, UploadError, UploadSettings, UploadState};
+use dunlin_core::client::NodeClient;
+use dunlin_core::large::{NamedUpload, Reclaim, Upload, UploadError, UploadSettings, UploadState};
 use dunlin_core::replication::{NewContent, Outcome, Quorum};
 use dunlin_model::base::limits::MAX_STORED_KEY_BYTES;
 use dunlin_model::base::{Key, WallTime};
@@ -40,7 +41,8 @@ const MAX_READ_AHEAD: usize = 16;
 /// The large values and uploads of a cluster, for the clients of one node.
 #[derive(Debug)]
 pub struct LargeValues {
-    store: ClusterStore,
+    store: LocalClient,
+    reclaim: Reclaim,
     authenticator: Arc<Authenticator>,
     quotas: Arc<Quotas>,
     upload_quotas: Arc<UploadQuotas>,
@@ -54,10 +56,11 @@ pub struct LargeValues {
 impl LargeValues {
     /// Creates the service.
     pub fn new(service: &KeyValueService) -> LargeValues {
-        let store = ClusterStore::new(service.core().clone(), service.clock().clone());
-        let upload_quotas = UploadQuotas::new(Arc::clone(service.quotas()), service.core().clone(), store.clone());
+        let store = service.client().clone();
+        let upload_quotas = UploadQuotas::new(Arc::clone(service.quotas()), store.clone());
         LargeValues {
             store,
+            reclaim: Reclaim::default(),
             upload_quotas: Arc::new(upload_quotas),
             open_uploads: Arc::default(),
             authenticator: Arc::clone(&service.config().authenticator),
@@ -71,7 +74,7 @@ impl LargeValues {
 
     /// Returns the task that deletes chunks once they have been unused for `grace`. It never ends.
     pub fn collect(&self, grace: Duration) -> impl Future<Output = ()> + use<> {
-        collection::run(self.store.clone(), grace, Arc::clone(&self.metrics))
+        collection::run(self.store.clone(), self.reclaim.clone(), grace, Arc::clone(&self.metrics))
     }
 
     /// Returns the task that discards each upload whose credential may no longer write its key, or that is idle in a
@@ -79,13 +82,19 @@ impl LargeValues {
     pub fn discard_abandoned(&self, usage: Arc<UsageExchange>) -> impl Future<Output = ()> + use<> {
         let authenticator = Arc::clone(&self.authenticator);
         let open_uploads = Arc::clone(&self.open_uploads);
-        AbandonedUploads { store: self.store.clone(), authenticator, quotas: Arc::clone(&self.quotas), open_uploads }
-            .run(usage)
+        AbandonedUploads {
+            store: self.store.clone(),
+            reclaim: self.reclaim.clone(),
+            authenticator,
+            quotas: Arc::clone(&self.quotas),
+            open_uploads,
+        }
+        .run(usage)
     }
 
     /// Starts to delete all unused chunks without a grace period. Call it when a request does not fit.
     pub fn reclaim_space(&self) {
-        self.store.start_reclaiming();
+        self.reclaim.start(&self.store);
     }
 
     /// Starts reading `range` of a value that the caller was allowed to get. Fails if the first chunk is unavailable.
@@ -163,7 +172,7 @@ impl LargeValues {
         caller: &Caller,
         id: UploadId,
         timeout_ms: Option<u64>,
-    ) -> Result<Upload<ClusterStore>, ServiceError> {
+    ) -> Result<Upload<LocalClient>, ServiceError> {
         // A completed upload keeps its open record if the client has disconnected. No quota would count further parts.
         let UploadState::Open(upload) = Upload::find(self.store.with_timeout(timeout_ms), id).await? else {
             return Err(UploadError::NotFound.into());
@@ -174,19 +183,19 @@ impl LargeValues {
     }
 
     /// Ends an upload from [`Self::open`] without writing its value.
-    pub async fn abort(&self, upload: &Upload<ClusterStore>) -> Result<(), ServiceError> {
+    pub async fn abort(&self, upload: &Upload<LocalClient>) -> Result<(), ServiceError> {
         upload.discard().await?;
         self.open_uploads.remove(upload.id(), upload.settings());
         Ok(())
     }
 
     /// Starts a new part of an upload that other requests can complete or abort.
-    pub fn part_writer(&self, caller: &Caller, upload: &Upload<ClusterStore>) -> ChunkWriter {
+    pub fn part_writer(&self, caller: &Caller, upload: &Upload<LocalClient>) -> ChunkWriter {
         self.writer(caller, upload, Quorum::Majority).while_open(upload)
     }
 
     /// Starts a new part of `upload`, whose chunks wait for `w` copies and at least for a majority.
-    fn writer(&self, caller: &Caller, upload: &Upload<ClusterStore>, w: Quorum) -> ChunkWriter {
+    fn writer(&self, caller: &Caller, upload: &Upload<LocalClient>, w: Quorum) -> ChunkWriter {
         let quota = (Arc::clone(&self.upload_quotas), caller.clone(), upload.clone());
         ChunkWriter::new(
             upload.writer(w),
@@ -280,7 +289,7 @@ impl LargeValues {
         caller: &Caller,
         name: &str,
         key: &Key,
-    ) -> Result<Option<NamedUpload<ClusterStore>>, ServiceError> {
+    ) -> Result<Option<NamedUpload<LocalClient>>, ServiceError> {
         caller.authorize_key(Role::Write, key)?;
         Ok(NamedUpload::find(self.store.clone(), name.as_bytes(), key).await?)
     }
@@ -288,7 +297,7 @@ impl LargeValues {
     async fn join_parts(
         &self,
         put: PreparedPut<'_>,
-        upload: &Upload<ClusterStore>,
+        upload: &Upload<LocalClient>,
         parts: Vec<Part>,
         attributes: NewContent,
     ) -> Result<Reply<WriteResponse>, ServiceError> {
@@ -305,7 +314,7 @@ impl LargeValues {
     async fn write_value(
         &self,
         mut put: PreparedPut<'_>,
-        upload: &Upload<ClusterStore>,
+        upload: &Upload<LocalClient>,
         parts: Vec<Part>,
         attributes: NewContent,
     ) -> Reply<WriteResponse> {
@@ -339,7 +348,7 @@ impl LargeValues {
     }
 
     /// Discards a new upload that could store nothing or is one too many, so that open records do not accumulate.
-    async fn admit(&self, caller: &Caller, upload: &Upload<ClusterStore>) -> Result<(), ServiceError> {
+    async fn admit(&self, caller: &Caller, upload: &Upload<LocalClient>) -> Result<(), ServiceError> {
         let admitted = match self.upload_quotas.charge(caller, upload, 0).await {
             Ok(_) if self.open_uploads.add(upload.id(), upload.settings()) => Ok(()),
             Ok(_) => Err(ServiceError::TooManyUploads),
@@ -358,7 +367,7 @@ impl LargeValues {
         key: Key,
         attributes: NewContent,
     ) -> Result<UploadSettings, ServiceError> {
-        let key = self.store.place(key);
+        let key = self.store.core().consistency().place(key);
         // The open record is stored under an internal key.
         match self.quotas.charge(caller, &[(&key, MAX_STORED_KEY_BYTES + attributes.bytes())]).await {
             Ok(_) => {}

@@ -1,8 +1,8 @@
 //! Writes chunks within the node's memory limit.
 
 use super::quotas::UploadQuotas;
-use super::store::ClusterStore;
 use crate::auth::Caller;
+use crate::client::LocalClient;
 use crate::kv::ServiceError;
 use bytes::Bytes;
 use dunlin_core::large::{PartWriter, Upload, UploadError, UploadState};
@@ -28,13 +28,13 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 /// Stores the bytes of one request as a part.
 #[derive(Debug)]
 pub struct ChunkWriter {
-    writer: PartWriter<ClusterStore>,
+    writer: PartWriter<LocalClient>,
     /// At least one permit for each chunk that the node is writing.
     permits: FairSemaphore,
-    store: ClusterStore,
+    store: LocalClient,
     quotas: Arc<UploadQuotas>,
     caller: Caller,
-    upload: Upload<ClusterStore>,
+    upload: Upload<LocalClient>,
     /// The upload, if another request can close it during the transfer.
     closable: Option<(UploadId, Heartbeat)>,
     metrics: LargeValueMetrics,
@@ -43,7 +43,7 @@ pub struct ChunkWriter {
 /// The upload behind a single PUT. Dropping it closes the upload, and deletes its chunks if the PUT has failed.
 #[derive(Debug)]
 pub struct StreamedUpload {
-    upload: Upload<ClusterStore>,
+    upload: Upload<LocalClient>,
     quotas: Arc<UploadQuotas>,
     _heartbeat: Heartbeat,
 }
@@ -54,10 +54,10 @@ struct Heartbeat(JoinHandle<()>);
 
 impl ChunkWriter {
     pub(super) fn new(
-        writer: PartWriter<ClusterStore>,
-        store: ClusterStore,
+        writer: PartWriter<LocalClient>,
+        store: LocalClient,
         permits: FairSemaphore,
-        (quotas, caller, upload): (Arc<UploadQuotas>, Caller, Upload<ClusterStore>),
+        (quotas, caller, upload): (Arc<UploadQuotas>, Caller, Upload<LocalClient>),
         metrics: LargeValueMetrics,
     ) -> Self {
         ChunkWriter { writer, permits, store, quotas, caller, upload, closable: None, metrics }
@@ -65,7 +65,7 @@ impl ChunkWriter {
 
     /// Keeps `upload` from becoming idle, and checks before each chunk under a quota that it is open. No measurement counts
     /// the chunks of a closed one.
-    pub(super) fn while_open(mut self, upload: &Upload<ClusterStore>) -> Self {
+    pub(super) fn while_open(mut self, upload: &Upload<LocalClient>) -> Self {
         self.closable = Some((upload.id(), Heartbeat::start(upload.clone())));
         self
     }
@@ -121,7 +121,7 @@ impl Drop for ChunkWriter {
 }
 
 impl Heartbeat {
-    fn start(upload: Upload<ClusterStore>) -> Self {
+    fn start(upload: Upload<LocalClient>) -> Self {
         let heartbeat = tokio::spawn(as_tenant(current_tenant(), async move {
             loop {
                 tokio::time::sleep(HEARTBEAT_INTERVAL).await;
@@ -140,11 +140,11 @@ impl Drop for Heartbeat {
 }
 
 impl StreamedUpload {
-    pub(super) fn new(upload: Upload<ClusterStore>, quotas: Arc<UploadQuotas>) -> Self {
+    pub(super) fn new(upload: Upload<LocalClient>, quotas: Arc<UploadQuotas>) -> Self {
         Self { _heartbeat: Heartbeat::start(upload.clone()), upload, quotas }
     }
 
-    pub(super) fn upload(&self) -> &Upload<ClusterStore> {
+    pub(super) fn upload(&self) -> &Upload<LocalClient> {
         &self.upload
     }
 

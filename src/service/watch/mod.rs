@@ -1,10 +1,8 @@
 //! Drives watches and long polls for the front end. The protocol is in the core; see docs/internals/watch.md.
 
 mod long_poll;
-mod node_io;
 mod reservation;
 mod stream;
 
 pub use long_poll::{MAX_WAIT_MS, get_when_changed};
-pub use node_io::NodeIo;
-pub use stream::{Event, EventStream, StreamRequest};
+pub use stream::{Event, EventStream, StreamRequest, Watches};

@@ -1,14 +1,15 @@
 //! An authorized watch of prefixes, with its events in the form of listing items.
 
-use super::node_io::NodeIo;
-use super::reservation::Reservation;
+use super::reservation::{MAX_PREFIX_BYTES, Reservation};
 use crate::auth::{AccessDenied, Caller};
+use crate::client::LocalClient;
 use crate::kv::RequestOptions;
 use crate::kv::{KeyValueService, ListDetail, ListItem, ListRequest, Listing, ServiceError};
 use dunlin_api::Role;
 use dunlin_core::node::{Watch, WatchEvent, WatchStart};
 use dunlin_core::replication::{Failure, Options, WatchedPrefixes};
 use dunlin_model::base::Key;
+use dunlin_runtime::fairness::FairSemaphore;
 use dunlin_runtime::telemetry::metrics::ActiveWatcher;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -44,11 +45,25 @@ pub enum Event {
     Reset,
 }
 
+/// What all watches of a node share.
+#[derive(Debug)]
+pub struct Watches {
+    client: LocalClient,
+    prefix_memory: FairSemaphore,
+}
+
+impl Watches {
+    /// Creates the state of a node without watches.
+    pub fn new(service: &KeyValueService) -> Watches {
+        Watches { client: service.client().with_shared_reads(), prefix_memory: FairSemaphore::new(MAX_PREFIX_BYTES) }
+    }
+}
+
 /// A watch on behalf of one caller.
 #[derive(Debug)]
 pub struct EventStream {
     watch: Watch,
-    io: NodeIo,
+    client: LocalClient,
     caller: Caller,
     /// Converts the states of any keys to items. It never fetches a page.
     listing: Listing,
@@ -61,7 +76,7 @@ impl EventStream {
     /// Creates a watch without contacting other nodes. Requires the `read` role for each whole prefix.
     pub fn new(
         service: &KeyValueService,
-        io: NodeIo,
+        watches: &Watches,
         caller: Caller,
         request: StreamRequest,
     ) -> Result<EventStream, ServiceError> {
@@ -69,12 +84,20 @@ impl EventStream {
         authorize(service, &caller, &prefixes)?;
         let prefix = prefixes.as_slice().first().cloned().unwrap_or_default();
         let listing = service.list(&caller, &ListRequest { prefix, detail, ..ListRequest::default() })?;
-        let Some(_reservation) = Reservation::new(io.prefix_memory(), &prefixes) else {
+        let Some(_reservation) = Reservation::new(&watches.prefix_memory, &prefixes) else {
             return Err(ServiceError::Failed { failure: Failure::Overloaded, coordinator: None, context: None });
         };
         let watch = Watch::new(prefixes, start).with_get_options(|prefix| get_options(service, prefix));
         let _counted = service.metrics().watches().start();
-        Ok(EventStream { watch, io, caller, listing, failing_since: None, _counted, _reservation })
+        Ok(EventStream {
+            watch,
+            client: watches.client.clone(),
+            caller,
+            listing,
+            failing_since: None,
+            _counted,
+            _reservation,
+        })
     }
 
     /// Returns the cursor that covers all events so far, or `None` if the watch is not established yet.
@@ -95,7 +118,7 @@ impl EventStream {
         if let Some(since) = self.failing_since {
             wait = wait.min(MAX_FAILURE_TIME.saturating_sub(since.elapsed()));
         }
-        let result = self.watch.next(&self.io, wait.as_millis() as u64).await;
+        let result = self.watch.next(&self.client, wait.as_millis() as u64).await;
         let caller = service.authenticator().resolve(self.caller.credential(), service.now());
         authorize(service, &caller, self.watch.prefixes())?;
         let events = match result {

@@ -2,7 +2,7 @@
 //! namespaces in a real cluster.
 
 use crate::support::dev_cluster::Cluster;
-use crate::support::fake_core::http_state;
+use crate::support::fake_core::{fake_view, http_state};
 use crate::support::process::runtime;
 use crate::support::requests::status_and_code;
 use dunlin_api::{ClusterStatus, Role};
@@ -46,7 +46,12 @@ fn with_server(access: HttpAccess, limits: HttpLimits, test: impl AsyncFnOnce(So
     runtime.block_on(async {
         let (commands, _) = mpsc::channel(1);
         let (_status, watched) = watch::channel(Arc::new(ClusterStatus::default()));
-        let mut state = http_state(CoreHandle::new(commands, watched), access.authenticator, limits, system_wall_clock);
+        let mut state = http_state(
+            CoreHandle::new(commands, watched, fake_view()),
+            access.authenticator,
+            limits,
+            system_wall_clock,
+        );
         state.tls = access.tls;
         let state = Arc::new(state);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

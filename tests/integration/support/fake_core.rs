@@ -1,12 +1,16 @@
 //! An in-memory replacement for a node's core, for tests of the HTTP API. The `hostile` crate includes this file too.
 
-use dunlin_core::replication::{Command, NewContent, Operation, Options, Outcome, ReadResult, WriteResult};
+use dunlin_core::control::{LiveLayouts, View};
+use dunlin_core::replication::{
+    ClientRequest, Command, NewContent, Operation, Options, Outcome, ReadResult, WriteResult,
+};
 use dunlin_host::process::wall_clock::WallClock;
 use dunlin_http::{HttpLimits, HttpState};
-use dunlin_model::base::{ClusterId, HybridTime, Key, WallTime};
+use dunlin_model::base::{ClusterId, HybridTime, Key, NodeId, WallTime};
 use dunlin_model::causal::{Actor, Content, Dot, DotSet, Filled, TokenSecret};
+use dunlin_model::ring::{Layout, LayoutNode, Partitioning};
 use dunlin_runtime::cluster::clock::ClusterClock;
-use dunlin_runtime::handle::{ClientRequest, CoreHandle, CoreRequest};
+use dunlin_runtime::handle::{CoreHandle, CoreRequest};
 use dunlin_runtime::telemetry::metrics::Metrics;
 use dunlin_service::auth::{Authenticator, TokenSecrets};
 use dunlin_service::kv::{KeyValueService, ServiceConfig};
@@ -32,6 +36,13 @@ pub(crate) struct FakeCore {
     /// The copies on every page.
     pub(crate) copies: Vec<KeyCopy>,
     writes: u64,
+}
+
+/// Returns the view of the first of three nodes.
+pub(crate) fn fake_view() -> View {
+    let nodes = (1..=3).map(LayoutNode::numbered).collect();
+    let layout = Layout::first(ClusterId(0xc1), Partitioning::default(), 3, nodes).unwrap();
+    View::new(NodeId(1), &LiveLayouts::single(layout.into()).into())
 }
 
 /// Returns the state of a node named `n1` that signs tokens with the secret `[1; 32]`. It also accepts the

@@ -2,7 +2,7 @@
 
 use crate::workload::{ClusterIo, JobError, NodeIo};
 use crate::world::World;
-use dunlin_core::listing::ListingIo;
+use dunlin_core::client::NodeClient;
 use dunlin_core::replication::{
     Command, Condition, CounterOperation, KeyOperation, NewContent, Operation, Options, Outcome, Quorum, StrongCommand,
     StrongOperation, Transaction,

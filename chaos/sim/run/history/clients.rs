@@ -3,7 +3,8 @@
 use super::check::{Outcomes, Sent, Written, check_chains, check_complete, check_order};
 use crate::checkers::{Property, Violation};
 use crate::workload::{ClusterIo, JobError, NodeIo, STRONG_PREFIX};
-use dunlin_core::listing::{ListingError, ListingIo};
+use dunlin_core::client::NodeClient;
+use dunlin_core::listing::ListingError;
 use dunlin_core::replication::{
     Command, Comparison, Condition, Failure, HistoryCursor, HistoryKeys, HistoryPage, HistoryQuery, HistoryStart,
     KeyOperation, NewContent, Operation, Options, Outcome, StrongOperation, StrongOutcome, Transaction,

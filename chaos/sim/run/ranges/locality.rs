@@ -129,7 +129,7 @@ async fn count_keys(node: &NodeIo, request: Request, prefix: &'static str) -> Re
         let mut pager = Pager::new(query, ListDetail::Summary, mode, Options::default());
         let mut found = 0;
         loop {
-            let page = pager.next_page(node, 2 * KEYS).await?;
+            let page = pager.next_page(&node.page(), 2 * KEYS).await?;
             found += page.items.len();
             if page.next.is_none() {
                 return Ok(found);

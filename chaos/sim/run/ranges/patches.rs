@@ -9,7 +9,8 @@ use crate::machine::DunlinMachine;
 use crate::run::script::run_script;
 use crate::run::simulation::{STARTUP_TIME, Simulation};
 use crate::workload::{ClusterIo, FIRST_GROUP};
-use dunlin_core::listing::{ListingError, ListingIo};
+use dunlin_core::client::NodeClient;
+use dunlin_core::listing::ListingError;
 use dunlin_core::replication::{
     Command, Condition, ContentPatch, Failure, KeyView, NewContent, Operation, Options, Outcome,
 };

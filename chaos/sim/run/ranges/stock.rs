@@ -5,7 +5,7 @@ use crate::checkers::Property;
 use crate::run::script::run_script;
 use crate::run::simulation::Simulation;
 use crate::workload::{ClusterIo, FIRST_GROUP};
-use dunlin_core::listing::ListingIo;
+use dunlin_core::client::NodeClient;
 use dunlin_core::replication::{
     Comparison, Condition, ContentPatch, Failure, KeyOperation, KeyUpdate, Options, Outcome, StrongCommand,
     StrongOperation, StrongOutcome, Transaction,

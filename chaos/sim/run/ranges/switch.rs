@@ -152,7 +152,7 @@ async fn list_everywhere(node: NodeIo) -> Result<Vec<Key>, ListingError> {
     let mut pager = Pager::new(query, ListDetail::Summary, ListingMode::Committed, options);
     let mut keys = Vec::new();
     loop {
-        let page = pager.next_page(&node, LEFTOVERS).await?;
+        let page = pager.next_page(&node.page(), LEFTOVERS).await?;
         keys.extend(page.items.into_iter().map(|item| item.key));
         if page.next.is_none() {
             return Ok(keys);

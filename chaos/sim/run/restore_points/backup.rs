@@ -4,7 +4,7 @@ use super::records::Records;
 use crate::checkers::{Property, Violation};
 use crate::workload::{ClusterIo, JobError, NodeIo, Source, Values, list_all, with_retries};
 use dunlin_core::backup::{Consistency, ContinuousBackup, ContinuousError, Journal, MAX_WRITE_TIME};
-use dunlin_core::listing::{ListingIo, ListingMode};
+use dunlin_core::listing::ListingMode;
 use dunlin_core::node::WatchCursor;
 use dunlin_core::replication::Options;
 use dunlin_core::replication::{Failure, Sibling};

@@ -4,7 +4,8 @@ use super::cluster::WATCH_WAIT_MS;
 use crate::checkers::{Property, Violation};
 use crate::workload::{JobError, NodeIo};
 use bytes::Bytes;
-use dunlin_core::listing::{ListDetail, ListingError, ListingIo, ListingMode, Pager};
+use dunlin_core::client::NodeClient;
+use dunlin_core::listing::{ListDetail, ListingError, ListingMode, Pager};
 use dunlin_core::node::{Watch, WatchEvent, WatchStart};
 use dunlin_core::replication::{
     Command, Condition, CounterOperation, Failure, KeyOperation, NewContent, Operation, Options, Outcome,
@@ -82,7 +83,7 @@ pub(super) async fn list(node: NodeIo, prefix: &'static str) -> Result<(), JobEr
     let mut pager = Pager::new(query, ListDetail::Summary, ListingMode::Committed, Options::default());
     let mut found = 0;
     loop {
-        let page = pager.next_page(&node, 2 * LISTED_KEYS).await?;
+        let page = pager.next_page(&node.page(), 2 * LISTED_KEYS).await?;
         found += page.items.len();
         if page.next.is_none() {
             return if found == LISTED_KEYS { Ok(()) } else { Err(unexpected(format!("{prefix} has {found} keys"))) };

@@ -4,7 +4,7 @@ use super::io::{ClusterIo, NodeIo};
 use super::listing::{draw_strong_query, list_all};
 use super::observation::{Guarantee, JobError, Observation, Values};
 use dunlin_core::backup::{BackupCopy, BackupIo, ChangeReport, ContinuousIo, PauseEnd, SnapshotError, take_snapshot};
-use dunlin_core::listing::{ListingError, ListingIo, ListingMode};
+use dunlin_core::listing::{ListingError, ListingMode};
 use dunlin_core::node::{WatchCursor, changed_keys};
 use dunlin_core::replication::{
     CommitPause, Failure, Options, OtherWriters, Outcome, StrongOperation, StrongOutcome, TransactionId,

@@ -1,21 +1,22 @@
-//! The cluster as listings and backups see it.
+//! The cluster as `async` client code sees it.
 
 use super::observation::Observation;
 use crate::engine::{Context, Counters, Mailbox};
 use crate::node::Nodes;
 use bytes::Bytes;
-use dunlin_core::control::LiveLayouts;
-use dunlin_core::listing::{ListingError, ListingIo, RegisterScan};
-use dunlin_core::node::{WatchIo, WatchRequest};
+use dunlin_core::client::NodeClient;
+use dunlin_core::control::{LiveLayouts, View};
+use dunlin_core::listing::{ListingError, PageBudget, PageContext, Work, visible_values};
 use dunlin_core::replication::{
-    Command, Condition, Failure, InteractiveOperation, InteractiveRequest, KeyView, ListCommand, NewContent, Operation,
-    Options, OtherWriters, Outcome, StrongCommand, StrongOperation, StrongOutcome, TransactionId,
+    ClientRequest, Command, Condition, Failure, InteractiveOperation, InteractiveRequest, KeyView, NewContent,
+    Operation, Options, OtherWriters, Outcome, StrongCommand, StrongOperation, StrongOutcome, TransactionId,
 };
-use dunlin_model::base::{Key, KeyPrefix, Random, Time, WallTime};
+use dunlin_model::base::{Key, KeyPrefix, Now, Random, Time};
 use dunlin_model::causal::{DotSet, Filled, TokenSecret, live_hash};
-use dunlin_model::policy::{Conflicts, Namespace};
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use dunlin_model::policy::{Conflicts, Namespace, Namespaces};
+use futures_util::future::BoxFuture;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard};
 use std::time::Duration;
 
 /// The TTL of exclusive transactions in milliseconds.
@@ -23,6 +24,18 @@ const TRANSACTION_TTL_MS: u64 = 4_000;
 
 /// The probability that a page has used up its time, whenever the listing asks.
 const DUE_PAGES: f64 = 0.2;
+
+/// Fraction of the writes of a chunk list before which the client stalls, so that the collector gets ahead of it.
+const STALLED_WRITES: f64 = 0.05;
+
+/// The longest stall in milliseconds. It exceeds the time for which the collector waits for such a write.
+const MAX_STALL_MS: u64 = 200_000;
+
+/// The checkers need to see all siblings.
+static NAMESPACES: LazyLock<Namespaces> = LazyLock::new(|| {
+    let siblings = Namespace { conflicts: Some(Conflicts::Siblings), ..Namespace::default() };
+    Namespaces::new([(KeyPrefix::default(), siblings)])
+});
 
 /// The pause before a failed request is repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -33,7 +46,7 @@ pub(crate) type ProcessId = (usize, u64);
 /// An event that a job waits for.
 #[derive(Clone)]
 pub(crate) enum Call {
-    Request(ProcessId, Box<WatchRequest>),
+    Request(ProcessId, ClientRequest),
     Sleep(Duration),
 }
 
@@ -50,20 +63,23 @@ struct Environment {
     counters: Counters,
     /// The pages that jobs have received and that are not checked yet.
     pages: Vec<Observation>,
-    running: BTreeMap<ProcessId, ProcessState>,
+    running: BTreeSet<ProcessId>,
+    /// The last known state of each node that has run.
+    nodes: BTreeMap<usize, NodeState>,
 }
 
-#[derive(Clone, Default)]
-struct ProcessState {
-    /// `None` once the process has exited.
-    layouts: Option<Arc<LiveLayouts>>,
-    wall: WallTime,
+struct NodeState {
+    view: Arc<View>,
+    now: Now,
 }
 
 /// A connection to one process. Its requests fail once the process has exited.
+#[derive(Clone)]
 pub(crate) struct NodeIo {
     cluster: ClusterIo,
     process: ProcessId,
+    /// Whether its requests count toward the coverage of listings.
+    is_listing: bool,
 }
 
 impl ClusterIo {
@@ -73,7 +89,8 @@ impl ClusterIo {
             random,
             counters: Counters::default(),
             pages: Vec::new(),
-            running: BTreeMap::new(),
+            running: BTreeSet::new(),
+            nodes: BTreeMap::new(),
         };
         ClusterIo { mailbox: Mailbox::default(), environment: Arc::new(Mutex::new(environment)) }
     }
@@ -91,18 +108,24 @@ impl ClusterIo {
         let mut environment = self.lock();
         environment.now = cx.now();
         environment.running.clear();
-        for node in nodes.iter().filter(|node| node.is_running() && !avoided.contains(&node.index())) {
-            let layouts = Some(match node.view() {
-                Some(view) => Arc::clone(&view.layouts),
-                None => Arc::new(LiveLayouts::single(Arc::clone(nodes.full_layout()))),
-            });
-            let state = ProcessState { layouts, wall: node.cluster_time(cx.now()).wall };
-            environment.running.insert((node.index(), node.boot()), state);
+        for node in nodes.iter() {
+            let view = match (node.control(), environment.nodes.get(&node.index())) {
+                (Some(control), _) => Arc::clone(control.view()),
+                (None, Some(last)) => Arc::clone(&last.view),
+                (None, None) if !node.is_running() => continue,
+                (None, None) => {
+                    View::new(node.id(), &LiveLayouts::single(Arc::clone(nodes.full_layout())).into()).into()
+                }
+            };
+            environment.nodes.insert(node.index(), NodeState { view, now: node.cluster_time(cx.now()) });
+            if node.is_running() && !avoided.contains(&node.index()) {
+                environment.running.insert((node.index(), node.boot()));
+            }
         }
     }
 
     pub(crate) fn is_running(&self, process: ProcessId) -> bool {
-        self.lock().running.contains_key(&process)
+        self.lock().running.contains(&process)
     }
 
     pub(crate) fn take_counters(&self) -> Counters {
@@ -125,6 +148,11 @@ impl ClusterIo {
         self.lock().random.chance(probability)
     }
 
+    /// Returns a random number below `bound`.
+    pub(crate) fn below(&self, bound: u64) -> u64 {
+        self.lock().random.below(bound)
+    }
+
     pub(crate) fn now(&self) -> Time {
         self.lock().now
     }
@@ -143,7 +171,7 @@ impl ClusterIo {
     }
 
     pub(crate) fn connect(&self, process: ProcessId) -> NodeIo {
-        NodeIo { cluster: self.clone(), process }
+        NodeIo { cluster: self.clone(), process, is_listing: false }
     }
 
     /// Repeats `request` at random nodes until it succeeds.
@@ -160,7 +188,7 @@ impl ClusterIo {
 
     /// Connects to a random running node.
     pub(crate) fn connect_to_any(&self) -> Result<NodeIo, ListingError> {
-        let running: Vec<ProcessId> = self.lock().running.keys().copied().collect();
+        let running: Vec<ProcessId> = self.lock().running.iter().copied().collect();
         if running.is_empty() {
             return Err(ListingError::Failed(Failure::NotReady));
         }
@@ -177,23 +205,15 @@ impl NodeIo {
         !self.cluster.is_running(self.process)
     }
 
-    fn state(&self) -> ProcessState {
-        self.cluster.lock().running.get(&self.process).cloned().unwrap_or_default()
-    }
-
-    async fn call(&self, request: WatchRequest) -> Outcome {
-        self.cluster.mailbox.call(Call::Request(self.process, request.into())).await
-    }
-
     pub(crate) async fn call_strong(&self, operation: StrongOperation) -> Result<Outcome, ListingError> {
-        match self.call(WatchRequest::Strong(StrongCommand::new(operation, Options::default().timeout_ms))).await {
+        match self.execute_strong(StrongCommand::new(operation, Options::default().timeout_ms)).await {
             Outcome::Failed(failure) => Err(ListingError::Failed(failure)),
             outcome => Ok(outcome),
         }
     }
 
     pub(crate) async fn get(&self, key: &Key, options: Options) -> Result<Filled, ListingError> {
-        match self.call(WatchRequest::Read(Command { key: key.clone(), operation: Operation::Get, options })).await {
+        match self.execute(Command { key: key.clone(), operation: Operation::Get, options }).await {
             Outcome::Read(read) => Ok(read.state),
             other => Err(ListingError::of(other)),
         }
@@ -215,7 +235,7 @@ impl NodeIo {
             _ => Condition::Always,
         };
         let operation = Operation::Write { content, seen, condition };
-        match self.call(WatchRequest::Read(Command { key: key.clone(), operation, options })).await {
+        match self.execute(Command { key: key.clone(), operation, options }).await {
             Outcome::Written(_) => Ok(()),
             other => Err(ListingError::of(other)),
         }
@@ -223,19 +243,44 @@ impl NodeIo {
 
     /// Places a key as the node's service does.
     pub(crate) fn key(&self, name: &[u8]) -> Key {
-        let key = Key::new(name).expect("the key is short");
-        match self.state().layouts {
-            Some(layouts) => layouts.newest().place(key),
-            None => key,
-        }
+        self.view().layouts.newest().place(Key::new(name).expect("the key is short"))
     }
 
-    fn is_strong(&self, key: &Key) -> bool {
+    pub(crate) fn is_strong(&self, key: &Key) -> bool {
         self.is_strong_prefix(key.as_bytes())
     }
 
     pub(crate) fn is_strong_prefix(&self, prefix: &[u8]) -> bool {
-        self.state().layouts.is_some_and(|layouts| layouts.newest().is_strong(prefix))
+        self.view().layouts.newest().is_strong(prefix)
+    }
+
+    pub(crate) fn has_partition_key(&self, prefix: &[u8]) -> bool {
+        self.view().layouts.partition_of_prefix(prefix).is_some()
+    }
+
+    pub(super) fn for_listing(&self) -> NodeIo {
+        NodeIo { is_listing: true, ..self.clone() }
+    }
+
+    fn count_listing(&self, request: &ClientRequest, outcome: &Outcome) {
+        let name = match (request, outcome) {
+            (_, Outcome::Listed(page)) if !page.copies.is_empty() => "listing: read from one replica",
+            (_, Outcome::Strong(StrongOutcome::Keys(keys))) if !keys.is_empty() => "listing: unstored keys merged",
+            (ClientRequest::Command(command), _) if !self.is_strong(&command.key) => "listing: quorum read",
+            (ClientRequest::Strong(_), Outcome::Read(_)) => "listing: expiry validated",
+            _ => return,
+        };
+        self.cluster.count(name);
+    }
+
+    /// Begins a page of a listing.
+    pub(crate) fn page(&self) -> PageContext<'_, NodeIo> {
+        PageContext::new(self, &self.cluster, TokenSecret::new([0; 32]), &NAMESPACES)
+    }
+
+    /// Returns the values that a GET shows for a key in `state`.
+    pub(crate) fn view_of(&self, key: &Key, state: Filled) -> KeyView {
+        visible_values(self, &NAMESPACES, self.now().wall, key, state)
     }
 
     /// Returns whether each page of a listing of `prefix` must be a snapshot.
@@ -270,97 +315,47 @@ impl NodeIo {
     }
 }
 
-impl WatchIo for NodeIo {
-    async fn execute(&self, request: WatchRequest) -> Outcome {
-        self.call(request).await
-    }
-}
-
-impl ListingIo for NodeIo {
-    async fn list(&self, command: ListCommand) -> Outcome {
-        let outcome = self.call(WatchRequest::List(command)).await;
-        if matches!(&outcome, Outcome::Listed(page) if !page.copies.is_empty()) {
-            self.cluster.count("listing: read from one replica");
+impl NodeClient for NodeIo {
+    async fn submit(&self, request: ClientRequest) -> Outcome {
+        let cluster = &self.cluster;
+        if let ClientRequest::Command(command) = &request
+            && matches!(&command.operation, Operation::Write { content: Some(content), .. } if content.chunks.is_some())
+            && cluster.chance(STALLED_WRITES)
+        {
+            cluster.sleep(Duration::from_millis(cluster.below(MAX_STALL_MS))).await;
+        }
+        let counted = self.is_listing.then(|| request.clone());
+        let outcome = cluster.mailbox.call(Call::Request(self.process, request)).await;
+        if let Some(request) = counted {
+            self.count_listing(&request, &outcome);
         }
         outcome
-    }
-
-    async fn execute(&self, command: Command) -> Outcome {
-        if !self.is_strong(&command.key) {
-            self.cluster.count("listing: quorum read");
-        }
-        self.call(WatchRequest::Read(command)).await
-    }
-
-    async fn execute_strong(&self, command: StrongCommand) -> Outcome {
-        if let StrongOperation::Continue(InteractiveRequest { operation: InteractiveOperation::Key(..), .. }) =
-            command.operation
-        {
-            self.cluster.count("listing: expiry validated");
-        }
-        self.call(WatchRequest::Strong(command)).await
-    }
-
-    async fn await_switch(&self, prefixes: &[KeyPrefix], timeout_ms: u64) -> Result<u64, Failure> {
-        match self.state().layouts {
-            Some(layouts) if prefixes.iter().all(|prefix| layouts.usable_strong_prefixes().contains(prefix)) => {
-                Ok(timeout_ms)
-            }
-            _ => Err(Failure::NotReady),
-        }
-    }
-
-    async fn unstored_keys(&self, scan: RegisterScan, prefix: &Bytes, timeout_ms: u64) -> Result<Vec<Key>, Outcome> {
-        let command = StrongCommand::new(scan.operation(prefix.clone()), timeout_ms);
-        let outcome = self.call(WatchRequest::Strong(command)).await;
-        let Outcome::Strong(StrongOutcome::Keys(keys)) = outcome else { return Err(outcome) };
-        if !keys.is_empty() {
-            self.cluster.count("listing: unstored keys merged");
-        }
-        Ok(keys)
-    }
-
-    async fn compute<T: Send + 'static>(
-        &self,
-        work: impl FnOnce(&dyn Fn() -> bool) -> T + Send + 'static,
-    ) -> Result<T, ListingError> {
-        Ok(work(&|| false))
-    }
-
-    fn view_of(&self, key: &Key, state: Filled) -> KeyView {
-        let now = if self.is_strong(key) { WallTime(0) } else { self.state().wall };
-        KeyView::new(state, now, &Namespace { conflicts: Some(Conflicts::Siblings), ..Namespace::default() })
-    }
-
-    fn signing_secret(&self) -> TokenSecret {
-        TokenSecret::new([0; 32])
-    }
-
-    fn strong_prefixes(&self) -> Vec<KeyPrefix> {
-        self.state().layouts.map(|layouts| layouts.newest().strong.prefixes.clone()).unwrap_or_default()
-    }
-
-    fn counter_prefixes(&self) -> Vec<KeyPrefix> {
-        self.state().layouts.map(|layouts| layouts.newest().counters.prefixes().to_vec()).unwrap_or_default()
     }
 
     async fn sleep(&self, duration: Duration) {
         self.cluster.sleep(duration).await;
     }
 
-    fn is_misplaced(&self, key: &Key) -> bool {
-        self.state().layouts.is_some_and(|layouts| layouts.newest().is_misplaced(key))
+    fn now(&self) -> Now {
+        self.cluster.lock().nodes[&self.process.0].now
     }
 
-    fn has_partition_key(&self, prefix: &[u8]) -> bool {
-        self.state().layouts.is_some_and(|layouts| layouts.partition_of_prefix(prefix).is_some())
+    fn random(&self) -> u64 {
+        self.cluster.lock().random.u64()
     }
 
-    fn replicas(&self) -> usize {
-        self.state().layouts.map_or(0, |layouts| layouts.read_layout().copies())
+    fn view(&self) -> Arc<View> {
+        Arc::clone(&self.cluster.lock().nodes[&self.process.0].view)
+    }
+}
+
+impl PageBudget for ClusterIo {
+    fn is_due(&self) -> bool {
+        self.chance(DUE_PAGES)
     }
 
-    fn is_page_due(&self) -> bool {
-        self.cluster.lock().random.chance(DUE_PAGES)
+    fn run(&self, work: Work) -> BoxFuture<'_, Result<(), ListingError>> {
+        work(&|| false);
+        Box::pin(std::future::ready(Ok(())))
     }
 }

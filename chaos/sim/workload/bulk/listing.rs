@@ -5,7 +5,7 @@ use super::observation::{Guarantee, JobError, Observation, Values};
 use crate::checkers::{Property, Violation, is_in_range};
 use crate::config::{STRONG_GROUP, STRONG_PREFIX};
 use bytes::Bytes;
-use dunlin_core::listing::{ListDetail, ListItem, ListingError, ListingIo, ListingMode, Pager};
+use dunlin_core::listing::{ListDetail, ListItem, ListingError, ListingMode, Pager};
 use dunlin_core::replication::{InteractiveOperation, KeyOperation, NewContent, Options, OtherWriters, TransactionId};
 use dunlin_model::base::{Direction, Key};
 use dunlin_store::KeyQuery;
@@ -29,6 +29,7 @@ pub(crate) async fn list_all(
     mode: ListingMode,
     options: Options,
 ) -> Result<Values, JobError> {
+    let node = node.for_listing();
     let cluster = node.cluster();
     let detail = ListDetail::Values;
     let lists_snapshots = mode == ListingMode::Committed && node.lists_snapshots(&query.prefix);
@@ -39,7 +40,7 @@ pub(crate) async fn list_all(
     loop {
         let limit = cluster.pick(&[1, 1, 2, 5, 100]);
         let begun = cluster.now();
-        match pager.next_page(node, limit).await {
+        match pager.next_page(&node.page(), limit).await {
             Ok(page) if page.items.len() > limit => return Err(mismatch(format!("{page:?} exceeds {limit} items"))),
             Ok(page) => {
                 for item in page.items {

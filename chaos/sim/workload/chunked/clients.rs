@@ -1,16 +1,16 @@
 //! Starts the tasks, and connects their calls to the simulated nodes.
 
 use super::jobs;
-use super::task::{Call, Job, Output, Reply, SimStore, Task};
+use super::task::{Job, Output, Task, TaskIo};
 use crate::checkers::Property;
 use crate::config::ChunkedWorkload;
 use crate::engine::{Context, Event, Phase, ProcessEvent};
 use crate::node::{Nodes, SimNode};
+use crate::workload::bulk::Call;
 use dunlin_core::node::Input;
 use dunlin_core::replication::Outcome;
 use dunlin_model::base::{Key, Random};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// The ids of calls start here, between the request ids of the other clients and those of the watchers.
@@ -45,8 +45,8 @@ pub(crate) struct ChunkedClients {
     random: Random,
     /// Each task with its node and role, by id.
     tasks: BTreeMap<u64, (usize, Role, Task)>,
-    /// Each open call with its task and, once the node has responded, its outcome.
-    calls: BTreeMap<u64, (u64, Reply, Option<Outcome>)>,
+    /// Each open call with its task, its number there and, once the node has responded, its outcome.
+    calls: BTreeMap<u64, (u64, u64, Option<Outcome>)>,
     last_id: u64,
     requests: usize,
     disk_losses: usize,
@@ -77,12 +77,12 @@ impl ChunkedClients {
     pub(crate) fn start_tasks(&mut self, cx: &mut Context, nodes: &Nodes, node: usize) {
         let settings = self.settings;
         if !self.tasks.values().any(|(at, role, _)| (*at, *role) == (node, Role::Collector)) {
-            self.spawn(cx, &nodes[node], Role::Collector, |store| Box::pin(jobs::collect(store, settings.grace)));
+            self.spawn(cx, nodes, node, Role::Collector, |store| Box::pin(jobs::collect(store, settings.grace)));
         }
         let is_due = cx.phase() == Phase::Safety && !self.is_exhausted() && self.count(Role::Client) < settings.clients;
         if let Some(key) = self.random.pick(&keys(nodes)).filter(|_| is_due && nodes[node].is_running()).cloned() {
             self.requests += 1;
-            self.spawn(cx, &nodes[node], Role::Client, |store| Box::pin(jobs::request(store, settings, key)));
+            self.spawn(cx, nodes, node, Role::Client, |store| Box::pin(jobs::request(store, settings, key)));
         }
     }
 
@@ -92,7 +92,7 @@ impl ChunkedClients {
             && self.count(Role::Client) + self.count(Role::Auditor) == 0
             && let Some(node) = self.random.pick(&nodes.living()).copied()
         {
-            self.spawn(cx, &nodes[node], Role::Auditor, |store| Box::pin(jobs::audit(store, keys(nodes))));
+            self.spawn(cx, nodes, node, Role::Auditor, |store| Box::pin(jobs::audit(store, keys(nodes))));
         }
         self.finding.clone()
     }
@@ -106,10 +106,12 @@ impl ChunkedClients {
     }
 
     /// Ends a call, and runs its task.
-    pub(crate) fn resume(&mut self, cx: &mut Context, node: &SimNode, call: u64) {
-        if let Some((task, reply, outcome)) = self.calls.remove(&call) {
-            reply.send(outcome);
-            self.run(cx, node, task);
+    pub(crate) fn resume(&mut self, cx: &mut Context, nodes: &Nodes, call: u64) {
+        if let Some((id, number, outcome)) = self.calls.remove(&call)
+            && let Some((_, _, task)) = self.tasks.get(&id)
+        {
+            task.end_call(number, outcome);
+            self.run(cx, nodes, id);
         }
     }
 
@@ -128,23 +130,26 @@ impl ChunkedClients {
         self.last_id
     }
 
-    fn spawn(&mut self, cx: &mut Context, node: &SimNode, role: Role, job: impl FnOnce(SimStore) -> Job) {
-        let Some(control) = node.control() else { return };
+    fn spawn(&mut self, cx: &mut Context, nodes: &Nodes, node: usize, role: Role, job: impl FnOnce(TaskIo) -> Job) {
+        if nodes[node].control().is_none() {
+            return;
+        }
         let id = self.next_id();
-        let task = Task::new(Arc::clone(control.view()), self.random.fork(), job);
-        self.tasks.insert(id, (node.index(), role, task));
-        self.run(cx, node, id);
+        let task = Task::new(&nodes[node], self.random.fork(), job);
+        self.tasks.insert(id, (node, role, task));
+        self.run(cx, nodes, id);
     }
 
-    fn run(&mut self, cx: &mut Context, node: &SimNode, id: u64) {
-        let (Some((_, _, task)), Some(control)) = (self.tasks.get_mut(&id), node.control()) else { return };
-        let (state, outputs) = task.run(node.clock.read(cx.now()), control.view());
+    fn run(&mut self, cx: &mut Context, nodes: &Nodes, id: u64) {
+        let Some((node, _, task)) = self.tasks.get_mut(&id) else { return };
+        let node = &nodes[*node];
+        let (state, outputs) = task.run(cx, nodes);
         if state.is_ready() {
             self.tasks.remove(&id);
         }
         for output in outputs {
             match output {
-                Output::Call(call, reply) => self.send(cx, node, id, *call, reply),
+                Output::Call(number, call) => self.send(cx, node, id, number, call),
                 Output::Count(name) => cx.count(name),
                 Output::Violation(violation) => cx.report([violation]),
                 Output::Corrupt(_) if self.disk_losses > cx.config().replicas / 2 => {
@@ -159,13 +164,12 @@ impl ChunkedClients {
         }
     }
 
-    fn send(&mut self, cx: &mut Context, node: &SimNode, task: u64, call: Call, reply: Reply) {
+    fn send(&mut self, cx: &mut Context, node: &SimNode, task: u64, number: u64, call: Call) {
         let request = self.next_id();
-        self.calls.insert(request, (task, reply, None));
+        self.calls.insert(request, (task, number, None));
         let input = match call {
             Call::Sleep(duration) => return cx.after(duration, Event::Chunked { node: node.index(), call: request }),
-            Call::Execute(command) => Input::Command { request, command: Box::new(command) },
-            Call::List(command) => Input::List { request, command: Box::new(command) },
+            Call::Request(_, sent) => Input::of_client(request, sent),
         };
         cx.record(node.index(), "request", request, task);
         node.after(cx, Duration::ZERO, ProcessEvent::Request(Box::new(input)));

@@ -1,11 +1,12 @@
 //! What the clients of chunked values do, and what they check.
 
-use super::task::{Output, SimStore};
+use super::task::{Output, TaskIo};
 use crate::config::ChunkedWorkload;
+use crate::workload::bulk::NodeIo;
 use bytes::Bytes;
+use dunlin_core::client::NodeClient;
 use dunlin_core::large::{
-    ChunkRanges, Collector, Entry, ObjectStore, PassScope, Upload, UploadError, UploadOwner, UploadSettings,
-    UploadState,
+    ChunkRanges, Collector, Entry, PassScope, Reclaim, Upload, UploadError, UploadOwner, UploadSettings, UploadState,
 };
 use dunlin_core::replication::{Command, Condition, ListCommand, NewContent, Operation, Options, Outcome, Quorum};
 use dunlin_model::base::{Key, Keyspace, Random};
@@ -28,7 +29,7 @@ fn expected(content_type: &str) -> Option<Bytes> {
 }
 
 /// Runs one random request for `key`.
-pub(super) async fn request(store: SimStore, settings: ChunkedWorkload, key: Key) {
+pub(super) async fn request(store: TaskIo, settings: ChunkedWorkload, key: Key) {
     match store.below(10) {
         0..5 => {
             if upload(&store, settings, key).await.is_err() {
@@ -39,25 +40,25 @@ pub(super) async fn request(store: SimStore, settings: ChunkedWorkload, key: Key
         _ => {
             // A small sibling takes the chunk lists of its key into hints.
             let content = store.chance(0.5).then(NewContent::default);
-            store.execute(write(&store, key, content)).await;
+            store.node.execute(write(&store, key, content)).await;
         }
     }
 }
 
 /// Returns a write that replaces all values, adds a sibling, or has a condition.
-fn write(store: &SimStore, key: Key, content: Option<NewContent>) -> Command {
+fn write(store: &TaskIo, key: Key, content: Option<NewContent>) -> Command {
     let (seen, condition) = match store.below(5) {
-        0 if !store.is_strong(&key) => (Some(DotSet::EMPTY), Condition::Always),
+        0 if !store.node.is_strong(&key) => (Some(DotSet::EMPTY), Condition::Always),
         1 => (None, Condition::Exists),
         _ => (None, Condition::Always),
     };
     Command { key, operation: Operation::Write { content, seen, condition }, options: Options::default() }
 }
 
-async fn upload(store: &SimStore, settings: ChunkedWorkload, key: Key) -> Result<(), UploadError> {
+async fn upload(store: &TaskIo, settings: ChunkedWorkload, key: Key) -> Result<(), UploadError> {
     let chunk_bytes = settings.chunk_bytes;
     let sizes: Vec<u64> = (0..=store.below(3)).map(|_| store.below(3 * u64::from(chunk_bytes))).collect();
-    let content_type = format!("{} {}", store.random(), sizes.iter().sum::<u64>());
+    let content_type = format!("{} {}", store.node.random(), sizes.iter().sum::<u64>());
     let mut value = expected(&content_type).expect("the content type is well-formed");
     let ttl_ms = store.chance(0.15).then(|| 1 + store.below(10_000));
     let settings = UploadSettings {
@@ -68,7 +69,7 @@ async fn upload(store: &SimStore, settings: ChunkedWorkload, key: Key) -> Result
         idle_ms: settings.idle.as_millis() as u64,
         retention_ms: RETENTION_MS,
     };
-    let upload = Upload::begin(store.clone(), settings).await?;
+    let upload = Upload::begin(store.node.clone(), settings).await?;
     for (size, number) in sizes.into_iter().zip(1..) {
         let bytes = value.split_to(size as usize);
         // A part that is sent twice leaves unused chunks beside the used ones.
@@ -81,7 +82,7 @@ async fn upload(store: &SimStore, settings: ChunkedWorkload, key: Key) -> Result
         1 => Ok(()),
         2 => {
             let discard = async {
-                store.sleep(Duration::from_millis(store.below(100))).await;
+                store.node.sleep(Duration::from_millis(store.below(100))).await;
                 upload.discard().await
             };
             futures_util::future::try_join(complete(store, &upload), discard).await.map(drop)
@@ -90,7 +91,7 @@ async fn upload(store: &SimStore, settings: ChunkedWorkload, key: Key) -> Result
     }
 }
 
-async fn write_part(upload: &Upload<SimStore>, bytes: &Bytes) -> Result<Part, UploadError> {
+async fn write_part(upload: &Upload<NodeIo>, bytes: &Bytes) -> Result<Part, UploadError> {
     let mut writer = upload.writer(Quorum::Majority);
     for chunk in bytes.chunks(upload.settings().chunk_bytes.get() as usize) {
         writer.write(bytes.slice_ref(chunk), ()).await?;
@@ -99,16 +100,16 @@ async fn write_part(upload: &Upload<SimStore>, bytes: &Bytes) -> Result<Part, Up
 }
 
 /// Completes an upload with two racing requests, as a client that retries does.
-async fn complete_twice(store: &SimStore, upload: &Upload<SimStore>) -> Result<(), UploadError> {
-    let started = store.now().wall;
+async fn complete_twice(store: &TaskIo, upload: &Upload<NodeIo>) -> Result<(), UploadError> {
+    let started = store.node.now().wall;
     let later = async {
-        store.sleep(Duration::from_millis(if store.chance(0.5) { 0 } else { store.below(500) })).await;
+        store.node.sleep(Duration::from_millis(if store.chance(0.5) { 0 } else { store.below(500) })).await;
         complete(store, upload).await
     };
     match futures_util::future::join(complete(store, upload), later).await {
         // After the retention time, the record of the first write may be gone.
         (Ok(Outcome::Written(one)), Ok(Outcome::Written(other)))
-            if one != other && store.now().wall.0.abs_diff(started.0) < RETENTION_MS =>
+            if one != other && store.node.now().wall.0.abs_diff(started.0) < RETENTION_MS =>
         {
             store.output(Output::Corrupt(format!("upload {} was written twice: {one:?}, {other:?}", upload.id())));
         }
@@ -120,8 +121,8 @@ async fn complete_twice(store: &SimStore, upload: &Upload<SimStore>) -> Result<(
     Ok(())
 }
 
-async fn complete(store: &SimStore, upload: &Upload<SimStore>) -> Result<Outcome, UploadError> {
-    let upload = match Upload::find(store.clone(), upload.id()).await? {
+async fn complete(store: &TaskIo, upload: &Upload<NodeIo>) -> Result<Outcome, UploadError> {
+    let upload = match Upload::find(store.node.clone(), upload.id()).await? {
         UploadState::Open(upload) => upload,
         UploadState::Completed(_, result) => return result.map(Outcome::Written).ok_or(UploadError::InDoubt),
     };
@@ -130,16 +131,16 @@ async fn complete(store: &SimStore, upload: &Upload<SimStore>) -> Result<Outcome
     upload.complete(write(store, key, Some(content))).await
 }
 
-async fn get(store: &SimStore, key: &Key, r: Quorum) -> Option<Filled> {
+async fn get(store: &TaskIo, key: &Key, r: Quorum) -> Option<Filled> {
     let options = Options { r, ..Options::default() };
-    match store.execute(Command { key: key.clone(), operation: Operation::Get, options }).await {
+    match store.node.execute(Command { key: key.clone(), operation: Operation::Get, options }).await {
         Outcome::Read(result) => Some(result.state),
         _ => None,
     }
 }
 
 /// Reads all values of a key and checks their bytes. Returns the versions, unless a request has failed.
-async fn read(store: &SimStore, key: &Key) -> Option<Vec<Version>> {
+async fn read(store: &TaskIo, key: &Key) -> Option<Vec<Version>> {
     let state = get(store, key, Quorum::Majority).await?;
     for Version { dot, content } in &state.versions {
         match bytes_of(store, content).await {
@@ -163,20 +164,20 @@ async fn read(store: &SimStore, key: &Key) -> Option<Vec<Version>> {
     Some(state.versions.into_vec())
 }
 
-async fn bytes_of(store: &SimStore, content: &Content) -> Result<Vec<u8>, UploadError> {
+async fn bytes_of(store: &TaskIo, content: &Content) -> Result<Vec<u8>, UploadError> {
     let mut bytes = content.value.to_vec();
     for range in content.chunks.iter().flat_map(|list| ChunkRanges::new((**list).clone(), 0..u64::MAX)) {
-        bytes.extend(range.read(store.clone()).await?);
+        bytes.extend(range.read(store.node.clone()).await?);
     }
     Ok(bytes)
 }
 
 /// Collects chunks until the process exits.
-pub(super) async fn collect(store: SimStore, grace: Duration) {
-    let mut collector = Collector::new(store.clone(), grace);
+pub(super) async fn collect(store: TaskIo, grace: Duration) {
+    let mut collector = Collector::new(store.node.clone(), grace, Reclaim::default());
     loop {
-        store.sleep(Duration::from_millis(store.below(MAX_COLLECTOR_PAUSE_MS))).await;
-        let partitioning = store.partitioning();
+        store.node.sleep(Duration::from_millis(store.below(MAX_COLLECTOR_PAUSE_MS))).await;
+        let partitioning = store.node.view().layout().partitioning;
         let scope = if store.chance(0.5) {
             PassScope::Cluster
         } else {
@@ -189,12 +190,12 @@ pub(super) async fn collect(store: SimStore, grace: Duration) {
 }
 
 /// Checks all values of `keys`, and searches for an internal object that none of them needs.
-pub(super) async fn audit(store: SimStore, keys: Vec<Key>) {
+pub(super) async fn audit(store: TaskIo, keys: Vec<Key>) {
     let finding = find_leak(&store, &keys).await.unwrap_or_else(|| Some("a request of the audit failed".into()));
     store.output(Output::Audited(finding));
 }
 
-async fn find_leak(store: &SimStore, keys: &[Key]) -> Option<Option<String>> {
+async fn find_leak(store: &TaskIo, keys: &[Key]) -> Option<Option<String>> {
     let mut needed = BTreeSet::new();
     for key in keys {
         for list in read(store, key).await?.iter().filter_map(|version| version.content.chunks.as_deref()) {
@@ -207,7 +208,7 @@ async fn find_leak(store: &SimStore, keys: &[Key]) -> Option<Option<String>> {
     loop {
         let query = KeyQuery { prefix: prefix.clone(), from, limit: 100, ..KeyQuery::default() };
         let options = Options { r: Quorum::All, ..Options::default() };
-        let Outcome::Listed(page) = store.list(ListCommand { query, options }).await else { return None };
+        let Outcome::Listed(page) = store.node.list(ListCommand { query, options }).await else { return None };
         if let Some(leak) = page.keys.iter().find(|key| !needed.contains(*key)) {
             return Some(Some(format!("no value needs {:?}", Entry::parse(leak))));
         }

@@ -1,28 +1,22 @@
 //! Runs the `async` code of large values as a client of a simulated node.
 
 use crate::checkers::{Property, Violation};
-use dunlin_core::control::View;
-use dunlin_core::large::{CollectionDuty, ObjectStore};
-use dunlin_core::replication::{Command, Failure, ListCommand, Operation, Outcome};
-use dunlin_model::base::{Key, Now, Random};
-use dunlin_model::ring::Partitioning;
-use std::future::poll_fn;
+use crate::engine::Context;
+use crate::node::{Nodes, SimNode};
+use crate::workload::bulk::{Call, ClusterIo, NodeIo};
+use dunlin_core::replication::{Failure, Outcome};
+use dunlin_model::base::Random;
+use std::cell::RefCell;
 use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
-use std::task::{Context, Poll, Wake, Waker};
-use std::time::Duration;
-
-/// What a task waits for.
-pub(super) enum Call {
-    Execute(Command),
-    List(ListCommand),
-    Sleep(Duration),
-}
+use std::task::{Poll, Wake, Waker};
 
 /// What a task asks of the simulator.
 pub(super) enum Output {
-    Call(Box<Call>, Reply),
+    /// A call and its number.
+    Call(u64, Call),
     Count(&'static str),
     Violation(Violation),
     /// A visible value lacks a chunk, or an upload was written twice. That is a violation unless too many disks were lost.
@@ -31,26 +25,18 @@ pub(super) enum Output {
     Audited(Option<String>),
 }
 
-/// Carries the result of a call to its task.
-#[derive(Clone, Default)]
-pub(super) struct Reply(Arc<Mutex<(Option<Outcome>, Option<Waker>)>>);
-
-/// A task's access to its node.
+/// A task's node, and its results.
 #[derive(Clone)]
-pub(super) struct SimStore(Arc<Mutex<Environment>>);
-
-struct Environment {
-    now: Now,
-    view: Arc<View>,
-    random: Random,
-    outputs: Vec<Output>,
+pub(super) struct TaskIo {
+    pub(super) node: NodeIo,
+    outputs: Rc<RefCell<Vec<Output>>>,
 }
 
 pub(super) type Job = Pin<Box<dyn Future<Output = ()>>>;
 
 /// A job and its environment.
 pub(super) struct Task {
-    store: SimStore,
+    io: TaskIo,
     job: Job,
 }
 
@@ -62,127 +48,48 @@ impl Wake for WakeFlag {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().expect("a panic ends the run")
-}
-
 impl Task {
-    pub(super) fn new(view: Arc<View>, random: Random, job: impl FnOnce(SimStore) -> Job) -> Task {
-        let store =
-            SimStore(Arc::new(Mutex::new(Environment { now: Now::default(), view, random, outputs: Vec::new() })));
-        Task { job: job(store.clone()), store }
+    pub(super) fn new(node: &SimNode, random: Random, job: impl FnOnce(TaskIo) -> Job) -> Task {
+        let io = TaskIo { node: ClusterIo::new(random).connect((node.index(), node.boot())), outputs: Rc::default() };
+        Task { job: job(io.clone()), io }
+    }
+
+    /// Ends a call. A sleep has no outcome.
+    pub(super) fn end_call(&self, number: u64, outcome: Option<Outcome>) {
+        self.io.node.cluster().mailbox().deliver(number, outcome.unwrap_or(Outcome::Failed(Failure::NotReady)));
     }
 
     /// Polls the job until it waits or ends.
-    pub(super) fn run(&mut self, now: Now, view: &Arc<View>) -> (Poll<()>, Vec<Output>) {
-        let mut environment = lock(&self.store.0);
-        environment.now = view.time.correct(now);
-        environment.view = Arc::clone(view);
-        drop(environment);
+    pub(super) fn run(&mut self, cx: &Context, nodes: &Nodes) -> (Poll<()>, Vec<Output>) {
+        let cluster = self.io.node.cluster();
+        cluster.update(cx, nodes, &[]);
         let flag = Arc::new(WakeFlag(AtomicBool::new(true)));
         let waker = Waker::from(Arc::clone(&flag));
         let mut state = Poll::Pending;
         while state.is_pending() && flag.0.swap(false, Ordering::Relaxed) {
-            state = self.job.as_mut().poll(&mut Context::from_waker(&waker));
+            state = self.job.as_mut().poll(&mut std::task::Context::from_waker(&waker));
         }
-        (state, std::mem::take(&mut lock(&self.store.0).outputs))
+        let mut outputs = self.io.outputs.take();
+        outputs.extend(cluster.mailbox().take_unsent().into_iter().map(|(number, call)| Output::Call(number, call)));
+        (state, outputs)
     }
 }
 
-impl Reply {
-    /// Ends the call. A sleep has no outcome.
-    pub(super) fn send(&self, outcome: Option<Outcome>) {
-        let (result, waker) = &mut *lock(&self.0);
-        *result = Some(outcome.unwrap_or(Outcome::Failed(Failure::NotReady)));
-        waker.take().into_iter().for_each(Waker::wake);
-    }
-}
-
-impl SimStore {
+impl TaskIo {
     pub(super) fn output(&self, output: Output) {
-        lock(&self.0).outputs.push(output);
+        self.outputs.borrow_mut().push(output);
     }
 
     pub(super) fn fail(&self, detail: String) {
         self.output(Output::Violation(Violation::new(Property::WholeValues, detail)));
     }
 
-    pub(super) fn partitioning(&self) -> Partitioning {
-        lock(&self.0).view.layout().partitioning
-    }
-
     /// Returns a random number below `bound`.
     pub(super) fn below(&self, bound: u64) -> u64 {
-        lock(&self.0).random.below(bound)
+        self.node.cluster().below(bound)
     }
 
     pub(super) fn chance(&self, probability: f64) -> bool {
-        lock(&self.0).random.chance(probability)
-    }
-
-    async fn call(&self, call: Call) -> Outcome {
-        let reply = Reply::default();
-        self.output(Output::Call(Box::new(call), reply.clone()));
-        poll_fn(|context| {
-            let (result, waker) = &mut *lock(&reply.0);
-            *waker = Some(context.waker().clone());
-            result.take().map_or(Poll::Pending, Poll::Ready)
-        })
-        .await
-    }
-}
-
-/// Fraction of the writes of a chunk list before which the client stalls, so that the collector gets ahead of it.
-const STALLED_WRITES: f64 = 0.05;
-
-/// The longest stall in milliseconds. It exceeds the time for which the collector waits for such a write.
-const MAX_STALL_MS: u64 = 200_000;
-
-impl ObjectStore for SimStore {
-    async fn execute(&self, command: Command) -> Outcome {
-        let is_chunked =
-            matches!(&command.operation, Operation::Write { content: Some(content), .. } if content.chunks.is_some());
-        if is_chunked && self.chance(STALLED_WRITES) {
-            self.sleep(Duration::from_millis(self.below(MAX_STALL_MS))).await;
-        }
-        self.call(Call::Execute(command)).await
-    }
-
-    async fn list(&self, command: ListCommand) -> Outcome {
-        self.call(Call::List(command)).await
-    }
-
-    async fn sleep(&self, duration: Duration) {
-        self.call(Call::Sleep(duration)).await;
-    }
-
-    fn now(&self) -> Now {
-        lock(&self.0).now
-    }
-
-    fn random(&self) -> u64 {
-        lock(&self.0).random.u64()
-    }
-
-    fn replicas(&self) -> usize {
-        lock(&self.0).view.layout().copies()
-    }
-
-    fn is_misplaced(&self, key: &Key) -> bool {
-        lock(&self.0).view.layouts.newest().is_misplaced(key)
-    }
-
-    fn is_strong(&self, key: &Key) -> bool {
-        lock(&self.0).view.layouts.newest().is_strong(key.as_bytes())
-    }
-
-    fn collection_duty(&self, key: &Key) -> Option<CollectionDuty> {
-        let view = Arc::clone(&lock(&self.0).view);
-        let layout = view.layout();
-        let up: Vec<_> =
-            layout.primaries(layout.partitioning.of(key)).iter().filter(|node| view.is_up(**node)).collect();
-        let stable_layout = (view.layouts.versions.len() == 1 && up.len() == layout.copies()).then_some(layout.version);
-        let duty = CollectionDuty { stable_layout, needs_space: !view.full.is_empty() };
-        (up.first() == Some(&&view.me)).then_some(duty)
+        self.node.cluster().chance(probability)
     }
 }

@@ -96,7 +96,7 @@ impl Reader<'_> {
         for _ in 0..MAX_PAGES {
             let limit = self.node.cluster().pick(&LIMITS);
             let (count, ListPage { next, .. }) =
-                self.pager(ListDetail::Summary, cursor).count(&self.node, limit).await?;
+                self.pager(ListDetail::Summary, cursor).count(&self.node.page(), limit).await?;
             total += count;
             if next.is_none() {
                 let possible = self.table.states_since(first);
@@ -142,7 +142,7 @@ impl Reader<'_> {
         while pages.len() < MAX_PAGES {
             let limit = cluster.pick(&LIMITS);
             let first = self.table.acknowledged();
-            let page = pager.next_page(&self.node, limit).await?;
+            let page = pager.next_page(&self.node.page(), limit).await?;
             pages.push(Page { rows: self.rows_of(&page, limit)?, possible: self.table.states_since(first) });
             if page.next.is_none() {
                 return Ok(pages);

@@ -71,6 +71,12 @@ impl LiveLayouts {
         if is_recovering && !self.is_settled() { &[] } else { &self.newest().strong.prefixes }
     }
 
+    /// Returns whether the keys with `prefix` are strong, but do not serve strong requests yet (switch rule).
+    pub(crate) fn is_switching(&self, prefix: &[u8]) -> bool {
+        let is_usable = self.usable_strong_prefixes().iter().any(|usable| prefix.starts_with(usable.as_bytes()));
+        !is_usable && self.newest().is_strong(prefix)
+    }
+
     /// Returns the newest live layout that all active members have acknowledged.
     fn settled_layout(&self) -> &Arc<Layout> {
         self.versions.iter().rfind(|layout| layout.version <= self.settled).unwrap_or(self.oldest())

@@ -1,7 +1,7 @@
 //! The [`Input`]s that a driver passes to a node.
 
 use crate::control::View;
-use crate::replication::{ChangesCommand, Command, ListCommand, Message, StrongCommand};
+use crate::replication::{ChangesCommand, ClientRequest, Command, ListCommand, Message, StrongCommand};
 use dunlin_model::base::NodeId;
 use dunlin_model::causal::Actor;
 use dunlin_model::ring::PartitionId;
@@ -85,6 +85,18 @@ pub enum Input {
     View(Arc<View>),
     /// The node's deadline has been reached.
     Tick,
+}
+
+impl Input {
+    /// Returns the input for a client's request. The response carries the id `request`.
+    pub fn of_client(request: u64, sent: ClientRequest) -> Input {
+        match sent {
+            ClientRequest::Command(command) => Input::Command { request, command },
+            ClientRequest::List(command) => Input::List { request, command },
+            ClientRequest::Strong(command) => Input::Strong { request, command },
+            ClientRequest::Changes(command) => Input::Changes { request, command },
+        }
+    }
 }
 
 /// The result of an append or a read.

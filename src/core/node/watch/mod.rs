@@ -36,4 +36,4 @@ pub(crate) use change_log::ChangeLog;
 pub(crate) use copies::FollowerContext;
 pub use cursor::WatchCursor;
 pub(crate) use follower::Follower;
-pub use stream::{Watch, WatchEvent, WatchIo, WatchRequest, WatchStart, changed_keys};
+pub use stream::{Watch, WatchEvent, WatchStart, changed_keys};

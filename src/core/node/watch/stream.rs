@@ -3,6 +3,7 @@
 use super::cursor::WatchCursor;
 use super::scope::overlaps_strong_keys;
 use crate::backup::ChangeReport;
+use crate::client::NodeClient;
 use crate::replication::{
     Changes, ChangesCommand, ChangesExtent, Command, Failure, ListCommand, MAX_PAGE_KEYS, Operation, Options, Outcome,
     Positions, Quorum, ReadRepair, StrongCommand, StrongOperation, StrongOutcome, Wait, WatchedKeys, WatchedPrefixes,
@@ -21,25 +22,6 @@ const MAX_READS: usize = 32;
 
 /// A watch remembers the states of at least this many and at most twice as many keys, to omit repeated events.
 const REMEMBERED_KEYS: usize = 512;
-
-/// A request of a watch to its node.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum WatchRequest {
-    /// For `Input::Changes`.
-    Changes(ChangesCommand),
-    /// For `Input::List`.
-    List(ListCommand),
-    /// For `Input::Strong`.
-    Strong(StrongCommand),
-    /// For `Input::Command`. Several watches may share a read that starts after all of them have requested it.
-    Read(Command),
-}
-
-/// The driver's side of a watch.
-pub trait WatchIo: Sync {
-    /// Passes a request to the node and returns its outcome.
-    fn execute(&self, request: WatchRequest) -> impl Future<Output = Outcome> + Send;
-}
 
 /// Where a watch starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -187,7 +169,7 @@ impl Watch {
     ///
     /// Fails if a partition lacks a majority of its owners or the node is overloaded. A call that fails or is canceled
     /// loses nothing and can be repeated.
-    pub async fn next(&mut self, io: &impl WatchIo, wait_ms: u64) -> Result<Vec<WatchEvent>, Failure> {
+    pub async fn next(&mut self, io: &impl NodeClient, wait_ms: u64) -> Result<Vec<WatchEvent>, Failure> {
         if self.batch.is_none() {
             let changes = self.changes(io, wait_ms).await?;
             if changes.extent == ChangesExtent::Unknown {
@@ -197,7 +179,7 @@ impl Watch {
         }
         let Some(batch) = &self.batch else { return Ok(Vec::new()) };
         let commands = batch.keys.iter().take(MAX_READS).map(|(key, _)| batch.read_of(key));
-        let reads: Vec<_> = commands.map(|command| io.execute(WatchRequest::Read(command))).collect();
+        let reads: Vec<_> = commands.map(|command| io.execute(command)).collect();
         let mut states = Vec::new();
         for outcome in join_all(reads).await {
             match outcome {
@@ -213,7 +195,7 @@ impl Watch {
         Ok(self.on_states(states))
     }
 
-    async fn changes(&self, io: &impl WatchIo, wait_ms: u64) -> Result<Changes, Failure> {
+    async fn changes(&self, io: &impl NodeClient, wait_ms: u64) -> Result<Changes, Failure> {
         let (wait, timeout_ms) =
             if self.is_synced { (Wait::ForChange, wait_ms) } else { (Wait::No, Options::default().timeout_ms) };
         let after = self.cursor.as_ref().map(|cursor| cursor.positions.clone());
@@ -239,7 +221,7 @@ impl Watch {
 
     /// Combines the changes with the next page of existing keys. Taking both in turn keeps a long listing from falling
     /// behind the change logs.
-    async fn batch_of(&self, io: &impl WatchIo, changes: Changes) -> Result<Batch, Failure> {
+    async fn batch_of(&self, io: &impl NodeClient, changes: Changes) -> Result<Batch, Failure> {
         let Changes { keys, positions, extent, has_strong_keys, layout, .. } = changes;
         let keys = keys.into_iter().map(|key| (key, Reason::Changed)).collect();
         let mut batch = Batch { keys, cursor: WatchCursor { positions, listing: None }, extent, layout };
@@ -250,7 +232,7 @@ impl Watch {
             let unstored = unstored_keys(io, prefix.clone()).await?;
             batch.keys.extend(unstored.into_iter().map(|key| (key, Reason::Listed)));
         }
-        let page = match io.execute(WatchRequest::List(batch.listing_of(prefix.clone(), from))).await {
+        let page = match io.list(batch.listing_of(prefix.clone(), from)).await {
             Outcome::Listed(page) => *page,
             other => return Err(failure_of(other)),
         };
@@ -305,7 +287,7 @@ impl Watch {
 ///
 /// Fails if a partition lacks a majority of its owners.
 pub async fn changed_keys(
-    io: &impl WatchIo,
+    io: &impl NodeClient,
     prefix: Bytes,
     after: Option<WatchCursor>,
 ) -> Result<ChangeReport<WatchCursor>, Failure> {
@@ -335,16 +317,16 @@ pub async fn changed_keys(
     })
 }
 
-async fn request_changes(io: &impl WatchIo, command: ChangesCommand) -> Result<Changes, Failure> {
-    match io.execute(WatchRequest::Changes(command)).await {
+async fn request_changes(io: &impl NodeClient, command: ChangesCommand) -> Result<Changes, Failure> {
+    match io.changes(command).await {
         Outcome::Changes(changes) => Ok(changes),
         other => Err(failure_of(other)),
     }
 }
 
-async fn unstored_keys(io: &impl WatchIo, prefix: Bytes) -> Result<Vec<Key>, Failure> {
+async fn unstored_keys(io: &impl NodeClient, prefix: Bytes) -> Result<Vec<Key>, Failure> {
     let command = StrongCommand::new(StrongOperation::ListUnstored { prefix }, Options::default().timeout_ms);
-    match io.execute(WatchRequest::Strong(command)).await {
+    match io.execute_strong(command).await {
         Outcome::Strong(StrongOutcome::Keys(keys)) => Ok(keys),
         other => Err(failure_of(other)),
     }

@@ -3,14 +3,16 @@
 use super::entries::MAX_LOG_BYTES;
 use super::recording::TICK_INTERVAL;
 use super::source::KEPT_ENTRIES;
-use super::{ChangeLog, Follower, FollowerContext, WatchCursor, WatchIo, WatchRequest, changed_keys};
+use super::{ChangeLog, Follower, FollowerContext, WatchCursor, changed_keys};
+use crate::client::NodeClient;
 use crate::control::{LayoutReplicator, LayoutState, LayoutTimings, LiveLayouts, PeerState, View};
 use crate::node::Effect;
+use crate::replication::ClientRequest;
 use crate::replication::{
     Changes, ChangesCommand, ChangesExtent, Failure, LogPosition, Message, NodePosition, Options, Outcome, Positions,
     Sloppiness, StrongOutcome, Wait, WatchMessage, WatchScope, WatchedKeys, WatchedPrefixes,
 };
-use dunlin_model::base::{ClusterId, Key, KeyPrefix, NodeId, Random, Time};
+use dunlin_model::base::{ClusterId, Key, KeyPrefix, NodeId, Now, Random, Time};
 use dunlin_model::ring::{Layout, LayoutNode, PartitionKeys, PartitionRule, Partitioning};
 use futures_util::FutureExt;
 use std::sync::{Arc, Mutex};
@@ -403,15 +405,29 @@ fn barrier_waits_for_one_replica_of_a_majority_write() {
 
 /// A cluster with two committed writes. One stays in its register. The other leaves it just before the registers are
 /// listed, and only a barrier waits for its log entry.
-#[derive(Default)]
+#[derive(Default, Clone)]
 struct TwoWrites {
-    in_transit: Mutex<Vec<Key>>,
+    in_transit: Arc<Mutex<Vec<Key>>>,
 }
 
-impl WatchIo for TwoWrites {
-    async fn execute(&self, request: WatchRequest) -> Outcome {
+impl NodeClient for TwoWrites {
+    async fn sleep(&self, _: Duration) {}
+
+    fn now(&self) -> Now {
+        Now::default()
+    }
+
+    fn random(&self) -> u64 {
+        0
+    }
+
+    fn view(&self) -> Arc<View> {
+        View::new(NodeId(1), &LiveLayouts::single(layout(3).into()).into()).into()
+    }
+
+    async fn submit(&self, request: ClientRequest) -> Outcome {
         let mut in_transit = self.in_transit.lock().unwrap();
-        let WatchRequest::Changes(command) = request else {
+        let ClientRequest::Changes(command) = request else {
             in_transit.push(key("stored"));
             return Outcome::Strong(StrongOutcome::Keys(vec![key("pending")]));
         };

@@ -1,6 +1,6 @@
 //! A server with a fake core, and a client for it.
 
-use crate::support::fake_core::{FakeCore, http_state};
+use crate::support::fake_core::{FakeCore, fake_view, http_state};
 use crate::support::process::runtime;
 use dunlin_api::{
     BootstrapStatus, ClusterStatus, HintStatus, MemberAddresses, MemberState, MemberStatus, NodeStatus, PartitionRow,
@@ -162,7 +162,7 @@ pub(crate) async fn start(
         running.await;
     });
     let open = Authenticator::new(&Policies::default(), AnonymousAccess::Allowed, None);
-    let mut state = http_state(CoreHandle::new(commands, watched), open.into(), limits, system_wall_clock);
+    let mut state = http_state(CoreHandle::new(commands, watched, fake_view()), open.into(), limits, system_wall_clock);
     state.bodies = BodyBudget::new(bodies);
     let state = Arc::new(state);
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -1,7 +1,7 @@
 //! One client that holds connections, listings or memory must not lock out others.
 
 use super::fixture::*;
-use crate::support::fake_core::http_state;
+use crate::support::fake_core::{fake_view, http_state};
 use crate::support::single_connection::SingleConnection;
 use dunlin_client::{Method, Request};
 use dunlin_host::process::wall_clock::system_wall_clock;
@@ -184,7 +184,7 @@ fn aborted_stream_resets_an_http_1_0_connection() {
 #[tokio::test]
 async fn concurrent_batches_leave_room_in_the_queue_for_single_requests() {
     let (commands, queue) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
-    let core = CoreHandle::new(commands, watch::channel(status().into()).1);
+    let core = CoreHandle::new(commands, watch::channel(status().into()).1, fake_view());
     let open = Authenticator::new(&Policies::default(), AnonymousAccess::Allowed, None);
     let service = http_state(core, open.into(), HttpLimits::default(), system_wall_clock).service;
     let get = |number: usize| GetRequest {

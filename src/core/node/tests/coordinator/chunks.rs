@@ -1,11 +1,11 @@
 //! The replica's part in large values.
 
-use crate::large::{
-    CollectionDuty, Collector, Entry, ObjectStore, Pass, PassScope, Upload, UploadError, UploadSettings,
-};
+use crate::client::NodeClient;
+use crate::control::View;
+use crate::large::{Collector, Entry, Pass, PassScope, Reclaim, Upload, UploadError, UploadSettings};
 use crate::node::NodeEvent;
 use crate::node::tests::scene::{CommandExt, Packet, Scene, delete, failure, get, put, written};
-use crate::replication::{Command, Condition, ListCommand, Message, Operation, Options, Outcome, Quorum, Sloppiness};
+use crate::replication::{ClientRequest, Command, Condition, Message, Operation, Options, Outcome, Quorum, Sloppiness};
 use dunlin_model::base::{Key, NodeId, Now, Time, WallTime};
 use dunlin_model::causal::{ChunkList, DotSet, UploadId};
 use futures_util::FutureExt;
@@ -114,30 +114,34 @@ impl SceneStore {
 
     /// Runs a pass with a new collector, as after a restart or a layout change.
     async fn pass(&self) -> Pass {
-        let pass = Collector::new(self.clone(), Duration::from_millis(GRACE_MS)).pass(&PassScope::Cluster).await;
+        let pass = Collector::new(self.clone(), Duration::from_millis(GRACE_MS), Reclaim::default())
+            .pass(&PassScope::Cluster)
+            .await;
         assert_eq!(pass.failed, 0);
         pass
     }
 }
 
-impl ObjectStore for SceneStore {
-    async fn execute(&self, mut command: Command) -> Outcome {
-        if self.has_stale_majority && command.key.as_bytes() == b"k" && command.options.r == Quorum::Majority {
-            command.key = Key::new("absent").unwrap();
-        }
-        let mut scene = self.scene.lock().unwrap();
-        let [node, ..] = scene.primaries();
-        scene.run(node, command)
-    }
-
-    async fn list(&self, command: ListCommand) -> Outcome {
+impl NodeClient for SceneStore {
+    async fn submit(&self, request: ClientRequest) -> Outcome {
         let mut scene = self.scene.lock().unwrap();
         let nodes = scene.primaries();
-        let request = scene.list_command(nodes[0], command);
-        scene.settle();
-        nodes.into_iter().for_each(|node| scene.list(node));
-        scene.settle();
-        scene.outcome(request).unwrap()
+        match request {
+            ClientRequest::Command(mut command) => {
+                if self.has_stale_majority && command.key.as_bytes() == b"k" && command.options.r == Quorum::Majority {
+                    command.key = Key::new("absent").unwrap();
+                }
+                scene.run(nodes[0], *command)
+            }
+            ClientRequest::List(command) => {
+                let request = scene.list_command(nodes[0], *command);
+                scene.settle();
+                nodes.into_iter().for_each(|node| scene.list(node));
+                scene.settle();
+                scene.outcome(request).unwrap()
+            }
+            other => panic!("{other:?}"),
+        }
     }
 
     async fn sleep(&self, _: Duration) {}
@@ -151,20 +155,10 @@ impl ObjectStore for SceneStore {
         1 << 32
     }
 
-    fn replicas(&self) -> usize {
-        3
-    }
-
-    fn is_misplaced(&self, _: &Key) -> bool {
-        false
-    }
-
-    fn is_strong(&self, _: &Key) -> bool {
-        false
-    }
-
-    fn collection_duty(&self, _: &Key) -> Option<CollectionDuty> {
-        Some(CollectionDuty { stable_layout: Some(1), needs_space: false })
+    fn view(&self) -> Arc<View> {
+        let scene = self.scene.lock().unwrap();
+        let [node, ..] = scene.primaries();
+        scene.view(node, &[])
     }
 }
 
@@ -230,7 +224,7 @@ fn value_that_is_written_and_deleted_between_two_passes_has_a_grace_period() {
         let upload = Upload::begin(store.clone(), settings()).await.unwrap();
         // The upload then appears closed, as it does while a majority lacks its open record.
         store.advance_wall_clock(2 * settings().idle_ms);
-        let mut collector = Collector::new(store.clone(), Duration::from_millis(GRACE_MS));
+        let mut collector = Collector::new(store.clone(), Duration::from_millis(GRACE_MS), Reclaim::default());
         assert_eq!(collector.pass(&PassScope::Cluster).await.waiting, 1);
 
         complete_with_two_chunks(upload).await;

@@ -12,7 +12,7 @@ use dunlin_model::policy::Policies;
 use dunlin_runtime::handle::CoreHandle;
 use dunlin_service::auth::{AnonymousAccess, Authenticator};
 use dunlin_store::KeyQuery;
-use fake_core::{FakeCore, http_state};
+use fake_core::{FakeCore, fake_view, http_state};
 use std::mem::take;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -80,7 +80,12 @@ impl Node {
         let core = Arc::default();
         runtime.spawn(FakeCore::run(Arc::clone(&core), requests, FIXED_CLOCK));
         let open = Authenticator::new(&Policies::default(), AnonymousAccess::Allowed, None);
-        let state = http_state(CoreHandle::new(commands, watched), open.into(), HttpLimits::default(), FIXED_CLOCK);
+        let state = http_state(
+            CoreHandle::new(commands, watched, fake_view()),
+            open.into(),
+            HttpLimits::default(),
+            FIXED_CLOCK,
+        );
         Node { runtime, state: state.into(), core, idle, _status: status }
     }
 

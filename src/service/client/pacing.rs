@@ -1,13 +1,17 @@
 //! Adapts the number of chunks in flight, and their timeout, to the speed of the links and to other requests.
 
+use dunlin_core::large::Entry;
+use dunlin_core::replication::{Command, Operation};
 use dunlin_model::base::limits::MAX_TIMEOUT_MS;
+use dunlin_runtime::fairness::lock;
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 /// A chunk takes one permit for each multiple of this latency, so that a slow link has a short queue.
 const LATENCY_PER_PERMIT: Duration = Duration::from_millis(300);
 
 /// The most permits that a chunk takes. Two chunks are then in flight, so one is synced while the other is sent.
-pub(super) const MAX_PERMITS: usize = 8;
+const MAX_PERMITS: usize = 8;
 
 /// The timeout of a chunk is this multiple of the recent latency.
 const TIMEOUT_FACTOR: u32 = 4;
@@ -22,23 +26,68 @@ const MEASUREMENT_LIFETIME: Duration = Duration::from_secs(2);
 const MIN_TRAFFIC_REQUESTS: u64 = 10;
 const TRAFFIC_PERIOD: Duration = Duration::from_millis(500);
 
+/// The measurements of a node's chunks.
+#[derive(Debug, Default)]
+pub(super) struct ChunkPacing {
+    reads: Mutex<ChunkLatency>,
+    writes: Mutex<ChunkLatency>,
+    traffic: Mutex<OtherTraffic>,
+}
+
+/// A read or write of a chunk in progress.
+pub(super) struct Transfer<'a> {
+    latency: &'a Mutex<ChunkLatency>,
+    started: Instant,
+}
+
+impl ChunkPacing {
+    pub(super) fn read_permits(&self) -> usize {
+        lock(&self.reads).permits(Instant::now())
+    }
+
+    /// Small writes share the log with chunks, and would wait for the whole backlog of a saturated disk.
+    pub(super) fn write_permits(&self, key_requests: u64) -> usize {
+        let now = Instant::now();
+        let is_shared = lock(&self.traffic).is_present(key_requests, now);
+        if is_shared { MAX_PERMITS } else { lock(&self.writes).permits(now) }
+    }
+
+    /// Adapts the timeout of `command` if it transfers a chunk.
+    pub(super) fn begin_transfer(&self, command: &mut Command) -> Option<Transfer<'_>> {
+        let latency = match (Entry::is_chunk(&command.key), &command.operation) {
+            (true, Operation::Get) => &self.reads,
+            (true, Operation::Write { content: Some(_), .. }) => &self.writes,
+            _ => return None,
+        };
+        let started = Instant::now();
+        command.options.timeout_ms = command.options.timeout_ms.max(lock(latency).timeout_ms(started));
+        Some(Transfer { latency, started })
+    }
+}
+
+impl Transfer<'_> {
+    pub(super) fn end(self) {
+        lock(self.latency).record(self.started.elapsed(), Instant::now());
+    }
+}
+
 /// The highest recent latency of a chunk, and the time of its measurement.
 #[derive(Debug, Default)]
-pub(super) struct ChunkLatency(Option<(Duration, Instant)>);
+struct ChunkLatency(Option<(Duration, Instant)>);
 
 impl ChunkLatency {
     /// Records a chunk. A peak is kept for as long as it took, so that fast replicas do not hide a slow one.
-    pub(super) fn record(&mut self, latency: Duration, now: Instant) {
+    fn record(&mut self, latency: Duration, now: Instant) {
         if self.0.is_none_or(|(peak, at)| latency >= peak || now - at > peak) {
             self.0 = Some((latency, now));
         }
     }
 
-    pub(super) fn permits(&self, now: Instant) -> usize {
+    fn permits(&self, now: Instant) -> usize {
         (self.get(now).div_duration_f32(LATENCY_PER_PERMIT) as usize).clamp(1, MAX_PERMITS)
     }
 
-    pub(super) fn timeout_ms(&self, now: Instant) -> u64 {
+    fn timeout_ms(&self, now: Instant) -> u64 {
         ((self.get(now) * TIMEOUT_FACTOR).as_millis() as u64).min(MAX_TIMEOUT_MS)
     }
 
@@ -50,7 +99,7 @@ impl ChunkLatency {
 
 /// Tells whether the node serves requests for small values.
 #[derive(Debug, Default)]
-pub(super) struct OtherTraffic {
+struct OtherTraffic {
     period_started: Option<Instant>,
     /// The count of requests when the period started.
     requests: u64,
@@ -59,7 +108,7 @@ pub(super) struct OtherTraffic {
 
 impl OtherTraffic {
     /// Returns whether the count `requests` has grown enough in this period or in the previous one.
-    pub(super) fn is_present(&mut self, requests: u64, now: Instant) -> bool {
+    fn is_present(&mut self, requests: u64, now: Instant) -> bool {
         let is_present = requests >= self.requests + MIN_TRAFFIC_REQUESTS;
         if self.period_started.is_none_or(|started| now - started >= TRAFFIC_PERIOD) {
             *self = Self { period_started: Some(now), requests, was_present: is_present };

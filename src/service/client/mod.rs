@@ -1,0 +1,7 @@
+//! Connects the protocols of the core that are clients of a node to the shards of this process.
+
+mod local;
+mod pacing;
+mod shared_reads;
+
+pub use local::LocalClient;
