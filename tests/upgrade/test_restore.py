@@ -37,7 +37,7 @@ def source(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Source]:
         with cluster.client() as db:
             source = Source(cluster, backups, Keys(db, "saved"), Policies(cluster, db, "saved"))
             cluster.run(OLD, "backup --to", backups / "cluster")
-            (backups / "export").write_text(cluster.run(OLD, "export") + "\n")
+            (backups / "export").write_text(cluster.run(OLD, "export --unencrypted") + "\n")
             wait_until(lambda: cluster.hints() == 0)
             for node in cluster.nodes:
                 cluster.run(OLD, "backup", cluster.directory(node) / "data", "--to", backups / str(node))
