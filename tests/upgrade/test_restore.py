@@ -35,9 +35,11 @@ def source(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Source]:
         secure(cluster)
         create_namespaces(cluster, OLD)
         with cluster.client() as db:
-            source = Source(cluster, backups, Keys(db, "saved"), Policies(cluster, db, "saved"))
-            cluster.run(OLD, "backup --to", backups / "cluster")
+            keys = Keys(db, "saved")
+            # An export has the quotas too, so an import would stop at the one that `Policies` exceeds.
             (backups / "export").write_text(cluster.run(OLD, "export --unencrypted") + "\n")
+            source = Source(cluster, backups, keys, Policies(cluster, db, "saved"))
+            cluster.run(OLD, "backup --to", backups / "cluster")
             wait_until(lambda: cluster.hints() == 0)
             for node in cluster.nodes:
                 cluster.run(OLD, "backup", cluster.directory(node) / "data", "--to", backups / str(node))
