@@ -1,6 +1,7 @@
 //! Tracks how quickly peers respond, to choose replicas and to time hedged requests.
 
 use super::hedge_delay::HedgeDelay;
+use crate::control::View;
 use crate::replication::Want;
 use dunlin_model::base::{NodeId, Time};
 use std::collections::{BTreeMap, VecDeque};
@@ -67,6 +68,8 @@ pub(crate) enum Awaited {
 }
 
 impl Awaited {
+    const KINDS: usize = Awaited::Page as usize + 1;
+
     /// Returns the time after which a wait is forgotten. A peer that is avoided gets no requests, and may never end it.
     fn expiry(self) -> Duration {
         match self {
@@ -95,7 +98,8 @@ pub(crate) struct Peers {
 
 #[derive(Debug, Default)]
 struct Peer {
-    waits: Waits,
+    /// The start of the current wait for each kind of [`Awaited`].
+    waits: [Option<Time>; Awaited::KINDS],
     longest_wait: LongestWait,
     last_response_at: Time,
     bulk_progress_at: Time,
@@ -104,15 +108,6 @@ struct Peer {
     values: HedgeDelay,
     /// Tracked separately, because outlines usually come from memory while values may come from disk.
     outlines: HedgeDelay,
-}
-
-/// The start of the current wait for each kind of [`Awaited`].
-#[derive(Debug, Default)]
-struct Waits {
-    message: Option<Time>,
-    strong_response: Option<Time>,
-    probe: Option<Time>,
-    page: Option<Time>,
 }
 
 /// The longest recent wait for a response, in nanoseconds. An average would hide the pauses of a busy peer among its
@@ -156,7 +151,7 @@ impl Peers {
     /// Records that a peer has sent what was awaited.
     pub(crate) fn end_wait(&mut self, node: NodeId, awaited: Awaited) {
         if let Some(peer) = self.peers.get_mut(&node) {
-            peer.waits.set(awaited, None);
+            peer.end_wait(awaited);
         }
     }
 
@@ -165,9 +160,14 @@ impl Peers {
         self.peers.get(&node)?.waited_ns(awaited, now).map(Duration::from_nanos)
     }
 
+    /// Returns whether a wait has lasted for the peer's [`Self::timeout`].
+    pub(crate) fn is_overdue(&self, node: NodeId, awaited: Awaited, now: Time, view: &View) -> bool {
+        self.waited(node, awaited, now).is_some_and(|waited| waited >= self.timeout(node, now, view.round_trip(node)))
+    }
+
     /// Ends all waits for a peer that has restarted or reconnected, because the requests are lost.
     pub(crate) fn on_peer_up(&mut self, node: NodeId) {
-        self.peers.entry(node).or_default().waits = Waits::default();
+        self.peers.entry(node).or_default().waits.fill(None);
     }
 
     /// Records a request that expects a response.
@@ -192,17 +192,12 @@ impl Peers {
         self.peers.get(&node).map_or(sent_at, |peer| peer.bulk_progress_at.clamp(sent_at, sent_at + MAX_BULK_WAIT))
     }
 
-    /// Returns whether a peer has sent nothing for longer than `timeout` after a request.
-    pub(crate) fn is_silent(&self, node: NodeId, now: Time, timeout: Duration) -> bool {
-        self.peers.get(&node).is_some_and(|peer| peer.is_silent(now, nanos(timeout)))
-    }
-
     /// Records any response from a peer. Its own requests would not prove that it receives messages.
     pub(crate) fn on_any_response(&mut self, node: NodeId, now: Time) {
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.last_response_at = now;
-            peer.waits.probe = None;
-            if let Some(since) = peer.waits.message.take() {
+            peer.end_wait(Awaited::Probe);
+            if let Some(since) = peer.end_wait(Awaited::Message) {
                 peer.longest_wait.record(since, now);
             }
         }
@@ -227,7 +222,7 @@ impl Peers {
     /// Records any response about strong keys.
     pub(crate) fn on_strong_response(&mut self, node: NodeId, now: Time) {
         if let Some(peer) = self.peers.get_mut(&node)
-            && let Some(since) = peer.waits.strong_response.take()
+            && let Some(since) = peer.end_wait(Awaited::StrongResponse)
         {
             peer.longest_wait.record(since, now);
         }
@@ -304,13 +299,20 @@ impl Peers {
 
 impl Peer {
     fn start_wait(&mut self, awaited: Awaited, now: Time) {
-        if self.waited_ns(awaited, now).is_none() {
-            self.waits.set(awaited, Some(now));
+        if self.waited_ns(awaited, now).is_none()
+            && let Some(since) = self.waits.get_mut(awaited as usize)
+        {
+            *since = Some(now);
         }
     }
 
+    /// Returns the start of the wait, if there was one.
+    fn end_wait(&mut self, awaited: Awaited) -> Option<Time> {
+        self.waits.get_mut(awaited as usize)?.take()
+    }
+
     fn waited_ns(&self, awaited: Awaited, now: Time) -> Option<u64> {
-        let waited = now.nanos_since(self.waits.get(awaited)?);
+        let waited = now.nanos_since((*self.waits.get(awaited as usize)?)?);
         if waited < nanos(awaited.expiry()) { Some(waited) } else { None }
     }
 
@@ -359,26 +361,6 @@ impl LongestWait {
 
     fn periods_until(&self, now: Time) -> u64 {
         now.nanos_since(self.period_start) / nanos(ESTIMATE_PERIOD)
-    }
-}
-
-impl Waits {
-    fn get(&self, awaited: Awaited) -> Option<Time> {
-        match awaited {
-            Awaited::Message => self.message,
-            Awaited::StrongResponse => self.strong_response,
-            Awaited::Probe => self.probe,
-            Awaited::Page => self.page,
-        }
-    }
-
-    fn set(&mut self, awaited: Awaited, since: Option<Time>) {
-        match awaited {
-            Awaited::Message => self.message = since,
-            Awaited::StrongResponse => self.strong_response = since,
-            Awaited::Probe => self.probe = since,
-            Awaited::Page => self.page = since,
-        }
     }
 }
 

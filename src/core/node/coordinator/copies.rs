@@ -1,7 +1,7 @@
 //! The replication phase of a write: copies on the primaries, and hints on fallbacks for primaries that are unavailable.
 //! Hints count only toward a sloppy quorum.
 
-use crate::node::context::{Context, CoordinatorTimer, NodeEvent, Work, transfer_time};
+use crate::node::context::{Awaited, Context, CoordinatorTimer, NodeEvent, Work, transfer_time};
 use crate::node::local::{Completion, LocalStore};
 use crate::replication::{
     CopyKind, Message, Options, Refusal, ReplicateRequest, RequestId, Sloppiness, StoreReply, UnconfirmedCopy, WriteId,
@@ -293,7 +293,7 @@ impl Copies {
                 let silence = cx.config.hint_delay + cx.view.round_trip(primary);
                 let is_in_transit = cx.view.is_remote(primary)
                     && self.missing.get(&primary) == Some(&HintState::None)
-                    && !cx.peers.is_silent(primary, cx.now.time, silence);
+                    && cx.peers.waited(primary, Awaited::Message, cx.now.time).is_none_or(|waited| waited <= silence);
                 if is_in_transit && self.tally.is_enough() {
                     // If the copy is lost after all, anti-entropy repairs it.
                     self.missing.remove(&primary);

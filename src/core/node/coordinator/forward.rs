@@ -322,7 +322,7 @@ fn probe_timeout(cx: &Context, command: &Command, primary: NodeId) -> Duration {
 }
 
 fn is_silent(cx: &Context, node: NodeId) -> bool {
-    cx.peers.waited(node, Awaited::Message, cx.now.time).is_some_and(|waited| waited >= cx.peer_timeout(node))
+    cx.peers.is_overdue(node, Awaited::Message, cx.now.time, &cx.view)
 }
 
 fn is_responsive(cx: &Context, node: NodeId) -> bool {

@@ -432,18 +432,20 @@ impl Io {
 
     /// See [`Peers::timeout`].
     fn peer_timeout(&self, node: NodeId) -> Duration {
-        self.lock().peer_timeout(node)
+        let Environment { peers, now, view, .. } = &*self.lock();
+        peers.timeout(node, now.time, view.round_trip(node))
     }
 
     fn is_unresponsive(&self, node: NodeId) -> bool {
-        self.lock().is_unresponsive(node)
+        let Environment { peers, now, view, .. } = &*self.lock();
+        peers.is_overdue(node, Awaited::Probe, now.time, view)
     }
 
     /// Returns the owners of a partition that are up, in the order in which they should propose its steps.
     pub(crate) fn proposers(&self, partition: PartitionId) -> Nodes {
         let mut owners = self.preferred_proposers(partition);
-        let environment = self.lock();
-        owners.sort_by_key(|owner| environment.is_unresponsive(*owner));
+        let Environment { peers, now, view, .. } = &*self.lock();
+        owners.sort_by_key(|owner| peers.is_overdue(*owner, Awaited::Probe, now.time, view));
         owners
     }
 
@@ -498,15 +500,6 @@ impl Io {
 }
 
 impl Environment {
-    fn peer_timeout(&self, node: NodeId) -> Duration {
-        self.peers.timeout(node, self.now.time, self.view.round_trip(node))
-    }
-
-    /// Returns whether a peer has been silent for its timeout after a probe.
-    fn is_unresponsive(&self, node: NodeId) -> bool {
-        self.peers.waited(node, Awaited::Probe, self.now.time).is_some_and(|waited| waited >= self.peer_timeout(node))
-    }
-
     /// Ends a call. Dropping its sender wakes the task that waits for it.
     fn close(&mut self, id: u64) {
         if let Some(call) = self.calls.remove(&id) {
