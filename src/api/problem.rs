@@ -111,6 +111,8 @@ pub enum Code {
     ValueIncomplete,
     /// Query cannot examine some values.
     ValuesSkipped,
+    /// Internal error.
+    InternalError,
 }
 
 /// An error (RFC 9457). The optional fields depend on `code`.
@@ -244,6 +246,7 @@ impl Code {
                 ("range_not_satisfiable", Status::RANGE_NOT_SATISFIABLE, "Range is outside the value")
             }
             Code::ValueIncomplete => ("value_incomplete", Status::INTERNAL_SERVER_ERROR, "Value lacks a chunk"),
+            Code::InternalError => ("internal_error", Status::INTERNAL_SERVER_ERROR, "Internal error"),
             Code::ValuesSkipped => ("values_skipped", Status::UNPROCESSABLE_ENTITY, "Query cannot examine some values"),
             Code::NotStrong => ("not_strong", Status::BAD_REQUEST, "Key is not in a strong namespace"),
             Code::NoHistory => ("no_history", Status::BAD_REQUEST, "Key is not in a namespace with a history"),

@@ -131,6 +131,10 @@ fn check_alarms(world: &mut World) {
     let mut count = |event: NodeEvent| world.cx.counters().get(&format!("{event:?}"));
     let mismatches = count(NodeEvent::DataHashesDiffer);
     let stale_counters = count(NodeEvent::CounterBehind);
+    let internal_errors = count(NodeEvent::InternalError);
+    if internal_errors > 0 {
+        world.cx.fail(Property::AccurateErrors, format!("requests have met {internal_errors} internal errors"));
+    }
     if mismatches > 0 && world.nodes.disk_losses() == 0 {
         let detail = format!("replicas had equal clocks but different data {mismatches} times, and no disk was lost");
         world.cx.fail(Property::DataHash, detail);

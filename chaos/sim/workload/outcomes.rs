@@ -35,6 +35,7 @@ fn failure_name(failure: &Failure) -> &'static str {
         Failure::Transaction(TransactionError::Locked(_)) => "prefix locked",
         Failure::Transaction(TransactionError::Contended) => "key locked",
         Failure::Transaction(_) => "transaction refused",
+        Failure::Internal { .. } => "internal error",
         Failure::DiskFull => "disk full",
         Failure::TooManySiblings { .. } => "too many siblings",
         Failure::SiblingsTooLarge { .. } => "siblings too large",

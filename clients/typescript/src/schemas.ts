@@ -190,7 +190,8 @@ export interface components {
       | "part_missing"
       | "range_not_satisfiable"
       | "value_incomplete"
-      | "values_skipped";
+      | "values_skipped"
+      | "internal_error";
     Limit: number | string;
   };
   responses: never;

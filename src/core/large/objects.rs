@@ -146,7 +146,7 @@ pub(super) async fn read(
     let command = Command { key, operation: Operation::Get, options: options(quorum) };
     match retry(store, attempts, move |_| command.clone()).await? {
         Outcome::Read(result) => Ok(result.state),
-        _ => Err(Failure::NotReady.into()),
+        other => Err(other.into_failure().into()),
     }
 }
 
@@ -164,7 +164,6 @@ pub(super) async fn list(
 pub(super) async fn list_page(store: &impl NodeClient, query: KeyQuery) -> Result<KeyPage, UploadError> {
     match store.list(ListCommand { query, options: options(Quorum::Majority) }).await {
         Outcome::Listed(page) => Ok(*page),
-        Outcome::Failed(failure) => Err(failure.into()),
-        _ => Err(Failure::NotReady.into()),
+        other => Err(other.into_failure().into()),
     }
 }

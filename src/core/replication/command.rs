@@ -355,6 +355,11 @@ impl Outcome {
         }
     }
 
+    /// Returns the failure of a read whose outcome is not the expected success. Any other success is a bug.
+    pub fn into_failure(self) -> Failure {
+        if let Outcome::Failed(failure) = self { failure } else { Failure::Internal { in_doubt: false } }
+    }
+
     /// Separates the outcome from its explanation, if it has one.
     pub fn split_explanation(self) -> (Outcome, Option<Explanation>) {
         match self {
@@ -447,6 +452,11 @@ pub enum Failure {
     },
     /// A transaction, or a write that conflicts with one, was refused. Nothing was written.
     Transaction(TransactionError),
+    /// The command has met a state that only a bug can cause. Nodes exchange it from cluster version 6 on.
+    Internal {
+        /// Whether a write may have been applied.
+        in_doubt: bool,
+    },
 }
 
 impl From<TransactionError> for Failure {
@@ -464,7 +474,7 @@ impl Failure {
     /// Returns whether it is certain that nothing was written, so that another coordinator may be tried (forward-once
     /// rule).
     pub fn nothing_written(&self) -> bool {
-        !matches!(self, Failure::OutcomeUnknown { .. })
+        !matches!(self, Failure::OutcomeUnknown { .. } | Failure::Internal { in_doubt: true })
     }
 }
 

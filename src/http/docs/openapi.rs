@@ -22,6 +22,7 @@ const COMMON_ERRORS: &[Code] = &[
     Code::Forbidden,
     Code::TooManyRequests,
     Code::WrongCluster,
+    Code::InternalError,
 ];
 
 /// The errors for the content of a request, which every method except GET and HEAD can return.

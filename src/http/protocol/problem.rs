@@ -27,6 +27,8 @@ const CHALLENGE: &str = "Bearer realm=\"dunlin\", Basic realm=\"dunlin\", charse
 /// Ends the detail of a 503. Reads and writes share these failures, so it must suit both.
 const SAFE_TO_RETRY: &str = "it is safe to retry the request";
 
+const INTERNAL_ERROR: &str = "the request has met an internal error, which is a bug in Dunlin";
+
 /// Maximum size of a detail, which can quote any part of the request.
 const MAX_DETAIL_BYTES: usize = 4096;
 
@@ -246,9 +248,7 @@ impl From<ServiceError> for Problem {
             ServiceError::TooManyListings | ServiceError::FilterTimeout => Problem::new(Code::Overloaded, detail).retryable(),
             ServiceError::ChangeBlocked(_) => Problem::transient(Code::NotReady, format!("{detail}; {SAFE_TO_RETRY}")),
             ServiceError::ShuttingDown => Problem::new(Code::NotReady, detail),
-            ServiceError::UnexpectedOutcome { in_doubt } => {
-                Problem::new(Code::OutcomeUnknown, detail).with(|details| details.in_doubt = Some(in_doubt))
-            }
+            ServiceError::UnexpectedOutcome { in_doubt } => Failure::Internal { in_doubt }.into(),
         }
     }
 }
@@ -322,6 +322,14 @@ impl From<Failure> for Problem {
             Failure::TooManySiblings { limit } => sibling_limit(limit, "siblings"),
             Failure::SiblingsTooLarge { limit } => sibling_limit(limit, "bytes of siblings"),
             Failure::Transaction(error) => error.into(),
+            // Clients take only a 504 to mean that a write may have been applied.
+            Failure::Internal { in_doubt: true } => {
+                let detail = format!("{INTERNAL_ERROR}; the write may or may not have been applied");
+                Problem::new(Code::OutcomeUnknown, detail).in_doubt().not_retryable()
+            }
+            Failure::Internal { in_doubt: false } => {
+                Problem::new(Code::InternalError, INTERNAL_ERROR).not_applied().not_retryable()
+            }
         }
     }
 }

@@ -229,7 +229,9 @@ impl CoreHandle {
         }
         let deadline = Instant::now() + (Duration::from_millis(options.timeout_ms) + RESPONSE_GRACE);
         let (sender, mut receiver) = oneshot::channel();
-        let Some(commands) = self.commands.get(shard) else { return Outcome::Failed(Failure::NotReady) };
+        let Some(commands) = self.commands.get(shard) else {
+            return Outcome::Failed(Failure::Internal { in_doubt: false });
+        };
         let mut charges = SharedCharges::current();
         if request.may_write() {
             charges = charges.with_admission(self.admit());

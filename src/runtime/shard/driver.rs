@@ -29,7 +29,7 @@ use dunlin_model::ring::PartitionId;
 use dunlin_store::Sequence;
 use futures_util::future::LocalBoxFuture;
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -346,6 +346,10 @@ impl ShardDriver {
                 self.context.metrics.count_event(event);
                 if matches!(event, NodeEvent::DiskStalled | NodeEvent::DiskRecovered) {
                     self.publish_status();
+                } else if event == NodeEvent::InternalError {
+                    // Each request could repeat the error, so only the metric counts the later ones.
+                    static LOG: Once = Once::new();
+                    LOG.call_once(|| tracing::error!("a request has met an internal error; please report this bug"));
                 }
             }
         }

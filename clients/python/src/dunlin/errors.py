@@ -125,6 +125,10 @@ class ValueIncomplete(DunlinError, code="value_incomplete"):
     """The cluster has lost a part of a large value, for example after a restore from node backups."""
 
 
+class InternalError(DunlinError, code="internal_error"):
+    """The request has met a bug in the server. Nothing was written."""
+
+
 class ValueOmitted(DunlinError):
     """A value was too large for the response that lists it. Read it with `stream` or `get_file`."""
 

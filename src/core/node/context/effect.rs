@@ -197,4 +197,6 @@ pub enum NodeEvent {
     TransactionAborted,
     /// A contended transaction entered a queue of this node.
     TransactionQueued,
+    /// A task has met a state that only a bug can cause.
+    InternalError,
 }

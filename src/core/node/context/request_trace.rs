@@ -128,7 +128,7 @@ impl RequestTraces {
             return;
         }
         trace.explanation.took_us = trace.elapsed_us(now);
-        let plain = std::mem::replace(outcome, Outcome::Failed(Failure::NotReady));
+        let plain = std::mem::replace(outcome, Outcome::Failed(Failure::Internal { in_doubt: true }));
         *outcome = Outcome::Explained(Box::new(plain), trace.explanation);
     }
 }

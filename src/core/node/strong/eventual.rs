@@ -63,7 +63,9 @@ async fn attempt(request: &Request, update: &KeyUpdate) -> Result<Outcome, Failu
             Err(Failure::OutcomeUnknown { required, acks: written.acks, coordinator: None })
         }
         StepResult::Written(outcome) => Ok(outcome),
-        _ => Err(Failure::NotReady),
+        // The step had no effect, and must be sent again.
+        StepResult::Done => Err(Failure::NotReady),
+        _ => Err(request.io().internal_error_in_doubt()),
     }
 }
 

@@ -41,7 +41,7 @@ pub(super) async fn execute(
             let step = Step::Hold { prefix, lease_ms: lease.as_millis().try_into().unwrap_or(u16::MAX) };
             match request.step(partition, step).await? {
                 StepResult::Held(hold, locked) => Ok(StrongOutcome::Held(hold, locked)),
-                _ => Err(Failure::NotReady),
+                _ => Err(io.internal_error()),
             }
         }
         SnapshotOperation::EndHold(id) => {
@@ -53,7 +53,7 @@ pub(super) async fn execute(
         }
         SnapshotOperation::Expire(key, _) => match request.step(partition, Step::Get(key)).await? {
             StepResult::Key { version, lock, .. } => Ok(StrongOutcome::IsSnapshot(version.is_some() || lock.is_some())),
-            _ => Err(Failure::NotReady),
+            _ => Err(io.internal_error()),
         },
     }
 }

@@ -5,13 +5,13 @@ use super::scene::{CommandExt, Packet, Scene, delete, get, put, values};
 use crate::control::LiveLayouts;
 use crate::node::{Input, NodeEvent};
 use crate::replication::{
-    CallKind, CallResult, Command, Condition, Explain, Explanation, Failure, IdempotencyKey, InteractiveOperation,
-    InteractiveRequest, KeyOperation, KeyPattern, LogRequest, LogUpdate, Message, NewContent, Operation, OtherWriters,
-    Outcome, RecordStep, SessionBatch, Step, StrongCommand, StrongOperation, StrongOutcome, Transaction,
-    TransactionError, TransactionId, WatchMessage,
+    CallKind, CallResult, Command, Condition, CounterOperation, Explain, Explanation, Failure, IdempotencyKey,
+    InteractiveOperation, InteractiveRequest, KeyOperation, KeyPattern, LogRequest, LogUpdate, Message, NewContent,
+    Operation, OtherWriters, Outcome, RecordStep, SessionBatch, Step, StrongCommand, StrongOperation, StrongOutcome,
+    Transaction, TransactionError, TransactionId, WatchMessage,
 };
 use dunlin_model::base::limits::{IDEMPOTENCY_RECORD_TTL_MS, MAX_OPEN_TRANSACTIONS};
-use dunlin_model::base::{Key, KeyPrefix, NodeId, WallTime};
+use dunlin_model::base::{ClusterVersion, Key, KeyPrefix, NodeId, WallTime};
 use dunlin_model::register::{Attempt, KeyChange, PrefixLock};
 use dunlin_model::ring::{Layout, PartitionId, PartitionKeys, PartitionRule};
 use std::collections::BTreeSet;
@@ -283,6 +283,19 @@ fn repeated_commit_is_in_doubt_if_its_outcome_is_unavailable() {
         assert!(matches!(outcome, Outcome::Failed(Failure::OutcomeUnknown { .. })), "{outcome:?}");
         let abort = StrongOperation::Continue(InteractiveRequest { operation: InteractiveOperation::Abort, ..request });
         assert_eq!(run(&mut scene, b, abort), Outcome::Failed(TransactionError::NotFound.into()));
+    }
+}
+
+#[test]
+fn impossible_operation_is_an_internal_error_that_peers_can_decode() {
+    let internal = Failure::Internal { in_doubt: false };
+    for (version, expected) in [(ClusterVersion::V6, internal), (ClusterVersion::V5, Failure::NotReady)] {
+        let (mut scene, [a, b, _]) = with_strong_keys(Scene::of(3).at_version(version));
+        let within = begin(&mut scene, a, OtherWriters::Fail);
+        // The service refuses a counter in a transaction.
+        let counter = InteractiveOperation::Key(get("s/key").key, Operation::Counter(CounterOperation::Expire));
+        assert_eq!(run(&mut scene, b, within(counter)), Outcome::Failed(expected));
+        assert_eq!(scene.event_count(a, NodeEvent::InternalError), 1);
     }
 }
 

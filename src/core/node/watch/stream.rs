@@ -94,13 +94,6 @@ fn options(single_replica: Option<NodeId>) -> Options {
     }
 }
 
-fn failure_of(outcome: Outcome) -> Failure {
-    match outcome {
-        Outcome::Failed(failure) => failure,
-        _ => Failure::NotReady,
-    }
-}
-
 impl Batch {
     /// Places the keys, and removes duplicates. Two concurrent reads of one key could complete in the wrong order
     /// (monotonic-read rule).
@@ -189,7 +182,7 @@ impl Watch {
                     self.batch = None;
                     return Err(failure);
                 }
-                other => return Err(failure_of(other)),
+                other => return Err(other.into_failure()),
             }
         }
         Ok(self.on_states(states))
@@ -234,7 +227,7 @@ impl Watch {
         }
         let page = match io.list(batch.listing_of(prefix.clone(), from)).await {
             Outcome::Listed(page) => *page,
-            other => return Err(failure_of(other)),
+            other => return Err(other.into_failure()),
         };
         batch.cursor.listing = match page.reach.through() {
             Some(last) => Some(successor(last)),
@@ -320,7 +313,7 @@ pub async fn changed_keys(
 async fn request_changes(io: &impl NodeClient, command: ChangesCommand) -> Result<Changes, Failure> {
     match io.changes(command).await {
         Outcome::Changes(changes) => Ok(changes),
-        other => Err(failure_of(other)),
+        other => Err(other.into_failure()),
     }
 }
 
@@ -328,6 +321,6 @@ async fn unstored_keys(io: &impl NodeClient, prefix: Bytes) -> Result<Vec<Key>, 
     let command = StrongCommand::new(StrongOperation::ListUnstored { prefix }, Options::default().timeout_ms);
     match io.execute_strong(command).await {
         Outcome::Strong(StrongOutcome::Keys(keys)) => Ok(keys),
-        other => Err(failure_of(other)),
+        other => Err(other.into_failure()),
     }
 }

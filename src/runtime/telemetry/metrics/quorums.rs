@@ -38,6 +38,7 @@ fn name_of(outcome: &Outcome) -> Option<&'static str> {
             Failure::OutcomeUnknown { .. } | Failure::ReadTimeout { .. } => "outcome_unknown",
             Failure::Overloaded => "overloaded",
             Failure::NotReady => "not_ready",
+            Failure::Internal { .. } => "internal_error",
             Failure::DiskFull => "disk_full",
             Failure::Transaction(TransactionError::Contended) => "overloaded",
             Failure::Transaction(_) => return None,

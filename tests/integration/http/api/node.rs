@@ -45,6 +45,8 @@ fn failure_reports_whether_the_write_is_in_doubt() {
             (Failure::Overloaded, 503, "overloaded", json!(false)),
             (Failure::NotReady, 503, "not_ready", json!(false)),
             (Failure::OutcomeUnknown { required: 2, acks: 1, coordinator: None }, 504, "outcome_unknown", json!(true)),
+            (Failure::Internal { in_doubt: false }, 500, "internal_error", json!(false)),
+            (Failure::Internal { in_doubt: true }, 504, "outcome_unknown", json!(true)),
             (Failure::DiskFull, 507, "disk_full", json!(false)),
             (Failure::TooManySiblings { limit: 64 }, 409, "siblings", json!(false)),
         ] {

@@ -8,8 +8,8 @@ use super::recorder::{Recorder, earlier_writer};
 use super::update::Evaluation;
 use crate::control::View;
 use crate::replication::{
-    Comparison, Condition, Failure, Idempotency, KeyOperation, KeyUpdate, NewContent, Options, Outcome, RecordStep,
-    Step, StepResult, Transaction, TransactionError, WriteResult,
+    Comparison, Condition, Idempotency, KeyOperation, KeyUpdate, NewContent, Options, Outcome, RecordStep, Step,
+    StepResult, StrongOutcome, Transaction, TransactionError, WriteResult,
 };
 use dunlin_model::base::{Key, KeyPrefix, Shares, WallTime};
 use dunlin_model::causal::{Actor, DotSet, Filled, Version};
@@ -525,7 +525,9 @@ fn single_write(transaction: &Transaction) -> Option<KeyUpdate> {
 /// Returns the result of the one operation of an update.
 fn only_result(evaluated: Evaluated) -> Outcome {
     match evaluated {
-        Ok(outcome) => outcome.into_results().pop().unwrap_or(Outcome::Failed(Failure::NotReady)),
+        Ok(StrongOutcome::Executed { mut results, .. }) if results.len() == 1 => results.swap_remove(0),
+        // The service reports an outcome of the wrong kind as an internal error.
+        Ok(outcome) => Outcome::Strong(outcome),
         Err(error) => Outcome::Failed(error.into()),
     }
 }

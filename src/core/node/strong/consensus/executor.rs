@@ -9,9 +9,9 @@ use super::trace::{TraceScope, Traces};
 use crate::control::View;
 use crate::node::context::{Awaited, Context, Liveness, NodeEvent, Origin, Peers, Timer};
 use crate::node::local::StrongCaller;
-use crate::replication::{Command, Explain, Message, Outcome, StrongMessage, StrongRequest, StrongResponse};
+use crate::replication::{Command, Explain, Failure, Message, Outcome, StrongMessage, StrongRequest, StrongResponse};
 use bytes::Bytes;
-use dunlin_model::base::{Key, NodeId, NodeMap, Nodes, Now, Random, Time};
+use dunlin_model::base::{ClusterVersion, Key, NodeId, NodeMap, Nodes, Now, Random, Time};
 use dunlin_model::register::{StepId, revision_at};
 use dunlin_model::ring::PartitionId;
 use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
@@ -264,6 +264,24 @@ impl Io {
 
     pub(crate) fn emit(&self, event: NodeEvent) {
         self.lock().outputs.push(Output::Event(event));
+    }
+
+    /// Reports a state that only a bug can cause, and returns the failure for a request that has written nothing.
+    pub(crate) fn internal_error(&self) -> Failure {
+        self.report_bug(Failure::Internal { in_doubt: false }, Failure::NotReady)
+    }
+
+    /// Like [`Self::internal_error`], for a request whose write may have been applied.
+    pub(crate) fn internal_error_in_doubt(&self) -> Failure {
+        let unknown = Failure::OutcomeUnknown { required: 0, acks: 0, coordinator: None };
+        self.report_bug(Failure::Internal { in_doubt: true }, unknown)
+    }
+
+    /// The failure may be sent to a peer, which under cluster version 5 may only be able to decode `substitute`.
+    #[cold]
+    fn report_bug(&self, failure: Failure, substitute: Failure) -> Failure {
+        self.emit(NodeEvent::InternalError);
+        if self.view().layouts.newest().cluster_version >= ClusterVersion::V6 { failure } else { substitute }
     }
 
     /// Records a loss that was found under `view`, unless a recovery was in progress then.

@@ -99,7 +99,8 @@ pub(super) async fn read_eventual(io: Io, key: Key, r: Quorum, deadline: Time) -
                 Err(Failure::TooFewReplicas { required, reachable: responses })
             }
             Some(Outcome::Failed(failure)) => Err(failure),
-            _ => Err(Failure::NotReady),
+            Some(_) => Err(io.internal_error()),
+            None => Err(Failure::NotReady),
         }
     };
     let remaining = || deadline.since(io.now().time);

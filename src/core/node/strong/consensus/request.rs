@@ -254,7 +254,7 @@ impl Request {
     ) -> Result<Option<TransactionRecord>, Failure> {
         match self.step(self.record_partition(attempt), Step::Record(attempt, step)).await? {
             StepResult::Record(record) => Ok(record),
-            _ => Err(Failure::NotReady),
+            _ => Err(self.io.internal_error()),
         }
     }
 
@@ -500,7 +500,7 @@ impl Request {
         match result? {
             StepResult::Key { version, lock, .. } => Ok(KeyState { version, siblings: None, lock, stamp: None }),
             StepResult::Siblings(all) => Ok(KeyState { version: None, siblings: Some(all), lock: None, stamp: None }),
-            _ => Err(Failure::NotReady),
+            _ => Err(self.io.internal_error()),
         }
     }
 }

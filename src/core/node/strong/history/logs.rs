@@ -75,7 +75,7 @@ async fn settle(
     }
     match request.step(partition, Step::ReadLog(history.id)).await? {
         StepResult::Log(log) => Ok((partition, log)),
-        _ => Err(Failure::NotReady),
+        _ => Err(request.io().internal_error()),
     }
 }
 

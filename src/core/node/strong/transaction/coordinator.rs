@@ -139,7 +139,7 @@ impl Coordinator {
                 Ok(Outcome::Written(WriteResult { acks: majority(replicas), replicas, ..written }))
             }
             Some(Outcome::Read(read)) => Ok(Outcome::PreconditionFailed { live_hash: read.state.live_hash() }),
-            _ => Err(Failure::OutcomeUnknown { required: 0, acks: 0, coordinator: None }),
+            _ => Err(request.io().internal_error_in_doubt()),
         }
     }
 
@@ -152,7 +152,7 @@ impl Coordinator {
                 Ok(Outcome::Read(ReadResult { responses: majority(replicas), replicas, ..read }))
             }
             Some(Outcome::Read(read)) => Ok(Outcome::PreconditionFailed { live_hash: read.state.live_hash() }),
-            _ => Err(Failure::OutcomeUnknown { required: 0, acks: 0, coordinator: None }),
+            _ => Err(request.io().internal_error_in_doubt()),
         }
     }
 

@@ -268,7 +268,7 @@ impl Interactive {
                     .await;
             }
             InteractiveOperation::Key(_, Operation::Counter(_) | Operation::Authored(..)) => {
-                return Err(Failure::NotReady);
+                return Err(self.io.internal_error());
             }
             InteractiveOperation::Key(key, Operation::Patch(patch, condition)) => {
                 return self.apply(request, key, KeyOperation::Patch(patch), condition).await;

@@ -11,7 +11,7 @@ use crate::node::{
     WaitTarget,
 };
 use crate::replication::{Command, Condition, ListCommand, Message, Outcome, StrongCommand, StrongOperation};
-use dunlin_model::base::{ClusterId, Key, NodeId, Now, Time, WallTime};
+use dunlin_model::base::{ClusterId, ClusterVersion, Key, NodeId, Now, Time, WallTime};
 use dunlin_model::causal::{Actor, entry_hash};
 use dunlin_model::ring::{Layout, LayoutNode, PartitionId, Partitioning};
 use dunlin_store::{
@@ -141,6 +141,14 @@ impl Scene {
     /// Recreates a new scene without registers, as a migration leaves a cluster that has never had strong keys.
     pub(super) fn migrated(mut self) -> Self {
         self.layout = Arc::new(Layout { version: 2, ..Layout::clone(&self.layout) });
+        self.nodes.clear();
+        self.generation = 0;
+        self.open_all()
+    }
+
+    /// Recreates a new scene under another cluster version.
+    pub(super) fn at_version(mut self, cluster_version: ClusterVersion) -> Self {
+        self.layout = Arc::new(Layout { cluster_version, ..Layout::clone(&self.layout) });
         self.nodes.clear();
         self.generation = 0;
         self.open_all()
