@@ -1,22 +1,29 @@
 //! With the default options, a request sees every acknowledged write, or fails.
 
 use crate::node::tests::scene::{CommandExt, Scene, delete, failure, get, put, values};
-use crate::replication::{Failure, Overlap};
+use crate::replication::{Command, Failure, Overlap};
 use dunlin_model::causal::DotSet;
 
 #[test]
-fn plain_delete_fails_rather_than_miss_an_acknowledged_write() {
+fn plain_write_fails_rather_than_miss_an_acknowledged_write() {
+    assert!(matches!(failure_without_a_majority(put("k", "2"), 11), Failure::TooFewReplicas { .. }));
+    // A silent owner may have received the step of a delete.
+    assert!(matches!(failure_without_a_majority(delete("k"), 21), Failure::OutcomeUnknown { .. }));
+}
+
+/// Starts a write at a replica that lacks the value, and lets it hear from no peer for `waits` times 100 ms.
+fn failure_without_a_majority(command: Command, waits: usize) -> Failure {
     let mut scene = Scene::of(3);
     let [a, b, c] = scene.primaries();
     scene.command(b, put("k", "1"));
     scene.settle_without(&[a]);
-    let request = scene.command(a, delete("k"));
-    for _ in 0..21 {
+    let request = scene.command(a, command);
+    for _ in 0..waits {
         scene.settle_without(&[b, c]);
         scene.wait(100);
     }
-    // A silent owner may have received the step.
-    assert!(matches!(failure(scene.outcome(request)), Failure::OutcomeUnknown { .. }));
+    scene.settle();
+    failure(scene.outcome(request))
 }
 
 #[test]
