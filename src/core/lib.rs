@@ -5,13 +5,14 @@
 //! simulator, `dunlin-sim`.
 //!
 //! The data types are in `dunlin-model`, and the storage engine is `dunlin-store`. Each module here uses only the ones
-//! before it: [`membership`], [`replication`], [`control`], [`client`], [`large`], [`listing`], [`backup`], [`node`].
+//! before it: [`membership`], [`replication`], [`control`], [`client`], [`large`], [`listing`], [`locks`], [`backup`], [`node`].
 
 pub mod backup;
 pub mod client;
 pub mod control;
 pub mod large;
 pub mod listing;
+pub mod locks;
 pub mod membership;
 pub mod node;
 pub mod replication;

@@ -1,10 +1,14 @@
-//! The interface between a node and the protocols that run as its clients, such as listings, watches and large values.
+//! The interface between a node and the protocols that run as its clients, such as listings, watches and locks.
 //!
 //! Those protocols are `async` functions over a [`NodeClient`]. The service and the simulator each implement it once.
 
+mod long_poll;
+
+pub use long_poll::LongPoll;
+
 use crate::control::View;
 use crate::replication::{ChangesCommand, ClientRequest, Command, ListCommand, Outcome, StrongCommand};
-use dunlin_model::base::Now;
+use dunlin_model::base::{Now, Time};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +29,16 @@ pub trait NodeClient: Clone + Send + Sync + 'static {
 
     /// Returns the node's latest view.
     fn view(&self) -> Arc<View>;
+
+    /// Waits until the monotonic `time`.
+    fn sleep_until(&self, time: Time) -> impl Future<Output = ()> + Send {
+        self.sleep(time.since(self.now().time))
+    }
+
+    /// Returns a random duration of at most `max`.
+    fn random_duration(&self, max: Duration) -> Duration {
+        max.mul_f64(self.random() as f64 / u64::MAX as f64)
+    }
 
     /// Submits a read or write of one key.
     fn execute(&self, command: Command) -> impl Future<Output = Outcome> + Send {

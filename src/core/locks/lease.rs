@@ -1,11 +1,10 @@
 //! Creates, renews and deletes the key of a lock. Mutual exclusion depends only on this key.
 
-use super::keys::{State, StrongKey};
-use crate::kv::{Operation, ServiceError, Update};
+use super::keys::{LockKeys, Stored, Write};
+use crate::client::NodeClient;
+use crate::replication::Comparison;
 use bytes::Bytes;
-use dunlin_api::LockLease;
-use dunlin_core::replication::Comparison;
-use tokio::time::Instant;
+use dunlin_model::base::{Key, Time};
 
 /// A lease is renewed this many times per TTL.
 const RENEWALS_PER_TTL: u64 = 5;
@@ -18,36 +17,54 @@ const FAILOVER_MS: u64 = 3_000;
 
 /// The key of a lock, and the value that identifies one holder.
 #[derive(Debug)]
-pub(super) struct Lease<'a> {
-    pub(super) key: StrongKey<'a>,
+pub(super) struct Lease<K> {
+    pub(super) keys: K,
+    pub(super) key: Key,
     pub(super) holder: Bytes,
     /// When the request arrived.
-    pub(super) started: Instant,
+    pub(super) started: Time,
+}
+
+/// A held lock. Durations are in milliseconds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Grant {
+    /// The fencing token. It is higher than that of every earlier holder, and renewals do not change it.
+    pub revision: u64,
+    /// The time between the arrival of the request and the start of the lease.
+    pub waited_ms: u64,
+    /// The length of the lease.
+    pub ttl_ms: u64,
+    /// How long after the start of the lease the holder should renew it.
+    pub renew_after_ms: u64,
 }
 
 /// What the key of a lock contains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Found {
-    Own(LockLease),
+    Own(Grant),
     Nothing,
     OtherHolder,
     /// A value that never expires, which is probably data.
     Permanent,
 }
 
-impl Lease<'_> {
+impl<K: LockKeys> Lease<K> {
     /// Creates the key unless it has a value.
-    pub(super) async fn take(&self, ttl_ms: u64) -> Result<Found, ServiceError> {
+    pub(super) async fn take(&self, ttl_ms: u64) -> Result<Found, K::Error> {
         let terms = self.terms(ttl_ms);
-        match self.key.write_if(Comparison::Revision(0), self.key.put(self.holder.clone(), terms.ttl_ms)).await? {
-            (true, state) => granted(terms, state).map(Found::Own),
-            (false, state) => self.resume(state, ttl_ms).await,
+        match self
+            .keys
+            .write_if(&self.key, Comparison::Revision(0), Write::Put(self.holder.clone(), terms.ttl_ms))
+            .await?
+        {
+            (true, Some(stored)) => Ok(Found::Own(Grant { revision: stored.revision, ..terms })),
+            (_, stored) => self.resume(stored, ttl_ms).await,
         }
     }
 
-    /// Renews the lock if `state` shows that an earlier request of this holder has taken it.
-    pub(super) async fn resume(&self, state: State, ttl_ms: u64) -> Result<Found, ServiceError> {
-        Ok(match state.stored {
+    /// Renews the lock if `stored` shows that an earlier request of this holder has taken it.
+    pub(super) async fn resume(&self, stored: Option<Stored>, ttl_ms: u64) -> Result<Found, K::Error> {
+        Ok(match stored {
             None => Found::Nothing,
             Some(stored) if stored.expires_at.is_none() => Found::Permanent,
             Some(stored) if stored.is_lock && stored.value == self.holder => {
@@ -58,30 +75,25 @@ impl Lease<'_> {
     }
 
     /// Returns `None` if the key does not have this holder.
-    pub(super) async fn renew(&self, ttl_ms: u64) -> Result<Option<LockLease>, ServiceError> {
+    pub(super) async fn renew(&self, ttl_ms: u64) -> Result<Option<Grant>, K::Error> {
         let terms = self.terms(ttl_ms);
-        let touch = Operation::Update(self.key.key.clone(), self.key.options, Update::Touch(Some(terms.ttl_ms)));
-        match self.key.write_if(Comparison::Value(self.holder.clone()), touch).await? {
-            (true, state) => granted(terms, state).map(Some),
-            (false, _) => Ok(None),
+        match self.keys.write_if(&self.key, Comparison::Value(self.holder.clone()), Write::Touch(terms.ttl_ms)).await? {
+            (true, Some(stored)) => Ok(Some(Grant { revision: stored.revision, ..terms })),
+            _ => Ok(None),
         }
     }
 
     /// Deletes the key if it has this holder, and returns whether it had.
-    pub(super) async fn release(&self) -> Result<bool, ServiceError> {
-        Ok(self.key.write_if(Comparison::Value(self.holder.clone()), self.key.delete()).await?.0)
+    pub(super) async fn release(&self) -> Result<bool, K::Error> {
+        Ok(self.keys.write_if(&self.key, Comparison::Value(self.holder.clone()), Write::Delete).await?.0)
     }
 
     /// Returns a lease that starts now, without its revision.
-    fn terms(&self, ttl_ms: u64) -> LockLease {
+    fn terms(&self, ttl_ms: u64) -> Grant {
         let renew_after_ms = (ttl_ms / RENEWALS_PER_TTL).max(MIN_INTERVAL_MS);
         // One interval passes before a renewal starts, and the last one leaves the holder time to stop.
         let ttl_ms = ttl_ms.max(FAILOVER_MS + 2 * renew_after_ms);
-        LockLease { revision: 0, waited_ms: self.started.elapsed().as_millis() as u64, ttl_ms, renew_after_ms }
+        let waited_ms = self.keys.node().now().time.since(self.started).as_millis() as u64;
+        Grant { revision: 0, waited_ms, ttl_ms, renew_after_ms }
     }
-}
-
-fn granted(terms: LockLease, state: State) -> Result<LockLease, ServiceError> {
-    let stored = state.stored.ok_or(ServiceError::UnexpectedOutcome { in_doubt: true })?;
-    Ok(LockLease { revision: stored.revision, ..terms })
 }

@@ -1,6 +1,6 @@
 //! The value of a lock's queue key. Stored queues and the nodes of the previous release have this format.
 
-use super::keys::Stored;
+use super::keys::{Stored, revision_of};
 use std::collections::BTreeMap;
 
 /// The number of waiters at the front of the queue that renew their own entries if the first one stops. It bounds the
@@ -36,7 +36,7 @@ impl Queue {
     /// Replaces the contents with the result of a read, without the expired entries.
     pub(super) fn update(&mut self, stored: Option<&Stored>) {
         let now = stored.and_then(|stored| stored.expires_at).map_or(0, |time| time.0);
-        self.revision = stored.map_or(0, |stored| stored.revision);
+        self.revision = revision_of(stored);
         self.waiters.clear();
         // An invalid value counts as empty, and the waiters enter again.
         let entries: Vec<(u64, u32, u64)> =

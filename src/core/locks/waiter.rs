@@ -1,21 +1,12 @@
 //! Waits for a lock in the order of arrival.
 
-use super::keys::{State, StrongKey};
+use super::keys::{LockKeys, Stored, Write, await_revision};
 use super::queue::{Queue, RENEWING_WAITERS, Ticket};
-use crate::kv::{EntityTags, ServiceError};
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE;
-use dunlin_api::Role;
-use dunlin_core::replication::Comparison;
-use dunlin_model::base::Key;
-use dunlin_model::base::limits::MAX_KEY_BYTES;
-use ring::digest::{SHA256, digest};
+use crate::client::NodeClient;
+use crate::replication::Comparison;
+use dunlin_model::base::{Key, Time};
 use std::time::Duration;
-use tokio::time::{Instant, sleep, sleep_until};
 use xxhash_rust::xxh3::xxh3_64;
-
-/// The queue key is the key of the lock with this suffix.
-const QUEUE_SUFFIX: &[u8] = b"#dunlin-queue";
 
 /// The TTL of the queue key.
 const QUEUE_TTL_MS: u64 = 5_000;
@@ -42,34 +33,32 @@ const MAX_LEAVE_ATTEMPTS: usize = 16;
 
 /// One holder's place in the queue of a lock. Mutual exclusion does not depend on the queue.
 #[derive(Debug)]
-pub(super) struct Waiter<'a> {
-    lock_key: StrongKey<'a>,
-    queue_key: StrongKey<'a>,
+pub(super) struct Waiter<K> {
+    keys: K,
+    lock_key: Key,
+    queue_key: Key,
     /// Derived from the holder, so that its next request finds the entry.
     id: u32,
     queue: Queue,
-    queue_tag: String,
-    lock_tag: Option<String>,
+    /// The revision of the lock at the end of the last long poll.
+    lock_revision: Option<u64>,
     ticket: Option<Ticket>,
     /// The duration of the last read of the queue.
     read_time: Duration,
 }
 
-impl<'a> Waiter<'a> {
-    pub(super) fn new(lock_key: StrongKey<'a>, holder: &[u8]) -> Result<Self, ServiceError> {
-        let key = Key::new(queue_key(lock_key.key.as_bytes()))
-            .map_err(|_| ServiceError::UnexpectedOutcome { in_doubt: false })?;
-        lock_key.caller.authorize_key(Role::Write, &key)?;
-        Ok(Waiter {
-            queue_key: StrongKey { key, ..lock_key.clone() },
+impl<K: LockKeys> Waiter<K> {
+    pub(super) fn new(keys: K, lock_key: Key, queue_key: Key, holder: &[u8]) -> Self {
+        Waiter {
+            keys,
             lock_key,
+            queue_key,
             id: (xxh3_64(holder) as u32).max(1),
             queue: Queue::default(),
-            queue_tag: String::new(),
-            lock_tag: None,
+            lock_revision: None,
             ticket: None,
             read_time: Duration::ZERO,
-        })
+        }
     }
 
     /// Returns whether the queue is known to exist.
@@ -79,20 +68,19 @@ impl<'a> Waiter<'a> {
 
     /// Joins the queue if necessary. Returns true when all earlier waiters have left it and the lock has no holder, and
     /// false at the `deadline`.
-    pub(super) async fn await_turn(&mut self, deadline: Instant) -> Result<bool, ServiceError> {
+    pub(super) async fn await_turn(&mut self, deadline: Time) -> Result<bool, K::Error> {
         loop {
             let until = match self.await_front(deadline).await {
                 Ok(Some(renew_at)) => renew_at,
                 Ok(None) => return Ok(false),
                 // The partition of the lock may be available although that of the queue is not.
-                Err(error) if is_transient(&error) => Instant::now() + RENEWAL_INTERVAL,
+                Err(error) if K::failure_of(&error).is_some() => self.now() + RENEWAL_INTERVAL,
                 Err(error) => return Err(error),
             };
-            let state = self.lock_key.read_changed(EntityTags::Any, time_until(until.min(deadline))).await?;
-            if state.stored.is_none() {
+            if await_revision(&self.keys, &self.lock_key, until.min(deadline), |revision| revision == 0).await? == 0 {
                 return Ok(true);
             }
-            if Instant::now() >= deadline {
+            if self.now() >= deadline {
                 return Ok(false);
             }
         }
@@ -103,17 +91,17 @@ impl<'a> Waiter<'a> {
         let Some(ticket) = self.ticket else { return };
         for _ in 0..MAX_LEAVE_ATTEMPTS {
             self.queue.remove(ticket);
-            if self.write(ticket).await != Ok(false) {
+            if !matches!(self.write(ticket).await, Ok(false)) {
                 return;
             }
         }
     }
 
     /// Waits until no earlier waiter is left, and returns when the entry must be renewed. Returns `None` at the `deadline`.
-    async fn await_front(&mut self, deadline: Instant) -> Result<Option<Instant>, ServiceError> {
+    async fn await_front(&mut self, deadline: Time) -> Result<Option<Time>, K::Error> {
         loop {
             let Some(ticket) = self.refresh(deadline).await? else { return Ok(None) };
-            let renew_at = Instant::now() + self.renewal_delay(ticket).max(MIN_RENEWAL_DELAY);
+            let renew_at = self.now() + self.renewal_delay(ticket).max(MIN_RENEWAL_DELAY);
             let earlier = self.queue.before(ticket).len() as u32;
             if earlier == 0 {
                 return Ok(Some(renew_at));
@@ -121,21 +109,23 @@ impl<'a> Waiter<'a> {
             let until = renew_at.min(deadline);
             // Every renewal changes the queue key, so only the next waiter polls it.
             if earlier == 1 {
-                let tags = EntityTags::Listed(vec![self.queue_tag.clone()]);
-                self.queue_key.read_changed(tags, time_until(until)).await?;
+                await_revision(&self.keys, &self.queue_key, until, |revision| revision != self.queue.revision())
+                    .await?;
             } else {
-                sleep_until(until.min(Instant::now() + self.read_time * READS_PER_POSITION * (earlier - 1))).await;
-                let tags = EntityTags::Listed(Vec::from_iter(self.lock_tag.take()));
-                self.lock_tag = Some(self.lock_key.read_changed(tags, time_until(until)).await?.tag);
+                let pause = self.read_time * READS_PER_POSITION * (earlier - 1);
+                self.keys.node().sleep_until(until.min(self.now() + pause)).await;
+                let last = self.lock_revision.take();
+                let has_changed = |revision| Some(revision) != last;
+                self.lock_revision = Some(await_revision(&self.keys, &self.lock_key, until, has_changed).await?);
             }
-            if Instant::now() >= deadline {
+            if self.now() >= deadline {
                 return Ok(None);
             }
         }
     }
 
     /// Reads the queue, and adds or renews the entry if necessary. Returns `None` if others prevent that until the `deadline`.
-    async fn refresh(&mut self, deadline: Instant) -> Result<Option<Ticket>, ServiceError> {
+    async fn refresh(&mut self, deadline: Time) -> Result<Option<Ticket>, K::Error> {
         let mut backoff = MIN_BACKOFF;
         loop {
             self.read().await?;
@@ -147,10 +137,11 @@ impl<'a> Waiter<'a> {
             if self.write(ticket).await? {
                 return Ok(Some(ticket));
             }
-            if Instant::now() >= deadline {
+            if self.now() >= deadline {
                 return Ok(None);
             }
-            sleep(backoff.mul_f64(rand::random())).await;
+            let node = self.keys.node();
+            node.sleep(node.random_duration(backoff)).await;
             backoff = (2 * backoff).min(MAX_BACKOFF);
         }
     }
@@ -161,81 +152,55 @@ impl<'a> Waiter<'a> {
         let Some(renewed) = self.queue.renewed(ticket).filter(|_| position < RENEWING_WAITERS) else {
             return RENEWAL_INTERVAL;
         };
-        let age_ms = (self.queue_key.service.now().0 + QUEUE_TTL_MS).saturating_sub(renewed);
+        let age_ms = (self.keys.node().now().wall.0 + QUEUE_TTL_MS).saturating_sub(renewed);
         let interval = if position == 0 { RENEWAL_INTERVAL / 2 } else { RENEWAL_INTERVAL };
         interval.saturating_sub(Duration::from_millis(age_ms))
     }
 
-    async fn read(&mut self) -> Result<(), ServiceError> {
-        let started = Instant::now();
-        let state = with_retries(|| self.queue_key.read()).await?;
-        self.read_time = started.elapsed();
-        self.update(state);
+    fn now(&self) -> Time {
+        self.keys.node().now().time
+    }
+
+    async fn read(&mut self) -> Result<(), K::Error> {
+        let started = self.now();
+        let stored = with_retries(&self.keys, || self.keys.read(&self.queue_key)).await?;
+        self.read_time = self.now().since(started);
+        self.update(stored.as_ref());
         Ok(())
     }
 
     /// Stores the queue unless another waiter has changed it, and reads it back. Returns whether it was stored.
-    async fn write(&mut self, ticket: Ticket) -> Result<bool, ServiceError> {
+    async fn write(&mut self, ticket: Ticket) -> Result<bool, K::Error> {
         let operation = match self.queue.encode(ticket) {
-            Some(value) => self.queue_key.put(value.into(), QUEUE_TTL_MS),
-            None => self.queue_key.delete(),
+            Some(value) => Write::Put(value.into(), QUEUE_TTL_MS),
+            None => Write::Delete,
         };
         let revision = self.queue.revision();
-        let (is_stored, state) =
-            with_retries(|| self.queue_key.write_if(Comparison::Revision(revision), operation.clone())).await?;
-        self.update(state);
+        let (is_stored, stored) = with_retries(&self.keys, || {
+            self.keys.write_if(&self.queue_key, Comparison::Revision(revision), operation.clone())
+        })
+        .await?;
+        self.update(stored.as_ref());
         Ok(is_stored)
     }
 
-    fn update(&mut self, State { stored, tag }: State) {
-        self.queue.update(stored.as_ref());
-        self.queue_tag = tag;
+    fn update(&mut self, stored: Option<&Stored>) {
+        self.queue.update(stored);
         self.ticket = self.queue.ticket_of(self.id).or(self.ticket);
     }
 }
 
-async fn with_retries<T, F: Future<Output = Result<T, ServiceError>>>(
+async fn with_retries<K: LockKeys, T, F: Future<Output = Result<T, K::Error>>>(
+    keys: &K,
     operation: impl Fn() -> F,
-) -> Result<T, ServiceError> {
-    let started = Instant::now();
+) -> Result<T, K::Error> {
+    let node = keys.node();
+    let deadline = node.now().time + QUEUE_RETRY_TIME;
     loop {
         match operation().await {
-            Err(error) if is_transient(&error) && started.elapsed() < QUEUE_RETRY_TIME => {}
+            Err(error) if K::failure_of(&error).is_some() && node.now().time < deadline => {}
             result => return result,
         }
-        sleep(QUEUE_RETRY_TIME / 10).await;
-    }
-}
-
-fn is_transient(error: &ServiceError) -> bool {
-    matches!(error, ServiceError::Failed { .. } | ServiceError::ChangeBlocked(_))
-}
-
-fn time_until(time: Instant) -> Duration {
-    time.saturating_duration_since(Instant::now())
-}
-
-/// Returns the key of a lock's queue. A hash replaces the end of a lock key that leaves no room for the suffix.
-fn queue_key(lock_key: &[u8]) -> Vec<u8> {
-    let room = MAX_KEY_BYTES - QUEUE_SUFFIX.len();
-    let mut key = lock_key.to_vec();
-    if key.len() > room {
-        let hash = URL_SAFE.encode(digest(&SHA256, lock_key));
-        key.truncate(room - hash.len());
-        key.extend_from_slice(hash.as_bytes());
-    }
-    key.extend_from_slice(QUEUE_SUFFIX);
-    key
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn long_lock_key_has_the_same_queue_as_in_older_clients() {
-        assert_eq!(queue_key(&[b'k'; 1011]), ("k".repeat(1011) + "#dunlin-queue").into_bytes());
-        let hashed = "k".repeat(967) + "pxOWO8VCDhvPXLCdoZokpntlzCy0Y0_jGuTS3f_gS2I=#dunlin-queue";
-        assert_eq!(queue_key(&[b'k'; 1012]), hashed.into_bytes());
+        node.sleep(QUEUE_RETRY_TIME / 10).await;
     }
 }

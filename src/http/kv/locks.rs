@@ -9,8 +9,9 @@ use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
 use crate::routing::ApiRequest;
 use dunlin_api::{AcquireLock, BareUnit, Code, LockLease, LockReleased, ReleaseLock, RenewLock, TimeToLive};
-use dunlin_service::kv::MAX_TTL_MS;
-use dunlin_service::locks::{AfterWait, Lock, LockError};
+use dunlin_core::locks::{AfterWait, Grant, Lock, LockError};
+use dunlin_service::kv::{MAX_TTL_MS, ServiceError};
+use dunlin_service::locks::CallerKeys;
 use dunlin_service::watch::MAX_WAIT_MS;
 use hyper::StatusCode;
 use serde::de::DeserializeOwned;
@@ -39,7 +40,7 @@ pub(super) async fn acquire_lock(request: ApiRequest) -> Result<Response, Proble
     let after_wait = if keep_place { AfterWait::KeepPlace } else { AfterWait::Leave };
     let lock = lock(&request, &ACQUIRE_LOCK, key, key_b64, holder)?;
     let lease = Box::pin(lock.acquire(ttl_ms, wait, after_wait, request.state.interrupted())).await;
-    Ok(response::json(StatusCode::OK, &lease.map_err(problem)?))
+    Ok(granted(lease.map_err(problem)?))
 }
 
 /// Renew a lock
@@ -53,7 +54,7 @@ pub(super) async fn acquire_lock(request: ApiRequest) -> Result<Response, Proble
 pub(super) async fn renew_lock(request: ApiRequest) -> Result<Response, Problem> {
     let RenewLock { key, key_b64, holder, ttl } = read_json(&request).await?;
     let lease = lock(&request, &LOCK, key, key_b64, holder)?.renew(lifetime_ms(ttl, MAX_TTL_MS)?).await;
-    Ok(response::json(StatusCode::OK, &lease.map_err(problem)?))
+    Ok(granted(lease.map_err(problem)?))
 }
 
 /// Release a lock
@@ -80,13 +81,13 @@ fn lock<'a>(
     key: Option<String>,
     key_b64: Option<String>,
     holder: String,
-) -> Result<Lock<'a>, Problem> {
+) -> Result<Lock<CallerKeys<'a>>, Problem> {
     let options = KeyQuery::parse(endpoint, request.head.uri.query())?.options;
     let key = path::parse_key(decode("key", key, key_b64).map_err(|error| malformed(&error))?)?;
     if !(1..=MAX_HOLDER_BYTES).contains(&holder.len()) {
         return Err(Problem::invalid_parameter("holder", "is empty or too long", &["1..128 bytes"]));
     }
-    Ok(Lock::new(&request.state.service, &request.caller, options, key, holder.into())?)
+    Ok(CallerKeys::lock(&request.state.service, &request.caller, options, key, holder.into())?)
 }
 
 fn wait_time(wait: Option<TimeToLive>) -> Result<Duration, Problem> {
@@ -106,12 +107,17 @@ fn malformed(reason: &dyn std::fmt::Display) -> Problem {
     Problem::new(Code::RequestMalformed, format!("invalid request for a lock: {reason}"))
 }
 
-fn problem(error: LockError) -> Problem {
+fn granted(Grant { revision, waited_ms, ttl_ms, renew_after_ms }: Grant) -> Response {
+    response::json(StatusCode::OK, &LockLease { revision, waited_ms, ttl_ms, renew_after_ms })
+}
+
+fn problem(error: LockError<ServiceError>) -> Problem {
     let detail = error.to_string();
     match error {
         LockError::Held => Problem::new(Code::LockHeld, detail).retryable(),
         LockError::Permanent => Problem::new(Code::LockHeld, detail).not_retryable(),
         LockError::Lost => Problem::new(Code::LockLost, detail).not_retryable(),
-        LockError::Service(error) => error.into(),
+        LockError::Interrupted => ServiceError::ShuttingDown.into(),
+        LockError::Keys(error) => error.into(),
     }
 }

@@ -1,102 +1,142 @@
-//! The operations that a lock needs on a strong key.
-//!
-//! Each uses no other key. A transaction on several keys would lock the key of the lock, and would delay the holder's
-//! renewals if its coordinator failed.
+//! Passes the operations of a lock through the key-value service, which authorizes, charges, records and counts them.
 
 use crate::auth::Caller;
 use crate::kv::{
-    EntityTags, GetRequest, KeyValueService, Operation, OperationReply, Preconditions, ReadResponse, RequestOptions,
-    Selection, ServiceError, TransactionRequest, Transactions, ValueAttributes, WriteRequest,
+    GetRequest, KeyValueService, Operation, OperationReply, Preconditions, ReadResponse, RequestOptions, Selection,
+    ServiceError, TransactionRequest, Transactions, Update, ValueAttributes, WriteRequest,
 };
-use crate::watch::get_when_changed;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE;
 use bytes::Bytes;
-use dunlin_api::LOCK_TYPE;
-use dunlin_core::replication::Comparison;
-use dunlin_model::base::{Key, WallTime};
-use std::time::Duration;
+use dunlin_api::{LOCK_TYPE, Role};
+use dunlin_core::client::NodeClient;
+use dunlin_core::locks::{Lock, LockKeys, Stored, Write};
+use dunlin_core::replication::{Comparison, Failure, TransactionError};
+use dunlin_model::base::limits::MAX_KEY_BYTES;
+use dunlin_model::base::{Key, KeyPrefix};
+use ring::digest::{SHA256, digest};
 
-/// A strong key, and the caller that uses it.
+/// The queue key is the key of the lock with this suffix.
+const QUEUE_SUFFIX: &[u8] = b"#dunlin-queue";
+
+/// The keys of locks, as one caller may use them.
 #[derive(Debug, Clone)]
-pub(super) struct StrongKey<'a> {
-    pub(super) service: &'a KeyValueService,
-    pub(super) caller: &'a Caller,
-    pub(super) options: RequestOptions,
-    pub(super) key: Key,
+pub struct CallerKeys<'a> {
+    service: &'a KeyValueService,
+    caller: &'a Caller,
+    options: RequestOptions,
 }
 
-/// The value of a strong key.
-#[derive(Debug, Clone)]
-pub(super) struct Stored {
-    pub(super) value: Bytes,
-    pub(super) revision: u64,
-    pub(super) expires_at: Option<WallTime>,
-    pub(super) is_lock: bool,
-}
-
-/// The result of a read.
-#[derive(Debug)]
-pub(super) struct State {
-    pub(super) stored: Option<Stored>,
-    /// The entity tag, which also exists for a key without a value.
-    pub(super) tag: String,
-}
-
-impl StrongKey<'_> {
-    pub(super) async fn read(&self) -> Result<State, ServiceError> {
-        Ok(State::of(&self.service.get(self.caller, self.get(None)).await.result?))
+impl<'a> CallerKeys<'a> {
+    /// Begins a request for a lock. Requires a strong key, and the `write` role for it and for its queue. Only the option
+    /// `timeout_ms` applies.
+    pub fn lock(
+        service: &'a KeyValueService,
+        caller: &'a Caller,
+        options: RequestOptions,
+        key: Key,
+        holder: Bytes,
+    ) -> Result<Lock<Self>, ServiceError> {
+        service.authenticator().authorize_key(caller, Role::Write, &key)?;
+        if service.is_eventual(&key) {
+            let failure = TransactionError::NotStrong(KeyPrefix::new(key.as_bytes())).into();
+            return Err(ServiceError::Failed { failure, coordinator: None, context: None });
+        }
+        let queue =
+            Key::new(queue_key(key.as_bytes())).map_err(|_| ServiceError::UnexpectedOutcome { in_doubt: false })?;
+        caller.authorize_key(Role::Write, &queue)?;
+        Ok(Lock::new(CallerKeys { service, caller, options }, key, queue, holder))
     }
 
-    /// Reads the key once it does not match `tags`, or after `wait`.
-    pub(super) async fn read_changed(&self, tags: EntityTags, wait: Duration) -> Result<State, ServiceError> {
-        let reply = get_when_changed(self.service, self.caller, self.get(Some(tags)), wait, std::future::pending());
-        Ok(State::of(&Box::pin(reply).await.result?))
+    fn get(&self, key: &Key) -> GetRequest {
+        let preconditions = Preconditions::default();
+        GetRequest { key: key.clone(), options: self.options, preconditions, selection: Selection::All }
+    }
+}
+
+impl LockKeys for CallerKeys<'_> {
+    type Error = ServiceError;
+
+    fn node(&self) -> &impl NodeClient {
+        self.service.client()
     }
 
-    /// Executes `write` if `comparison` is true. Returns whether it was, and the state afterwards.
-    pub(super) async fn write_if(
+    async fn read(&self, key: &Key) -> Result<Option<Stored>, ServiceError> {
+        // A wait can outlast the caller's access.
+        let caller = self.service.authenticator().resolve(self.caller.credential(), self.service.now());
+        Ok(stored(&Box::pin(self.service.get(&caller, self.get(key))).await.result?))
+    }
+
+    async fn write_if(
         &self,
+        key: &Key,
         comparison: Comparison,
-        write: Operation,
-    ) -> Result<(bool, State), ServiceError> {
+        write: Write,
+    ) -> Result<(bool, Option<Stored>), ServiceError> {
+        let request = WriteRequest { key: key.clone(), options: self.options, preconditions: Preconditions::default() };
+        let write = match write {
+            Write::Put(value, ttl_ms) => {
+                Operation::Put(request, ValueAttributes::of_lock().expiring_after(ttl_ms), value)
+            }
+            Write::Touch(ttl_ms) => Operation::Update(request.key, self.options, Update::Touch(Some(ttl_ms))),
+            Write::Delete => Operation::Delete(request),
+        };
         let request = TransactionRequest {
-            comparisons: vec![(self.key.clone(), comparison)],
-            then: vec![write, Operation::Get(self.get(None))],
-            otherwise: vec![Operation::Get(self.get(None))],
+            comparisons: vec![(key.clone(), comparison)],
+            then: vec![write, Operation::Get(self.get(key))],
+            otherwise: vec![Operation::Get(self.get(key))],
         };
         let transactions = Transactions::new(self.service, self.caller, &self.options);
         let mut response = Box::pin(transactions.execute(request)).await?;
         match response.replies.pop() {
-            Some(OperationReply::Read(reply)) => Ok((response.succeeded, State::of(&reply.result?))),
+            Some(OperationReply::Read(reply)) => Ok((response.succeeded, stored(&reply.result?))),
             _ => Err(ServiceError::UnexpectedOutcome { in_doubt: true }),
         }
     }
 
-    pub(super) fn put(&self, value: Bytes, ttl_ms: u64) -> Operation {
-        Operation::Put(self.write(), ValueAttributes::of_lock().expiring_after(ttl_ms), value)
+    fn begin_wait(&self) -> impl Send {
+        self.service.metrics().watches().start()
     }
 
-    pub(super) fn delete(&self) -> Operation {
-        Operation::Delete(self.write())
-    }
-
-    fn write(&self) -> WriteRequest {
-        WriteRequest { key: self.key.clone(), options: self.options, preconditions: Preconditions::default() }
-    }
-
-    fn get(&self, if_none_match: Option<EntityTags>) -> GetRequest {
-        let preconditions = Preconditions { if_none_match, ..Preconditions::default() };
-        GetRequest { key: self.key.clone(), options: self.options, preconditions, selection: Selection::All }
+    fn failure_of(error: &ServiceError) -> Option<&Failure> {
+        match error {
+            ServiceError::Failed { failure, .. } => Some(failure),
+            ServiceError::ChangeBlocked(_) => Some(&Failure::NotReady),
+            _ => None,
+        }
     }
 }
 
-impl State {
-    fn of(read: &ReadResponse<'_>) -> State {
-        let stored = read.selected().first().map(|sibling| Stored {
-            value: sibling.content.value.clone(),
-            revision: read.revision().unwrap_or_default(),
-            expires_at: sibling.content.expires_at,
-            is_lock: sibling.content.content_type == LOCK_TYPE,
-        });
-        State { stored, tag: read.context([]) }
+fn stored(read: &ReadResponse<'_>) -> Option<Stored> {
+    read.selected().first().map(|sibling| Stored {
+        value: sibling.content.value.clone(),
+        revision: read.revision().unwrap_or_default(),
+        expires_at: sibling.content.expires_at,
+        is_lock: sibling.content.content_type == LOCK_TYPE,
+    })
+}
+
+/// Returns the key of a lock's queue. A hash replaces the end of a lock key that leaves no room for the suffix.
+fn queue_key(lock_key: &[u8]) -> Vec<u8> {
+    let room = MAX_KEY_BYTES - QUEUE_SUFFIX.len();
+    let mut key = lock_key.to_vec();
+    if key.len() > room {
+        let hash = URL_SAFE.encode(digest(&SHA256, lock_key));
+        key.truncate(room - hash.len());
+        key.extend_from_slice(hash.as_bytes());
+    }
+    key.extend_from_slice(QUEUE_SUFFIX);
+    key
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_lock_key_has_the_same_queue_as_in_older_clients() {
+        assert_eq!(queue_key(&[b'k'; 1011]), ("k".repeat(1011) + "#dunlin-queue").into_bytes());
+        let hashed = "k".repeat(967) + "pxOWO8VCDhvPXLCdoZokpntlzCy0Y0_jGuTS3f_gS2I=#dunlin-queue";
+        assert_eq!(queue_key(&[b'k'; 1012]), hashed.into_bytes());
     }
 }

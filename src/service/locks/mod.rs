@@ -1,13 +1,5 @@
-//! Fair locks, built from the operations on two strong keys. See docs/internals/locks.md.
+//! Runs the locks of [`dunlin_core::locks`] on behalf of callers.
 
 mod keys;
-#[path = "../../core/locks/lease.rs"]
-mod lease;
-#[path = "../../core/locks/lock.rs"]
-mod lock;
-#[path = "../../core/locks/queue.rs"]
-mod queue;
-#[path = "../../core/locks/waiter.rs"]
-mod waiter;
 
-pub use lock::{AfterWait, Lock, LockError};
+pub use keys::CallerKeys;

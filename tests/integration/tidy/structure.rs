@@ -18,7 +18,7 @@ const LAYERS: &[&[&str]] = &[
     &["src/bench", "src/core/replication"],
     &["src/core/control"],
     &["src/core/client"],
-    &["src/core/large", "src/core/listing", "src/core/backup"],
+    &["src/core/large", "src/core/listing", "src/core/locks", "src/core/backup"],
     &["src/core/node", "src/core/usage"],
     &["src/host"],
     &["src/runtime", "src/migrate"],

@@ -1,0 +1,11 @@
+//! Fair locks, built from the operations on two strong keys. See docs/internals/locks.md.
+
+mod keys;
+mod lease;
+mod lock;
+mod queue;
+mod waiter;
+
+pub use keys::{LockError, LockKeys, Stored, Write};
+pub use lease::Grant;
+pub use lock::{AfterWait, Lock};
