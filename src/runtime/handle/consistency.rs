@@ -141,11 +141,6 @@ impl ConsistencyMap {
         KeySchema { consistency, is_counter: prefixes.counters.covers(key) }
     }
 
-    /// Returns whether `key` differs from the result of [`Self::place`].
-    pub fn is_misplaced(&self, key: &Key) -> bool {
-        key.partition_key() != self.partition_key_of(key.as_bytes())
-    }
-
     /// Returns the partition key that all keys which start with `prefix` share, if there is one.
     pub fn partition_key_of(&self, prefix: &[u8]) -> Option<PartitionKey> {
         let prefixes = self.prefixes.load();
