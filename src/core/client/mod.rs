@@ -2,8 +2,10 @@
 //!
 //! Those protocols are `async` functions over a [`NodeClient`]. The service and the simulator each implement it once.
 
+mod idempotency;
 mod long_poll;
 
+pub use idempotency::{unless_recorded, write_claimed};
 pub use long_poll::LongPoll;
 
 use crate::control::View;

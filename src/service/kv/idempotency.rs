@@ -2,9 +2,8 @@
 
 use super::error::ServiceError;
 use super::transactions::Transactions;
-use dunlin_core::replication::{
-    Failure, Idempotency, IdempotencyKey, Outcome, SMALL_RECORD_BYTES, StrongCommand, StrongOperation, TransactionError,
-};
+use dunlin_core::client::{unless_recorded, write_claimed};
+use dunlin_core::replication::{Failure, Idempotency, IdempotencyKey, Outcome, SMALL_RECORD_BYTES};
 use dunlin_model::base::{ClusterVersion, Key};
 
 /// Makes a request for `keys` differ from itself before a restore of any of them. The restore may or may not have undone
@@ -28,19 +27,13 @@ pub(super) async fn run_recorded(
     written: &[Key],
     write: impl Future<Output = Result<Outcome, ServiceError>>,
 ) -> Result<Outcome, ServiceError> {
-    let result = run_claimed(api, written, write).await;
-    // A repeat needs no space, and the first request may have used the rest.
-    if matches!(result, Err(ServiceError::Quota(_)) | Ok(Outcome::Failed(Failure::DiskFull))) {
-        let recorded = api.run(StrongOperation::Execute(record.lookup()), api.timeout_ms()).await;
-        if recorded != Outcome::Failed(TransactionError::Conflict.into()) {
-            return Ok(recorded);
-        }
-    }
-    result
+    let result = run_charged(api, written, write).await;
+    let is_quota = |error: &ServiceError| matches!(error, ServiceError::Quota(_));
+    unless_recorded(result, &record, is_quota, |lookup| api.run(lookup, api.timeout_ms())).await
 }
 
-/// Executes `write` once the idempotency key is bound to it (claim rule).
-async fn run_claimed(
+/// Charges the quotas for the records, and executes the claim and `write`.
+async fn run_charged(
     api: &Transactions<'_>,
     written: &[Key],
     write: impl Future<Output = Result<Outcome, ServiceError>>,
@@ -49,18 +42,7 @@ async fn run_claimed(
     let written = Vec::from_iter(written);
     let nodes = core.status().members.len();
     let charge = api.service.quotas().charge_outcome(api.caller, &written, SMALL_RECORD_BYTES, nodes).await?;
-    let claim = api.idempotency_key.and_then(|key| key.claim_transaction(core.consistency().partitioning()));
-    let mut claimed = None;
-    if let Some(claim) = claim {
-        let command = StrongCommand::new(StrongOperation::Execute(claim), api.timeout_ms());
-        claimed = Some(core.execute_strong(command).await);
-    }
-    let result = match claimed {
-        // The request itself has not been executed.
-        Some(Outcome::Failed(Failure::OutcomeUnknown { .. })) => Ok(Outcome::Failed(Failure::Overloaded)),
-        Some(refusal @ Outcome::Failed(_)) => Ok(refusal),
-        _ => write.await,
-    };
+    let result = write_claimed(api.service.client(), api.idempotency_key, api.timeout_ms(), write).await;
     match &result {
         Ok(Outcome::Failed(Failure::OutcomeUnknown { .. })) => drop(charge),
         Ok(outcome) => charge.settle_for(outcome),
