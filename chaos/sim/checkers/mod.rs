@@ -6,6 +6,8 @@
 mod availability;
 mod cluster;
 mod history;
+mod idempotency;
+mod locks;
 mod quorum;
 mod responses;
 mod serializability;
@@ -22,6 +24,8 @@ pub use history::{
     check_lost, check_one_winner, check_resurrected, check_resurrected_at_end, check_siblings, check_stale, covers,
     is_in_range,
 };
+pub(crate) use idempotency::{Attempt, Response, check_effects, check_repeats};
+pub(crate) use locks::{Holder, Lease, check_locks};
 pub use quorum::{QuorumChecker, check_durable};
 pub use responses::{InFlightRequests, RequestStatus};
 pub use serializability::{

@@ -57,6 +57,10 @@ pub enum Part {
     Strong,
     /// Transactions on strong keys.
     Transactions,
+    /// Locks.
+    Locks,
+    /// Repeated writes with idempotency keys and claims.
+    Repeats,
     /// Uploads, chunked values and their collection.
     ChunkedValues,
     /// Convergent counters.
@@ -105,6 +109,8 @@ impl Part {
             Part::PolicyChanges,
             Part::Strong,
             Part::Transactions,
+            Part::Locks,
+            Part::Repeats,
             Part::ChunkedValues,
             Part::Counters,
             Part::Compaction,
@@ -153,6 +159,8 @@ impl Part {
                     strong.transactions = 0.0;
                 }
             }
+            Part::Locks => config.lock_clients = 0,
+            Part::Repeats => config.repeating_clients = 0,
             Part::ChunkedValues => config.chunked = None,
             Part::Counters => config.counters = 0,
             Part::Compaction => config.compaction = None,

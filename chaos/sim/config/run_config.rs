@@ -163,6 +163,10 @@ pub struct RunConfig {
     pub policy_changes: Option<Duration>,
     /// The clients of strong keys, or `None` if no key is strong.
     pub strong: Option<StrongWorkload>,
+    /// The number of clients that contend for locks.
+    pub lock_clients: usize,
+    /// The number of clients that repeat writes with idempotency keys.
+    pub repeating_clients: usize,
     /// The clients of chunked values, or `None` if there are none.
     pub chunked: Option<ChunkedWorkload>,
     /// The largest replication factor that a layout change may set. It equals `replicas` if the factor is fixed.
@@ -215,6 +219,8 @@ impl RunConfig {
             deaths: false,
             mixed_versions: false,
             strong: None,
+            lock_clients: 0,
+            repeating_clients: 0,
             chunked: None,
             policy_changes: None,
             faults: BTreeSet::new(),
@@ -275,6 +281,8 @@ impl RunConfig {
             deaths: false,
             mixed_versions: false,
             strong: None,
+            lock_clients: 0,
+            repeating_clients: 0,
             chunked: None,
             policy_changes: None,
             max_replicas: replicas,
@@ -472,6 +480,11 @@ impl RunConfig {
                 operations: self.operations,
                 transactions: pick(random, &[0.0, 0.2, 0.7]),
             });
+            // Transactions on the slowest disks are already close to their timeout, which a run without faults must keep.
+            if !self.is_fault_free() || self.flush_delay < Duration::from_millis(50) {
+                self.lock_clients = pick(random, &[0, 2, 3, 5]);
+                self.repeating_clients = pick(random, &[0, 1, 2]);
+            }
             // Creating the namespace is a layout change, which waits for every node.
             self.survivors = Survivors::All;
         }
@@ -517,6 +530,11 @@ impl RunConfig {
         } else {
             None
         };
+    }
+
+    /// Returns whether the run has clients of locks or of idempotency keys, which need the strong namespace.
+    pub(crate) fn has_service_clients(&self) -> bool {
+        self.strong.is_some() && self.lock_clients + self.repeating_clients > 0
     }
 
     /// Returns whether layout changes may change the replication factor.

@@ -1,6 +1,7 @@
 //! The reads and writes with which the simulator checks a converged cluster.
 
-use super::simulation::{STARTUP_TIME, Simulation};
+use super::script::{run_script, wait_for};
+use super::simulation::{CHECK_INTERVAL, STARTUP_TIME, Simulation};
 use crate::checkers::{Property, check_accurate_errors, check_dots, check_lost, check_resurrected_at_end};
 use crate::engine::Event;
 use crate::oracle::WriteSet;
@@ -193,6 +194,20 @@ pub(super) fn check_strong_keys(simulation: &mut Simulation) {
     }
     let World { cx, clients, .. } = &mut simulation.world;
     cx.report(clients.check_strong());
+}
+
+/// Checks the locks and the idempotency keys, and that the locks can be taken again.
+pub(super) fn check_services(simulation: &mut Simulation) {
+    let services = simulation.world.clients.services();
+    wait_for(simulation, "the last rounds of locks and idempotency keys", CHECK_INTERVAL, |_| !services.is_running());
+    let spread = simulation.world.clients.oracle().clock_spread();
+    let disk_losses = simulation.world.nodes.disk_losses();
+    let finishing = services.clone();
+    run_script(simulation, "locks and idempotency keys", async move |cluster| {
+        finishing.finish(cluster, spread, disk_losses).await
+    });
+    let World { cx, clients, .. } = &mut simulation.world;
+    cx.report(services.check(clients.oracle().clock_spread()));
 }
 
 /// Waits until the cluster holds exactly the chunks that its values refer to.

@@ -185,6 +185,12 @@ impl Simulation {
         let clients = self.world.cx.config().clients + self.world.cx.config().strong.map_or(0, |strong| strong.clients);
         (0..clients).for_each(|client| Clients::schedule_next(&mut self.world.cx, client));
         (0..self.world.cx.config().watchers).for_each(|at| Watchers::schedule_connection(&mut self.world.cx, at));
+        let World { cx, nodes, clients, .. } = &mut self.world;
+        if cx.config().has_service_clients() {
+            let config = cx.config().clone();
+            let services = clients.services();
+            clients.start_script(cx, nodes, |cluster| Box::pin(services.run(cluster, &config)));
+        }
     }
 
     /// Waits until the strong namespace exists, if the run has one, and stops the operator who forces recoveries.
@@ -212,6 +218,7 @@ impl Simulation {
 
     /// Ends all faults, waits for convergence, and checks the final value of every key at every node.
     pub(crate) fn run_liveness_phase(&mut self) {
+        self.world.clients.services().stop();
         self.heal();
         let checks_progress = self.world.cx.config().checks_progress;
         if checks_progress && !self.has_failed() && self.any_majority_can_serve() {
@@ -235,6 +242,9 @@ impl Simulation {
         }
         if !self.has_failed() && self.world.cx.config().strong.is_some() {
             final_reads::check_strong_keys(self);
+        }
+        if !self.has_failed() && self.world.cx.config().has_service_clients() {
+            final_reads::check_services(self);
         }
         if !self.has_failed() {
             final_reads::check_chunks(self);
@@ -308,7 +318,11 @@ impl Simulation {
             }
             // A node executes a late write even if its client has given up.
             let is_quiet = self.world.transport.last_late_write() + LATE_WRITE_TIME < self.now();
-            if violations.is_empty() && self.world.clients.is_idle() && is_quiet {
+            if violations.is_empty()
+                && self.world.clients.is_idle()
+                && is_quiet
+                && !self.world.clients.services().is_running()
+            {
                 break;
             }
             if self.now() >= end {

@@ -53,6 +53,24 @@ fn contended_transactions_are_available_on_slow_disks() {
 }
 
 #[test]
+#[ignore = "slow tier"]
+fn locks_and_idempotency_keys_keep_their_guarantees_under_faults() {
+    let is_selected = |seed: &u64| {
+        let config = RunConfig::draw(&mut Random::from_seed(*seed));
+        config.lock_clients > 0 && config.repeating_clients > 0 && !config.faults.is_empty()
+    };
+    let mut counters = Counters::default();
+    for seed in (0..).filter(is_selected).take(sweep::size(2, 20)) {
+        let report = run(seed, &DunlinMachine::build, Verbosity::Quiet);
+        assert!(report.passed(), "{report}");
+        counters.merge(&report.counters);
+    }
+    for name in ["lock: granted", "lock: renewed", "lock: long poll", "idempotency: applied"] {
+        assert!(counters.get(name) > 0, "{name} is missing in:\n{counters}");
+    }
+}
+
+#[test]
 fn a_fifth_of_the_seeds_run_the_shipped_node_configuration_with_every_fault() {
     let draws = (0..500).map(|seed| RunConfig::draw(&mut Random::from_seed(seed)));
     let is_shipped =

@@ -8,6 +8,7 @@ use super::counters::CounterClients;
 use super::executions::Executions;
 use super::generator::{ClientRequest, HARNESS, Workload};
 use super::outcomes::outcome_name;
+use super::services::{REPEATS_PREFIX, ServiceClients};
 use super::strong::StrongClients;
 use super::strong_keys::STRONG_PREFIX;
 use super::surviving::{AcceptedWrites, SurvivingStates};
@@ -49,6 +50,7 @@ pub(crate) struct Clients {
     chunked: Option<ChunkedClients>,
     counters: CounterClients,
     bulk: BulkReaders,
+    services: ServiceClients,
     cluster_restores: usize,
     partitioning: Partitioning,
     in_flight: InFlightRequests,
@@ -74,6 +76,7 @@ impl Clients {
             bulk: BulkReaders::new(random.clone().fork().fork().fork()),
             counters: CounterClients::new(config, random.clone().fork().fork()),
             strong: StrongClients::new(config, random),
+            services: ServiceClients::default(),
             cluster_restores: 0,
             partitioning,
             in_flight: InFlightRequests::default(),
@@ -100,6 +103,10 @@ impl Clients {
 
     pub(crate) fn workload_mut(&mut self) -> &mut Workload {
         &mut self.workload
+    }
+
+    pub(crate) fn services(&self) -> ServiceClients {
+        self.services.clone()
     }
 
     pub(crate) fn counters(&self) -> &CounterClients {
@@ -241,6 +248,7 @@ impl Clients {
         self.workload.is_exhausted()
             && self.strong.as_ref().is_none_or(StrongClients::is_exhausted)
             && self.chunked.as_ref().is_none_or(ChunkedClients::is_exhausted)
+            && !self.services.is_running()
     }
 
     /// Returns the clients of chunked values, if the run has any.
@@ -258,6 +266,7 @@ impl Clients {
     /// Makes clients forget their tokens and switch to new strong keys.
     pub(crate) fn on_cluster_restore(&mut self) {
         self.cluster_restores += 1;
+        self.services.change_keys();
         self.bulk.cancel();
         self.workload.forget_tokens();
         self.strong.iter_mut().for_each(StrongClients::on_cluster_restore);
@@ -450,7 +459,8 @@ impl Clients {
             page.keys.retain(|key| self.counters.index_of(key).is_none());
             let has_prefix = |key: &Key, prefix: &str| key.as_bytes().starts_with(prefix.as_bytes());
             page.keys.retain(|key| {
-                !has_prefix(key, STRONG_PREFIX) && !has_prefix(key, PROBE_PREFIX) && !chunked::is_key(key)
+                ![STRONG_PREFIX, PROBE_PREFIX, REPEATS_PREFIX].iter().any(|prefix| has_prefix(key, prefix))
+                    && !chunked::is_key(key)
             });
         }
         if self.has_ended(cx) {

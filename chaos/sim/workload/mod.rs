@@ -12,6 +12,7 @@ mod generator;
 mod outcomes;
 mod pages;
 mod quorums;
+mod services;
 mod strong;
 mod strong_keys;
 mod surviving;
@@ -20,6 +21,7 @@ mod table;
 pub(crate) use bulk::{Call, ClusterIo, JobError, NodeIo, Source, Values, list_all, with_retries};
 pub(crate) use clients::{Clients, PROBE_PREFIX, RESPONSE_MARGIN};
 pub(crate) use generator::{ClientRequest, Workload};
+pub(crate) use services::SimKeys;
 pub(crate) use strong_keys::STRONG_PREFIX;
 pub(crate) use table::{
     FIRST_GROUP, TABLE_PREFIX, Table, check_random_listing, draw_key, overwrite, resolve_unknown_puts,

@@ -34,7 +34,7 @@ const SETTLE_TIME: Duration = Duration::from_millis(1_500);
 const PERIOD_US: u64 = 2_000_000;
 
 /// How long a call of a watch waits for a change, as in the runtime.
-pub(super) const WATCH_WAIT_MS: u64 = 8_000;
+const WATCH_WAIT_MS: u64 = 8_000;
 
 /// The parameters that all cluster sizes share.
 #[derive(Debug, Clone, Copy)]

@@ -1,25 +1,28 @@
 //! The requests whose cost is measured. Each fails unless it has the expected result.
 
-use super::cluster::WATCH_WAIT_MS;
 use crate::checkers::{Property, Violation};
-use crate::workload::{JobError, NodeIo};
+use crate::workload::{JobError, NodeIo, SimKeys};
 use bytes::Bytes;
 use dunlin_core::client::NodeClient;
 use dunlin_core::listing::{ListDetail, ListingError, ListingMode, Pager};
-use dunlin_core::node::{Watch, WatchEvent, WatchStart};
+use dunlin_core::locks::AfterWait;
 use dunlin_core::replication::{
     Command, Condition, CounterOperation, Failure, KeyOperation, NewContent, Operation, Options, Outcome,
-    StrongOperation, Transaction, WatchedPrefixes,
+    StrongOperation, Transaction,
 };
-use dunlin_model::causal::DotSet;
 use dunlin_store::KeyQuery;
+use futures_util::future::try_join;
+use std::time::Duration;
 
 /// The number of keys that a listing finds.
 pub(super) const LISTED_KEYS: usize = 10;
 
-/// The name is a whole partition key, so that a watch of it involves the same nodes as a long poll.
-const LOCK: &str = "strong/lock/";
-const LOCK_QUEUE: &str = "strong/lock-queue";
+const LOCK: &str = "strong/lock";
+
+const LOCK_TTL_MS: u64 = 10_000;
+
+/// Long enough for the waiter to join the queue and to begin its long poll.
+const HOLD_TIME: Duration = Duration::from_millis(50);
 
 fn value() -> Bytes {
     Bytes::from_static(&[b'v'; 100])
@@ -91,25 +94,20 @@ pub(super) async fn list(node: NodeIo, prefix: &'static str) -> Result<(), JobEr
     }
 }
 
-/// Takes a lock at `holder` and passes it to a waiter at the first node, in the steps of docs/internals/locks.md.
+/// Takes a lock at `holder` and passes it to a waiter at the first node.
 pub(super) async fn contend_for_lock(holder: NodeIo) -> Result<(), JobError> {
     let waiter = holder.cluster().connect((0, 1));
-    let lock = holder.key(LOCK.as_bytes());
-    let queue = holder.key(LOCK_QUEUE.as_bytes());
-    let options = Options::default();
-    let create = async |node: &NodeIo, key| node.write(key, Some(value()), Some(DotSet::default()), options).await;
-    holder.get(&queue, options).await?;
-    create(&holder, &lock).await?;
-    waiter.get(&queue, options).await?;
-    if create(&waiter, &lock).await.is_ok() {
-        return Err(unexpected("two clients hold the lock".into()));
-    }
-    create(&waiter, &queue).await?;
-    let mut watch = Watch::new(WatchedPrefixes::new([LOCK]), WatchStart::ExistingKeys);
-    while !watch.next(&waiter, WATCH_WAIT_MS).await.map_err(JobError::Failed)?.contains(&WatchEvent::Synced) {}
-    holder.write(&lock, None, None, options).await?;
-    while watch.next(&waiter, WATCH_WAIT_MS).await.map_err(JobError::Failed)?.is_empty() {}
-    create(&waiter, &lock).await?;
-    waiter.write(&queue, None, None, options).await?;
-    Ok(waiter.write(&lock, None, None, options).await?)
+    let acquire = async |node, name, wait| {
+        let lock = SimKeys::lock(node, LOCK, name);
+        let grant = lock.acquire(LOCK_TTL_MS, wait, AfterWait::Leave, std::future::pending()).await;
+        grant.map_err(|error| unexpected(format!("the {name} did not get the lock: {error:?}")))
+    };
+    let release = async |node, name| SimKeys::lock(node, LOCK, name).release().await.map_err(JobError::Failed);
+    acquire(&holder, "holder", Duration::ZERO).await?;
+    let hold = async {
+        holder.sleep(HOLD_TIME).await;
+        release(&holder, "holder").await
+    };
+    try_join(hold, acquire(&waiter, "waiter", Duration::from_millis(LOCK_TTL_MS / 2))).await?;
+    release(&waiter, "waiter").await.map(drop)
 }

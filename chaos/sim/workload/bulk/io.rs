@@ -17,6 +17,7 @@ use dunlin_model::policy::{Conflicts, Namespace, Namespaces};
 use futures_util::future::BoxFuture;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard};
+use std::task::Poll;
 use std::time::Duration;
 
 /// The TTL of exclusive transactions in milliseconds.
@@ -203,6 +204,15 @@ impl NodeIo {
 
     pub(crate) fn has_exited(&self) -> bool {
         !self.cluster.is_running(self.process)
+    }
+
+    /// Runs code that belongs to the process. Returns `None` if the process exits first.
+    pub(crate) async fn until_exit<T>(&self, request: impl Future<Output = T>) -> Option<T> {
+        let mut request = std::pin::pin!(request);
+        std::future::poll_fn(
+            |task| if self.has_exited() { Poll::Ready(None) } else { request.as_mut().poll(task).map(Some) },
+        )
+        .await
     }
 
     pub(crate) async fn call_strong(&self, operation: StrongOperation) -> Result<Outcome, ListingError> {
