@@ -4,20 +4,14 @@ use super::error::ServiceError;
 use super::transactions::Transactions;
 use dunlin_core::client::{unless_recorded, write_claimed};
 use dunlin_core::replication::{Failure, Idempotency, IdempotencyKey, Outcome, SMALL_RECORD_BYTES};
-use dunlin_model::base::{ClusterVersion, Key};
+use dunlin_model::base::Key;
 
 /// Makes a request for `keys` differ from itself before a restore of any of them. The restore may or may not have undone
 /// the write, so neither the recorded outcome nor a second write would be right.
 pub(super) fn since_restore(api: &Transactions<'_>, key: IdempotencyKey, keys: &[&Key]) -> IdempotencyKey {
-    let restore = api.service.authenticator().rules().restores.last_of(keys);
-    match restore {
-        // Nodes of cluster version 4 must compute the same fingerprint.
-        Some(version) if api.service.core().consistency().has_version(ClusterVersion::V5) => {
-            let salt = rmp_serde::to_vec(&version).unwrap_or_default();
-            IdempotencyKey { fingerprint: blake3::keyed_hash(&key.fingerprint, &salt).into(), ..key }
-        }
-        _ => key,
-    }
+    let Some(version) = api.service.authenticator().rules().restores.last_of(keys) else { return key };
+    let salt = rmp_serde::to_vec(&version).unwrap_or_default();
+    IdempotencyKey { fingerprint: blake3::keyed_hash(&key.fingerprint, &salt).into(), ..key }
 }
 
 /// Executes `write`, which changes the keys `written` and stores `record`.
