@@ -113,12 +113,11 @@ impl Drivers {
         let activity = node.client_activity();
         let space = memory.as_ref().map_or(space, |memory| memory.space());
         let reserve = reserve_of(settings);
-        let started = parts.clock.started();
         let load = NodeLoad {
             activity: activity.clone(),
             disk: Arc::clone(&disk),
             reserve,
-            started: started.into_std(),
+            started: parts.clock.started().into_std(),
             space: space.clone(),
             memory: memory.clone(),
         };
@@ -134,7 +133,7 @@ impl Drivers {
 
         let (loopback, own_messages) = Loopback::new(sharding);
         let context = ShardContext {
-            started,
+            started: parts.clock.started(),
             clock: parts.clock,
             transport: Arc::clone(&transport),
             control: parts.control,
@@ -159,9 +158,8 @@ impl Drivers {
         }
         let mut drivers = drivers.into_iter();
         let first = drivers.next().ok_or_else(|| ServeError::Failed("a node needs at least one shard".into()))?;
-        let core =
-            CoreHandle::sharded(requests, sharding, status.clone(), context.view).with_consistency(context.consistency);
-        let ShardContext { reports, usage, delays, .. } = context;
+        let ShardContext { reports, usage, delays, consistency, view, .. } = context;
+        let core = CoreHandle::sharded(requests, sharding, status.clone(), view).with_consistency(consistency);
         let core = core.with_activity(activity).with_delays(delays).with_admissions(reports.admissions());
         Ok(Drivers { first, others: drivers.collect(), core, status, transport, reports, usage })
     }
