@@ -4,14 +4,12 @@ use crate::protocol::endpoint::query_values;
 use crate::protocol::path::percent_decoded;
 use crate::protocol::problem::Problem;
 use crate::protocol::request_headers::RareHeaders;
-use crate::state::HttpState;
 use dunlin_api::header::{AUTOMATIC_KEY_PREFIX, CONTEXT, EXPORTED_METADATA, IDEMPOTENCY_KEY, META_PREFIX, STORED, TTL};
 use dunlin_core::replication::IdempotencyKey;
-use dunlin_model::base::ClusterVersion;
 use dunlin_model::filter::JsonText;
 use dunlin_service::auth::Caller;
 use hyper::Method;
-use hyper::header::{CONTENT_TYPE, HeaderName, IF_MATCH, IF_NONE_MATCH};
+use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH};
 use hyper::http::request::Parts;
 
 /// Maximum length of an idempotency key in bytes, without quotes and escapes.
@@ -20,35 +18,21 @@ const MAX_KEY_BYTES: usize = 255;
 /// Deeper JSON is compared byte by byte, because each level copies its contents.
 const MAX_JSON_DEPTH: usize = 16;
 
-/// The reason that a request within an interactive transaction cannot have the header.
-pub(crate) const IN_TRANSACTION: &str = "send it with the commit of the transaction";
-
 /// Returns the idempotency key of a request, if it has the header.
-pub(crate) fn key_of(
-    state: &HttpState,
-    caller: &Caller,
-    head: &Parts,
-    body: &[u8],
-) -> Result<Option<IdempotencyKey>, Problem> {
-    if head.headers.has(IDEMPOTENCY_KEY) { required_key_of(state, caller, head, body).map(Some) } else { Ok(None) }
+#[inline]
+pub(crate) fn key_of(caller: &Caller, head: &Parts, body: &[u8]) -> Result<Option<IdempotencyKey>, Problem> {
+    head.headers.first(IDEMPOTENCY_KEY).map(|value| key_from(value, caller, head, body)).transpose()
 }
 
-/// Like [`key_of`], for a request that has the header.
-pub(crate) fn required_key_of(
-    state: &HttpState,
-    caller: &Caller,
-    head: &Parts,
-    body: &[u8],
-) -> Result<IdempotencyKey, Problem> {
-    let Some(key) = head.headers.first(IDEMPOTENCY_KEY).and_then(|value| parse(value.as_bytes())) else {
+fn key_from(value: &HeaderValue, caller: &Caller, head: &Parts, body: &[u8]) -> Result<IdempotencyKey, Problem> {
+    let Some(key) = parse(value.as_bytes()) else {
         let allowed = ["1 to 255 visible ASCII characters, bare or as a quoted string"];
         return Err(Problem::invalid_parameter("Idempotency-Key", "is malformed", &allowed));
     };
     let mut headers: Vec<_> = head.headers.iter().filter(|(name, _)| affects_write(&head.method, name)).collect();
     headers.sort_by(|(one, _), (other, _)| one.as_str().cmp(other.as_str()));
-    // The bytes of a value count. Nodes of cluster version 4 also hash those of other bodies.
-    let is_json = head.method != Method::PUT && state.service.core().consistency().has_version(ClusterVersion::V5);
-    let json = if is_json { parse_json(body).map(|json| hash_json(&json)) } else { None };
+    // The bytes of a value count.
+    let json = if head.method == Method::PUT { None } else { parse_json(body).map(|json| hash_json(&json)) };
     let body = json.as_ref().map_or(body, |hash| hash.as_slice());
     let ttl = query_values(head, "ttl").next().unwrap_or_default();
     let mut fields = vec![head.method.as_str().as_bytes(), ttl.as_bytes(), body];

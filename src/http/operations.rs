@@ -2,7 +2,7 @@
 
 use dunlin_api::{BatchResult, Role};
 use dunlin_service::auth::Caller;
-use dunlin_service::kv::{KeyValueService, Operation, Update};
+use dunlin_service::kv::{KeyValueService, Operation, Write};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
@@ -19,17 +19,12 @@ impl Operations {
     pub(crate) fn new(caller: &Caller, operations: &[Operation]) -> Operations {
         let mut summary = Operations::default();
         for operation in operations {
-            let (name, role) = match operation {
-                Operation::Get(_) => ("get", Role::Read),
-                Operation::Put(..) => ("put", Role::Write),
-                Operation::Patch(..) => ("patch", Role::Write),
-                Operation::Delete(_) => ("delete", Role::Write),
-                Operation::Update(_, _, Update::Increment(..) | Update::IncrementField(..)) => {
-                    ("increment", Role::Write)
-                }
-                Operation::Update(_, _, Update::Touch(_)) => ("touch", Role::Write),
+            let (name, role, key) = match operation {
+                Operation::Get(request) => ("get", Role::Read, &request.key),
+                Operation::Write(request, write) => (name_of(write), Role::Write, &request.key),
+                Operation::Transaction(_) => continue,
             };
-            if caller.authorize_key(role, operation.key()).is_ok() {
+            if caller.authorize_key(role, key).is_ok() {
                 *summary.counts.entry(name).or_default() += 1;
             }
         }
@@ -57,5 +52,15 @@ impl Operations {
     /// Returns a text such as `500 delete, 2 put`.
     pub(crate) fn describe(&self) -> String {
         Vec::from_iter(self.counts.iter().map(|(name, count)| format!("{count} {name}"))).join(", ")
+    }
+}
+
+fn name_of(write: &Write) -> &'static str {
+    match write {
+        Write::Put(..) | Write::Reset(..) => "put",
+        Write::Patch(..) => "patch",
+        Write::Delete => "delete",
+        Write::Increment(..) | Write::IncrementField(..) => "increment",
+        Write::Touch(_) => "touch",
     }
 }

@@ -1,7 +1,7 @@
 //! Durability: a successful request reached its quorum, and a strict request counted no hints.
 
 use super::violation::{Property, Violation};
-use dunlin_core::replication::{Command, Operation, Outcome, Overlap, Quorum, Sloppiness};
+use dunlin_core::replication::{KeyRequest, Operation, Outcome, Overlap, Quorum, Sloppiness};
 use dunlin_model::base::Key;
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ struct OpenCommand {
 
 impl QuorumChecker {
     /// Records a command.
-    pub fn sent(&mut self, request: u64, Command { key, operation, options }: &Command) {
+    pub fn sent(&mut self, request: u64, KeyRequest { key, operation, options, .. }: &KeyRequest) {
         let quorum = if matches!(operation, Operation::Get) { options.r } else { options.w };
         let fenced = self.fenced.values().copied().max().unwrap_or(0);
         let may_use_half = *operation == Operation::Get && options.overlap == Overlap::Majority;
@@ -103,6 +103,7 @@ pub fn check_durable(acks: usize, durable_on: usize) -> Option<Violation> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use dunlin_core::replication::Command;
     use dunlin_core::replication::{Condition, Options, ReadResult};
     use dunlin_model::causal::Filled;
 
@@ -122,7 +123,7 @@ mod tests {
         for (operation, is_strong, violations) in
             [(Operation::Get, false, 0), (write.clone(), false, 1), (write, true, 0)]
         {
-            checker.sent(1, &Command { key: Key::new("k").unwrap(), operation, options });
+            checker.sent(1, &Command { key: Key::new("k").unwrap(), operation, options }.into());
             assert_eq!(checker.responded(1, &outcome, |_| is_strong).len(), violations);
         }
     }

@@ -2,7 +2,7 @@
 
 use dunlin_core::control::View;
 use dunlin_core::node::{Effect, Input, Node};
-use dunlin_core::replication::{Command, Failure, Message, Operation, Outcome, ReportMessage};
+use dunlin_core::replication::{Failure, KeyRequest, Message, Operation, Outcome, ReportMessage};
 use dunlin_core::usage::{QuotaDecision, QuotaEffect, QuotaInput, QuotaNode, UsageCache, UsageScan};
 use dunlin_model::base::{KeyPrefix, Now, Time, WallTime};
 use dunlin_model::policy::Namespaces;
@@ -18,7 +18,7 @@ pub(super) struct QuotaDriver {
     namespaces: Arc<Namespaces>,
     inputs: VecDeque<QuotaInput>,
     /// The undecided puts, with their deadlines.
-    waiting: BTreeMap<u64, (Time, Box<Command>)>,
+    waiting: BTreeMap<u64, (Time, Box<KeyRequest>)>,
     /// The namespaces of the puts without a response.
     charged: BTreeMap<u64, KeyPrefix>,
 }

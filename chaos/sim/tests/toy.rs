@@ -141,7 +141,9 @@ impl Machine for ToyMachine {
 impl Process for Toy {
     fn handle(&mut self, now: Now, input: Input, effects: &mut Vec<Effect>) {
         match input {
-            Input::Command { request, command } => self.command(now, Origin::Client(request), *command, effects),
+            Input::Command { request, command } => {
+                self.command(now, Origin::Client(request), command.into_command(), effects)
+            }
             Input::Message { from, message } => self.message(now, from, message, effects),
             Input::Store { id, response: StoreResponse::Appended { .. }, .. } => self.stored(id, effects),
             Input::Store { shard, id, response: StoreResponse::AppendFailed } => {

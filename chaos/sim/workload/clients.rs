@@ -326,7 +326,7 @@ impl Clients {
         let (timeout_ms, input) = match next {
             ClientRequest::Strong(command) => (command.timeout_ms, Input::Strong { request, command: command.into() }),
             ClientRequest::Command(command) => {
-                (command.options.timeout_ms, Input::Command { request, command: Box::new(command) })
+                (command.options.timeout_ms, Input::Command { request, command: command.into() })
             }
             ClientRequest::List(command) => {
                 (command.options.timeout_ms, Input::List { request, command: Box::new(command) })
@@ -344,13 +344,7 @@ impl Clients {
     ) -> u64 {
         let request = self.next_request();
         let command = build(&mut self.workload, request, cx.now());
-        self.send(
-            cx,
-            node,
-            request,
-            command.options.timeout_ms,
-            Input::Command { request, command: Box::new(command) },
-        );
+        self.send(cx, node, request, command.options.timeout_ms, Input::Command { request, command: command.into() });
         request
     }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dunlin_core::node::{Effect, Input};
-use dunlin_core::replication::{Command, CounterOperation, Message, Operation, Step, StrongMessage, StrongRequest};
+use dunlin_core::replication::{CounterOperation, Message, Operation, Step, StrongMessage, StrongRequest};
 use dunlin_model::base::{Key, NodeId, Time};
 use dunlin_model::causal::{Actor, Dot};
 use dunlin_model::register::Register;
@@ -37,7 +37,7 @@ impl Executions {
     /// Must be called before `node` handles `input`. `write` is the write of a client's request.
     pub(super) fn on_input(&mut self, now: Time, node: NodeId, input: &Input, write: Option<WriteId>) {
         let (key, timeout_ms, writes) = match input {
-            Input::Command { command, .. } if is_tracked(command) => {
+            Input::Command { command, .. } if is_tracked(&command.operation) => {
                 (&command.key, command.options.timeout_ms, BTreeSet::from_iter(write))
             }
             Input::Message { from, message } => {
@@ -96,9 +96,9 @@ impl Executions {
     }
 }
 
-fn is_tracked(command: &Command) -> bool {
-    match &command.operation {
-        Operation::Write { content, seen: None, .. } => content.is_none() || command.operation.is_conditional(),
+fn is_tracked(operation: &Operation) -> bool {
+    match operation {
+        Operation::Write { content, seen: None, .. } => content.is_none() || operation.is_conditional(),
         operation => matches!(operation, Operation::Counter(CounterOperation::Delete { .. })),
     }
 }
@@ -106,7 +106,7 @@ fn is_tracked(command: &Command) -> bool {
 /// Returns the id, the key and the timeout of a request that passes a tracked write to another node.
 fn handed_over(message: &Message) -> Option<(u64, &Key, u64)> {
     match message {
-        Message::Forward { request, command, .. } if is_tracked(command) => {
+        Message::Forward { request, command, .. } if is_tracked(&command.operation) => {
             Some((*request, &command.key, command.options.timeout_ms))
         }
         Message::Strong(StrongMessage::Request(id, StrongRequest::ProposeOnce { step, timeout_ms, .. })) => {

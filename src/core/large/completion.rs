@@ -3,7 +3,7 @@
 use super::entry::{Completion, Entry};
 use super::objects::{Attempts, UploadError, apply, check_open, decode, encode, read, write};
 use crate::client::NodeClient;
-use crate::replication::{Command, NewContent, Outcome, Quorum, WriteResult};
+use crate::replication::{ClientRequest, KeyRequest, NewContent, Outcome, Quorum, WriteResult};
 use dunlin_model::base::{Key, WallTime};
 use dunlin_model::causal::{Dot, DotSet, UploadId};
 use std::time::Duration;
@@ -56,7 +56,7 @@ pub(super) async fn write_once(
     store: &impl NodeClient,
     id: UploadId,
     retention_ms: u64,
-    command: Command,
+    command: KeyRequest,
 ) -> Result<Outcome, UploadError> {
     let record = Completion {
         key: command.key.clone(),
@@ -93,9 +93,9 @@ async fn write_value(
     store: &impl NodeClient,
     id: UploadId,
     (record, own): (Completion, DotSet),
-    command: Command,
+    command: KeyRequest,
 ) -> Outcome {
-    let outcome = store.execute(command).await;
+    let outcome = store.submit(ClientRequest::Command(command.into())).await;
     let update = match outcome.clone().split_explanation().0 {
         Outcome::Written(result) => Some(encode(&Completion { result: Some(result), ..record })),
         Outcome::Failed(failure) if !failure.nothing_written() => return outcome,

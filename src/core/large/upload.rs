@@ -7,7 +7,7 @@ use super::objects::{self, Attempts, UploadError, apply, decode, encode, newest,
 use super::reader::ChunkRanges;
 use super::writer::{PartWriter, record_activity};
 use crate::client::NodeClient;
-use crate::replication::{Command, MAX_PAGE_KEYS, NewContent, Operation, Outcome, Quorum, Sloppiness, WriteResult};
+use crate::replication::{KeyRequest, MAX_PAGE_KEYS, NewContent, Operation, Outcome, Quorum, Sloppiness, WriteResult};
 use dunlin_model::base::{Key, WallTime};
 use dunlin_model::causal::{ChunkList, DotSet, Part, UploadId};
 use futures_util::future::try_join_all;
@@ -175,7 +175,8 @@ impl<S: NodeClient> Upload<S> {
 
     /// Executes `command`, which writes the content from [`Upload::join`], unless another request has completed the
     /// upload. Returns the outcome of that one write. The upload stays open if nothing was written.
-    pub async fn complete(&self, mut command: Command) -> Result<Outcome, UploadError> {
+    pub async fn complete(&self, command: impl Into<KeyRequest>) -> Result<Outcome, UploadError> {
+        let mut command: KeyRequest = command.into();
         // The key has gained a partition key since the upload began, so the chunks are in another partition.
         if command.key != self.settings.key {
             return Err(UploadError::NotFound);

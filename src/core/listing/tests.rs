@@ -178,7 +178,7 @@ impl FakeNode {
 impl NodeClient for FakeNode {
     async fn submit(&self, request: ClientRequest) -> Outcome {
         match request {
-            ClientRequest::Command(command) => self.execute(*command),
+            ClientRequest::Command(command) => self.execute(command.into_command()),
             ClientRequest::List(command) => self.list(*command),
             ClientRequest::Strong(command) => self.execute_strong(*command),
             ClientRequest::Changes(command) => panic!("{command:?}"),

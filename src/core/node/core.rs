@@ -254,7 +254,7 @@ impl Node {
     /// Returns the index of the shard that handles `input`, unless the node must refuse, split or handle it itself.
     fn sole_recipient(&self, input: &Input) -> Option<usize> {
         match input {
-            Input::Command { command, .. } => Some(self.sharding.of_key(&command.key)),
+            Input::Command { command, .. } => Some(self.sharding.of_request(command)),
             Input::Store { shard, .. } => Some(*shard),
             Input::Message { message: Message::Watch(_) | Message::List(_), .. } => None,
             Input::Message { from, message } if !self.refuses(*from) => match self.sharding.route_message(message) {

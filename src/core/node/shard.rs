@@ -19,7 +19,8 @@ use super::strong::{self, SharedTransactions, Strong};
 use super::watch::ChangeLog;
 use crate::control::View;
 use crate::replication::{
-    AntiEntropyMessage, Failure, Forwarding, Message, PullRequest, Refusal, RequestId, StrongMessage, StrongResponse,
+    AntiEntropyMessage, Failure, Forwarding, KeyKind, KeyRoute, Message, PullRequest, Refusal, RequestId,
+    StrongMessage, StrongResponse,
 };
 use dunlin_model::base::limits::MAX_EPOCH;
 use dunlin_model::base::{NodeId, Now, Time};
@@ -102,16 +103,27 @@ impl Shard {
         }
         let Self { cx, store, .. } = self;
         match input {
-            Input::Command { request, command } if cx.is_strong(&command.key) || strong::is_update(&command) => {
-                cx.client_latency.on_start(request, now.time);
-                self.strong.start_command(cx, Origin::Client { request }, *command)
+            Input::Command { request, command } => {
+                let origin = Origin::Client { request };
+                let kind = if cx.is_strong(&command.key) { KeyKind::Strong } else { KeyKind::Eventual };
+                if command.session.is_none() {
+                    cx.client_latency.on_start(request, now.time);
+                }
+                match command.route(kind) {
+                    // The front end has another layout, in which the key is strong.
+                    _ if kind == KeyKind::Eventual && command.author.is_some() => cx.fail(origin, Failure::NotReady),
+                    KeyRoute::Coordinator => {
+                        self.coordinator.start(cx, store, origin, command.into_command(), Forwarding::default())
+                    }
+                    KeyRoute::Register(KeyKind::Eventual) => self.strong.start_update(cx, origin, command),
+                    KeyRoute::Register(KeyKind::Strong) => self.strong.start_strong_key(cx, origin, command),
+                    KeyRoute::OpenTransaction(session) => {
+                        self.strong.start_in_transaction(cx, origin, *command, session)
+                    }
+                }
             }
             Input::Strong { request, command } => {
                 self.strong.start_strong_command(cx, Origin::Client { request }, *command)
-            }
-            Input::Command { request, command } => {
-                cx.client_latency.on_start(request, now.time);
-                self.coordinator.start(cx, store, Origin::Client { request }, *command, Forwarding::default())
             }
             Input::Message { from, message } => self.on_message(from, message),
             Input::Store { id, response, .. } => self.on_store_response(id, response),

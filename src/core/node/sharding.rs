@@ -2,8 +2,8 @@
 
 use super::context::Input;
 use crate::replication::{
-    AntiEntropyMessage, HintCheckMessage, ListMessage, Message, ReadRequest, ReplicateRequest, StrongMessage,
-    StrongOperation, StrongRequest,
+    AntiEntropyMessage, HintCheckMessage, KeyRequest, ListMessage, Message, ReadRequest, ReplicateRequest,
+    StrongMessage, StrongOperation, StrongRequest,
 };
 use dunlin_model::base::Key;
 use dunlin_model::ring::{PartitionId, Partitioning};
@@ -51,10 +51,15 @@ impl Sharding {
     pub fn preferred_for(&self, operation: &StrongOperation) -> Option<usize> {
         match operation {
             StrongOperation::Execute(transaction) => transaction.operations().next().map(|(key, _)| self.of_key(key)),
-            StrongOperation::Update(update) => Some(self.of_key(&update.key)),
             StrongOperation::Continue(request) => Some(self.of_id(request.id.number)),
             _ => None,
         }
+    }
+
+    /// Returns the shard of a request's interactive transaction, or else of its key.
+    #[inline]
+    pub fn of_request(&self, request: &KeyRequest) -> usize {
+        request.session.as_ref().map_or_else(|| self.of_key(&request.key), |session| self.of_id(session.id.number))
     }
 
     /// Returns the mapping of keys to partitions.
@@ -69,7 +74,7 @@ impl Sharding {
 
     pub(super) fn route(&self, input: &Input) -> Route {
         match input {
-            Input::Command { command, .. } => Route::One(self.of_key(&command.key)),
+            Input::Command { command, .. } => Route::One(self.of_request(command)),
             Input::Store { shard, .. } => Route::One(*shard),
             Input::Message { message, .. } => self.route_message(message),
             Input::Strong { request, command } => {

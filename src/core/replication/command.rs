@@ -1,17 +1,17 @@
 //! Client requests and their outcomes.
 
-use super::{Changes, Explanation, Options, Positions, StrongOutcome, TransactionError, Wait, WatchedKeys};
+use super::{
+    Changes, Explanation, KeyOperation, Options, Positions, StrongOutcome, TransactionError, Wait, WatchedKeys,
+};
 use bytes::Bytes;
 use dunlin_model::base::{HybridTime, Key, NodeId, WallTime};
 use dunlin_model::causal::{ChunkList, Content, DotSet, Filled, WriteMode, bytes_of, has_value};
 use dunlin_model::filter::{JSON_CONTENT_TYPE, Patch, PatchError};
-use dunlin_model::policy::Quorum;
-use dunlin_model::register::Author;
 use dunlin_store::{KeyPage, KeyQuery};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A client request for one key.
+/// A read or write of one key that needs neither a record nor a transaction. A coordinator can forward it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Command {
     /// The key.
@@ -51,8 +51,15 @@ pub enum Operation {
     /// Changes the JSON value of the key if the condition holds. The outcome is that of reading the new version, with the
     /// durable copies as `responses`.
     Patch(ContentPatch, Condition),
-    /// A write or a patch of a strong key with a history.
-    Authored(Author, Box<Operation>),
+    /// As [`KeyOperation::Increment`], for a key that is not a counter. It is never sent to a peer.
+    Increment {
+        /// The number to add.
+        by: i64,
+        /// The TTL in milliseconds if the key is created.
+        ttl_ms: Option<u64>,
+    },
+    /// As [`KeyOperation::Touch`]. It is never sent to a peer.
+    Touch(Option<u64>),
 }
 
 /// A write of a convergent counter. All but increments need a complete primary. See docs/internals/counters.md.
@@ -161,16 +168,6 @@ impl From<Option<u64>> for NewExpiry {
     }
 }
 
-impl Command {
-    /// Returns whether this write must be ordered with the conditional writes of its key. That includes a plain delete, which
-    /// leaves no version that could win a race (race rule), unless its `r` avoids other nodes or zones.
-    pub fn is_ordered(&self) -> bool {
-        let is_plain_delete = matches!(self.operation, Operation::Write { content: None, seen: None, .. });
-        let is_local = matches!(self.options.r, Quorum::Count(1) | Quorum::LocalMajority);
-        self.operation.is_conditional() || (is_plain_delete && !is_local && !self.key.is_internal())
-    }
-}
-
 impl Operation {
     /// Returns whether this is a write with a precondition. A patch requires that the value which it reads is current.
     pub fn is_conditional(&self) -> bool {
@@ -179,32 +176,34 @@ impl Operation {
                 *condition != Condition::Always
             }
             Operation::Patch(..) => true,
-            Operation::Authored(_, operation) => operation.is_conditional(),
-            Operation::Get | Operation::Counter(_) => false,
+            Operation::Get | Operation::Counter(_) | Operation::Increment { .. } | Operation::Touch(_) => false,
         }
     }
 
-    /// Returns the operation with `author`, if there is one.
-    #[inline]
-    #[must_use]
-    pub fn by(self, author: Option<Author>) -> Operation {
-        match author {
-            Some(author) => Operation::Authored(author, Box::new(self)),
-            None => self,
-        }
-    }
-
-    /// Returns the operation without its author.
-    pub fn plain(&self) -> &Operation {
-        if let Operation::Authored(_, operation) = self { operation } else { self }
+    /// Returns the operation as a register executes it, with its context and its condition. Of the writes of a counter, that
+    /// is possible only for a delete.
+    pub fn into_parts(self) -> Option<(KeyOperation, Option<DotSet>, Condition)> {
+        Some(match self {
+            Operation::Get => (KeyOperation::Get, None, Condition::Always),
+            Operation::Write { content, seen, condition } => {
+                (content.map_or(KeyOperation::Delete, KeyOperation::Put), seen, condition)
+            }
+            Operation::Patch(patch, condition) => (KeyOperation::Patch(patch), None, condition),
+            Operation::Increment { by, ttl_ms } => (KeyOperation::Increment { by, ttl_ms }, None, Condition::Always),
+            Operation::Touch(ttl_ms) => (KeyOperation::Touch(ttl_ms), None, Condition::Always),
+            Operation::Counter(CounterOperation::Delete { seen, condition }) => (KeyOperation::Delete, seen, condition),
+            Operation::Counter(_) => return None,
+        })
     }
 
     /// Returns whether the operation stores a new value, and so may not use the disk reserve.
     pub fn adds_value(&self) -> bool {
         matches!(
-            self.plain(),
+            self,
             Operation::Write { content: Some(_), .. }
                 | Operation::Patch(..)
+                | Operation::Increment { .. }
+                | Operation::Touch(_)
                 | Operation::Counter(CounterOperation::Increment { .. } | CounterOperation::Set { .. })
         )
     }

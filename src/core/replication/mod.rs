@@ -10,6 +10,7 @@ mod command;
 mod compact;
 mod explanation;
 mod history;
+mod key_request;
 mod key_view;
 mod layout_message;
 mod listing_tally;
@@ -38,6 +39,8 @@ pub use command::{
 pub use dunlin_model::policy::Quorum;
 pub use explanation::{CallKind, CallResult, CallRound, Explain, Explanation, ReplicaCall};
 pub use history::{HistoryCursor, HistoryKeys, HistoryPage, HistoryQuery, HistoryStart, LogReport};
+pub(crate) use key_request::{KeyKind, KeyRoute};
+pub use key_request::{KeyRequest, Session};
 pub use key_view::{KeyView, Sibling};
 pub use layout_message::{Ballot, LayoutDigest, LayoutMessage, LayoutTracker, LayoutUpdate, VoterCoverage};
 pub use listing_tally::{Assignment, ListingTally, MAX_PAGE_KEYS, Uncovered};

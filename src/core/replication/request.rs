@@ -1,12 +1,12 @@
 //! The requests that a node accepts from its clients.
 
-use super::{ChangesCommand, Command, ListCommand, Operation, StrongCommand};
+use super::{ChangesCommand, KeyRequest, ListCommand, Operation, StrongCommand};
 
 /// A request for a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ClientRequest {
     /// A read or write of one key.
-    Command(Box<Command>),
+    Command(Box<KeyRequest>),
     /// A request for one page of keys.
     List(Box<ListCommand>),
     /// A request that involves several strong keys.

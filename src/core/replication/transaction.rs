@@ -4,11 +4,10 @@ use super::command::Condition;
 use super::history::{HistoryPage, HistoryQuery};
 use super::snapshot::{Hold, SnapshotOperation};
 use super::transaction_error::TransactionError;
-use super::update::KeyUpdate;
-use super::{ContentPatch, Explain, NewContent, Operation, Outcome};
+use super::{ContentPatch, Explain, Failure, NewContent, Operation, Outcome};
 use bytes::Bytes;
 use dunlin_model::base::limits::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_KEYS, MAX_TRANSACTION_VALUE_BYTES};
-use dunlin_model::base::{Key, KeyPrefix, Keyspace, NodeId, WallTime};
+use dunlin_model::base::{Key, KeyPrefix, Keyspace, NodeId, WallTime, majority};
 use dunlin_model::causal::{Content, Version};
 use dunlin_model::filter::Filter;
 use dunlin_model::register::Author;
@@ -34,7 +33,7 @@ pub(crate) const MAX_STORED_BYTES: usize = MAX_TRANSACTION_BYTES + MAX_TRANSACTI
 /// The size in bytes of a small idempotency record. The results of the most writes that a transaction can have fit.
 pub const SMALL_RECORD_BYTES: usize = 32 << 10;
 
-/// A client request that needs the registers, and is not a [`super::Command`].
+/// A client request that needs the registers, and is not a [`super::KeyRequest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StrongCommand {
     /// The operation to perform.
@@ -57,8 +56,6 @@ impl StrongCommand {
 pub enum StrongOperation {
     /// Executes a one-shot transaction. The outcome is [`StrongOutcome::Executed`].
     Execute(Transaction),
-    /// Updates one eventual key. The outcome is the result of the operation, or [`Outcome::PreconditionFailed`].
-    Update(Box<KeyUpdate>),
     /// Starts an interactive transaction on this node. The outcome is [`StrongOutcome::Begun`].
     Begin {
         /// The only user who may use the transaction.
@@ -378,6 +375,18 @@ impl Idempotency {
         Idempotency { record, fingerprint, first_use: FirstUse::ExecuteIf(Vec::new()), max_bytes: MAX_STORED_BYTES }
     }
 
+    /// Returns the record of a request that uses `keys`, which are in ascending order. It is in the partition of the first
+    /// key, and does not depend on their schemas, so a repeat finds it after a key has become strong.
+    pub fn of_keys(key: IdempotencyKey, keys: &[&Key], partitioning: Partitioning) -> Option<Box<Idempotency>> {
+        let partition = partitioning.of(keys.first()?);
+        let mut hasher = blake3::Hasher::new_keyed(&key.id);
+        for name in keys.iter().map(|key| key.as_bytes()) {
+            hasher.update(&(name.len() as u64).to_le_bytes()).update(name);
+        }
+        let key = IdempotencyKey { id: hasher.finalize().into(), ..key };
+        Some(Box::new(Idempotency::new(key, partitioning, partition)))
+    }
+
     /// Refuses large values in the recorded outcome. Reads could otherwise fill memory, or store data outside a quota.
     pub fn limit(&mut self) {
         self.max_bytes = SMALL_RECORD_BYTES;
@@ -397,19 +406,13 @@ impl Idempotency {
 impl Transaction {
     /// Adds an idempotency record in the partition of the first key, unless the transaction only reads.
     pub fn make_idempotent(&mut self, key: IdempotencyKey, partitioning: Partitioning) {
-        let keys = self.client_keys();
-        let Some(first) = keys.first().filter(|_| !self.written_keys().is_empty()) else { return };
-        let partition = partitioning.of(first);
-        let mut hasher = blake3::Hasher::new_keyed(&key.id);
-        for name in keys.into_iter().map(Key::as_bytes) {
-            hasher.update(&(name.len() as u64).to_le_bytes()).update(name);
+        if !self.written_keys().is_empty() {
+            self.idempotency = Idempotency::of_keys(key, &Vec::from_iter(self.client_keys()), partitioning);
         }
-        let key = IdempotencyKey { id: hasher.finalize().into(), ..key };
-        self.idempotency = Some(Box::new(Idempotency::new(key, partitioning, partition)));
     }
 
     /// See [`Idempotency::limit`].
-    pub fn limit_record(&mut self) {
+    pub(crate) fn limit_record(&mut self) {
         if let Some(idempotency) = &mut self.idempotency {
             idempotency.limit();
         }
@@ -481,6 +484,18 @@ impl StrongOutcome {
     /// Returns the results of a one-shot transaction. Other outcomes have none.
     pub fn into_results(self) -> Vec<Outcome> {
         if let StrongOutcome::Executed { results, .. } = self { results } else { Vec::new() }
+    }
+
+    /// Returns the outcome of the write that [`super::KeyRequest::into_transaction`] has converted, with N `replicas`.
+    pub fn into_only_result(self, replicas: usize) -> Outcome {
+        let is_written = matches!(self, StrongOutcome::Executed { succeeded: true, .. });
+        match self.into_results().pop() {
+            Some(Outcome::Read(read)) if !is_written => {
+                Outcome::PreconditionFailed { live_hash: read.state.live_hash() }
+            }
+            Some(result) => result.with_copies(majority(replicas), replicas),
+            None => Outcome::Failed(Failure::Internal { in_doubt: true }),
+        }
     }
 }
 

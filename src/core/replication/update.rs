@@ -1,12 +1,11 @@
 //! The writes of one eventual key that the register of its partition decides.
 
-use super::command::{Command, Condition, CounterOperation, Operation};
+use super::command::Condition;
 use super::options::Options;
-use super::transaction::{Idempotency, IdempotencyKey, KeyOperation, Transaction};
+use super::transaction::{Idempotency, KeyOperation};
 use dunlin_model::base::Key;
 use dunlin_model::causal::DotSet;
 use dunlin_model::policy::Quorum;
-use dunlin_model::ring::Partitioning;
 use serde::{Deserialize, Serialize};
 
 /// A write that depends on the current state of one key. It sees every write that was acknowledged before it started, and
@@ -36,27 +35,6 @@ impl KeyUpdate {
     pub fn new(key: Key, operation: KeyOperation, condition: Condition, options: &Options) -> KeyUpdate {
         let Options { r, w, .. } = *options;
         KeyUpdate { key, operation, condition, seen: None, idempotency: None, r, w, zone: String::new() }
-    }
-
-    /// Returns the update that has the effect of `command`, or `None` for a read or an increment of a counter.
-    pub fn of(Command { key, operation, options }: Command) -> Option<KeyUpdate> {
-        let (operation, seen, condition) = match operation {
-            Operation::Write { content, seen, condition } => {
-                (content.map_or(KeyOperation::Delete, KeyOperation::Put), seen, condition)
-            }
-            Operation::Patch(patch, condition) => (KeyOperation::Patch(patch), None, condition),
-            Operation::Counter(CounterOperation::Delete { seen, condition }) => (KeyOperation::Delete, seen, condition),
-            Operation::Get | Operation::Counter(_) | Operation::Authored(..) => return None,
-        };
-        Some(KeyUpdate { seen, ..KeyUpdate::new(key, operation, condition, &options) })
-    }
-
-    /// Adds the idempotency record that a transaction on the key would have. A repeat thus finds it after the key has
-    /// become strong.
-    pub fn make_idempotent(&mut self, key: IdempotencyKey, partitioning: Partitioning) {
-        let mut write = Transaction { then: vec![(self.key.clone(), KeyOperation::Delete)], ..Transaction::default() };
-        write.make_idempotent(key, partitioning);
-        self.idempotency = write.idempotency;
     }
 
     /// Returns an upper bound in bytes on the new data, or `None` if the update stores no value. The value that a patch or a touch

@@ -10,9 +10,10 @@ use crate::routing::{ApiRequest, BODY_ERRORS, KEY_ERRORS, Route};
 use dunlin_api::{Code, CompatMember, CompatResponse, Role};
 use dunlin_model::base::Key;
 use dunlin_service::kv::{
-    EntityTags, GetRequest, ListDetail, ListRequest, Preconditions, RequestOptions, Selection, ServiceError,
-    ValueAttributes, WriteRequest,
+    EntityTags, GetRequest, ListDetail, ListRequest, Operation, Preconditions, PreparedPut, RequestOptions, Selection,
+    ServiceError, ValueAttributes, Write, WriteRequest,
 };
+use dunlin_service::large::CHUNK_BYTES;
 use std::collections::BTreeMap;
 use utoipa_axum::routes;
 
@@ -154,7 +155,7 @@ async fn compat_add_value(request: ApiRequest) -> Result<Response, Problem> {
     let state = &request.state;
     let key = input.key()?;
     let part = input.value()?;
-    let put = state.service.prepare_put(&input.caller, write_request(&key, None))?;
+    let put = PreparedPut::new(&state.service, &input.caller, write_request(&key, None))?;
     if input.is_last_part {
         state.large.finish_appended(put, &input.upload_name(), attributes(&part)?, part).await.result?;
     } else {
@@ -187,12 +188,7 @@ async fn compat_clear_key(request: ApiRequest) -> Result<Response, Problem> {
 
 async fn get(request: &ApiRequest, input: &Input, shape: Shape) -> Result<Response, Problem> {
     let key = input.key()?;
-    let newest = GetRequest {
-        key,
-        options: RequestOptions::default(),
-        preconditions: Preconditions::default(),
-        selection: Selection::Newest,
-    };
+    let newest = GetRequest { selection: Selection::Newest, ..GetRequest::new(key, RequestOptions::default()) };
     let read = request.state.service.get(&input.caller, newest).await.result?;
     let content = &read.selected().first().ok_or_else(not_found)?.content;
     if content.is_chunked() {
@@ -206,8 +202,13 @@ async fn put(request: &ApiRequest, input: &Input, if_match: Option<EntityTags>) 
     let value = input.value()?;
     let state = &request.state;
     let attributes = attributes(&value)?;
-    let prepared = state.service.prepare_put(&input.caller, write_request(&key, if_match))?;
-    match state.large.put(prepared, attributes, value).await.result {
+    let write = write_request(&key, if_match);
+    let reply = if value.len() > CHUNK_BYTES {
+        state.large.put(PreparedPut::new(&state.service, &input.caller, write)?, attributes, value).await
+    } else {
+        state.service.execute_one(&input.caller, Operation::Write(write, Write::Put(attributes, value)), None).await
+    };
+    match reply.result {
         Ok(_) => Ok(respond(&key_body(&key))),
         Err(ServiceError::PreconditionFailed { .. }) => Err(not_found()),
         Err(error) => Err(error.into()),
@@ -216,13 +217,14 @@ async fn put(request: &ApiRequest, input: &Input, if_match: Option<EntityTags>) 
 
 async fn delete(request: &ApiRequest, input: &Input) -> Result<Response, Problem> {
     let key = input.key()?;
-    request.state.service.delete(&input.caller, write_request(&key, None)).await.result?;
+    let delete = Operation::Write(write_request(&key, None), Write::Delete);
+    request.state.service.execute_one(&input.caller, delete, None).await.result?;
     Ok(respond(&key_body(&key)))
 }
 
 fn write_request(key: &Key, if_match: Option<EntityTags>) -> WriteRequest {
     let preconditions = Preconditions { if_match, ..Preconditions::default() };
-    WriteRequest { key: key.clone(), options: RequestOptions::default(), preconditions }
+    WriteRequest::new(key.clone(), RequestOptions::default(), preconditions)
 }
 
 pub(super) fn attributes(value: &[u8]) -> Result<ValueAttributes, Problem> {

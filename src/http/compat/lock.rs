@@ -12,7 +12,7 @@ use crate::routing::ApiRequest;
 use dunlin_api::{Code, CompatResponse, Consistency};
 use dunlin_model::base::Key;
 use dunlin_service::kv::{
-    GetRequest, Preconditions, RequestOptions, Selection, ServiceError, ValueAttributes, WriteRequest,
+    GetRequest, Operation, Preconditions, RequestOptions, ServiceError, ValueAttributes, Write, WriteRequest,
 };
 use hyper::StatusCode;
 use serde::Deserialize;
@@ -75,13 +75,7 @@ async fn change(request: &ApiRequest, action: Action) -> Result<Response, Proble
     let LockHolder { id } = serde_json::from_slice(&body.value)
         .map_err(|error| Problem::new(Code::RequestMalformed, format!("invalid request body: {error}")))?;
     for _ in 0..MAX_ATTEMPTS {
-        let get = GetRequest {
-            key: key.clone(),
-            options,
-            preconditions: Preconditions::default(),
-            selection: Selection::All,
-        };
-        let read = service.get(caller, get).await.result?;
+        let read = service.get(caller, GetRequest::new(key.clone(), options)).await.result?;
         let holder = read.selected().first().map(|holder| &holder.content.value);
         if let Some(holder) = holder
             && stored_id(holder)? != id
@@ -92,14 +86,12 @@ async fn change(request: &ApiRequest, action: Action) -> Result<Response, Proble
         }
         // The context of a strong key is a condition.
         let preconditions = Preconditions { context: Some(read.context(read.selected())), ..Preconditions::default() };
-        let write = WriteRequest { key: key.clone(), options, preconditions };
-        let reply = match action {
-            Action::Acquire => {
-                service.prepare_put(caller, write)?.execute(ValueAttributes::of_lock(), body.value.clone()).await
-            }
-            Action::Release => service.delete(caller, write).await,
+        let write = match action {
+            Action::Acquire => Write::Put(ValueAttributes::of_lock(), body.value.clone()),
+            Action::Release => Write::Delete,
         };
-        match reply.result {
+        let write = Operation::Write(WriteRequest::new(key.clone(), options, preconditions), write);
+        match service.execute_one(caller, write, None).await.result {
             Ok(_) => return Ok(respond(&key_body(&key))),
             Err(ServiceError::PreconditionFailed { .. }) => {}
             Err(error) => return Err(error.into()),

@@ -1,7 +1,7 @@
 //! `POST /batch`: several operations in one request, each with the result that it would have on its own.
 
 use super::conditions::invalid_at;
-use super::key_response::{KeyResponse, Payload, increment_result};
+use super::key_response::{KeyResponse, Payload};
 use super::parameters::BATCH;
 use super::query::{self, KeyQuery};
 use super::{headers, read};
@@ -20,13 +20,12 @@ use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin_model::filter::{Patch, PatchFormat, Pointer, quote_operands};
 use dunlin_runtime::fairness::{FairSemaphore, Permit};
 use dunlin_service::kv::{
-    BatchExecutor, GetRequest, KeyValueService, Operation, OperationReply, Preconditions, RequestOptions, Selection,
-    ServiceError, StoredHeaders, Ttl, Update, ValueAttributes, WriteRequest,
+    self as kv, GetRequest, KeyValueService, Operation, Preconditions, Reply, RequestOptions, ServiceError,
+    StoredHeaders, Ttl, ValueAttributes, Write, WriteRequest, check_idempotent,
 };
 use hyper::StatusCode;
 use serde::de::DeserializeOwned;
 use serde_json::json;
-use std::sync::{Mutex, PoisonError};
 
 /// Maximum total size of the values in a batch response, in bytes. The response is built in memory.
 pub const MAX_BATCH_VALUE_BYTES: usize = 16 << 20;
@@ -42,15 +41,14 @@ const UNSHARED_VALUE_BYTES: usize = 64 << 10;
 /// The memory for the values in one batch response.
 struct ValueBudget<'a> {
     shared: &'a FairSemaphore,
-    /// The bytes used so far, and the permits that they hold.
-    used: Mutex<(usize, Vec<Permit>)>,
+    used_bytes: usize,
+    permits: Vec<Permit>,
 }
 
 impl ValueBudget<'_> {
     /// Reserves `bytes` until the budget is dropped. Fails with 503 if this batch or all batches together are too large.
-    fn reserve(&self, bytes: usize) -> Result<(), Problem> {
-        let (used, permits) = &mut *self.used.lock().unwrap_or_else(PoisonError::into_inner);
-        let total = *used + bytes;
+    fn reserve(&mut self, bytes: usize) -> Result<(), Problem> {
+        let total = self.used_bytes + bytes;
         let max = MAX_BATCH_VALUE_BYTES;
         if total > max {
             let detail = format!("the values in this batch response exceed {max} bytes; read this key separately");
@@ -59,9 +57,9 @@ impl ValueBudget<'_> {
         if total > UNSHARED_VALUE_BYTES && bytes > 0 {
             let permit = self.shared.try_acquire(bytes);
             let detail = "the node has no memory left for the values of batches; read this key separately";
-            permits.push(permit.ok_or_else(|| Problem::new(Code::Overloaded, detail).retryable())?);
+            self.permits.push(permit.ok_or_else(|| Problem::new(Code::Overloaded, detail).retryable())?);
         }
-        *used = total;
+        self.used_bytes = total;
         Ok(())
     }
 }
@@ -99,18 +97,25 @@ pub(super) async fn run_batch(request: ApiRequest) -> Result<Response, Problem> 
         let (key, parsed) = parse(operation, options).map_err(|reason| malformed(&format!("ops[{index}] {reason}")))?;
         slots.push((key, parsed.map(|operation| operations.push(operation)).err()));
     }
-    let budget = ValueBudget { shared: &request.state.batch_values, used: Mutex::default() };
-    let mut executor = BatchExecutor::new(service, &request.caller);
-    if let Some(key) = idempotency::key_of(&request.state, &request.caller, &request.head, &received.value)? {
-        if options.transaction.is_some() {
-            return Err(Problem::not_idempotent(idempotency::IN_TRANSACTION));
+    let idempotency_key = idempotency::key_of(&request.caller, &request.head, &received.value)?;
+    if idempotency_key.is_some() {
+        for operation in &operations {
+            if let Operation::Write(write, _) = operation {
+                check_idempotent(service, &write.key, &options)?;
+            }
         }
-        executor = executor.with_idempotency_key(key, options, &operations)?;
     }
     let labels: Vec<_> = operations.iter().map(metric_label).collect();
     let mut summary = Operations::new(&request.caller, &operations);
     summary.count_for(&request.caller, service);
-    let executed = executor.execute(operations, |reply| result_of(reply, service, &budget)).await;
+    let mut budget = ValueBudget { shared: &request.state.batch_values, used_bytes: 0, permits: Vec::new() };
+    let mut executed = Vec::from_iter(operations.iter().map(|_| BatchResult::default()));
+    let on_reply = |index: usize, reply| {
+        if let Some(result) = executed.get_mut(index) {
+            *result = result_of(reply, service, &mut budget);
+        }
+    };
+    service.execute(&request.caller, operations.into_iter(), idempotency_key, on_reply).await;
     for (label, result) in labels.into_iter().zip(&executed) {
         count_result(service, label, result);
     }
@@ -175,29 +180,22 @@ pub(super) fn parse(
     | BatchOperation::Touch { key, key_b64, .. }) = &operation;
     let fields = (key.clone(), key_b64.clone());
     let key = path::parse_key(decode("key", key.clone(), key_b64.clone())?);
+    let write = |key, preconditions, write| Operation::Write(WriteRequest::new(key, options, preconditions), write);
     let parsed = match operation {
-        BatchOperation::Get { .. } => key.map(|key| {
-            Operation::Get(GetRequest {
-                key,
-                options,
-                preconditions: Preconditions::default(),
-                selection: Selection::All,
-            })
-        }),
+        BatchOperation::Get { .. } => key.map(|key| Operation::Get(GetRequest::new(key, options))),
         BatchOperation::Increment { field, by, ttl, .. } => {
-            key.and_then(|key| Ok(Operation::Update(key, options, increment(field, by.unwrap_or(1), ttl)?)))
+            key.and_then(|key| Ok(write(key, Preconditions::default(), increment(field, by.unwrap_or(1), ttl)?)))
         }
-        BatchOperation::Touch { ttl, .. } => key.and_then(|key| Ok(Operation::Update(key, options, touch(ttl)?))),
-        BatchOperation::Delete { context, if_match, if_none_match, .. } => key.and_then(|key| {
-            let preconditions = preconditions(context, if_match, if_none_match)?;
-            Ok(Operation::Delete(WriteRequest { key, options, preconditions }))
-        }),
+        BatchOperation::Touch { ttl, .. } => key.and_then(|key| Ok(write(key, Preconditions::default(), touch(ttl)?))),
+        BatchOperation::Delete { context, if_match, if_none_match, .. } => {
+            key.and_then(|key| Ok(write(key, preconditions(context, if_match, if_none_match)?, Write::Delete)))
+        }
         BatchOperation::Patch { value, value_b64, content_type, ttl, if_match, if_none_match, .. } => {
             let text = decode("value", value, value_b64)?;
             key.and_then(|key| {
-                let request =
-                    WriteRequest { key, options, preconditions: preconditions(None, if_match, if_none_match)? };
-                Ok(Operation::Patch(request, patch(content_type.as_deref(), text)?, ttl.map(parse_ttl).transpose()?))
+                let preconditions = preconditions(None, if_match, if_none_match)?;
+                let patch = patch(content_type.as_deref(), text)?;
+                Ok(write(key, preconditions, Write::Patch(patch, ttl.map(parse_ttl).transpose()?)))
             })
         }
         BatchOperation::Put {
@@ -219,7 +217,7 @@ pub(super) fn parse(
                     ValueAttributes::new(content_type.as_deref(), metadata, ttl.map(parse_ttl).transpose()?)
                         .map_err(|error| headers::invalid_attribute(error, "content_type", "metadata"))?
                         .with_headers(StoredHeaders::new(headers)?);
-                Ok(Operation::Put(WriteRequest { key, options, preconditions }, attributes, value.into()))
+                Ok(write(key, preconditions, Write::Put(attributes, value.into())))
             })
         }
     };
@@ -268,16 +266,16 @@ fn patch(content_type: Option<&str>, text: Vec<u8>) -> Result<Patch, Problem> {
     Ok(Patch::new(format, text.into())?)
 }
 
-fn increment(field: Option<String>, by: i64, ttl: Option<TimeToLive>) -> Result<Update, Problem> {
+fn increment(field: Option<String>, by: i64, ttl: Option<TimeToLive>) -> Result<Write, Problem> {
     let ttl = ttl.map(parse_ttl).transpose()?;
-    let Some(field) = field else { return Ok(Update::Increment(by, ttl)) };
-    Ok(Update::IncrementField(Pointer::try_from(field).map_err(|error| invalid_at("field", error))?, by, ttl))
+    let Some(field) = field else { return Ok(Write::Increment(by, ttl)) };
+    Ok(Write::IncrementField(Pointer::try_from(field).map_err(|error| invalid_at("field", error))?, by, ttl))
 }
 
-fn touch(ttl: TimeToLive) -> Result<Update, Problem> {
+fn touch(ttl: TimeToLive) -> Result<Write, Problem> {
     match parse_ttl(ttl)? {
-        Ttl::Millis(ttl_ms) => Ok(Update::Touch(Some(ttl_ms))),
-        Ttl::Unlimited => Ok(Update::Touch(None)),
+        Ttl::Millis(ttl_ms) => Ok(Write::Touch(Some(ttl_ms))),
+        Ttl::Unlimited => Ok(Write::Touch(None)),
         Ttl::Keep => Err(Problem::invalid_parameter("ttl", "of a touch must set an expiry", &["a duration", "none"])),
     }
 }
@@ -291,12 +289,8 @@ pub(crate) fn parse_ttl(ttl: TimeToLive) -> Result<Ttl, Problem> {
 }
 
 /// Encodes a reply. If its values do not fit into `budget`, the result of a read is a 503 instead.
-fn result_of(reply: OperationReply<'_>, service: &KeyValueService, budget: &ValueBudget<'_>) -> BatchResult {
-    let response = match reply {
-        OperationReply::Write(reply) => KeyResponse::of_write(reply.result, reply.condition),
-        OperationReply::Increment(reply) => return increment_result(reply.result),
-        OperationReply::Read(reply) => read::render_reply(reply, service),
-    };
+fn result_of(reply: Reply<kv::Response<'_>>, service: &KeyValueService, budget: &mut ValueBudget<'_>) -> BatchResult {
+    let response = read::render_result(reply.result, reply.condition, service);
     let bytes = match &response.payload {
         Payload::Value(content) => content.value.len(),
         Payload::Problem(problem) if response.status == StatusCode::CONFLICT => {

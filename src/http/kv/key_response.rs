@@ -11,8 +11,7 @@ use dunlin_api::header::{ACKS, CONDITION, CONTEXT, EXPIRES_AT, HINTED, META_PREF
 use dunlin_api::{BatchResult, Timestamp};
 use dunlin_model::causal::Content;
 use dunlin_service::kv::{
-    Acks, ConditionMode, DEFAULT_CONTENT_TYPE, IncrementResponse, ServiceError, WriteResponse, stored_headers,
-    user_metadata,
+    Acks, ConditionMode, DEFAULT_CONTENT_TYPE, ServiceError, WriteResponse, stored_headers, user_metadata,
 };
 use hyper::StatusCode;
 use hyper::header::{ETAG, HeaderName, HeaderValue, LAST_MODIFIED};
@@ -43,6 +42,8 @@ pub(super) enum Payload {
         content_type: String,
         body: Vec<u8>,
     },
+    /// The sum of a counter after an increment. Occurs only in a batch.
+    Sum(String),
     Problem(Problem),
 }
 
@@ -59,34 +60,17 @@ pub(super) fn content_type_of(content: &Content) -> &str {
     if content.content_type.is_empty() { DEFAULT_CONTENT_TYPE } else { &content.content_type }
 }
 
-/// Returns the batch result of an increment, without the key.
-pub(super) fn increment_result(result: Result<IncrementResponse, ServiceError>) -> BatchResult {
-    match result {
-        Ok(IncrementResponse { sum, written }) => {
-            let written = KeyResponse::of_write(Ok(written), None).into_batch_result();
-            BatchResult { status: StatusCode::OK.as_u16(), value: Some(sum.to_string()), ..written }
-        }
-        Err(error) => KeyResponse::from(error).into_batch_result(),
-    }
-}
-
 impl KeyResponse {
-    pub(super) fn of_write(
-        result: Result<WriteResponse, ServiceError>,
-        condition: Option<ConditionMode>,
-    ) -> KeyResponse {
-        match result {
-            Ok(WriteResponse { created, context, acks, written_at, expires_at, revision }) => KeyResponse {
-                status: if created { StatusCode::CREATED } else { StatusCode::NO_CONTENT },
-                token: Some(ResponseToken::Context(context)),
-                revision,
-                acks: acks.counted(),
-                modified: Some(Timestamp(written_at)),
-                expires_at: expires_at.map(Timestamp),
-                condition,
-                ..KeyResponse::default()
-            },
-            Err(error) => KeyResponse { condition, ..error.into() },
+    pub(super) fn of_write(written: WriteResponse) -> KeyResponse {
+        let WriteResponse { created, context, acks, written_at, expires_at, revision } = written;
+        KeyResponse {
+            status: if created { StatusCode::CREATED } else { StatusCode::NO_CONTENT },
+            token: Some(ResponseToken::Context(context)),
+            revision,
+            acks: acks.counted(),
+            modified: Some(Timestamp(written_at)),
+            expires_at: expires_at.map(Timestamp),
+            ..KeyResponse::default()
         }
     }
 
@@ -112,7 +96,7 @@ impl KeyResponse {
                 }
                 response
             }
-            Payload::Encoded { .. } | Payload::Problem(_) => return None,
+            Payload::Encoded { .. } | Payload::Sum(_) | Payload::Problem(_) => return None,
         };
         self.set_optional_headers(&mut response);
         Some(response)
@@ -166,6 +150,7 @@ impl KeyResponse {
                 result.metadata = metadata_of(&content);
                 result.headers = headers_of(&content);
             }
+            Payload::Sum(sum) => result.value = Some(sum),
             Payload::Problem(Problem { details, .. }) => result.problem = Some(details),
             Payload::Empty | Payload::Encoded { .. } => {}
         }
@@ -207,6 +192,7 @@ impl IntoResponse for KeyResponse {
             Payload::Empty => response::empty(self.status),
             Payload::Value(content) => value_response(self.status, &content),
             Payload::Encoded { content_type, body } => response::with_body(self.status, &content_type, body),
+            Payload::Sum(sum) => response::with_body(self.status, "text/plain", sum),
             Payload::Problem(problem) => problem.into_response(),
         };
         if let Some(token) = self.token.take() {

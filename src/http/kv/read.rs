@@ -7,7 +7,9 @@ use crate::protocol::problem::Problem;
 use crate::protocol::response::to_json;
 use crate::protocol::values::{ValueEncoding, siblings_of};
 use dunlin_api::{Code, SIBLINGS_JSON, Siblings, Timestamp};
-use dunlin_service::kv::{KeyValueService, ReadResponse, ReadStatus, Reply, Selection, Sibling};
+use dunlin_service::kv::{
+    ConditionMode, KeyValueService, ReadResponse, ReadStatus, Response, Selection, ServiceError, Sibling,
+};
 use hyper::StatusCode;
 
 /// Maximum total size of the values in a 409 response, in bytes. It is small because clients read an error body in full
@@ -38,10 +40,25 @@ pub(super) fn render(read: &ReadResponse<'_>, accept: &Accept, service: &KeyValu
     response
 }
 
-/// Returns the response to an operation that yields a value, regardless of the `Accept` header.
-pub(super) fn render_reply(reply: Reply<ReadResponse<'_>>, service: &KeyValueService) -> KeyResponse {
-    let response = reply.result.map_or_else(KeyResponse::from, |read| render(&read, &Accept::default(), service));
-    KeyResponse { condition: reply.condition, ..response }
+/// Returns the response to an operation on one key, regardless of the `Accept` header.
+pub(super) fn render_result(
+    result: Result<Response<'_>, ServiceError>,
+    condition: Option<ConditionMode>,
+    service: &KeyValueService,
+) -> KeyResponse {
+    let mut response = match result {
+        Ok(Response::Read(read)) => render(&read, &Accept::default(), service),
+        Ok(Response::Written(written)) => KeyResponse::of_write(written),
+        Ok(Response::Incremented { sum, written }) => KeyResponse {
+            status: StatusCode::OK,
+            payload: Payload::Sum(sum.to_string()),
+            ..KeyResponse::of_write(written)
+        },
+        Ok(Response::Executed { .. }) => ServiceError::UnexpectedOutcome { in_doubt: true }.into(),
+        Err(error) => error.into(),
+    };
+    response.condition = condition;
+    response
 }
 
 /// Returns the value that an unconditional read sends as the whole body, if there is one.

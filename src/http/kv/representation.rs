@@ -4,7 +4,7 @@
 
 use crate::protocol::accept::Format;
 use crate::protocol::response::{self, Response};
-use dunlin_service::kv::{EntityTags, KeyValueService, Preconditions};
+use dunlin_service::kv::{EntityTags, Preconditions};
 use hyper::StatusCode;
 use hyper::header::ETAG;
 
@@ -13,11 +13,9 @@ use hyper::header::ETAG;
 pub(super) struct TagSuffix(&'static str);
 
 impl TagSuffix {
-    pub(super) fn of(format: Format, service: &KeyValueService) -> TagSuffix {
+    pub(super) fn of(format: Format) -> TagSuffix {
         match format {
             Format::Raw => TagSuffix(""),
-            // Under cluster version 4, the tag could reach a node that refuses it.
-            _ if !service.core().consistency().has_updates() => TagSuffix(""),
             Format::Envelope => TagSuffix(".json"),
             Format::Multipart => TagSuffix(".multipart"),
         }

@@ -158,7 +158,7 @@ async fn step(request: &ApiRequest, step: TransactionStep) -> Result<Response, P
         &request.caller,
         &KeyQuery::parse(&TRANSACTION_STEP, request.head.uri.query())?.options,
     )
-    .with_idempotency_key(idempotency::key_of(&request.state, &request.caller, &request.head, &[])?);
+    .with_idempotency_key(idempotency::key_of(&request.caller, &request.head, &[])?);
     let mut response = match transactions.step(id(request)?, step).await {
         Ok(depth) => response::json(StatusCode::OK, &Depth { depth }),
         Err(error) => Problem::from(error).into_response(),

@@ -3,7 +3,6 @@
 use super::batch::{self, KeyFields, decode};
 use super::conditions::{Conditions, invalid_at};
 use super::explain;
-use super::key_response::{KeyResponse, increment_result};
 use super::parameters::TXN;
 use super::query::KeyQuery;
 use super::read;
@@ -15,15 +14,11 @@ use crate::protocol::problem::Problem;
 use crate::protocol::response::{self, Response};
 use crate::routing::ApiRequest;
 use axum::response::IntoResponse;
-use dunlin_api::Role;
 use dunlin_api::{BatchOperation, BatchResult, Code, MAX_BATCH_OPERATIONS, Txn, TxnComparison, TxnResults};
 use dunlin_core::replication::Comparison;
 use dunlin_model::base::Key;
 use dunlin_model::filter::{Filter, MAX_CONDITIONS, Matcher, Operator};
-use dunlin_service::kv::{
-    Counters, KeyValueService, Operation, OperationReply, RequestOptions, ServiceError, TransactionRequest,
-    TransactionResponse, Transactions, Update, check_idempotent,
-};
+use dunlin_service::kv::{Operation, RequestOptions, ServiceError, TransactionRequest};
 use hyper::StatusCode;
 use serde_json::json;
 
@@ -47,7 +42,7 @@ pub(super) async fn run_txn(request: ApiRequest) -> Result<Response, Problem> {
     let service = &request.state.service;
     let options = KeyQuery::parse(&TXN, request.head.uri.query())?.options;
     let received = request.read_body(MAX_BATCH_BYTES).await?;
-    let idempotency_key = idempotency::key_of(&request.state, &request.caller, &request.head, &received.value)?;
+    let idempotency_key = idempotency::key_of(&request.caller, &request.head, &received.value)?;
     let txn: Txn = batch::parse_body(&received.value).map_err(|error| malformed(&error.to_string()))?;
     let max = MAX_BATCH_OPERATIONS;
     if txn.comparisons.len().max(txn.then.len()).max(txn.otherwise.len()) > max {
@@ -59,73 +54,27 @@ pub(super) async fn run_txn(request: ApiRequest) -> Result<Response, Problem> {
     let (else_keys, otherwise) = branch("else", txn.otherwise)?;
     let then_summary = Operations::new(&request.caller, &then);
     let else_summary = Operations::new(&request.caller, &otherwise);
-    let (executed, explanation) = if let [Operation::Update(key, _, update)] = then.as_slice()
-        && comparisons.is_empty()
-        && otherwise.is_empty()
-        && service.is_eventual(key)
-    {
-        if idempotency_key.is_some() {
-            request.caller.authorize_key(Role::Write, key)?;
-            check_idempotent(service.core().consistency(), [key])?;
-        }
-        if let Update::Increment(by, ttl) = *update
-            && service.is_counter(key)
-        {
-            let mut reply = Counters::new(service, &request.caller).increment(key.clone(), options, by, ttl).await;
-            let explanation = reply.explanation.take();
-            (as_transaction(OperationReply::Increment(reply)), explanation)
-        } else {
-            let transactions =
-                Transactions::new(service, &request.caller, &options).with_idempotency_key(idempotency_key);
-            (
-                transactions.update(key.clone(), options, update.clone()).await.and_then(as_transaction),
-                transactions.into_explanation(),
-            )
-        }
-    } else {
-        options.check_strong()?;
-        let transactions = Transactions::new(service, &request.caller, &options).with_idempotency_key(idempotency_key);
-        (
-            transactions.execute(TransactionRequest { comparisons, then, otherwise }).await,
-            transactions.into_explanation(),
-        )
-    };
-    let mut response = match executed {
+    let transaction = Operation::Transaction(TransactionRequest { comparisons, then, otherwise, options }.into());
+    let reply = service.execute_one(&request.caller, transaction, idempotency_key).await;
+    let mut response = match reply.result {
         Ok(executed) => {
-            let (keys, summary) =
-                if executed.succeeded { (then_keys, then_summary) } else { (else_keys, else_summary) };
+            let (succeeded, results) = executed.into_executed();
+            let (keys, summary) = if succeeded { (then_keys, then_summary) } else { (else_keys, else_summary) };
             summary.count_for(&request.caller, service);
-            let mut response = render(keys, executed, service);
+            let results = keys.into_iter().zip(results).map(|((key, key_b64), result)| BatchResult {
+                key,
+                key_b64,
+                ..read::render_result(result, None, service).into_batch_result()
+            });
+            let mut response = response::json(StatusCode::OK, &TxnResults { succeeded, results: results.collect() });
+            response::set_untrusted(&mut response);
             response.extensions_mut().insert(summary);
             response
         }
         Err(error) => Problem::from(error).into_response(),
     };
-    explain::set(&mut response, explanation, service);
+    explain::set(&mut response, reply.explanation, service);
     Ok(response)
-}
-
-/// Unlike in a batch, the failure of the operation is the failure of the request.
-fn as_transaction(reply: OperationReply<'_>) -> Result<TransactionResponse<'_>, ServiceError> {
-    match reply.error() {
-        None => Ok(TransactionResponse { succeeded: true, replies: vec![reply] }),
-        Some(error) => Err(error.clone()),
-    }
-}
-
-fn render(keys: Vec<KeyFields>, executed: TransactionResponse<'_>, service: &KeyValueService) -> Response {
-    let TransactionResponse { succeeded, replies } = executed;
-    let results = keys.into_iter().zip(replies).map(|((key, key_b64), reply)| {
-        let response = match reply {
-            OperationReply::Write(reply) => KeyResponse::of_write(reply.result, reply.condition),
-            OperationReply::Increment(reply) => return BatchResult { key, key_b64, ..increment_result(reply.result) },
-            OperationReply::Read(reply) => read::render_reply(reply, service),
-        };
-        BatchResult { key, key_b64, ..response.into_batch_result() }
-    });
-    let mut response = response::json(StatusCode::OK, &TxnResults { succeeded, results: results.collect() });
-    response::set_untrusted(&mut response);
-    response
 }
 
 fn malformed(reason: &str) -> Problem {

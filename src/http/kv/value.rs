@@ -21,11 +21,11 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use dunlin_api::header::{CONSISTENCY, IDEMPOTENCY_KEY, TYPE};
 use dunlin_api::{Code, Consistency, GeneratedKey, Role, Siblings, text_or_base64};
 use dunlin_model::base::Key;
-use dunlin_model::filter::{Patch, PatchFormat};
+use dunlin_model::filter::Patch;
 use dunlin_service::auth::Caller;
 use dunlin_service::kv::{
-    Counters, GetRequest, Operation, OperationReply, PreparedPut, ReadResponse, Reply, ServiceError, Transactions, Ttl,
-    WriteRequest, WriteResponse, check_idempotent, stored_header,
+    self as kv, GetRequest, KeyOrigin, Operation, PreparedPut, ReadResponse, Reply, RequestOptions, Ttl, Write,
+    WriteRequest, stored_header,
 };
 use dunlin_service::watch::get_when_changed;
 use hyper::body::{Body, Incoming};
@@ -66,9 +66,6 @@ pub(crate) async fn handle_key(
 ) -> Result<Response, Problem> {
     let key = path::decode_key(raw_key)?;
     match head.method {
-        Method::PUT | Method::PATCH | Method::DELETE if head.headers.has(IDEMPOTENCY_KEY) => {
-            Box::pin(write_once(state, caller, head, key, body)).await
-        }
         Method::PUT => put_value(state, caller, head, key, body).await,
         // Boxed so that it does not enlarge the future of other requests.
         Method::PATCH => Box::pin(patch_value(state, caller, head, key, body)).await,
@@ -77,57 +74,6 @@ pub(crate) async fn handle_key(
             delete_value(state, caller, head, key).await
         }
         _ => get_value(state, caller, head, key).await,
-    }
-}
-
-/// Handles a PUT, PATCH or DELETE that has an `Idempotency-Key`.
-async fn write_once(
-    state: &HttpState,
-    caller: &Caller,
-    head: &Parts,
-    key: Key,
-    body: &mut Incoming,
-) -> Result<Response, Problem> {
-    let endpoint = key_endpoint(head).unwrap_or(PUT);
-    let KeyQuery { options, ttl, resets_counter, .. } = KeyQuery::parse(&endpoint, head.uri.query())?;
-    // A caller without access must not use the body budget.
-    caller.authorize_key(Role::Write, &key)?;
-    check_idempotent(state.service.core().consistency(), [&key])?;
-    if headers::in_transaction(options, &head.headers)?.transaction.is_some() {
-        return Err(Problem::not_idempotent(idempotency::IN_TRANSACTION));
-    }
-    if resets_counter {
-        return Err(ServiceError::InvalidReset("applies only to counters").into());
-    }
-    let request = WriteRequest { key, options, preconditions: headers::preconditions(&head.headers)? };
-    let inline_bytes = state.limits.max_inline_value_bytes();
-    let allows_chunks = head.method == Method::PUT && state.limits.max_value_bytes > inline_bytes;
-    let received = if head.method == Method::DELETE {
-        state.expect_no_body(&head.headers, body).await?;
-        None
-    } else {
-        match state.read_body(&head.headers, body, inline_bytes).await {
-            Err(problem) if problem.code == Code::ValueTooLarge && allows_chunks => {
-                return Err(Problem::not_idempotent(
-                    "send a value above 1 MiB to /uploads, which writes it at most once",
-                ));
-            }
-            received => Some(received?),
-        }
-    };
-    let value = received.as_ref().map(|received| received.value.clone()).unwrap_or_default();
-    let idempotency_key = idempotency::required_key_of(state, caller, head, &value)?;
-    let operation = match head.method {
-        Method::PUT => Operation::Put(request, headers::attributes(&head.headers, ttl)?, value),
-        Method::PATCH => {
-            Operation::Patch(request, Patch::new(patch_format(head)?, value)?, headers::ttl(&head.headers, ttl)?)
-        }
-        _ => Operation::Delete(request),
-    };
-    match Transactions::new(&state.service, caller, &options).execute_one(idempotency_key, operation).await? {
-        OperationReply::Write(reply) => Ok(write_response(reply, state)),
-        OperationReply::Read(reply) => Ok(patch_response(reply, state)),
-        OperationReply::Increment(_) => Err(ServiceError::UnexpectedOutcome { in_doubt: true }.into()),
     }
 }
 
@@ -148,7 +94,7 @@ async fn get_value(state: &HttpState, caller: &Caller, head: &Parts, key: Key) -
     let options = headers::in_transaction(options, &head.headers)?;
     let mut request = GetRequest { key, options, preconditions, selection };
     let accept = Accept::parse(&head.headers);
-    let suffix = TagSuffix::of(accept.format(), &state.service);
+    let suffix = TagSuffix::of(accept.format());
     // A long poll waits for a change of the key, whichever response has shown its state.
     if wait.is_none() {
         suffix.retain_own(&mut request.preconditions);
@@ -242,36 +188,65 @@ async fn put_value(
     body: &mut Incoming,
 ) -> Result<Response, Problem> {
     let KeyQuery { options, ttl, resets_counter, .. } = KeyQuery::parse(&PUT, head.uri.query())?;
-    let preconditions = headers::preconditions(&head.headers)?;
-    let options = headers::in_transaction(options, &head.headers)?;
-    let request = WriteRequest { key, options, preconditions };
+    let request = write_request(caller, head, key, options)?;
     if resets_counter {
         let attributes = headers::attributes(&head.headers, ttl)?;
         let received = state.read_body(&head.headers, body, MAX_RESET_BYTES).await?;
+        let reset = Operation::Write(request, Write::Reset(attributes, received.value.clone()));
         // Boxed so that it does not enlarge the future of other writes.
-        let reply = Box::pin(Counters::new(&state.service, caller).reset(request, attributes, &received.value)).await?;
-        return Ok(write_response(reply, state));
+        return Ok(write_response(Box::pin(execute(state, caller, head, reset, &received.value)?).await, state));
     }
-    let put = state.service.prepare_put(caller, request)?;
-    Ok(write_response(store_body(state, head, put, ttl, body).await?, state))
+    Ok(write_response(store_body(state, caller, head, request, ttl, body).await?, state))
 }
 
-async fn store_body(
-    state: &HttpState,
+/// Parses the headers that all writes have.
+fn write_request(caller: &Caller, head: &Parts, key: Key, options: RequestOptions) -> Result<WriteRequest, Problem> {
+    let preconditions = headers::preconditions(&head.headers)?;
+    let options = headers::in_transaction(options, &head.headers)?;
+    // A caller without access must not use the body budget.
+    caller.authorize_key(Role::Write, &key)?;
+    Ok(WriteRequest::new(key, options, preconditions))
+}
+
+/// Passes a write to the service, with the idempotency key of the request if it has one.
+fn execute<'a, 'c>(
+    state: &'a HttpState,
+    caller: &'c Caller,
     head: &Parts,
-    put: PreparedPut<'_>,
+    write: Operation,
+    body: &[u8],
+) -> Result<impl Future<Output = Reply<kv::Response<'a>>> + use<'a, 'c>, Problem> {
+    Ok(state.service.execute_one(caller, write, idempotency::key_of(caller, head, body)?))
+}
+
+async fn store_body<'a>(
+    state: &'a HttpState,
+    caller: &Caller,
+    head: &Parts,
+    request: WriteRequest,
     ttl: Option<Ttl>,
     body: &mut Incoming,
-) -> Result<Reply<WriteResponse>, Problem> {
+) -> Result<Reply<kv::Response<'a>>, Problem> {
     let attributes = headers::attributes(&head.headers, ttl)?;
     let inline_bytes = state.limits.max_inline_value_bytes();
-    if body.size_hint().exact().is_none_or(|bytes| bytes > inline_bytes as u64) && !put.is_in_transaction() {
+    let may_be_large = body.size_hint().exact().is_none_or(|bytes| bytes > inline_bytes as u64);
+    let allows_chunks = may_be_large && request.options.transaction.is_none();
+    if allows_chunks && !head.headers.has(IDEMPOTENCY_KEY) {
+        let put = PreparedPut::new(&state.service, caller, request)?;
         // Boxed so that it does not enlarge the future of other writes.
         return Box::pin(streaming::receive_value(state, &head.headers, body, put, attributes)).await;
     }
     // `received` holds its share of the body budget until the write completes.
-    let mut received = state.read_body(&head.headers, body, inline_bytes).await?;
-    Ok(put.execute(attributes, std::mem::take(&mut received.value)).await)
+    let received = match state.read_body(&head.headers, body, inline_bytes).await {
+        Err(problem)
+            if problem.code == Code::ValueTooLarge && allows_chunks && state.limits.max_value_bytes > inline_bytes =>
+        {
+            return Err(Problem::not_idempotent("send a value above 1 MiB to /uploads, which writes it at most once"));
+        }
+        received => received?,
+    };
+    let put = Operation::Write(request, Write::Put(attributes, received.value.clone()));
+    Ok(execute(state, caller, head, put, &received.value)?.await)
 }
 
 /// Change a part of a JSON value
@@ -295,31 +270,16 @@ async fn patch_value(
     body: &mut Incoming,
 ) -> Result<Response, Problem> {
     let KeyQuery { options, ttl, .. } = KeyQuery::parse(&PATCH, head.uri.query())?;
-    // A caller without access must not use the body budget.
-    caller.authorize_key(Role::Write, &key)?;
-    let format = patch_format(head)?;
-    let ttl = headers::ttl(&head.headers, ttl)?;
-    let preconditions = headers::preconditions(&head.headers)?;
-    let options = headers::in_transaction(options, &head.headers)?;
-    let received = state.read_body(&head.headers, body, state.limits.max_inline_value_bytes()).await?;
-    let patch = Patch::new(format, received.value.clone())?;
-    let reply = state.service.patch(caller, WriteRequest { key, options, preconditions }, patch, ttl).await?;
-    Ok(patch_response(reply, state))
-}
-
-fn patch_format(head: &Parts) -> Result<PatchFormat, Problem> {
+    let request = write_request(caller, head, key, options)?;
     let content_type = head.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
-    headers::patch_format(content_type.unwrap_or_default())
-}
-
-fn patch_response(mut reply: Reply<ReadResponse<'_>>, state: &HttpState) -> Response {
-    let consistency = reply.consistency;
-    let explanation = reply.explanation.take();
-    let mut response = read::render_reply(reply, &state.service).into_response();
+    let format = headers::patch_format(content_type.unwrap_or_default())?;
+    let ttl = headers::ttl(&head.headers, ttl)?;
+    let received = state.read_body(&head.headers, body, state.limits.max_inline_value_bytes()).await?;
+    let patch = Operation::Write(request, Write::Patch(Patch::new(format, received.value.clone())?, ttl));
+    let reply = execute(state, caller, head, patch, &received.value)?.await;
+    let mut response = respond(reply, state, KeyResponse::into_response);
     response::set_untrusted(&mut response);
-    set_consistency(&mut response, consistency);
-    explain::set(&mut response, explanation, &state.service);
-    response
+    Ok(response)
 }
 
 /// Delete a key
@@ -327,9 +287,8 @@ fn patch_response(mut reply: Reply<ReadResponse<'_>>, state: &HttpState) -> Resp
     (status = 204, description = "The key was deleted, or it had no value"),
 ))]
 async fn delete_value(state: &HttpState, caller: &Caller, head: &Parts, key: Key) -> Result<Response, Problem> {
-    let options = headers::in_transaction(KeyQuery::parse(&DELETE, head.uri.query())?.options, &head.headers)?;
-    let preconditions = headers::preconditions(&head.headers)?;
-    Ok(write_response(state.service.delete(caller, WriteRequest { key, options, preconditions }).await, state))
+    let request = write_request(caller, head, key, KeyQuery::parse(&DELETE, head.uri.query())?.options)?;
+    Ok(write_response(execute(state, caller, head, Operation::Write(request, Write::Delete), &[])?.await, state))
 }
 
 /// Write a value under a generated key
@@ -350,16 +309,10 @@ pub(super) async fn post_value(request: ApiRequest) -> Result<Response, Problem>
         Some(prefix) => state.service.generate_key(prefix.into(), options).await.to_vec(),
         None => URL_SAFE_NO_PAD.encode(rand::random::<[u8; 16]>()).into_bytes(),
     };
-    let key = path::parse_key(&name)?;
-    let preconditions = headers::preconditions(&head.headers)?;
-    let options = headers::in_transaction(options, &head.headers)?;
-    let put = state.service.prepare_post(&caller, WriteRequest { key, options, preconditions })?;
-    let mut body = body.lock().await;
-    let reply = store_body(&state, &head, put, ttl, &mut body).await?;
-    let mut response = with_generated_key(KeyResponse::of_write(reply.result, reply.condition), &name);
-    set_consistency(&mut response, reply.consistency);
-    explain::set(&mut response, reply.explanation, &state.service);
-    Ok(response)
+    let request = write_request(&caller, &head, path::parse_key(&name)?, options)?;
+    let request = WriteRequest { origin: KeyOrigin::Generated, ..request };
+    let reply = store_body(&state, &caller, &head, request, ttl, &mut *body.lock().await).await?;
+    Ok(respond(reply, &state, |written| with_generated_key(written, &name)))
 }
 
 /// Names the key in the response to a write that was or may have been applied.
@@ -383,9 +336,17 @@ fn with_generated_key(mut written: KeyResponse, name: &[u8]) -> Response {
     response
 }
 
-pub(crate) fn write_response(reply: Reply<WriteResponse>, state: &HttpState) -> Response {
-    let written = KeyResponse::of_write(reply.result, reply.condition);
-    let mut response = written.encode_with(state.templates()).unwrap_or_else(|| written.into_response());
+pub(crate) fn write_response(reply: Reply<kv::Response<'_>>, state: &HttpState) -> Response {
+    respond(reply, state, |written| written.encode_with(state.templates()).unwrap_or_else(|| written.into_response()))
+}
+
+/// Encodes the result of a write with `encode`, and adds the diagnostics of its reply.
+fn respond(
+    reply: Reply<kv::Response<'_>>,
+    state: &HttpState,
+    encode: impl FnOnce(KeyResponse) -> Response,
+) -> Response {
+    let mut response = encode(read::render_result(reply.result, reply.condition, &state.service));
     set_consistency(&mut response, reply.consistency);
     explain::set(&mut response, reply.explanation, &state.service);
     response

@@ -214,12 +214,12 @@ impl From<ServiceError> for Problem {
                 let remedy = "send the Dunlin-Context of a read, If-Match, or If-None-Match: * for a new key";
                 Problem::new(Code::PreconditionRequired, format!("{detail}; {remedy}")).not_applied().not_retryable()
             }
-            ServiceError::QuorumOfStrongKey(name) | ServiceError::FieldNeedsUpgrade(name) => {
+            ServiceError::QuorumOfStrongKey(name) => {
                 Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some(name.into()))
             }
             ServiceError::WriteOfCounter | ServiceError::FieldOfCounter => Problem::new(Code::WrongType, detail).not_applied().not_retryable(),
             ServiceError::TooManyUploads => Problem::transient(Code::TooManyRequests, detail).limit(MAX_OPEN_UPLOADS),
-            ServiceError::CounterInTransaction | ServiceError::NeedsUpgrade(_) => Problem::new(Code::NotStrong, detail).not_applied().not_retryable(),
+            ServiceError::CounterInTransaction => Problem::new(Code::NotStrong, detail).not_applied().not_retryable(),
             ServiceError::InvalidReset(_) => {
                 Problem::new(Code::ParameterInvalid, detail).with(|details| details.parameter = Some("reset".into()))
             }

@@ -6,7 +6,7 @@ use crate::state::HttpState;
 use dunlin_api::Code;
 use dunlin_model::base::Key;
 use dunlin_model::causal::Part;
-use dunlin_service::kv::{PreparedPut, Reply, ServiceError, ValueAttributes, WriteResponse};
+use dunlin_service::kv::{PreparedPut, Reply, Response, ServiceError, ValueAttributes};
 use dunlin_service::large::{CHUNK_BYTES, ChunkWriter, StreamedUpload};
 use hyper::HeaderMap;
 use hyper::body::{Body, Incoming};
@@ -15,13 +15,13 @@ use hyper::body::{Body, Incoming};
 const MIN_CHECKED_BYTES: u64 = 8 << 20;
 
 /// Executes a put whose body may be larger than one chunk.
-pub(crate) async fn receive_value(
+pub(crate) async fn receive_value<'a>(
     state: &HttpState,
     headers: &HeaderMap,
     body: &mut Incoming,
-    put: PreparedPut<'_>,
+    put: PreparedPut<'a>,
     attributes: ValueAttributes,
-) -> Result<Reply<WriteResponse>, Problem> {
+) -> Result<Reply<Response<'a>>, Problem> {
     let mut pieces = pieces(state, headers, body, put.key()).await?;
     let first = pieces.next(CHUNK_BYTES).await?;
     if pieces.has_ended() {

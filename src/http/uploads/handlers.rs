@@ -11,7 +11,7 @@ use dunlin_core::large::{Upload, UploadError};
 use dunlin_model::base::limits::MAX_UPLOAD_PARTS;
 use dunlin_model::causal::UploadId;
 use dunlin_service::client::LocalClient;
-use dunlin_service::kv::{StoredHeaders, WriteRequest};
+use dunlin_service::kv::{PreparedPut, StoredHeaders, WriteRequest};
 use hyper::StatusCode;
 use hyper::header::LOCATION;
 use serde_json::json;
@@ -103,7 +103,8 @@ pub(super) async fn complete_upload(request: ApiRequest) -> Result<Response, Pro
     let KeyQuery { options, ttl, .. } = KeyQuery::parse(&COMPLETE_UPLOAD, request.head.uri.query())?;
     let state = &request.state;
     let preconditions = kv::preconditions(&request.head.headers)?;
-    let prepare = |key| state.service.prepare_put(&request.caller, WriteRequest { key, options, preconditions });
+    let prepare =
+        |key| PreparedPut::new(&state.service, &request.caller, WriteRequest::new(key, options, preconditions));
     Ok(kv::write_response(state.large.complete(id(&request)?, ttl, prepare).await?, state))
 }
 

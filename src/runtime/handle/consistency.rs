@@ -4,7 +4,7 @@ use arc_swap::ArcSwap;
 use dunlin_api::Consistency;
 use dunlin_core::control::{LayoutFreshness, LiveLayouts};
 use dunlin_core::replication::Failure;
-use dunlin_model::base::{ClusterVersion, Key, KeyPrefix, PartitionKey};
+use dunlin_model::base::{Key, KeyPrefix, PartitionKey};
 use dunlin_model::policy::{Namespace, Quorum};
 use dunlin_model::ring::{CounterKeys, PartitionId, PartitionKeys, PartitionRule, Partitioning};
 use std::sync::Arc;
@@ -38,7 +38,6 @@ struct Prefixes {
     counters: CounterKeys,
     /// The lowest number of replicas in any live layout.
     replicas: Option<usize>,
-    cluster_version: Option<ClusterVersion>,
 }
 
 /// The properties that a key has from the schemas of its prefixes.
@@ -77,23 +76,12 @@ impl ConsistencyMap {
             partitioning: newest.partitioning,
             counters: newest.counters.clone(),
             replicas: layouts.versions.iter().map(|layout| layout.copies()).min(),
-            cluster_version: Some(newest.cluster_version),
         }));
-    }
-
-    /// Returns whether the cluster has at least this version.
-    pub fn has_version(&self, version: ClusterVersion) -> bool {
-        self.prefixes.load().cluster_version >= Some(version)
     }
 
     /// Returns whether prefixes can have schemas that this node does not know yet, because it has lost its layouts.
     pub fn is_outdated(&self) -> bool {
         self.prefixes.load().is_outdated
-    }
-
-    /// Returns whether the cluster version allows increments, touches and idempotency keys on all keys that are not counters.
-    pub fn has_updates(&self) -> bool {
-        self.has_version(ClusterVersion::V5)
     }
 
     /// Returns how keys map to partitions.
@@ -190,13 +178,17 @@ impl ConsistencyMap {
         covers(&prefixes.usable, key) && !prefixes.is_recovering
     }
 
+    /// Returns whether `key` is strong, but does not serve strong requests yet.
+    pub fn is_switching(&self, key: &[u8]) -> bool {
+        !covers(&self.prefixes.load().usable, key) && self.of(key) == Consistency::Strong
+    }
+
     /// Waits until none of `keys` is between eventual and strong, and returns what remains of the timeout.
     ///
     /// Nodes learn at slightly different times that a switch has ended. Waiting makes a new namespace usable through
     /// every node as soon as one node reports it.
     pub async fn await_switch(&self, keys: &[&[u8]], timeout_ms: u64) -> Result<u64, Failure> {
-        let is_switching =
-            || keys.iter().any(|key| !covers(&self.prefixes.load().usable, key) && self.of(key) == Consistency::Strong);
+        let is_switching = || keys.iter().any(|key| self.is_switching(key));
         if !is_switching() {
             return Ok(timeout_ms);
         }

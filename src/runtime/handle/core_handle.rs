@@ -12,17 +12,16 @@ use dunlin_api::ClusterStatus;
 use dunlin_core::control::View;
 use dunlin_core::node::{ClientActivity, Sharding};
 use dunlin_core::replication::{
-    ChangesCommand, ClientRequest, Command, Failure, InteractiveOperation, ListCommand, Operation, Options, Outcome,
-    Quorum, StrongCommand, StrongOperation,
+    ChangesCommand, ClientRequest, Command, Failure, InteractiveOperation, KeyRequest, ListCommand, Operation, Options,
+    Outcome, Quorum, StrongCommand, StrongOperation,
 };
 use dunlin_model::base::{Key, Tenant};
 use dunlin_model::causal::Version;
 use futures_util::future::BoxFuture;
 use std::collections::BTreeSet;
-use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::Poll;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -53,6 +52,39 @@ pub struct CoreHandle {
     callers: Arc<CallerCounter>,
     delays: Arc<Delays>,
     admissions: Arc<Admissions>,
+}
+
+/// The outcome of a request that a shard has in its queue or in progress.
+pub struct PendingOutcome<'a> {
+    core: &'a CoreHandle,
+    receiver: oneshot::Receiver<Outcome>,
+    deadline: Instant,
+    timer: Option<TaskTimer>,
+    options: Options,
+    lost: Lost,
+}
+
+/// Returns the failure of a request that its shard has dropped or not completed in time.
+type Lost = fn(&CoreHandle, &Options) -> Failure;
+
+impl Future for PendingOutcome<'_> {
+    type Output = Outcome;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Outcome> {
+        let PendingOutcome { core, receiver, deadline, timer, options, lost } = &mut *self;
+        let outcome = match Pin::new(receiver).poll(context) {
+            Poll::Ready(Ok(outcome)) => outcome,
+            Poll::Ready(Err(_)) => Outcome::Failed(lost(core, options)),
+            Poll::Pending => {
+                ready!(timer.get_or_insert_with(|| TaskTimer::acquire(*deadline)).poll_until(*deadline, context));
+                Outcome::Failed(lost(core, options))
+            }
+        };
+        if let Some(timer) = timer.take() {
+            timer.release();
+        }
+        Poll::Ready(outcome)
+    }
 }
 
 impl CoreHandle {
@@ -173,11 +205,11 @@ impl CoreHandle {
         })
     }
 
-    /// Executes a request that needs the registers. Fails like [`Self::execute`].
-    pub fn execute_strong(&self, command: impl Into<Box<StrongCommand>>) -> impl Future<Output = Outcome> {
+    /// Executes a request that needs the registers. Fails like [`Self::start`].
+    pub async fn execute_strong(&self, command: impl Into<Box<StrongCommand>>) -> Outcome {
         let command: Box<StrongCommand> = command.into();
         let lost = match command.operation {
-            StrongOperation::Execute(_) | StrongOperation::Update(_) | StrongOperation::Continue(_) => Self::write_lost,
+            StrongOperation::Execute(_) | StrongOperation::Continue(_) => Self::write_lost,
             StrongOperation::Begin { .. }
             | StrongOperation::ListOpen
             | StrongOperation::ListLocal
@@ -190,20 +222,19 @@ impl CoreHandle {
         };
         let options = Options { timeout_ms: command.timeout_ms, ..Options::default() };
         let shard = self.sharding.preferred_for(&command.operation).unwrap_or_else(|| self.any_shard());
-        self.submit(shard, options, ClientRequest::Strong(command), lost)
+        self.submit(shard, options, ClientRequest::Strong(command), lost).await
     }
 
-    /// Executes a command. Fails with `Overloaded` if the queue is full and with `NotReady` if it is closed; in both
-    /// cases nothing was written. A write that the driver accepts but never completes fails with `OutcomeUnknown`.
-    pub fn execute(&self, command: impl Into<Box<Command>>) -> impl Future<Output = Outcome> {
-        let command: Box<Command> = command.into();
-        let lost = match command.operation {
-            Operation::Get => Self::read_lost,
-            Operation::Write { .. } | Operation::Counter(_) | Operation::Patch(..) | Operation::Authored(..) => {
-                Self::write_lost
-            }
-        };
-        self.submit(self.sharding.of_key(&command.key), command.options, ClientRequest::Command(command), lost)
+    /// Calls [`Self::start`] when it is first polled.
+    pub async fn execute(&self, request: impl Into<Box<KeyRequest>>) -> Outcome {
+        self.start(request.into()).await
+    }
+
+    /// Passes a request to its shard. It fails with `Overloaded` if the queue is full and with `NotReady` if it is closed; in
+    /// both cases nothing was written. A write that the driver accepts but never completes fails with `OutcomeUnknown`.
+    pub fn start(&self, request: Box<KeyRequest>) -> PendingOutcome<'_> {
+        let lost = if matches!(request.operation, Operation::Get) { Self::read_lost } else { Self::write_lost };
+        self.submit(self.sharding.of_request(&request), request.options, ClientRequest::Command(request), lost)
     }
 
     /// Selects a shard for a request that any shard can coordinate.
@@ -211,45 +242,43 @@ impl CoreHandle {
         rand::random::<u32>() as usize % self.sharding.shards()
     }
 
-    async fn submit(
+    fn submit(&self, shard: usize, options: Options, request: ClientRequest, lost: Lost) -> PendingOutcome<'_> {
+        let deadline = Instant::now() + (Duration::from_millis(options.timeout_ms) + RESPONSE_GRACE);
+        let receiver = self.enqueue(shard, &options, request).unwrap_or_else(|failure| {
+            let (sender, receiver) = oneshot::channel();
+            // The receiver is still there.
+            let _ = sender.send(Outcome::Failed(failure));
+            receiver
+        });
+        PendingOutcome { core: self, receiver, deadline, timer: None, options, lost }
+    }
+
+    fn enqueue(
         &self,
         shard: usize,
-        options: Options,
+        options: &Options,
         request: ClientRequest,
-        lost: fn(&Self, &Options) -> Failure,
-    ) -> Outcome {
+    ) -> Result<oneshot::Receiver<Outcome>, Failure> {
         // The core validates only the quorum that the operation uses, so both are checked here. The check is skipped
         // until the first status is published (0 replicas).
         let impossible = |quorum| matches!(quorum, Quorum::Count(n) if (1..n.into()).contains(&self.replicas()));
         if matches!(request, ClientRequest::Command(_)) && (impossible(options.r) || impossible(options.w)) {
-            return Outcome::Failed(Failure::QuorumTooLarge { replicas: self.replicas() });
+            return Err(Failure::QuorumTooLarge { replicas: self.replicas() });
         }
         if RequestSampler::is_due() {
             self.sample(&request);
         }
-        let deadline = Instant::now() + (Duration::from_millis(options.timeout_ms) + RESPONSE_GRACE);
-        let (sender, mut receiver) = oneshot::channel();
-        let Some(commands) = self.commands.get(shard) else {
-            return Outcome::Failed(Failure::Internal { in_doubt: false });
-        };
+        let (sender, receiver) = oneshot::channel();
+        let commands = self.commands.get(shard).ok_or(Failure::Internal { in_doubt: false })?;
         let mut charges = SharedCharges::current();
         if request.may_write() {
             charges = charges.with_admission(self.admit());
         }
         match commands.try_send((request, sender, current_tenant(), charges)) {
-            Ok(()) => {}
-            Err(TrySendError::Full(_)) => return Outcome::Failed(Failure::Overloaded),
-            Err(TrySendError::Closed(_)) => return Outcome::Failed(Failure::NotReady),
+            Ok(()) => Ok(receiver),
+            Err(TrySendError::Full(_)) => Err(Failure::Overloaded),
+            Err(TrySendError::Closed(_)) => Err(Failure::NotReady),
         }
-        let mut timer = TaskTimer::acquire(deadline);
-        let outcome = poll_fn(|context| match Pin::new(&mut receiver).poll(context) {
-            Poll::Ready(Ok(outcome)) => Poll::Ready(outcome),
-            Poll::Pending if timer.poll_until(deadline, context).is_pending() => Poll::Pending,
-            _ => Poll::Ready(Outcome::Failed(lost(self, &options))),
-        })
-        .await;
-        timer.release();
-        outcome
     }
 
     /// Counts a request once in each partition of its keys. A listing of all partitions counts in none.

@@ -4,4 +4,4 @@ mod consistency;
 mod core_handle;
 
 pub use consistency::{ConsistencyMap, KeySchema};
-pub use core_handle::{CoreHandle, CoreRequest, REQUEST_QUEUE_CAPACITY};
+pub use core_handle::{CoreHandle, CoreRequest, PendingOutcome, REQUEST_QUEUE_CAPACITY};

@@ -59,12 +59,14 @@ impl RequestCosts {
         let unit = if now < self.shared_until { SHARED_BYTES_PER_SLOT } else { BYTES_PER_SLOT };
         let read_slots = self.read_bytes.get(&tenant.user()).map_or(0, |bytes| bytes / unit);
         let slots = match request {
-            ClientRequest::Command(command) => match command.operation.plain() {
+            ClientRequest::Command(command) => match &command.operation {
                 Operation::Write { content, .. } => {
                     1 + content.as_ref().map_or(0, |content| content.value.len() / unit)
                 }
                 Operation::Patch(change, _) => 1 + change.patch.bytes() / unit + read_slots,
-                Operation::Get | Operation::Counter(_) | Operation::Authored(..) => 1 + read_slots,
+                Operation::Get | Operation::Counter(_) | Operation::Increment { .. } | Operation::Touch(_) => {
+                    1 + read_slots
+                }
             },
             ClientRequest::List(_) | ClientRequest::Changes(_) => MULTI_KEY_SLOTS,
             ClientRequest::Strong(command) => match &command.operation {
@@ -127,7 +129,7 @@ mod tests {
 
     #[test]
     fn read_of_a_large_record_costs_more_while_another_user_is_active() {
-        let get = ClientRequest::Command(Box::new(Command {
+        let get = ClientRequest::Command(Box::from(Command {
             key: Key::new("k").unwrap(),
             operation: Operation::Get,
             options: Options::default(),

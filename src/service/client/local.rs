@@ -4,7 +4,7 @@ use super::pacing::ChunkPacing;
 use super::shared_reads::{SharedReads, SharedScans};
 use dunlin_core::client::NodeClient;
 use dunlin_core::control::View;
-use dunlin_core::replication::{ClientRequest, Command, Operation, Outcome};
+use dunlin_core::replication::{ClientRequest, KeyRequest, Operation, Outcome};
 use dunlin_model::base::Now;
 use dunlin_runtime::cluster::clock::ClusterClock;
 use dunlin_runtime::handle::CoreHandle;
@@ -57,7 +57,7 @@ impl LocalClient {
         self.node.pacing.write_permits(self.core().activity().key_requests())
     }
 
-    async fn execute_command(&self, mut command: Box<Command>) -> Outcome {
+    async fn execute_command(&self, mut command: Box<KeyRequest>) -> Outcome {
         if let Some(transfer) = self.node.pacing.begin_transfer(&mut command) {
             let outcome = self.core().execute(command).await;
             transfer.end();

@@ -1,7 +1,7 @@
 //! Adapts the number of chunks in flight, and their timeout, to the speed of the links and to other requests.
 
 use dunlin_core::large::Entry;
-use dunlin_core::replication::{Command, Operation};
+use dunlin_core::replication::{KeyRequest, Operation};
 use dunlin_model::base::limits::MAX_TIMEOUT_MS;
 use dunlin_runtime::fairness::lock;
 use std::sync::Mutex;
@@ -53,7 +53,7 @@ impl ChunkPacing {
     }
 
     /// Adapts the timeout of `command` if it transfers a chunk.
-    pub(super) fn begin_transfer(&self, command: &mut Command) -> Option<Transfer<'_>> {
+    pub(super) fn begin_transfer(&self, command: &mut KeyRequest) -> Option<Transfer<'_>> {
         let latency = match (Entry::is_chunk(&command.key), &command.operation) {
             (true, Operation::Get) => &self.reads,
             (true, Operation::Write { content: Some(_), .. }) => &self.writes,

@@ -1,7 +1,7 @@
 //! Lets concurrent clients share a read. It starts after all of them have requested it.
 
 use bytes::Bytes;
-use dunlin_core::replication::{Command, Failure, Outcome, ReadRepair, StrongCommand, StrongOperation};
+use dunlin_core::replication::{Failure, KeyRequest, Outcome, ReadRepair, StrongCommand, StrongOperation};
 use dunlin_model::base::{Key, Tenant};
 use dunlin_runtime::fairness::{Coalescer, FairSemaphore, as_tenant, current_tenant, lock};
 use dunlin_runtime::handle::CoreHandle;
@@ -58,7 +58,7 @@ impl SharedReads {
 
     /// Returns the outcome of a read that starts after this call. A read in flight could miss the change that the
     /// caller has just learned of.
-    pub(super) async fn read(self: &Arc<Self>, command: Box<Command>) -> Outcome {
+    pub(super) async fn read(self: &Arc<Self>, command: Box<KeyRequest>) -> Outcome {
         let (sender, outcome) = oneshot::channel();
         let read = (current_tenant().user(), command.key.clone(), command.options.read_repair);
         let is_first = {
@@ -74,7 +74,7 @@ impl SharedReads {
     }
 
     /// Repeats `command` until no watch waits for its key.
-    async fn serve_readers(self: Arc<Self>, command: Box<Command>) {
+    async fn serve_readers(self: Arc<Self>, command: Box<KeyRequest>) {
         let read = (current_tenant().user(), command.key.clone(), command.options.read_repair);
         loop {
             let permit = self.permits.acquire(1).await;

@@ -4,9 +4,8 @@
 
 use bytes::Bytes;
 use dunlin_api::header::STORED;
-use dunlin_core::replication::{ContentPatch, IfAbsent, NewContent, NewExpiry};
+use dunlin_core::replication::{IfAbsent, NewContent, NewExpiry};
 use dunlin_model::causal::Content;
-use dunlin_model::filter::Patch;
 use std::collections::BTreeMap;
 
 /// Maximum length of a content type in bytes. The content type is stored in every record.
@@ -35,7 +34,7 @@ pub const DEFAULT_CONTENT_TYPE: &str = "application/octet-stream";
 const CURL_DEFAULT_TYPE: &str = "application/x-www-form-urlencoded";
 
 /// The validated attributes of a new value.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ValueAttributes {
     content_type: String,
     metadata: Vec<(String, String)>,
@@ -145,11 +144,6 @@ impl ValueAttributes {
         };
         NewContent { value, content_type, metadata, expiry, chunks: None }
     }
-}
-
-/// Converts a patch for the core. Without `ttl` the value keeps its expiry.
-pub(super) fn content_patch(patch: Patch, ttl: Option<Ttl>, max_bytes: usize) -> ContentPatch {
-    ContentPatch { patch, expiry: ttl.unwrap_or(Ttl::Keep).expiry(None), max_bytes }
 }
 
 /// The reason that a header cannot be stored.

@@ -4,8 +4,7 @@ use crate::auth::AccessDenied;
 use crate::usage::QuotaError;
 use dunlin_api::Blocked;
 use dunlin_core::large::UploadError;
-use dunlin_core::replication::Failure;
-use dunlin_model::base::{KeyPrefix, shortened_key};
+use dunlin_core::replication::{Failure, Outcome};
 use dunlin_model::causal::TokenError;
 use dunlin_model::filter::PatternError;
 use dunlin_runtime::handle::CoreHandle;
@@ -44,15 +43,6 @@ pub enum ServiceError {
         "a counter is not strong, so it cannot be part of a transaction; use POST /batch, or increment a strong key"
     )]
     CounterInTransaction,
-    /// Under cluster version 4, an increment or a touch names this eventual key.
-    #[error(
-        "\"{}\" is not strong, so it supports increment and touch only after `dunlin cluster upgrade`",
-        shortened_key(.0.as_bytes())
-    )]
-    NeedsUpgrade(KeyPrefix),
-    /// Under cluster version 4, a request has this field.
-    #[error("{0} needs cluster version 5; run `dunlin cluster upgrade`")]
-    FieldNeedsUpgrade(&'static str),
     /// An increment of a counter has a field.
     #[error("the key is a counter, which has no fields; omit field, or increment another key")]
     FieldOfCounter,
@@ -140,4 +130,12 @@ pub(super) fn failed(failure: Failure, core: &CoreHandle, context: Option<String
         _ => None,
     };
     ServiceError::Failed { failure, coordinator, context }
+}
+
+/// Returns the error for an outcome that is not the success that a request expects.
+pub(super) fn unexpected(outcome: Outcome, core: &CoreHandle) -> ServiceError {
+    match outcome {
+        Outcome::Failed(failure) => failed(failure, core, None),
+        _ => ServiceError::UnexpectedOutcome { in_doubt: false },
+    }
 }

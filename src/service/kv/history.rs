@@ -1,8 +1,7 @@
 //! Reads the history of a namespace, and waits for its next change.
 
-use super::error::ServiceError;
+use super::error::{ServiceError, unexpected};
 use super::key_value::KeyValueService;
-use super::mode::unexpected;
 use crate::auth::Caller;
 use dunlin_api::Role;
 use dunlin_core::replication::{

@@ -1,38 +1,32 @@
-//! Get, put, patch, delete and list.
+//! The service that all front ends call.
 
-use super::attributes::{Ttl, ValueAttributes, content_patch};
+use super::attributes::ValueAttributes;
 use super::config::ServiceConfig;
-use super::error::{ServiceError, failed};
+use super::error::ServiceError;
+use super::execution::Execution;
 use super::listing::{Listing, ListingNode, ListingPermits};
-use super::mode::{Mode, expiry_time};
-use super::preconditions::{EntityTags, Preconditions, WriteConditions, WriteKind};
-use super::prepared_write::{PreparedWrite, new_author};
-use super::request::{GetRequest, ListRequest, RequestOptions, WriteRequest};
-use super::response::{Acks, ConditionMode, ReadResponse, ReadStatus, Reply, WriteResponse};
-use super::spans::CallSpans;
+use super::preconditions::{EntityTags, Preconditions};
+use super::request::{GetRequest, ListRequest, Operation, RequestOptions};
+use super::response::{ReadResponse, ReadStatus, Reply, Response};
 use super::uuids::UuidGenerator;
 use crate::auth::{AuthError, Authenticator, Caller, Delegation, TokenSecrets};
 use crate::client::LocalClient;
-use crate::usage::{QuotaError, Quotas, UsageScope};
+use crate::usage::{Quotas, UsageScope};
 use bytes::Bytes;
 use dunlin_api::{Consistency, Role};
 use dunlin_core::listing::{ListingMode, Pager};
-use dunlin_core::replication::{
-    self, Command, Condition, Explanation, Failure, KeyView, NewContent, NewExpiry, Options, Outcome, Quorum,
-    ReadResult, TransactionError,
-};
+use dunlin_core::replication::{IdempotencyKey, NewContent, Options, Quorum};
 use dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES;
 use dunlin_model::base::{Key, KeyPrefix, WallTime};
-use dunlin_model::causal::{DotSet, Token};
-use dunlin_model::filter::{Patch, PatchError};
-use dunlin_model::policy::{BlindWrites, Namespace};
-use dunlin_runtime::cluster::admissions::Admission;
+use dunlin_model::causal::Token;
+use dunlin_model::policy::Namespace;
 use dunlin_runtime::cluster::clock::ClusterClock;
 use dunlin_runtime::fairness::FairSemaphore;
 use dunlin_runtime::handle::CoreHandle;
 use dunlin_runtime::telemetry::metrics::Metrics;
-use dunlin_runtime::usage::with_charges;
-use std::collections::{BTreeMap, BTreeSet};
+use futures_util::FutureExt;
+use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::sync::Arc;
 use tokio::sync::Notify;
 
@@ -51,14 +45,6 @@ pub struct KeyValueService {
     /// Notified before an interactive transaction begins.
     transaction_begins: Notify,
     uuids: UuidGenerator,
-}
-
-/// An authorized put that is waiting for its value. See [`KeyValueService::prepare_put`].
-#[derive(Debug)]
-pub struct PreparedPut<'a> {
-    service: &'a KeyValueService,
-    caller: Caller,
-    write: Box<PreparedWrite>,
 }
 
 impl KeyValueService {
@@ -128,12 +114,12 @@ impl KeyValueService {
     }
 
     /// Returns whether `key` is in a counter namespace.
-    pub fn is_counter(&self, key: &Key) -> bool {
+    pub(super) fn is_counter(&self, key: &Key) -> bool {
         self.core().consistency().is_counter(key.as_bytes())
     }
 
     /// Returns whether `key` is outside the strong namespaces.
-    pub fn is_eventual(&self, key: &Key) -> bool {
+    pub(crate) fn is_eventual(&self, key: &Key) -> bool {
         self.core().consistency().of(key.as_bytes()) == Consistency::Eventual
     }
 
@@ -162,78 +148,52 @@ impl KeyValueService {
         &self.config.clock
     }
 
-    /// Reads a key from a quorum. A key without a value is a success with no siblings. Requires the `read` role.
-    pub async fn get(&self, caller: &Caller, request: GetRequest) -> Reply<ReadResponse<'_>> {
-        let (key, schema) = self.core().consistency().resolve(request.key);
-        if let Err(error) = self.authenticator().authorize_key(caller, Role::Read, &key) {
-            return ServiceError::from(error).into();
-        }
-        let conditions = match request.preconditions.verify_with(self.secrets(), &key) {
-            Ok(conditions) => conditions,
-            Err(error) => return ServiceError::from(error).into(),
-        };
-        let mode = match Mode::with_schema(schema, caller, &request.options) {
-            Ok(mode) => mode,
-            Err(error) => return error.into(),
-        };
-        let namespace = self.namespace(&key);
-        let options = request.options.for_read(self.defaults().with_namespace(&namespace));
-        let (outcome, explanation) = self.execute(&mode, &key, replication::Operation::Get, options).await;
-        let consistency = mode.consistency();
-        self.config.metrics.count_quorum("read", &outcome);
-        let result = match outcome {
-            Outcome::Read(ReadResult { state, responses, replicas, hinted }) => {
-                let now = if KeyView::depends_on_time(&state) { self.now() } else { WallTime(0) };
-                let mut response = ReadResponse {
-                    key,
-                    status: ReadStatus::Ok,
-                    selection: request.selection.in_namespace(&namespace),
-                    view: KeyView::new(state, expiry_time(consistency, now), &namespace),
-                    acks: Acks { count: responses, replicas, hinted },
-                    is_counter: schema.is_counter,
-                    consistency,
-                    secrets: &self.config.secrets,
-                };
-                response.status = response.evaluate(&conditions);
-                Ok(response)
-            }
-            Outcome::Failed(failure) => Err(failed(failure, self.core(), None)),
-            _ => Err(ServiceError::UnexpectedOutcome { in_doubt: false }),
-        };
-        Reply { result, consistency, condition: None, explanation }
+    /// Admits, authorizes, charges, runs and counts each of `operations`. The list is not atomic. Operations on the same key
+    /// run in order, and different keys run concurrently. An `idempotency_key` makes the writes safe to repeat.
+    ///
+    /// `on_reply` gets the index and the reply of each operation as soon as it ends, so that it can drop values that
+    /// exceed a memory budget.
+    pub fn execute<'a: 'c, 'c>(
+        &'a self,
+        caller: &'c Caller,
+        operations: impl ExactSizeIterator<Item = Operation>,
+        idempotency_key: Option<IdempotencyKey>,
+        mut on_reply: impl FnMut(usize, Reply<Response<'a>>),
+    ) -> impl Future<Output = ()> {
+        let mut execution = Execution::new(self, caller, operations, idempotency_key);
+        poll_fn(move |context| execution.poll(context, &mut on_reply))
+    }
+
+    /// Calls [`Self::execute`] with a list of one.
+    pub async fn execute_one(
+        &self,
+        caller: &Caller,
+        operation: Operation,
+        idempotency_key: Option<IdempotencyKey>,
+    ) -> Reply<Response<'_>> {
+        let mut only = None;
+        self.execute(caller, std::iter::once(operation), idempotency_key, |_, reply| only = Some(reply)).await;
+        only.unwrap_or_else(|| ServiceError::UnexpectedOutcome { in_doubt: true }.into())
+    }
+
+    /// Calls [`Self::execute`] with one get.
+    pub fn get<'a>(&'a self, caller: &Caller, request: GetRequest) -> impl Future<Output = Reply<ReadResponse<'a>>> {
+        self.execute_one(caller, Operation::Get(request), None).map(|reply| {
+            let Reply { result, consistency, condition, explanation } = reply;
+            Reply { result: result.and_then(Response::into_read), consistency, condition, explanation }
+        })
     }
 
     /// Returns whether `read` shows the state that the `if_none_match` condition names. Unlike the status of the read,
     /// this also holds for the tag of a key without a value.
     pub fn is_unchanged(&self, read: &ReadResponse<'_>, preconditions: &Preconditions) -> bool {
         let verified = preconditions.verify_with(self.secrets(), &read.key);
-        let matches = match verified.ok().and_then(|verified| verified.if_none_match) {
+        let matches = match verified.ok().flatten().and_then(|verified| verified.if_none_match) {
             Some(EntityTags::Any) => !read.view.values.is_empty(),
             Some(EntityTags::Listed(tokens)) => tokens.iter().any(|token| read.view.is_described_by(token)),
             None => false,
         };
         matches && !matches!(read.status, ReadStatus::PreconditionFailed { .. })
-    }
-
-    /// Stores a value of up to [`MAX_INLINE_VALUE_BYTES`]. Requires the `write` role.
-    pub async fn put(
-        &self,
-        caller: &Caller,
-        request: WriteRequest,
-        attributes: ValueAttributes,
-        value: Bytes,
-    ) -> Reply<WriteResponse> {
-        match self.prepare_put(caller, request) {
-            Ok(put) => put.execute(attributes, value).await,
-            Err(error) => error.into(),
-        }
-    }
-
-    /// Runs the checks of [`put`](Self::put) that do not need the value, so that a front end can reject a request before it
-    /// receives the value.
-    pub fn prepare_put(&self, caller: &Caller, request: WriteRequest) -> Result<PreparedPut<'_>, ServiceError> {
-        let write = self.prepare_write(caller, request, WriteKind::Put)?;
-        Ok(PreparedPut { service: self, caller: caller.clone(), write })
     }
 
     /// Returns `prefix` followed by a UUIDv7. Within a partition key, it sorts after the keys that any node has generated
@@ -243,12 +203,6 @@ impl KeyValueService {
         ListingNode::new(&self.config, &self.client, &self.listing_permits)
             .generate_key(&self.uuids, self.clock(), prefix, options)
             .await
-    }
-
-    /// Like [`Self::prepare_put`], for a generated key. Every setting of `blind_writes` allows the write.
-    pub fn prepare_post(&self, caller: &Caller, request: WriteRequest) -> Result<PreparedPut<'_>, ServiceError> {
-        let write = self.prepare_write(caller, request, WriteKind::Post)?;
-        Ok(PreparedPut { service: self, caller: caller.clone(), write })
     }
 
     /// Returns an empty value with `attributes` and the defaults of the key's namespace.
@@ -264,58 +218,6 @@ impl KeyValueService {
         let token = Token::verify(&self.config.secrets.accepted(), &read.key, tag);
         // Expiry changes the visible value without changing the hash.
         token.is_ok_and(|token| token.live_hash == read.view.live_hash) && !read.view.hides_expired
-    }
-
-    /// Changes a JSON value, and returns the new one. Requires the `write` role, which includes `read`. Returns `Err` if
-    /// the patch does not reach the core, or would grow a full namespace.
-    pub async fn patch(
-        &self,
-        caller: &Caller,
-        request: WriteRequest,
-        patch: Patch,
-        ttl: Option<Ttl>,
-    ) -> Result<Reply<ReadResponse<'_>>, ServiceError> {
-        let _admission = self.core().admit();
-        let PreparedWrite { key, mode, options, conditions, author, .. } =
-            *self.prepare_write(caller, request, WriteKind::Patch)?;
-        // A history stores the whole value again.
-        let copying = if patch.has_copy() || author.is_some() { BTreeSet::from([&key]) } else { BTreeSet::new() };
-        let mut max_bytes = self.max_inline_value_bytes();
-        let mut refusal = None;
-        let charges = match self.quotas.charge_copying(caller, &[(&key, patch.bytes())], &copying).await {
-            Err(error @ QuotaError::Exceeded { .. }) => {
-                let versions = self.core().replaceable_versions(&key, options).await;
-                max_bytes = max_bytes.min(versions.iter().map(|old| old.content.value.len()).max().unwrap_or(0));
-                refusal = Some(error);
-                Vec::new()
-            }
-            charged => charged?,
-        };
-        let patch = content_patch(patch, ttl, max_bytes);
-        let operation = replication::Operation::Patch(patch, conditions.condition).by(author);
-        let (outcome, explanation) = with_charges(charges, self.execute(&mode, &key, operation, options)).await;
-        self.config.metrics.count_quorum("write", &outcome);
-        if let Some(refusal) = refusal
-            && let Outcome::Failed(Failure::Transaction(TransactionError::Patch(_, error))) = &outcome
-            && matches!(**error, PatchError::TooLarge(_))
-        {
-            return Err(refusal.into());
-        }
-        let consistency = mode.consistency();
-        let result = match outcome {
-            Outcome::Read(read) => Ok(ReadResponse::of_operation(key.clone(), read, &self.config.secrets, consistency)),
-            outcome => Err(self.write_error(&key, outcome)),
-        };
-        Ok(Reply { result, consistency, condition: Some(ConditionMode::of(consistency)), explanation })
-    }
-
-    /// Deletes a key. Deleting a key without a value succeeds. Requires the `write` role.
-    pub async fn delete(&self, caller: &Caller, request: WriteRequest) -> Reply<WriteResponse> {
-        let _admission = self.core().admit();
-        match self.prepare_write(caller, request, WriteKind::Delete) {
-            Ok(mut write) => self.write(&mut write, None).await,
-            Err(error) => error.into(),
-        }
     }
 
     /// Returns a scoped token for access that `caller` must have.
@@ -352,8 +254,8 @@ impl KeyValueService {
         Listing::new(pager, options.timeout_ms, ListingNode::new(&self.config, &self.client, &self.listing_permits))
     }
 
-    pub(super) fn namespace(&self, key: &Key) -> Namespace {
-        self.settings_of(key.as_bytes())
+    pub(super) fn has_history(&self, key: &Key) -> bool {
+        self.authenticator().rules().namespaces.history_of(key.as_bytes()).is_some()
     }
 
     /// Returns the default TTL of a key. A put reads it after receiving its value, because the schema can change meanwhile.
@@ -379,200 +281,5 @@ impl KeyValueService {
     /// Returns the default options in the namespace of `prefix`.
     pub(crate) fn defaults_of(&self, prefix: &[u8]) -> Options {
         self.defaults().with_namespace(&self.settings_of(prefix))
-    }
-
-    pub(super) fn prepare_write(
-        &self,
-        caller: &Caller,
-        request: WriteRequest,
-        kind: WriteKind,
-    ) -> Result<Box<PreparedWrite>, ServiceError> {
-        let WriteRequest { key, options, preconditions } = request;
-        let (key, schema) = self.core().consistency().resolve(key);
-        self.authenticator().authorize_key(caller, Role::Write, &key)?;
-        let is_counter = schema.is_counter;
-        if is_counter && kind != WriteKind::Delete {
-            return Err(ServiceError::WriteOfCounter);
-        }
-        let namespace = self.namespace(&key);
-        let verified = preconditions.verify_with(self.secrets(), &key)?;
-        let mode = Mode::with_schema(schema, caller, &options)?;
-        let conditions = match mode {
-            Mode::Eventual if is_counter => verified.for_write()?,
-            Mode::Eventual => verified.for_write()?.in_namespace(&namespace, kind)?,
-            Mode::Strong if namespace.blind_writes == Some(BlindWrites::Reject) => {
-                verified.for_strong_write()?.in_namespace(&namespace, kind)?
-            }
-            // A transaction validates its reads, so its writes are not blind.
-            Mode::Strong | Mode::Transaction(_) => verified.for_strong_write()?,
-        };
-        let options = options.for_caller(caller, self.config.defaults).for_write(self.defaults(), &namespace);
-        let author = (namespace.history_ms.is_some() && mode == Mode::Strong).then(|| new_author(caller));
-        Ok(Box::new(PreparedWrite { key, mode, is_counter, options, conditions, author }))
-    }
-
-    /// Executes a put, or a delete if `content` is `None`.
-    async fn write(&self, write: &mut PreparedWrite, content: Option<NewContent>) -> Reply<WriteResponse> {
-        let kind = if content.is_some() { WriteKind::Put } else { WriteKind::Delete };
-        let operation = write.take_operation(content);
-        let executed = self.execute(&write.mode, &write.key, operation, write.options).await;
-        if kind == WriteKind::Delete {
-            self.quotas.on_delete(&write.key);
-        }
-        let mut reply = self.write_reply(write, kind, executed);
-        self.add_context(write, &mut reply).await;
-        reply
-    }
-
-    fn write_reply(
-        &self,
-        write: &PreparedWrite,
-        kind: WriteKind,
-        (outcome, explanation): (Outcome, Option<Explanation>),
-    ) -> Reply<WriteResponse> {
-        let PreparedWrite { key, mode, conditions, .. } = write;
-        let is_put = kind == WriteKind::Put;
-        let secret = &self.config.secrets.signing();
-        let consistency = mode.consistency();
-        let checked = (conditions.condition != Condition::Always).then_some(ConditionMode::of(consistency));
-        self.config.metrics.count_quorum("write", &outcome);
-        let result = match outcome {
-            Outcome::Written(mut result) => {
-                result.created &= is_put;
-                Ok(WriteResponse::new(result, secret, key, consistency))
-            }
-            outcome => Err(self.write_error(key, outcome)),
-        };
-        Reply { result, consistency, condition: checked, explanation }
-    }
-
-    pub(super) fn write_error(&self, key: &Key, outcome: Outcome) -> ServiceError {
-        let secret = &self.config.secrets.signing();
-        let token = |live_hash| Token { context: DotSet::EMPTY, live_hash }.sign(secret, key, &DotSet::EMPTY);
-        match outcome {
-            Outcome::PreconditionFailed { live_hash } => ServiceError::PreconditionFailed { etag: token(live_hash) },
-            // The context tells clients that the key is absent, and not the endpoint.
-            Outcome::Failed(failure) if failure.is_absent_key() => failed(failure, self.core(), Some(token(0))),
-            Outcome::Failed(failure) => failed(failure, self.core(), None),
-            _ => ServiceError::UnexpectedOutcome { in_doubt: true },
-        }
-    }
-
-    /// If the write has exceeded a sibling limit, reads the key and adds a token that covers none of its siblings.
-    async fn add_context(&self, write: &PreparedWrite, reply: &mut Reply<WriteResponse>) {
-        let Err(ServiceError::Failed { failure, context, .. }) = &mut reply.result else { return };
-        let key = &write.key;
-        if matches!(failure, Failure::TooManySiblings { .. } | Failure::SiblingsTooLarge { .. })
-            && let (Outcome::Read(read), _) =
-                self.execute(&Mode::Eventual, key, replication::Operation::Get, write.options).await
-        {
-            let view = KeyView::new(read.state, self.now(), &self.namespace(key));
-            *context = Some(view.token(&self.config.secrets.signing(), key, std::iter::empty()));
-        }
-    }
-
-    pub(super) fn execute<'a>(
-        &'a self,
-        mode: &'a Mode,
-        key: &Key,
-        operation: replication::Operation,
-        options: Options,
-    ) -> impl Future<Output = (Outcome, Option<Explanation>)> + use<'a> {
-        let mut command = Box::new(Command { key: key.clone(), operation, options });
-        let spans = CallSpans::start(&mut command.options.explain);
-        async move {
-            let outcome = match mode {
-                Mode::Eventual => self.core().execute(command).await,
-                // Boxed so that it does not enlarge the future of an eventual request.
-                _ => Box::pin(mode.execute(self.core(), command)).await,
-            };
-            spans.finish(outcome, self.core())
-        }
-    }
-}
-
-impl PreparedPut<'_> {
-    /// Returns the key.
-    pub fn key(&self) -> &Key {
-        &self.write.key
-    }
-
-    pub(crate) fn admit(&self) -> Admission {
-        self.service.core().admit()
-    }
-
-    pub(crate) fn caller(&self) -> &Caller {
-        &self.caller
-    }
-
-    /// Returns the quorums and the timeout.
-    pub fn options(&self) -> Options {
-        self.write.options
-    }
-
-    /// Returns whether the put is part of an interactive transaction, which cannot write a large value.
-    pub fn is_in_transaction(&self) -> bool {
-        matches!(self.write.mode, Mode::Transaction(_))
-    }
-
-    /// Returns an empty value with `attributes` and the defaults of the namespace.
-    pub(crate) fn empty_content(&self, attributes: ValueAttributes) -> NewContent {
-        attributes.into_content(Bytes::new(), self.service.default_ttl_ms(self.key()))
-    }
-
-    /// Returns the expiry that `ttl` stands for in the key's namespace.
-    pub(crate) fn expiry(&self, ttl: Ttl) -> NewExpiry {
-        ttl.expiry(self.service.default_ttl_ms(self.key()))
-    }
-
-    /// Returns the command that stores `content` outside any transaction. The caller executes it and passes the outcome
-    /// to [`Self::reply`].
-    pub(crate) fn command(&mut self, content: NewContent) -> Command {
-        let operation = self.write.take_operation(Some(content));
-        Command { key: self.write.key.clone(), operation, options: self.write.options }
-    }
-
-    pub(crate) async fn reply(self, outcome: Outcome) -> Reply<WriteResponse> {
-        let mut reply = self.service.write_reply(&self.write, WriteKind::Put, outcome.split_explanation());
-        self.service.add_context(&self.write, &mut reply).await;
-        reply
-    }
-
-    /// Returns the size of the largest value that the put supersedes. A context without a condition is not enough, because
-    /// any number of concurrent writes could supersede the same value, and would all remain as siblings.
-    pub(crate) async fn replaced_bytes(&self) -> Option<u64> {
-        let PreparedWrite { key, options, conditions: WriteConditions { seen, condition }, .. } = &*self.write;
-        if seen.is_some() && !matches!(condition, Condition::LiveHashIn(_)) {
-            return None;
-        }
-        let versions = self.service.core().replaceable_versions(key, *options).await;
-        let superseded = versions.iter().filter(|old| seen.as_ref().is_none_or(|seen| seen.contains(old.dot)));
-        superseded.map(|old| old.content.client_bytes()).max()
-    }
-
-    /// Stores a value of up to [`MAX_INLINE_VALUE_BYTES`].
-    pub async fn execute(mut self, attributes: ValueAttributes, value: Bytes) -> Reply<WriteResponse> {
-        let limit = self.service.max_inline_value_bytes();
-        if value.len() > limit {
-            return ServiceError::ValueTooLarge { limit }.into();
-        }
-        let _admission = self.admit();
-        // A restore may have begun while the value was being received.
-        if let Err(error) = self.service.authenticator().rules().restores.check_key(&self.caller, self.key().as_bytes())
-        {
-            return ServiceError::from(error).into();
-        }
-        let content = attributes.into_content(value, self.service.default_ttl_ms(self.key()));
-        let charges = match self.service.quotas.charge(&self.caller, &[(self.key(), content.bytes())]).await {
-            Ok(charges) => charges,
-            Err(QuotaError::Exceeded { .. }) if self.replaced_bytes().await >= Some(content.bytes() as u64) => {
-                Vec::new()
-            }
-            Err(error) => return ServiceError::from(error).into(),
-        };
-        if charges.is_empty() {
-            return self.service.write(&mut self.write, Some(content)).await;
-        }
-        with_charges(charges, self.service.write(&mut self.write, Some(content))).await
     }
 }

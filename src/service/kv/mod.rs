@@ -1,32 +1,34 @@
 //! The typed key-value API between a protocol front end (HTTP) and the core.
 //!
 //! ```text
-//!   GetRequest, WriteRequest, ... --> KeyValueService --> CoreHandle --> shard drivers
-//!                                     1. authorize the caller
-//!                                     2. verify context tokens
-//!                                     3. apply namespace defaults
+//!   Operation, ... --> execution --> preparation --> progress --> CoreHandle --> shard drivers
+//!                      orders the    admits and      claims,           |
+//!                      list          authorizes      charges, runs     v
+//!   Reply, ... <---------------------------------------------------- reply: counts and converts
 //! ```
 //!
 //! This module does not depend on HTTP. It guarantees that a context token never covers a version that was not returned to
 //! the client (write-context rule).
 
 mod attributes;
-mod batch;
+mod calls;
 mod config;
-mod counters;
 mod error;
+mod execution;
 mod history;
 mod idempotency;
 mod key_value;
 mod listing;
-mod mode;
 mod preconditions;
-mod prepared_write;
+mod preparation;
+mod prepared_put;
+mod progress;
+mod reply;
 mod request;
 mod response;
+mod space;
 mod spans;
 mod transactions;
-mod updates;
 mod uuids;
 
 pub use attributes::{
@@ -34,21 +36,18 @@ pub use attributes::{
     MAX_STORED_HEADER_BYTES, MAX_TTL_MS, StoredHeaders, Ttl, ValueAttributes, stored_header, stored_headers,
     user_metadata,
 };
-pub use batch::BatchExecutor;
 pub use config::ServiceConfig;
-pub use counters::Counters;
 pub use dunlin_core::listing::{ListDetail, ListItem, ListPage, ListedValues};
 pub use dunlin_core::replication::{KeyView, Sibling};
 pub use error::ServiceError;
 pub use history::{HistoryRequest, read_history};
-pub use key_value::{KeyValueService, PreparedPut};
+pub use idempotency::check_idempotent;
+pub use key_value::KeyValueService;
 pub use listing::{Listing, Plan};
-pub use mode::check_idempotent;
 pub use preconditions::{EntityTags, Preconditions};
-pub use request::{GetRequest, ListRequest, Operation, RequestOptions, Selection, Update, WriteRequest};
-pub use response::{
-    Acks, ConditionMode, IncrementResponse, OperationReply, ReadResponse, ReadStatus, Reply, WriteResponse,
+pub use prepared_put::PreparedPut;
+pub use request::{
+    GetRequest, KeyOrigin, ListRequest, Operation, RequestOptions, Selection, TransactionRequest, Write, WriteRequest,
 };
-pub use transactions::{
-    TransactionRequest, TransactionResponse, TransactionStep, Transactions, abort_revoked_transactions,
-};
+pub use response::{Acks, ConditionMode, ReadResponse, ReadStatus, Reply, Response, WriteResponse};
+pub use transactions::{TransactionStep, Transactions, abort_revoked_transactions};

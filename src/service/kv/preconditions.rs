@@ -49,21 +49,23 @@ pub(super) struct WriteConditions {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum WriteKind {
     Put,
-    /// A put of a generated key, which cannot overwrite a value.
-    Post,
-    /// A patch, which is never blind because it builds on the current value.
-    Patch,
     Delete,
+    /// A write that builds on the current value, or whose key was generated. It is never blind.
+    Other,
 }
 
 impl Preconditions {
     /// Like [`Self::verify`], but loads the secrets only if the request has preconditions.
     #[inline]
-    pub(super) fn verify_with(&self, secrets: &TokenSecrets, key: &Key) -> Result<VerifiedPreconditions, TokenError> {
+    pub(super) fn verify_with(
+        &self,
+        secrets: &TokenSecrets,
+        key: &Key,
+    ) -> Result<Option<Box<VerifiedPreconditions>>, TokenError> {
         if let Preconditions { context: None, if_match: None, if_none_match: None } = self {
-            return Ok(VerifiedPreconditions::default());
+            return Ok(None);
         }
-        self.verify(&secrets.accepted(), key)
+        Ok(Some(Box::new(self.verify(&secrets.accepted(), key)?)))
     }
 
     /// Verifies the context, even if it has no effect on the request. An entity tag that is not a token of this key
@@ -149,10 +151,13 @@ impl VerifiedPreconditions {
 }
 
 impl WriteConditions {
+    pub(super) fn is_blind(&self) -> bool {
+        self.seen.is_none() && self.condition == Condition::Always
+    }
+
     /// Applies the `blind_writes` and `conflicts` policies of the namespace.
     pub(super) fn in_namespace(self, namespace: &Namespace, kind: WriteKind) -> Result<WriteConditions, ServiceError> {
-        let is_blind = self.seen.is_none() && self.condition == Condition::Always;
-        match (is_blind, namespace.blind_writes.unwrap_or_default(), kind) {
+        match (self.is_blind(), namespace.blind_writes.unwrap_or_default(), kind) {
             (true, BlindWrites::Reject, WriteKind::Put | WriteKind::Delete) => Err(ServiceError::ContextRequired),
             (true, BlindWrites::Sibling, WriteKind::Delete) => Err(ServiceError::DeleteWithoutContext),
             (true, BlindWrites::Sibling, WriteKind::Put) => Ok(WriteConditions { seen: Some(DotSet::EMPTY), ..self }),

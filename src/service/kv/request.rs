@@ -7,7 +7,7 @@ use super::preconditions::Preconditions;
 use crate::auth::Caller;
 use bytes::Bytes;
 use dunlin_core::listing::ListDetail;
-use dunlin_core::replication::{Explain, Options, Overlap, Quorum, Sloppiness, TransactionId};
+use dunlin_core::replication::{Comparison, Explain, Options, Overlap, Quorum, Sloppiness, TransactionId};
 use dunlin_model::base::{Direction, Key};
 use dunlin_model::filter::{Filter, Patch, Pointer};
 use dunlin_model::policy::{Conflicts, Namespace};
@@ -56,7 +56,7 @@ pub struct GetRequest {
     pub selection: Selection,
 }
 
-/// The part of a write that a put and a delete have in common.
+/// The part that all writes of one key have in common.
 #[derive(Debug, Clone)]
 pub struct WriteRequest {
     /// The key to write.
@@ -65,32 +65,60 @@ pub struct WriteRequest {
     pub options: RequestOptions,
     /// The causal context and the conditions of the write.
     pub preconditions: Preconditions,
+    /// Who has chosen the key.
+    pub origin: KeyOrigin,
 }
 
-/// One operation of a batch.
+/// Who has chosen the key of a write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeyOrigin {
+    /// The client.
+    Client,
+    /// This node. The key has no value yet, so every setting of `blind_writes` allows the write.
+    Generated,
+}
+
+/// One entry of the list that [`super::KeyValueService::execute`] takes.
 #[derive(Debug, Clone)]
 pub enum Operation {
-    /// Reads a key.
+    /// Reads a key. A key without a value is a success with no siblings. Requires the `read` role.
     Get(GetRequest),
-    /// Stores a value with its attributes.
-    Put(WriteRequest, ValueAttributes, Bytes),
-    /// Changes a JSON value. Without a TTL, the value keeps its expiry.
-    Patch(WriteRequest, Patch, Option<Ttl>),
-    /// Deletes a key.
-    Delete(WriteRequest),
-    /// Changes a strong key or a counter depending on its value.
-    Update(Key, RequestOptions, Update),
+    /// Changes a key. Requires the `write` role, which includes `read`.
+    Write(WriteRequest, Write),
+    /// Uses several strong keys atomically. Requires the `read` or `write` role for each key of both branches.
+    Transaction(Box<TransactionRequest>),
 }
 
-/// An atomic change of a strong key.
+/// A change of one key.
 #[derive(Debug, Clone)]
-pub enum Update {
-    /// Adds to a decimal value. The TTL, or else that of the namespace, applies if the key is created.
+pub enum Write {
+    /// Stores a value of up to [`dunlin_model::base::limits::MAX_INLINE_VALUE_BYTES`] with its attributes.
+    Put(ValueAttributes, Bytes),
+    /// Changes a JSON value, and returns the new one. Without a TTL, the value keeps its expiry.
+    Patch(Patch, Option<Ttl>),
+    /// Deletes the key. That succeeds if it has no value.
+    Delete,
+    /// Adds to a decimal value or a counter. The TTL, or else that of the namespace, applies if the key is created.
     Increment(i64, Option<Ttl>),
     /// Like `Increment`, for an integer within a JSON value.
     IncrementField(Pointer, i64, Option<Ttl>),
     /// Changes only the expiry, to a TTL in milliseconds or to none.
     Touch(Option<u64>),
+    /// Deletes a counter and gives it this decimal value, in one step. Repeating that does not add to the sum.
+    Reset(ValueAttributes, Bytes),
+}
+
+/// Comparisons, and the gets and writes to execute atomically with them. Those must have no preconditions.
+#[derive(Debug, Clone, Default)]
+pub struct TransactionRequest {
+    /// The conditions that select the branch.
+    pub comparisons: Vec<(Key, Comparison)>,
+    /// Executed in order if all comparisons are true.
+    pub then: Vec<Operation>,
+    /// Executed in order if any comparison is false.
+    pub otherwise: Vec<Operation>,
+    /// These apply instead of the options of the operations.
+    pub options: RequestOptions,
 }
 
 /// A listing of keys.
@@ -165,7 +193,7 @@ impl RequestOptions {
     }
 
     /// Fails if an option is set that does not apply to strong keys.
-    pub fn check_strong(&self) -> Result<(), ServiceError> {
+    pub(super) fn check_strong(&self) -> Result<(), ServiceError> {
         let given = [("r", self.r.is_some()), ("w", self.w.is_some()), ("sloppy", self.sloppiness.is_some())];
         match given.into_iter().find(|(_, is_given)| *is_given) {
             Some((name, _)) => Err(ServiceError::QuorumOfStrongKey(name)),
@@ -225,13 +253,26 @@ impl Selection {
     }
 }
 
+impl GetRequest {
+    /// Returns an unconditional read of all siblings.
+    pub fn new(key: Key, options: RequestOptions) -> GetRequest {
+        GetRequest { key, options, preconditions: Preconditions::default(), selection: Selection::All }
+    }
+}
+
+impl WriteRequest {
+    /// Returns the request for a key that the client has chosen.
+    pub fn new(key: Key, options: RequestOptions, preconditions: Preconditions) -> WriteRequest {
+        WriteRequest { key, options, preconditions, origin: KeyOrigin::Client }
+    }
+}
+
 impl Operation {
-    /// Returns the key.
-    pub fn key(&self) -> &Key {
+    /// Returns the key, unless this is a transaction.
+    pub fn key(&self) -> Option<&Key> {
         match self {
-            Operation::Get(request) => &request.key,
-            Operation::Update(key, ..) => key,
-            Operation::Put(request, ..) | Operation::Patch(request, ..) | Operation::Delete(request) => &request.key,
+            Operation::Get(GetRequest { key, .. }) | Operation::Write(WriteRequest { key, .. }, _) => Some(key),
+            Operation::Transaction(_) => None,
         }
     }
 }

@@ -5,10 +5,9 @@ use super::preconditions::VerifiedPreconditions;
 use super::request::Selection;
 use crate::auth::TokenSecrets;
 use dunlin_api::Consistency;
-use dunlin_core::replication::{Explanation, KeyView, ReadResult, Sibling, WriteResult};
+use dunlin_core::replication::{Explanation, KeyView, Sibling, WriteResult};
 use dunlin_model::base::{Key, WallTime};
 use dunlin_model::causal::{Actor, Token, TokenSecret};
-use dunlin_model::policy::Namespace;
 use std::fmt;
 
 /// The result of a request for one key, with diagnostics that accompany both success and failure.
@@ -24,26 +23,28 @@ pub struct Reply<T> {
     pub explanation: Option<Explanation>,
 }
 
-/// The reply to one operation of a batch.
+/// The result of a successful operation.
 #[derive(Debug)]
-pub enum OperationReply<'a> {
-    /// The reply to an operation that returns a value.
-    Read(Reply<ReadResponse<'a>>),
-    /// The reply to a put or delete.
-    Write(Reply<WriteResponse>),
-    /// The reply to the increment of an eventual key.
-    Increment(Reply<IncrementResponse>),
-}
-
-impl OperationReply<'_> {
-    /// Returns the error, if the operation has failed.
-    pub fn error(&self) -> Option<&ServiceError> {
-        match self {
-            OperationReply::Read(reply) => reply.result.as_ref().err(),
-            OperationReply::Write(reply) => reply.result.as_ref().err(),
-            OperationReply::Increment(reply) => reply.result.as_ref().err(),
-        }
-    }
+pub enum Response<'a> {
+    /// The value that a get has found, or that a patch or an increment has stored. Also the result of touching an absent key.
+    Read(ReadResponse<'a>),
+    /// A put, a delete, a touch or a reset.
+    Written(WriteResponse),
+    /// The increment of a convergent counter.
+    Incremented {
+        /// The sum of the increments that the coordinator has seen, including this one.
+        // The alignment of an inline `i128` would enlarge every reply.
+        sum: Box<i128>,
+        /// The write.
+        written: WriteResponse,
+    },
+    /// A committed transaction.
+    Executed {
+        /// Whether all comparisons were true.
+        succeeded: bool,
+        /// One result for each operation of the executed branch.
+        results: Vec<Result<Response<'a>, ServiceError>>,
+    },
 }
 
 /// The guarantee with which the condition of a write was checked.
@@ -81,15 +82,6 @@ pub struct WriteResponse {
     pub expires_at: Option<WallTime>,
     /// The revision of a committed write of a strong key.
     pub revision: Option<u64>,
-}
-
-/// A completed increment of a convergent counter.
-#[derive(Debug)]
-pub struct IncrementResponse {
-    /// The sum of the increments that the coordinator has seen, including this one.
-    pub sum: i128,
-    /// The write.
-    pub written: WriteResponse,
 }
 
 /// A completed read.
@@ -134,6 +126,25 @@ impl<T> From<ServiceError> for Reply<T> {
     }
 }
 
+impl<'a> Response<'a> {
+    /// Returns the response to a get.
+    pub fn into_read(self) -> Result<ReadResponse<'a>, ServiceError> {
+        match self {
+            Response::Read(read) => Ok(read),
+            _ => Err(ServiceError::UnexpectedOutcome { in_doubt: false }),
+        }
+    }
+
+    /// Returns whether the comparisons of a transaction were true, and its results. A transaction that only updates an
+    /// eventual key has the response of that update.
+    pub fn into_executed(self) -> (bool, Vec<Result<Response<'a>, ServiceError>>) {
+        match self {
+            Response::Executed { succeeded, results } => (succeeded, results),
+            update => (true, vec![Ok(update)]),
+        }
+    }
+}
+
 impl ConditionMode {
     pub(super) fn of(consistency: Consistency) -> ConditionMode {
         match consistency {
@@ -168,7 +179,7 @@ impl WriteResponse {
     pub(super) fn new(result: WriteResult, secret: &TokenSecret, key: &Key, consistency: Consistency) -> WriteResponse {
         let WriteResult { created, context, live, acks, replicas, hinted, written_at, expires_at } = result;
         WriteResponse {
-            created,
+            created: created && !live.is_empty(),
             revision: context
                 .of(Actor::STRONG)
                 .filter(|_| consistency == Consistency::Strong)
@@ -181,28 +192,7 @@ impl WriteResponse {
     }
 }
 
-impl<'a> ReadResponse<'a> {
-    /// Wraps the result of a patch or of an operation in a transaction. The core has already evaluated its expiry.
-    pub(super) fn of_operation(
-        key: Key,
-        read: ReadResult,
-        secrets: &'a TokenSecrets,
-        consistency: Consistency,
-    ) -> Self {
-        let view = KeyView::new(read.state, WallTime(0), &Namespace::default());
-        let acks = Acks { count: read.responses, replicas: read.replicas, hinted: read.hinted };
-        ReadResponse {
-            key,
-            status: ReadStatus::Ok,
-            selection: Selection::All,
-            view,
-            acks,
-            is_counter: false,
-            consistency,
-            secrets,
-        }
-    }
-
+impl ReadResponse<'_> {
     /// Returns the revision of a strong key's value, unless the value is absent or not committed.
     pub fn revision(&self) -> Option<u64> {
         self.view.values.first()?.revision().filter(|_| self.consistency == Consistency::Strong)

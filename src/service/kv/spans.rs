@@ -5,6 +5,7 @@ use dunlin_runtime::handle::CoreHandle;
 use std::time::SystemTime;
 
 /// Records a child of the current span for each call of one command, if that span is sampled.
+#[derive(Debug, Clone, Copy, Default)]
 pub(super) struct CallSpans {
     requested: Explain,
     started: Option<SystemTime>,

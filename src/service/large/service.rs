@@ -8,19 +8,20 @@ use super::reader::ValueReader;
 use super::writer::{CHUNK_BYTES, ChunkWriter, STREAM_LEASE, StreamedUpload};
 use crate::auth::{AccessDenied, Authenticator, Caller, Credential};
 use crate::client::LocalClient;
-use crate::kv::{KeyValueService, PreparedPut, Reply, ServiceError, Ttl, ValueAttributes, WriteResponse};
+use crate::kv::{KeyValueService, PreparedPut, Reply, Response, ServiceError, Ttl, ValueAttributes};
 use crate::usage::{QuotaError, Quotas};
 use bytes::Bytes;
 use dunlin_api::Role;
 use dunlin_core::client::NodeClient;
 use dunlin_core::large::{NamedUpload, Reclaim, Upload, UploadError, UploadSettings, UploadState};
-use dunlin_core::replication::{NewContent, Outcome, Quorum};
+use dunlin_core::replication::{KeyRequest, NewContent, Outcome, Quorum};
 use dunlin_model::base::limits::MAX_STORED_KEY_BYTES;
 use dunlin_model::base::{Key, WallTime};
 use dunlin_model::causal::{Content, Part, UploadId};
 use dunlin_runtime::fairness::{FairSemaphore, as_tenant, current_tenant};
 use dunlin_runtime::telemetry::metrics::Metrics;
 use dunlin_runtime::usage::UsageExchange;
+use std::future::ready;
 use std::num::NonZeroU32;
 use std::ops::Range;
 use std::sync::Arc;
@@ -109,8 +110,13 @@ impl LargeValues {
     }
 
     /// Stores a value of any permitted size that is already in memory.
-    pub async fn put(&self, put: PreparedPut<'_>, attributes: ValueAttributes, value: Bytes) -> Reply<WriteResponse> {
-        if value.len() <= CHUNK_BYTES || put.is_in_transaction() {
+    pub async fn put<'a>(
+        &self,
+        put: PreparedPut<'a>,
+        attributes: ValueAttributes,
+        value: Bytes,
+    ) -> Reply<Response<'a>> {
+        if value.len() <= CHUNK_BYTES {
             return put.execute(attributes, value).await;
         }
         let written = async {
@@ -138,14 +144,14 @@ impl LargeValues {
     }
 
     /// Makes the part that the writer of `upload` has stored the value of the key.
-    pub async fn finish_stream(
+    pub async fn finish_stream<'a>(
         &self,
-        put: PreparedPut<'_>,
+        put: PreparedPut<'a>,
         upload: &StreamedUpload,
         part: Part,
-    ) -> Reply<WriteResponse> {
+    ) -> Reply<Response<'a>> {
         let attributes = upload.upload().settings().attributes.clone();
-        let reply = self.write_value(put, upload.upload(), vec![part], attributes).await;
+        let reply = self.write_value(put, upload.upload(), vec![part], attributes).await.unwrap_or_else(Reply::from);
         Reply { result: reply.result.map_err(StreamedUpload::error), ..reply }
     }
 
@@ -213,7 +219,7 @@ impl LargeValues {
         id: UploadId,
         ttl: Option<Ttl>,
         prepare: impl FnOnce(Key) -> Result<PreparedPut<'a>, ServiceError>,
-    ) -> Result<Reply<WriteResponse>, ServiceError> {
+    ) -> Result<Reply<Response<'a>>, ServiceError> {
         match Upload::find(self.store.clone(), id).await? {
             UploadState::Open(upload) => {
                 let put = prepare(upload.settings().key.clone())?;
@@ -225,8 +231,8 @@ impl LargeValues {
                 self.join_parts(put, &upload, upload.consecutive_parts().await?, attributes).await
             }
             UploadState::Completed(key, result) => {
-                let put = prepare(key)?;
-                Ok(put.reply(Outcome::Written(result.ok_or(UploadError::InDoubt)?)).await)
+                let outcome = result.map(Outcome::Written).ok_or(UploadError::InDoubt);
+                prepare(key)?.complete(NewContent::default(), |_, _| ready(outcome)).await
             }
         }
     }
@@ -253,13 +259,13 @@ impl LargeValues {
 
     /// Writes the pieces that were appended under `name`, followed by `last`, as the value of the key. `last` is not added
     /// to the upload, so a request that wrote nothing can be repeated.
-    pub async fn finish_appended(
+    pub async fn finish_appended<'a>(
         &self,
-        put: PreparedPut<'_>,
+        put: PreparedPut<'a>,
         name: &str,
         attributes: ValueAttributes,
         last: Bytes,
-    ) -> Reply<WriteResponse> {
+    ) -> Reply<Response<'a>> {
         let reply = async move {
             let key = put.key().clone();
             let Some(named) = NamedUpload::find(self.store.clone(), name.as_bytes(), &key).await? else {
@@ -294,15 +300,15 @@ impl LargeValues {
         Ok(NamedUpload::find(self.store.clone(), name.as_bytes(), key).await?)
     }
 
-    async fn join_parts(
+    async fn join_parts<'a>(
         &self,
-        put: PreparedPut<'_>,
+        put: PreparedPut<'a>,
         upload: &Upload<LocalClient>,
         parts: Vec<Part>,
         attributes: NewContent,
-    ) -> Result<Reply<WriteResponse>, ServiceError> {
+    ) -> Result<Reply<Response<'a>>, ServiceError> {
         self.check_size(Part::total(&parts))?;
-        let reply = self.write_value(put, upload, parts, attributes).await;
+        let reply = self.write_value(put, upload, parts, attributes).await?;
         if reply.result.is_ok() {
             // After a failure, the collector closes the upload.
             let _ = upload.close().await;
@@ -311,40 +317,30 @@ impl LargeValues {
         Ok(reply)
     }
 
-    async fn write_value(
+    async fn write_value<'a>(
         &self,
-        mut put: PreparedPut<'_>,
+        put: PreparedPut<'a>,
         upload: &Upload<LocalClient>,
         parts: Vec<Part>,
         attributes: NewContent,
-    ) -> Reply<WriteResponse> {
-        let admission = put.admit();
-        // A restore may have begun while the value was being received.
-        if let Err(error) = self.authenticator.rules().restores.check_key(put.caller(), put.key().as_bytes()) {
-            return ServiceError::from(error).into();
-        }
+    ) -> Result<Reply<Response<'a>>, ServiceError> {
         let bytes = Part::total(&parts) + attributes.bytes() as u64;
         let checked = Box::pin(self.upload_quotas.check_completion(&put, upload, bytes)).await;
-        if let Err(error) = Box::pin(upload.unless_completed(checked)).await {
-            return error.into();
-        }
-        let (upload, command) = match upload.join(parts, attributes).await {
-            Ok(content) => (upload.clone(), put.command(content)),
-            Err(error) => return ServiceError::from(error).into(),
+        Box::pin(upload.unless_completed(checked)).await?;
+        let content = upload.join(parts, attributes).await?;
+        let upload = upload.clone();
+        let complete = |request: Box<KeyRequest>, admission| async move {
+            // The task outlives a client that disconnects, so that a repeated request finds the outcome.
+            let task = async move {
+                let _admission = admission;
+                upload.complete(*request).await
+            };
+            tokio::spawn(as_tenant(current_tenant(), task)).await.unwrap_or(Err(UploadError::InDoubt))
         };
-        // The task outlives a client that disconnects, so that a repeated request finds the outcome.
-        let complete = async move {
-            let _admission = admission;
-            upload.complete(command).await
-        };
-        match tokio::spawn(as_tenant(current_tenant(), complete)).await.unwrap_or(Err(UploadError::InDoubt)) {
-            Ok(outcome) => {
-                // The old value no longer counts.
-                self.quotas.on_delete(put.key());
-                put.reply(outcome).await
-            }
-            Err(error) => ServiceError::from(error).into(),
-        }
+        let reply = put.complete(content, complete).await?;
+        // The old value no longer counts.
+        self.quotas.on_delete(put.key());
+        Ok(reply)
     }
 
     /// Discards a new upload that could store nothing or is one too many, so that open records do not accumulate.

@@ -2,8 +2,8 @@
 
 use crate::auth::Caller;
 use crate::kv::{
-    GetRequest, KeyValueService, Operation, OperationReply, Preconditions, ReadResponse, RequestOptions, Selection,
-    ServiceError, TransactionRequest, Transactions, Update, ValueAttributes, WriteRequest,
+    self, GetRequest, KeyValueService, Operation, Preconditions, ReadResponse, RequestOptions, ServiceError,
+    TransactionRequest, ValueAttributes, WriteRequest,
 };
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE;
@@ -49,8 +49,7 @@ impl<'a> CallerKeys<'a> {
     }
 
     fn get(&self, key: &Key) -> GetRequest {
-        let preconditions = Preconditions::default();
-        GetRequest { key: key.clone(), options: self.options, preconditions, selection: Selection::All }
+        GetRequest::new(key.clone(), self.options)
     }
 }
 
@@ -73,25 +72,22 @@ impl LockKeys for CallerKeys<'_> {
         comparison: Comparison,
         write: Write,
     ) -> Result<(bool, Option<Stored>), ServiceError> {
-        let request = WriteRequest { key: key.clone(), options: self.options, preconditions: Preconditions::default() };
         let write = match write {
-            Write::Put(value, ttl_ms) => {
-                Operation::Put(request, ValueAttributes::of_lock().expiring_after(ttl_ms), value)
-            }
-            Write::Touch(ttl_ms) => Operation::Update(request.key, self.options, Update::Touch(Some(ttl_ms))),
-            Write::Delete => Operation::Delete(request),
+            Write::Put(value, ttl_ms) => kv::Write::Put(ValueAttributes::of_lock().expiring_after(ttl_ms), value),
+            Write::Touch(ttl_ms) => kv::Write::Touch(Some(ttl_ms)),
+            Write::Delete => kv::Write::Delete,
         };
-        let request = TransactionRequest {
+        let write = Operation::Write(WriteRequest::new(key.clone(), self.options, Preconditions::default()), write);
+        let transaction = Operation::Transaction(Box::new(TransactionRequest {
             comparisons: vec![(key.clone(), comparison)],
             then: vec![write, Operation::Get(self.get(key))],
             otherwise: vec![Operation::Get(self.get(key))],
-        };
-        let transactions = Transactions::new(self.service, self.caller, &self.options);
-        let mut response = Box::pin(transactions.execute(request)).await?;
-        match response.replies.pop() {
-            Some(OperationReply::Read(reply)) => Ok((response.succeeded, stored(&reply.result?))),
-            _ => Err(ServiceError::UnexpectedOutcome { in_doubt: true }),
-        }
+            options: self.options,
+        }));
+        let reply = Box::pin(self.service.execute_one(self.caller, transaction, None)).await;
+        let (succeeded, mut results) = reply.result?.into_executed();
+        let read = results.pop().ok_or(ServiceError::UnexpectedOutcome { in_doubt: true })??.into_read()?;
+        Ok((succeeded, stored(&read)))
     }
 
     fn begin_wait(&self) -> impl Send {

@@ -76,8 +76,9 @@ impl FakeCore {
             let mut core = core.lock().unwrap_or_else(PoisonError::into_inner);
             let outcome = match request {
                 ClientRequest::Command(command) => {
-                    core.commands.push((*command).clone());
-                    core.forced.pop_front().unwrap_or_else(|| core.execute(*command, clock()))
+                    let command = command.into_command();
+                    core.commands.push(command.clone());
+                    core.forced.pop_front().unwrap_or_else(|| core.execute(command, clock()))
                 }
                 ClientRequest::Strong(_) | ClientRequest::Changes(_) => {
                     Outcome::Failed(dunlin_core::replication::Failure::NotReady)
@@ -119,8 +120,8 @@ impl FakeCore {
                 return Outcome::PreconditionFailed { live_hash: state.live_hash() };
             }
             Operation::Write { content, seen, condition } => (content, seen, condition),
-            Operation::Counter(_) | Operation::Authored(..) => {
-                panic!("tests of counters and histories need a real core")
+            Operation::Counter(_) | Operation::Increment { .. } | Operation::Touch(_) => {
+                panic!("tests of increments and touches need a real core")
             }
         };
         self.writes += 1;

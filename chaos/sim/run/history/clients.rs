@@ -6,8 +6,9 @@ use crate::workload::{ClusterIo, JobError, NodeIo, STRONG_PREFIX};
 use dunlin_core::client::NodeClient;
 use dunlin_core::listing::ListingError;
 use dunlin_core::replication::{
-    Command, Comparison, Condition, Failure, HistoryCursor, HistoryKeys, HistoryPage, HistoryQuery, HistoryStart,
-    KeyOperation, NewContent, Operation, Options, Outcome, StrongOperation, StrongOutcome, Transaction,
+    ClientRequest, Command, Comparison, Condition, Failure, HistoryCursor, HistoryKeys, HistoryPage, HistoryQuery,
+    HistoryStart, KeyOperation, KeyRequest, NewContent, Operation, Options, Outcome, StrongOperation, StrongOutcome,
+    Transaction,
 };
 use dunlin_model::base::Key;
 use dunlin_model::register::{Author, Change};
@@ -139,8 +140,10 @@ async fn send(node: &NodeIo, mut writes: BTreeMap<Key, Option<NewContent>>, auth
     if writes.len() == 1
         && let Some((key, content)) = writes.pop_first()
     {
-        let operation = Operation::Write { content, seen: None, condition: Condition::Always }.by(Some(author));
-        return node.execute(Command { key, operation, options: Options::default() }).await;
+        let operation = Operation::Write { content, seen: None, condition: Condition::Always };
+        let write =
+            KeyRequest { author: Some(author), ..Command { key, operation, options: Options::default() }.into() };
+        return node.submit(ClientRequest::Command(write.into())).await;
     }
     let mut transaction = Transaction { author: Some(author), ..Transaction::default() };
     for (key, content) in writes {

@@ -7,7 +7,7 @@ use crate::run::simulation::Simulation;
 use crate::workload::{ClusterIo, FIRST_GROUP};
 use dunlin_core::client::NodeClient;
 use dunlin_core::replication::{
-    Comparison, Condition, ContentPatch, Failure, KeyOperation, KeyUpdate, Options, Outcome, StrongCommand,
+    Command, Comparison, Condition, ContentPatch, Failure, KeyOperation, Operation, Options, Outcome, StrongCommand,
     StrongOperation, StrongOutcome, Transaction,
 };
 use dunlin_model::base::Key;
@@ -59,19 +59,21 @@ async fn take(cluster: &ClusterIo, key: &Key, client: u32) -> Taken {
     let Ok(node) = cluster.connect_to_any() else { return Taken::Refused };
     let field = Pointer::try_from("/left".to_owned()).expect("the pointer is valid");
     let patch = ContentPatch { patch: Patch::increment(field.clone(), -1), expiry: None.into(), max_bytes: usize::MAX };
-    let increment = KeyOperation::Patch(patch);
-    let operation = if node.is_strong_prefix(key.as_bytes()) {
+    let outcome = if node.is_strong_prefix(key.as_bytes()) {
         let any_left = ValueCondition { field: Some(field), operator: Operator::Ge, operand: 1.into() };
         let comparison = Comparison::Where(Filter { value: None, conditions: vec![any_left] }.into());
-        StrongOperation::Execute(Transaction {
+        let transaction = Transaction {
             comparisons: vec![(key.clone(), comparison)],
-            then: vec![(key.clone(), increment)],
+            then: vec![(key.clone(), KeyOperation::Patch(patch))],
             ..Transaction::default()
-        })
+        };
+        node.execute_strong(StrongCommand::new(StrongOperation::Execute(transaction), Options::default().timeout_ms))
+            .await
     } else {
-        StrongOperation::Update(KeyUpdate::new(key.clone(), increment, Condition::Always, &Options::default()).into())
+        let operation = Operation::Patch(patch, Condition::Always);
+        node.execute(Command { key: key.clone(), operation, options: Options::default() }).await
     };
-    let result = match node.execute_strong(StrongCommand::new(operation, Options::default().timeout_ms)).await {
+    let result = match outcome {
         Outcome::Strong(StrongOutcome::Executed { succeeded: false, .. }) => return Taken::SoldOut,
         Outcome::Strong(executed) => executed.into_results().remove(0),
         other => other,

@@ -6,8 +6,8 @@ use crate::config::STRONG_PREFIX;
 use crate::workload::bulk::{ClusterIo, NodeIo};
 use dunlin_core::client::{NodeClient, unless_recorded, write_claimed};
 use dunlin_core::replication::{
-    Condition, Failure, Idempotency, IdempotencyKey, KeyOperation, KeyUpdate, Options, Outcome, StrongCommand,
-    StrongOperation, Transaction, TransactionError,
+    ClientRequest, Command, Failure, Idempotency, IdempotencyKey, KeyRequest, Operation, Options, Outcome,
+    StrongCommand, TransactionError,
 };
 use dunlin_model::base::Key;
 use futures_util::future::join_all;
@@ -85,8 +85,9 @@ impl Repeats {
         let key = IdempotencyKey { id, fingerprint, claim: has_claim.then_some(fingerprint) };
         let (operation, record) = self.operation(node, request, key);
         let execute = |operation| node.execute_strong(StrongCommand::new(operation, timeout_ms));
-        let write =
-            async { if cluster.chance(QUOTA_REFUSALS) { Err(QuotaExceeded) } else { Ok(execute(operation).await) } };
+        let write = async {
+            if cluster.chance(QUOTA_REFUSALS) { Err(QuotaExceeded) } else { Ok(node.submit(operation).await) }
+        };
         let result = if cluster.chance(QUOTA_REFUSALS) {
             Err(QuotaExceeded)
         } else {
@@ -123,20 +124,14 @@ impl Repeats {
         node: &NodeIo,
         request: usize,
         idempotency_key: IdempotencyKey,
-    ) -> (StrongOperation, Idempotency) {
+    ) -> (ClientRequest, Idempotency) {
         let (name, by) = REQUESTS[request];
         let key = self.key(node, name);
-        let increment = KeyOperation::Increment { by, ttl_ms: None };
         let partitioning = node.view().layout().partitioning;
-        let (record, operation) = if node.is_strong(&key) {
-            let mut transaction = Transaction { then: vec![(key, increment)], ..Transaction::default() };
-            transaction.make_idempotent(idempotency_key, partitioning);
-            (transaction.idempotency.clone(), StrongOperation::Execute(transaction))
-        } else {
-            let mut update = KeyUpdate::new(key, increment, Condition::Always, &Options::default());
-            update.make_idempotent(idempotency_key, partitioning);
-            (update.idempotency.clone(), StrongOperation::Update(update.into()))
-        };
-        (operation, *record.expect("a write has a record"))
+        let record = Idempotency::of_keys(idempotency_key, &[&key], partitioning).expect("the request has a key");
+        let increment =
+            Command { key, operation: Operation::Increment { by, ttl_ms: None }, options: Options::default() };
+        let request = KeyRequest { idempotency: Some(record.clone()), ..increment.into() };
+        (ClientRequest::Command(request.into()), *record)
     }
 }

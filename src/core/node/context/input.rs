@@ -1,7 +1,7 @@
 //! The [`Input`]s that a driver passes to a node.
 
 use crate::control::View;
-use crate::replication::{ChangesCommand, ClientRequest, Command, ListCommand, Message, StrongCommand};
+use crate::replication::{ChangesCommand, ClientRequest, KeyRequest, ListCommand, Message, StrongCommand};
 use dunlin_model::base::NodeId;
 use dunlin_model::causal::Actor;
 use dunlin_model::ring::PartitionId;
@@ -17,7 +17,7 @@ pub enum Input {
         /// The driver's id, unique among open commands and listings.
         request: u64,
         /// The request.
-        command: Box<Command>,
+        command: Box<KeyRequest>,
     },
     /// A client's request for a page of keys. The node responds with one `Effect::Respond`.
     List {

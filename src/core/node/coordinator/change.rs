@@ -32,7 +32,7 @@ impl Change {
                 };
                 Some(Change { kind: ChangeKind::Counter(operation), seen })
             }
-            Operation::Get | Operation::Write { .. } | Operation::Patch(..) | Operation::Authored(..) => None,
+            _ => None,
         }
     }
 

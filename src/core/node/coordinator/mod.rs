@@ -77,8 +77,10 @@ impl Coordinator {
             {
                 cx.fail(origin, Failure::NotReady)
             }
-            // Only a register executes these. The front end may have a newer layout, in which the key is strong.
-            Operation::Authored(..) | Operation::Patch(..) => cx.fail(origin, Failure::NotReady),
+            // Only a register executes these.
+            Operation::Patch(..) | Operation::Increment { .. } | Operation::Touch(_) => {
+                cx.fail(origin, Failure::NotReady)
+            }
             Operation::Get => match Read::start(cx, store, origin, command) {
                 Ok(read) if read.is_finished() => {}
                 Ok(read) => self.reads.insert(read.id(), read),

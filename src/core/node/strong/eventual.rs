@@ -4,24 +4,13 @@ use super::consensus::request::{Request, as_write_failure};
 use super::freeze::may_update;
 use crate::control::View;
 use crate::node::coordinator::write_quorums;
-use crate::replication::{
-    Command, Explain, Failure, KeyUpdate, Options, Outcome, Quorum, Sloppiness, Step, StepResult,
-};
+use crate::replication::{Explain, Failure, KeyRequest, KeyUpdate, Options, Outcome, Quorum, Step, StepResult};
 
-/// Returns whether `command` is a write that the register orders. A plain delete that is content with less than a majority
-/// does without it.
-#[inline]
-pub(crate) fn is_update(command: &Command) -> bool {
-    let Options { w, sloppiness, .. } = command.options;
-    let needs_majority = || sloppiness == Sloppiness::Strict && !matches!(w, Quorum::Count(1) | Quorum::LocalMajority);
-    command.is_ordered() && (command.operation.is_conditional() || needs_majority())
-}
-
-/// Executes a command for which [`is_update`] holds.
-pub(super) async fn execute_command(request: &Request, command: Command) -> Result<Outcome, Failure> {
-    let plain_delete = (!command.operation.is_conditional()).then(|| command.clone());
-    let update = KeyUpdate::of(command).ok_or(Failure::NotReady)?;
-    let Some(mut delete) = plain_delete else { return execute(request, update).await };
+/// Executes a request whose route is the register of an eventual key.
+pub(super) async fn execute(request: &Request, command: Box<KeyRequest>) -> Result<Outcome, Failure> {
+    let plain_delete = command.is_plain_delete().then(|| command.clone().into_command());
+    let update = command.into_update().ok_or_else(|| request.io().internal_error())?;
+    let Some(mut delete) = plain_delete else { return attempt_until_ready(request, update).await };
     match attempt(request, &update).await {
         // A register that refuses steps decides no write that could race with the delete.
         Err(Failure::NotReady | Failure::TooFewReplicas { .. }) => {
@@ -34,8 +23,8 @@ pub(super) async fn execute_command(request: &Request, command: Command) -> Resu
     }
 }
 
-/// Executes an update. Waits for a register that is not ready yet, unless the key cannot be written at all.
-pub(super) async fn execute(request: &Request, update: KeyUpdate) -> Result<Outcome, Failure> {
+/// Waits for a register that is not ready yet, unless the key cannot be written at all.
+async fn attempt_until_ready(request: &Request, update: KeyUpdate) -> Result<Outcome, Failure> {
     let mut retry = 0;
     loop {
         match attempt(request, &update).await {

@@ -26,15 +26,14 @@ mod transaction;
 pub(crate) use consensus::acceptor::{
     cast_first_votes, is_vote_missing, on_key_loaded, on_vote_durable, on_vote_failed,
 };
-pub(crate) use eventual::is_update;
 pub use transaction::preview::Preview;
 
 use crate::control::View;
 use crate::node::context::{Context, NodeEvent, Origin};
 use crate::node::local::{LocalStore, StrongCaller};
 use crate::replication::{
-    Command, Explain, Failure, InteractiveOperation, KeyOperation, KeyUpdate, Options, Outcome, Step, StepResult,
-    StrongCommand, StrongMessage, StrongOperation, StrongOutcome, StrongRequest, StrongResponse,
+    Explain, Failure, InteractiveOperation, KeyOperation, KeyRequest, KeyUpdate, Options, Outcome, Session, Step,
+    StepResult, StrongCommand, StrongMessage, StrongOperation, StrongOutcome, StrongRequest, StrongResponse,
 };
 use consensus::executor::Executor;
 use consensus::proposal::Proposal;
@@ -107,35 +106,48 @@ impl Strong {
         }
     }
 
-    /// Starts a client's read or write of a strong key, or a command for which [`is_update`] holds.
-    pub(crate) fn start_command(&mut self, cx: &mut Context, origin: Origin, command: Command) {
-        if !cx.is_strong(&command.key) {
-            let Options { timeout_ms, explain, .. } = command.options;
-            return self.start(cx, origin, timeout_ms, explain, |request| async move {
-                eventual::execute_command(&request, command).await
-            });
+    /// Starts a client's write of an eventual key that the register orders.
+    pub(crate) fn start_update(&mut self, cx: &mut Context, origin: Origin, mut update: Box<KeyRequest>) {
+        if cx.config.durability == Durability::Memory
+            && let Some(idempotency) = &mut update.idempotency
+        {
+            idempotency.limit();
         }
-        let Command { key, operation, options } = command;
+        let Options { timeout_ms, explain, .. } = update.options;
+        self.start(cx, origin, timeout_ms, explain, |request| async move { eventual::execute(&request, update).await });
+    }
+
+    /// Starts a client's read or write of a strong key.
+    pub(crate) fn start_strong_key(&mut self, cx: &mut Context, origin: Origin, command: Box<KeyRequest>) {
         let coordinator = self.transactions.coordinator.clone();
-        self.start(cx, origin, options.timeout_ms, options.explain, |request| async move {
-            coordinator.execute_key(&request, key, operation).await
+        let Options { timeout_ms, explain, .. } = command.options;
+        self.start(cx, origin, timeout_ms, explain, |request| async move {
+            coordinator.execute_key(&request, command).await
+        });
+    }
+
+    /// Starts a client's read or write within an interactive transaction.
+    pub(crate) fn start_in_transaction(
+        &mut self,
+        cx: &mut Context,
+        origin: Origin,
+        command: KeyRequest,
+        session: Session,
+    ) {
+        let Options { timeout_ms, explain, .. } = command.options;
+        let interactive = session.request(command.into_interactive());
+        self.start(cx, origin, timeout_ms, explain, |request| async move {
+            open_transactions::forward(&request, interactive).await
         });
     }
 
     /// Starts a client's request that involves several keys.
     pub(crate) fn start_strong_command(&mut self, cx: &mut Context, origin: Origin, command: StrongCommand) {
         let transactions = self.transactions.clone();
-        let durability = cx.config.durability;
         self.start(cx, origin, command.timeout_ms, command.explain, |request| async move {
             match command.operation {
                 StrongOperation::Execute(transaction) => {
                     transactions.coordinator.execute(&request, transaction).await.map(Outcome::Strong)
-                }
-                StrongOperation::Update(mut update) => {
-                    if durability == Durability::Memory {
-                        update.idempotency.iter_mut().for_each(|idempotency| idempotency.limit());
-                    }
-                    eventual::execute(&request, *update).boxed().await
                 }
                 StrongOperation::Begin { user, credential, ttl_ms, exclusive, prefetch } => {
                     interactive::begin(

@@ -134,7 +134,7 @@ impl TestNode {
         let options = Options { r: Quorum::Count(1), w: Quorum::Count(1), ..Options::default() };
         self.handle(Input::Command {
             request: self.requests,
-            command: Box::new(Command { key: key.clone(), operation, options }),
+            command: Command { key: key.clone(), operation, options }.into(),
         });
     }
 

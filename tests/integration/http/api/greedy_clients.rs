@@ -10,7 +10,7 @@ use dunlin_model::base::Key;
 use dunlin_model::policy::Policies;
 use dunlin_runtime::handle::{CoreHandle, REQUEST_QUEUE_CAPACITY};
 use dunlin_service::auth::{AnonymousAccess, Authenticator, Caller};
-use dunlin_service::kv::{BatchExecutor, GetRequest, Operation, Selection};
+use dunlin_service::kv::{GetRequest, Operation};
 use futures_util::FutureExt;
 use serde_json::json;
 use std::io::ErrorKind;
@@ -187,16 +187,9 @@ async fn concurrent_batches_leave_room_in_the_queue_for_single_requests() {
     let core = CoreHandle::new(commands, watch::channel(status().into()).1, fake_view());
     let open = Authenticator::new(&Policies::default(), AnonymousAccess::Allowed, None);
     let service = http_state(core, open.into(), HttpLimits::default(), system_wall_clock).service;
-    let get = |number: usize| GetRequest {
-        key: Key::new(number.to_string().as_str()).unwrap(),
-        options: Default::default(),
-        preconditions: Default::default(),
-        selection: Selection::All,
-    };
+    let get = |number: usize| GetRequest::new(Key::new(number.to_string().as_str()).unwrap(), Default::default());
     let caller = Caller::Unrestricted;
-    let batch = |_| {
-        Box::pin(BatchExecutor::new(&service, &caller).execute((0..32).map(get).map(Operation::Get).collect(), |_| ()))
-    };
+    let batch = |_| Box::pin(service.execute(&caller, (0..32).map(get).map(Operation::Get), None, |_, _| ()));
     let mut batches: Vec<_> = (0..100).map(batch).collect();
     // Nothing responds, so each batch submits as many operations as it may and then waits.
     assert!(batches.iter_mut().all(|batch| tokio::task::unconstrained(batch).now_or_never().is_none()));

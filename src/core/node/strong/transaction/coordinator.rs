@@ -13,12 +13,12 @@ use crate::node::local::StrongCaller;
 use crate::node::strong::consensus::read::KeyState;
 use crate::node::strong::consensus::request::{Request, as_write_failure};
 use crate::replication::{
-    Comparison, Condition, Failure, KeyGroup, KeyOperation, NewContent, Opening, Operation, Outcome, ReadResult, Step,
-    StepResult, StrongOutcome, StrongRequest, StrongResponse, Transaction, TransactionError, WriteResult,
+    Comparison, Condition, Failure, KeyGroup, KeyOperation, KeyRequest, NewContent, Opening, Operation, Outcome,
+    ReadResult, Step, StepResult, StrongRequest, StrongResponse, Transaction, TransactionError,
 };
 use dunlin_model::base::limits::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_KEYS, MAX_TRANSACTION_VALUE_BYTES};
-use dunlin_model::base::{Key, NodeId, Now, majority};
-use dunlin_model::register::{Attempt, Author, are_several, state_of};
+use dunlin_model::base::{NodeId, Now, majority};
+use dunlin_model::register::{Attempt, are_several, state_of};
 use dunlin_model::ring::PartitionId;
 use dunlin_store::Durability;
 use futures_util::FutureExt;
@@ -76,84 +76,36 @@ impl Coordinator {
     }
 
     /// Executes a linearizable read or write of one key.
-    pub(crate) async fn execute_key(
-        &self,
-        request: &Request,
-        key: Key,
-        operation: Operation,
-    ) -> Result<Outcome, Failure> {
-        request.check_key(&key)?;
-        let (author, operation) = match operation {
-            Operation::Authored(author, operation) => (Some(author), *operation),
-            operation => (None, operation),
-        };
-        match operation {
+    pub(crate) async fn execute_key(&self, request: &Request, command: Box<KeyRequest>) -> Result<Outcome, Failure> {
+        request.check_key(&command.key)?;
+        match &command.operation {
             Operation::Get => {
                 let replicas = request.io().view().layout().copies();
-                let KeyState { version, siblings, .. } = request.get_all(&key).await?;
+                let KeyState { version, siblings, .. } = request.get_all(&command.key).await?;
                 let state = siblings.map_or_else(|| state_of(version), |siblings| *siblings);
-                Ok(Outcome::Read(ReadResult { state, responses: majority(replicas), replicas, hinted: 0 }))
+                return Ok(Outcome::Read(ReadResult { state, responses: majority(replicas), replicas, hinted: 0 }));
             }
-            // Only eventual keys can be convergent counters.
-            Operation::Counter(_) | Operation::Authored(..) => Err(Failure::NotReady),
-            Operation::Patch(patch, condition) => {
-                let transaction = conditional_write(key, KeyOperation::Patch(patch), condition, author);
-                self.patch(request, transaction).boxed().await
+            // Only eventual keys can be counters, and the front end turns a context into a condition once it knows that
+            // the key is strong.
+            Operation::Counter(_) | Operation::Write { seen: Some(_), condition: Condition::Always, .. } => {
+                return Err(Failure::NotReady);
             }
-            // The front end turns a context into a condition once it knows that the key is strong.
-            Operation::Write { seen: Some(_), condition: Condition::Always, .. } => Err(Failure::NotReady),
-            Operation::Write { content, condition, .. } => {
-                self.write(request, key, content, condition, author).await.map_err(as_write_failure)
+            Operation::Write { content, condition, .. } if command.idempotency.is_none() => {
+                let written = write_in_step(request, &command, content, condition).await.map_err(as_write_failure)?;
+                if let StepResult::Written(outcome) = written {
+                    return Ok(outcome);
+                }
+                let transaction = Arc::new(command.into_transaction().ok_or_else(|| request.io().internal_error())?);
+                let executed = self.forward(request, &transaction).boxed().await.map_err(as_write_failure)?;
+                return Ok(executed.into_only_result(request.io().view().layout().copies()));
             }
+            _ => {}
         }
-    }
-
-    async fn write(
-        &self,
-        request: &Request,
-        key: Key,
-        content: Option<NewContent>,
-        condition: Condition,
-        author: Option<Author>,
-    ) -> Result<Outcome, Failure> {
-        let step = Step::Write {
-            key: key.clone(),
-            content: content.clone(),
-            condition: condition.clone(),
-            author: author.clone().map(Box::new),
-        };
-        // Only a proposer may create a chunked value (open-upload rule).
-        let result = if content.as_ref().is_some_and(|content| content.chunks.is_some()) {
-            request.step_past_locks(&key, step).boxed().await?
-        } else {
-            request.step_past_prefixes(request.partition_of(&key), step).await?
-        };
-        if let StepResult::Written(outcome) = result {
-            return Ok(outcome);
-        }
-        let operation = content.map_or(KeyOperation::Delete, KeyOperation::Put);
-        let transaction = Arc::new(conditional_write(key, operation, condition, author));
-        let replicas = request.io().view().layout().copies();
-        match self.forward(request, &transaction).boxed().await?.into_results().pop() {
-            Some(Outcome::Written(written)) => {
-                Ok(Outcome::Written(WriteResult { acks: majority(replicas), replicas, ..written }))
-            }
-            Some(Outcome::Read(read)) => Ok(Outcome::PreconditionFailed { live_hash: read.state.live_hash() }),
-            _ => Err(request.io().internal_error_in_doubt()),
-        }
-    }
-
-    async fn patch(&self, request: &Request, transaction: Transaction) -> Result<Outcome, Failure> {
-        let executed = self.execute(request, transaction).await?;
-        let is_written = matches!(executed, StrongOutcome::Executed { succeeded: true, .. });
-        let replicas = request.io().view().layout().copies();
-        match executed.into_results().pop() {
-            Some(Outcome::Read(read)) if is_written => {
-                Ok(Outcome::Read(ReadResult { responses: majority(replicas), replicas, ..read }))
-            }
-            Some(Outcome::Read(read)) => Ok(Outcome::PreconditionFailed { live_hash: read.state.live_hash() }),
-            _ => Err(request.io().internal_error_in_doubt()),
-        }
+        let executed = self
+            .execute(request, command.into_transaction().ok_or_else(|| request.io().internal_error())?)
+            .boxed()
+            .await?;
+        Ok(executed.into_only_result(request.io().view().layout().copies()))
     }
 
     /// Executes a transaction atomically. An attempt that is aborted is repeated until the timeout.
@@ -393,14 +345,20 @@ fn may_retry(result: &Executed) -> bool {
     *result == CONTENDED || *result == Err(Failure::Overloaded)
 }
 
-/// Returns a transaction that applies `operation` if the condition holds, and otherwise reads the key.
-fn conditional_write(key: Key, operation: KeyOperation, condition: Condition, author: Option<Author>) -> Transaction {
-    Transaction {
-        comparisons: vec![(key.clone(), Comparison::Condition(condition))],
-        then: vec![(key.clone(), operation)],
-        otherwise: vec![(key, KeyOperation::Get)],
-        idempotency: None,
-        author,
+/// Proposes a put or a delete. If that meets a lock, the result is not [`StepResult::Written`].
+async fn write_in_step(
+    request: &Request,
+    KeyRequest { key, author, .. }: &KeyRequest,
+    content: &Option<NewContent>,
+    condition: &Condition,
+) -> Result<StepResult, Failure> {
+    let author = author.clone().map(Box::new);
+    let step = Step::Write { key: key.clone(), content: content.clone(), condition: condition.clone(), author };
+    // Only a proposer may create a chunked value (open-upload rule).
+    if content.as_ref().is_some_and(|content| content.chunks.is_some()) {
+        request.step_past_locks(key, step).boxed().await
+    } else {
+        request.step_past_prefixes(request.partition_of(key), step).await
     }
 }
 

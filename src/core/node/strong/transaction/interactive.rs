@@ -13,8 +13,8 @@ use crate::node::strong::consensus::executor::Io;
 use crate::node::strong::consensus::request::{Request, as_unwritten};
 use crate::replication::{
     Comparison, Condition, Failure, Idempotency, InteractiveOperation, InteractiveRequest, KeyOperation,
-    OpenTransaction, Operation, OtherWriters, Outcome, RecordStep, StrongOutcome, StrongResponse, Transaction,
-    TransactionError, WriteResult,
+    OpenTransaction, OtherWriters, Outcome, RecordStep, StrongOutcome, StrongResponse, Transaction, TransactionError,
+    WriteResult,
 };
 use dunlin_model::base::limits::MAX_TRANSACTION_KEYS;
 use dunlin_model::base::{Key, KeyPrefix, Tenant, WallTime, majority};
@@ -259,19 +259,9 @@ impl Interactive {
                 return self.apply(request, key, operation, Condition::Always).await;
             }
             InteractiveOperation::Validate => self.run_commit(request, Vec::new(), None, None).await?,
-            InteractiveOperation::Key(key, Operation::Get) => {
-                return self.apply(request, key, KeyOperation::Get, Condition::Always).await;
-            }
-            InteractiveOperation::Key(key, Operation::Write { content, condition, .. }) => {
-                return self
-                    .apply(request, key, content.map_or(KeyOperation::Delete, KeyOperation::Put), condition)
-                    .await;
-            }
-            InteractiveOperation::Key(_, Operation::Counter(_) | Operation::Authored(..)) => {
-                return Err(self.io.internal_error());
-            }
-            InteractiveOperation::Key(key, Operation::Patch(patch, condition)) => {
-                return self.apply(request, key, KeyOperation::Patch(patch), condition).await;
+            InteractiveOperation::Key(key, operation) => {
+                let (operation, _, condition) = operation.into_parts().ok_or_else(|| self.io.internal_error())?;
+                return self.apply(request, key, operation, condition).await;
             }
             InteractiveOperation::ListWrites(prefix) => return self.list_writes(&prefix),
             InteractiveOperation::ListSizes | InteractiveOperation::ListSizesOrFence => {

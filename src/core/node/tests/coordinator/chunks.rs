@@ -131,7 +131,7 @@ impl NodeClient for SceneStore {
                 if self.has_stale_majority && command.key.as_bytes() == b"k" && command.options.r == Quorum::Majority {
                     command.key = Key::new("absent").unwrap();
                 }
-                scene.run(nodes[0], *command)
+                scene.run(nodes[0], command.into_command())
             }
             ClientRequest::List(command) => {
                 let request = scene.list_command(nodes[0], *command);

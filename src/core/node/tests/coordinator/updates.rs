@@ -2,8 +2,7 @@
 
 use crate::node::tests::scene::{CommandExt, Scene, delete, get, put, values, written};
 use crate::replication::{
-    Command, Condition, IdempotencyKey, KeyOperation, KeyUpdate, Message, Options, Outcome, Overlap, Quorum,
-    StrongOperation,
+    Command, Condition, Idempotency, IdempotencyKey, KeyRequest, Message, Operation, Outcome, Overlap, Quorum,
 };
 use dunlin_model::base::{NodeId, Random};
 use dunlin_model::causal::DotSet;
@@ -149,8 +148,7 @@ fn context_from_before_a_touch_supersedes_the_value() {
     let mut scene = Scene::of(3);
     let [a, _, c] = scene.primaries();
     let context = written(scene.run(a, put("k", "session"))).context;
-    let touch = KeyUpdate::new(get("k").key, KeyOperation::Touch(Some(60_000)), Condition::Always, &Options::default());
-    let request = scene.strong_command(a, StrongOperation::Update(touch.into()));
+    let request = scene.command(a, Command { operation: Operation::Touch(Some(60_000)), ..get("k") });
     finish(&mut scene, &[request], &[c]);
     // This replica has not stored the touch yet.
     let logout = delete("k").with_context(&context).with(|options| options.overlap = Overlap::Majority);
@@ -200,10 +198,10 @@ fn increments_count_once_for_each_idempotency_key() {
     let partitioning = scene.first_layout().partitioning;
     scene.run(NodeId(1), put("k", "10"));
     let requests = [(1, 1), (2, 1), (3, 2), (1, 2)].map(|(node, id)| {
-        let increment = KeyOperation::Increment { by: 1, ttl_ms: None };
-        let mut update = KeyUpdate::new(get("k").key, increment, Condition::Always, &Options::default());
-        update.make_idempotent(IdempotencyKey { id: [id; 32], fingerprint: [0; 32], claim: None }, partitioning);
-        scene.strong_command(NodeId(node), StrongOperation::Update(update.into()))
+        let increment = Command { operation: Operation::Increment { by: 1, ttl_ms: None }, ..get("k") };
+        let key = IdempotencyKey { id: [id; 32], fingerprint: [0; 32], claim: None };
+        let idempotency = Idempotency::of_keys(key, &[&increment.key], partitioning);
+        scene.command(NodeId(node), KeyRequest { idempotency, ..increment.into() })
     });
     let sums: Vec<_> = finish(&mut scene, &requests, &[]).0.iter().flat_map(values).collect();
     assert!(sums[0] == sums[1] && sums[2] == sums[3] && sums[0] != sums[2], "{sums:?}");

@@ -10,7 +10,9 @@ use crate::node::{
     Effect, Input, Node, NodeConfig, NodeEvent, NodeOptions, NodeStatus, PartitionReport, ReadKind, StoreResponse,
     WaitTarget,
 };
-use crate::replication::{Command, Condition, ListCommand, Message, Outcome, StrongCommand, StrongOperation};
+use crate::replication::{
+    Command, Condition, KeyRequest, ListCommand, Message, Outcome, StrongCommand, StrongOperation,
+};
 use dunlin_model::base::{ClusterId, ClusterVersion, Key, NodeId, Now, Time, WallTime};
 use dunlin_model::causal::{Actor, entry_hash};
 use dunlin_model::ring::{Layout, LayoutNode, PartitionId, Partitioning};
@@ -332,10 +334,10 @@ impl Scene {
     }
 
     /// Starts a client command on `at` and returns its request id.
-    pub(super) fn command(&mut self, at: NodeId, command: Command) -> u64 {
+    pub(super) fn command(&mut self, at: NodeId, command: impl Into<KeyRequest>) -> u64 {
         self.next_request += 1;
         let request = self.next_request;
-        self.feed(at, Input::Command { request, command: Box::new(command) });
+        self.feed(at, Input::Command { request, command: Box::new(command.into()) });
         request
     }
 

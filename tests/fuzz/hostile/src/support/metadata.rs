@@ -2,9 +2,9 @@
 
 use super::messages::{documents, dots, layout_update, layouts, state, strong_key, vote};
 use dunlin_core::replication::{
-    CommitPause, Condition, Explain, IdempotencyKey, KeyOperation, KeyUpdate, LayoutMessage, Message, Options,
-    PolicyMessage, ReplicateRequest, RequestId, Step, StepResult, StrongMessage, StrongRequest, StrongResponse,
-    TimeMessage, Transaction, TransactionError,
+    CommitPause, Condition, Explain, Idempotency, IdempotencyKey, KeyOperation, KeyUpdate, LayoutMessage, Message,
+    Options, PolicyMessage, ReplicateRequest, RequestId, Step, StepResult, StrongMessage, StrongRequest,
+    StrongResponse, TimeMessage, Transaction, TransactionError,
 };
 use dunlin_model::base::{ClusterVersion, KeyPrefix};
 use dunlin_model::register::{Receipts, Register, StepId};
@@ -57,7 +57,8 @@ pub fn update_messages() -> Vec<Message> {
     let several = SchemaChange::begin_several(&layout, (KeyPrefix::new("a/"), schema), further, "{}".into()).unwrap();
     let mut update = KeyUpdate::new(key.clone(), KeyOperation::Touch(Some(5)), Condition::Exists, &Options::default());
     update.seen = Some(dots());
-    update.make_idempotent(IdempotencyKey { id: [1; 32], fingerprint: [2; 32], claim: None }, layout.partitioning);
+    let idempotency_key = IdempotencyKey { id: [1; 32], fingerprint: [2; 32], claim: None };
+    update.idempotency = Idempotency::of_keys(idempotency_key, &[&key], layout.partitioning);
     let mut register = Register::clone(&vote().accepted.unwrap());
     register.pending.values_mut().for_each(|write| write.context = dots());
     let request = |request| Message::Strong(StrongMessage::Request(1, request));
