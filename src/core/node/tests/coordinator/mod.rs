@@ -10,6 +10,7 @@ mod failed_peers;
 mod forwards;
 mod listings;
 mod partition_pages;
+mod quorum_sizes;
 mod races;
 mod reads;
 mod strict_quorums;
